@@ -6,8 +6,10 @@
 mod audit;
 mod candidate;
 mod diagnosis;
+mod history;
 mod json_lines;
 mod listing;
+mod manifest;
 mod messages;
 pub mod model;
 mod offload;
@@ -21,6 +23,7 @@ pub use candidate::ReplayOptions;
 pub use diagnosis::TraceOptions;
 pub use json_lines::Lines;
 pub use listing::ListingQuery;
+pub use manifest::ManifestOptions;
 pub use messages::MessageQuery;
 pub use offload::{Planned, Progress};
 pub use quarantine::QuarantineTarget;

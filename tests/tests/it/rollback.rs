@@ -80,7 +80,7 @@ fn rollback_survives_kill_and_reactivation_needs_force() {
     assert!(
         shown.contains("\nrolled back ")
             && shown.contains("manually rolled back to version")
-            && shown.contains(" (POST from 127.0.0.1"),
+            && shown.contains(" (a request from 127.0.0.1"),
         "{shown}"
     );
 

@@ -20,17 +20,34 @@ use super::listener::Peer;
 use super::permissions::{self, Need};
 use super::{Shared, paths};
 
-/// Adds the [`Caller`] to a request, unless authentication is off or the request is a readiness check.
+/// Adds the [`Caller`] to a request, unless authentication is off or the route needs no credentials.
 pub(super) async fn authenticate(admin: &Shared, request: &mut Request) -> ApiResult<()> {
-    if !admin.authenticator.is_enabled() || paths::is_readiness_check(request.uri().path()) {
+    if !admin.authenticator.is_enabled()
+        || paths::is_readiness_check(request.uri().path())
+        || request.uri().path() == "/weir/v1/sign-in"
+    {
         return Ok(());
     }
     let (ConnectInfo::<Peer>(peer), headers) =
         (request.extensions().get().expect("the server adds the peer"), request.headers());
-    let credentials = Credentials { token: token(headers), certificate: peer.certificate.as_deref() };
-    let caller = admin.authenticator.authenticate(credentials, peer.address.ip()).await?;
+    let caller = admin.authenticator.authenticate(credentials(headers, peer), peer.address.ip()).await?;
     request.extensions_mut().insert(caller);
     Ok(())
+}
+
+pub(super) fn credentials<'a>(headers: &'a HeaderMap, peer: &'a Peer) -> Credentials<'a> {
+    Credentials { token: token(headers), certificate: peer.certificate.as_deref() }
+}
+
+/// Refuses a change by a role in `auth.read-only-roles`.
+pub(super) fn refuse_read_only(admin: &Shared, caller: &Caller) -> ApiResult<()> {
+    match admin.authenticator.is_read_only(caller) {
+        true => Err(ApiError::new(
+            StatusCode::FORBIDDEN,
+            format!("role {:?} is read-only (auth.read-only-roles)", caller.name()),
+        )),
+        false => Ok(()),
+    }
 }
 
 /// Middleware that checks the permission of the route, and adds the [`Access`] to the request.
@@ -48,7 +65,7 @@ pub(super) async fn guard(
         Err(error) => return error.into_response(),
     }
     let only_reads =
-        |route: &str| ["/analyzeBacklog", "/preview", "/check"].iter().any(|it| route.ends_with(it));
+        |route: &str| ["/analyzeBacklog", "/preview", "/check", "/diff"].iter().any(|it| route.ends_with(it));
     let is_change = !parts.method.is_safe() && route.is_some_and(|route| !only_reads(route));
     let response = next.run(Request::from_parts(parts, body));
     if !is_change {
@@ -66,7 +83,14 @@ async fn authorize(admin: Shared, peer: Peer, route: Option<&str>, parts: &mut P
     // A path without a route only learns that it is unsupported.
     let need =
         route.map_or(Need::Role, |route| permissions::need(&parts.method, route).unwrap_or(Need::Superuser));
-    let caller = parts.extensions.remove().unwrap_or(Caller { is_superuser: false, ..Caller::UNRESTRICTED });
+    let mut caller =
+        parts.extensions.remove().unwrap_or(Caller { is_superuser: false, ..Caller::UNRESTRICTED });
+    if parts.method.is_safe() {
+        caller.is_superuser |= admin.authenticator.is_read_only(&caller)
+            && route.is_some_and(permissions::is_for_read_only_roles);
+    } else {
+        refuse_read_only(&admin, &caller)?;
+    }
     let access = Access { admin, peer, caller, sees_configs: true };
     if !access.caller.is_superuser
         && let Some(permission) = permission(need, &access, parts).await?
@@ -81,6 +105,7 @@ async fn permission(need: Need, access: &Access, parts: &mut Parts) -> ApiResult
     #[derive(Deserialize)]
     struct TopicParam {
         topic: Option<TopicName>,
+        subscription: Option<String>,
     }
     let admin = &access.admin;
     let owner = |tenant: Option<&str>| {
@@ -99,9 +124,16 @@ async fn permission(need: Need, access: &Access, parts: &mut Parts) -> ApiResult
         }
         Need::ClassOwner => owner(ClassName::from_request_parts(parts, admin).await?.tenant()),
         Need::TopicOwner => {
-            let QueryParams(TopicParam { topic }) = QueryParams::from_request_parts(parts, admin).await?;
+            let QueryParams(TopicParam { topic, .. }) = QueryParams::from_request_parts(parts, admin).await?;
             owner(topic.map(|topic| topic.namespace()).as_ref().map(NamespaceName::tenant))
         }
+        Need::Subscriber => match QueryParams::from_request_parts(parts, admin).await? {
+            QueryParams(TopicParam { topic: Some(topic), subscription: Some(name) }) => {
+                Permission::Consume(topic, Some(name))
+            }
+            // The handler names the missing parameter.
+            _ => return Ok(None),
+        },
         Need::List => Permission::List(NamespaceName::from_request_parts(parts, admin).await?),
         Need::Lookup | Need::Produce | Need::Consume => {
             let names = PathNames::from_request_parts(parts, admin).await?;
@@ -129,8 +161,10 @@ fn check_admin_token(admin: Shared, peer: Peer, route: &str, parts: &Parts) -> A
     if !authenticator.has_admin_token() || !is_own_route {
         return Ok(access);
     }
-    let is_guarded =
-        !parts.method.is_safe() || ["/config", "/audit", "/messages"].iter().any(|it| route.ends_with(it));
+    let is_guarded = !parts.method.is_safe()
+        || ["/config", "/audit", "/messages", "/history", "/manifest", "/artifact"]
+            .iter()
+            .any(|it| route.ends_with(it));
     match token(&parts.headers).map(|token| authenticator.authenticate_admin(token, access.peer.address.ip()))
     {
         Some(Ok(caller)) => access.caller = caller,

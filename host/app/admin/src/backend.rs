@@ -14,7 +14,7 @@ use serde_json::Value;
 use weir_broker::usage::BrokerUsage;
 use weir_broker::{Broker, BrokerError, BrokerMetrics, Measured};
 use weir_filter::Binding;
-use weir_inspect::{Diagnosis, Inspector, Replay, Start};
+use weir_inspect::{BacklogAnalysis, Diagnosis, Inspector, Replay, Start};
 use weir_listing::{AcceptedQuery, ListResponse, Listing};
 use weir_model::GatewayDetails;
 use weir_pipeline::{SchemaSource, SubscriptionFilterStats};
@@ -112,6 +112,14 @@ pub(crate) trait Backend: Send + Sync {
         topic: &TopicName,
         subscription: &str,
     ) -> Result<Option<Position>, BrokerError>;
+
+    /// Evaluates the backlog of a subscription as a dry run.
+    async fn analyze_backlog(
+        &self,
+        topic: &TopicName,
+        subscription: &str,
+        from: Option<Position>,
+    ) -> Result<BacklogAnalysis, BrokerError>;
 
     async fn seek(&self, topic: &TopicName, subscription: &str, to: SeekTo) -> Result<(), BrokerError>;
 

@@ -32,7 +32,7 @@ use super::recent::{Item, Scan, with_view};
 use super::route_builder::{Api, post};
 use super::{Shared, bindings};
 
-const DEFAULT_COUNT: usize = 1000;
+pub(super) const DEFAULT_COUNT: usize = 1000;
 
 /// Number of messages that a check evaluates.
 const CHECK_COUNT: usize = 100;
@@ -41,7 +41,7 @@ const CHECK_COUNT: usize = 100;
 const SCAN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Maximum number of topics and partitions that are read for a pattern.
-const MAX_PATTERN_TOPICS: usize = 100;
+pub(super) const MAX_PATTERN_TOPICS: usize = 100;
 
 /// Maximum number of failure reasons that are reported for one filter.
 const MAX_REASONS: usize = 5;
@@ -84,6 +84,13 @@ async fn preview(
     warnings
         .extend(is_partial.then(|| format!("only the first {MAX_PATTERN_TOPICS} matching topics were read")));
     warnings.extend(recent.stopped);
+    for other in bindings::overridden(&access, &binding).await? {
+        let classes = Vec::from_iter(other.filters.iter().map(|filter| filter.class.as_str())).join(", ");
+        warnings.push(format!(
+            "it overrides the binding of {}, so {classes} would not apply here",
+            other.scope()
+        ));
+    }
     warnings.extend(
         access
             .admin
@@ -155,7 +162,8 @@ async fn prepare(admin: &Shared, binding: &Binding, count: usize) -> ApiResult<(
     Ok((Scan { topics, subscription, count, entry: None }, blocking(admin, move |_| chain.pin()).await?))
 }
 
-async fn matching_topics(admin: &Shared, pattern: &Target) -> ApiResult<Vec<TopicName>> {
+/// Returns the first persistent topics and partitions that a pattern covers.
+pub(super) async fn matching_topics(admin: &Shared, pattern: &Target) -> ApiResult<Vec<TopicName>> {
     let coverage = Arc::new(Coverage::new(pattern.clone(), None)?);
     let mut topics = Vec::new();
     for namespace in admin.backend().namespaces(tenant_of(pattern).as_deref()).await? {
@@ -182,8 +190,13 @@ struct Evaluated {
 
 impl Evaluated {
     fn outcome(&self) -> Option<&StepVerdict> {
-        self.steps.iter().rfind(|step| **step != StepVerdict::Accepted).or(self.steps.last())
+        outcome(&self.steps)
     }
+}
+
+/// Returns the verdict of a chain.
+pub(super) fn outcome(steps: &[StepVerdict]) -> Option<&StepVerdict> {
+    steps.iter().rfind(|step| **step != StepVerdict::Accepted).or(steps.last())
 }
 
 type Observation = (Evaluated, Vec<Presence>);

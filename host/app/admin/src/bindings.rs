@@ -4,36 +4,62 @@ use axum::Json;
 use axum::http::StatusCode;
 use schemars::JsonSchema;
 use serde::Deserialize;
-use weir_filter::{Binding, FilterRef, OnFailure, Origin, Target};
-use weir_model::AuditRecord;
+use serde::de::IgnoredAny;
+use weir_filter::{Binding, Change, FilterRef, OnFailure, Origin, Target, revision};
+use weir_model::{AuditRecord, BindingChange, BindingDetails};
+use weir_registry::Registry;
 use weir_types::{ClassName, Form, TopicName};
 
 use super::access::Access;
 use super::errors::{ApiError, ApiResult};
+use super::extensions::blocking;
 use super::extractors::{NoBody, QueryParams, RequestBody, from_json};
 use super::ownership::{check_quota, check_use, tenant_of};
 use super::route_builder::{Api, get};
-use super::{Admin, audit};
+use super::{audit, history};
+
+const BODY: &str = "a binding such as {\"topic\": \"…\", \"subscription\": \"…\", \"filters\": [\"class\"]}";
 
 pub(super) fn routes() -> Api {
     let methods = get(list, "List bindings")
         .put(put, "Create or replace a binding")
-        .body::<BindingRequest>(
-            "a binding: {\"topic\": \"…\", \"subscription\": \"…\", \"filters\": [\"class\"]}",
-        )
-        .delete(remove, "Delete a binding");
+        .body::<BindingRequest>(BODY)
+        .post(post, "Create or replace a binding, and report what has changed")
+        .body::<BindingRequest>(BODY)
+        .delete(remove, "Delete a binding")
+        .without(&["to"]);
     Api::new().route("/bindings", methods)
 }
 
-/// Query parameters that identify a binding.
+/// Query parameters that identify a binding. Each method accepts only those that its route declares.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
-struct BindingSelector {
+pub(super) struct BindingSelector {
     topic: Option<TopicName>,
     pattern: Option<String>,
     /// RocketMQ `topic@group`.
     group: Option<String>,
     subscription: Option<String>,
+    /// The revision that the binding must have, or `none`.
+    expect: Option<String>,
+    /// The number of the last change to keep.
+    pub(super) to: Option<u64>,
+}
+
+impl BindingSelector {
+    /// Checks that the caller owns the binding, and returns its removal.
+    pub(super) async fn removal(self, access: &Access) -> ApiResult<Change> {
+        let target = target(self.topic, self.pattern, self.group)?;
+        require_owner(access, &target).await?;
+        Ok(Change { expected: self.expect, ..Change::remove(target, self.subscription) })
+    }
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Condition {
+    /// The revision that the existing binding must have, or `none`.
+    expect: Option<String>,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -51,14 +77,44 @@ pub(super) struct BindingRequest {
     /// Whether the binding of a RocketMQ group also applies after a consumer's own expression or class.
     #[serde(default)]
     all_consumers: bool,
+    /// Ignored, so that a listed binding can be sent back.
+    #[serde(default, rename = "origin")]
+    #[schemars(with = "Option<String>")]
+    _origin: IgnoredAny,
+    /// Ignored, so that a listed binding can be sent back.
+    #[serde(default, rename = "revision")]
+    #[schemars(with = "Option<String>")]
+    _revision: IgnoredAny,
 }
 
-async fn list(access: Access) -> ApiResult<Json<Vec<Binding>>> {
-    let mut bindings = visible(&access).await?;
-    if !access.sees_configs {
-        bindings.iter_mut().flat_map(|binding| &mut binding.filters).for_each(|filter| filter.config = None);
+impl BindingRequest {
+    pub(super) fn into_binding(self) -> ApiResult<Binding> {
+        Ok(Binding {
+            target: target(self.topic, self.pattern, self.group)?,
+            subscription: self.subscription,
+            filters: self.filters,
+            on_failure: self.on_failure,
+            all_consumers: self.all_consumers,
+            origin: Origin::Rest,
+        })
     }
-    Ok(Json(bindings))
+}
+
+/// Returns a binding in the form of the API.
+pub(super) fn details(binding: &Binding) -> BindingDetails {
+    serde_json::from_value(serde_json::json!(binding)).expect("both types have the same JSON")
+}
+
+async fn list(access: Access) -> ApiResult<Json<Vec<BindingDetails>>> {
+    let show = |mut binding: Binding| {
+        // A revision would confirm a guess at the configuration.
+        let revision = access.sees_configs.then(|| revision(Some(&binding)));
+        binding.filters.iter_mut().for_each(|filter| drop(filter.config.take_if(|_| !access.sees_configs)));
+        let mut shown = details(&binding);
+        shown.revision = revision;
+        shown
+    };
+    Ok(Json(visible(&access).await?.into_iter().map(show).collect()))
 }
 
 /// Returns the bindings of the caller's tenants.
@@ -86,60 +142,114 @@ pub(super) async fn check(access: &Access, binding: &Binding) -> ApiResult<()> {
     if access.caller.is_superuser {
         return Ok(());
     }
-    let mut own = access.admin.bindings.list();
-    own.retain(|it| (&it.target, &it.subscription) != (&binding.target, &binding.subscription));
-    own.retain(|it| tenant_of(&it.target) == tenant);
-    own.push(binding.clone());
-    let is_built_in = |class: &ClassName| {
-        access.admin.extensions.info(class).is_some_and(|info| info.summary.form == Form::BuiltIn.as_str())
-    };
-    check_quota(&own, is_built_in)
+    let mut all = access.admin.bindings.list();
+    all.retain(|it| (&it.target, &it.subscription) != (&binding.target, &binding.subscription));
+    all.push(binding.clone());
+    check_tenant_quota(all, tenant.as_deref(), &access.admin.extensions)
 }
 
-/// Returns the audit record of a binding. `classes` is empty if it was removed.
-pub(super) fn record((target, subscription): (&Target, Option<&str>), classes: &[ClassName]) -> AuditRecord {
-    let subscription =
-        subscription.map_or("all subscriptions".to_owned(), |name| format!("subscription {name:?}"));
-    let parts = [subscription].into_iter().chain(classes.iter().map(ToString::to_string));
-    let name = match target {
-        Target::Topic(topic) => topic.as_str(),
-        Target::Pattern(text) | Target::Group(text) => text,
+/// Checks the quota of one tenant's part of `bindings`.
+pub(super) fn check_tenant_quota(
+    mut bindings: Vec<Binding>,
+    tenant: Option<&str>,
+    extensions: &Registry,
+) -> ApiResult<()> {
+    bindings.retain(|it| tenant_of(&it.target).as_deref() == tenant);
+    let is_built_in = |class: &ClassName| {
+        extensions.info(class).is_some_and(|info| info.summary.form == Form::BuiltIn.as_str())
     };
-    let detail = Some(parts.collect::<Vec<_>>().join(", "));
-    AuditRecord { target: name.to_owned(), tenant: tenant_of(target), detail, ..AuditRecord::default() }
+    check_quota(&bindings, is_built_in)
 }
 
 /// Parses a binding, and checks that the caller may set it.
 pub(super) async fn read(access: &Access, body: &[u8]) -> ApiResult<Binding> {
-    let expected = "a binding such as {\"topic\": \"…\", \"subscription\": \"…\", \"filters\": [\"class\"]}";
-    let request: BindingRequest = from_json(body, expected)?;
-    let binding = Binding {
-        target: target(request.topic, request.pattern, request.group)?,
-        subscription: request.subscription,
-        filters: request.filters,
-        on_failure: request.on_failure,
-        all_consumers: request.all_consumers,
-        origin: Origin::Rest,
-    };
+    let binding = from_json::<BindingRequest>(body, BODY)?.into_binding()?;
     check(access, &binding).await?;
     Ok(binding)
+}
+
+/// Makes changes that the caller may make, all or none, and records them. Returns the bindings before them. `request` is
+/// the body that asked for them, if there is one.
+pub(super) async fn commit(
+    access: &Access,
+    changes: Vec<Change>,
+    request: Option<&[u8]>,
+) -> ApiResult<Vec<Option<Binding>>> {
+    let admin = &access.admin;
+    let changed = admin.choices.change_bindings(
+        changes.clone(),
+        admin.backend().known_topics(),
+        history::recorder(access),
+    );
+    let before = changed.await?;
+    for (change, _) in changes.iter().zip(&before).filter(|(change, before)| change.binding != **before) {
+        match change.binding {
+            Some(_) => {
+                access
+                    .audit(
+                        "binding.set",
+                        AuditRecord { sha256: request.and_then(audit::digest), ..record(change) },
+                    )
+                    .await
+            }
+            None => access.audit("binding.remove", record(change)).await,
+        }
+    }
+    Ok(before)
+}
+
+fn record(Change { target, subscription, binding, .. }: &Change) -> AuditRecord {
+    let subscription =
+        subscription.as_ref().map_or("all subscriptions".to_owned(), |name| format!("subscription {name:?}"));
+    let classes = binding.iter().flat_map(|binding| &binding.filters).map(|filter| filter.class.to_string());
+    let name = match target {
+        Target::Topic(topic) => topic.as_str(),
+        Target::Pattern(text) | Target::Group(text) => text,
+    };
+    let detail = Some(Vec::from_iter([subscription].into_iter().chain(classes)).join(", "));
+    AuditRecord { target: name.to_owned(), tenant: tenant_of(target), detail, ..AuditRecord::default() }
+}
+
+/// Returns the less specific bindings that `binding` takes the place of. Of a pattern that spans tenants, only a
+/// superuser sees more than the classes.
+pub(super) async fn overridden(access: &Access, binding: &Binding) -> ApiResult<Vec<Binding>> {
+    let (admin, binding) = (access.admin.clone(), binding.clone());
+    let mut found = blocking(&access.admin, move |_| {
+        admin.bindings.overridden_by(&binding, &admin.backend().known_topics())
+    })
+    .await?;
+    for other in found.iter_mut().filter(|it| !access.caller.is_superuser && tenant_of(&it.target).is_none())
+    {
+        other.target = Target::Pattern("(of a superuser)".to_owned());
+        other.filters.iter_mut().for_each(|filter| filter.config = None);
+    }
+    Ok(found)
 }
 
 /// Creates a binding, or replaces the one with the same target and subscription. The binding is active and
 /// persisted before the response is sent.
 async fn put(access: Access, RequestBody(body): RequestBody) -> ApiResult<StatusCode> {
-    let binding = read(&access, &body).await?;
-    let classes: Vec<ClassName> = binding.filters.iter().map(|filter| filter.class.clone()).collect();
-    let key = (&binding.target, binding.subscription.as_deref());
-    let record = AuditRecord { sha256: audit::digest(&body), ..record(key, &classes) };
-    put_binding(&access.admin, binding).await?;
-    access.audit("binding.set", record).await;
+    commit(&access, vec![Change::set(read(&access, &body).await?)], Some(&body)).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Sets a binding that the caller may set.
-pub(super) async fn put_binding(admin: &Admin, binding: Binding) -> ApiResult<()> {
-    admin.choices.put_binding(binding, admin.backend().known_topics()).await
+async fn post(
+    access: Access,
+    QueryParams(Condition { expect }): QueryParams<Condition>,
+    RequestBody(body): RequestBody,
+) -> ApiResult<Json<BindingChange>> {
+    let binding = read(&access, &body).await?;
+    let mut report = BindingChange::default();
+    report.overrides = overridden(&access, &binding).await?.iter().map(details).collect();
+    let change = Change { expected: expect, ..Change::set(binding.clone()) };
+    let before = commit(&access, vec![change], Some(&body)).await?.remove(0);
+    let outcome = match &before {
+        None => "created",
+        Some(before) if *before == binding => "unchanged",
+        Some(_) => "replaced",
+    };
+    (report.outcome, report.before) = (outcome.to_owned(), before.as_ref().map(details));
+    Ok(Json(report))
 }
 
 async fn remove(
@@ -147,14 +257,9 @@ async fn remove(
     QueryParams(selector): QueryParams<BindingSelector>,
     _: NoBody,
 ) -> ApiResult<StatusCode> {
-    let target = target(selector.topic, selector.pattern, selector.group)?;
-    let key = (&target, selector.subscription.as_deref());
-    require_owner(&access, &target).await?;
-    if !access.admin.choices.remove_binding(target.clone(), selector.subscription.clone()).await? {
-        return Err(ApiError::not_found(format!("no such binding for {target}")));
-    }
-    access.audit("binding.remove", record(key, &[])).await;
-    Ok(StatusCode::NO_CONTENT)
+    let change = selector.removal(&access).await?;
+    let missing = ApiError::not_found(format!("no such binding for {}", change.target));
+    commit(&access, vec![change], None).await?.remove(0).map(|_| StatusCode::NO_CONTENT).ok_or(missing)
 }
 
 fn target(topic: Option<TopicName>, pattern: Option<String>, group: Option<String>) -> ApiResult<Target> {

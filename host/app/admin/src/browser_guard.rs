@@ -10,7 +10,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 
 use super::Shared;
-use super::errors::ApiError;
+use super::errors::{ApiError, ApiResult};
 use super::listener::Peer;
 
 pub(super) async fn guard(
@@ -19,12 +19,17 @@ pub(super) async fn guard(
     request: Request,
     next: Next,
 ) -> Response {
+    match admit(&admin, &peer, request.method(), request.headers()) {
+        Ok(()) => next.run(request).await,
+        Err(error) => error.into_response(),
+    }
+}
+
+pub(super) fn admit(admin: &Shared, peer: &Peer, method: &Method, headers: &HeaderMap) -> ApiResult<()> {
     // With TLS, the browser itself refuses a name that the certificate lacks.
     let checks_host = peer.listener.ip().is_loopback() && !peer.is_tls;
-    match check(request.method(), request.headers(), checks_host, &admin.options.allowed_hosts) {
-        Ok(()) => next.run(request).await,
-        Err(reason) => ApiError::new(StatusCode::FORBIDDEN, reason).into_response(),
-    }
+    check(method, headers, checks_host, &admin.options.allowed_hosts)
+        .map_err(|reason| ApiError::new(StatusCode::FORBIDDEN, reason))
 }
 
 fn check(

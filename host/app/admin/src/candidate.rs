@@ -39,7 +39,7 @@ async fn promote(
     QueryParams(ForceParams { force }): QueryParams<ForceParams>,
     _: NoBody,
 ) -> ApiResult<Json<Registered>> {
-    let (requester, record) = (format!("POST from {}", access.peer), audit::of_class(&class));
+    let (requester, record) = (format!("a request from {}", access.peer), audit::of_class(&class));
     let promoted =
         blocking(&admin, move |extensions| extensions.promote(&class, &requester, force)).await??;
     access.audit("candidate.promote", AuditRecord { sha256: Some(promoted.sha256.clone()), ..record }).await;

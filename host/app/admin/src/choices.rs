@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use tokio::sync::Semaphore;
 use tracing::{error, info, warn};
-use weir_filter::{Binding, BindingError, Bindings, Target};
+use weir_filter::{Binding, BindingError, Bindings, Change, Target};
 use weir_listing::Listing;
 use weir_state::ChosenLister;
 use weir_store::{Records, StoreError};
@@ -57,45 +57,30 @@ impl Choices {
         }
     }
 
-    /// Sets a binding, unless its pattern overlaps with another on one of `topics`. It is active and durable when this
-    /// returns. Batches in flight finish with the previous binding. On error, nothing has changed.
-    pub(super) async fn put_binding(&self, binding: Binding, topics: Vec<TopicName>) -> ApiResult<()> {
-        self.change(move |Self { records, bindings, .. }| {
-            let (target, subscription) = (&binding.target, binding.subscription.as_deref());
-            let key = key(target, subscription);
-            let is_replaced = |it: &Binding| it.target == *target && it.subscription == binding.subscription;
-            let before = bindings.list().into_iter().find(is_replaced);
-            bindings.put(binding.clone(), topics)?;
-            let Err(error) = records.put(BINDINGS, &key, &binding) else { return Ok(()) };
-            if bindings.is_shared() {
-                warn!(key, %error, "cannot store a local copy of a shared binding");
-                return Ok(());
-            }
-            // A binding that could not be persisted must not stay active.
-            let rollback = match before {
-                Some(before) => bindings.restore([before]).into_iter().collect(),
-                None => bindings.remove(target, subscription).map(drop),
-            };
-            if let Err(error) = rollback {
-                error!(key, %error, "binding is active but was not persisted; set it again");
-            }
-            Err(error.into())
-        })
-        .await
-    }
-
-    /// Removes a binding durably, and returns whether it existed. Fails if it comes from the configuration file.
-    pub(super) async fn remove_binding(
+    /// Makes all changes or none, and returns the bindings before them. No pattern may overlap with another on one of
+    /// `topics`. The changes are active and durable when this returns. Batches in flight finish with the previous binding.
+    ///
+    /// `record` gets the same result before the next change starts.
+    pub(super) async fn change_bindings(
         &self,
-        target: Target,
-        subscription: Option<String>,
-    ) -> ApiResult<bool> {
+        changes: Vec<Change>,
+        topics: Vec<TopicName>,
+        record: impl FnOnce(&[Change], &[Option<Binding>]) + Send + 'static,
+    ) -> ApiResult<Vec<Option<Binding>>> {
         self.change(move |Self { records, bindings, .. }| {
-            let removed = bindings.remove(&target, subscription.as_deref())?;
-            if removed {
-                records.delete(BINDINGS, &key(&target, subscription.as_deref()))?;
+            let stored =
+                changes.iter().map(|it| (key(&it.target, it.subscription.as_deref()), it.binding.as_ref()));
+            let (store, mut failure) = (|| records.change_all(BINDINGS, stored.clone()), None);
+            let persist = || store().map_err(|error| BindingError::Store(failure.insert(error).to_string()));
+            let changed = bindings.change(&changes, &topics, persist);
+            let before = changed.map_err(|(_, error)| failure.map_or(error.into(), ApiError::from))?;
+            if bindings.is_shared()
+                && let Err(error) = store()
+            {
+                warn!(%error, "cannot store a local copy of the shared bindings");
             }
-            Ok(removed)
+            record(&changes, &before);
+            Ok(before)
         })
         .await
     }
@@ -131,7 +116,8 @@ impl Choices {
     }
 }
 
-fn key(target: &Target, subscription: Option<&str>) -> String {
+/// Returns the key under which a binding and its history are stored.
+pub(super) fn key(target: &Target, subscription: Option<&str>) -> String {
     let (kind, text) = match target {
         Target::Topic(topic) => ("topic", topic.as_str()),
         Target::Pattern(pattern) => ("pattern", pattern.as_str()),
@@ -170,12 +156,17 @@ pub(crate) mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (store, _) = Store::open(dir.path(), Options::default()).unwrap();
         let choices = Choices::new(store.records(), bindings());
-        for topic in ["t", "u"] {
-            choices.put_binding(binding(topic), Vec::new()).await.unwrap();
+        let change = |changes| choices.change_bindings(changes, Vec::new(), |_, _| ());
+        change(vec![Change::set(binding("t")), Change::set(binding("u"))]).await.unwrap();
+        for before in [Some(binding("u")), None] {
+            assert_eq!(
+                change(vec![Change::remove(binding("u").target, Some("s".to_owned()))]).await,
+                Ok(vec![before])
+            );
         }
-        for existed in [true, false] {
-            assert_eq!(choices.remove_binding(binding("u").target, Some("s".to_owned())).await, Ok(existed));
-        }
+        let stale = Change { expected: Some("none".to_owned()), ..Change::set(binding("t")) };
+        assert_eq!(change(vec![Change::set(binding("v")), stale]).await.unwrap_err().status, 412);
+        assert_eq!(choices.bindings.list(), [binding("t")]);
         let restarted = Choices::new(store.records(), bindings());
         restarted.restore(restarted.stored_bindings().unwrap());
         assert_eq!(restarted.bindings.list(), [binding("t")]);

@@ -9,6 +9,7 @@ mod overview;
 mod paging;
 mod schema;
 mod session;
+mod sign_in;
 mod topics;
 
 use super::route_builder::Api;
@@ -22,6 +23,7 @@ pub struct ConsoleCache {
 
 pub(super) fn routes() -> Api {
     session::routes()
+        .merge(sign_in::routes())
         .merge(overview::routes())
         .merge(topics::routes())
         .merge(groups::routes())

@@ -35,21 +35,24 @@ impl FromRequestParts<Shared> for Embedded {
     }
 }
 
-/// Middleware that refuses Pulsar's API on a gateway, except for topic listings.
+/// Middleware that refuses Pulsar's API on a gateway, except for what depends on extensions.
 pub(super) async fn guard(admin: Shared, request: Request, next: Next) -> Response {
     let path = request.uri().path();
     let is_pulsar_api = path.starts_with("/admin/") || path.starts_with("/lookup/");
-    let needs_broker = is_pulsar_api && !(request.method() == Method::GET && is_listing(path));
+    let needs_broker = is_pulsar_api && !is_served_by_gateway(request.method(), path);
     if needs_broker && admin.backend().embedded().is_none() {
         return refusal(&admin, path).into_response();
     }
     next.run(request).await
 }
 
-/// Returns whether a path of Pulsar's API lists the topics of a namespace.
-fn is_listing(path: &str) -> bool {
-    let segments: Vec<&str> = path.strip_prefix("/admin/v2/").unwrap_or_default().splitn(5, '/').collect();
-    matches!(segments[..], ["persistent" | "non-persistent", _, _] | ["namespaces", _, _, "topics"])
+/// Returns whether a request to Pulsar's API lists the topics of a namespace, or analyzes a backlog.
+pub(super) fn is_served_by_gateway(method: &Method, path: &str) -> bool {
+    match path.strip_prefix("/admin/v2/").unwrap_or_default().splitn(8, '/').collect::<Vec<_>>()[..] {
+        ["persistent" | "non-persistent", _, _] | ["namespaces", _, _, "topics"] => method == Method::GET,
+        ["persistent", _, _, _, "subscription", _, "analyzeBacklog"] => method == Method::POST,
+        _ => false,
+    }
 }
 
 fn refusal(admin: &Admin, path: &str) -> ApiError {
@@ -61,6 +64,9 @@ fn refusal(admin: &Admin, path: &str) -> ApiError {
              lead them around it",
             admin.pulsar.port()
         );
+    }
+    if path.starts_with("/admin/") {
+        reason += "; gateway.pulsar-admin-relay = true serves Pulsar's admin API here";
     }
     ApiError::unsupported(reason)
 }

@@ -9,17 +9,16 @@ use axum::http::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use weir_broker::PolicyScope;
-use weir_filter::{Binding, BindingError, Bindings, FilterRef, OnFailure, Origin, Target};
-use weir_model::AuditRecord;
+use weir_filter::{Binding, BindingError, Bindings, Change, FilterRef, OnFailure, Origin, Target};
 use weir_types::{ClassName, NamespaceName, TopicName};
 
+use super::bindings;
 use super::embedded::Embedded;
 use super::errors::ApiResult;
 use super::extractors::{NoBody, QueryParams, RequestBody, from_json};
 use super::lookup::{info, require_namespace};
 use super::policies::OptionalJson;
 use super::route_builder::{Api, get};
-use super::{audit, bindings};
 
 const BODY: &str = "{\"entryFilterNames\": \"class,class\"}";
 
@@ -130,9 +129,8 @@ async fn set(
         &Binding { target: target.clone(), subscription, filters, on_failure, all_consumers: false, origin },
     )
     .await?;
-    let record = AuditRecord { sha256: audit::digest(&body), ..bindings::record((&target, None), &classes) };
-    bindings::put_binding(&admin, replacement(&admin.bindings, target, &names)?).await?;
-    admin.access.audit("binding.set", record).await;
+    let change = Change::set(replacement(&admin.bindings, target, &names)?);
+    bindings::commit(&admin.access, vec![change], Some(&body)).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -142,10 +140,7 @@ async fn remove(
     _: QueryParams<RoutingParams>,
     _: NoBody,
 ) -> ApiResult<StatusCode> {
-    let target = target(&admin, &scope)?;
-    if admin.choices.remove_binding(target.clone(), None).await? {
-        admin.access.audit("binding.remove", bindings::record((&target, None), &[])).await;
-    }
+    bindings::commit(&admin.access, vec![Change::remove(target(&admin, &scope)?, None)], None).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

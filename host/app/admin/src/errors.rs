@@ -53,6 +53,10 @@ impl ApiError {
         Self::new(StatusCode::METHOD_NOT_ALLOWED, reason)
     }
 
+    pub(super) fn invalid(reason: impl Into<String>) -> Self {
+        Self::new(StatusCode::UNPROCESSABLE_ENTITY, reason)
+    }
+
     pub(super) fn internal(reason: impl Display) -> Self {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, reason.to_string())
     }
@@ -191,6 +195,7 @@ impl From<BindingError> for ApiError {
         let status = match &error {
             BindingError::Conflict { .. } | BindingError::DefinedInFile { .. } => StatusCode::CONFLICT,
             BindingError::Filter(_) | BindingError::TooManyBindings => StatusCode::UNPROCESSABLE_ENTITY,
+            BindingError::Changed { .. } => StatusCode::PRECONDITION_FAILED,
             BindingError::Store(_) => StatusCode::INTERNAL_SERVER_ERROR,
             _ => StatusCode::BAD_REQUEST,
         };

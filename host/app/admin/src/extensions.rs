@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use tracing::warn;
 use weir_model::{AuditRecord, Extension, ExtensionStatus, MissingClass, Registered, RolledBack};
-use weir_registry::{ExtensionInfo, Registry, RejectedFile};
+use weir_registry::{ExtensionInfo, Registry, RejectedFile, Upload};
 use weir_types::{ClassName, Scope};
 
 use super::access::Access;
@@ -197,13 +197,14 @@ async fn register_declared(
     headers: HeaderMap,
     body: Body,
 ) -> ApiResult<(StatusCode, Json<Registered>)> {
-    if let Some(tenant) = &params.tenant
-        && ClassName::new(&format!("C@{tenant}")).is_err()
-    {
-        return Err(ApiError::bad_request(format!("{tenant:?} is not a valid tenant name")));
-    }
+    params.tenant.as_deref().map_or(Ok(()), check_tenant_name)?;
     access.require_owner(params.tenant.as_deref()).await?;
     register_as(None, &access, params, &headers, body).await
+}
+
+pub(super) fn check_tenant_name(tenant: &str) -> ApiResult<()> {
+    let class = ClassName::new(&format!("C@{tenant}"));
+    class.map(drop).map_err(|_reason| ApiError::bad_request(format!("{tenant:?} is not a valid tenant name")))
 }
 
 async fn register_as(
@@ -220,7 +221,7 @@ async fn register_as(
     }
     access.admit_upload()?;
     let Access { admin, peer, .. } = access;
-    let from = format!("{} from {peer}", if class.is_some() { "PUT" } else { "POST" });
+    let from = format!("an upload from {peer}");
     let (upload, _permit) = read_upload(admin, force, from, headers, body).await?;
     let class = match class {
         Some(class) => class,
@@ -230,8 +231,23 @@ async fn register_as(
             class.await?.inspect_err(|error| warn!(%peer, %error, "upload rejected"))?
         }
     };
+    let registered = activate(access, class, upload, shadow).await?;
+    let status = match registered.unchanged || registered.replaced {
+        true => StatusCode::OK,
+        false => StatusCode::CREATED,
+    };
+    Ok((status, Json(registered)))
+}
+
+/// Registers an upload as the active version or as the candidate.
+pub(super) async fn activate(
+    access: &Access,
+    class: ClassName,
+    upload: Upload,
+    shadow: bool,
+) -> ApiResult<Registered> {
     let (record, source) = (audit::of_class(&class), upload.into_source(class));
-    let registered = blocking(admin, move |extensions| match shadow {
+    let registered = blocking(&access.admin, move |extensions| match shadow {
         false => extensions.register(source),
         true => extensions.put_candidate(source),
     });
@@ -241,11 +257,7 @@ async fn register_as(
         let action = if shadow { "candidate.register" } else { "extension.register" };
         access.audit(action, AuditRecord { sha256: Some(registered.sha256.clone()), detail, ..record }).await;
     }
-    let status = match registered.unchanged || registered.replaced {
-        true => StatusCode::OK,
-        false => StatusCode::CREATED,
-    };
-    Ok((status, Json(registered)))
+    Ok(registered)
 }
 
 /// Rolls back to the previous version. Returns 409 if none is retained. `?force=true` rolls back even if that
@@ -257,7 +269,7 @@ async fn rollback(
     access: Access,
     _: NoBody,
 ) -> ApiResult<Json<RolledBack>> {
-    let (requester, record) = (format!("POST from {}", access.peer), audit::of_class(&class));
+    let (requester, record) = (format!("a request from {}", access.peer), audit::of_class(&class));
     let rolled_back =
         blocking(&admin, move |extensions| extensions.rollback(&class, &requester, force)).await??;
     let (sha256, detail) =
@@ -280,23 +292,30 @@ async fn remove(
             "shadow and scope are mutually exclusive: a RocketMQ group cannot have a candidate",
         ));
     }
-    if scope.is_some() {
-        access.require_owner(None).await?;
+    let record = audit::of_class(&class);
+    match scope {
+        Some(group) => {
+            access.require_owner(None).await?;
+            let detail = Some(format!("of {group}"));
+            blocking(&admin, move |extensions| extensions.remove_from_group(&Scope::Group(group), &class))
+                .await??;
+            access.audit("extension.remove", AuditRecord { detail, ..record }).await;
+        }
+        None if shadow => {
+            blocking(&admin, move |extensions| extensions.remove_candidate(&class)).await??;
+            access.audit("candidate.remove", record).await;
+        }
+        None => remove_installed(&access, class, force).await?,
     }
-    let active = admin.extensions.info(&class).filter(|_| !shadow && scope.is_none());
-    let record = AuditRecord {
-        sha256: active.map(|info| info.summary.sha256),
-        detail: scope.as_ref().map(|group| format!("of {group}")),
-        ..audit::of_class(&class)
-    };
-    let removed = blocking(&admin, move |extensions| match scope {
-        Some(group) => extensions.remove_from_group(&Scope::Group(group), &class),
-        None if shadow => extensions.remove_candidate(&class),
-        None => extensions.remove(&class, force),
-    });
-    removed.await??;
-    access.audit(if shadow { "candidate.remove" } else { "extension.remove" }, record).await;
     Ok(StatusCode::NO_CONTENT)
+}
+
+pub(super) async fn remove_installed(access: &Access, class: ClassName, force: bool) -> ApiResult<()> {
+    let sha256 = access.admin.extensions.info(&class).map(|info| info.summary.sha256);
+    let record = AuditRecord { sha256, ..audit::of_class(&class) };
+    blocking(&access.admin, move |extensions| extensions.remove(&class, force)).await??;
+    access.audit("extension.remove", record).await;
+    Ok(())
 }
 
 async fn config(admin: Shared, class: ClassName) -> ApiResult<Json<Value>> {
@@ -313,18 +332,30 @@ async fn set_config(
     class: ClassName,
     RequestBody(body): RequestBody,
 ) -> ApiResult<StatusCode> {
-    let config: Value = from_json(&body, "a JSON configuration")?;
-    let record = AuditRecord { sha256: audit::digest(&body), ..audit::of_class(&class) };
-    blocking(&access.admin, move |extensions| extensions.set_config(&class, config)).await??;
-    access.audit("config.set", record).await;
+    configure(&access, class, Some(from_json(&body, "a JSON configuration")?), Some(&body)).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn clear_config(admin: Shared, access: Access, class: ClassName, _: NoBody) -> ApiResult<StatusCode> {
-    let record = audit::of_class(&class);
-    blocking(&admin, move |extensions| extensions.clear_config(&class)).await??;
-    access.audit("config.remove", record).await;
-    Ok(StatusCode::NO_CONTENT)
+async fn clear_config(access: Access, class: ClassName, _: NoBody) -> ApiResult<StatusCode> {
+    configure(&access, class, None, None).await.map(|()| StatusCode::NO_CONTENT)
+}
+
+/// Sets or removes the configuration of a class. `request` is the body that asked for it, if there is one.
+pub(super) async fn configure(
+    access: &Access,
+    class: ClassName,
+    config: Option<Value>,
+    request: Option<&[u8]>,
+) -> ApiResult<()> {
+    let record = AuditRecord { sha256: request.and_then(audit::digest), ..audit::of_class(&class) };
+    let action = if config.is_some() { "config.set" } else { "config.remove" };
+    let change = move |extensions: &Registry| match config {
+        Some(config) => extensions.set_config(&class, config),
+        None => extensions.clear_config(&class),
+    };
+    blocking(&access.admin, change).await??;
+    access.audit(action, record).await;
+    Ok(())
 }
 
 /// Runs a registry operation that compiles, loads or accesses the disk on a blocking thread.

@@ -82,7 +82,7 @@ async fn forget(
 /// Returns whether a request that is not a mere read changes the shared state.
 fn changes_shared_state(route: &str) -> bool {
     match route.strip_prefix("/weir/v1/") {
-        Some("bindings" | "listing/lister") => true,
+        Some("bindings" | "bindings/rollback" | "listing/lister" | "manifest/apply") => true,
         Some(route) => route.starts_with("extensions") && !route.ends_with("/replay"),
         None => route.ends_with("/entryFilters"),
     }

@@ -26,10 +26,12 @@ mod extensions;
 mod extractors;
 mod gateway;
 mod grants;
+mod history;
 mod listener;
 mod lister;
 mod logs;
 mod lookup;
+mod manifest;
 mod message_diagnosis;
 mod message_search;
 mod messages;
@@ -48,6 +50,7 @@ mod properties;
 mod quarantine;
 mod query_validation;
 mod recent;
+mod relay;
 mod replay;
 mod responses;
 mod retention;
@@ -142,6 +145,8 @@ pub struct OffloadLocation {
 pub struct Admin {
     /// The embedded broker, or the gateway that serves Pulsar clients in its place.
     pub backend: PulsarBackend,
+    /// The gateway, if it relays Pulsar's admin API.
+    pub admin_relay: Option<Arc<weir_pulsar_gateway::Gateway>>,
     /// The store in the data directory, whose health is reported.
     pub records: Records,
     /// The filter worker threads.
@@ -182,11 +187,19 @@ pub struct Admin {
     pub stop: CancellationToken,
     /// Readiness flag. Set once all listeners are serving, cleared when shutdown begins.
     pub ready: AtomicBool,
+    /// Whether the last reload of the configuration file was refused.
+    pub reload_failing: Arc<AtomicBool>,
 }
 
 impl Admin {
     fn backend(&self) -> &dyn Backend {
         &*self.backend.0
+    }
+
+    /// Applies what other instances have just changed.
+    async fn refresh(&self) -> errors::ApiResult<()> {
+        let Some(state) = self.shared_state.clone() else { return Ok(()) };
+        extensions::blocking(self, move |_| state.refresh()).await?.map_err(ApiError::internal)
     }
 }
 
@@ -291,6 +304,8 @@ fn extension_routes() -> Api {
         .merge(logs::routes())
         .merge(bindings::routes())
         .merge(binding_preview::routes())
+        .merge(history::routes())
+        .merge(manifest::routes())
         .merge(lister::routes())
         .merge(quarantine::routes())
         .merge(message_diagnosis::routes())

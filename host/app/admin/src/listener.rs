@@ -76,15 +76,17 @@ impl LimitedListener {
 
 /// Waits for a permit and a connection, and returns the connection's handshake.
 async fn accept_any(
-    listeners: &[Listener],
+    listeners: &mut [Listener],
     permits: &Arc<Semaphore>,
 ) -> impl Future<Output = Option<(Socket, Peer, OwnedSemaphorePermit)>> + use<> {
     let permit = Arc::clone(permits).acquire_owned().await.expect("the semaphore is never closed");
     let (tcp, address, listener) = loop {
-        let accepts: Vec<_> = listeners.iter().map(|listener| Box::pin(listener.tcp.accept())).collect();
-        match select_all(accepts).await {
-            (Ok((tcp, address)), index, _) => break (tcp, address, &listeners[index]),
-            (Err(error), ..) => warn!(%error, "cannot accept an admin connection"),
+        let accepts: Vec<_> = listeners.iter_mut().map(|listener| Box::pin(listener.accept())).collect();
+        let (accepted, index, others) = select_all(accepts).await;
+        drop(others);
+        match accepted {
+            Ok((tcp, address)) => break (tcp, address, &listeners[index]),
+            Err(error) => warn!(%error, "cannot accept an admin connection"),
         }
         tokio::time::sleep(ACCEPT_PAUSE).await;
     };
@@ -111,7 +113,7 @@ impl axum::serve::Listener for LimitedListener {
                 Some(ended) = self.handshakes.join_next() => if let Ok(Some(established)) = ended {
                     break established;
                 },
-                handshake = accept_any(&self.listeners, &self.permits) => drop(self.handshakes.spawn(handshake)),
+                handshake = accept_any(&mut self.listeners, &self.permits) => drop(self.handshakes.spawn(handshake)),
             }
         };
         let socket = EvictingSocket::new(socket, Arc::clone(&self.blocks_others));

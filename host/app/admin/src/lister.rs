@@ -50,26 +50,32 @@ async fn show(admin: Shared) -> Json<ActiveLister> {
 async fn choose(access: Access, RequestBody(body): RequestBody) -> ApiResult<Json<ActiveLister>> {
     let chosen: ChosenLister = from_json(&body, BODY)?;
     check_use(&chosen.class, None)?;
-    let record = AuditRecord { sha256: audit::digest(&body), ..audit::of_class(&chosen.class) };
-    switch(&access.admin, Some(chosen)).await?;
-    access.audit("lister.use", record).await;
+    switch(&access, Some(chosen), Some(&body)).await?;
     Ok(show(access.admin).await)
 }
 
 async fn reset(access: Access, _: NoBody) -> ApiResult<Json<ActiveLister>> {
-    switch(&access.admin, None).await?;
-    access.audit("lister.reset", audit::of_class(&access.admin.listing.config().class)).await;
+    switch(&access, None, None).await?;
     Ok(show(access.admin).await)
 }
 
-/// Validates, stores and activates a lister. `None` is the configured one.
-async fn switch(admin: &Shared, chosen: Option<ChosenLister>) -> ApiResult<()> {
-    let (shared, lister) = (admin.clone(), chosen.clone());
+/// Validates, stores and activates a lister. `None` is the configured one. `request` is the body that asked for it.
+pub(super) async fn switch(
+    access: &Access,
+    chosen: Option<ChosenLister>,
+    request: Option<&[u8]>,
+) -> ApiResult<()> {
+    let (admin, shared, lister) = (&access.admin, access.admin.clone(), chosen.clone());
+    let (action, class) = chosen
+        .as_ref()
+        .map_or(("lister.reset", &admin.listing.config().class), |it| ("lister.use", &it.class));
+    let record = AuditRecord { sha256: request.and_then(audit::digest), ..audit::of_class(class) };
     blocking(admin, move |_| validate_and_share(&shared, lister.as_ref())).await??;
-    match admin.shared_state {
-        Some(_) => Ok(()),
-        None => admin.choices.set_lister(Arc::clone(&admin.listing), chosen).await,
+    if admin.shared_state.is_none() {
+        admin.choices.set_lister(Arc::clone(&admin.listing), chosen).await?;
     }
+    access.audit(action, record).await;
+    Ok(())
 }
 
 /// Validates a lister, and writes it to the shared state if there is one. Blocks.

@@ -7,6 +7,7 @@ use weir_inspect::{Decision, Diagnosis, Reevaluation};
 use weir_model::{ExplainedDiagnosis, Explanation, FilterVerdict, MessageDiagnosis};
 use weir_rocketmq::server::is_message_id as is_rocketmq_id;
 use weir_types::TopicName;
+use weir_types::access::Permission;
 
 use super::access::Access;
 use super::errors::{ApiError, ApiResult};
@@ -42,7 +43,9 @@ async fn diagnose(
 ) -> ApiResult<Json<ExplainedDiagnosis>> {
     let (diagnosis, mut explanations) = find(&admin, &access, &params, params.again).await?;
     // An explanation quotes the message and the expression, so it needs the rights for both.
-    if !access.sees_configs {
+    if !access.sees_configs
+        || !access.has(&Permission::TenantAdmin(params.topic.namespace().tenant().to_owned())).await?
+    {
         explanations.clear();
     } else if !params.again && diagnosis.stored && diagnosis.filters.iter().any(|class| class == "weir.Cel") {
         // The diagnosis is useful without them. With `again`, a failure is reported.

@@ -58,10 +58,14 @@ pub(super) async fn scrape(admin: Shared, headers: HeaderMap) -> ApiResult<Respo
         let build_info = Info::new([("version", env!("CARGO_PKG_VERSION"))]);
         registry.register("weir_build", "Build information", build_info);
         admin.metrics.register(&mut registry);
+        admin.authenticator.register_metrics(&mut registry);
         broker(&admin, &mut registry);
         filters::register(&admin, &mut registry);
         let help = "1 while the readiness check passes, 0 otherwise";
         registry.register("weir_ready", help, gauge(matches!(unready, Ok(None)).into()));
+        let help = "1 while the last reload of the configuration file has been refused, 0 otherwise";
+        let is_failing = admin.reload_failing.load(std::sync::atomic::Ordering::Relaxed);
+        registry.register("weir_config_reload_failing", help, gauge(is_failing.into()));
         let age = pulsar.as_ref().map(|usage| usage.age).max(rocketmq.as_ref().map(|usage| usage.age));
         let help = "Age of the measurement of backlog, lag, topic rates and storage size";
         registry.register("weir_measurement_age_seconds", help, gauge(age.unwrap_or_default().as_secs()));

@@ -21,6 +21,8 @@ pub(super) enum Need {
     ClassOwner,
     /// Admin of the tenant of the query parameter `topic`. Superuser without one.
     TopicOwner,
+    /// `consume` on the query parameters `topic` and `subscription`.
+    Subscriber,
     List,
     Lookup,
     Produce,
@@ -29,8 +31,8 @@ pub(super) enum Need {
 }
 
 use Need::{
-    ClassOwner, Consume, List, Lookup, Metrics, Nothing, OwnTenants, Produce, Role, Superuser, TenantAdmin,
-    TopicOwner,
+    ClassOwner, Consume, List, Lookup, Metrics, Nothing, OwnTenants, Produce, Role, Subscriber, Superuser,
+    TenantAdmin, TopicOwner,
 };
 
 /// Methods separated by spaces, a path below the group's prefix, and what they need.
@@ -49,6 +51,7 @@ const TABLE: &[(&[&str], &[Row])] = &[
 
 const WEIR: &[Row] = &[
     ("GET", "/ready", Nothing),
+    ("GET POST", "/sign-in", Nothing),
     ("GET", "/session", Role),
     ("GET", "/tenants", OwnTenants),
     ("GET", "/overview", OwnTenants),
@@ -57,6 +60,7 @@ const WEIR: &[Row] = &[
     ("PUT DELETE", "/extensions/{class}", ClassOwner),
     ("GET PUT DELETE", "/extensions/{class}/config", ClassOwner),
     ("GET", "/extensions/{class}/schema", OwnTenants),
+    ("GET", "/extensions/{class}/artifact", ClassOwner),
     ("GET", "/extensions/{class}/diff", ClassOwner),
     ("GET", "/extensions/{class}/logs", ClassOwner),
     ("POST", "/extensions/{class}/promote", ClassOwner),
@@ -64,15 +68,20 @@ const WEIR: &[Row] = &[
     ("POST", "/extensions/{class}/rollback", ClassOwner),
     ("GET", "/refused", OwnTenants),
     ("GET", "/missing", OwnTenants),
-    ("GET PUT DELETE", "/bindings", OwnTenants),
+    ("GET PUT POST DELETE", "/bindings", OwnTenants),
+    ("GET", "/bindings/history", OwnTenants),
+    ("POST", "/bindings/rollback", OwnTenants),
     ("POST", "/bindings/check", OwnTenants),
     ("POST", "/bindings/preview", OwnTenants),
+    ("GET", "/manifest", OwnTenants),
+    ("POST", "/manifest/diff", OwnTenants),
+    ("POST", "/manifest/apply", OwnTenants),
     ("GET", "/listing/lister", Role),
     ("PUT DELETE", "/listing/lister", Superuser),
     ("GET", "/listing/preview/{tenant}/{namespace}", TenantAdmin),
     ("GET", "/audit", OwnTenants),
     ("GET", "/filter/trace", TopicOwner),
-    ("GET", "/message/why", TopicOwner),
+    ("GET", "/message/why", Subscriber),
     ("GET", "/messages", TopicOwner),
     ("GET DELETE", "/subscriptions", TopicOwner),
     ("POST", "/subscriptions/rewind", TopicOwner),
@@ -188,6 +197,21 @@ const SCHEMA: &[Row] = &[
     ("POST", "/version", Lookup),
 ];
 
+/// weir's routes whose responses are about the content of messages.
+const CONTENT: &[&str] = &[
+    "/messages",
+    "/message/why",
+    "/quarantine/message",
+    "/filter/trace",
+    "/extensions/{class}/diff",
+    "/extensions/{class}/logs",
+];
+
+/// Returns whether a role in `auth.read-only-roles` reads a route as a superuser does.
+pub(super) fn is_for_read_only_roles(route: &str) -> bool {
+    route.strip_prefix("/weir/v1").is_some_and(|rest| !CONTENT.contains(&rest))
+}
+
 /// Returns what a method needs on a path template, or `None` if the table has no such row.
 pub(super) fn need(method: &Method, route: &str) -> Option<Need> {
     let method = if method == Method::HEAD { "GET" } else { method.as_str() };
@@ -239,6 +263,7 @@ mod tests {
             TenantAdmin => "Tenant admin",
             ClassOwner => "Admin of the class's tenant; superuser for an installed class",
             TopicOwner => "Admin of the tenant of `topic`; superuser for RocketMQ or without `topic`",
+            Subscriber => "`consume` on `topic`, with the rules of `subscription`; superuser for RocketMQ",
             List => "`produce` or `consume` on the namespace",
             Lookup => "`produce` or `consume`",
             Produce => "`produce`",
@@ -253,6 +278,8 @@ mod tests {
             its namespace. With a subscription in the path, that subscription's rules apply too. [Security](../security.md)\n\
             has the rest of the model. The console's static files need no credentials.\n"
             .to_owned();
+        let content = CONTENT.join("`, `");
+        write!(page, "\nA role in `auth.read-only-roles` may use only GET. It reads `/weir/v1` as a superuser does, except for these\nroutes: `{content}`.\n").unwrap();
         for (prefixes, rows) in TABLE {
             let prefix = prefixes[0].replace("/persistent", "/[non-]persistent");
             let title = if prefix.is_empty() { "/" } else { &prefix };

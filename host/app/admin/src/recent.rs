@@ -145,9 +145,7 @@ impl Scan {
         admin: &Shared,
         mut select: impl FnMut(&mut Worker, &ReplayBatch) -> Result<Vec<Item<T>>, BrokerError> + Send + 'static,
     ) -> ApiResult<Recent<T>> {
-        if !(1..=MAX_COUNT).contains(&self.count) {
-            return Err(ApiError::bad_request(format!("count is {}, expected 1 to {MAX_COUNT}", self.count)));
-        }
+        check_count(self.count)?;
         if let Some(topic) = self.topics.iter().find(|topic| topic.domain() != Domain::Persistent) {
             return Err(ApiError::conflict(format!("{topic} is non-persistent and stores no messages")));
         }
@@ -231,6 +229,11 @@ impl Scan {
             (0..).take(view.len()).map(time).collect()
         })
     }
+}
+
+pub(super) fn check_count(count: usize) -> ApiResult<usize> {
+    let valid = Some(count).filter(|count| (1..=MAX_COUNT).contains(count));
+    valid.ok_or_else(|| ApiError::bad_request(format!("count is {count}, expected 1 to {MAX_COUNT}")))
 }
 
 /// Returns the result of `read` for a view of a batch.

@@ -170,7 +170,7 @@ async fn candidate(
     headers: &HeaderMap,
     body: Body,
 ) -> ApiResult<Arc<Candidate>> {
-    let from = format!("POST from {peer}");
+    let from = format!("an upload from {peer}");
     let (upload, _permit) = read_upload(admin, false, from, headers, body).await?;
     if upload.bytes.is_empty() {
         let none = || {

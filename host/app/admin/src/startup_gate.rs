@@ -16,7 +16,7 @@ use weir_net::eviction::BlocksOthers;
 use weir_net::memory::Pool;
 
 use super::errors::ApiError;
-use super::{Shared, auth, console, paths, status};
+use super::{Shared, auth, console, paths, relay, status};
 
 /// Time that a request waits for startup to finish before it is rejected. Startup usually takes less.
 const STARTUP_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -63,7 +63,7 @@ impl StartupGate {
 }
 
 /// Routes a request, first waiting for startup to finish if necessary.
-pub(super) async fn handle(State(start): State<Arc<StartupGate>>, mut request: Request) -> Response {
+pub(super) async fn handle(State(start): State<Arc<StartupGate>>, request: Request) -> Response {
     if let Some(file) = console::files::serve(&request) {
         return file;
     }
@@ -81,6 +81,11 @@ pub(super) async fn handle(State(start): State<Arc<StartupGate>>, mut request: R
     };
     let Some((mut router, admin)) = routes else {
         return ApiError::new(StatusCode::SERVICE_UNAVAILABLE, start.reason()).into_response();
+    };
+    let mut request = match relay::handle(&admin, request).await {
+        Ok(relay::Outcome::Own(request)) => request,
+        Ok(relay::Outcome::Answered(response)) => return response,
+        Err(error) => return error.into_response(),
     };
     // Normalization can load a topic, so it comes after authentication.
     let prepared = async {

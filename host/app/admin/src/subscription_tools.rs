@@ -7,6 +7,7 @@ use axum::http::StatusCode;
 use futures_util::{StreamExt as _, stream};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use weir_broker::BrokerError;
 use weir_filter::consumer_filter::{Allowed, PROPERTY};
 use weir_inspect::Start;
@@ -25,6 +26,9 @@ use super::{Admin, audit};
 
 /// Number of partitions that one request works on at a time.
 const CONCURRENT_PARTITIONS: usize = 8;
+
+/// Maximum number of consumers that are listed for one subscription.
+const MAX_LISTED_CONSUMERS: usize = 1000;
 
 pub(super) fn routes() -> Api {
     let methods = get(list, "List the subscriptions of a topic, with their backlogs and filters")
@@ -64,6 +68,35 @@ struct SubscriptionRow {
     /// Messages in quarantine. Null on a gateway.
     quarantined: Option<u64>,
     chain: Option<ChainView>,
+    /// The first consumers.
+    connected: Vec<Connected>,
+}
+
+/// A consumer of one partition.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+struct Connected {
+    name: String,
+    /// Behind a gateway, the address that the broker sees.
+    address: String,
+    client_version: String,
+    connected_since: String,
+    unacknowledged: u64,
+    partition: Option<u32>,
+}
+
+impl Connected {
+    fn from_stats(stats: &Value, topic: &TopicName) -> Self {
+        let text = |key: &str| stats[key].as_str().unwrap_or_default().to_owned();
+        Self {
+            name: text("consumerName"),
+            address: text("address").trim_start_matches('/').to_owned(),
+            client_version: text("clientVersion"),
+            connected_since: text("connectedSince"),
+            unacknowledged: stats["unackedMessages"].as_u64().unwrap_or(0),
+            partition: topic.partition(),
+        }
+    }
 }
 
 async fn list(
@@ -86,15 +119,22 @@ async fn list(
 async fn summaries(admin: &Admin, partitions: &[TopicName]) -> ApiResult<BTreeMap<String, SubscriptionRow>> {
     let mut all = BTreeMap::<String, SubscriptionRow>::new();
     let requests: Vec<_> = partitions.iter().map(|partition| admin.backend().stats(partition)).collect();
-    let mut responses = stream::iter(requests).buffered(CONCURRENT_PARTITIONS);
-    while let Some(response) = responses.next().await {
+    let mut responses = stream::iter(requests).buffered(CONCURRENT_PARTITIONS).enumerate();
+    while let Some((index, response)) = responses.next().await {
         let stats = match response {
             // Pulsar may create a partition only when it is first used.
             Err(BrokerError::TopicNotFound(_)) if partitions.len() > 1 => continue,
             stats => stats?,
         };
         for (name, stats) in stats["subscriptions"].as_object().into_iter().flatten() {
-            let SubscriptionRow { summary, quarantined, .. } = all.entry(name.clone()).or_default();
+            let SubscriptionRow { summary, quarantined, connected, .. } =
+                all.entry(name.clone()).or_default();
+            let consumers = stats["consumers"]
+                .as_array()
+                .into_iter()
+                .flatten()
+                .take(MAX_LISTED_CONSUMERS - connected.len());
+            connected.extend(consumers.map(|consumer| Connected::from_stats(consumer, &partitions[index])));
             *quarantined = stats["quarantinedMsgNow"].as_u64().map(|count| count + quarantined.unwrap_or(0));
             summary.name.clone_from(name);
             summary.backlog += stats["msgBacklog"].as_u64().unwrap_or(0);
@@ -118,6 +158,11 @@ async fn summaries(admin: &Admin, partitions: &[TopicName]) -> ApiResult<BTreeMa
         }
     }
     Ok(all)
+}
+
+/// Returns the names of the subscriptions on any of the partitions.
+pub(super) async fn names(admin: &Admin, partitions: &[TopicName]) -> ApiResult<Vec<String>> {
+    Ok(summaries(admin, partitions).await?.into_keys().collect())
 }
 
 async fn find(admin: &Admin, partitions: &[TopicName], name: &str) -> ApiResult<SubscriptionSummary> {

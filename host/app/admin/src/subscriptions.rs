@@ -6,15 +6,19 @@ use axum::Json;
 use axum::http::StatusCode;
 use schemars::JsonSchema;
 use serde::Deserialize;
-use weir_broker::{BacklogAnalysis, BrokerError, SubscriptionStart};
+use weir_broker::{BrokerError, SubscriptionStart};
+use weir_filter::consumer_filter::{PROPERTY, text_in};
+use weir_inspect::BacklogAnalysis;
 use weir_types::{MessagePosition, Position, SeekTo, TopicName};
 
+use super::access::Access;
 use super::embedded::Embedded;
 use super::errors::ApiResult;
 use super::extractors::{ForceParams, PathNames, QueryParams, RequestBody, from_json};
 use super::lookup::{combine_results, topics};
 use super::messages::MessageIdRequest;
 use super::route_builder::{Api, get, post, put};
+use super::{Shared, audit};
 
 pub(super) fn routes() -> Api {
     let one = put(create, "Create a subscription")
@@ -70,6 +74,9 @@ async fn create(
             topic.seek(&path.subscription, to).await?;
         }
         results.push(created);
+    }
+    if let Some(filter) = properties.get(PROPERTY).filter(|_| results.iter().any(Result::is_ok)) {
+        audit_filter(&admin.access, &name, &path.subscription, Some(filter)).await;
     }
     combine_results(results, |error| matches!(error, BrokerError::AlreadyExists(_)))
 }
@@ -128,10 +135,26 @@ async fn set_properties(
 ) -> ApiResult<StatusCode> {
     let properties: BTreeMap<String, String> =
         from_json(&body, "a map of properties such as {\"region\": \"west\"}")?;
+    let (filter, mut is_audited) = (properties.get(PROPERTY).map(String::as_str), false);
     for topic in topics(&admin.broker, &name, false).await? {
+        let is_changed = text_in(&*topic.subscription_properties(&path.subscription)?) != filter;
         topic.set_subscription_properties(&path.subscription, properties.clone()).await?;
+        if is_changed && !std::mem::replace(&mut is_audited, true) {
+            audit_filter(&admin.access, &name, &path.subscription, filter).await;
+        }
     }
     Ok(StatusCode::NO_CONTENT)
+}
+
+/// Records the `weir.filter` that is now stored on a subscription, because it acts like a binding.
+pub(super) async fn audit_filter(
+    access: &Access,
+    topic: &TopicName,
+    subscription: &str,
+    filter: Option<&str>,
+) {
+    let detail = format!("subscription {subscription:?}, {}", filter.unwrap_or("no filter"));
+    access.audit("subscription.filter", audit::of_topic(topic, detail)).await;
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -144,7 +167,7 @@ struct StartPosition {
 /// Reports how the subscription's filters would treat its backlog. The optional body is the start position,
 /// as Pulsar's `ResetCursorData`.
 async fn analyze(
-    admin: Embedded,
+    admin: Shared,
     name: TopicName,
     path: PathNames,
     RequestBody(body): RequestBody,
@@ -158,5 +181,5 @@ async fn analyze(
             number(ledger_id).map(|ledger| Position { ledger, entry: number(entry_id).unwrap_or(0) })
         }
     };
-    Ok(Json(admin.broker.topic(&name, false).await?.analyze_backlog(&path.subscription, from).await?))
+    Ok(Json(admin.backend().analyze_backlog(&name, &path.subscription, from).await?))
 }

@@ -68,7 +68,14 @@ pub(super) fn list_note(extension: &Extension) -> Option<String> {
 
 pub(super) async fn promote(global: &GlobalOptions, class: &str, force: bool) -> anyhow::Result<()> {
     let admin = global.admin()?;
+    // If this fails, so does the promotion, or there is nothing to warn about.
+    let state = admin.candidate_diff(class).await.map(|diff| diff.state).unwrap_or_default();
     let registered = admin.promote_candidate(class, force).await?;
+    if let Some(reason) = state.strip_prefix("stopped: ") {
+        output::note(&format!(
+            "warning: shadow mode had stopped it, because {reason}; weir extension rollback {class} undoes the promotion"
+        ));
+    }
     if global.output == Format::Json {
         return output::json(&registered);
     }

@@ -60,15 +60,18 @@ impl ConfigArgs {
     /// Merges the file, the environment, `settings` and `--set`, in increasing order of precedence. Also
     /// returns where each key was set.
     pub(super) fn load(&self, settings: Vec<String>) -> anyhow::Result<(config::Config, KeyOrigins)> {
-        let sources = Sources {
+        Ok(config::read(&self.sources(settings))?.into_result()?)
+    }
+
+    pub(super) fn sources(&self, settings: Vec<String>) -> Sources {
+        Sources {
             file: self.config.clone().or_else(|| env_var("WEIR_CONFIG").map(PathBuf::from)),
             // A name that is not UTF-8 cannot be one of weir's variables.
             environment: std::env::vars_os()
                 .filter_map(|(name, value)| Some((name.into_string().ok()?, value)))
                 .collect(),
             settings: settings.into_iter().chain(self.set.iter().cloned()).collect(),
-        };
-        Ok(config::read(&sources)?.into_result()?)
+        }
     }
 }
 

@@ -83,7 +83,7 @@ async fn run_until_signal(config: Config, origins: KeyOrigins, format: Format) -
         _ = interrupt.recv() => Ok(()),
         _ = terminate.recv() => Ok(()),
         _ = hangup.recv() => Ok(()),
-        result = serve::run(config, origins, |ready| drop(report.send(ready))) => result,
+        result = serve::run(config, origins, Sources::default(), |ready| drop(report.send(ready))) => result,
         Err(error) = async { start(ready.await?, format).await } => Err(error.context("cannot set up the demo")),
     }
 }

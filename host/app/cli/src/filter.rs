@@ -1,11 +1,14 @@
 //! `weir filter`: commands that manage bindings and trace filter decisions.
 
+mod history;
+
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::json;
 use weir_client::admin::model::{
-    Binding, BindingDetails, BindingPreview, Extension, Filter as FilterSpec, PreviewFailure, VerdictCounts,
+    Binding, BindingChange, BindingDetails, BindingPreview, Extension, Filter as FilterSpec, PreviewFailure,
+    VerdictCounts,
 };
 use weir_text::{nearest, needs_escape};
 
@@ -29,6 +32,20 @@ pub(super) enum Filter {
     /// List all bindings.
     #[command(after_help = "Example:\n  weir filter list")]
     List,
+    /// List the changes of a binding, oldest first.
+    #[command(after_help = "Example:\n  weir filter history --topic orders -s urgent")]
+    History(BindingSelector),
+    /// Undo the last change of a binding, and print the commands that recover the messages it rejected.
+    #[command(
+        after_help = "Examples:\n  weir filter rollback --topic orders -s urgent\n  weir filter rollback --topic orders -s urgent --to 3"
+    )]
+    Rollback {
+        #[command(flatten)]
+        which: BindingSelector,
+        /// Return to the state after this change of the history.
+        #[arg(long, value_name = "NUMBER", value_parser = arguments::number)]
+        to: Option<u64>,
+    },
     /// Stream filter decisions as they are made: topic, subscription, message, filter versions and reason.
     #[command(
         after_help = "Examples:\n  weir filter trace --topic orders -s urgent\n  weir filter trace --class demo.LateFlights --sample 1000 -o json"
@@ -123,6 +140,8 @@ impl Filter {
             Self::List => {
                 output::result(global.output, &admin.binding_details().await?, |bindings| print(bindings))
             }
+            Self::History(which) => history::list(global, &which.binding()).await,
+            Self::Rollback { which, to } => history::roll_back(global, &which.binding(), to).await,
             Self::Trace(trace) => trace.run(global).await,
             Self::Bind(bind) => bind.run(global).await,
             Self::Unbind(which) => {
@@ -196,7 +215,13 @@ impl Bind {
         }
         let mut details = BindingDetails::from(binding.clone());
         details.all_consumers = self.all_consumers;
-        admin.put_binding_details(&details).await?;
+        let change = match admin.change_binding(&details, None).await {
+            // An older server does not report the change.
+            Err(error) if error.status() == Some(http::StatusCode::METHOD_NOT_ALLOWED) => {
+                admin.put_binding_details(&details).await.map(|()| BindingChange::default())
+            }
+            result => result,
+        }?;
         let scope = match &binding.group {
             Some(group) if self.all_consumers => format!("all consumers of {group}"),
             Some(group) => format!("class filter consumers of {group}"),
@@ -207,7 +232,19 @@ impl Bind {
                 &(not_registered(filter, self.on_failure, &scope) + &suggestion(filter, &registered)),
             );
         }
-        confirm(global.output, &format!("{scope}: filtered by {}", classes.join(", then ")))?;
+        let outcome =
+            if change.outcome.is_empty() { String::new() } else { format!(" ({})", change.outcome) };
+        confirm(global.output, &format!("{scope}: filtered by {}{outcome}", classes.join(", then ")))?;
+        if let Some(before) = change.before.filter(|_| change.outcome == "replaced") {
+            confirm(
+                global.output,
+                &format!("before: {}; weir filter rollback restores that", describe_filters(&before)),
+            )?;
+        }
+        for other in &change.overrides {
+            let (scope, filters) = (describe_scope(&other.binding), describe_filters(other));
+            warn(&[format!("it overrides the binding of {scope}, which no longer applies here: {filters}")]);
+        }
         if binding.group.is_some() && !self.all_consumers {
             output::note(
                 "consumers with tags, SQL92 or a filter of their own bypass it; --all-consumers covers them",
@@ -301,12 +338,16 @@ pub(super) fn unbind_hint(binding: &Binding) -> String {
     let mut command = String::from("weir filter unbind");
     for (option, value) in selectors(binding) {
         if let Some(value) = value {
-            // A value that starts with a dash would be parsed as an option.
-            let separator = if value.starts_with('-') { '=' } else { ' ' };
-            command.push_str(&format!(" --{option}{separator}{}", shell_quote(value)));
+            command = format!("{command} {}", shell_option(option, value));
         }
     }
     command
+}
+
+fn shell_option(option: &str, value: &str) -> String {
+    // A value that starts with a dash would be parsed as an option.
+    let separator = if value.starts_with('-') { '=' } else { ' ' };
+    format!("--{option}{separator}{}", shell_quote(value))
 }
 
 /// Quotes any text as a single shell word. Control characters, which a terminal interprets and pasting loses,
@@ -343,6 +384,13 @@ fn with_config(filter: &FilterSpec) -> String {
         FilterSpec::Configured { class, config: Some(config) } => format!("{class} {config}"),
         FilterSpec::Configured { class, config: None } | FilterSpec::Class(class) => class.clone(),
     }
+}
+
+/// Describes everything about a binding but its scope.
+pub(super) fn describe_filters(BindingDetails { binding, all_consumers, .. }: &BindingDetails) -> String {
+    let filters = Vec::from_iter(binding.filters.iter().map(with_config)).join(", then ");
+    let consumers = if *all_consumers { ", all consumers" } else { "" };
+    format!("{filters} (on failure: {}{consumers})", binding.on_failure.as_deref().unwrap_or("withhold"))
 }
 
 fn print(bindings: &[BindingDetails]) {

@@ -2,7 +2,7 @@
 //!
 //! All commands except `serve`, `config` and `token` call a running weir through `weir-client`. Output is a
 //! table, or JSON with `-o json`. Errors use the same format and go to standard error. Exit codes: 0 success,
-//! 1 rejected or failed, 2 usage error.
+//! 1 rejected or failed, 2 usage error. `diff` exits with 1 for differences, and with 2 for any error.
 
 mod arguments;
 mod artifact;
@@ -20,6 +20,7 @@ mod java;
 mod key_value;
 mod listing;
 mod logging;
+mod manifest;
 mod message;
 mod message_search;
 mod offload;
@@ -111,6 +112,12 @@ enum Command {
     /// Bind filters to topics and subscriptions.
     #[command(subcommand)]
     Filter(filter::Filter),
+    /// Write the uploaded extensions, configurations, bindings and lister to a directory.
+    Export(manifest::Export),
+    /// Show what applying a directory would change. Exits with 1 if anything would, and with 2 on an error.
+    Diff(manifest::Diff),
+    /// Validate a directory, then make the server match it.
+    Apply(manifest::Apply),
     /// List, create, update and delete topics.
     #[command(subcommand)]
     Topic(topic::Topic),
@@ -190,6 +197,7 @@ pub fn main(version: &'static str) -> ExitCode {
             | Command::Manual { .. }
             | Command::Child
     );
+    let failure = if matches!(command, Command::Diff(_)) { ExitCode::from(2) } else { ExitCode::FAILURE };
     let result = match command {
         _ if is_client_command && let Some(reason) = misspelled_variable(&global) => Err(anyhow!(reason)),
         Command::Child => return weir_runtime::child_main(),
@@ -213,6 +221,12 @@ pub fn main(version: &'static str) -> ExitCode {
         Command::Audit(audit) => on_runtime(audit.run(&global)),
         Command::Extension(extension) => on_runtime(extension.run(&global)),
         Command::Filter(filter) => on_runtime(filter.run(&global)),
+        Command::Export(export) => on_runtime(export.run(&global)),
+        Command::Diff(diff) => match on_runtime(diff.run(&global)) {
+            Ok(true) => return ExitCode::FAILURE,
+            result => result.map(drop),
+        },
+        Command::Apply(apply) => on_runtime(apply.run(&global)),
         Command::Topic(topic) => on_runtime(topic.run(&global)),
         Command::Subscription(subscription) => on_runtime(subscription.run(&global)),
         Command::Listing(listing) => on_runtime(listing.run(&global)),
@@ -227,7 +241,7 @@ pub fn main(version: &'static str) -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             output::error(&error, global.output);
-            ExitCode::FAILURE
+            failure
         }
     }
 }
@@ -250,7 +264,7 @@ fn misspelled_variable(global: &GlobalOptions) -> Option<String> {
 }
 
 /// Runs a client command on a single-threaded runtime.
-fn on_runtime(command: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
+fn on_runtime<T>(command: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let result = runtime.block_on(command);
     // A thread still blocked on standard input must not keep the process alive.

@@ -281,6 +281,9 @@ fn rejection_hint(path: &str, status: u16, reason: &str) -> Option<String> {
         {
             Some(TENANT_CLASS_HINT.to_owned())
         }
+        (403, ["weir", "v1", route, ..]) if route.starts_with("manifest") && reason.ends_with("requires a superuser") => {
+            Some("a tenant's admin manages its part with --tenant TENANT".to_owned())
+        }
         (403, _) if reason.contains("is not authorized") => Some(PERMISSION_HINT.to_owned()),
         (429, _) => Some(
             "wait before trying again; the server's auth.failures-per-minute and auth.uploads-per-minute set \

@@ -34,7 +34,8 @@ impl Serve {
                 settings.push(format!("{key}={dir}"));
             }
         }
-        let (config, origins) = self.chosen.load(settings)?;
+        let sources = self.chosen.sources(settings);
+        let (config, origins) = weir_server::config::read(&sources)?.into_result()?;
         super::logging::init(&config.log)?;
         let names: Vec<String> =
             std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()).collect();
@@ -46,7 +47,8 @@ impl Serve {
             );
         }
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-        let serving = weir_server::serve::run(config, origins, |ready| super::output::write(&ready.banner));
+        let serving =
+            weir_server::serve::run(config, origins, sources, |ready| super::output::write(&ready.banner));
         let result = runtime.block_on(serving);
         // A thread blocked on the disk or in a native library must not keep the process alive.
         runtime.shutdown_background();

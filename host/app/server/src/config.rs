@@ -38,8 +38,9 @@ use weir_store::{ReadPriority, RolloverPolicy};
 use weir_types::{ClassName, TopicName};
 pub(crate) use weir_units::{ByteSize, Percentage};
 
+pub use document::{KeyLines, parse_toml};
 pub use env::{foreign as foreign_variables, misspelled_cli_variable};
-pub use load::{ConfigError, KeyOrigins, LoadedConfig, Sources, is_at_or_below, read};
+pub use load::{ConfigError, ConfigIssue, KeyOrigins, LoadedConfig, Sources, is_at_or_below, read};
 pub use object_store::ObjectStoreKeys;
 pub use payloads::read_descriptor_set;
 pub use registry::builtins;
@@ -99,6 +100,8 @@ pub struct Listen {
     pub(crate) admin_tls: String,
     /// Further host names under which browsers may reach the admin API.
     pub(crate) allowed_hosts: Vec<String>,
+    /// The load balancers whose PROXY headers are trusted.
+    pub(crate) proxy_protocol_from: Vec<String>,
     /// Address of the RocketMQ name server. Leave this and `rocketmq-broker` empty to disable RocketMQ.
     pub(crate) rocketmq_name_server: String,
     /// Address of the RocketMQ broker, which also listens two ports lower. Port 0 selects a free port.
@@ -250,6 +253,10 @@ pub(crate) struct Gateway {
     pub(crate) pulsar_proxy_role: bool,
     /// Whether the brokers verify tokens, so that the gateway may take a client's role from a token they accept.
     pub(crate) pulsar_verifies_tokens: bool,
+    /// Whether Pulsar's admin API is relayed to the cluster.
+    pub(crate) pulsar_admin_relay: bool,
+    /// The advertised listener through which the gateway reaches brokers.
+    pub(crate) pulsar_listener_name: String,
     /// Interval at which the properties of listed topics are fetched again.
     pub(crate) pulsar_properties_refresh: PropertiesRefresh,
     /// Name servers of an external RocketMQ cluster, each as `host:port`. If set, weir filters for that
@@ -399,6 +406,11 @@ fn serialize_filters<S: Serializer>(filters: &[FilterRef], serializer: S) -> Res
 }
 
 impl Listen {
+    pub(crate) fn trusted_proxies(&self) -> weir_net::TrustedProxies {
+        weir_net::TrustedProxies::parse(&self.proxy_protocol_from)
+            .expect("the configuration has been validated")
+    }
+
     /// Returns where the admin token comes from.
     pub fn token_source(&self) -> TokenSource<'_> {
         TokenSource { token: &self.token, token_file: &self.token_file }
@@ -413,6 +425,7 @@ impl Default for Listen {
             admin: "127.0.0.1:8080".into(),
             admin_tls: String::new(),
             allowed_hosts: Vec::new(),
+            proxy_protocol_from: Vec::new(),
             rocketmq_name_server: "127.0.0.1:9876".into(),
             rocketmq_broker: "127.0.0.1:10911".into(),
             rocketmq_filter_server: "127.0.0.1:10921".into(),

@@ -14,6 +14,7 @@ pub mod object_store;
 mod offload;
 mod pulsar_broker;
 mod pulsar_gateway;
+mod reload;
 mod rocketmq;
 pub mod security;
 mod server;
@@ -32,6 +33,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
@@ -64,6 +66,8 @@ pub struct Ready {
 
 /// Binds the listeners, opens the components, calls `on_ready`, and serves until SIGTERM or SIGINT.
 ///
+/// On SIGHUP it reads `sources` again, and applies what can change at run time.
+///
 /// Shutdown is graceful unless another signal arrives more than a second after the first. During startup the
 /// admin server reports progress, and a signal exits immediately.
 ///
@@ -73,10 +77,12 @@ pub struct Ready {
 pub async fn run(
     config: Config,
     origins: config::KeyOrigins,
+    sources: config::Sources,
     on_ready: impl FnOnce(Ready),
 ) -> anyhow::Result<()> {
     // Install the handlers first, so that a signal during startup is also handled.
     let mut signals = Signals::new().context("cannot install signal handlers")?;
+    let hangup = signal(SignalKind::hangup()).context("cannot install signal handlers")?;
     fd_limit::raise_to_maximum();
     let security = Security::open(&config).map_err(|errors| {
         let issue = |error: weir_net::FileError| {
@@ -84,11 +90,12 @@ pub async fn run(
         };
         config::ConfigError::Invalid(errors.into_iter().map(issue).collect())
     })?;
-    let (listen, tls) = (&config.listen, security.server_tls.as_ref());
+    let (listen, tls, proxies) =
+        (&config.listen, security.server_tls.as_ref(), config.listen.trusted_proxies());
     let (pulsar, pulsar_listeners) =
-        Endpoint::bind("listen.pulsar", [&listen.pulsar, &listen.pulsar_tls], tls).await?;
+        Endpoint::bind("listen.pulsar", [&listen.pulsar, &listen.pulsar_tls], tls, &proxies).await?;
     let (admin_endpoint, admin_listeners) =
-        Endpoint::bind("listen.admin", [&listen.admin, &listen.admin_tls], tls).await?;
+        Endpoint::bind("listen.admin", [&listen.admin, &listen.admin_tls], tls, &proxies).await?;
     let gateway_listeners = gateway::bind(&config).await?;
     let stores_messages = gateway_listeners.is_none() && !config.is_pulsar_gateway();
     let rocketmq_listeners = if stores_messages { rocketmq::bind(&config).await? } else { None };
@@ -172,8 +179,13 @@ pub async fn run(
             (backend, tokio::spawn(once_loaded(state, &stop_clients, serving)))
         }
     };
+    let admin_relay = match &server.pulsar {
+        PulsarMode::Gateway(gateway) if config.gateway.pulsar_admin_relay => Some(Arc::clone(gateway)),
+        _ => None,
+    };
     let admin = Arc::new(Admin {
         backend,
+        admin_relay,
         records: server.records.clone(),
         workers: Arc::clone(&server.workers),
         queues: Arc::clone(&server.queues),
@@ -194,7 +206,17 @@ pub async fn run(
         console: weir_admin::ConsoleCache::default(),
         stop: stop_admin.clone(),
         ready: AtomicBool::new(true),
+        reload_failing: Arc::default(),
     });
+    let reloader = reload::Reloader {
+        sources,
+        started: config.clone(),
+        bindings: Arc::clone(&server.bindings),
+        listing: Arc::clone(&server.listing),
+        audit: server.audit.clone(),
+        failing: Arc::clone(&admin.reload_failing),
+    };
+    tokio::spawn(stop_clients.clone().run_until_cancelled_owned(reloader.run(hangup)));
     weir_admin::open(&gate, Arc::clone(&admin));
     let banner = banner::render(&banner::BannerInfo {
         pulsar,

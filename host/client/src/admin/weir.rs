@@ -323,16 +323,19 @@ impl Admin {
     /// 404 if there is no such binding. 409 if the server's configuration file defines it. See
     /// [`AdminError`].
     pub async fn remove_binding(&self, binding: &Binding) -> Result<(), AdminError> {
-        let named = [
-            ("topic", &binding.topic),
-            ("pattern", &binding.pattern),
-            ("group", &binding.group),
-            ("subscription", &binding.subscription),
-        ];
-        let query: Vec<(&str, &str)> =
-            named.into_iter().filter_map(|(name, value)| Some((name, value.as_deref()?))).collect();
-        self.execute(self.call(Method::DELETE, &["weir", "v1", "bindings"], &query)).await
+        self.execute(self.call(Method::DELETE, &["weir", "v1", "bindings"], &selector(binding))).await
     }
+}
+
+/// Returns the query that identifies a binding.
+pub(super) fn selector(binding: &Binding) -> Vec<(&str, &str)> {
+    let named = [
+        ("topic", &binding.topic),
+        ("pattern", &binding.pattern),
+        ("group", &binding.group),
+        ("subscription", &binding.subscription),
+    ];
+    named.into_iter().filter_map(|(name, value)| Some((name, value.as_deref()?))).collect()
 }
 
 /// Sets a component as the request body, after its signature. The configuration goes in a header, or precedes both

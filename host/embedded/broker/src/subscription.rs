@@ -38,7 +38,6 @@ use weir_pipeline::{EvaluationPurpose, SubscriptionContext};
 use weir_store::{CursorState, Search, row_key_bytes};
 use weir_types::{CpuYielder, MessagePosition, Position, SeekTo, StoredEntry};
 
-pub use self::backlog_analysis::BacklogAnalysis;
 use self::consumer_filter::FilterSource;
 use self::consumer_state::ConsumerState;
 use self::cursor::WriteProgress;
@@ -56,6 +55,7 @@ use crate::error::BrokerError;
 use crate::non_persistent::{Inbox, NonPersistentLog};
 use crate::position::SeekTarget;
 use crate::topic_core::TopicCore;
+pub use weir_inspect::BacklogAnalysis;
 
 pub use self::part::is_alias;
 pub use self::quarantine_admin::{QuarantineItem, QuarantineSelection};

@@ -93,11 +93,26 @@ impl Records {
         table: &str,
         records: impl IntoIterator<Item = (String, T)>,
     ) -> Result<(), StoreError> {
+        self.change_all(table, records.into_iter().map(|(key, value)| (key, Some(value))))
+    }
+
+    /// Like [`put_all`](Self::put_all), and deletes the records that have no value.
+    pub fn change_all<T: Serialize>(
+        &self,
+        table: &str,
+        records: impl IntoIterator<Item = (String, Option<T>)>,
+    ) -> Result<(), StoreError> {
         self.log.disk.commit(Durability::Machine, |engine, batch| {
             for (key, value) in records {
                 let encoded = layout::record_key(table, &key)?;
-                let value = serde_json::to_vec(&value).map_err(record_error(table, &key))?;
-                batch.insert(&engine.records, encoded, value);
+                match value
+                    .map(|value| serde_json::to_vec(&value))
+                    .transpose()
+                    .map_err(record_error(table, &key))?
+                {
+                    Some(value) => batch.insert(&engine.records, encoded, value),
+                    None => batch.remove(&engine.records, encoded),
+                }
             }
             Ok(())
         })

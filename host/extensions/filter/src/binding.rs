@@ -144,6 +144,8 @@ pub enum BindingError {
     Conflict { pattern: String, other: String, topic: String },
     #[error("{target} is bound under `bindings` in the configuration file and can be changed only there")]
     DefinedInFile { target: Target },
+    #[error("someone else has changed the binding of {target} in the meantime; nothing was changed")]
+    Changed { target: Target },
     #[error("cannot add a binding: the limit of {MAX_BINDINGS} bindings has been reached")]
     TooManyBindings,
     /// The change could not be written to the shared state, for this reason.
@@ -155,6 +157,15 @@ pub enum BindingError {
 }
 
 impl Binding {
+    /// Describes the subscriptions that it covers.
+    pub fn scope(&self) -> String {
+        match (&self.target, &self.subscription) {
+            (Target::Group(_), _) => self.target.to_string(),
+            (_, Some(name)) => format!("subscription {name} of {}", self.target),
+            (_, None) => format!("every subscription of {}", self.target),
+        }
+    }
+
     /// Checks the names and configurations of a new binding. Stored bindings are exempt, so that they can still be
     /// listed and removed.
     pub(crate) fn check_new(&self) -> Result<(), BindingError> {

@@ -1,6 +1,8 @@
 //! The binding table.
 
 pub(crate) mod activity;
+pub(crate) mod change;
+mod overrides;
 pub(crate) mod shared;
 
 use std::collections::BTreeMap;
@@ -8,7 +10,7 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
-use weir_registry::{ClassUsage, ConfigCheck, Registry, Unavailable};
+use weir_registry::{ClassUsage, ConfigCheck, Draft, Registry, Unavailable};
 use weir_types::{ClassName, Kind, Scope, TopicName};
 
 use crate::binding::{
@@ -20,6 +22,7 @@ use crate::pattern::TopicPattern;
 use crate::payload_rules::PayloadRules;
 use crate::retry_topic::{is_named_by, is_retry_topic};
 use crate::shadow::Shadows;
+use change::Change;
 use shared::BindingStore;
 
 /// Default CPU budget for shadow candidates, in millionths of one CPU.
@@ -41,10 +44,15 @@ pub struct Bindings {
     payload_rules: Arc<PayloadRules>,
 }
 
+/// A target and a subscription.
+type Key = (Target, Option<String>);
+
 #[derive(Clone, Default)]
 struct Table {
     generation: u64,
-    all: BTreeMap<(Target, Option<String>), Arc<Entry>>,
+    all: BTreeMap<Key, Arc<Entry>>,
+    /// The bindings of the REST API that are inactive because the configuration file has the same key.
+    overridden: BTreeMap<Key, Arc<Entry>>,
 }
 
 /// A binding in the table. Dropped when the binding is removed or replaced.
@@ -95,20 +103,11 @@ impl Bindings {
         binding: Binding,
         known_topics: impl IntoIterator<Item = TopicName>,
     ) -> Result<(), BindingError> {
-        if let Some(store) = self.shared_store()?.filter(|_| binding.origin == Origin::Rest) {
-            return self.put_shared(&*store, &binding, &Vec::from_iter(known_topics));
-        }
-        let entry = self.validate(binding)?;
-        let _guard = self.write_lock.lock();
-        let mut table = Table::clone(&self.table.load());
-        table.check_conflicts(&entry, known_topics)?;
-        table.insert(entry)?;
-        self.publish(table);
-        Ok(())
+        let changed = self.change(&[Change::set(binding)], &Vec::from_iter(known_topics), || Ok(()));
+        changed.map(drop).map_err(|(_, error)| error)
     }
 
-    /// Sets several bindings like [`put`](Self::put), but in one change, so a thousand cost little more than
-    /// one. Used for the bindings of the configuration file, before any topic exists.
+    /// Replaces the bindings of the configuration file in one step. Those that they overrode apply again.
     ///
     /// # Errors
     /// Returns the zero-based index of the rejected binding and its [`BindingError`]. The table is left
@@ -118,15 +117,34 @@ impl Bindings {
         let entries: Vec<Entry> =
             bindings.into_iter().enumerate().map(validate_one).collect::<Result<_, _>>()?;
         let _guard = self.write_lock.lock();
-        let mut table = Table::clone(&self.table.load());
+        let current = self.table.load();
+        let mut table = Table::clone(&current);
+        table.all.retain(|_, entry| entry.binding.origin != Origin::File);
+        table.all.append(&mut table.overridden);
         for (i, entry) in entries.into_iter().enumerate() {
+            // An unchanged binding keeps its entry, and so its subscriptions keep their chains.
+            let same = current.all.get(&entry.key()).filter(|known| known.binding == entry.binding).cloned();
             table
                 .check_conflicts(&entry, [])
-                .and_then(|()| table.insert(entry))
+                .and_then(|()| table.insert(same.unwrap_or_else(|| Arc::new(entry))))
                 .map_err(|error| (i, error))?;
         }
         self.publish(table);
         Ok(())
+    }
+
+    /// Returns a copy of the table that is not shared. Its filters come from `extensions`, if given.
+    #[must_use]
+    pub fn draft(&self, extensions: Option<&Draft>) -> Self {
+        let empty = match extensions {
+            Some(draft) => Self::new(Arc::clone(draft.registry())),
+            None => Self::with_shadows(Arc::clone(&self.shadows)),
+        };
+        Self {
+            table: ArcSwap::new(self.table.load_full()),
+            payload_rules: Arc::clone(&self.payload_rules),
+            ..empty
+        }
     }
 
     /// Validates a binding's structure and checks that its filters accept their configurations.
@@ -162,9 +180,16 @@ impl Bindings {
         }
         let _guard = self.write_lock.lock();
         let mut table = Table::clone(&self.table.load());
-        let restored: Vec<_> =
-            bindings.into_iter().map(|binding| table.insert(Entry::new(binding)?)).collect();
-        if restored.iter().any(Result::is_ok) {
+        let restore = |binding| {
+            let entry = Arc::new(Entry::new(binding)?);
+            table.insert(Arc::clone(&entry)).inspect_err(|error| {
+                table.overridden.extend(
+                    matches!(error, BindingError::DefinedInFile { .. }).then(|| (entry.key(), entry)),
+                );
+            })
+        };
+        let restored: Vec<_> = bindings.into_iter().map(restore).collect();
+        if !restored.is_empty() {
             self.publish(table);
         }
         restored
@@ -175,18 +200,14 @@ impl Bindings {
     /// # Errors
     /// If the binding is defined in the configuration file.
     pub fn remove(&self, target: &Target, subscription: Option<&str>) -> Result<bool, BindingError> {
-        if let Some(store) = self.shared_store()? {
-            return self.remove_shared(&*store, target, subscription);
-        }
-        let _guard = self.write_lock.lock();
-        let table = self.table.load();
-        if !table.check_removable(target, subscription)? {
-            return Ok(false);
-        }
-        let mut table = Table::clone(&table);
-        table.all.remove(&key(target, subscription));
-        self.publish(table);
-        Ok(true)
+        let changed =
+            self.change(&[Change::remove(target.clone(), subscription.map(str::to_owned))], &[], || Ok(()));
+        changed.map(|before| before[0].is_some()).map_err(|(_, error)| error)
+    }
+
+    /// Returns the binding with exactly this target and subscription.
+    pub fn get(&self, target: &Target, subscription: Option<&str>) -> Option<Binding> {
+        self.table.load().all.get(&key(target, subscription)).map(|entry| Binding::clone(&entry.binding))
     }
 
     /// Returns all bindings, sorted by target and subscription.
@@ -313,31 +334,24 @@ pub fn usage_in<'a>(
     })
 }
 
-fn key(target: &Target, subscription: Option<&str>) -> (Target, Option<String>) {
+fn key(target: &Target, subscription: Option<&str>) -> Key {
     (target.clone(), subscription.map(str::to_owned))
 }
 
 impl Table {
-    /// Returns whether a binding exists. Fails if the configuration file defines it.
-    fn check_removable(&self, target: &Target, subscription: Option<&str>) -> Result<bool, BindingError> {
-        match self.all.get(&key(target, subscription)) {
-            Some(entry) if entry.binding.origin == Origin::File => {
-                Err(BindingError::DefinedInFile { target: target.clone() })
-            }
-            found => Ok(found.is_some()),
-        }
-    }
-
-    fn insert(&mut self, entry: Entry) -> Result<(), BindingError> {
-        let key = key(&entry.binding.target, entry.binding.subscription.as_deref());
+    fn insert(&mut self, entry: Arc<Entry>) -> Result<(), BindingError> {
+        let key = entry.key();
         match self.all.get(&key) {
             Some(old) if old.binding.origin == Origin::File && entry.binding.origin == Origin::Rest => {
                 return Err(BindingError::DefinedInFile { target: key.0 });
             }
+            Some(old) if old.binding.origin != entry.binding.origin => {
+                self.overridden.insert(key.clone(), Arc::clone(old));
+            }
             None if self.all.len() >= MAX_BINDINGS => return Err(BindingError::TooManyBindings),
             _ => {}
         }
-        self.all.insert(key, Arc::new(entry));
+        self.all.insert(key, entry);
         Ok(())
     }
 
@@ -438,6 +452,10 @@ impl Entry {
             Target::Pattern(text) => Some(TopicPattern::new(text)?),
         };
         Ok(Self { binding: Arc::new(binding), pattern })
+    }
+
+    fn key(&self) -> Key {
+        key(&self.binding.target, self.binding.subscription.as_deref())
     }
 
     fn link(self: &Arc<Self>) -> LinkedBinding {

@@ -49,6 +49,7 @@ pub mod workers;
 
 pub use binding::{Binding, BindingError, FilterRef, MAX_PATTERN_BYTES, OnFailure, Origin, Target};
 pub use bindings::activity::ChainActivity;
+pub use bindings::change::{Change, revision};
 pub use bindings::shared::{BindingStore, Coverage, PreparedBindings};
 pub use bindings::{Bindings, DEFAULT_SHADOW_CPU_PPM, usage_in};
 pub use builtins::builtins;

@@ -9,9 +9,10 @@
 //! | `dry_run` | Threads that evaluate without delivering or counting |
 //! | `chunk_scan`, `replay` | Messages for evaluation outside dispatch: replays and shadow batches |
 //! | `recording` | The pipeline hooks that feed all of these |
-//! | `diagnosis` | Why a message was not delivered |
+//! | `diagnosis`, `backlog_analysis` | Why a message was not delivered, and how much of a backlog would be |
 //! | `remote` | Recorded evaluation of the entries that another broker stores |
 
+mod backlog_analysis;
 mod chunk_scan;
 mod decisions;
 mod diagnosis;
@@ -27,6 +28,7 @@ use std::sync::Arc;
 
 use weir_pipeline::EntryDecoder;
 
+pub use backlog_analysis::BacklogAnalysis;
 pub use chunk_scan::{MAX_ASSEMBLED_BYTES, scan_for_chunks};
 pub use decisions::{
     BatchRecord, Decision, DecisionLog, DecisionLogs, GroupBatch, GroupDecisions, MAX_TRACES, OutcomeKind,

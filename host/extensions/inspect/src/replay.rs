@@ -218,6 +218,11 @@ impl ReplayBatch {
         self.entries.iter().flat_map(|(_, decoded)| decoded.properties())
     }
 
+    /// Returns the position of each entry, and the number of its messages.
+    pub fn entries(&self) -> impl Iterator<Item = (Position, usize)> {
+        self.entries.iter().map(|(position, decoded)| (*position, decoded.len()))
+    }
+
     /// Returns the number of messages.
     pub fn messages(&self) -> u64 {
         self.entries.iter().map(|(_, decoded)| decoded.len() as u64).sum()

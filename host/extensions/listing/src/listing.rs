@@ -12,6 +12,7 @@ mod watching;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Weak};
 
+use arc_swap::ArcSwap;
 use choice::ActiveLister;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, watch};
@@ -19,7 +20,7 @@ use weir_registry::Registry;
 use weir_types::{ClassName, ListRequest, Mode, NamespaceName, TopicName};
 
 use crate::client::Client;
-use crate::config::Config;
+use crate::config::{Config, Rule};
 use crate::index::Index;
 use crate::index::view::PatternTimeout;
 use crate::names::{BufferPool, Names};
@@ -145,6 +146,8 @@ struct Inner {
     lister_changes: watch::Sender<u64>,
     buffers: Arc<BufferPool>,
     config: Config,
+    /// Replaces the rules of `config`, because a reload can change them.
+    rules: ArcSwap<Vec<Rule>>,
     in_flight: Mutex<HashMap<CallKey, watch::Receiver<Option<CallResult>>>>,
 }
 
@@ -184,6 +187,7 @@ impl Listing {
             first_watch_memory,
             lister_changes,
             buffers: Arc::default(),
+            rules: ArcSwap::from_pointee(config.rules.clone()),
             config,
             in_flight: Mutex::default(),
         };
@@ -193,6 +197,11 @@ impl Listing {
     /// Returns the `[listing]` configuration.
     pub fn config(&self) -> &Config {
         &self.inner.config
+    }
+
+    /// Replaces `listing.rules` for later requests.
+    pub fn set_rules(&self, rules: Vec<Rule>) {
+        self.inner.rules.store(Arc::new(rules));
     }
 
     /// Returns the topic index.
@@ -222,14 +231,14 @@ impl Listing {
     /// # Errors
     /// If the query's properties exceed the limits. It is then not recorded.
     pub fn accept(&self, client: Option<&Client>, mut query: Query) -> Result<AcceptedQuery, ListError> {
-        let Inner { config, clients, .. } = &*self.inner;
+        let Inner { config, clients, rules, .. } = &*self.inner;
         self.inner.check(&query.request)?;
         let named = client.and_then(|_| client_properties::named_topic(&query));
         let query = match (client, &named) {
             (None, _) => {
                 let ListRequest { namespace, properties, role, .. } = &mut query.request;
                 let client = Client { role: role.clone(), ..Client::default() };
-                properties.extend(clients.role_properties(&config.rules, &client, namespace));
+                properties.extend(clients.role_properties(&rules.load(), &client, namespace));
                 query
             }
             (Some(client), Some(name)) => {
@@ -237,7 +246,7 @@ impl Listing {
                 query
             }
             (Some(client), None) => {
-                clients.record_listing(&config.rules, client, query, config.pattern_max_length)
+                clients.record_listing(&rules.load(), client, query, config.pattern_max_length)
             }
         };
         let choice = self.choice();
@@ -346,7 +355,7 @@ impl Listing {
     ) -> Result<WatchRequest, ListError> {
         // Check the pattern first, so that the client is not asked to list a pattern that it cannot watch.
         self.inner.watched_pattern(&pattern)?;
-        let rules = &self.inner.config.rules;
+        let rules = &self.inner.rules.load();
         self.inner.clients.watch_request(rules, client, namespace, pattern)
     }
 
@@ -376,7 +385,7 @@ impl Listing {
 
     /// Records the properties of a client's subscription, for rules that match on them.
     pub fn record_subscription(&self, client: &Client, properties: BTreeMap<String, String>) {
-        self.inner.clients.record_subscription(&self.inner.config.rules, client, properties);
+        self.inner.clients.record_subscription(&self.inner.rules.load(), client, properties);
     }
 
     /// Drops the recorded state of a closed connection.

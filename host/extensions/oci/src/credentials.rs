@@ -8,11 +8,14 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 
 use crate::error::OciError;
+use crate::reference::canonical_host;
 
 /// A user name and password. It has no `Debug`, so that it cannot be printed.
 pub(crate) struct Credentials {
     pub user: String,
     pub password: String,
+    /// An OAuth refresh token, which a token service takes in their place.
+    pub identity_token: Option<String>,
 }
 
 /// Returns where `docker login` stores credentials: in `$DOCKER_CONFIG`, or else in `~/.docker`.
@@ -38,15 +41,23 @@ impl Credentials {
         // Older entries are URLs.
         let is_for_registry = |key: &str| {
             let rest = key.split_once("://").map_or(key, |(_, rest)| rest);
-            rest.split('/').next().is_some_and(|host| host.eq_ignore_ascii_case(registry))
+            rest.split('/').next().is_some_and(|host| canonical_host(&host.to_ascii_lowercase()) == registry)
         };
         let mut auths = config["auths"].as_object().into_iter().flatten();
         let entry =
             config["auths"].get(registry).or_else(|| Some(auths.find(|(key, _)| is_for_registry(key))?.1));
         let text = |name: &str| entry?[name].as_str().filter(|text| !text.is_empty());
-        let pair =
-            |(user, password): (&str, &str)| Self { user: user.to_owned(), password: password.to_owned() };
-        let Some(auth) = text("auth") else { return Ok(text("username").zip(text("password")).map(pair)) };
+        let pair = |(user, password): (&str, &str)| Self {
+            user: user.to_owned(),
+            password: password.to_owned(),
+            identity_token: text("identitytoken").map(str::to_owned),
+        };
+        let Some(auth) = text("auth") else {
+            return Ok(text("username")
+                .zip(text("password"))
+                .or(text("identitytoken").map(|_| ("", "")))
+                .map(pair));
+        };
         let decoded = STANDARD.decode(auth).ok().and_then(|bytes| String::from_utf8(bytes).ok());
         match decoded.as_deref().and_then(|decoded| decoded.split_once(':')) {
             Some(found) => Ok(Some(pair(found))),
@@ -63,6 +74,7 @@ mod tests {
         "a.example:5000": {"auth": "bWU6cDp3"},
         "https://b.example/v1/": {"username": "you", "password": "pw"},
         "c.example": {},
+        "https://index.docker.io/v1/": {"username": "hub", "password": "pw"},
         "d.example": {"auth": "secret"}
     }}"#;
 
@@ -73,6 +85,7 @@ mod tests {
         };
         assert_eq!(find("a.example:5000"), Ok(Some(("me".to_owned(), "p:w".to_owned()))));
         assert_eq!(find("b.example"), Ok(Some(("you".to_owned(), "pw".to_owned()))));
+        assert_eq!(find("docker.io"), Ok(Some(("hub".to_owned(), "pw".to_owned()))));
         for registry in ["a.example", "b.example:5000", "example", "c.example"] {
             assert_eq!(find(registry), Ok(None), "{registry}");
         }

@@ -66,7 +66,20 @@ impl Reference {
             }
             None => Target::Tag(tag.to_owned()),
         };
-        Ok(Self { registry: registry.to_ascii_lowercase(), name: name.to_owned(), target })
+        let registry = canonical_host(&registry.to_ascii_lowercase()).to_owned();
+        let is_official = registry == DOCKER_HUB && !name.contains('/');
+        let name = if is_official { format!("library/{name}") } else { name.to_owned() };
+        Ok(Self { registry, name, target })
+    }
+
+    /// Returns the host that serves the registry's API.
+    pub(crate) fn host(&self) -> &str {
+        if self.registry == DOCKER_HUB { "registry-1.docker.io" } else { &self.registry }
+    }
+
+    /// Returns whether it names a digest, and so always the same content.
+    pub fn is_pinned(&self) -> bool {
+        matches!(self.target, Target::Digest(_))
     }
 
     /// Returns the reference to a manifest in the same repository.
@@ -79,6 +92,13 @@ impl Reference {
         let separator = if matches!(self.target, Target::Tag(_)) { ':' } else { '@' };
         format!("{}/{}{separator}{}", self.registry, self.name, self.target)
     }
+}
+
+const DOCKER_HUB: &str = "docker.io";
+
+/// Gives Docker Hub one name, as Docker does.
+pub(crate) fn canonical_host(host: &str) -> &str {
+    if matches!(host, "index.docker.io" | "registry-1.docker.io") { DOCKER_HUB } else { host }
 }
 
 fn consists_of(text: &str, is_allowed: impl Fn(char) -> bool) -> bool {
@@ -109,11 +129,13 @@ mod tests {
         let digest = Digest::of(b"");
         for (text, image) in [
             ("oci://Example.com/a/b-c:V1.2".to_owned(), "example.com/a/b-c:V1.2".to_owned()),
+            ("oci://index.docker.io/a".to_owned(), "docker.io/library/a:latest".to_owned()),
             ("oci://[::1]:5000/a".to_owned(), "[::1]:5000/a:latest".to_owned()),
             (format!("oci://localhost:5000/a:1@{digest}"), format!("localhost:5000/a@{digest}")),
         ] {
             assert_eq!(Reference::parse(&text).unwrap().image(), image);
         }
+        assert_eq!(Reference::parse("oci://docker.io/me/a").unwrap().host(), "registry-1.docker.io");
     }
 
     #[test]

@@ -56,7 +56,7 @@ impl<'a> Repository<'a> {
         actions: &'static str,
         docker_config: Option<&'a Path>,
     ) -> Result<Self, OciError> {
-        let Reference { registry, name, .. } = reference;
+        let (registry, name) = (reference.host(), &reference.name);
         let url = |scheme: &str| {
             Url::parse(&format!("{scheme}://{registry}/v2/{name}/")).expect("the reference was validated")
         };
@@ -211,7 +211,7 @@ impl<'a> Repository<'a> {
         let copy = || request.try_clone().expect("the URL is valid and the body is in memory");
         let is_own = copy().build()?.url().origin() == self.base.origin();
         let request = match self.authorization.as_ref().filter(|_| is_own) {
-            Some(Authorization::Basic(Credentials { user, password })) => {
+            Some(Authorization::Basic(Credentials { user, password, .. })) => {
                 copy().basic_auth(user, Some(password))
             }
             Some(Authorization::Bearer(token)) => copy().bearer_auth(token),
@@ -227,16 +227,25 @@ impl<'a> Repository<'a> {
         credentials: Option<Credentials>,
     ) -> Result<String, OciError> {
         let invalid = |reason: &str| OciError::Invalid(format!("the registry's token service {reason}"));
-        let mut url = Url::parse(realm).map_err(|error| invalid(&format!("has an invalid URL: {error}")))?;
+        let url = Url::parse(realm).map_err(|error| invalid(&format!("has an invalid URL: {error}")))?;
         check_scheme(&url, is_loopback(&self.base))?;
         let scope = format!("repository:{}:{}", self.reference.name, self.actions);
-        url.query_pairs_mut()
-            .extend_pairs(service.map(|name| ("service", name)))
-            .append_pair("scope", &scope);
-        let mut request = self.http.get(url);
-        if let Some(Credentials { user, password }) = credentials {
-            request = request.basic_auth(user, Some(password));
-        }
+        let mut parameters = Vec::from_iter(service.as_deref().map(|name| ("service", name)));
+        parameters.push(("scope", &scope));
+        let request = match &credentials {
+            Some(Credentials { identity_token: Some(token), .. }) => {
+                parameters.extend([
+                    ("grant_type", "refresh_token"),
+                    ("client_id", "weir"),
+                    ("refresh_token", token),
+                ]);
+                self.http.post(url).form(&parameters)
+            }
+            Some(Credentials { user, password, .. }) => {
+                self.http.get(url).query(&parameters).basic_auth(user, Some(password))
+            }
+            None => self.http.get(url).query(&parameters),
+        };
         let response = self.check_status(request.send().await?).await?;
         let body = read(response, "the token", MAX_DOCUMENT_BYTES).await?;
         let json: Value = serde_json::from_slice(&body).unwrap_or_default();

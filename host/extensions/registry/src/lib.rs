@@ -63,8 +63,10 @@ pub use info::{
 };
 pub use operations::adopt::FetchArtifact;
 pub use operations::config_check::ConfigCheck;
+pub use operations::draft::Draft;
 pub use operations::publish::ExtensionStore;
-pub use options::{ClassOptions, MAX_GROUPS, Options, TrialRule};
+pub use operations::reload::Reload;
+pub use options::{ClassOptions, ClassSections, MAX_GROUPS, Options, TrialRule};
 pub use reference::Reference;
 pub use registry::Registry;
 pub use schema::{MAX_CONFIG_BYTES, check_config_limits};

@@ -36,6 +36,16 @@ impl ArtifactLoader {
 
     /// Loads a stored version from disk.
     pub(crate) fn reopen(&self, key: &Key, record: &VersionRecord) -> Result<Version, String> {
+        self.reopen_under(&self.options, key, record)
+    }
+
+    /// Like [`reopen`](Self::reopen), with the limits that `options` give the class.
+    pub(crate) fn reopen_under(
+        &self,
+        options: &Options,
+        key: &Key,
+        record: &VersionRecord,
+    ) -> Result<Version, String> {
         let (class, VersionRecord { checksums, form, origin, signature, .. }) = (&key.class, record);
         let sha256 = &checksums.sha256;
         let bytes = self.store.artifact(sha256);
@@ -45,8 +55,9 @@ impl ArtifactLoader {
         }
         self.check_signature(&bytes, *form, signature.as_deref(), origin, &key.scope)
             .map_err(|error| error.to_string())?;
-        let version =
-            self.open(&bytes, sha256, *form, origin, Some(class)).map_err(|error| error.to_string())?;
+        let version = self
+            .open_under(options, &bytes, sha256, *form, origin, Some(class))
+            .map_err(|error| error.to_string())?;
         if version.class() == class {
             Ok(version)
         } else {
@@ -138,7 +149,19 @@ impl ArtifactLoader {
         origin: &Origin,
         expected: Option<&ClassName>,
     ) -> Result<Version, RegisterError> {
-        let limits = self.options.limits_of(expected);
+        self.open_under(&self.options, bytes, sha256, form, origin, expected)
+    }
+
+    fn open_under(
+        &self,
+        options: &Options,
+        bytes: &[u8],
+        sha256: &str,
+        form: Form,
+        origin: &Origin,
+        expected: Option<&ClassName>,
+    ) -> Result<Version, RegisterError> {
+        let limits = options.limits_of(expected);
         let mut advisory_limits = None;
         let (loaded, class) = match form {
             Form::Reference => {
@@ -152,7 +175,7 @@ impl ArtifactLoader {
                 let tenant = expected.and_then(ClassName::tenant);
                 let loaded = self.opener.component(tenant, bytes, sha256, limits)?;
                 let class = registered_name(&loaded.description().class, expected)?;
-                let class_limits = self.options.limits_of(Some(&class));
+                let class_limits = options.limits_of(Some(&class));
                 // The class is known only now. Reloading with its limits is cheap, because the code is
                 // cached.
                 if class_limits == limits {
@@ -172,7 +195,7 @@ impl ArtifactLoader {
                 };
                 let loaded = self.opener.native(bytes, sha256, from)?;
                 let class = registered_name(&loaded.description().class, None)?;
-                advisory_limits = Some(self.options.limits_of(Some(&class)));
+                advisory_limits = Some(options.limits_of(Some(&class)));
                 (loaded, class)
             }
         };

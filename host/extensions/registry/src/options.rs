@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use arc_swap::ArcSwap;
 use serde_json::Value;
 use weir_runtime::{ChildCommand, Limits, LoaderOptions, SharedLimits};
 use weir_types::{ClassName, Kind};
@@ -63,7 +64,24 @@ pub struct Options {
     /// The memory limits of each tenant and of all components.
     pub shared_limits: SharedLimits,
     /// Per-class settings from the configuration file.
-    pub classes: BTreeMap<ClassName, ClassOptions>,
+    pub classes: ClassSections,
+}
+
+/// The configuration file's settings for each class. A reload replaces them, also for every clone.
+#[derive(Clone, Debug, Default)]
+pub struct ClassSections(pub(crate) Arc<ArcSwap<BTreeMap<ClassName, ClassOptions>>>);
+
+impl ClassSections {
+    /// Sets those of one class, without affecting clones.
+    pub fn insert(&mut self, class: ClassName, options: ClassOptions) {
+        *self = BTreeMap::clone(&self.0.load()).into_iter().chain([(class, options)]).collect();
+    }
+}
+
+impl FromIterator<(ClassName, ClassOptions)> for ClassSections {
+    fn from_iter<I: IntoIterator<Item = (ClassName, ClassOptions)>>(sections: I) -> Self {
+        Self(Arc::new(ArcSwap::from_pointee(sections.into_iter().collect())))
+    }
 }
 
 /// The configuration file's settings for one extension.
@@ -94,7 +112,7 @@ impl Default for Options {
             concurrent_loads: 2,
             limits: Limits::default(),
             shared_limits: defaults.shared_limits,
-            classes: BTreeMap::new(),
+            classes: ClassSections::default(),
         }
     }
 }
@@ -117,14 +135,15 @@ impl Options {
 
     pub(crate) fn limits_of(&self, class: Option<&ClassName>) -> Limits {
         match class {
-            Some(class) => self.classes.get(class).map_or(self.limits, |options| options.limits),
+            Some(class) => self.classes.0.load().get(class).map_or(self.limits, |options| options.limits),
             None => self.widest_limits(None),
         }
     }
 
     /// Returns the limits for reading the description of an artifact that may be any class of `tenant`.
     pub(crate) fn widest_limits(&self, tenant: Option<&str>) -> Limits {
-        let owned = self.classes.iter().filter(|(class, _)| class.tenant() == tenant);
+        let classes = self.classes.0.load();
+        let owned = classes.iter().filter(|(class, _)| class.tenant() == tenant);
         owned.fold(self.limits, |widest, (_, ClassOptions { limits, .. })| Limits {
             memory: widest.memory.max(limits.memory),
             grants: widest.grants.list().into_iter().chain(limits.grants.list()).collect(),
@@ -132,8 +151,8 @@ impl Options {
         })
     }
 
-    pub(crate) fn config_of(&self, class: &ClassName) -> Option<&Value> {
-        self.classes.get(class)?.config.as_ref()
+    pub(crate) fn config_of(&self, class: &ClassName) -> Option<Value> {
+        self.classes.0.load().get(class)?.config.clone()
     }
 }
 

@@ -228,6 +228,12 @@ impl RegistryStore {
         remove(&self.registrations, &self.registration_path(key))
     }
 
+    /// Reads the configuration that was set through the REST API.
+    pub(crate) fn config(&self, class: &ClassName) -> io::Result<Option<Value>> {
+        let all: Vec<StoredConfig> = read_all(&self.configs)?;
+        Ok(all.into_iter().find(|stored| stored.class == *class).map(|stored| stored.config))
+    }
+
     /// Writes the configuration of a class, or removes it if it is `None`.
     pub(crate) fn set_config(&self, class: &ClassName, config: Option<&Value>) -> io::Result<()> {
         let path = self.configs.join(file_name(class, ""));

@@ -76,7 +76,7 @@ impl Registry {
         let (store, StoredState { registrations, mut configs, files }) =
             RegistryStore::open(&options.directory)?;
         // The configuration file overrides the REST API.
-        for (class, options) in &options.classes {
+        for (class, options) in options.classes.0.load().iter() {
             configs.extend(options.config.clone().map(|config| (class.clone(), Arc::new(config))));
         }
         let loader = ArtifactLoader::new(options, store, opener);

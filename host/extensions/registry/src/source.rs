@@ -33,7 +33,7 @@ pub enum Source {
         config: Option<Value>,
         /// Whether to accept the artifact even if it was rolled back before.
         force: bool,
-        /// The sender, as shown in the extension list: `PUT from 127.0.0.1:41000`.
+        /// The sender, as shown in the extension list: `an upload from 127.0.0.1:41000`.
         from: String,
     },
     /// A component or [`Reference`](crate::Reference) that a RocketMQ group registers for itself (request 302).

@@ -261,7 +261,7 @@ impl Writer<'_> {
             Scope::Installed => self.configs.get(&key.class).cloned(),
             Scope::Group(_) => {
                 let by_file = self.state.loader.as_ref()?.options.config_of(&key.class)?;
-                Some(Arc::new(by_file.clone()))
+                Some(Arc::new(by_file))
             }
         }
     }

@@ -27,10 +27,13 @@ pub enum Mark {
     NoIndexAcks,
     /// A consumer has acknowledged in a transaction.
     Transactions,
+    /// It has had a stored filter that a consumer must state to use.
+    FilterOfConsumer,
 }
 
 impl Mark {
-    const ALL: [Self; 4] = [Self::Rewritten, Self::IndexAcks, Self::NoIndexAcks, Self::Transactions];
+    const ALL: [Self; 5] =
+        [Self::Rewritten, Self::IndexAcks, Self::NoIndexAcks, Self::Transactions, Self::FilterOfConsumer];
 
     fn name(self) -> &'static str {
         match self {
@@ -38,6 +41,7 @@ impl Mark {
             Self::IndexAcks => "index-acks",
             Self::NoIndexAcks => "no-index-acks",
             Self::Transactions => "transactions",
+            Self::FilterOfConsumer => "filter-of-consumer",
         }
     }
 }

@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tracing::warn;
-use weir_filter::consumer_filter::{Allowed, Refusal, check_stored, stated, text_in};
+use weir_filter::consumer_filter::{Allowed, PROPERTY, Refusal, check_stored, stated, text_in};
 use weir_pulsar_common::RequestError;
 use weir_pulsar_common::frames::properties;
-use weir_state::Record;
+use weir_state::{Mark, Record};
 use weir_types::{Domain, TopicName};
-use weir_wire::pulsar::command::{CommandSubscribe, SubType};
+use weir_wire::pulsar::command::{CommandSubscribe, KeyValue, SubType};
 
 use super::Gateway;
 use super::cluster::{unavailable, until};
@@ -27,6 +27,10 @@ pub(super) const MAX_LOOKUPS: usize = 32;
 
 /// Time allowed for a request to the cluster, including its wait. Clients wait 30 seconds.
 const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Marks a stored filter that only a consumer has stated. Its owner may not know that it outlives that consumer, so no
+/// other consumer inherits it.
+const STATED_BY_CONSUMER: (&str, &str) = ("weir.filter-stated-by", "consumer");
 
 type Filter = Option<Arc<SubscriptionFilter>>;
 
@@ -42,6 +46,8 @@ pub(super) struct Admission {
     is_exclusive: bool,
     /// Whether the subscription can have a stored filter.
     reads_stored: bool,
+    /// Whether the filter is only a consumer property, although others may share the subscription.
+    stores: bool,
     /// Whether it is durable and on a persistent topic.
     pub(super) has_record: bool,
 }
@@ -62,20 +68,30 @@ impl Admission {
             stated: stated(&of_subscription, &properties(request.metadata.clone()))?.map(str::to_owned),
             is_exclusive: request.sub_type() == SubType::Exclusive,
             has_record: is_durable,
+            stores: false,
             // The admin API cannot address these names.
             reads_stored: is_on
                 && is_durable
                 && gateway.has_admin_url
                 && !matches!(&*request.subscription, "." | ".."),
         };
-        let problem = match text_in(&of_subscription) {
-            _ if !is_on || admission.is_exclusive || admission.stated.is_none() => return Ok(admission),
-            None => "this is a consumer property",
-            Some(_) if !is_durable => "this subscription is not durable",
-            Some(_) if !gateway.has_admin_url => "gateway.pulsar-admin-url is not set",
-            Some(_) => return Ok(admission),
+        let problem = match () {
+            () if !is_on || admission.is_exclusive || admission.stated.is_none() => return Ok(admission),
+            () if !is_durable => "this subscription is not durable",
+            () if !gateway.has_admin_url => "gateway.pulsar-admin-url is not set",
+            () if !admission.reads_stored => "the admin API cannot address this subscription",
+            () => return Ok(Self { stores: text_in(&of_subscription).is_none(), ..admission }),
         };
         Err(not_stored(problem))
+    }
+
+    /// Returns the subscription properties to add to the request. The broker stores them if it creates the subscription.
+    pub(super) fn properties_to_store(&self) -> Option<[KeyValue; 2]> {
+        let text = self.stated.as_deref().filter(|_| self.stores)?;
+        Some(
+            [(PROPERTY, text), STATED_BY_CONSUMER]
+                .map(|(key, value)| KeyValue { key: key.into(), value: value.into() }),
+        )
     }
 
     pub(super) fn states_filter(&self) -> bool {
@@ -118,10 +134,21 @@ impl Admission {
             Err(error) => return self.last_known(gateway, stated, record, error).await,
         };
         let stored = text_in(&properties);
+        let is_of_consumer = stored.is_some()
+            && properties.get(STATED_BY_CONSUMER.0).is_some_and(|by| by == STATED_BY_CONSUMER.1);
+        if is_of_consumer && !record.marks.contains(&Mark::FilterOfConsumer) {
+            gateway.records.mark(topic, subscription, Mark::FilterOfConsumer).await;
+        }
         if record.filter.as_ref().map(Option::as_deref) != Some(stored) {
             gateway.records.set_filter(topic, subscription, stored).await;
         }
         match stored {
+            Some(stored) if is_of_consumer && self.stated.as_deref() != Some(stored) => Err(Refusal(format!(
+                "the consumer that created the subscription stated the filter {stored:?}; state that one, use another \
+                 subscription, or change it with `pulsar-admin topics update-subscription-properties {} -s {subscription:?}`, \
+                 followed by `-p weir.filter=FILTER` or `--clear`",
+                topic.base()
+            )).into()),
             Some(stored) => {
                 check_stored(stored, stated.as_ref().and_then(|stated| stated.current()).as_deref())?;
                 Ok(Some(SubscriptionFilter::stored(Some(Some(admit(gateway, topic, stored).await?)))))
@@ -145,6 +172,9 @@ impl Admission {
     ) -> Result<Filter, RequestError> {
         let Self { topic, subscription, .. } = self;
         let known = match (&record.filter, &self.stated) {
+            (Some(Some(_)), None) if record.marks.contains(&Mark::FilterOfConsumer) => {
+                return Err(unavailable(error.text));
+            }
             (Some(Some(known)), text) if text.as_ref().is_none_or(|text| text == known) => {
                 admit(gateway, topic, known).await.ok().map(Some)
             }

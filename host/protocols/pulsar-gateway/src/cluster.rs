@@ -5,7 +5,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -105,6 +105,10 @@ pub(super) struct Cluster {
     pub(super) allowed: AllowList,
     pub(super) identity: OwnIdentity,
     pub(super) tls: ClusterTls,
+    /// `gateway.pulsar-listener-name`.
+    pub(super) listener_name: Option<String>,
+    /// Set once the service URL is known not to be that of a Pulsar Proxy.
+    pub(super) is_direct: AtomicBool,
     /// Each open connection to a broker holds a clone of its value.
     brokers: Mutex<BTreeMap<SocketAddr, Arc<()>>>,
 }
@@ -117,8 +121,23 @@ pub(super) struct BrokerSocket {
 }
 
 impl Cluster {
-    pub(super) fn new(url: ServiceUrl, allowed: AllowList, identity: OwnIdentity, tls: ClusterTls) -> Self {
-        Self { url, next_seed: AtomicUsize::new(0), allowed, identity, tls, brokers: Mutex::default() }
+    pub(super) fn new(
+        url: ServiceUrl,
+        allowed: AllowList,
+        identity: OwnIdentity,
+        tls: ClusterTls,
+        listener_name: Option<String>,
+    ) -> Self {
+        Self {
+            url,
+            next_seed: AtomicUsize::new(0),
+            allowed,
+            identity,
+            tls,
+            listener_name,
+            is_direct: AtomicBool::new(false),
+            brokers: Mutex::default(),
+        }
     }
 
     /// Connects to a broker that a client or a lookup has named, as `host:port` or as a URL, if it is allowed.

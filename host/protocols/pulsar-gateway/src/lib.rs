@@ -18,15 +18,18 @@
 //! | `listing`, `topic_watch`, `admin_listing` | Listings and watches for clients, and listings for the admin API |
 //! | `admission`, `filtered`, `consumer`, `relay`, `connection` | A consumer, the protocol state of a connection, and its sockets |
 //! | `stored`, `cursor`, `backlog` | Reading the cluster's entries, acknowledgements and dead letters for operators |
-//! | `tools`, `administration`, `quarantine`, `diagnosis`, `grants` | The operator's requests, and the cluster's grants that allow them |
+//! | `tools`, `administration`, `quarantine`, `diagnosis`, `backlog_analysis`, `grants` | The operator's requests, and the cluster's grants that allow them |
+//! | `admin_relay` | Clients' requests to Pulsar's admin API |
 
 mod acks;
 mod admin_listing;
+mod admin_relay;
 mod administration;
 mod admission;
 mod advice;
 mod allow_list;
 mod backlog;
+mod backlog_analysis;
 mod batch_form;
 mod cluster;
 mod connection;
@@ -88,6 +91,7 @@ use weir_types::TopicName;
 use weir_wire::pulsar::FRAME_PADDING;
 
 pub use admin_listing::AdminListError;
+pub use admin_relay::{RelayError, Relayed};
 pub use allow_list::{AllowList, AllowedBroker};
 pub use backlog::Origin;
 use cluster::Cluster;
@@ -111,6 +115,8 @@ pub struct Options {
     pub admin_url: Option<AdminUrl>,
     /// `gateway.pulsar-allowed-brokers`.
     pub allowed_brokers: AllowList,
+    /// `gateway.pulsar-listener-name`.
+    pub listener_name: Option<String>,
     /// The gateway's own credentials.
     pub identity: OwnIdentity,
     /// `gateway.tls-*`.
@@ -196,6 +202,7 @@ impl Gateway {
             options.allowed_brokers,
             options.identity,
             options.tls,
+            options.listener_name,
         ));
         let has_admin_url = options.admin_url.is_some();
         let rest = Arc::new(Rest::new(Arc::clone(&cluster), options.admin_url));

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -13,10 +14,13 @@ use weir_wire::pulsar::{Decoder, frame};
 
 use super::cluster::Cluster;
 use super::credentials::Presenter;
+use super::side_connection::SideConnection;
 use super::stream::BROKER_LIMITS;
 
 /// Time allowed for an answer. The chart's readiness probe waits five seconds.
 const TIMEOUT: Duration = Duration::from_secs(4);
+
+const PROXY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Maximum number of addresses of one host name that are tried.
 const MAX_ADDRESSES: usize = 8;
@@ -32,8 +36,25 @@ pub(super) async fn error(cluster: &Cluster) -> Option<String> {
     for seed in cluster.url.addresses() {
         asking.push(Box::pin(ask(seed)));
     }
-    let cause = select_ok(asking).await.err()?;
-    Some(format!("cannot reach the Pulsar cluster (gateway.pulsar-service-url): {cause}"))
+    if let Err(cause) = select_ok(asking).await {
+        return Some(format!("cannot reach the Pulsar cluster (gateway.pulsar-service-url): {cause}"));
+    }
+    let is_proxy = !cluster.is_direct.load(Ordering::Relaxed)
+        && timeout(PROXY_TIMEOUT, is_proxy(cluster)).await == Ok(true);
+    is_proxy.then(|| "gateway.pulsar-service-url is that of a Pulsar Proxy, through which the gateway cannot work; name the brokers instead".to_owned())
+}
+
+/// Asks to be connected to a port that no proxy allows. A broker ignores that part of the request.
+///
+/// Source: Pulsar `ProxyConnection.completeConnect` and `BrokerProxyValidator`.
+async fn is_proxy(cluster: &Cluster) -> bool {
+    let Ok(mut credentials) = cluster.own_credentials().await else { return false };
+    let Ok(broker) = cluster.connect_to_any(Presenter::Gateway).await else { return false };
+    credentials.connect.proxy_to_broker_url = Some("weir.invalid:0".to_owned());
+    let refusal = SideConnection::open(broker, &credentials).await.err();
+    let is_proxy = refusal.is_some_and(|error| error.text.contains("Target broker"));
+    cluster.is_direct.store(!is_proxy, Ordering::Relaxed);
+    is_proxy
 }
 
 async fn ask_seed(cluster: &Cluster, seed: &str) -> io::Result<()> {

@@ -97,6 +97,12 @@ pub(super) struct Relay {
     pub(super) to_broker: Outbound,
 }
 
+fn encode(command: impl Into<Command>) -> Bytes {
+    let mut bytes = bytes::BytesMut::new();
+    weir_wire::pulsar::frame::encode_with_payload(&command.into(), &[], &mut bytes);
+    bytes.freeze()
+}
+
 impl Relay {
     /// Starts to relay a connection by forwarding its CONNECT.
     pub(super) fn new(gateway: Arc<Gateway>, login: Login, client: Client, broker: SocketAddr) -> Self {
@@ -175,7 +181,13 @@ impl Relay {
     fn client_command(&mut self, command: Command, bytes: &[u8]) {
         match command {
             Command::AuthResponse(response) => return self.login.receive(response),
-            Command::LookupTopic(lookup) => {
+            Command::LookupTopic(mut lookup) => {
+                // It is the gateway that connects to the broker, so its choice counts.
+                let renamed = self.gateway.cluster.listener_name.clone().map(|name| {
+                    lookup.advertised_listener_name = Some(name);
+                    encode(lookup.clone())
+                });
+                let bytes = renamed.as_deref().unwrap_or(bytes);
                 return self.request(lookup.request_id, Ok(Request::Lookup(Box::new(lookup))), bytes);
             }
             Command::GetTopicsOfNamespace(request) => {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use reqwest::{Client, Method, StatusCode, Url, header};
+use reqwest::{Client, Method, RequestBuilder, Response, StatusCode, Url, header};
 use rustls::ClientConfig;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Value, json};
@@ -61,19 +61,23 @@ pub(super) struct Rest {
     url: Option<AdminUrl>,
     /// The credentials to use instead of the gateway's own.
     caller: Option<Credentials>,
-    /// The client for the configured URL and one for each redirect's host.
-    clients: Mutex<HashMap<Option<Pinned>, Built>>,
+    /// The clients for the configured URL and for each redirect's host. The flag is set for those without a certificate.
+    clients: Arc<Mutex<HashMap<(bool, Option<Pinned>), Built>>>,
 }
 
 impl Rest {
     pub(super) fn new(cluster: Arc<Cluster>, url: Option<AdminUrl>) -> Self {
-        Self { cluster, url, caller: None, clients: Mutex::default() }
+        Self { cluster, url, caller: None, clients: Arc::default() }
     }
 
     /// Returns the API with the rights of a client, or else with those of `self`.
     pub(super) fn acting_as(self: &Arc<Self>, caller: Option<Credentials>) -> Arc<Self> {
         match caller {
-            Some(_) => Arc::new(Self { caller, ..Self::new(Arc::clone(&self.cluster), self.url.clone()) }),
+            Some(_) => Arc::new(Self {
+                caller,
+                clients: Arc::clone(&self.clients),
+                ..Self::new(Arc::clone(&self.cluster), self.url.clone())
+            }),
             None => Arc::clone(self),
         }
     }
@@ -149,26 +153,65 @@ impl Rest {
         if let Some(name) = path.split('/').find(|segment| matches!(*segment, "." | "..")) {
             return Err(unavailable(format!("the cluster's admin API cannot address the name {name:?}")));
         }
+        let url = self.url_of(&format!("/admin/v2/{path}"), query)?;
+        let failed = |cause: &dyn std::fmt::Display| unavailable(format!("{method} {url} failed: {cause}"));
+        let identity = &self.cluster.identity;
+        let is_renewable =
+            self.caller.is_none() && (identity.token_file.is_some() || identity.has_certificate);
+        let with_body = |request: RequestBuilder| match body {
+            Some(body) => request.header(header::CONTENT_TYPE, "application/json").body(body.to_string()),
+            None => request,
+        };
+        let response = self.exchange(&method, &url, with_body).await?;
+        let status = response.status();
+        let status = if method == Method::PUT && status == StatusCode::CONFLICT {
+            StatusCode::NO_CONTENT
+        } else {
+            status
+        };
+        let body = read_body(response).await.map_err(|cause| failed(&cause))?;
+        match status {
+            StatusCode::NOT_FOUND => Ok(None),
+            StatusCode::NO_CONTENT => serde_json::from_str("{}").map(Some).map_err(|error| failed(&error)),
+            // Pulsar answers thus for a policy that is not set.
+            StatusCode::OK if body.is_empty() => {
+                serde_json::from_str("null").map(Some).map_err(|error| failed(&error))
+            }
+            StatusCode::OK => serde_json::from_slice(&body).map(Some).map_err(|error| failed(&error)),
+            _ => {
+                let body = String::from_utf8_lossy(&body[..body.len().min(300)]);
+                let code = error_code(status, &body, is_renewable);
+                Err(RequestError { code, ..failed(&format_args!("{status} {body}")) })
+            }
+        }
+    }
+
+    /// Returns the URL of an encoded path of the cluster's web service.
+    pub(super) fn url_of(&self, path: &str, query: Option<&str>) -> Result<Url, RequestError> {
         let AdminUrl(mut url) =
             self.url.clone().ok_or_else(|| no_access("gateway.pulsar-admin-url is not set"))?;
-        url.set_path(&format!("{}/admin/v2/{path}", url.path().trim_end_matches('/')));
+        url.set_path(&format!("{}{path}", url.path().trim_end_matches('/')));
         url.set_query(query);
-        let target = url.to_string();
+        Ok(url)
+    }
+
+    /// Sends a request, which `complete` gives its body and further headers, and follows redirects to allowed brokers.
+    pub(super) async fn exchange(
+        &self,
+        method: &Method,
+        target: &Url,
+        complete: impl Fn(RequestBuilder) -> RequestBuilder,
+    ) -> Result<Response, RequestError> {
         let failed =
             |cause: &dyn std::fmt::Display| unavailable(format!("{method} {target} failed: {cause}"));
-        let identity = &self.cluster.identity;
-        let ((token, principal), mut pinned) = (self.login().await?, None);
-        let is_renewable = self.caller.is_none() && (token.is_some() || identity.has_certificate);
+        let ((token, principal), mut url, mut pinned) = (self.login().await?, target.clone(), None);
         for _ in 0..=MAX_REDIRECTS {
             let client = self.client(pinned.take()).map_err(|error| failed(root_cause(&error)))?;
-            let mut request = client.request(method.clone(), url.clone());
-            if let Some(body) = body {
-                request = request.header(header::CONTENT_TYPE, "application/json").body(body.to_string());
-            }
+            let mut request = complete(client.request(method.clone(), url.clone()));
             if let Some(token) = &token {
                 request = request.bearer_auth(token);
                 // Otherwise the broker could choose the certificate, which may have another role.
-                if identity.has_certificate {
+                if self.cluster.identity.has_certificate {
                     request = request.header("X-Pulsar-Auth-Method-Name", TOKEN_METHOD);
                 }
             }
@@ -176,36 +219,12 @@ impl Rest {
                 request = request.header("X-Original-Principal", principal);
             }
             let response = request.send().await.map_err(|error| failed(root_cause(&error)))?;
-            let status = response.status();
             let location = response.headers().get(header::LOCATION).and_then(|value| value.to_str().ok());
-            if let Some(next) = location.filter(|_| status.is_redirection()).and_then(|to| url.join(to).ok())
-            {
-                pinned = Some(check_redirect(&self.cluster.allowed, &url, &next).await?);
-                url = next;
-                continue;
-            }
-            let status = if method == Method::PUT && status == StatusCode::CONFLICT {
-                StatusCode::NO_CONTENT
-            } else {
-                status
-            };
-            let body = read_body(response).await.map_err(|cause| failed(&cause))?;
-            return match status {
-                StatusCode::NOT_FOUND => Ok(None),
-                StatusCode::NO_CONTENT => {
-                    serde_json::from_str("{}").map(Some).map_err(|error| failed(&error))
-                }
-                // Pulsar answers thus for a policy that is not set.
-                StatusCode::OK if body.is_empty() => {
-                    serde_json::from_str("null").map(Some).map_err(|error| failed(&error))
-                }
-                StatusCode::OK => serde_json::from_slice(&body).map(Some).map_err(|error| failed(&error)),
-                _ => {
-                    let body = String::from_utf8_lossy(&body[..body.len().min(300)]);
-                    let code = error_code(status, &body, is_renewable);
-                    Err(RequestError { code, ..failed(&format_args!("{status} {body}")) })
-                }
-            };
+            let next =
+                location.filter(|_| response.status().is_redirection()).and_then(|to| url.join(to).ok());
+            let Some(next) = next else { return Ok(response) };
+            pinned = Some(check_redirect(&self.cluster.allowed, &url, &next).await?);
+            url = next;
         }
         Err(failed(&"too many redirects"))
     }
@@ -232,25 +251,25 @@ impl Rest {
     }
 
     fn client(&self, pinned: Option<Pinned>) -> reqwest::Result<Client> {
-        let tls = match self.caller.as_ref().map(|caller| caller.presenter) {
-            Some(Presenter::Client) => self.cluster.tls.anonymous.config(),
-            Some(Presenter::Gateway) | None => self.cluster.tls.own.config(),
-        };
+        let is_anonymous = self.caller.as_ref().is_some_and(|caller| caller.presenter == Presenter::Client);
+        let tls =
+            if is_anonymous { self.cluster.tls.anonymous.config() } else { self.cluster.tls.own.config() };
+        let key = (is_anonymous, pinned);
         let mut clients = self.clients.lock();
-        if let Some((_, client)) = clients.get(&pinned).filter(|(used, _)| Arc::ptr_eq(used, &tls)) {
+        if let Some((_, client)) = clients.get(&key).filter(|(used, _)| Arc::ptr_eq(used, &tls)) {
             return Ok(client.clone());
         }
         // Redirects are followed here, so that the allow list applies. A web proxy must not see the token.
         let mut builder = Client::builder().redirect(reqwest::redirect::Policy::none()).no_proxy();
         // The URL keeps its host, because the certificate is verified against that.
-        if let Some((host, address)) = &pinned {
+        if let Some((host, address)) = &key.1 {
             builder = builder.resolve(host, *address);
         }
         let client = builder.timeout(TIMEOUT).use_preconfigured_tls(ClientConfig::clone(&tls)).build()?;
         if clients.len() >= MAX_CLIENTS {
             clients.clear();
         }
-        clients.insert(pinned, (tls, client.clone()));
+        clients.insert(key, (tls, client.clone()));
         Ok(client)
     }
 }
@@ -298,7 +317,7 @@ pub(super) fn encode(text: &str) -> String {
         .collect()
 }
 
-async fn read_body(mut response: reqwest::Response) -> Result<Vec<u8>, String> {
+async fn read_body(mut response: Response) -> Result<Vec<u8>, String> {
     let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await.map_err(|error| root_cause(&error).to_string())? {
         if body.len() + chunk.len() > MAX_RESPONSE_BYTES {

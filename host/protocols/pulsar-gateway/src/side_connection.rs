@@ -58,7 +58,11 @@ impl SideConnection {
         credentials: &Credentials,
         topic: &TopicName,
     ) -> Result<Self, RequestError> {
-        let request = CommandLookupTopic { topic: topic.to_string(), ..CommandLookupTopic::default() };
+        let request = CommandLookupTopic {
+            topic: topic.to_string(),
+            advertised_listener_name: cluster.listener_name.clone(),
+            ..CommandLookupTopic::default()
+        };
         let response = Self::to_any(cluster, credentials).await?.lookup(&request).await?;
         let owner = follow_redirects(cluster, credentials, request, response).await?;
         if owner.response() == LookupType::Failed {

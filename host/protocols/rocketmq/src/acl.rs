@@ -29,6 +29,8 @@ pub(crate) use guard::{Guard, Refusal, Requester};
 pub struct Security {
     /// Whether clients use TLS.
     pub encryption: Encryption,
+    /// `listen.proxy-protocol-from`.
+    pub proxies: weir_net::TrustedProxies,
     /// The clients' accounts. `None` allows every request.
     pub accounts: Option<Accounts>,
     /// Keeps the limits on wrong signatures and on uploads.

@@ -215,7 +215,9 @@ impl Gateway {
                 .instrument(info_span!("rocketmq", %peer))
         };
         let encryption = self.options.security.encryption.clone();
-        self.acceptor.run([Listener { tcp, encryption }], &closed, serve).await;
+        self.acceptor
+            .run([Listener::new(tcp, encryption, self.options.security.proxies.clone())], &closed, serve)
+            .await;
     }
 
     /// Connects to the client's name server or broker. Returns `None` if it is unreachable.

@@ -241,7 +241,11 @@ pub fn serve(listeners: Listeners, service: Arc<Service>, stop: CancellationToke
         };
         let accept = |tcp: TcpListener| {
             let encryption = service.options.security.encryption.clone();
-            acceptor.run([Listener { tcp, encryption }], &stop, serve)
+            acceptor.run(
+                [Listener::new(tcp, encryption, service.options.security.proxies.clone())],
+                &stop,
+                serve,
+            )
         };
         let [name_server, broker, vip] = [listeners.name_server, listeners.broker, listeners.vip].map(accept);
         let filter_server = async {

@@ -17,6 +17,8 @@ const MAX_TEXT_BYTES: usize = 4096;
 
 const MAX_RECORD_BYTES: u64 = 1 << 20;
 
+const MAX_ENTRY_BYTES: u64 = 64 << 20;
+
 /// A step that skips no month.
 const FOUR_WEEKS: Duration = Duration::from_secs(28 * 24 * 3600);
 
@@ -61,6 +63,39 @@ impl AuditLog {
         if let Err(error) = tokio::task::spawn_blocking(move || log.record_blocking(record)).await {
             error!(%error, "cannot store an audit record");
         }
+    }
+
+    /// Appends the next numbered entry to a journal, which is a folder beside the audit records. Blocks.
+    ///
+    /// # Errors
+    /// Fails if the store does.
+    pub fn append(&self, journal: &str, entry: impl Fn(u64) -> Vec<u8>) -> io::Result<()> {
+        let mut number = self.numbers(journal)?.last().map_or(1, |last| last + 1);
+        // Another instance may take the number first.
+        while !self.0.create(&format!("{journal}/{number:010}.json"), &entry(number))? {
+            number += 1;
+        }
+        Ok(())
+    }
+
+    /// Returns the numbers of a journal's entries, ascending. Blocks.
+    ///
+    /// # Errors
+    /// Fails if the store does.
+    pub fn numbers(&self, journal: &str) -> io::Result<Vec<u64>> {
+        let objects = self.0.list(journal)?.into_iter();
+        let mut numbers =
+            Vec::from_iter(objects.filter_map(|it| it.name.strip_suffix(".json")?.parse().ok()));
+        numbers.sort_unstable();
+        Ok(numbers)
+    }
+
+    /// Returns an entry of a journal. Blocks.
+    ///
+    /// # Errors
+    /// Fails if the store does.
+    pub fn entry(&self, journal: &str, number: u64) -> io::Result<Option<Vec<u8>>> {
+        Ok(self.0.read(&format!("{journal}/{number:010}.json"), MAX_ENTRY_BYTES)?.map(Vec::from))
     }
 
     /// Returns the newest `limit` records since `since` that `select` accepts, oldest first. Blocks.

@@ -5,13 +5,16 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Instant, SystemTime};
 
 use jsonwebtoken::{AlgorithmFamily, DecodingKey};
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::registry::Registry;
 use tracing::{debug, warn};
 use weir_net::{FileError, Reloading};
 
 use crate::admin_token::Token;
 use crate::oidc::Issuer;
 use crate::rate_limit::{RateLimit, RateLimited, Subject};
-use crate::token::{self, Unverified};
+use crate::token::{self, Rules, Unverified};
 use crate::{Config, certificate, keys};
 
 /// The role of a client that presents the admin token.
@@ -70,6 +73,18 @@ pub enum AuthError {
 }
 
 impl AuthError {
+    const LABELS: [&str; 5] = ["missing", "invalid", "unacceptable", "unavailable", "limited"];
+
+    fn label(&self) -> &'static str {
+        Self::LABELS[match self {
+            Self::Missing => 0,
+            Self::Invalid(_) => 1,
+            Self::Unacceptable(_) => 2,
+            Self::Unavailable(_) => 3,
+            Self::Limited(_) => 4,
+        }]
+    }
+
     pub(crate) fn invalid(reason: impl Into<String>) -> Self {
         Self::Invalid(reason.into())
     }
@@ -94,9 +109,15 @@ pub struct Authenticator {
     accepts_certificates: bool,
     /// The secret key and the public key.
     keys: Reloading<[Option<DecodingKey>; 2]>,
-    issuers: Vec<Arc<Issuer>>,
+    pub(crate) issuers: Vec<Arc<Issuer>>,
+    kubernetes: Option<Arc<Issuer>>,
     admin_token: OnceLock<Token>,
+    /// Wrong secrets, which could be guesses.
     failures: RateLimit,
+    /// Wrongly signed tokens. They have their own limit, so that stale clients do not lock out the admin token.
+    bad_tokens: RateLimit,
+    /// Refusals, by [`AuthError::label`].
+    refusals: Family<[(&'static str, &'static str); 1], Counter>,
     uploads: RateLimit,
 }
 
@@ -117,17 +138,23 @@ impl Authenticator {
             ("auth.token-secret-key", &*config.token_secret_key),
             ("auth.token-public-key", &config.token_public_key),
         ];
+        let limit = || {
+            RateLimit::new(
+                "failed authentications from this address",
+                "auth.failures-per-minute",
+                config.failures_per_minute,
+            )
+        };
         Ok(Self {
             keys: Reloading::open(files, |[secret, public]| {
                 Ok([secret.map(keys::secret).transpose()?, public.map(keys::public).transpose()?])
             })?,
             issuers: Issuer::all(&config)?,
             admin_token: OnceLock::new(),
-            failures: RateLimit::new(
-                "failed authentications from this address",
-                "auth.failures-per-minute",
-                config.failures_per_minute,
-            ),
+            kubernetes: Issuer::kubernetes(&config)?,
+            failures: limit(),
+            bad_tokens: limit(),
+            refusals: Family::default(),
             uploads: RateLimit::new("uploads", "auth.uploads-per-minute", config.uploads_per_minute),
             accepts_certificates,
             config,
@@ -166,23 +193,59 @@ impl Authenticator {
         if !self.is_enabled() {
             return Ok(Caller::UNRESTRICTED);
         }
-        let identified = async {
-            let (role, expires) = match credentials {
-                Credentials { token: Some(token), .. } => {
-                    self.check_failures(peer)?;
-                    match self.as_admin(token) {
-                        Some(admin) => return Ok(admin),
-                        None => self.verify(token).await?,
-                    }
-                }
-                Credentials { certificate: Some(der), .. } => (certificate::role(der)?, None),
-                _ if self.config.anonymous_role.is_empty() => return Err(AuthError::Missing),
-                _ => (self.config.anonymous_role.as_str().into(), None),
-            };
-            let is_superuser = self.config.superuser_roles.iter().any(|superuser| **superuser == *role);
-            Ok(Caller { role: Some(role), is_superuser, expires })
+        let (limit, identified) = match credentials.token.map(|text| (text, Unverified::parse(text))) {
+            // A signature cannot be guessed, so it is checked whatever else has come from the address.
+            Some((text, Ok(token))) => (
+                &self.bad_tokens,
+                match self.as_admin(text) {
+                    Some(admin) => Ok(admin),
+                    None => self.verify(&token).await.map(|subject| self.caller(subject)),
+                },
+            ),
+            Some((text, Err(error))) => {
+                let checked = self.check_failures(peer).map_err(AuthError::from);
+                (&self.failures, checked.and_then(|()| self.as_admin(text).ok_or(error)))
+            }
+            None => (
+                &self.failures,
+                self.without_token(credentials.certificate).map(|role| self.caller((role, None))),
+            ),
         };
-        identified.await.inspect_err(|error| self.record_failure(peer, error))
+        let limited = |error| match (error, limit.check(&peer.into(), Instant::now())) {
+            (AuthError::Invalid(_), Err(limited)) => limited.into(),
+            (error, _) => error,
+        };
+        identified.map_err(limited).inspect_err(|error| self.record_in(limit, peer, error))
+    }
+
+    fn without_token(&self, certificate: Option<&[u8]>) -> Result<Arc<str>, AuthError> {
+        match certificate {
+            Some(der) => certificate::role(der),
+            None if self.config.anonymous_role.is_empty() => Err(AuthError::Missing),
+            None => Ok(self.config.anonymous_role.as_str().into()),
+        }
+    }
+
+    fn caller(&self, (role, expires): token::Subject) -> Caller {
+        let is_superuser = self.config.superuser_roles.iter().any(|superuser| **superuser == *role);
+        Caller { role: Some(role), is_superuser, expires }
+    }
+
+    /// Returns whether a caller is in `auth.read-only-roles`.
+    pub fn is_read_only(&self, caller: &Caller) -> bool {
+        self.config.read_only_roles.iter().any(|role| role == caller.name())
+    }
+
+    /// Registers the counters of refused credentials.
+    pub fn register_metrics(&self, registry: &mut Registry) {
+        for label in AuthError::LABELS {
+            drop(self.refusals.get_or_create(&[("reason", label)]));
+        }
+        registry.register(
+            "weir_authentication_failures",
+            "Credentials that were refused, or missing",
+            self.refusals.clone(),
+        );
     }
 
     /// Checks a token against the admin token alone, for use while authentication is off.
@@ -206,26 +269,44 @@ impl Authenticator {
             .then(|| Caller { role: Some(ADMIN_TOKEN_ROLE.into()), ..Caller::UNRESTRICTED })
     }
 
-    async fn verify(&self, token: &str) -> Result<token::Subject, AuthError> {
-        let token = Unverified::parse(token)?;
+    pub(crate) async fn verify(&self, token: &Unverified<'_>) -> Result<token::Subject, AuthError> {
         if let Some(issuer) = self.issuers.iter().find(|issuer| token.issuer() == Some(&issuer.url)) {
-            return token.verify(&issuer.key(&token).await?, &["exp"], &self.config);
+            return token.verify(&issuer.key(token).await?, &Rules::for_issuers(&self.config));
+        }
+        if let Some(server) = self.kubernetes.as_ref().filter(|_| token.is_of_service_account()) {
+            let subject = token.verify(&server.key(token).await?, &Rules::for_kubernetes(&self.config))?;
+            let is_own = server.metadata("issuer").is_some_and(|name| token.issuer() == Some(&name));
+            return is_own
+                .then_some(subject)
+                .ok_or_else(|| AuthError::unacceptable("the token's issuer is not this Kubernetes cluster"));
         }
         let (keys, is_secret) = (self.keys.get(), token.algorithm.family() == AlgorithmFamily::Hmac);
-        match (&*keys, is_secret) {
+        let verified = match (&*keys, is_secret) {
             ([Some(key), _], true) | ([_, Some(key)], _) | ([Some(key), None], _) => {
-                token.verify(key, &[], &self.config)
+                token.verify(key, &Rules::for_keys(&self.config))
             }
             _ if self.issuers.is_empty() => {
                 Err(AuthError::invalid("no key for tokens is configured in [auth]"))
             }
-            _ => Err(AuthError::invalid("the token's issuer is not in auth.oidc-issuers")),
-        }
+            _ => {
+                return Err(AuthError::invalid(
+                    "the token's issuer is not in auth.oidc-issuers, which must match exactly",
+                ));
+            }
+        };
+        verified.map_err(|error| match error {
+            AuthError::Invalid(reason) if token.issuer().is_some() && !self.issuers.is_empty() => {
+                AuthError::Invalid(format!(
+                    "the token's issuer is not in auth.oidc-issuers, which must match exactly, and {reason}"
+                ))
+            }
+            other => other,
+        })
     }
 
     /// Returns the role that a token claims. Only for a token that a broker has verified.
     pub fn unverified_role(&self, token: &str) -> Option<Arc<str>> {
-        Some(Unverified::parse(token).ok()?.subject(&self.config).ok()?.0)
+        Some(Unverified::parse(token).ok()?.subject(&Rules::for_keys(&self.config)).ok()?.0)
     }
 
     /// Checks that an address has not failed too often. Call it before comparing a secret.
@@ -238,15 +319,20 @@ impl Authenticator {
 
     /// Logs a failure, and counts it if it is [`AuthError::Invalid`].
     pub fn record_failure(&self, peer: IpAddr, error: &AuthError) {
+        self.record_in(&self.failures, peer, error);
+    }
+
+    fn record_in(&self, limit: &RateLimit, peer: IpAddr, error: &AuthError) {
+        self.refusals.get_or_create(&[("reason", error.label())]).inc();
         match error {
             // Logging these would let a client fill the log.
             AuthError::Limited(_) => debug!(%peer, reason = %error, "authentication refused"),
             _ => warn!(%peer, reason = %error, "authentication failed"),
         }
         if matches!(error, AuthError::Invalid(_)) {
-            self.failures.count(peer.into(), Instant::now());
-            if let Err(reason) = self.check_failures(peer) {
-                warn!(%peer, %reason, "refusing credentials from this address");
+            limit.count(peer.into(), Instant::now());
+            if let Err(reason) = limit.check(&peer.into(), Instant::now()) {
+                warn!(%peer, %reason, "refusing credentials from this address, except correctly signed tokens");
             }
         }
     }

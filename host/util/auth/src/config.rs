@@ -1,6 +1,7 @@
 //! The `[auth]` section of the configuration.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -20,10 +21,25 @@ pub struct Config {
     pub audiences: Vec<String>,
     /// The claim that holds the role.
     pub role_claim: String,
+    /// Replaces `audiences` for the tokens of issuers.
+    pub oidc_audiences: Vec<String>,
+    /// Replaces `role_claim` for the tokens of issuers.
+    pub oidc_role_claim: String,
+    /// Time by which an issuer's clock may differ.
+    #[serde(with = "weir_units::duration")]
+    pub clock_leeway: Duration,
+    /// The directory with the credentials for Kubernetes' API server, which is then an issuer.
+    pub kubernetes_service_account: PathBuf,
+    /// The public client with which the console signs in at the first issuer.
+    pub console_client_id: String,
+    /// The scopes that the console requests.
+    pub console_scopes: Vec<String>,
     /// The roles that may do everything.
     pub superuser_roles: Vec<String>,
     /// The roles that may read `/metrics`, in addition to superusers.
     pub metrics_roles: Vec<String>,
+    /// The roles that may read weir's own API, and change nothing through it.
+    pub read_only_roles: Vec<String>,
     /// The role of clients without credentials.
     pub anonymous_role: String,
     /// File with the accounts of RocketMQ clients.
@@ -43,6 +59,13 @@ impl Default for Config {
             oidc_ca_file: PathBuf::new(),
             audiences: Vec::new(),
             role_claim: "sub".to_owned(),
+            oidc_audiences: Vec::new(),
+            oidc_role_claim: String::new(),
+            clock_leeway: Duration::ZERO,
+            kubernetes_service_account: PathBuf::new(),
+            console_client_id: String::new(),
+            console_scopes: vec!["openid".to_owned()],
+            read_only_roles: Vec::new(),
             superuser_roles: Vec::new(),
             metrics_roles: Vec::new(),
             anonymous_role: String::new(),
@@ -56,7 +79,7 @@ impl Default for Config {
 impl Config {
     /// Returns whether a key or an issuer for tokens is configured.
     pub fn verifies_tokens(&self) -> bool {
-        let keys = [&self.token_secret_key, &self.token_public_key];
+        let keys = [&self.token_secret_key, &self.token_public_key, &self.kubernetes_service_account];
         keys.iter().any(|path| !path.as_os_str().is_empty()) || !self.oidc_issuers.is_empty()
     }
 }

@@ -8,6 +8,7 @@
 //! | [`admin_token`] | The shared secret that acts as a superuser |
 //! | [`keys`], `provider` | Key files, and the signature algorithms of ring for `jsonwebtoken` |
 //! | `token`, `oidc`, `certificate` | Roles from JWTs, the keys of OpenID Connect issuers, and roles from certificates |
+//! | `sign_in` | The console's sign-in at an issuer |
 //! | `rate_limit` | Limits on failed authentication and on uploads |
 //! | `audit` | The audit log |
 
@@ -20,6 +21,7 @@ pub mod keys;
 mod oidc;
 mod provider;
 mod rate_limit;
+mod sign_in;
 mod token;
 
 pub use audit::AuditLog;
@@ -27,4 +29,5 @@ pub use authenticator::{AuthError, Authenticator, Caller, Credentials};
 pub use config::Config;
 pub use oidc::check_issuer_url;
 pub use rate_limit::RateLimited;
+pub use sign_in::Grant;
 pub use token::create_token;

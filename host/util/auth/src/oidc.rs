@@ -1,6 +1,7 @@
 //! The signing keys of OpenID Connect issuers. They are fetched at first use, and again as the issuer rotates them.
 
 use std::net::IpAddr;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -52,41 +53,99 @@ pub fn check_issuer_url(text: &str) -> Result<Url, &'static str> {
 }
 
 pub(crate) struct Issuer {
+    /// The issuer's name, or the address of Kubernetes' API server.
     pub(crate) url: String,
+    /// For that server, the file with weir's own token.
+    token_file: Option<PathBuf>,
     http: Client,
     /// The keys, and when they were fetched.
     keys: Mutex<Option<(Vec<Jwk>, Instant)>>,
+    /// The discovery document that came with them.
+    metadata: Mutex<Value>,
     /// When the last fetch ended. Locked during a fetch.
     attempted: Arc<tokio::sync::Mutex<Option<Instant>>>,
 }
 
+/// Returns a client that also trusts the authorities in a file.
+fn client(key: &'static str, ca_file: &Path) -> Result<Client, FileError> {
+    let mut builder = Client::builder().timeout(TIMEOUT).redirect(reqwest::redirect::Policy::none());
+    if let Some(file) = KeyFile::read(key, ca_file)? {
+        for der in weir_net::tls::certificates(&file)? {
+            builder =
+                builder.add_root_certificate(Certificate::from_der(&der).map_err(|error| file.error(error))?);
+        }
+    }
+    builder.build().map_err(|error| FileError { key, path: ca_file.to_owned(), reason: with_causes(&error) })
+}
+
 impl Issuer {
+    fn new(url: String, token_file: Option<PathBuf>, http: Client) -> Arc<Self> {
+        Arc::new(Self {
+            url,
+            token_file,
+            http,
+            keys: Mutex::default(),
+            metadata: Mutex::default(),
+            attempted: Arc::default(),
+        })
+    }
+
     /// Creates the configured issuers without contacting them.
     pub(crate) fn all(config: &Config) -> Result<Vec<Arc<Self>>, FileError> {
         if config.oidc_issuers.is_empty() {
             return Ok(Vec::new());
         }
-        let mut builder = Client::builder().timeout(TIMEOUT).redirect(reqwest::redirect::Policy::none());
-        if let Some(file) = KeyFile::read("auth.oidc-ca-file", &config.oidc_ca_file)? {
-            for der in weir_net::tls::certificates(&file)? {
-                builder = builder
-                    .add_root_certificate(Certificate::from_der(&der).map_err(|error| file.error(error))?);
-            }
+        let http = client("auth.oidc-ca-file", &config.oidc_ca_file)?;
+        Ok(config.oidc_issuers.iter().map(|url| Self::new(url.clone(), None, http.clone())).collect())
+    }
+
+    /// Creates the issuer of service account tokens, if it is configured. Its name need not be reachable, so everything
+    /// comes from the API server.
+    pub(crate) fn kubernetes(config: &Config) -> Result<Option<Arc<Self>>, FileError> {
+        let (key, directory) = ("auth.kubernetes-service-account", &config.kubernetes_service_account);
+        if directory.as_os_str().is_empty() {
+            return Ok(None);
         }
-        let http = builder.build().map_err(|error| FileError {
-            key: "auth.oidc-ca-file",
-            path: config.oidc_ca_file.clone(),
-            reason: with_causes(&error),
-        })?;
-        let issuer = |url: &String| {
-            Arc::new(Self {
-                url: url.clone(),
-                http: http.clone(),
-                keys: Mutex::default(),
-                attempted: Arc::default(),
-            })
+        let [Ok(host), Ok(port)] = ["KUBERNETES_SERVICE_HOST", "KUBERNETES_SERVICE_PORT"].map(std::env::var)
+        else {
+            let reason =
+                "KUBERNETES_SERVICE_HOST and KUBERNETES_SERVICE_PORT are not set, as they are in a pod"
+                    .to_owned();
+            return Err(FileError { key, path: directory.clone(), reason });
         };
-        Ok(config.oidc_issuers.iter().map(issuer).collect())
+        let url = if host.contains(':') {
+            format!("https://[{host}]:{port}")
+        } else {
+            format!("https://{host}:{port}")
+        };
+        let token_file = directory.join("token");
+        KeyFile::read(key, &token_file)?;
+        Ok(Some(Self::new(url, Some(token_file), client(key, &directory.join("ca.crt"))?)))
+    }
+
+    /// Returns a member of the discovery document, as far as that has been fetched.
+    pub(crate) fn metadata(&self, name: &str) -> Option<String> {
+        self.metadata.lock()[name].as_str().map(str::to_owned)
+    }
+
+    /// Returns an endpoint from the discovery document.
+    pub(crate) async fn endpoint(self: &Arc<Self>, name: &str) -> Result<Url, AuthError> {
+        if self.metadata(name).is_none() {
+            let _finished = tokio::spawn(Arc::clone(self).refresh()).await;
+        }
+        let url = self.metadata(name).and_then(|url| check_issuer_url(&url).ok());
+        url.ok_or_else(|| AuthError::Unavailable(format!("cannot get the {name} of the issuer {}", self.url)))
+    }
+
+    /// Posts a form to the token endpoint, and returns the JSON of its response, also for a refusal.
+    pub(crate) async fn request_token(self: &Arc<Self>, form: &[(&str, &str)]) -> Result<Value, AuthError> {
+        let url = self.endpoint("token_endpoint").await?;
+        let request = async {
+            let response =
+                self.http.post(url.clone()).form(form).send().await.map_err(|error| with_causes(&error))?;
+            read_json(url.as_str(), response).await
+        };
+        request.await.map_err(AuthError::Unavailable)
     }
 
     /// Returns the key that a token names.
@@ -141,13 +200,17 @@ impl Issuer {
     async fn fetch(&self) -> Result<Vec<Jwk>, String> {
         let discovery = format!("{}/.well-known/openid-configuration", self.url.trim_end_matches('/'));
         let metadata = self.get(&discovery).await?;
-        if metadata["issuer"] != self.url.as_str() {
+        if self.token_file.is_none() && metadata["issuer"] != self.url.as_str() {
             return Err(format!(
                 "it calls itself {}; auth.oidc-issuers must match exactly",
                 metadata["issuer"]
             ));
         }
-        let set = self.get(metadata["jwks_uri"].as_str().ok_or("its metadata has no jwks_uri")?).await?;
+        let set = match self.token_file {
+            Some(_) => self.get(&format!("{}/openid/v1/jwks", self.url)).await?,
+            None => self.get(metadata["jwks_uri"].as_str().ok_or("its metadata has no jwks_uri")?).await?,
+        };
+        *self.metadata.lock() = metadata;
         let keys = set["keys"].as_array().ok_or("its key set has no keys")?;
         // A key of an unknown type must not make the others unusable.
         Ok(keys.iter().filter_map(|key| serde_json::from_value(key.clone()).ok()).collect())
@@ -155,19 +218,30 @@ impl Issuer {
 
     async fn get(&self, url: &str) -> Result<Value, String> {
         let checked = check_issuer_url(url).map_err(|reason| format!("{url}: {reason}"))?;
-        let mut response = self.http.get(checked).send().await.map_err(|error| with_causes(&error))?;
+        let mut request = self.http.get(checked);
+        if let Some(file) = &self.token_file {
+            // Kubernetes rotates it.
+            let token = tokio::fs::read_to_string(file).await;
+            request =
+                request.bearer_auth(token.map_err(|error| format!("{}: {error}", file.display()))?.trim());
+        }
+        let response = request.send().await.map_err(|error| with_causes(&error))?;
         if !response.status().is_success() {
             return Err(format!("{url} returned {}", response.status()));
         }
-        let mut body = Vec::new();
-        while let Some(chunk) = response.chunk().await.map_err(|error| with_causes(&error))? {
-            body.extend_from_slice(&chunk);
-            if body.len() > MAX_DOCUMENT_BYTES {
-                return Err(format!("{url} returned more than {MAX_DOCUMENT_BYTES} bytes"));
-            }
-        }
-        serde_json::from_slice(&body).map_err(|error| format!("{url} did not return JSON: {error}"))
+        read_json(url, response).await
     }
+}
+
+async fn read_json(url: &str, mut response: reqwest::Response) -> Result<Value, String> {
+    let mut body = Vec::new();
+    while let Some(chunk) = response.chunk().await.map_err(|error| with_causes(&error))? {
+        body.extend_from_slice(&chunk);
+        if body.len() > MAX_DOCUMENT_BYTES {
+            return Err(format!("{url} returned more than {MAX_DOCUMENT_BYTES} bytes"));
+        }
+    }
+    serde_json::from_slice(&body).map_err(|error| format!("{url} did not return JSON: {error}"))
 }
 
 fn with_causes(error: &(dyn std::error::Error + 'static)) -> String {

@@ -42,6 +42,40 @@ pub(crate) struct Unverified<'a> {
     claims: Claims,
 }
 
+/// What the claims of a token must satisfy.
+pub(crate) struct Rules<'a> {
+    /// The standard claims that must be present.
+    required: &'static [&'static str],
+    /// The configuration key, and its value.
+    audiences: (&'static str, &'a [String]),
+    role_claim: &'a str,
+    leeway: Duration,
+}
+
+impl<'a> Rules<'a> {
+    /// Returns the rules for tokens that are signed with a configured key.
+    pub(crate) fn for_keys(config: &'a Config) -> Self {
+        let audiences = ("auth.audiences", &config.audiences[..]);
+        Self { required: &[], audiences, role_claim: &config.role_claim, leeway: config.clock_leeway }
+    }
+
+    pub(crate) fn for_issuers(config: &'a Config) -> Self {
+        let mut rules = Self { required: &["exp"], ..Self::for_keys(config) };
+        if !config.oidc_audiences.is_empty() {
+            rules.audiences = ("auth.oidc-audiences", &config.oidc_audiences);
+        }
+        if !config.oidc_role_claim.is_empty() {
+            rules.role_claim = &config.oidc_role_claim;
+        }
+        rules
+    }
+
+    /// A service account's token has no other claim that names it.
+    pub(crate) fn for_kubernetes(config: &'a Config) -> Self {
+        Self { role_claim: "sub", ..Self::for_issuers(config) }
+    }
+}
+
 /// The role of a token, and when the token expires.
 pub(crate) type Subject = (Arc<str>, Option<SystemTime>);
 
@@ -61,13 +95,12 @@ impl<'a> Unverified<'a> {
         self.claims.get("iss")?.as_str()
     }
 
-    /// Checks the signature and the claims. `required` names the standard claims that must be present.
-    pub(crate) fn verify(
-        &self,
-        key: &DecodingKey,
-        required: &[&str],
-        config: &Config,
-    ) -> Result<Subject, AuthError> {
+    pub(crate) fn is_of_service_account(&self) -> bool {
+        self.claims.contains_key("kubernetes.io")
+    }
+
+    /// Checks the signature and the claims.
+    pub(crate) fn verify(&self, key: &DecodingKey, rules: &Rules<'_>) -> Result<Subject, AuthError> {
         provider::install();
         // `jsonwebtoken::decode` fails if `sub` is an array, which Pulsar allows.
         let (message, signature) = self.text.rsplit_once('.').unwrap_or_default();
@@ -80,11 +113,12 @@ impl<'a> Unverified<'a> {
             }
             _ => return Err(AuthError::invalid("the token's signature does not match the key")),
         }
-        self.check_claims(required, config).map_err(AuthError::unacceptable)?;
-        self.subject(config)
+        self.check_claims(rules).map_err(AuthError::unacceptable)?;
+        self.subject(rules)
     }
 
-    fn check_claims(&self, required: &[&str], config: &Config) -> Result<(), String> {
+    fn check_claims(&self, rules: &Rules<'_>) -> Result<(), String> {
+        let (Rules { required, audiences: (key, own), .. }, leeway) = (rules, rules.leeway.as_secs_f64());
         let invalid = |claim: &str| format!("the token has no valid {claim:?} claim");
         if let Some(missing) = required.iter().find(|claim| !self.claims.contains_key(**claim)) {
             return Err(invalid(missing));
@@ -94,35 +128,44 @@ impl<'a> Unverified<'a> {
             self.claims.get(claim).map(parse).transpose()
         };
         let now = jsonwebtoken::get_current_timestamp() as f64;
-        if seconds("exp")?.is_some_and(|end| end.round() < now) {
+        if seconds("exp")?.is_some_and(|end| end.round() + leeway < now) {
             return Err("the token has expired".to_owned());
         }
-        if seconds("nbf")?.is_some_and(|start| start.round() > now) {
+        if seconds("nbf")?.is_some_and(|start| start.round() - leeway > now) {
             return Err("the token is not valid yet".to_owned());
         }
         let audiences = match self.claims.get("aud") {
-            _ if config.audiences.is_empty() => return Ok(()),
+            _ if own.is_empty() => return Ok(()),
             Some(Value::Array(several)) => several.as_slice(),
             Some(one @ Value::String(_)) => std::slice::from_ref(one),
             _ => return Err(invalid("aud")),
         };
-        match audiences.iter().any(|audience| config.audiences.iter().any(|own| audience == own)) {
+        match audiences.iter().any(|audience| own.iter().any(|own| audience == own)) {
             true => Ok(()),
-            false => Err("the token's audience is not in auth.audiences".to_owned()),
+            false => Err(format!("the token's audience is not in {key}")),
         }
     }
 
     /// Of an array of roles, the first counts, as in Pulsar.
-    pub(crate) fn subject(&self, config: &Config) -> Result<Subject, AuthError> {
-        let claim = &config.role_claim;
-        let role = self.claims.get(claim).and_then(|role| role.get(0).unwrap_or(role).as_str());
+    pub(crate) fn subject(&self, rules: &Rules<'_>) -> Result<Subject, AuthError> {
+        let claim = rules.role_claim;
+        let role = find_claim(&self.claims, claim).and_then(|role| role.get(0).unwrap_or(role).as_str());
         let role =
             role.ok_or_else(|| AuthError::unacceptable(format!("the token has no {claim:?} claim")))?;
         // A token is valid throughout the second that `exp` names.
-        let seconds =
-            self.claims.get("exp").and_then(Value::as_f64).map(|seconds| seconds.round().max(0.0) + 1.0);
+        let seconds = self
+            .claims
+            .get("exp")
+            .and_then(Value::as_f64)
+            .map(|seconds| seconds.round().max(0.0) + 1.0 + rules.leeway.as_secs_f64());
         let expires =
             seconds.and_then(|it| SystemTime::UNIX_EPOCH.checked_add(Duration::try_from_secs_f64(it).ok()?));
         Ok((checked_role(role).map_err(AuthError::unacceptable)?, expires))
     }
+}
+
+/// Follows a path with dots. A claim's own name may have dots too, as a URL does.
+fn find_claim<'c>(claims: &'c Claims, path: &str) -> Option<&'c Value> {
+    let nested = |(at, _)| find_claim(claims.get(&path[..at])?.as_object()?, &path[at + 1..]);
+    claims.get(path).or_else(|| path.match_indices('.').find_map(nested))
 }

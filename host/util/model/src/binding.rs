@@ -44,6 +44,9 @@ pub struct BindingDetails {
     /// Whether the binding of a RocketMQ group also applies after a consumer's own expression or class.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub all_consumers: bool,
+    /// Identifies the content, for a change that must not overwrite another. Set only in the list of bindings.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub revision: Option<String>,
 }
 
 impl From<Binding> for BindingDetails {

@@ -12,9 +12,11 @@ mod decoded;
 mod diagnosis;
 mod extension;
 mod gateway;
+mod history;
 #[doc(hidden)]
 pub mod json;
 mod listing;
+mod manifest;
 mod message;
 mod preview;
 mod quarantine;
@@ -38,7 +40,11 @@ pub use gateway::{
     GatewayBroker, GatewayDetails, GatewayInit, GatewayInstance, GatewayStatus, GatewayStatusOf,
     GatewaySubscription, GatewaySubscriptionDetails, WARNING_HEADER,
 };
+pub use history::{BindingChange, BindingRevision, BindingRollback, Rewind};
 pub use listing::{ActiveLister, ListingPreview};
+pub use manifest::{
+    MANIFEST_BYTES_HEADER, Manifest, ManifestExtension, ManifestLister, Plan, PlannedChange, VerdictChange,
+};
 pub use message::{MessageSchema, StoredMessage, StoredMessages};
 pub use preview::{BindingPreview, FilterPreview, PreviewFailure, VerdictCounts};
 pub use quarantine::{

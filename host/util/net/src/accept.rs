@@ -8,28 +8,71 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, info, warn};
 
 use crate::metrics::{ConnectionMetrics, GaugeGuard};
+use crate::proxy_protocol::{TrustedProxies, read_header};
 use crate::socket::Socket;
 use crate::tls::{Encryption, is_refusal};
 
 /// Pause after a failed `accept`, for example when there are too many open files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// A bound address, and whether its clients use TLS.
+/// Maximum number of connections of one listener that wait for their PROXY header. Further ones wait in the kernel.
+const MAX_AWAITED_HEADERS: usize = 1024;
+
+/// A bound address, and how its clients connect.
 pub struct Listener {
     /// The listening socket.
     pub tcp: TcpListener,
     /// Whether clients use TLS.
     pub encryption: Encryption,
+    proxies: TrustedProxies,
+    headers: JoinSet<Option<(TcpStream, SocketAddr)>>,
 }
 
 impl From<TcpListener> for Listener {
     fn from(tcp: TcpListener) -> Self {
-        Self { tcp, encryption: Encryption::Off }
+        Self::new(tcp, Encryption::Off, TrustedProxies::default())
+    }
+}
+
+impl Listener {
+    /// Creates a listener that reads a PROXY header from `proxies`.
+    pub fn new(tcp: TcpListener, encryption: Encryption, proxies: TrustedProxies) -> Self {
+        Self { tcp, encryption, proxies, headers: JoinSet::new() }
+    }
+
+    /// Returns the next connection, and the address of its client. Cancel safe.
+    ///
+    /// # Errors
+    /// Fails if the system cannot accept a connection.
+    pub async fn accept(&mut self) -> std::io::Result<(TcpStream, SocketAddr)> {
+        loop {
+            let (mut tcp, peer) = tokio::select! {
+                accepted = self.tcp.accept(), if self.headers.len() < MAX_AWAITED_HEADERS => accepted?,
+                Some(read) = self.headers.join_next() => match read {
+                    Ok(Some(connection)) => return Ok(connection),
+                    _ => continue,
+                },
+            };
+            if !self.proxies.contains(peer) {
+                return Ok((tcp, peer));
+            }
+            self.headers.spawn(async move {
+                match read_header(&mut tcp, peer).await {
+                    Ok(client) => return Some((tcp, client)),
+                    Err(error) if is_refusal(&error) => {
+                        info!(%peer, reason = %error, "closing a load balancer's connection")
+                    }
+                    Err(error) => debug!(%peer, %error, "the connection closed before it could be served"),
+                }
+                None
+            });
+        }
     }
 }
 
@@ -97,13 +140,13 @@ impl Acceptor {
 
     async fn accept<F>(
         &self,
-        listener: Listener,
+        mut listener: Listener,
         stop: &CancellationToken,
         serve: &impl Fn(Incoming, SocketAddr) -> F,
     ) where
         F: Future<Output = ()> + Send + 'static,
     {
-        while let Some(accepted) = stop.run_until_cancelled(listener.tcp.accept()).await {
+        while let Some(accepted) = stop.run_until_cancelled(listener.accept()).await {
             let (socket, peer) = match accepted {
                 Ok(accepted) => accepted,
                 Err(error) => {

@@ -80,6 +80,7 @@ pub struct Metrics {
 impl Metrics {
     /// Registers all metrics in `registry`.
     pub fn register(&self, registry: &mut Registry) {
+        crate::expiry::register(registry);
         self.pulsar.register(registry.sub_registry_with_prefix("weir_pulsar"));
         let rocketmq = registry.sub_registry_with_prefix("weir_rocketmq");
         self.rocketmq.register(rocketmq);

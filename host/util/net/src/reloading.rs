@@ -3,13 +3,14 @@
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::thread;
+use std::time::Duration;
 
-use parking_lot::Mutex;
+use arc_swap::ArcSwap;
 use tracing::{info, warn};
 
-/// Minimum interval between two reads of the files.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between two reads of the files. A change takes effect within a second.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Maximum size of a file. A bundle of all public certificate authorities has a quarter of this.
 const MAX_FILE_BYTES: u64 = 1 << 20;
@@ -29,7 +30,7 @@ pub struct FileError {
 /// A file that a configuration key names, with its contents.
 #[derive(Clone, PartialEq, Eq)]
 pub struct KeyFile {
-    key: &'static str,
+    pub(crate) key: &'static str,
     path: PathBuf,
     /// The contents.
     pub bytes: Vec<u8>,
@@ -73,20 +74,18 @@ type Parse<T> = Box<dyn Fn(&[Option<KeyFile>]) -> Result<T, FileError> + Send + 
 
 /// A value that is parsed again when its files change. If the new contents are invalid, as they are halfway
 /// through a rotation, the previous value stays in use.
-pub struct Reloading<T> {
+///
+/// A thread of its own reads the files, so a slow disk delays no client. It ends after the value is dropped.
+pub struct Reloading<T>(Arc<ArcSwap<T>>);
+
+struct Source<T> {
     paths: Vec<(&'static str, PathBuf)>,
     parse: Parse<T>,
-    state: Mutex<State<T>>,
-}
-
-struct State<T> {
-    value: Arc<T>,
     /// The result of the last read, so that each change is parsed and logged once.
     files: Result<Vec<Option<KeyFile>>, FileError>,
-    checked: Instant,
 }
 
-impl<T> Reloading<T> {
+impl<T: Send + Sync + 'static> Reloading<T> {
     /// Reads and parses the files, each given as its configuration key and path.
     ///
     /// # Errors
@@ -98,34 +97,44 @@ impl<T> Reloading<T> {
         let paths = Vec::from(paths.map(|(key, path)| (key, path.to_owned())));
         let parse: Parse<T> = Box::new(move |files| parse(std::array::from_fn(|i| files[i].as_ref())));
         let files = read_all(&paths)?;
-        let state = State { value: Arc::new(parse(&files)?), files: Ok(files), checked: Instant::now() };
-        Ok(Self { paths, parse, state: Mutex::new(state) })
-    }
-
-    /// Returns the current value. At most once a second, it first reads the files.
-    pub fn get(&self) -> Arc<T> {
-        let mut state = self.state.lock();
-        if state.checked.elapsed() >= CHECK_INTERVAL {
-            self.reload(&mut state);
+        let value = Arc::new(ArcSwap::from_pointee(parse(&files)?));
+        if let Some(first) = files.iter().flatten().next().cloned() {
+            let (mut source, value) = (Source { paths, parse, files: Ok(files) }, Arc::downgrade(&value));
+            let follow = move || {
+                while let Some(value) = value.upgrade() {
+                    source.reload(&value);
+                    drop(value);
+                    thread::park_timeout(CHECK_INTERVAL);
+                }
+            };
+            let spawned = thread::Builder::new().name("weir-key-files".to_owned()).spawn(follow);
+            spawned
+                .map_err(|error| first.error(format!("cannot start the thread that follows it: {error}")))?;
         }
-        Arc::clone(&state.value)
+        Ok(Self(value))
     }
 
-    fn reload(&self, state: &mut State<T>) {
+    /// Returns the current value. Never blocks.
+    pub fn get(&self) -> Arc<T> {
+        self.0.load_full()
+    }
+}
+
+impl<T> Source<T> {
+    fn reload(&mut self, value: &ArcSwap<T>) {
         let files = read_all(&self.paths);
-        state.checked = Instant::now();
-        if files == state.files {
+        if files == self.files {
             return;
         }
         match files.as_ref().map_err(Clone::clone).and_then(|files| (self.parse)(files)) {
-            Ok(value) => {
+            Ok(parsed) => {
+                value.store(Arc::new(parsed));
                 let keys: Vec<_> = files.iter().flatten().flatten().map(|file| file.key).collect();
                 info!(keys = keys.join(", "), "reloaded changed files");
-                state.value = Arc::new(value);
             }
             Err(error) => warn!(%error, "cannot reload a changed file; its previous contents stay in use"),
         }
-        state.files = files;
+        self.files = files;
     }
 }
 
@@ -141,16 +150,17 @@ mod tests {
     fn invalid_or_missing_file_keeps_the_previous_value() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("number");
-        std::fs::write(&path, "1").unwrap();
-        let number = Reloading::open([("test.number", &path)], |[file]| {
-            let file = file.unwrap();
+        let parse = |files: &[Option<KeyFile>]| {
+            let file = files[0].as_ref().unwrap();
             file.text()?.parse::<u32>().map_err(|error| file.error(error))
-        });
-        let number = number.unwrap();
+        };
+        let paths = vec![("test.number", path.clone())];
+        let (mut source, number) =
+            (Source { paths, parse: Box::new(parse), files: Ok(Vec::new()) }, ArcSwap::from_pointee(1));
         for (contents, expected) in [(Some("2"), 2), (Some("two"), 2), (None, 2), (Some("3"), 3)] {
             contents.map_or_else(|| std::fs::remove_file(&path), |text| std::fs::write(&path, text)).unwrap();
-            number.reload(&mut number.state.lock());
-            assert_eq!(*number.get(), expected, "{contents:?}");
+            source.reload(&number);
+            assert_eq!(**number.load(), expected, "{contents:?}");
         }
     }
 }

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
+use crate::expiry;
 use crate::reloading::{FileError, KeyFile, Reloading};
 use crate::socket::{Socket, Transport};
 
@@ -73,6 +74,7 @@ impl ServerTls {
                 .with_client_cert_verifier(verifier)
                 .with_single_cert(certificates(chain)?, private_key(key)?)
                 .map_err(|error| pair_error(&error, chain, key))
+                .inspect(|_| expiry::record(Some(chain), client_authorities))
         })?;
         Ok(Some(Self { config: Arc::new(config), handshake_timeout }))
     }
@@ -104,7 +106,8 @@ impl Encryption {
             match (tcp.peek(&mut first).await?, first, self) {
                 (0, ..) => Err(io::ErrorKind::UnexpectedEof.into()),
                 (_, [HANDSHAKE_RECORD], _) => {
-                    TlsAcceptor::from(tls.config.get()).accept(Transport(tcp)).await.map(Socket::encrypted)
+                    let accepted = TlsAcceptor::from(tls.config.get()).accept(Transport(tcp)).await;
+                    accepted.map(Socket::encrypted).map_err(explain)
                 }
                 (.., Self::Optional(_)) => Ok(tcp.into()),
                 _ => Err(io::Error::other("the client does not use TLS, which this address requires")),
@@ -113,6 +116,15 @@ impl Encryption {
         tokio::time::timeout(tls.handshake_timeout, handshake).await.unwrap_or_else(|_elapsed| {
             Err(io::Error::new(io::ErrorKind::TimedOut, "no handshake within limits.handshake-timeout"))
         })
+    }
+}
+
+fn explain(error: io::Error) -> io::Error {
+    match error.to_string().contains("UnsupportedCertVersion") {
+        true => io::Error::other(
+            "the client's certificate must be X.509 version 3; issue it with an extension, such as a subjectAltName",
+        ),
+        false => error,
     }
 }
 
@@ -142,10 +154,14 @@ impl ClientTls {
                 .with_safe_default_protocol_versions()
                 .expect(DEFAULT_VERSIONS)
                 .with_root_certificates(trusted.map_or_else(|| Ok(system_authorities()), authorities)?);
-            let Some((chain, key)) = chain.zip(key) else { return Ok(builder.with_no_client_auth()) };
-            builder
-                .with_client_auth_cert(certificates(chain)?, private_key(key)?)
-                .map_err(|error| pair_error(&error, chain, key))
+            let config = match chain.zip(key) {
+                None => builder.with_no_client_auth(),
+                Some((chain, key)) => builder
+                    .with_client_auth_cert(certificates(chain)?, private_key(key)?)
+                    .map_err(|error| pair_error(&error, chain, key))?,
+            };
+            expiry::record(chain, trusted);
+            Ok(config)
         })?;
         Ok(Self(Arc::new(config)))
     }
@@ -226,6 +242,9 @@ fn pair_error(error: &rustls::Error, chain: &KeyFile, key: &KeyFile) -> FileErro
         rustls::Error::InvalidCertificate(reason) => {
             chain.error(format!("invalid certificate ({reason}); it must be X.509 version 3"))
         }
+        rustls::Error::General(reason) if reason.contains("private key") => key.error(
+            "unsupported key; expected RSA with 2048 to 4096 bits, ECDSA on P-256 or P-384, or Ed25519",
+        ),
         other => key.error(other),
     }
 }

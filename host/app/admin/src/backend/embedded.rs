@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use weir_broker::usage::BrokerUsage;
 use weir_broker::{Broker, BrokerError, Measured};
 use weir_filter::Binding;
-use weir_inspect::{Diagnosis, Inspector, Replay, Start};
+use weir_inspect::{BacklogAnalysis, Diagnosis, Inspector, Replay, Start};
 use weir_listing::{AcceptedQuery, ListResponse, Listing};
 use weir_model::GatewayDetails;
 use weir_pipeline::{SchemaSource, SubscriptionFilterStats};
@@ -136,6 +136,15 @@ impl Backend for EmbeddedBackend {
             Err(BrokerError::MessageNotFound(_) | BrokerError::SubscriptionNotFound(_)) => Ok(None),
             entry => Ok(Some(entry?.0)),
         }
+    }
+
+    async fn analyze_backlog(
+        &self,
+        topic: &TopicName,
+        subscription: &str,
+        from: Option<Position>,
+    ) -> Result<BacklogAnalysis, BrokerError> {
+        self.broker.topic(topic, false).await?.analyze_backlog(subscription, from).await
     }
 
     async fn seek(&self, topic: &TopicName, subscription: &str, to: SeekTo) -> Result<(), BrokerError> {

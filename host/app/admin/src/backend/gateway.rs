@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use weir_broker::usage::BrokerUsage;
 use weir_broker::{Broker, BrokerError, BrokerMetrics, Measured};
 use weir_filter::Binding;
-use weir_inspect::{Diagnosis, Inspector, Replay, Start};
+use weir_inspect::{BacklogAnalysis, Diagnosis, Inspector, Replay, Start};
 use weir_listing::{AcceptedQuery, ListResponse};
 use weir_model::{GatewayDetails, GatewaySubscription};
 use weir_pipeline::{SchemaSource, SubscriptionFilterStats};
@@ -126,6 +126,15 @@ impl Backend for GatewayBackend {
         let Some(start) = self.0.backlog_start(topic, subscription).await? else { return Ok(None) };
         let end = self.0.ledger_ends(topic).await?.into_iter().find(|end| end.entry > 0 && *end > start);
         Ok(end.map(|end| start.max(Position { entry: 0, ..end })))
+    }
+
+    async fn analyze_backlog(
+        &self,
+        topic: &TopicName,
+        subscription: &str,
+        from: Option<Position>,
+    ) -> Result<BacklogAnalysis, BrokerError> {
+        Ok(self.0.analyze_backlog(topic, subscription, from).await?)
     }
 
     async fn seek(&self, topic: &TopicName, subscription: &str, to: SeekTo) -> Result<(), BrokerError> {

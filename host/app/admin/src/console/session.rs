@@ -31,12 +31,15 @@ struct Session {
     authentication: &'static str,
     role: Option<String>,
     superuser: bool,
-    /// Whether there is an admin token that the caller has not sent.
+    /// Whether the caller sees every tenant.
+    sees_all: bool,
+    /// Whether the caller has a read-only role, or there is an admin token that it has not sent.
     read_only: bool,
 }
 
 async fn session(access: Access) -> Json<Session> {
     let Access { admin, caller, sees_configs, .. } = access;
+    let has_read_only_role = admin.authenticator.is_read_only(&caller);
     Json(Session {
         version: env!("CARGO_PKG_VERSION"),
         mode: admin.backend().mode(),
@@ -47,8 +50,9 @@ async fn session(access: Access) -> Json<Session> {
             (false, false) => "off",
         },
         role: caller.role.as_deref().map(str::to_owned),
-        superuser: caller.is_superuser,
-        read_only: !sees_configs,
+        superuser: caller.is_superuser && !has_read_only_role,
+        sees_all: caller.is_superuser,
+        read_only: !sees_configs || has_read_only_role,
     })
 }
 

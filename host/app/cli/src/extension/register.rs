@@ -51,7 +51,7 @@ impl Register {
         if !self.grant.is_empty() {
             bail!(
                 "only weir try takes --grant, because an upload cannot widen its own sandbox: add `grants = {:?}` \
-                 under [extensions.\"CLASS\"] in the server's configuration file, and restart the server",
+                 under [extensions.\"CLASS\"] in the server's configuration file, and send the server SIGHUP",
                 self.grant
             );
         }

@@ -15,13 +15,13 @@ pub(super) fn defaults() -> Table {
 
 /// Line numbers of a file, by dotted key.
 #[derive(Debug, Default)]
-pub(super) struct KeyLines(BTreeMap<String, usize>);
+pub struct KeyLines(BTreeMap<String, usize>);
 
 /// Parses TOML text into its values and their line numbers.
 ///
 /// # Errors
 /// Returns every syntax error that the parser finds, with its line.
-pub(super) fn parse_toml(text: &str) -> Result<(Table, KeyLines), Vec<(usize, String)>> {
+pub fn parse_toml(text: &str) -> Result<(Table, KeyLines), Vec<(usize, String)>> {
     let line_at =
         |offset: usize| 1 + text.as_bytes()[..offset.min(text.len())].iter().filter(|b| **b == b'\n').count();
     let describe = |error: &Error| {
@@ -49,7 +49,7 @@ pub(super) fn parse_toml(text: &str) -> Result<(Table, KeyLines), Vec<(usize, St
 
 impl KeyLines {
     /// Returns the line of a key or, if the key is absent, of its nearest ancestor.
-    pub(super) fn line(&self, key: &str) -> Option<usize> {
+    pub fn line(&self, key: &str) -> Option<usize> {
         let ends = key.match_indices(['.', '[']).map(|(offset, _)| offset).chain([key.len()]);
         ends.rev().find_map(|end| self.0.get(&key[..end]).copied())
     }

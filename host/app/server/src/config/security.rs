@@ -165,6 +165,12 @@ fn tls(config: &Config, findings: &mut Findings) {
     findings.require("listen.advertised-tls", advertised.is_empty() || is_host(advertised), || {
         format!("is {advertised:?}, expected host or host:port without a scheme")
     });
+    if let Err(item) = weir_net::TrustedProxies::parse(&listen.proxy_protocol_from) {
+        findings.add(
+            "listen.proxy-protocol-from",
+            format!("contains {item:?}, expected an IP address or a network such as 10.0.0.0/8"),
+        );
+    }
     for host in &listen.allowed_hosts {
         findings.require(
             "listen.allowed-hosts",
@@ -184,10 +190,32 @@ fn auth(config: &Config, findings: &mut Findings) {
             findings.add("auth.oidc-issuers", format!("contains {issuer:?}: {reason}"));
         }
     }
-    findings.require("auth.oidc-issuers", auth.oidc_issuers.is_empty() || !auth.audiences.is_empty(), || {
-        "requires auth.audiences; otherwise the issuer's tokens for any other service would be valid"
-            .to_owned()
-    });
+    let account = &auth.kubernetes_service_account;
+    for (key, is_on) in [
+        ("auth.oidc-issuers", !auth.oidc_issuers.is_empty()),
+        ("auth.kubernetes-service-account", is_set(account)),
+    ] {
+        findings.require(key, !is_on || !auth.audiences.is_empty() || !auth.oidc_audiences.is_empty(), || {
+            "requires auth.audiences or auth.oidc-audiences; otherwise the issuer's tokens for any other service would be valid".to_owned()
+        });
+    }
+    findings.require(
+        "auth.console-client-id",
+        auth.console_client_id.is_empty() || !auth.oidc_issuers.is_empty(),
+        || "requires auth.oidc-issuers".to_owned(),
+    );
+    for role in auth.read_only_roles.iter().filter(|role| auth.superuser_roles.contains(role)) {
+        findings
+            .add("auth.read-only-roles", format!("contains {role:?}, which is also in auth.superuser-roles"));
+    }
+    findings
+        .require("auth.clock-leeway", auth.clock_leeway.as_secs() <= 600, || "is more than 10m".to_owned());
+    let relays = config.gateway.pulsar_admin_relay;
+    findings.require(
+        "gateway.pulsar-admin-relay",
+        !relays || !config.gateway.pulsar_admin_url.is_empty(),
+        || "requires gateway.pulsar-admin-url".to_owned(),
+    );
     findings.require("auth.role-claim", !auth.role_claim.is_empty(), || {
         "is empty, expected a claim such as \"sub\"".to_owned()
     });
@@ -195,6 +223,8 @@ fn auth(config: &Config, findings: &mut Findings) {
     for (key, names) in [
         ("auth.audiences", &auth.audiences),
         ("auth.superuser-roles", &auth.superuser_roles),
+        ("auth.oidc-audiences", &auth.oidc_audiences),
+        ("auth.read-only-roles", &auth.read_only_roles),
         ("auth.metrics-roles", &auth.metrics_roles),
         ("auth.anonymous-role", &anonymous),
     ] {

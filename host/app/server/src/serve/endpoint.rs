@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 
 use anyhow::Context as _;
 use tokio::net::TcpListener;
-use weir_net::Listener;
 use weir_net::tls::{Encryption, ServerTls};
+use weir_net::{Listener, TrustedProxies};
 
 /// The bound addresses of a protocol. The configuration requires at least one.
 #[derive(Clone, Copy, Debug)]
@@ -20,17 +20,18 @@ impl Endpoint {
         key: &str,
         [plain, encrypted]: [&str; 2],
         tls: Option<&ServerTls>,
+        proxies: &TrustedProxies,
     ) -> anyhow::Result<(Self, Vec<Listener>)> {
         let (mut endpoint, mut listeners) = (Self { plain: None, tls: None }, Vec::new());
         if !plain.is_empty() {
             let tcp = bind(key, plain).await?;
             endpoint.plain = Some(tcp.local_addr()?);
-            listeners.push(tcp.into());
+            listeners.push(Listener::new(tcp, Encryption::Off, proxies.clone()));
         }
         if let Some(tls) = tls.filter(|_| !encrypted.is_empty()) {
             let tcp = bind(&format!("{key}-tls"), encrypted).await?;
             endpoint.tls = Some(tcp.local_addr()?);
-            listeners.push(Listener { tcp, encryption: Encryption::Required(tls.clone()) });
+            listeners.push(Listener::new(tcp, Encryption::Required(tls.clone()), proxies.clone()));
         }
         Ok((endpoint, listeners))
     }

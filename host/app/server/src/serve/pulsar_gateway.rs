@@ -45,6 +45,7 @@ pub(super) fn create(config: &Config, security: &Security, core: Core) -> anyhow
             .iter()
             .map(|item| item.parse().expect(VALIDATED))
             .collect(),
+        listener_name: Some(section.pulsar_listener_name.clone()).filter(|name| !name.is_empty()),
         identity: OwnIdentity {
             token_file: Some(section.pulsar_token_file.clone()).filter(|file| !file.as_os_str().is_empty()),
             has_certificate: !section.tls_cert_file.as_os_str().is_empty(),

@@ -69,6 +69,7 @@ impl Security {
                     Encryption::Required(tls.expect("the configuration has been validated"))
                 }
             },
+            proxies: config.listen.trusted_proxies(),
             accounts: self.rocketmq_accounts.clone(),
             authenticator: Arc::clone(&self.authenticator),
             audit: audit.clone(),

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use schemars::JsonSchema;
 use serde::Serialize;
 use weir_filter::{OnFailure, Pinned, Worker};
+use weir_inspect::BacklogAnalysis;
 use weir_pipeline::{
     BatchExtent, EvaluationPurpose, FollowingChunks, Indexes, MessageHash, OutboundEntry, WaitReason,
 };
@@ -28,40 +29,6 @@ const MAX_ENTRIES: u64 = 10_000;
 /// Time limit of one analysis. Clients wait for one minute.
 const ANALYSIS_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The predicted outcome of filtering a backlog. A message that would be withheld and retried counts as
-/// rescheduled.
-///
-/// Field names follow Pulsar's `AnalyzeSubscriptionBacklogResult`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct BacklogAnalysis {
-    /// Entries that are not fully acknowledged.
-    pub entries: u64,
-    /// Unacknowledged messages in those entries.
-    pub messages: u64,
-    /// Entries in which no message would be delivered or evaluated again.
-    pub filter_rejected_entries: u64,
-    /// Entries in which at least one message would be delivered.
-    pub filter_accepted_entries: u64,
-    /// Entries in which no message would be delivered and at least one would be evaluated again.
-    pub filter_rescheduled_entries: u64,
-    /// Messages that would be acknowledged without delivery.
-    pub filter_rejected_messages: u64,
-    /// Messages that would be delivered.
-    pub filter_accepted_messages: u64,
-    /// Messages that would be evaluated again.
-    pub filter_rescheduled_messages: u64,
-    /// Whether the analysis stopped before the end of the backlog. Clients then continue after
-    /// `last_message_id`.
-    pub aborted: bool,
-    /// The first entry analysed, as `ledger:entry`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub first_message_id: Option<String>,
-    /// The last entry analysed, as `ledger:entry`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub last_message_id: Option<String>,
-}
-
 /// The predicted outcomes for the messages of one entry.
 #[derive(Clone, Copy)]
 struct Disposition {
@@ -77,25 +44,6 @@ impl Disposition {
         let accepted =
             evaluated.outbound.as_ref().map_or(0, |outbound| outbound.accepted.count(evaluated.messages));
         Self { total, accepted: u64::from(accepted).min(total), rescheduled: evaluated.waits.len() as u64 }
-    }
-}
-
-impl BacklogAnalysis {
-    fn add(&mut self, position: Position, Disposition { total, accepted, rescheduled }: Disposition) {
-        self.entries += 1;
-        self.messages += total;
-        self.filter_accepted_messages += accepted;
-        self.filter_rescheduled_messages += rescheduled;
-        self.filter_rejected_messages += total.saturating_sub(accepted + rescheduled);
-        let entries = match (accepted, rescheduled) {
-            (0, 0) => &mut self.filter_rejected_entries,
-            (0, _) => &mut self.filter_rescheduled_entries,
-            _ => &mut self.filter_accepted_entries,
-        };
-        *entries += 1;
-        let at = format_position(Some(position));
-        self.first_message_id.get_or_insert_with(|| at.clone());
-        self.last_message_id = Some(at);
     }
 }
 
@@ -269,7 +217,7 @@ impl Subscription {
             for (position, chunk) in seen {
                 let first = chunk.and_then(|chunk| first_chunks.get(&chunk.message).copied().flatten());
                 let Some(disposition) = evaluated.get(&position).copied().or(first) else { continue };
-                analysis.add(position, disposition);
+                analysis.add(position, disposition.total, disposition.accepted, disposition.rescheduled);
                 if let Some(chunk) = chunk.filter(|chunk| chunk.is_first) {
                     first_chunks.insert(chunk.message, Some(disposition));
                 }

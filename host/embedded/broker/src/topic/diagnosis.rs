@@ -8,7 +8,7 @@ use weir_types::{MessagePosition, Position};
 
 use super::Topic;
 use crate::error::BrokerError;
-use crate::subscription::backlog_analysis::BacklogAnalysis;
+use crate::subscription::BacklogAnalysis;
 use crate::subscription::diagnosis::DeliveryDiagnosis;
 use crate::subscription::task::dry_run_task;
 

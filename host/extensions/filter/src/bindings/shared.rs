@@ -95,19 +95,21 @@ impl Bindings {
         let _guard = self.write_lock.lock();
         let (current, table) = (self.table.load(), self.table_with(bindings));
         let entries = |table: &Table| table.all.values().map(Arc::as_ptr).collect::<Vec<_>>();
-        if entries(&current) != entries(&table) {
-            self.publish(table);
+        match entries(&current) == entries(&table) {
+            true => self.table.store(Arc::new(table)),
+            false => self.publish(table),
         }
     }
 
-    fn table_with(&self, PreparedBindings(shared): PreparedBindings) -> Table {
+    pub(super) fn table_with(&self, PreparedBindings(shared): PreparedBindings) -> Table {
         let mut table = Table::clone(&self.table.load());
         table.all.retain(|_, entry| entry.binding.origin == Origin::File);
+        table.overridden.clear();
         for entry in shared {
-            table
-                .all
-                .entry(key(&entry.binding.target, entry.binding.subscription.as_deref()))
-                .or_insert(entry);
+            let is_in_file =
+                table.all.get(&entry.key()).is_some_and(|known| known.binding.origin == Origin::File);
+            let place = if is_in_file { &mut table.overridden } else { &mut table.all };
+            place.entry(entry.key()).or_insert(entry);
         }
         table
     }
@@ -118,56 +120,4 @@ impl Bindings {
             |store: &Weak<_>| store.upgrade().ok_or(BindingError::Store("weir is shutting down".to_owned()));
         self.store.get().map(upgrade).transpose()
     }
-
-    pub(super) fn put_shared(
-        &self,
-        store: &dyn BindingStore,
-        binding: &Binding,
-        known_topics: &[TopicName],
-    ) -> Result<(), BindingError> {
-        // Another instance may just have registered the binding's filters.
-        store.refresh().map_err(|error| BindingError::Store(error.to_string()))?;
-        self.validate(binding.clone())?;
-        update(store, |shared| {
-            let (mut table, entry) = (self.table_with(self.prepare(shared)?), Entry::new(binding.clone())?);
-            table.check_conflicts(&entry, known_topics.iter().cloned())?;
-            table.insert(entry)?;
-            match position(shared, &binding.target, binding.subscription.as_deref()) {
-                Some(at) => shared[at] = binding.clone(),
-                None => shared.push(binding.clone()),
-            }
-            Ok(())
-        })
-    }
-
-    pub(super) fn remove_shared(
-        &self,
-        store: &dyn BindingStore,
-        target: &Target,
-        subscription: Option<&str>,
-    ) -> Result<bool, BindingError> {
-        self.table.load().check_removable(target, subscription)?;
-        store.refresh().map_err(|error| BindingError::Store(error.to_string()))?;
-        update(store, |shared| {
-            Ok(position(shared, target, subscription).map(|at| shared.remove(at)).is_some())
-        })
-    }
-}
-
-/// Returns the result of the last call of `change`, which leaves the bindings as they are if it fails.
-fn update<T: Default>(
-    store: &dyn BindingStore,
-    change: impl Fn(&mut Vec<Binding>) -> Result<T, BindingError>,
-) -> Result<T, BindingError> {
-    let mut result = Ok(T::default());
-    store
-        .update(&mut |shared| result = change(shared))
-        .map_err(|error| BindingError::Store(error.to_string()))?;
-    result
-}
-
-fn position(bindings: &[Binding], target: &Target, subscription: Option<&str>) -> Option<usize> {
-    bindings
-        .iter()
-        .position(|binding| binding.target == *target && binding.subscription.as_deref() == subscription)
 }

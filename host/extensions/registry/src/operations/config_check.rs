@@ -28,7 +28,8 @@ pub(crate) fn check_config(
     kind: Option<Kind>,
     config: Option<&Value>,
 ) -> ConfigCheck {
-    let in_file = config.or_else(|| state.loader.as_ref()?.options.config_of(class));
+    let of_class = state.loader.as_ref().and_then(|loader| loader.options.config_of(class));
+    let in_file = config.or(of_class.as_ref());
     if let Some(Err(reason)) = in_file.map(check_config_limits) {
         return ConfigCheck::Invalid(format!("{class} rejects this configuration: {reason}"));
     }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use weir_pulsar_common::RequestError;
 use weir_wire::pulsar::command::{CommandCloseConsumer, CommandSubscribe};
 
-use super::{Event, OWN_REQUEST, Relay, Request};
+use super::{Event, OWN_REQUEST, Relay, Request, encode};
 use crate::admission::Admitted;
 use crate::cluster::unavailable;
 use crate::consumer::Consumer;
@@ -18,11 +18,11 @@ pub(super) enum HeldFrame {
 }
 
 impl Relay {
-    pub(super) fn subscribe(&mut self, request: CommandSubscribe, bytes: &[u8]) {
+    pub(super) fn subscribe(&mut self, mut request: CommandSubscribe, bytes: &[u8]) {
         let request_id = request.request_id;
         let consumer = Consumer::new(
             &self.gateway,
-            request,
+            request.clone(),
             self.kind,
             self.client.role.clone(),
             self.client_limits.unwrap_or_default(),
@@ -33,7 +33,17 @@ impl Relay {
                 let (gateway, credentials) = (Arc::clone(&self.gateway), self.login.credentials.clone());
                 let check = consumer.admission.clone().before_subscribe(gateway, credentials);
                 let side_connections = Arc::clone(&self.side_connections);
-                self.hold(consumer, HeldFrame::Subscribe(Bytes::copy_from_slice(bytes)), async move {
+                let frame = match consumer.admission.properties_to_store() {
+                    Some(added) => {
+                        request
+                            .subscription_properties
+                            .retain(|it| added.iter().all(|new| new.key != it.key));
+                        request.subscription_properties.extend(added);
+                        encode(request)
+                    }
+                    None => Bytes::copy_from_slice(bytes),
+                };
+                self.hold(consumer, HeldFrame::Subscribe(frame), async move {
                     let _permit = side_connections.acquire().await;
                     check.await
                 });

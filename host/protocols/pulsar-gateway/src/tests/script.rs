@@ -245,6 +245,7 @@ impl Script {
             properties_refresh: PATIENCE,
             limits: weir_net::Limits::default(),
             metrics: weir_net::Metrics::default(),
+            listener_name: None,
             failures: FailureOptions {
                 retry: RetryPolicy::new(2, backoff),
                 retries_final_failures: false,

@@ -1,0 +1,193 @@
+//! Pulsar's admin API on a gateway with `gateway.pulsar-admin-relay`.
+//!
+//! The cluster answers, and decides what the caller may do. Topic listings and backlog analyses depend on weir's
+//! extensions, so weir answers them itself, after the cluster has allowed the caller a request that needs the same right.
+
+use std::sync::Arc;
+
+use axum::body::{Body, Bytes, to_bytes};
+use axum::extract::{ConnectInfo, Request};
+use axum::http::request::Parts;
+use axum::http::{HeaderName, HeaderValue, Method, StatusCode, header};
+use axum::response::Response;
+use serde_json::Value;
+use weir_auth::Caller;
+use weir_filter::consumer_filter::PROPERTY;
+use weir_pulsar_gateway::{Gateway, RelayError, Relayed};
+use weir_types::TopicName;
+
+use super::access::Access;
+use super::errors::{ApiError, ApiResult};
+use super::listener::Peer;
+use super::properties::decode;
+use super::{Shared, auth, browser_guard, embedded, subscriptions};
+
+pub(super) enum Outcome {
+    /// The response of the cluster.
+    Answered(Response),
+    /// A request for weir's own routes.
+    Own(Request),
+}
+
+pub(super) async fn handle(admin: &Shared, request: Request) -> ApiResult<Outcome> {
+    let Some(gateway) = admin.admin_relay.as_ref().filter(|_| request.uri().path().starts_with("/admin/"))
+    else {
+        return Ok(Outcome::Own(request));
+    };
+    let (parts, body) = request.into_parts();
+    let ConnectInfo::<Peer>(peer) = parts.extensions.get().expect("the server adds the peer");
+    browser_guard::admit(admin, peer, &parts.method, &parts.headers)?;
+    let path = parts.uri.path();
+    if !stays_in_place(path) {
+        return Err(ApiError::bad_request(
+            "the path has a segment that is empty, a dot or two dots, or it is not valid percent-encoding",
+        ));
+    }
+    let relay = Relay { gateway, parts: &parts, peer };
+    let trimmed = path.strip_suffix('/').unwrap_or(path);
+    if embedded::is_served_by_gateway(&parts.method, trimmed) {
+        let permission = relay.send(&Method::GET, &same_right(trimmed), None, Bytes::new()).await?;
+        return Ok(if permission.status().is_success() {
+            Outcome::Own(Request::from_parts(parts, body))
+        } else {
+            Outcome::Answered(permission)
+        });
+    }
+    let limit = admin.options.limits.admin_body;
+    let unreadable = |error| {
+        ApiError::new(
+            StatusCode::PAYLOAD_TOO_LARGE,
+            format!("the body is unreadable or larger than {limit} (limits.admin-body): {error}"),
+        )
+    };
+    let body = to_bytes(body, limit.bytes()).await.map_err(unreadable)?;
+    let (admin, gateway) = (admin.clone(), Arc::clone(gateway));
+    // In its own task, so that a client cannot keep a change out of the audit log by disconnecting.
+    let relayed = tokio::spawn(async move { relay_and_audit(admin, &gateway, parts, body).await });
+    relayed.await.map_err(ApiError::internal)?.map(Outcome::Answered)
+}
+
+async fn relay_and_audit(admin: Shared, gateway: &Gateway, parts: Parts, body: Bytes) -> ApiResult<Response> {
+    let ConnectInfo::<Peer>(peer) = parts.extensions.get().expect("the server adds the peer");
+    let relay = Relay { gateway, parts: &parts, peer };
+    let mut caller = Caller::UNRESTRICTED;
+    if !parts.method.is_safe() {
+        caller = admin
+            .authenticator
+            .authenticate(auth::credentials(&parts.headers, peer), peer.address.ip())
+            .await?;
+        auth::refuse_read_only(&admin, &caller)?;
+    }
+    let response = relay.send(&parts.method, parts.uri.path(), parts.uri.query(), body.clone()).await?;
+    if let Some((topic, subscription, filter)) =
+        stored_filter(&parts, &body).filter(|_| response.status().is_success())
+    {
+        let access = Access { admin, peer: peer.clone(), caller, sees_configs: true };
+        subscriptions::audit_filter(&access, &topic, &subscription, filter.as_deref()).await;
+    }
+    Ok(response)
+}
+
+struct Relay<'a> {
+    gateway: &'a Gateway,
+    parts: &'a Parts,
+    peer: &'a Peer,
+}
+
+impl Relay<'_> {
+    async fn send(
+        &self,
+        method: &Method,
+        path: &str,
+        query: Option<&str>,
+        body: Bytes,
+    ) -> ApiResult<Response> {
+        let (headers, peer) = (&self.parts.headers, self.peer.address.ip());
+        let request = Relayed {
+            method,
+            path,
+            query,
+            headers,
+            body,
+            credentials: auth::credentials(headers, self.peer),
+            peer,
+        };
+        let answer = self.gateway.relay_admin(request).await;
+        let (status, headers, stream) =
+            answer.map_err(|RelayError(status, reason)| ApiError::new(status, reason))?;
+        let mut response = Response::new(Body::from_stream(stream));
+        *response.status_mut() = status;
+        let is_passed = |name: &HeaderName| {
+            [header::CONTENT_TYPE, header::RETRY_AFTER, header::WWW_AUTHENTICATE].contains(name)
+                || name.as_str().starts_with("x-pulsar-")
+        };
+        let kept = headers.iter().filter(|(name, _)| is_passed(name));
+        response.headers_mut().extend(kept.map(|(name, value)| (name.clone(), value.clone())));
+        // A stored message must not become a page of the console's origin.
+        response.headers_mut().insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox"));
+        response.headers_mut().insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+        Ok(response)
+    }
+}
+
+/// Returns whether a broker reads a path as it is written. Otherwise it could reach a lookup, or a listing that weir serves.
+fn stays_in_place(path: &str) -> bool {
+    let is_plain = |segment: &str| !["", ".", ".."].contains(&segment.split(';').next().unwrap_or_default());
+    let inner = path.strip_suffix('/').unwrap_or(path).strip_prefix('/');
+    inner.and_then(decode).is_some_and(|decoded| decoded.split(['/', '\\']).all(is_plain))
+}
+
+/// Returns a cheap request that Pulsar allows to the same roles as a listing or an analysis.
+fn same_right(path: &str) -> String {
+    match path.strip_suffix("/analyzeBacklog").filter(|rest| rest.contains("/subscription/")) {
+        Some(subscription) => format!("{subscription}/properties"),
+        None => format!(
+            "/admin/v2/namespaces/{}/bundles",
+            Vec::from_iter(path.split('/').skip(4).take(2)).join("/")
+        ),
+    }
+}
+
+/// Returns the topic, subscription and `weir.filter` of a request that stores one, or may remove one.
+fn stored_filter(parts: &Parts, body: &[u8]) -> Option<(TopicName, String, Option<String>)> {
+    let path = parts.uri.path().strip_prefix("/admin/v2/").filter(|_| parts.method == Method::PUT)?;
+    let segments = path.trim_end_matches('/').split('/').map(decode).collect::<Option<Vec<_>>>()?;
+    let [domain, tenant, namespace, topic, word, name, rest @ ..] = &segments[..] else { return None };
+    let json: Value = serde_json::from_slice(body).ok().filter(|_| word == "subscription")?;
+    let filter = match rest {
+        [] => Some(json["properties"][PROPERTY].as_str()?),
+        [last] if last == "properties" => json[PROPERTY].as_str(),
+        _ => return None,
+    };
+    let topic = TopicName::new(&format!("{domain}://{tenant}/{namespace}/{topic}")).ok()?;
+    Some((topic, decode(name).unwrap_or_else(|| name.clone()), filter.map(str::to_owned)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn paths_that_a_broker_would_rewrite_are_refused() {
+        for path in [
+            "/admin/v2/clusters",
+            "/admin/v2/clusters/",
+            "/admin/v2/persistent/a/b/c..d/subscription/x%252F..%252Fy",
+        ] {
+            assert!(stays_in_place(path), "{path}");
+        }
+        for rest in [
+            "../lookup",
+            "%2e%2E/lookup",
+            "..%2Flookup",
+            "..;a/lookup",
+            "..%5Clookup",
+            "./v2",
+            "/v2",
+            "v2//",
+            "%ff",
+        ] {
+            assert!(!stays_in_place(&format!("/admin/{rest}")), "{rest}");
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! `weir export`, `weir diff` and `weir apply`: declarative management from a directory.
+
+mod read;
+mod write;
+
+use std::path::PathBuf;
+
+use clap::Args;
+use serde_json::Value;
+use weir_client::admin::ManifestOptions;
+use weir_client::admin::model::{BindingDetails, Plan, PlannedChange, VerdictChange};
+
+use super::filter::describe_filters;
+use super::output::{self, pluralize};
+use super::{GlobalOptions, arguments};
+
+/// A manifest, and the part of the server that it is about.
+#[derive(Debug, Args)]
+struct Location {
+    /// Directory of the manifest, which consists of its *.toml files.
+    #[arg(value_name = "DIR")]
+    directory: PathBuf,
+    /// Manage only this tenant's classes and bindings. A tenant's admin needs it.
+    #[arg(long)]
+    tenant: Option<String>,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  weir export filters --url https://weir.staging.example")]
+pub(super) struct Export {
+    #[command(flatten)]
+    location: Location,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  weir apply filters --prune")]
+pub(super) struct Apply {
+    #[command(flatten)]
+    location: Location,
+    /// Remove the extensions, configurations, bindings and lister that the manifest lacks.
+    #[arg(long)]
+    prune: bool,
+    /// Activate new versions without a trial, even if they were rolled back or reject a binding's present configuration.
+    #[arg(long)]
+    force: bool,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  weir diff filters --prune")]
+pub(super) struct Diff {
+    #[command(flatten)]
+    apply: Apply,
+    /// Number of recent messages to evaluate for each binding.
+    #[arg(long, short = 'n', default_value_t = 1000, value_parser = arguments::number)]
+    count: u64,
+}
+
+impl Export {
+    pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
+        let (admin, Location { directory, tenant }) = (global.admin()?, self.location);
+        let manifest = admin.manifest(tenant.as_deref()).await?;
+        let file = write::write(&directory, &manifest, &admin).await?;
+        output::result(global.output, &manifest, |manifest| {
+            let classes = pluralize(manifest.extensions.len() as u64, "extension", "extensions");
+            let bindings = pluralize(manifest.bindings.len() as u64, "binding", "bindings");
+            let lister = if manifest.lister.is_some() { "the lister, " } else { "" };
+            output::line(&format!("wrote {lister}{classes} and {bindings} to {}", file.display()));
+        })
+    }
+}
+
+impl Apply {
+    pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
+        output::result(global.output, &self.send(global, None).await?, |plan| {
+            print(plan);
+            match plan.changes.len() as u64 {
+                0 => output::line("nothing changed"),
+                count => output::paragraph(&format!("applied {}", pluralize(count, "change", "changes"))),
+            }
+        })
+    }
+
+    /// Compares on `count` messages, or else applies.
+    async fn send(self, global: &GlobalOptions, count: Option<u64>) -> anyhow::Result<Plan> {
+        let (admin, mut options) = (global.admin()?, ManifestOptions::default());
+        let mut files = read::Files::read(&self.location.directory)?;
+        (options.tenant, options.prune, options.force, options.count) =
+            (self.location.tenant, self.prune, self.force, count);
+        let artifacts =
+            files.load_artifacts(&admin.manifest(options.tenant.as_deref()).await?, global.output).await?;
+        let sent = match count {
+            Some(_) => admin.diff_manifest(&files.manifest, &artifacts, &options).await,
+            None => admin.apply_manifest(&files.manifest, &artifacts, &options).await,
+        };
+        sent.map_err(|error| files.locate(error))
+    }
+}
+
+impl Diff {
+    /// Returns whether anything would change.
+    pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<bool> {
+        let plan = self.apply.send(global, Some(self.count)).await?;
+        output::result(global.output, &plan, |plan| {
+            print(plan);
+            if plan.changes.is_empty() {
+                output::line("nothing would change");
+            }
+        })?;
+        Ok(!plan.changes.is_empty())
+    }
+}
+
+fn print(Plan { changes, kept, verdicts, .. }: &Plan) {
+    for PlannedChange { kind, name, before, after, .. } in changes {
+        let action = match (before, after) {
+            (Value::Null, _) if kind != "lister" => "add",
+            (_, Value::Null) if kind != "lister" => "remove",
+            _ => "change",
+        };
+        output::line(&match kind.as_str() {
+            "binding" => format!("{action} the binding of {name}"),
+            "config" => format!("{action} the configuration of {name}"),
+            "lister" => format!("use the lister {name}"),
+            _ => format!("{action} the {kind} {name}"),
+        });
+        for (sign, value) in [('-', before), ('+', after)].into_iter().filter(|(_, value)| !value.is_null()) {
+            let binding =
+                serde_json::from_value::<BindingDetails>(value.clone()).ok().filter(|_| kind == "binding");
+            let text = binding
+                .as_ref()
+                .map(describe_filters)
+                .or(value.as_str().filter(|_| kind == "extension").map(str::to_owned));
+            output::line(&format!("  {sign} {}", text.unwrap_or_else(|| value.to_string())));
+        }
+    }
+    if !verdicts.is_empty() {
+        output::line("");
+    }
+    for VerdictChange { name, messages, different, no_longer_accepted, note, .. } in verdicts {
+        let counts = match (*messages, *different) {
+            (0, _) => "no messages were compared".to_owned(),
+            (_, 0) => format!(
+                "none of {} would get another verdict",
+                pluralize(*messages, "recent message", "recent messages")
+            ),
+            _ => format!(
+                "{different} of {} would get another verdict; {no_longer_accepted} would no longer be accepted",
+                pluralize(*messages, "recent message", "recent messages")
+            ),
+        };
+        output::line(&format!(
+            "{name}: {counts}{}",
+            note.as_ref().map(|note| format!(" ({note})")).unwrap_or_default()
+        ));
+    }
+    for item in kept {
+        output::note(&format!("the manifest lacks {item}, which stays; --prune removes it"));
+    }
+}

@@ -1,0 +1,385 @@
+//! Reads the TOML files of a manifest, and knows the file and line of each item.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, bail};
+use bytes::Bytes;
+use serde_json::Value as Json;
+use toml::{Table, Value};
+use weir_client::AdminError;
+use weir_client::admin::model::{
+    Binding, BindingDetails, Filter, Manifest, ManifestExtension, ManifestLister,
+};
+use weir_oci::Reference;
+use weir_server::config::{ConfigError, ConfigIssue, KeyLines, parse_toml};
+
+use crate::{Format, artifact, output};
+
+const EXTENSION_KEYS: &[&str] = &["class", "artifact", "signature", "config", "config-json"];
+const BINDING_KEYS: &[&str] =
+    &["topic", "pattern", "group", "subscription", "filters", "on-failure", "all-consumers"];
+const CLASS_KEYS: &[&str] = &["class", "config", "config-json"];
+
+/// A manifest without its artifacts.
+#[derive(Default)]
+pub(super) struct Files {
+    pub(super) manifest: Manifest,
+    /// The artifact and the signature of each extension.
+    sources: Vec<(Option<PathBuf>, Option<PathBuf>)>,
+    /// Where each item is written, by the name that the server gives it. The reasons are empty.
+    places: BTreeMap<String, ConfigIssue>,
+    issues: Vec<ConfigIssue>,
+}
+
+/// A key within a file, and what is wrong with its value.
+type Problem = (String, String);
+
+/// A table, and its key within the file.
+struct Item<'a> {
+    table: &'a Table,
+    key: String,
+}
+
+/// Returns the TOML files of a directory, sorted by name. Hidden files belong to editors and other tools.
+pub(super) fn toml_files(directory: &Path) -> anyhow::Result<Vec<PathBuf>> {
+    let entries =
+        fs::read_dir(directory).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+    let mut paths: Vec<PathBuf> =
+        entries.with_context(|| format!("cannot read the directory {}", directory.display()))?;
+    paths.retain(|path| {
+        let is_hidden = path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."));
+        !is_hidden && path.extension().is_some_and(|it| it.eq_ignore_ascii_case("toml"))
+    });
+    paths.sort();
+    Ok(paths)
+}
+
+impl Files {
+    pub(super) fn read(directory: &Path) -> anyhow::Result<Self> {
+        let (paths, mut files) = (toml_files(directory)?, Self::default());
+        if paths.is_empty() {
+            bail!("{} has no .toml file; weir export writes one", directory.display());
+        }
+        for path in paths {
+            files.add_file(
+                &path,
+                &weir_text::read(&path).with_context(|| format!("cannot read {}", path.display()))?,
+            );
+        }
+        files.check().map(|()| files)
+    }
+
+    fn check(&mut self) -> anyhow::Result<()> {
+        if self.issues.is_empty() {
+            Ok(())
+        } else {
+            Err(ConfigError::Invalid(std::mem::take(&mut self.issues)).into())
+        }
+    }
+
+    fn add_file(&mut self, path: &Path, text: &str) {
+        let origin = path.display().to_string();
+        let (table, lines) = parse_toml(text).unwrap_or_else(|errors| {
+            self.issues.extend(errors.into_iter().map(|(line, reason)| ConfigIssue {
+                origin: origin.clone(),
+                line: Some(line),
+                key: String::new(),
+                reason: format!("is not valid TOML: {reason}"),
+            }));
+            (Table::new(), KeyLines::default())
+        });
+        let issue = |(key, reason): Problem| ConfigIssue {
+            origin: origin.clone(),
+            line: lines.line(&key),
+            key,
+            reason,
+        };
+        let (directory, first) = (path.parent().unwrap_or(path), self.issues.len());
+        for (section, value) in &table {
+            let items = match (section.as_str(), value) {
+                ("extensions" | "bindings", Value::Array(items)) => {
+                    items.iter().enumerate().map(|(i, it)| (format!("{section}[{i}]"), it)).collect()
+                }
+                ("lister", _) => vec![(section.clone(), value)],
+                _ => {
+                    self.issues.push(issue((
+                        section.clone(),
+                        "is not part of a manifest; expected [[extensions]], [[bindings]] or [lister]"
+                            .to_owned(),
+                    )));
+                    continue;
+                }
+            };
+            for (key, value) in items {
+                match self.add_item(section, key.clone(), value, directory) {
+                    Ok(name) => drop(self.places.insert(name, issue((key, String::new())))),
+                    Err(problem) => self.issues.push(issue(problem)),
+                }
+            }
+        }
+        self.issues[first..].sort_by_key(|issue| issue.line);
+    }
+
+    /// Returns the server's name for the item.
+    fn add_item(
+        &mut self,
+        section: &str,
+        key: String,
+        value: &Value,
+        directory: &Path,
+    ) -> Result<String, Problem> {
+        let Manifest { extensions, bindings, lister, .. } = &mut self.manifest;
+        match section {
+            "extensions" => {
+                let (item, mut extension) =
+                    (Item::new(key, value, EXTENSION_KEYS)?, ManifestExtension::default());
+                (extension.class, extension.config) = item.class()?;
+                let (source, signature) = (item.text("artifact")?, item.text("signature")?);
+                if source.is_none() && signature.is_some() {
+                    return Err(item.problem("signature", "needs an artifact"));
+                }
+                let source = source.map(|source| item.source(source, directory)).transpose()?;
+                self.sources.push((source, signature.map(|file| directory.join(file))));
+                extensions.push(extension);
+                Ok(format!("extensions[{}]", extensions.len() - 1))
+            }
+            "bindings" => {
+                bindings.push(Item::new(key, value, BINDING_KEYS)?.binding()?);
+                Ok(format!("bindings[{}]", bindings.len() - 1))
+            }
+            _ => match self.places.get("lister") {
+                Some(other) => Err((key, format!("is also set in {}", other.origin))),
+                None => {
+                    let chosen = lister.insert(ManifestLister::default());
+                    (chosen.class, chosen.config) = Item::new(key, value, CLASS_KEYS)?.class()?;
+                    Ok("lister".to_owned())
+                }
+            },
+        }
+    }
+
+    /// Adds the digests of the artifacts, and returns those that the server lacks.
+    pub(super) async fn load_artifacts(
+        &mut self,
+        server: &Manifest,
+        format: Format,
+    ) -> anyhow::Result<Vec<Bytes>> {
+        let mut artifacts = Vec::new();
+        for (i, (extension, (source, signature))) in
+            self.manifest.extensions.iter_mut().zip(&self.sources).enumerate()
+        {
+            let Some(source) = source else { continue };
+            match artifact::fetch(source, signature.as_deref(), format).await {
+                Ok(component) => {
+                    extension.sha256 = Some(weir_registry::digest_of(&component.bytes));
+                    if !server
+                        .extensions
+                        .iter()
+                        .any(|it| (&it.class, &it.sha256) == (&extension.class, &extension.sha256))
+                    {
+                        (extension.size, extension.signature) =
+                            (Some(component.bytes.len() as u64), component.signature);
+                        artifacts.push(component.bytes.into());
+                    }
+                }
+                Err(error) => {
+                    let reason = format!("is invalid: {}", output::format_error(&error));
+                    self.issues
+                        .push(ConfigIssue { reason, ..self.places[&format!("extensions[{i}]")].clone() });
+                }
+            }
+        }
+        self.check().map(|()| artifacts)
+    }
+
+    /// Replaces the names of items in the server's refusal with their files and lines.
+    pub(super) fn locate(&self, error: AdminError) -> anyhow::Error {
+        let AdminError::Refused { reason, status, .. } = &error else { return error.into() };
+        if *status != http::StatusCode::UNPROCESSABLE_ENTITY {
+            return error.into();
+        }
+        let issue = |line: &str| match line
+            .split_once(": ")
+            .and_then(|(name, reason)| Some((self.places.get(name)?, reason)))
+        {
+            Some((place, reason)) => ConfigIssue { reason: format!("is invalid: {reason}"), ..place.clone() },
+            None => ConfigIssue {
+                origin: "the manifest".to_owned(),
+                line: None,
+                key: String::new(),
+                reason: format!("cannot be applied: {line}"),
+            },
+        };
+        ConfigError::Invalid(reason.lines().map(issue).collect()).into()
+    }
+}
+
+impl<'a> Item<'a> {
+    fn new(key: String, value: &'a Value, known: &[&str]) -> Result<Self, Problem> {
+        let Value::Table(table) = value else { return Err((key, format!("is {value}, expected a table"))) };
+        let item = Self { table, key };
+        let Some(unknown) = table.keys().find(|name| !known.contains(&name.as_str())) else {
+            return Ok(item);
+        };
+        let hint = weir_text::nearest(unknown, known)
+            .map_or_else(|| format!("expected {}", known.join(", ")), |it| format!("did you mean {it}?"));
+        Err(item.problem(unknown, &format!("is not a known key; {hint}")))
+    }
+
+    fn problem(&self, name: &str, reason: &str) -> Problem {
+        (format!("{}.{name}", self.key), reason.to_owned())
+    }
+
+    fn get<T>(
+        &self,
+        name: &str,
+        expected: &str,
+        convert: impl Fn(&'a Value) -> Option<T>,
+    ) -> Result<Option<T>, Problem> {
+        let convert = |value| {
+            convert(value).ok_or_else(|| self.problem(name, &format!("is {value}, expected {expected}")))
+        };
+        self.table.get(name).map(convert).transpose()
+    }
+
+    fn text(&self, name: &str) -> Result<Option<String>, Problem> {
+        self.get(name, "a string", |value| value.as_str().map(str::to_owned))
+    }
+
+    /// Returns the class and its configuration.
+    fn class(&self) -> Result<(String, Option<Json>), Problem> {
+        let class = self.text("class")?.ok_or_else(|| self.problem("class", "is missing"))?;
+        let config = match (self.table.get("config"), self.text("config-json")?) {
+            (None, None) => None,
+            (Some(value), None) => Some(to_json(value).map_err(|reason| self.problem("config", &reason))?),
+            (None, Some(text)) => {
+                let json = weir_text::json::from_slice(text.as_bytes());
+                Some(
+                    json.map_err(|error| {
+                        self.problem("config-json", &format!("is not valid JSON: {error}"))
+                    })?,
+                )
+            }
+            (Some(_), Some(_)) => {
+                return Err(self.problem("config-json", "cannot be used together with config"));
+            }
+        };
+        Ok((class, config))
+    }
+
+    fn source(&self, text: String, directory: &Path) -> Result<PathBuf, Problem> {
+        if !text.starts_with(Reference::SCHEME) {
+            return Ok(directory.join(text));
+        }
+        match Reference::parse(&text)
+            .map_err(|reason| self.problem("artifact", &format!("is invalid: {reason}")))?
+            .is_pinned()
+        {
+            true => Ok(text.into()),
+            false => Err(self.problem(
+                "artifact",
+                "has no digest, and a tag can move; add @sha256:…, as weir extension push prints it",
+            )),
+        }
+    }
+
+    fn binding(&self) -> Result<BindingDetails, Problem> {
+        let filters = self
+            .get("filters", "a list", Value::as_array)?
+            .ok_or_else(|| self.problem("filters", "is missing"))?;
+        let filter = |(i, value): (usize, &Value)| match value {
+            Value::String(class) => Ok(Filter::Class(class.clone())),
+            _ => Item::new(format!("{}.filters[{i}]", self.key), value, CLASS_KEYS)?
+                .class()
+                .map(|(class, config)| Filter::Configured { class, config }),
+        };
+        let mut details = BindingDetails::from(Binding {
+            topic: self.text("topic")?,
+            pattern: self.text("pattern")?,
+            group: self.text("group")?,
+            subscription: self.text("subscription")?,
+            filters: filters.iter().enumerate().map(filter).collect::<Result<_, _>>()?,
+            on_failure: self.text("on-failure")?,
+            origin: None,
+        });
+        details.all_consumers = self.get("all-consumers", "true or false", Value::as_bool)?.unwrap_or(false);
+        Ok(details)
+    }
+}
+
+/// Fails for the values that JSON lacks.
+pub(super) fn to_json(value: &Value) -> Result<Json, String> {
+    Ok(match value {
+        Value::Array(items) => items.iter().map(to_json).collect::<Result<_, _>>()?,
+        Value::Table(table) => Json::Object(
+            table
+                .iter()
+                .map(|(key, value)| Ok((key.clone(), to_json(value)?)))
+                .collect::<Result<_, String>>()?,
+        ),
+        Value::Datetime(time) => {
+            return Err(format!("has the date or time {time}, which JSON lacks; put it in quotes"));
+        }
+        Value::Float(number) if !number.is_finite() => {
+            return Err(format!("has {value}, expected a finite number"));
+        }
+        plain => serde_json::json!(plain),
+    })
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+
+    pub(crate) fn parse(text: &str) -> Result<Manifest, String> {
+        let mut files = Files::default();
+        files.add_file(Path::new("m.toml"), text);
+        files.check().map(|()| files.manifest).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn errors_name_the_line_and_the_key() {
+        for (text, expected) in [
+            ("\n[[binding]]", "line 2: binding is not part of a manifest"),
+            ("[bindings]\ntopic = 't'", "line 1: bindings is not part of a manifest"),
+            (
+                "[[bindings]]\nfilters = []\nsubscripton = 's'",
+                "line 3: bindings[0].subscripton is not a known key; did you mean subscription?",
+            ),
+            ("[[bindings]]\ntopic = 't'", "line 1: bindings[0].filters is missing"),
+            (
+                "[[bindings]]\nfilters = [\n'a',\n{ class = 'a', conf = 1 }]",
+                "line 4: bindings[0].filters[1].conf is not a known key",
+            ),
+            ("[[bindings]]\nfilters = 'a'", "line 2: bindings[0].filters is \"a\", expected a list"),
+            (
+                "[[extensions]]\nclass = 'a'\nconfig = { from = 2026-01-01 }",
+                "line 3: extensions[0].config has the date or time 2026-01-01",
+            ),
+            ("[[extensions]]\nclass = 'a'\nconfig = [nan]", "expected a finite number"),
+            (
+                "[[extensions]]\nclass = 'a'\nartifact = 'oci://r.example/a:1'",
+                "line 3: extensions[0].artifact has no digest",
+            ),
+            ("[lister]\nclass = 'a'\nconfig-json = '{'", "line 3: lister.config-json is not valid JSON"),
+            ("[lister]\nclass = a", "line 2 is not valid TOML"),
+        ] {
+            let error = parse(text).unwrap_err();
+            assert!(error.starts_with("m.toml, line") && error.contains(expected), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn fuzz_manifest() {
+        let seeds = [
+            "[[extensions]]\nclass = 'a'\nartifact = 'oci://r/a@sha256:00'\nconfig = { a = [1.5] }\n[lister]\nclass = 'b'\nconfig-json = 'null'",
+            "[[bindings]]\ntopic = 't'\nfilters = ['a', { class = 'b', config = 1 }]\nall-consumers = true",
+        ];
+        weir_fuzz::fuzz(&seeds.map(Vec::from), |bytes, _| {
+            let error = parse(&String::from_utf8_lossy(bytes)).err().unwrap_or_default();
+            assert!(error.lines().all(|line| line.starts_with("m.toml")), "{error}");
+        });
+    }
+}

@@ -1,0 +1,149 @@
+//! Writes a manifest as TOML, with the artifacts beside it.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, anyhow, bail, ensure};
+use serde_json::Value as Json;
+use toml::Value;
+use weir_client::Admin;
+use weir_client::admin::model::{BindingDetails, Filter, Manifest, ManifestExtension};
+
+use super::read::{to_json, toml_files};
+use crate::arguments;
+
+const FILE_NAME: &str = "manifest.toml";
+const ARTIFACTS: &str = "artifacts";
+
+/// Returns the path of the TOML file. Nothing is written until everything has been downloaded.
+pub(super) async fn write(directory: &Path, manifest: &Manifest, admin: &Admin) -> anyhow::Result<PathBuf> {
+    let file = directory.join(FILE_NAME);
+    if directory.exists()
+        && let Some(other) = toml_files(directory)?.into_iter().find(|other| *other != file)
+    {
+        bail!(
+            "{} would be read together with the export; use a directory without other .toml files",
+            other.display()
+        );
+    }
+    let mut files = Vec::new();
+    for ManifestExtension { class, sha256, signature, .. } in &manifest.extensions {
+        let Some(sha256) = sha256 else { continue };
+        // The class becomes a file name.
+        arguments::class(class).map_err(|reason| anyhow!(reason))?;
+        let bytes = admin.artifact(class).await?;
+        ensure!(
+            weir_registry::digest_of(&bytes) == *sha256,
+            "{class} has changed during the export; run it again"
+        );
+        files.push((artifact_path(class, "wasm"), bytes));
+        files.extend(
+            signature
+                .as_ref()
+                .map(|text| (artifact_path(class, "signature.json"), text.clone().into_bytes())),
+        );
+    }
+    files.push((FILE_NAME.to_owned(), to_toml(manifest).into_bytes()));
+    for (path, bytes) in files.into_iter().map(|(name, bytes)| (directory.join(name), bytes)) {
+        let written =
+            fs::create_dir_all(path.parent().unwrap_or(directory)).and_then(|()| fs::write(&path, bytes));
+        written.with_context(|| format!("cannot write {}", path.display()))?;
+    }
+    Ok(file)
+}
+
+fn artifact_path(class: &str, extension: &str) -> String {
+    format!("{ARTIFACTS}/{class}.{extension}")
+}
+
+fn to_toml(manifest: &Manifest) -> String {
+    let table = |header: &str, pairs: Vec<Option<String>>| {
+        pairs.into_iter().flatten().fold(format!("{header}\n"), |all, pair| all + &pair + "\n")
+    };
+    let mut tables = vec!["# Managed with `weir diff` and `weir apply`.\n".to_owned()];
+    for ManifestExtension { class, sha256, signature, config: value, .. } in &manifest.extensions {
+        let path = |key, extension| text(key, &artifact_path(class, extension));
+        let files = [
+            sha256.as_ref().map(|_| path("artifact", "wasm")),
+            signature.as_ref().map(|_| path("signature", "signature.json")),
+        ];
+        tables.push(table(
+            "[[extensions]]",
+            [&[Some(text("class", class))], &files[..], &[value.as_ref().map(config)]].concat(),
+        ));
+    }
+    for BindingDetails { binding, all_consumers, .. } in &manifest.bindings {
+        let optional = |key, value: &Option<String>| value.as_ref().map(|value| text(key, value));
+        let filters =
+            binding.filters.iter().map(|it| format!("    {},\n", filter(it))).collect::<Vec<_>>().concat();
+        tables.push(table(
+            "[[bindings]]",
+            vec![
+                optional("topic", &binding.topic),
+                optional("pattern", &binding.pattern),
+                optional("group", &binding.group),
+                optional("subscription", &binding.subscription),
+                Some(format!("filters = [\n{filters}]")),
+                optional("on-failure", &binding.on_failure),
+                all_consumers.then(|| "all-consumers = true".to_owned()),
+            ],
+        ));
+    }
+    tables.extend(
+        manifest.lister.iter().map(|it| {
+            table("[lister]", vec![Some(text("class", &it.class)), it.config.as_ref().map(config)])
+        }),
+    );
+    tables.join("\n")
+}
+
+fn text(key: &str, value: &str) -> String {
+    format!("{key} = {}", Value::from(value))
+}
+
+fn filter(filter: &Filter) -> String {
+    match filter {
+        Filter::Configured { class, config: Some(value) } => {
+            format!("{{ {}, {} }}", text("class", class), config(value))
+        }
+        _ => Value::from(filter.class()).to_string(),
+    }
+}
+
+/// TOML has no null and no unsigned 64-bit integers, so a configuration with those stays JSON.
+fn config(json: &Json) -> String {
+    match Value::try_from(json).ok().filter(|value| to_json(value).as_ref() == Ok(json)) {
+        Some(value) => format!("config = {value}"),
+        None => text("config-json", &json.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::super::read::tests::parse;
+    use super::*;
+
+    #[test]
+    fn any_configuration_reads_back_after_conversion_to_crlf() {
+        for config in [
+            json!({ "expression": "a == \"x\" &&\n b == 'y' \\ \'\'\' \"\"\"\r\n\u{0}\u{feff}" }),
+            json!({ "a": null, "b": [1, null] }),
+            json!({ "big": u64::MAX, "min": i64::MIN }),
+            json!({ "a.b": { "": [1.0, 1, 1e300, "2026-01-01", {}, []] }, "line\nbreak": true }),
+            json!({ "$__toml_private_datetime": "2026-01-01" }),
+            json!([{ "a": 1 }]),
+            json!("text"),
+        ] {
+            let manifest: Manifest = serde_json::from_value(json!({
+                "extensions": [{ "class": "a.B", "config": config }],
+                "bindings": [{ "pattern": "a/\\d+", "subscription": "s\n'", "filters": ["a.B", { "class": "c", "config": config }] }],
+                "lister": { "class": "l", "config": config },
+            }))
+            .unwrap();
+            let text = to_toml(&manifest).replace('\n', "\r\n");
+            assert_eq!(parse(&weir_text::decode(text.as_bytes()).unwrap()), Ok(manifest), "{text}");
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! Reloads of the configuration on SIGHUP: the file's bindings, its extension sections and the listing rules.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use anyhow::anyhow;
+use tokio::signal::unix::Signal;
+use tracing::{error, info, warn};
+use weir_auth::AuditLog;
+use weir_filter::Bindings;
+use weir_listing::Listing;
+use weir_model::AuditRecord;
+
+use super::validate_classes::{ClassReport, Coverage};
+use crate::config::{self, Config, ConfigError, Sources, extensions_dir, registry_options};
+
+/// Number of times that a reload starts again because an extension has changed meanwhile.
+const RELOAD_ATTEMPTS: usize = 5;
+
+/// What a reload changes.
+pub(super) struct Reloader {
+    pub(super) sources: Sources,
+    /// The configuration at startup.
+    pub(super) started: Config,
+    pub(super) bindings: Arc<Bindings>,
+    pub(super) listing: Arc<Listing>,
+    pub(super) audit: AuditLog,
+    pub(super) failing: Arc<AtomicBool>,
+}
+
+impl Reloader {
+    /// Reloads after each signal. One that arrives during a reload causes another.
+    pub(super) async fn run(self, mut hangup: Signal) {
+        let this = Arc::new(self);
+        while hangup.recv().await.is_some() {
+            let reloader = Arc::clone(&this);
+            let result = tokio::task::spawn_blocking(move || reloader.reload())
+                .await
+                .unwrap_or_else(|error| Err(error.into()));
+            this.failing.store(result.is_err(), Ordering::Relaxed);
+            match result {
+                Ok(keys) if keys.is_empty() => info!("configuration reloaded"),
+                Ok(keys) => warn!(
+                    keys = keys.join(", "),
+                    "configuration reloaded, except for keys that need a restart"
+                ),
+                Err(error) => error!(
+                    error = format!("{error:#}"),
+                    "the configuration was not reloaded, and nothing has changed"
+                ),
+            }
+        }
+    }
+
+    /// Returns the keys that differ from those at startup and need a restart. Blocks.
+    fn reload(&self) -> anyhow::Result<Vec<String>> {
+        let (read, origins) = config::read(&self.sources)?.into_result()?;
+        let mut config = Config {
+            extensions: read.extensions.clone(),
+            bindings: read.bindings.clone(),
+            ..self.started.clone()
+        };
+        config.listing.rules.clone_from(&read.listing.rules);
+        let invalid = |issues: Vec<(String, String)>| {
+            ConfigError::Invalid(issues.into_iter().map(|(key, reason)| origins.issue(key, reason)).collect())
+        };
+        let rejected = |(i, error)| invalid(vec![(format!("bindings[{i}]"), format!("is invalid: {error}"))]);
+        let (extensions, from_file) =
+            (self.bindings.extensions(), config.bindings().map_err(|reason| anyhow!(reason))?);
+        for _ in 0..RELOAD_ATTEMPTS {
+            let reload =
+                extensions.prepare_reload(registry_options(&config, extensions_dir(&config))?.classes);
+            let reload = reload.map_err(|(class, reason)| {
+                invalid(vec![(format!("extensions.\"{class}\""), format!("is invalid: {reason}"))])
+            })?;
+            let issues = ClassReport::validate(&config, reload.draft.registry(), Coverage::Partial).invalid;
+            if !issues.is_empty() {
+                return Err(invalid(issues).into());
+            }
+            self.bindings.draft(Some(&reload.draft)).put_all(from_file.clone()).map_err(rejected)?;
+            if !extensions.commit_reload(reload) {
+                continue;
+            }
+            if let Err(error) = self.bindings.put_all(from_file) {
+                error!(error = %rejected(error), "the extension sections were reloaded, but a binding has changed meanwhile");
+                return Err(anyhow!("the bindings were not reloaded; send the signal again"));
+            }
+            self.listing.set_rules(config.listing.rules.clone());
+            let target =
+                self.sources.file.as_ref().map(|file| file.display().to_string()).unwrap_or_default();
+            self.audit.record_blocking(AuditRecord {
+                action: "config.reload".to_owned(),
+                source: "SIGHUP".to_owned(),
+                target,
+                ..AuditRecord::default()
+            });
+            return differing_keys(&config, &read);
+        }
+        Err(anyhow!("extensions kept changing during the reload; send the signal again"))
+    }
+}
+
+fn differing_keys(running: &Config, read: &Config) -> anyhow::Result<Vec<String>> {
+    let (running, read) = (toml::Table::try_from(running)?, toml::Table::try_from(read)?);
+    let names = |one: &toml::Table, two: &toml::Table| {
+        let differing = one.keys().chain(two.keys()).filter(|key| one.get(*key) != two.get(*key));
+        std::collections::BTreeSet::from_iter(differing.cloned())
+    };
+    let keys = names(&running, &read).into_iter().flat_map(|section| {
+        match [&running, &read].map(|all| all.get(&section).and_then(toml::Value::as_table)) {
+            [Some(one), Some(two)] => {
+                names(one, two).into_iter().map(|key| format!("{section}.{key}")).collect()
+            }
+            _ => vec![section],
+        }
+    });
+    Ok(keys.collect())
+}

@@ -1,0 +1,97 @@
+//! Admin calls for declarative management.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use reqwest::Method;
+
+use super::model::{MANIFEST_BYTES_HEADER, Manifest, Plan};
+use super::{Admin, AdminError};
+
+/// Time allowed for compiling several components, and for reading messages.
+const MANIFEST_TIMEOUT: Duration = Duration::from_secs(900);
+
+/// Options for comparing or applying a manifest.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct ManifestOptions {
+    /// The only tenant that the manifest is about.
+    pub tenant: Option<String>,
+    /// Whether to remove what the manifest lacks.
+    pub prune: bool,
+    /// Whether to activate new versions without a trial, even if they were rolled back.
+    pub force: bool,
+    /// The number of recent messages that a comparison evaluates for each binding. The default is 1,000.
+    pub count: Option<u64>,
+}
+
+impl Admin {
+    /// Returns what is managed through the API, or one tenant's part of it.
+    ///
+    /// # Errors
+    /// See [`AdminError`].
+    pub async fn manifest(&self, tenant: Option<&str>) -> Result<Manifest, AdminError> {
+        let query = Vec::from_iter(tenant.map(|tenant| ("tenant", tenant)));
+        self.fetch_json(self.call(Method::GET, &["weir", "v1", "manifest"], &query)).await
+    }
+
+    /// Downloads the active version of an uploaded class.
+    ///
+    /// # Errors
+    /// 404 if the class was not uploaded. See [`AdminError`].
+    pub async fn artifact(&self, class: &str) -> Result<Vec<u8>, AdminError> {
+        self.send(self.call(Method::GET, &["weir", "v1", "extensions", class, "artifact"], &[])).await
+    }
+
+    /// Validates a manifest, and returns what applying it would do. `artifacts` are those whose `size` it gives.
+    ///
+    /// # Errors
+    /// 422 if it is invalid. Each line of the reason then starts with an item, as in `bindings[2]: `.
+    pub async fn diff_manifest(
+        &self,
+        manifest: &Manifest,
+        artifacts: &[Bytes],
+        options: &ManifestOptions,
+    ) -> Result<Plan, AdminError> {
+        self.send_manifest("diff", manifest, artifacts, options).await
+    }
+
+    /// Validates a manifest and applies it.
+    ///
+    /// # Errors
+    /// As [`diff_manifest`](Self::diff_manifest), in which case nothing has changed.
+    pub async fn apply_manifest(
+        &self,
+        manifest: &Manifest,
+        artifacts: &[Bytes],
+        options: &ManifestOptions,
+    ) -> Result<Plan, AdminError> {
+        self.send_manifest("apply", manifest, artifacts, &ManifestOptions { count: None, ..options.clone() })
+            .await
+    }
+
+    async fn send_manifest(
+        &self,
+        action: &str,
+        manifest: &Manifest,
+        artifacts: &[Bytes],
+        options: &ManifestOptions,
+    ) -> Result<Plan, AdminError> {
+        let count = options.count.map(|count| count.to_string());
+        let flag = |is_set: bool| is_set.then_some("true");
+        let query = [
+            ("tenant", options.tenant.as_deref()),
+            ("prune", flag(options.prune)),
+            ("force", flag(options.force)),
+            ("count", count.as_deref()),
+        ];
+        let query = Vec::from_iter(query.into_iter().filter_map(|(name, value)| Some((name, value?))));
+        let mut call = self.call(Method::POST, &["weir", "v1", "manifest", action], &query).json(manifest);
+        if let Some(json) = call.body.take_if(|_| !artifacts.is_empty()) {
+            call.headers = vec![(MANIFEST_BYTES_HEADER, json.len().to_string())];
+            call.body = Some([&[json], artifacts].concat().concat().into());
+        }
+        call.timeout = MANIFEST_TIMEOUT;
+        self.fetch_json(call).await
+    }
+}

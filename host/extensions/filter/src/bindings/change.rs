@@ -1,0 +1,139 @@
+//! Changes of several bindings in one step, each optionally on the condition that nobody else has changed it.
+
+use std::sync::Arc;
+
+use weir_registry::digest_of;
+use weir_types::TopicName;
+
+use super::{Bindings, Entry, Table, key};
+use crate::binding::{Binding, BindingError, Origin, Target};
+
+/// The revision of a binding that does not exist.
+const NO_REVISION: &str = "none";
+
+/// Sets or removes a binding.
+#[derive(Clone, Debug)]
+pub struct Change {
+    /// Its target.
+    pub target: Target,
+    /// Its subscription.
+    pub subscription: Option<String>,
+    /// The new binding, or `None` to remove it.
+    pub binding: Option<Binding>,
+    /// The [revision] that it must have now.
+    pub expected: Option<String>,
+}
+
+impl Change {
+    /// Sets a binding, whatever it replaces.
+    pub fn set(binding: Binding) -> Self {
+        Self {
+            target: binding.target.clone(),
+            subscription: binding.subscription.clone(),
+            binding: Some(binding),
+            expected: None,
+        }
+    }
+
+    /// Removes a binding, if it exists.
+    pub fn remove(target: Target, subscription: Option<String>) -> Self {
+        Self { target, subscription, binding: None, expected: None }
+    }
+
+    /// Returns whether this changes `binding`.
+    pub fn concerns(&self, binding: &Binding) -> bool {
+        binding.target == self.target && binding.subscription == self.subscription
+    }
+}
+
+/// Returns a text that identifies the content of a binding, or its absence.
+pub fn revision(binding: Option<&Binding>) -> String {
+    let digest = |binding| digest_of(serde_json::json!(binding).to_string().as_bytes())[..16].to_owned();
+    binding.map_or(NO_REVISION.to_owned(), digest)
+}
+
+/// The bindings before each change, or the index of the change that failed.
+type Changed = Result<Vec<Option<Binding>>, (usize, BindingError)>;
+
+impl Bindings {
+    /// Makes all changes or none, with the checks of [`put`](Self::put). Blocks.
+    ///
+    /// Unless the bindings are shared, `persist` is called before the changes take effect, and can prevent that.
+    ///
+    /// # Errors
+    /// See [`BindingError`].
+    pub fn change(
+        &self,
+        changes: &[Change],
+        known_topics: &[TopicName],
+        persist: impl FnOnce() -> Result<(), BindingError>,
+    ) -> Changed {
+        let is_of_file =
+            changes.iter().filter_map(|change| change.binding.as_ref()).any(|it| it.origin == Origin::File);
+        let store = self.shared_store().map_err(|error| (0, error))?.filter(|_| !is_of_file);
+        let failed = |error: std::io::Error| (0, BindingError::Store(error.to_string()));
+        // Another instance may just have registered the filters.
+        store.iter().try_for_each(|store| store.refresh()).map_err(failed)?;
+        let validate = |(i, change): (usize, &Change)| {
+            change
+                .binding
+                .clone()
+                .map(|binding| self.validate(binding).map(Arc::new))
+                .transpose()
+                .map_err(|error| (i, error))
+        };
+        let entries: Vec<_> = changes.iter().enumerate().map(validate).collect::<Result<_, _>>()?;
+        let Some(store) = store else {
+            let _guard = self.write_lock.lock();
+            let mut table = Table::clone(&self.table.load());
+            let before = table.apply(changes, &entries, known_topics)?;
+            if before.iter().any(Option::is_some) || entries.iter().any(Option::is_some) {
+                persist().map_err(|error| (0, error))?;
+                self.publish(table);
+            }
+            return Ok(before);
+        };
+        let mut result = Ok(Vec::new());
+        let mut change_shared = |shared: &mut Vec<Binding>| {
+            let table =
+                self.prepare(shared).map(|prepared| self.table_with(prepared)).map_err(|error| (0, error));
+            result = table.and_then(|mut table| table.apply(changes, &entries, known_topics));
+            for change in changes.iter().filter(|_| result.is_ok()) {
+                let at = shared.iter().position(|binding| change.concerns(binding));
+                shared.splice(at.map_or(shared.len()..shared.len(), |at| at..at + 1), change.binding.clone());
+            }
+        };
+        store.update(&mut change_shared).map_err(failed)?;
+        result
+    }
+}
+
+impl Table {
+    /// Removes first, so that a new pattern does not conflict with the one that it replaces.
+    fn apply(
+        &mut self,
+        changes: &[Change],
+        entries: &[Option<Arc<Entry>>],
+        known_topics: &[TopicName],
+    ) -> Changed {
+        let mut before = Vec::new();
+        for (i, Change { target, subscription, binding, expected }) in changes.iter().enumerate() {
+            let key = key(target, subscription.as_deref());
+            let old = self.all.get(&key).map(|entry| Binding::clone(&entry.binding));
+            if expected.as_ref().is_some_and(|expected| *expected != revision(old.as_ref())) {
+                return Err((i, BindingError::Changed { target: key.0 }));
+            }
+            if binding.is_none()
+                && self.all.remove(&key).is_some_and(|old| old.binding.origin == Origin::File)
+            {
+                return Err((i, BindingError::DefinedInFile { target: key.0 }));
+            }
+            before.push(old);
+        }
+        for (i, entry) in entries.iter().enumerate().filter_map(|(i, entry)| Some((i, entry.as_ref()?))) {
+            let checked = self.check_conflicts(entry, known_topics.iter().cloned());
+            checked.and_then(|()| self.insert(Arc::clone(entry))).map_err(|error| (i, error))?;
+        }
+        Ok(before)
+    }
+}

@@ -1,0 +1,134 @@
+//! Replacement of the configuration file's settings for classes. Everything is loaded and checked before anything changes.
+
+use std::cell::RefCell;
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+
+use serde_json::Value;
+use weir_types::ClassName;
+
+use super::draft::Draft;
+use super::restore::load_entry;
+use crate::Registry;
+use crate::candidate::Candidate;
+use crate::entry::Entry;
+use crate::options::{ClassSections, Options};
+use crate::records::VersionRecord;
+use crate::schema::check_config_limits;
+use crate::state::State;
+use crate::version::Version;
+
+/// New settings, and the classes as they will be with them.
+pub struct Reload {
+    /// The registry after the reload.
+    pub draft: Draft,
+    sections: ClassSections,
+    /// The generation from which it was prepared.
+    generation: u64,
+    configs: Vec<(ClassName, Option<Arc<Value>>)>,
+    entries: Vec<Entry>,
+}
+
+impl Registry {
+    /// Loads the classes whose settings differ. Blocks.
+    ///
+    /// # Errors
+    /// Returns a class that would stop working, and why.
+    pub fn prepare_reload(self: &Arc<Self>, sections: ClassSections) -> Result<Reload, (ClassName, String)> {
+        let (state, generation) = (&self.state, self.generation());
+        let old = &state.loader.as_ref().expect("a server's registry has a loader").options;
+        let new = Options { classes: sections.clone(), ..Options::clone(old) };
+        let classes: BTreeSet<ClassName> =
+            old.classes.0.load().keys().chain(sections.0.load().keys()).cloned().collect();
+        let mut reload =
+            Reload { draft: self.draft(), sections, generation, configs: Vec::new(), entries: Vec::new() };
+        for class in classes {
+            let has_new_limits = new.limits_of(Some(&class)) != old.limits_of(Some(&class));
+            if has_new_limits || new.config_of(&class) != old.config_of(&class) {
+                reload.add(state, &new, &class, has_new_limits).map_err(|reason| (class, reason))?;
+            }
+        }
+        reload.draft.set(reload.entries.iter());
+        Ok(reload)
+    }
+
+    /// Activates a reload. Returns false, and does nothing, if the registry has changed since it was prepared.
+    pub fn commit_reload(&self, Reload { sections, generation, configs, entries, .. }: Reload) -> bool {
+        let mut writer = self.state.lock();
+        let Some(loader) = self.state.loader.as_ref().filter(|_| self.generation() == generation) else {
+            return false;
+        };
+        loader.options.classes.0.store(sections.0.load_full());
+        for (class, config) in configs {
+            match config {
+                Some(config) => writer.configs.insert(class, config),
+                None => writer.configs.remove(&class),
+            };
+        }
+        writer.swap(|table| entries.into_iter().for_each(|entry| table.put(entry)));
+        true
+    }
+}
+
+impl Reload {
+    fn add(
+        &mut self,
+        state: &State,
+        new: &Options,
+        class: &ClassName,
+        has_new_limits: bool,
+    ) -> Result<(), String> {
+        let loader = state.loader().map_err(|error| error.to_string())?;
+        let in_file = new.config_of(class).map(Arc::new);
+        in_file.as_deref().map_or(Ok(()), check_config_limits)?;
+        let config = match &in_file {
+            Some(config) => Some(Arc::clone(config)),
+            None if !state.set_by_file(class) => state.lock().configs.get(class).cloned(),
+            // This instance has not followed the shared configuration, which would apply again.
+            None if state.sharing.get().is_some() => {
+                return Err("with gateway.state, removing its config needs a restart".to_owned());
+            }
+            None => loader.store.config(class).map_err(|error| error.to_string())?.map(Arc::new),
+        };
+        // Groups with the same artifact share its version.
+        let loaded = RefCell::new(HashMap::<String, Arc<Version>>::new());
+        let table = Arc::clone(&state.table.load());
+        for old in table.entries().filter(|entry| entry.class() == class) {
+            let key = &old.registration.key;
+            if let Some(version) = old.opened.as_ref().ok().filter(|_| !has_new_limits || old.is_built_in()) {
+                loaded.borrow_mut().insert(old.sha256().to_owned(), Arc::clone(version));
+            }
+            let open = |record: &VersionRecord| {
+                let sha256 = &record.checksums.sha256;
+                if !loaded.borrow().contains_key(sha256) {
+                    let version = loader.reopen_under(new, key, record)?;
+                    state.enroll(key, &version);
+                    loaded.borrow_mut().insert(sha256.clone(), Arc::new(version));
+                }
+                Ok(Arc::clone(&loaded.borrow()[sha256]))
+            };
+            let mut registration = old.registration.clone();
+            // The file's configuration is never rolled back.
+            registration.previous_config.take_if(|_| in_file.is_some());
+            let own_config = if key.is_installed() { &config } else { &in_file };
+            let mut entry = load_entry(state, registration, own_config.clone(), &open);
+            entry.candidate = entry.registration.candidate.clone().map(|stored| {
+                let opened = open(&stored.record);
+                Candidate::new(class.clone(), stored, opened, own_config.as_ref())
+            });
+            let is_needed = own_config.is_some()
+                || old.default.is_ok() && (state.used_as(class).is_some() || !key.is_installed());
+            match (&entry.opened, &entry.default) {
+                (Err(reason), _) if old.opened.is_ok() => {
+                    return Err(format!("{key} would not load: {reason}"));
+                }
+                (Ok(_), Err(rejection)) if is_needed => {
+                    return Err(format!("{key} rejects its configuration: {rejection}"));
+                }
+                _ => self.entries.push(entry),
+            }
+        }
+        self.configs.push((class.clone(), config));
+        Ok(())
+    }
+}

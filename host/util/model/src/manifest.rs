@@ -1,0 +1,102 @@
+//! Types for declarative management.
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::BindingDetails;
+
+/// The header that gives the length of a manifest in a request. The artifacts follow it, in its order.
+pub const MANIFEST_BYTES_HEADER: &str = "X-Weir-Manifest-Bytes";
+
+/// The extensions, bindings and lister that are managed through the API.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case", default)]
+#[non_exhaustive]
+pub struct Manifest {
+    /// Uploaded classes, and the configurations of others.
+    pub extensions: Vec<ManifestExtension>,
+    /// The bindings.
+    pub bindings: Vec<BindingDetails>,
+    /// The lister that replaces `listing.class`.
+    pub lister: Option<ManifestLister>,
+}
+
+/// A class in a [`Manifest`].
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case", default)]
+#[non_exhaustive]
+pub struct ManifestExtension {
+    /// The class name.
+    pub class: String,
+    /// The SHA-256 of its artifact. `None` if the artifact is managed in another way.
+    pub sha256: Option<String>,
+    /// The length of the artifact in the request. It can be left out if the server has it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub size: Option<u64>,
+    /// The evidence of the artifact's signatures.
+    pub signature: Option<String>,
+    /// The configuration of the class.
+    pub config: Option<Value>,
+}
+
+/// The lister in a [`Manifest`].
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case", default)]
+#[non_exhaustive]
+pub struct ManifestLister {
+    /// The class name.
+    pub class: String,
+    /// The configuration, if it overrides that of the class.
+    pub config: Option<Value>,
+}
+
+/// The differences between a [`Manifest`] and a server.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case", default)]
+#[non_exhaustive]
+pub struct Plan {
+    /// What applying it changes.
+    pub changes: Vec<PlannedChange>,
+    /// What the server has and the manifest lacks. Only pruning removes it.
+    pub kept: Vec<String>,
+    /// The effects on recent messages. Applying does not compute them.
+    pub verdicts: Vec<VerdictChange>,
+}
+
+/// One change of a [`Plan`].
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case", default)]
+#[non_exhaustive]
+pub struct PlannedChange {
+    /// `extension`, `config`, `binding` or `lister`.
+    pub kind: String,
+    /// The class, or the subscriptions of the binding.
+    pub name: String,
+    /// What there is now. Null if it is new.
+    pub before: Value,
+    /// What there will be. Null if it is removed.
+    pub after: Value,
+}
+
+/// How a [`Plan`] changes the verdicts on the recent messages that one binding covers.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case", default)]
+#[non_exhaustive]
+pub struct VerdictChange {
+    /// The subscriptions of the binding.
+    pub name: String,
+    /// The messages that were compared.
+    pub messages: u64,
+    /// Those that would get another verdict.
+    pub different: u64,
+    /// Those of them that are accepted now.
+    pub no_longer_accepted: u64,
+    /// Why fewer messages were compared, or none.
+    pub note: Option<String>,
+}
