@@ -75,7 +75,7 @@ test-crate: guests ## run the unit tests of one crate (CRATE=broker [FILTER=curs
 
 # The test dependencies that are downloaded rather than compiled.
 .PHONY: downloads
-downloads: python java rocketmq azure promtool oci helm browser compilers pulsar-broker $(TOOLS)/linters/.ready
+downloads: python java rocketmq azure promtool oci helm haproxy browser compilers pulsar-broker $(TOOLS)/linters/.ready
 
 .PHONY: test
 test: ## install the test dependencies, then run all checks and tests, and print the time of each step
@@ -87,7 +87,7 @@ run-tests:
 
 .PHONY: test-full
 test-full: export WEIR_TESTS_FULL := 1
-test-full: test ## run `make test` with the slow cases and the whole differential test, then the subscription model tests with many more cases
+test-full: pulsar-proxy test ## run `make test` with the slow cases and the whole differential test, then the subscription model tests with many more cases
 	PROPTEST_CASES=$(or $(CASES),400) cargo test --locked --workspace $(WITHOUT_GUESTS) $(FOR_TESTS) --lib -- \
 		tests::model:: tests::shared_model:: queue::tests::model
 
@@ -110,7 +110,7 @@ PAYLOADS := $(TARGET)/pulsar/payloads
 PAYLOADS_CLASS_PATH := $(PAYLOADS)/protobuf/classes:$(PAYLOADS)/protobuf/*:$(TARGET)/pulsar/java-4.2.4/*
 SDK_LINTS := $(wildcard tests/sdk/*/lint)
 SDK_INSTALLS := $(wildcard tests/sdk/*/install)
-LINTED_SHELL := $(SDK_LINTS) $(SDK_INSTALLS) tests/console/install tests/console/lint tests/sdk/java/fetch-jars tests/sdk/java/fuzz \
+LINTED_SHELL := $(SDK_LINTS) $(SDK_INSTALLS) tests/install-haproxy tests/console/install tests/console/lint tests/sdk/java/fetch-jars tests/sdk/java/fuzz \
 	$(addprefix packaging/,common.sh dist image debian/postinst debian/postrm debian/prerm) \
 	tests/install-tool tests/steps tests/pulsar/proxy/start $(addprefix tests/pulsar/broker/,common.sh start start-cluster)
 
@@ -254,6 +254,12 @@ promtool: $(TOOLS)/bin/promtool ## install Prometheus' promtool, for tests of /m
 
 .PHONY: oci
 oci: $(TOOLS)/bin/cosign $(TOOLS)/bin/docker-registry ## install cosign and a real OCI registry, for tests of signed distribution
+
+.PHONY: haproxy
+haproxy: $(TOOLS)/bin/haproxy ## install HAProxy, for tests of gateways behind a load balancer
+
+$(TOOLS)/bin/haproxy:
+	tests/install-haproxy $(abspath $@)
 
 .PHONY: helm
 helm: $(TOOLS)/bin/helm $(TOOLS)/kubernetes/.ready ## install Helm and Kubernetes' schemas, for tests of the chart

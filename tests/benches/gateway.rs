@@ -10,50 +10,23 @@
 #[path = "gateway/orders.rs"]
 mod orders;
 
-use std::io::{BufRead as _, BufReader};
-use std::net::{SocketAddr, TcpStream};
-use std::process::{Child, Command, ExitCode, Stdio};
+use std::io::BufRead as _;
+use std::net::SocketAddr;
+use std::process::ExitCode;
 
 use serde_json::{Value, json};
 use weir_tests::artifacts::{self, Form};
 use weir_tests::load::median;
+use weir_tests::proxies::Proxy;
 use weir_tests::pulsar::Connection;
 use weir_tests::reference::BrokerAddresses;
 use weir_tests::standalone::Standalone;
-use weir_tests::{http, process, pulsar_cluster, python, require, target, wait, workspace};
+use weir_tests::{http, process, pulsar_cluster, python};
 
 const ROUNDS: usize = 5;
 const MESSAGES: u32 = 40_000;
 const LATENCY_MESSAGES: u32 = 3000;
 const CLASS: &str = "demo.UrgentWest";
-
-/// A running Pulsar Proxy. Killed when dropped.
-struct Proxy(Child);
-
-impl Proxy {
-    fn start(broker: &Standalone) -> (Self, SocketAddr) {
-        let directory = target().join("pulsar/proxy");
-        require(&directory.join("classpath"), "pulsar-proxy");
-        let mut command = Command::new(workspace().join("tests/pulsar/proxy/start"));
-        command.arg(directory).args([broker.pulsar.to_string(), broker.admin.to_string()]);
-        let mut proxy = Self(command.stdout(Stdio::piped()).spawn().expect("the script starts"));
-        let line = BufReader::new(proxy.0.stdout.take().expect("piped"))
-            .lines()
-            .next()
-            .and_then(Result::ok)
-            .expect("the proxy prints its address");
-        let address = line.parse().expect("the script prints an address");
-        wait::until("Pulsar Proxy to listen", || TcpStream::connect(address));
-        (proxy, address)
-    }
-}
-
-impl Drop for Proxy {
-    fn drop(&mut self) {
-        // The process may have exited already.
-        let _ = self.0.kill().and_then(|()| self.0.wait());
-    }
-}
 
 /// Runs the client and returns the seconds that it reports.
 fn client(command: &str, address: SocketAddr, topic: &str, count: u32, more: &[&str]) -> f64 {
@@ -123,14 +96,15 @@ fn measure() -> bool {
     }
     let filters = json!({ "entryFilterNames": "urgent-west" });
     http::send(broker.admin, "POST", "/admin/v2/namespaces/public/in-broker/entryFilters", &filters);
-    let (proxy, proxy_address) = Proxy::start(&broker);
+    let (proxy, proxy_address) =
+        Proxy::pulsar(BrokerAddresses { pulsar: broker.pulsar, admin: broker.admin });
     let addresses = BrokerAddresses { pulsar: broker.pulsar, admin: broker.admin };
     let weir = pulsar_cluster::gateway(addresses, &[addresses]).set("limits.connections=20000").start();
     let _ = weir.register(CLASS, &artifact).ok();
     let binding: Value = json!({ "pattern": "public/in-gateway/.*", "filters": [CLASS] });
     let _ = weir.put("/weir/v1/bindings", &binding).ok();
 
-    let routes = [(broker.pulsar, broker.pid), (proxy_address, proxy.0.id()), (weir.pulsar, weir.pid())];
+    let routes = [(broker.pulsar, broker.pid), (proxy_address, proxy.pid()), (weir.pulsar, weir.pid())];
     let are_orders_met = orders::measure(&broker, routes[1], &weir);
     if std::env::args().any(|argument| argument == "orders") {
         return are_orders_met;

@@ -35,6 +35,7 @@ pub mod java;
 pub mod load;
 pub mod process;
 pub mod projects;
+pub mod proxies;
 pub mod pulsar;
 pub mod pulsar_cluster;
 pub mod python;

@@ -166,6 +166,14 @@ impl Weir {
         kill_process(Pid::from_child(&self.child), Signal::TERM).expect("SIGTERM is sent");
     }
 
+    /// Sends SIGHUP.
+    ///
+    /// # Panics
+    /// Panics if the signal cannot be sent.
+    pub fn hang_up(&self) {
+        kill_process(Pid::from_child(&self.child), Signal::HUP).expect("SIGHUP is sent");
+    }
+
     /// Sends SIGTERM and waits for weir to exit.
     ///
     /// # Panics

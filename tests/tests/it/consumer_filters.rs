@@ -210,7 +210,7 @@ fn consumers_cannot_disagree_and_a_new_one_can_change_the_filter() {
         client.subscribe(&topic, "s", "\ttype=shared");
         let reasons = match server.cluster {
             None => ["have no filter"; 2],
-            Some(_) => ["this is a consumer property", "created without it"],
+            Some(_) => ["created without it"; 2],
         };
         assert_refused(&mut client, &topic, &format!("type=shared\t.weir.filter={EU}"), reasons[0]);
         assert_refused(&mut client, &topic, &format!("type=shared\tfilter={EU}"), reasons[1]);

@@ -9,6 +9,7 @@ mod entry_filters;
 mod filtering;
 mod index_acks;
 mod lifecycle;
+mod proxy_duties;
 mod reading;
 mod routing;
 mod soak;

@@ -5,6 +5,7 @@ mod caller_role;
 mod clients;
 mod pulsar;
 mod pulsar_gateway;
+mod read_only;
 mod rocketmq;
 mod signatures;
 mod tenant_limits;

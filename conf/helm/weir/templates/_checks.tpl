@@ -37,5 +37,6 @@
   {{- $secrets := .Values.secrets }}
   {{- if or ($secrets.tokenPublicKey).secretName ($secrets.tokenSecretKey).secretName ($secrets.clientCa).secretName
       (get $auth "token-public-key") (get $auth "token-secret-key") (get $auth "oidc-issuers")
+      (get $auth "kubernetes-service-account")
       (get (.Values.config.tls | default dict) "client-ca-file") }}true{{ end }}
 {{- end }}

@@ -190,7 +190,7 @@ pub(super) async fn commit(
                         "binding.set",
                         AuditRecord { sha256: request.and_then(audit::digest), ..record(change) },
                     )
-                    .await
+                    .await;
             }
             None => access.audit("binding.remove", record(change)).await,
         }

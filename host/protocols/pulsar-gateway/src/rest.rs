@@ -55,14 +55,17 @@ type Pinned = (String, SocketAddr);
 /// An HTTP client, and the TLS settings that it was built with.
 type Built = (Arc<ClientConfig>, Client);
 
+/// Whether a client has no certificate, and the host of the redirect that it follows.
+type ClientKey = (bool, Option<Pinned>);
+
 /// The cluster's admin API.
 pub(super) struct Rest {
     cluster: Arc<Cluster>,
     url: Option<AdminUrl>,
     /// The credentials to use instead of the gateway's own.
     caller: Option<Credentials>,
-    /// The clients for the configured URL and for each redirect's host. The flag is set for those without a certificate.
-    clients: Arc<Mutex<HashMap<(bool, Option<Pinned>), Built>>>,
+    /// The clients for the configured URL and for each redirect's host.
+    clients: Arc<Mutex<HashMap<ClientKey, Built>>>,
 }
 
 impl Rest {

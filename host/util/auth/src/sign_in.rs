@@ -58,7 +58,7 @@ impl Authenticator {
                     Err(error) => {
                         refusal = AuthError::unacceptable(format!(
                             "weir does not accept the issuer's token: {error}"
-                        ))
+                        ));
                     }
                 }
             }

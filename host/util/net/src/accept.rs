@@ -66,7 +66,7 @@ impl Listener {
                 match read_header(&mut tcp, peer).await {
                     Ok(client) => return Some((tcp, client)),
                     Err(error) if is_refusal(&error) => {
-                        info!(%peer, reason = %error, "closing a load balancer's connection")
+                        info!(%peer, reason = %error, "closing a load balancer's connection");
                     }
                     Err(error) => debug!(%peer, %error, "the connection closed before it could be served"),
                 }

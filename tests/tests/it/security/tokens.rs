@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING as P256, EcdsaKeyPair, KeyPair as _};
 use serde_json::{Value, json};
+use weir_tests::proxies::Proxy;
 use weir_tests::pulsar::{Connection, Fields, Received, error, kind};
 use weir_tests::security::{Login, SUPERUSER, Secrets, jwt, setting};
 use weir_tests::weir::{Home, Weir, binary, isolated};
@@ -308,7 +309,7 @@ impl Issuer {
                     Some("/.well-known/openid-configuration") => {
                         json!({ "issuer": url, "jwks_uri": format!("{url}/keys") })
                     }
-                    Some("/keys") => {
+                    Some("/keys" | "/openid/v1/jwks") => {
                         let mut state = state.lock();
                         state.fetches.push(Instant::now());
                         json!({ "keys": state.keys })
@@ -376,17 +377,85 @@ fn openid_connect_keys_are_fetched_and_rotated() {
 }
 
 #[test]
-fn repeated_failures_are_refused_unchecked() {
-    let secrets = Secrets::new();
-    let weir = secrets.secure(Home::new()).set("auth.failures-per-minute=1").start();
-    let valid = secrets.token(SUPERUSER);
-    assert_accepted(&weir, &valid);
-    assert_eq!(weir.call_as("guess", "GET", TENANTS, b"").status, 401);
+fn issuer_has_its_own_audience_claim_and_leeway_beside_existing_tokens() {
+    let (issuer, secrets) = (Issuer::start(), Secrets::new());
+    let weir = secrets
+        .secure(Home::new())
+        .set(&format!("auth.oidc-issuers=[\"{}\"]", issuer.url))
+        .set("auth.oidc-audiences=[\"weir\"]")
+        .set("auth.oidc-role-claim=realm_access.roles")
+        .set("auth.clock-leeway=10m")
+        .start();
+    let sign = issuer.rotate("first");
+    let claims = json!({ "iss": issuer.url, "sub": "f81d4fae", "aud": "weir", "nbf": now() + 300, "exp": now() + 3600, "realm_access": { "roles": [SUPERUSER] } });
+    let with = |name: &str, value: Value| {
+        let mut claims = claims.clone();
+        claims[name] = value;
+        sign(&claims)
+    };
+    for token in [secrets.token(SUPERUSER), sign(&claims), with("exp", json!(now() - 60))] {
+        assert_accepted(&weir, &token);
+    }
+    assert_refused(&weir, &with("exp", json!(now() - 700)), "the token has expired");
+    assert_refused(&weir, &with("aud", json!("billing")), "auth.oidc-audiences");
+    assert_refused(&weir, &with("iss", json!(format!("{}/", issuer.url))), "must match exactly");
+}
 
+#[test]
+fn kubernetes_keys_are_fetched_with_the_pods_token_and_authority() {
+    const ACCOUNT: &str = "system:serviceaccount:shop:orders";
+    let (issuer, secrets) = (Issuer::start(), Secrets::new());
+    let pem = ["server.pem", "server.key"].map(|name| fs::read(secrets.path(name)).unwrap()).concat();
+    let (_api_server, [address]) = Proxy::haproxy([&format!(
+        "ssl crt {}\nmode http\nhttp-request deny unless {{ req.hdr(authorization) -m str \"Bearer of-the-pod\" }}\nserver s {}",
+        secrets.write("both.pem", pem).display(),
+        &issuer.url["http://".len()..]
+    )]);
+    secrets.write("token", "of-the-pod");
+    secrets.write("ca.crt", fs::read(secrets.path("ca.pem")).unwrap());
+    let weir = Home::new()
+        .env("KUBERNETES_SERVICE_HOST", "127.0.0.1")
+        .env("KUBERNETES_SERVICE_PORT", &address.port().to_string())
+        .set(&setting("auth.kubernetes-service-account", &secrets.path("")))
+        .set("auth.oidc-audiences=[\"weir\"]")
+        .set(&format!("auth.superuser-roles=[\"{ACCOUNT}\"]"))
+        .start();
+    let sign = issuer.rotate("first");
+    let token = |issuer: &str, audience: &str| {
+        sign(
+            &json!({ "iss": issuer, "sub": ACCOUNT, "aud": [audience], "exp": now() + 3600, "kubernetes.io": { "namespace": "shop" } }),
+        )
+    };
+    assert_accepted(&weir, &token(&issuer.url, "weir"));
+    assert_refused(&weir, &token(&issuer.url, "api"), "audience");
+    assert_refused(&weir, &token("https://other.example", "weir"), "not this Kubernetes cluster");
+    let login = Login {
+        token_file: Some(secrets.write("projected", token(&issuer.url, "weir"))),
+        ..Login::default()
+    };
+    let mut client = Driver::start_as(STOCK_CLIENTS[0], &weir.service_url(), &login);
+    client.publish("t", "", &["from a pod"]);
+}
+
+#[test]
+fn failures_limit_guesses_but_not_signed_tokens() {
+    let secrets = Secrets::new();
+    let weir = secrets
+        .secure(Home::new())
+        .set("auth.failures-per-minute=1")
+        .set("listen.token=the-admin-token")
+        .start();
+    let (valid, stale) = (secrets.token(SUPERUSER), Secrets::new().token(SUPERUSER));
+    assert_eq!([(); 2].map(|()| weir.call_as(&stale, "GET", TENANTS, b"").status), [401, 429]);
+    assert_accepted(&weir, "the-admin-token");
+    assert_eq!(weir.call_as("guess", "GET", TENANTS, b"").status, 401);
+    assert_accepted(&weir, &valid);
+    assert_eq!(weir.metric("weir_authentication_failures_total{reason=\"invalid\"}"), 2);
+
+    // Otherwise a right guess would still succeed.
     let mut response = String::new();
     let mut stream =
-        http::send_head(weir.admin, "GET", TENANTS, &[("Authorization", &format!("Bearer {valid}"))])
-            .unwrap();
+        http::send_head(weir.admin, "GET", TENANTS, &[("Authorization", "Bearer the-admin-token")]).unwrap();
     stream.read_to_string(&mut response).unwrap();
     assert!(
         response.starts_with("HTTP/1.1 429") && response.contains("auth.failures-per-minute"),
@@ -395,7 +464,8 @@ fn repeated_failures_are_refused_unchecked() {
     let retry =
         response.lines().find_map(|line| line.to_lowercase().strip_prefix("retry-after: ")?.parse().ok());
     assert!(matches!(retry, Some(1..=60_u64)), "{response}");
-    let (_, refusal) = connect(&weir, &valid, true);
+    let (_, refusal) = connect(&weir, "the-admin-token", true);
     assert!(refusal.kind == kind::ERROR && refusal.body.text(3).contains("too many failed"), "{refusal:?}");
-    assert_fails(&weir.command(&["extension", "list"]), &["too many failed", "wait before trying again"]);
+    let output = weir.command(&["extension", "list", "--token", "the-admin-token"]);
+    assert_fails(&output, &["too many failed", "wait before trying again"]);
 }

@@ -60,7 +60,7 @@ pub(super) async fn draft(access: &Access, options: Options, wanted: Wanted) -> 
         // The bindings of an invalid class would only repeat its problem.
         planner.problems.check()?;
         let (table, mut affected) = planner.bindings(wanted.bindings, managed.bindings);
-        planner.lister(wanted.lister, managed.lister);
+        planner.lister(wanted.lister, managed.lister.as_ref());
         affected.extend(planner.check_uses(&table, &affected));
         let Planner { plan, mut steps, mut last_steps, problems, options, .. } = planner;
         problems.check()?;
@@ -159,7 +159,7 @@ impl Planner<'_> {
         }
         match (upload, sent) {
             (Some(upload), config) => {
-                self.steps.push(Step::Register(class.clone(), weir_registry::Upload { config, ..upload }))
+                self.steps.push(Step::Register(class.clone(), weir_registry::Upload { config, ..upload }));
             }
             (None, Some(config)) => self.steps.push(Step::Configure(class.clone(), Some(config))),
             (None, None) => {}
@@ -202,7 +202,7 @@ impl Planner<'_> {
                 table.get(&binding.target, binding.subscription.as_deref()).as_ref() == Some(&binding);
             match self.check_binding(&binding, is_same) {
                 _ if !seen.insert(key(&binding)) => {
-                    self.problems.add(&item, format!("{} is bound twice", binding.scope()))
+                    self.problems.add(&item, format!("{} is bound twice", binding.scope()));
                 }
                 Err(reason) => self.problems.add(&item, reason),
                 Ok(()) if is_same => {}
@@ -254,10 +254,10 @@ impl Planner<'_> {
         Ok(())
     }
 
-    fn lister(&mut self, wanted: Option<ChosenLister>, managed: Option<ChosenLister>) {
+    fn lister(&mut self, wanted: Option<ChosenLister>, managed: Option<&ChosenLister>) {
         let is_changed = match (&wanted, &managed) {
             (None, Some(chosen)) => self.prunes(format!("the choice of the lister {}", chosen.class)),
-            _ => wanted != managed,
+            _ => wanted.as_ref() != managed,
         };
         let (file, active) = (self.admin.listing.config(), self.admin.listing.choice());
         let configured = (&file.class, &file.config);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 use weir_broker::BrokerError;
-use weir_filter::{Binding, Bindings, Pinned, StepVerdict, Target, Worker};
+use weir_filter::{Binding, Bindings, Pinned, StepVerdict, Target, Viewable as _, Worker};
 use weir_inspect::ReplayBatch;
 use weir_model::VerdictChange;
 use weir_types::TopicName;
@@ -103,7 +103,7 @@ fn differences(
     let Some([old, new]) = (batch.messages() > 0).then(|| &chains[&batch.location(0).topic]) else {
         return Ok(Vec::new());
     };
-    let policies = [old, new].map(|chain| chain.as_ref().map(|chain| chain.on_failure()));
+    let policies = [old, new].map(|chain| chain.as_ref().map(Pinned::on_failure));
     let pairs =
         verdicts(worker, old.as_ref(), batch)?.into_iter().zip(verdicts(worker, new.as_ref(), batch)?);
     let item = |(row, (old, new)): (u32, (StepVerdict, StepVerdict))| {

@@ -3,6 +3,7 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use weir_client::admin::model::{Binding, BindingRevision, BindingRollback, Rewind};
+use weir_units::MAX_TIMESTAMP_MILLIS;
 
 use super::{describe_filters, describe_scope, shell_option, shell_quote, warn};
 use crate::GlobalOptions;
@@ -69,9 +70,8 @@ pub(super) async fn roll_back(
 }
 
 fn print_rewind(Rewind { topic, subscription, oldest, .. }: &Rewind, since: u64) {
-    let time = humantime::format_rfc3339_millis(
-        UNIX_EPOCH + Duration::from_millis(since.min(output::MAX_TIMESTAMP_MILLIS)),
-    );
+    let time =
+        humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(since.min(MAX_TIMESTAMP_MILLIS)));
     let subscription = shell_option("subscription", subscription);
     output::line(&format!("  weir subscription rewind {} {subscription} --to {time}", shell_quote(topic)));
     output::line(&match *oldest {

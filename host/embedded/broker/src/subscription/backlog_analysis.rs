@@ -4,8 +4,6 @@ use std::collections::HashMap;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use schemars::JsonSchema;
-use serde::Serialize;
 use weir_filter::{OnFailure, Pinned, Worker};
 use weir_inspect::BacklogAnalysis;
 use weir_pipeline::{
@@ -21,7 +19,6 @@ use super::task::{EntryTask, TaskResult, dry_run_task};
 use super::types::{KeyRanges, has_key};
 use crate::error::BrokerError;
 use crate::limits::{MAX_READ_BYTES, MAX_READ_ENTRIES};
-use crate::position::format_position;
 
 /// Maximum number of entries per analysis. Pulsar: `subscriptionBacklogScanMaxEntries`.
 const MAX_ENTRIES: u64 = 10_000;

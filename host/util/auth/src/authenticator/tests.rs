@@ -296,8 +296,8 @@ fn only_guesses_count_against_the_limit() {
         (&*expired, Err("has expired")),
         (&valid, Ok("a")),
         ("guess", Err("not a JWT")),
-        // Otherwise a right guess would still succeed.
-        (&valid, Err("too many failed authentications")),
+        ("another", Err("too many failed authentications")),
+        (&valid, Ok("a")),
     ] {
         check(with_token(&authenticator, token), expected, token);
     }

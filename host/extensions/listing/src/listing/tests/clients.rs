@@ -112,10 +112,10 @@ async fn watch_does_not_inherit_the_properties_of_another_role() {
 
 #[test]
 fn rule_for_a_role_precedes_other_rules_and_overrides_the_client() {
-    let rule = |role: Option<&str>, team| crate::Rule {
+    let rule = |role: Option<&str>, team| Rule {
         role: role.map(str::to_owned),
         properties: properties(&[("team", team)]),
-        ..crate::Rule::default()
+        ..Rule::default()
     };
     let listing =
         listing(Config { rules: vec![rule(None, "any"), rule(Some("red"), "red")], ..Config::default() });

@@ -49,7 +49,7 @@ async fn equal_requests_for_different_indexes_do_not_share_a_call() {
 
 #[test]
 fn properties_are_needed_only_if_the_response_can_depend_on_them() {
-    let rule = crate::Rule { properties: properties(&[("env", "prod")]), ..crate::Rule::default() };
+    let rule = Rule { properties: properties(&[("env", "prod")]), ..Rule::default() };
     let (builtin, ruled) =
         (listing(Config::default()), listing(Config { rules: vec![rule], ..Config::default() }));
     let custom = listing_by(|_, topics| Ok(topics.all()));

@@ -1,0 +1,214 @@
+//! A gateway in Pulsar Proxy's place: behind a load balancer, with the admin API on the same host.
+
+use std::net::{SocketAddr, TcpListener};
+
+use serde_json::{Value, json};
+use weir_tests::projects::is_full_run;
+use weir_tests::proxies::Proxy;
+use weir_tests::pulsar_cluster::{self, PulsarCluster, TOKEN_KEY, sign, topic_path};
+use weir_tests::reference::BrokerAddresses;
+use weir_tests::security::{Login, Secrets, setting};
+use weir_tests::standalone::Standalone;
+use weir_tests::stock::{self, Client, DriverError};
+use weir_tests::weir::Weir;
+use weir_tests::{http, wait};
+
+use crate::driver::Driver;
+use crate::instances::{run, wait_for_readiness};
+
+const RELAY: &str = "gateway.pulsar-admin-relay=true";
+
+fn token(role: &str) -> String {
+    sign(&json!({ "sub": role }))
+}
+
+fn numbered(count: u32) -> Vec<String> {
+    (0..count).map(|n| format!("{n}\t.keep={}", if n % 5 == 0 { "yes" } else { "no" })).collect()
+}
+
+fn grant(cluster: &PulsarCluster, namespace: &str) {
+    let path = format!("/admin/v2/namespaces/{namespace}/permissions/alice");
+    let _ = cluster.call("POST", &path, &json!(["produce", "consume"])).ok();
+}
+
+#[test]
+fn stock_tools_work_through_haproxy_and_two_instances() {
+    let (cluster, state, secrets) = (PulsarCluster::shared(), tempfile::tempdir().unwrap(), Secrets::new());
+    let namespace = cluster.create_namespace("haproxy");
+    let topic = format!("persistent://{namespace}/t");
+    cluster.move_topic(&topic, 1);
+    grant(cluster, &namespace);
+    let gateways = [(); 2].map(|()| {
+        let home = cluster.gateway().set(RELAY).set(&setting("gateway.state", state.path()));
+        home.set("listen.proxy-protocol-from=[\"127.0.0.2\"]").start()
+    });
+    let section = |[one, two]: [SocketAddr; 2]| {
+        format!(
+            "\nbalance roundrobin\nsource 127.0.0.2\nserver one {one} send-proxy\nserver two {two} send-proxy-v2"
+        )
+    };
+    let ports: [fn(&Weir) -> SocketAddr; 2] = [|weir| weir.pulsar, |weir| weir.admin];
+    let sections = ports.map(|port| section(gateways.each_ref().map(port)));
+    let (_haproxy, [pulsar, admin]) = Proxy::haproxy([&sections[0], &sections[1]]);
+    let login = |role: &str| Login { token_file: Some(secrets.write(role, token(role))), ..Login::default() };
+    let mut tool = stock::pulsar_admin_as("4.0.8", &format!("http://{admin}"), &login("admin"));
+    let mut pulsar_admin =
+        |line: String| tool.request(&line.replace(' ', "\t")).unwrap().unwrap()["printed"].clone();
+
+    pulsar_admin(format!("topics create {topic}"));
+    pulsar_admin(format!("topics create-subscription {topic} -s s -p weir.filter=cel:true"));
+    let binding = json!({ "topic": topic, "filters": [{ "class": "weir.Sql92", "config": { "expression": "keep = 'yes'" } }] });
+    http::send(admin, "PUT", "/weir/v1/bindings", &binding);
+    let audit = gateways[0].get("/weir/v1/audit");
+    let actions =
+        audit.as_array().unwrap().iter().filter(|it| it["source"].to_string().contains("127.0.0.1:"));
+    assert_eq!(
+        Value::from_iter(actions.map(|it| it["action"].clone())),
+        json!(["subscription.filter", "binding.set"])
+    );
+
+    let mut clients = [Client::Java("4.2.4"), Client::Python]
+        .map(|it| Driver::start_as(it, &format!("pulsar://{pulsar}"), &login("alice")));
+    clients[1].publish(&topic, "", &numbered(3));
+    clients[1].publish(&topic, "\tbatch=7", &numbered(10)[3..]);
+    let analysis = pulsar_admin(format!("topics analyze-backlog {topic} -s s")).replace(' ', "");
+    for part in ["\"messages\":10", "\"filterAcceptedMessages\":2", "\"filterRejectedMessages\":8"] {
+        assert!(analysis.contains(part), "{analysis}");
+    }
+    let peeked = pulsar_admin(format!("topics peek-messages {topic} -s s"));
+    let direct = stock::pulsar_admin("4.0.8", &format!("http://{}", cluster.brokers[1].admin))
+        .request(&format!("topics\tpeek-messages\t{topic}\t-s\ts"));
+    assert!(
+        peeked.contains("keep") && peeked == direct.as_ref().unwrap().as_ref().unwrap()["printed"],
+        "{peeked}\n{direct:?}"
+    );
+    assert!(pulsar_admin(format!("topics list {namespace}")).contains(&topic));
+    assert!(pulsar_admin(format!("topics stats {topic}")).contains("msgBacklog"));
+    for (client, subscription) in clients.iter_mut().zip(["s", "other"]) {
+        client.subscribe(&topic, subscription, "");
+    }
+    for (client, subscription) in clients.iter_mut().zip(["s", "other"]) {
+        client.consume(subscription, &["0", "5"]);
+    }
+    cluster.wait_for_backlog(&topic, "s", 0);
+    let lookup = tool.request(&format!("topics\tlookup\t{topic}"));
+    assert!(format!("{lookup:?}").contains("lead them around"), "{lookup:?}");
+}
+
+#[test]
+fn role_gets_no_more_through_the_relay_than_directly() {
+    let (cluster, secrets) = (PulsarCluster::shared(), Secrets::new());
+    let namespace = cluster.create_namespace("relay-rights");
+    let (topic, spaces) =
+        (format!("persistent://{namespace}/t"), format!("/admin/v2/namespaces/{namespace}"));
+    let path = topic_path(&topic);
+    cluster.move_topic(&topic, 1);
+    grant(cluster, &namespace);
+    let _ = cluster.call("PUT", &format!("{path}/subscription/s"), &Value::Null).ok();
+    let passing =
+        cluster.gateway().set(&setting("gateway.pulsar-token-file", &secrets.write("own", token("admin"))));
+    let key = setting("auth.token-secret-key", &secrets.write("key", TOKEN_KEY));
+    let naming = cluster.certified_gateway("proxy").set(&key).set("gateway.pulsar-proxy-role=true");
+    for weir in [passing, naming].map(|home| home.set(RELAY).start()) {
+        let mut allowed = 0;
+        for (method, path) in [
+            ("GET", "/admin/v2/tenants".to_owned()),
+            ("GET", format!("{spaces}/permissions")),
+            ("DELETE", format!("{spaces}/permissions/alice")),
+            ("GET", format!("{spaces}/topics")),
+            ("GET", format!("/admin/v2/persistent/{namespace}")),
+            ("GET", format!("{path}/stats")),
+            ("GET", format!("{path}/subscriptions")),
+            ("POST", format!("{path}/subscription/s/analyzeBacklog")),
+            ("DELETE", path.clone()),
+        ] {
+            for token in [token("alice"), token("mallory"), "forged".to_owned()] {
+                let headers = [
+                    ("Authorization", &*format!("Bearer {token}")),
+                    ("Content-Type", "application/json"),
+                    ("X-Original-Principal", "admin"),
+                ];
+                let direct = http::call(cluster.brokers[1].admin, method, &path, &headers[..2], b"").unwrap();
+                let relayed = http::call(weir.admin, method, &path, &headers, b"").unwrap();
+                let outcomes = [&direct, &relayed].map(|it| if it.status == 403 { 401 } else { it.status });
+                assert_eq!(outcomes[0], outcomes[1], "{method} {path}: {direct}, but relayed {relayed}");
+                allowed += usize::from(relayed.status == 200);
+            }
+        }
+        assert_eq!(allowed, 5);
+        let lookup = format!("/lookup/v2/topic/persistent/{namespace}/t");
+        for (prefix, status) in [("", 405), ("/admin/..", 400), ("/admin/%2e%2e", 400)] {
+            assert_eq!(
+                weir.call_as(&token("alice"), "GET", &format!("{prefix}{lookup}"), b"").status,
+                status
+            );
+        }
+    }
+
+    // The owner of the topic is not an allowed broker.
+    let confined = pulsar_cluster::gateway(cluster.brokers[0], &cluster.brokers[..1]).set(RELAY).start();
+    let refusal = confined.call("GET", &format!("{path}/stats"), b"");
+    assert!(
+        refusal.status == 502 && refusal.reason().contains("gateway.pulsar-allowed-brokers"),
+        "{refusal}"
+    );
+}
+
+#[test]
+fn python_consumers_share_a_filter_that_nobody_inherits() {
+    let cluster = PulsarCluster::shared();
+    let (weir, topic) =
+        (cluster.gateway().start(), format!("persistent://{}/t", cluster.create_namespace("python-shared")));
+    let [mut python, mut java] =
+        [Client::Python, Client::Java("4.2.4")].map(|it| Driver::start(it, &weir.service_url()));
+    let stating = |filter: &str| format!("\ttype=shared\t.weir.filter=sql92:keep = '{filter}'");
+    python.subscribe(&topic, "s", &stating("yes"));
+    python.publish(&topic, "", &numbered(6));
+    python.consume("s", &["0", "5"]);
+    python.run("close\tas=s");
+    for options in ["\ttype=shared".to_owned(), stating("no")] {
+        let reply = java.session.request(&format!("consume\tas=s\ttopic={topic}\tsubscription=s{options}"));
+        assert!(
+            matches!(&reply, Err(DriverError::Error(it)) if it.contains("update-subscription-properties")),
+            "{reply:?}"
+        );
+    }
+    java.subscribe(&topic, "s", &stating("yes"));
+    python.publish(&topic, "", &numbered(11)[6..]);
+    java.consume("s", &["10"]);
+}
+
+/// Each needs a server of its own, so only `make test-full` has them.
+#[test]
+fn gateway_uses_an_external_listener_and_refuses_a_pulsar_proxy() {
+    if !is_full_run() {
+        return;
+    }
+    let free = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+    let [internal, external] = free.map(|listener| listener.local_addr().unwrap());
+    let broker = Standalone::start(&[
+        &format!("brokerServicePort={}", internal.port()),
+        &format!("advertisedListeners=internal:pulsar://{internal},external:pulsar://{external}"),
+        &format!("bindAddresses=external:pulsar://{external}"),
+        "internalListenerName=internal",
+    ]);
+    let outside = BrokerAddresses { pulsar: external, admin: broker.admin };
+    let home = pulsar_cluster::gateway(outside, &[outside]).set("gateway.pulsar-listener-name=external");
+    let weir = home.set("broker.quarantine-after=1").start();
+    run(&weir, "filter bind --topic t --cel payload.n>0").unwrap();
+    let mut client = Driver::start(Client::Python, &weir.service_url());
+    client.subscribe("t", "s", "\t.weir.filter=cel:payload.n<9");
+    client.publish("t", "", &[r#"{"n":1}"#, "broken", r#"{"n":9}"#, r#"{"n":2}"#]);
+    client.consume("s", &[r#"{"n":1}"#, r#"{"n":2}"#]);
+    wait::until("the quarantine", || {
+        run(&weir, "quarantine list t -s s")
+            .and_then(|it| if it.contains("weir.Cel") { Ok(()) } else { Err(it) })
+    });
+
+    let (_proxy, pulsar) = Proxy::pulsar(BrokerAddresses { pulsar: internal, admin: broker.admin });
+    let proxied = BrokerAddresses { pulsar, admin: broker.admin };
+    wait_for_readiness(
+        &pulsar_cluster::gateway(proxied, &[proxied]).try_listen().unwrap(),
+        "is that of a Pulsar Proxy",
+    );
+}

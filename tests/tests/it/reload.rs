@@ -1,0 +1,85 @@
+//! Reloading the configuration file with SIGHUP.
+
+use serde_json::json;
+use weir_tests::artifacts::{self, Form};
+use weir_tests::stock::Client;
+use weir_tests::wait;
+use weir_tests::weir::{Home, Weir};
+
+use crate::driver::Driver;
+
+const LATE: &str = "demo.LateFlights";
+
+fn file(minutes: &str, more: &str) -> String {
+    format!(
+        "[extensions.'{LATE}']\ndeadline = '10s'\nconfig = {{ minutes = {minutes} }}\n[[bindings]]\ntopic = 't'\nfilters = ['{LATE}']\n{more}"
+    )
+}
+
+/// Replaces the file, and returns the line that the reload logs.
+fn reload(weir: &Weir, text: &str) -> String {
+    let outcomes = || weir.log().into_iter().filter(|line| line.contains(" reloaded"));
+    let before = outcomes().count();
+    std::fs::write(weir.home().directory().join("host.toml"), text).unwrap();
+    weir.hang_up();
+    wait::until("the reload", || outcomes().nth(before).ok_or("not logged"))
+}
+
+#[test]
+fn bindings_and_extension_sections_change_under_a_consumer() {
+    let home = Home::new().config(&file("60", ""));
+    home.install_plugin("late.wasm", &artifacts::read("late-flights", Form::Component));
+    let weir = home.start();
+    let mut client = Driver::start(Client::Python, &weir.service_url());
+    client.subscribe("t", "s", "");
+    let mut check = |expected: &[&str]| {
+        client.publish("t", "", &["10", "45", "90"].map(|delay| format!("{delay}\t.delay={delay}")));
+        client.consume("s", expected);
+    };
+    check(&["90"]);
+    let line = reload(&weir, &file("30", "[limits]\nconnections = 77").replace("10s", "9s"));
+    assert!(line.contains("need a restart") && line.contains("limits.connections"), "{line}");
+    check(&["45", "90"]);
+    assert_eq!(weir.extension(LATE).unwrap()["deadline-micros"], 9_000_000);
+
+    let bad_binding =
+        "[[bindings]]\ntopic = 'u'\nfilters = [{ class = 'weir.Cel', config = { expression = '(' } }]";
+    for (text, reason) in [
+        ("[[bindings".to_owned(), "line 1 is not valid TOML"),
+        (file("'many'", ""), "rejects its configuration"),
+        (file("5", bad_binding), "line 9"),
+        (file("5", "[limit]"), "did you mean"),
+    ] {
+        let line = reload(&weir, &text);
+        assert!(line.contains("nothing has changed") && line.contains(reason), "{line}");
+        assert_eq!(weir.metric("weir_config_reload_failing"), 1);
+        check(&["45", "90"]);
+    }
+
+    // A binding from the API applies again once the file no longer overrides it.
+    assert!(reload(&weir, "").ends_with("configuration reloaded"));
+    check(&["10", "45", "90"]);
+    let filter = json!({ "class": "weir.Sql92", "config": { "expression": "delay <> 45" } });
+    let _ = weir.put("/weir/v1/bindings", &json!({ "topic": "t", "filters": [filter] })).ok();
+    reload(&weir, &file("60", ""));
+    check(&["90"]);
+    reload(&weir, "");
+    check(&["10", "90"]);
+    assert_eq!(weir.metric("weir_config_reload_failing"), 0);
+}
+
+#[test]
+fn listing_rules_apply_to_the_next_listing() {
+    let weir = Home::new().config("").start();
+    for team in ["a", "b"] {
+        let _ =
+            weir.put(&format!("/admin/v2/persistent/public/default/{team}"), &json!({ "team": team })).ok();
+    }
+    reload(&weir, "[[listing.rules]]\nproperties = { team = 'b' }");
+    let mut client = Driver::start(Client::Python, &weir.service_url());
+    client.run("consume\tas=s\tpattern=persistent://public/default/.*\tsubscription=s");
+    client.publish("a", "", &["for a"]);
+    client.publish("b", "", &["for b"]);
+    client.consume("s", &["for b"]);
+    assert_eq!(weir.get("/admin/v2/persistent/public/default/a/subscriptions"), json!([]));
+}
