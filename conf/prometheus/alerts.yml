@@ -41,6 +41,13 @@ groups:
 
   - name: weir-security
     rules:
+      - alert: WeirConfigReloadFailing
+        expr: weir_config_reload_failing == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has refused its changed configuration file"
       - alert: WeirCertificateExpiring
         expr: weir_certificate_expiry_timestamp_seconds - time() < 14 * 86400 >= 2 * 86400
         for: 15m

@@ -358,3 +358,16 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: weir, instance: bad, reason: unavailable}
             exp_annotations: {summary: "bad cannot verify credentials"}
+
+  - interval: 1m
+    input_series:
+      - series: 'weir_config_reload_failing{job="weir",instance="bad"}'
+        values: 1+0x60
+      - series: 'weir_config_reload_failing{job="weir",instance="good"}'
+        values: 1+0x10 0+0x50
+    alert_rule_test:
+      - alertname: WeirConfigReloadFailing
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: weir, instance: bad}
+            exp_annotations: {summary: "bad has refused its changed configuration file"}

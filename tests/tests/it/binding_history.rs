@@ -30,18 +30,27 @@ fn check_recovery(site: &Site) {
     client.consume("s", &["us4"]);
     client.run("close\tas=s");
 
-    let printed = site.run(&format!("filter rollback {which}"), 0);
-    let commands = Vec::from_iter(printed.lines().filter_map(|line| line.strip_prefix("  weir ")));
-    assert!(commands.len() == 1 && printed.contains("still retains those messages"), "{printed}");
-    wait::until("the rewind", || run(&site.weir, &commands[0].replace('\'', "")));
-    client.subscribe(&topic, "s", "");
-    client.consume("s", &["eu3"]);
-    client.expect_nothing("s");
+    let recover = |client: &mut Driver, missed: &str| {
+        let printed = site.run(&format!("filter rollback {which}"), 0);
+        let commands = Vec::from_iter(printed.lines().filter_map(|line| line.strip_prefix("  weir ")));
+        assert!(commands.len() == 1 && printed.contains("still retains those messages"), "{printed}");
+        wait::until("the rewind", || run(&site.weir, &commands[0].replace('\'', "")));
+        client.subscribe(&topic, "s", "");
+        client.consume("s", &[missed]);
+        client.expect_nothing("s");
+    };
+    recover(&mut client, "eu3");
+
+    // The command must not skip a message that is older than the change and still unacknowledged.
+    client.run("close\tas=s");
+    publish(&mut client, ["eu5", "us6"]);
+    bind("properties.region=='us'");
+    recover(&mut client, "eu5");
 
     site.run(&format!("filter unbind {which}"), 0);
     site.run(&format!("filter rollback {which} --to 2"), 0);
     site.refuses(&format!("filter rollback {which} --to 2"), "already in that state");
-    site.refuses(&format!("filter rollback {which} --to 5"), "no recorded change after number 5");
+    site.refuses(&format!("filter rollback {which} --to 7"), "no recorded change after number 7");
     let history = site.json(&format!("filter history {which}"));
     let expressions = history
         .as_array()
@@ -49,7 +58,7 @@ fn check_recovery(site: &Site) {
         .iter()
         .map(|it| it["after"]["filters"][0]["config"]["expression"].as_str());
     let (eu, us) = (Some("properties.region=='eu'"), Some("properties.region=='us'"));
-    assert_eq!(Vec::from_iter(expressions), [eu, us, eu, None, us]);
+    assert_eq!(Vec::from_iter(expressions), [eu, us, eu, us, eu, None, us]);
 }
 
 #[test]

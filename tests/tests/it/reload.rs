@@ -47,7 +47,7 @@ fn bindings_and_extension_sections_change_under_a_consumer() {
     for (text, reason) in [
         ("[[bindings".to_owned(), "line 1 is not valid TOML"),
         (file("'many'", ""), "rejects its configuration"),
-        (file("5", bad_binding), "line 9"),
+        (file("5", bad_binding), "line 7: bindings[1]"),
         (file("5", "[limit]"), "did you mean"),
     ] {
         let line = reload(&weir, &text);

@@ -187,7 +187,7 @@ interface BindingChange {
 
 interface Rollback {
   since: number;
-  rewinds: { topic: string; subscription: string; oldest: number | null }[];
+  rewinds: { topic: string; subscription: string; to: number; oldest: number | null }[];
   warnings: string[];
 }
 

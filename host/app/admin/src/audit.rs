@@ -8,7 +8,7 @@ use axum::Json;
 use axum::http::StatusCode;
 use parking_lot::Mutex;
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use weir_model::AuditRecord;
 use weir_types::access::Permission;
@@ -92,7 +92,8 @@ pub(super) fn of_topic(topic: &TopicName, detail: String) -> AuditRecord {
     AuditRecord { target, tenant, detail: Some(detail), ..AuditRecord::default() }
 }
 
-/// Returns the SHA-256 of a request body, in hex.
-pub(super) fn digest(body: &[u8]) -> Option<String> {
-    Some(format!("{:x}", Sha256::digest(body)))
+/// Returns the SHA-256 of the request body that held a value, or else of the value as JSON, in hex. A removal has none.
+pub(super) fn digest(value: Option<&impl Serialize>, request: Option<&[u8]>) -> Option<String> {
+    let json = serde_json::to_vec(value?).ok()?;
+    Some(format!("{:x}", Sha256::digest(request.unwrap_or(&json))))
 }

@@ -183,17 +183,13 @@ pub(super) async fn commit(
     );
     let before = changed.await?;
     for (change, _) in changes.iter().zip(&before).filter(|(change, before)| change.binding != **before) {
-        match change.binding {
-            Some(_) => {
-                access
-                    .audit(
-                        "binding.set",
-                        AuditRecord { sha256: request.and_then(audit::digest), ..record(change) },
-                    )
-                    .await;
-            }
-            None => access.audit("binding.remove", record(change)).await,
-        }
+        let action = if change.binding.is_some() { "binding.set" } else { "binding.remove" };
+        access
+            .audit(
+                action,
+                AuditRecord { sha256: audit::digest(change.binding.as_ref(), request), ..record(change) },
+            )
+            .await;
     }
     Ok(before)
 }

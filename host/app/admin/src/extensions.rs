@@ -347,7 +347,7 @@ pub(super) async fn configure(
     config: Option<Value>,
     request: Option<&[u8]>,
 ) -> ApiResult<()> {
-    let record = AuditRecord { sha256: request.and_then(audit::digest), ..audit::of_class(&class) };
+    let record = AuditRecord { sha256: audit::digest(config.as_ref(), request), ..audit::of_class(&class) };
     let action = if config.is_some() { "config.set" } else { "config.remove" };
     let change = move |extensions: &Registry| match config {
         Some(config) => extensions.set_config(&class, config),

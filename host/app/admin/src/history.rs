@@ -185,11 +185,18 @@ async fn add_rewinds(
         if oldest.is_some() && times.contains(&None) {
             report.warnings.push(format!("some partitions of {topic} store no messages"));
         }
-        report.rewinds.extend(names.into_iter().map(|subscription| {
+        for subscription in names {
             let mut rewind = Rewind::default();
-            (rewind.topic, rewind.subscription, rewind.oldest) = (topic.to_string(), subscription, oldest);
-            rewind
-        }));
+            (rewind.topic, rewind.to, rewind.oldest) = (topic.to_string(), report.since, oldest);
+            for (partition, _) in partitions.iter().zip(&times).filter(|(_, oldest)| oldest.is_some()) {
+                match subscription_tools::backlog_time(admin, partition, &subscription).await {
+                    Err(error) if error.status == StatusCode::NOT_FOUND => {}
+                    time => rewind.to = rewind.to.min(time?.unwrap_or(u64::MAX)),
+                }
+            }
+            rewind.subscription = subscription;
+            report.rewinds.push(rewind);
+        }
     }
     Ok(())
 }

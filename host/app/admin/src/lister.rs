@@ -69,7 +69,7 @@ pub(super) async fn switch(
     let (action, class) = chosen
         .as_ref()
         .map_or(("lister.reset", &admin.listing.config().class), |it| ("lister.use", &it.class));
-    let record = AuditRecord { sha256: request.and_then(audit::digest), ..audit::of_class(class) };
+    let record = AuditRecord { sha256: audit::digest(chosen.as_ref(), request), ..audit::of_class(class) };
     blocking(admin, move |_| validate_and_share(&shared, lister.as_ref())).await??;
     if admin.shared_state.is_none() {
         admin.choices.set_lister(Arc::clone(&admin.listing), chosen).await?;

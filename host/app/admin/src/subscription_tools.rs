@@ -237,11 +237,22 @@ async fn skips_backlog(admin: &Admin, topic: &TopicName, subscription: &str, to:
             first.await?.is_some_and(|first| (first, 0) < (position, index))
         }
         SeekTo::PublishTime(time) => {
-            let Some(first) = first.await? else { return Ok(false) };
-            let mut replay = admin.backend().replay(topic, None, Start::At(first)).await?;
-            blocking(admin, move |_| replay.next_publish_time()).await??.is_some_and(|first| first < time)
+            backlog_time(admin, topic, subscription).await?.is_some_and(|first| first < time)
         }
     })
+}
+
+/// Returns the publish time of the first unacknowledged message, if there is one.
+pub(super) async fn backlog_time(
+    admin: &Admin,
+    topic: &TopicName,
+    subscription: &str,
+) -> ApiResult<Option<u64>> {
+    let Some(first) = admin.backend().first_unacknowledged(topic, subscription).await? else {
+        return Ok(None);
+    };
+    let mut replay = admin.backend().replay(topic, None, Start::At(first)).await?;
+    Ok(blocking(admin, move |_| replay.next_publish_time()).await??)
 }
 
 /// Returns the partition and position of a stored message. Seeking to a mistyped id could skip the whole backlog.

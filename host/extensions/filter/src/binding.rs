@@ -159,11 +159,14 @@ pub enum BindingError {
 impl Binding {
     /// Describes the subscriptions that it covers.
     pub fn scope(&self) -> String {
-        match (&self.target, &self.subscription) {
-            (Target::Group(_), _) => self.target.to_string(),
-            (_, Some(name)) => format!("subscription {name} of {}", self.target),
-            (_, None) => format!("every subscription of {}", self.target),
-        }
+        let topics = match &self.target {
+            Target::Topic(topic) => topic.to_string(),
+            Target::Pattern(_) => self.target.to_string(),
+            Target::Group(_) => return self.target.to_string(),
+        };
+        self.subscription.as_ref().map_or(format!("every subscription of {topics}"), |name| {
+            format!("subscription {name} of {topics}")
+        })
     }
 
     /// Checks the names and configurations of a new binding. Stored bindings are exempt, so that they can still be

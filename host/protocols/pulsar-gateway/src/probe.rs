@@ -52,9 +52,10 @@ async fn is_proxy(cluster: &Cluster) -> bool {
     let Ok(broker) = cluster.connect_to_any(Presenter::Gateway).await else { return false };
     credentials.connect.proxy_to_broker_url = Some("weir.invalid:0".to_owned());
     let refusal = SideConnection::open(broker, &credentials).await.err();
-    let is_proxy = refusal.is_some_and(|error| error.text.contains("Target broker"));
-    cluster.is_direct.store(!is_proxy, Ordering::Relaxed);
-    is_proxy
+    // Asking again without valid credentials would only fill the broker's log.
+    let is_settled = refusal.as_ref().is_none_or(|error| error.text.to_lowercase().contains("authenticat"));
+    cluster.is_direct.store(is_settled, Ordering::Relaxed);
+    refusal.is_some_and(|error| error.text.contains("Target broker"))
 }
 
 async fn ask_seed(cluster: &Cluster, seed: &str) -> io::Result<()> {

@@ -64,6 +64,8 @@ pub struct Rewind {
     pub topic: String,
     /// Its name.
     pub subscription: String,
+    /// The publish time to rewind to: that of the change, or of an older message that is still unacknowledged.
+    pub to: u64,
     /// The publish time from which every partition still stores its messages. `None` if the topic stores none.
     pub oldest: Option<u64>,
 }

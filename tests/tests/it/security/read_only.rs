@@ -56,13 +56,16 @@ fn consumer_may_ask_why_but_learns_neither_the_expression_nor_the_values() {
         .put("/weir/v1/bindings", &json!({ "topic": "t", "subscription": "s", "filters": [filter] }))
         .ok();
     let mut client =
-        Driver::start_as(Client::Python, &weir.tls_url("pulsar+ssl"), &secrets.token_login("shop"));
+        Driver::start_as(Client::Java("4.2.4"), &weir.tls_url("pulsar+ssl"), &secrets.token_login("shop"));
     client.subscribe("t", "all", "");
     client.subscribe("t", "s", "");
     client.publish("t", "", &["a\t.region=hidden", "b\t.region=wanted"]);
     client.consume("s", &["b"]);
     client.expect("all", &["a"]);
-    let path = format!("/weir/v1/message/why?topic=t&subscription=s&again=true&message={}", client.id("a").0);
+    let path = format!(
+        "/weir/v1/message/why?topic=t&subscription=s&again=true&message={}",
+        client.run("identify\tpayload=a")["id"]
+    );
     let ask = |role: &str| weir.call_as(&secrets.token(role), "GET", &path, b"");
     let answer = ask("shop").ok().json();
     assert_eq!(answer["decisions"], weir.get(&path)["decisions"]);

@@ -61,7 +61,7 @@ pub(super) async fn roll_back(
                 );
                 rewinds.iter().for_each(|rewind| print_rewind(rewind, *since));
                 output::paragraph(
-                    "If a subscription had a backlog at that time, choose the time of its oldest message instead.",
+                    "If a subscription was behind at that time, older messages were rejected too; then choose an earlier time.",
                 );
             }
             warn(warnings);
@@ -69,9 +69,9 @@ pub(super) async fn roll_back(
     )
 }
 
-fn print_rewind(Rewind { topic, subscription, oldest, .. }: &Rewind, since: u64) {
+fn print_rewind(Rewind { topic, subscription, to, oldest, .. }: &Rewind, since: u64) {
     let time =
-        humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(since.min(MAX_TIMESTAMP_MILLIS)));
+        humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(MAX_TIMESTAMP_MILLIS.min(*to)));
     let subscription = shell_option("subscription", subscription);
     output::line(&format!("  weir subscription rewind {} {subscription} --to {time}", shell_quote(topic)));
     output::line(&match *oldest {

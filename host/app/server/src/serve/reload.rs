@@ -17,6 +17,11 @@ use crate::config::{self, Config, ConfigError, Sources, extensions_dir, registry
 /// Number of times that a reload starts again because an extension has changed meanwhile.
 const RELOAD_ATTEMPTS: usize = 5;
 
+/// Marks the failure of a reload that a concurrent change has stopped halfway.
+#[derive(Debug, thiserror::Error)]
+#[error("a binding or extension has changed meanwhile; send the signal again")]
+struct Partial;
+
 /// What a reload changes.
 pub(super) struct Reloader {
     pub(super) sources: Sources,
@@ -44,6 +49,9 @@ impl Reloader {
                     keys = keys.join(", "),
                     "configuration reloaded, except for keys that need a restart"
                 ),
+                Err(error) if error.is::<Partial>() => {
+                    error!(error = format!("{error:#}"), "only the extension sections were reloaded")
+                }
                 Err(error) => error!(
                     error = format!("{error:#}"),
                     "the configuration was not reloaded, and nothing has changed"
@@ -81,10 +89,7 @@ impl Reloader {
             if !extensions.commit_reload(reload) {
                 continue;
             }
-            if let Err(error) = self.bindings.put_all(from_file) {
-                error!(error = %rejected(error), "the extension sections were reloaded, but a binding has changed meanwhile");
-                return Err(anyhow!("the bindings were not reloaded; send the signal again"));
-            }
+            self.bindings.put_all(from_file).map_err(|error| anyhow!(rejected(error)).context(Partial))?;
             self.listing.set_rules(config.listing.rules.clone());
             let target =
                 self.sources.file.as_ref().map(|file| file.display().to_string()).unwrap_or_default();

@@ -52,7 +52,7 @@ const rollbackCard = ({ since, rewinds, warnings }) =>
         [
           "Action",
           (row) =>
-            row.oldest === null ? "–" : button("Rewind", () => rewind(row, since), { style: "small" }),
+            row.oldest === null ? "–" : button("Rewind", () => rewind(row, row.to), { style: "small" }),
           "fit",
         ],
       ]),
