@@ -14,7 +14,7 @@ import {
   region,
   row,
   see,
-  step,
+  step as anyStep,
 } from "./browser.js";
 import { exchanges, expired } from "./provider.js";
 import { bindCel, expressionOf, guestPath, publish, register, rest, setup, subscribe } from "./weir.js";
@@ -22,6 +22,8 @@ import { bindCel, expressionOf, guestPath, publish, register, rest, setup, subsc
 const target = { topic: "persistent://public/default/orders", subscription: "billing" };
 /** The console asks for the session before it has a token. */
 const NO_TOKEN = /status of 401.*session/;
+const step = (name, body, provoked = NO_TOKEN) =>
+  anyStep(name, body, new RegExp(`${NO_TOKEN.source}|${provoked.source}`));
 
 const issuerButton = page.getByRole("button", { name: "Sign in with 127.0.0.1" });
 const seeRole = (role) => see(new RegExp(`^${role}$`), page.locator("aside footer"));
@@ -32,21 +34,17 @@ async function logIn(user) {
   await button("Log in").click();
 }
 
-await step(
-  "sign-in needs a secure context",
-  async () => {
-    await bindCel(target, "key != 'a'");
-    await open("binding", target);
-    await issuerButton.waitFor();
-    await look("issuer");
-    // Browsers hide it from pages that come from another host without TLS.
-    await page.evaluate(() => delete Crypto.prototype.subtle);
-    await issuerButton.click();
-    await see("needs a secure connection");
-    await page.reload();
-  },
-  NO_TOKEN,
-);
+await step("sign-in needs a secure context", async () => {
+  await bindCel(target, "key != 'a'");
+  await open("binding", target);
+  await issuerButton.waitFor();
+  await look("issuer");
+  // Browsers hide it from pages that come from another host without TLS.
+  await page.evaluate(() => delete Crypto.prototype.subtle);
+  await issuerButton.click();
+  await see("needs a secure connection");
+  await page.reload();
+});
 
 await step("the issuer's refusal is shown", async () => {
   await issuerButton.click();

@@ -3,6 +3,8 @@
 //! The cluster answers, and decides what the caller may do. Topic listings and backlog analyses depend on weir's
 //! extensions, so weir answers them itself, after the cluster has allowed the caller a request that needs the same right.
 
+mod header_case;
+
 use std::sync::Arc;
 
 use axum::body::{Body, Bytes, to_bytes};
@@ -117,6 +119,7 @@ impl Relay<'_> {
             answer.map_err(|RelayError(status, reason)| ApiError::new(status, reason))?;
         let mut response = Response::new(Body::from_stream(stream));
         *response.status_mut() = status;
+        *response.extensions_mut() = header_case::extensions().await.map_err(ApiError::internal)?;
         let is_passed = |name: &HeaderName| {
             [header::CONTENT_TYPE, header::RETRY_AFTER, header::WWW_AUTHENTICATE].contains(name)
                 || name.as_str().starts_with("x-pulsar-")

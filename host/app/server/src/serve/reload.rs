@@ -50,7 +50,7 @@ impl Reloader {
                     "configuration reloaded, except for keys that need a restart"
                 ),
                 Err(error) if error.is::<Partial>() => {
-                    error!(error = format!("{error:#}"), "only the extension sections were reloaded")
+                    error!(error = format!("{error:#}"), "only the extension sections were reloaded");
                 }
                 Err(error) => error!(
                     error = format!("{error:#}"),
