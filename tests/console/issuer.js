@@ -35,6 +35,7 @@ async function logIn(user) {
 }
 
 await step("sign-in needs a secure context", async () => {
+  await rest("PUT", "/admin/v2/persistent/public/default/orders");
   await bindCel(target, "key != 'a'");
   await open("binding", target);
   await issuerButton.waitFor();
