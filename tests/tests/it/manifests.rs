@@ -75,7 +75,7 @@ fn staging_is_promoted_to_two_gateways_under_traffic() {
     let before = state(&gateways[0]);
     let expected = [
         &format!("add the extension {LATE}"),
-        "1 of 3 recent messages would get another verdict; 1 would no",
+        "of 3 recent messages, 1 would get another verdict; 1 would no",
         "use the lister",
     ];
     assert_has(&run(&gateways[0], "diff", &directory, 1), &expected);
@@ -196,6 +196,8 @@ fn only_prune_removes_and_never_what_is_still_needed() {
     fs::write(directory.path().join("a.wasm"), salted(&accepting("demo.A"), 1)).unwrap();
     assert_has(&run(&weir, "apply", directory.path(), 0), &["change the extension demo.A"]);
     write("");
+    assert_has(&run(&weir, "apply --prune", directory.path(), 1), &["are empty"]);
+    write("bindings = []");
     assert_has(&run(&weir, "apply --prune", directory.path(), 0), &["applied 3 changes"]);
     let weir = weir.kill().start();
     assert_eq!(weir.get("/weir/v1/manifest"), json!({ "extensions": [], "bindings": [], "lister": null }));
@@ -244,7 +246,66 @@ fn tenant_admin_manages_only_its_tenant() {
     assert_has(&as_boss("apply --prune --tenant acme", 0), &["applied 2 changes"]);
     assert_has(&as_boss("export --tenant acme", 0), &["1 extension and 1 binding"]);
     assert_eq!(as_boss("diff --prune --tenant acme", 0), "nothing would change\n");
-    write("");
+    write("bindings = []");
     as_boss("apply --prune --tenant acme", 0);
     assert_eq!(weir.get("/weir/v1/manifest"), before[0]);
+}
+
+fn actions(weir: &Weir) -> Vec<String> {
+    weir.get("/weir/v1/audit")
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|it| it["action"].as_str().unwrap().to_owned())
+        .collect()
+}
+
+#[test]
+fn no_subscription_sees_a_mixture_of_two_states() {
+    let (weir, directory) = (Home::new().start(), tempfile::tempdir().unwrap());
+    let apply = |classes: &[(&str, &str)], filters: &str, options: &str, code| {
+        let class = |(class, text): &(&str, &str)| {
+            format!("[[extensions]]\nclass = '{class}'\nconfig.expression = '{text}'\n")
+        };
+        let text = format!(
+            "{}[[bindings]]\ntopic = 't'\nfilters = [{filters}]\n",
+            classes.iter().map(class).collect::<String>()
+        );
+        fs::write(directory.path().join("m.toml"), text).unwrap();
+        let before = actions(&weir).len();
+        (
+            run(&weir, &format!("apply --prune{options}"), directory.path(), code),
+            actions(&weir).split_off(before).join(" "),
+        )
+    };
+    let (shared, own) = ("'weir.Cel'", "{ class = 'weir.Cel', config.expression = 'true' }");
+    assert_eq!(apply(&[("weir.Cel", "true")], shared, "", 0).1, "config.set binding.set");
+    assert_eq!(apply(&[("weir.Cel", "false")], own, "", 0).1, "binding.set config.set");
+    assert_eq!(apply(&[], own, "", 0).1, "config.remove");
+
+    let (both, reversed) = ("'weir.Cel', 'weir.Tag'", "'weir.Tag', 'weir.Cel'");
+    apply(&[("weir.Cel", "true"), ("weir.Tag", "a")], both, "", 0);
+    for (tag, filters, reason) in
+        [("a", reversed, "its old form would run with the new weir.Cel"), ("b", both, "with only one of")]
+    {
+        let (printed, actions) = apply(&[("weir.Cel", "false"), ("weir.Tag", tag)], filters, "", 1);
+        assert!(printed.contains(reason) && actions.is_empty(), "{printed}");
+    }
+    assert_eq!(
+        apply(&[("weir.Cel", "false"), ("weir.Tag", "a")], reversed, " --allow-mixed-state", 0).1,
+        "config.set binding.set"
+    );
+}
+
+#[test]
+fn binding_that_the_file_hides_is_exported_and_pruned() {
+    let (weir, directory) = (Home::new().start(), tempfile::tempdir().unwrap());
+    crate::instances::run(&weir, "filter bind --topic t --cel false").unwrap();
+    let weir = weir.kill().config("[[bindings]]\ntopic = 't'\nfilters = ['weir.Tag']").start();
+    assert_has(&run(&weir, "export", directory.path(), 0), &["1 binding"]);
+    run(&weir, "diff --prune", directory.path(), 0);
+    fs::write(directory.path().join("manifest.toml"), "bindings = []").unwrap();
+    assert_has(&run(&weir, "apply --prune", directory.path(), 0), &["remove the binding", "false"]);
+    assert_eq!(weir.get("/weir/v1/bindings")[0]["origin"], "file");
+    assert_eq!(weir.kill().config("").start().get("/weir/v1/bindings"), json!([]));
 }

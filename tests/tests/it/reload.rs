@@ -49,12 +49,21 @@ fn bindings_and_extension_sections_change_under_a_consumer() {
         (file("'many'", ""), "rejects its configuration"),
         (file("5", bad_binding), "line 7: bindings[1]"),
         (file("5", "[limit]"), "did you mean"),
+        (
+            file("5", "[[bindings]]\ntopic = 'u'\nfilters = ['weir.Cell']"),
+            "weir.Cell, which is not registered",
+        ),
     ] {
         let line = reload(&weir, &text);
         assert!(line.contains("nothing has changed") && line.contains(reason), "{line}");
         assert_eq!(weir.metric("weir_config_reload_failing"), 1);
         check(&["45", "90"]);
     }
+
+    // The old binding must not run with the new configuration of the class.
+    let own = format!("[{{ class = '{LATE}', config.minutes = 30 }}]");
+    reload(&weir, &file("500", "").replace(&format!("['{LATE}']"), &own));
+    check(&["45", "90"]);
 
     // A binding from the API applies again once the file no longer overrides it.
     assert!(reload(&weir, "").ends_with("configuration reloaded"));
@@ -65,6 +74,7 @@ fn bindings_and_extension_sections_change_under_a_consumer() {
     check(&["90"]);
     reload(&weir, "");
     check(&["10", "90"]);
+    weir.wait_for_log("a stored binding, which applies again");
     assert_eq!(weir.metric("weir_config_reload_failing"), 0);
 }
 

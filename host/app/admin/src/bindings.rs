@@ -216,7 +216,7 @@ pub(super) async fn overridden(access: &Access, binding: &Binding) -> ApiResult<
     .await?;
     for other in found.iter_mut().filter(|it| !access.caller.is_superuser && tenant_of(&it.target).is_none())
     {
-        other.target = Target::Pattern("(of a superuser)".to_owned());
+        other.target = Target::Pattern("<visible only to superusers>".to_owned());
         other.filters.iter_mut().for_each(|filter| filter.config = None);
     }
     Ok(found)

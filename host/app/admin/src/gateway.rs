@@ -19,7 +19,7 @@ use super::extractors::{NoBody, QueryParams};
 use super::route_builder::{Api, delete, get, post};
 
 /// Time that a change waits for the other instances.
-const CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) fn routes() -> Api {
     Api::new()

@@ -103,6 +103,11 @@ async fn roll_back(
     }
     if let Some(binding) = &change.binding {
         bindings::check(&access, binding).await?;
+        if let Some(class) = admin.bindings.missing_class(binding) {
+            return Err(ApiError::conflict(format!(
+                "that state needs {class}, which is no longer registered; register it first"
+            )));
+        }
     }
     change.expected.get_or_insert_with(|| revision(current.as_ref()));
     let before = admin.bindings.draft(None);
@@ -110,9 +115,6 @@ async fn roll_back(
 
     let mut report = BindingRollback::default();
     (report.binding, report.since) = (change.binding.as_ref().map(details), undone.time);
-    let filters = change.binding.iter().flat_map(|binding| &binding.filters);
-    let missing = filters.filter(|filter| admin.extensions.info(&filter.class).is_none());
-    report.warnings.extend(missing.map(|filter| format!("{} is no longer registered", filter.class)));
     if let Err(error) = add_rewinds(admin, &change, &[before, admin.bindings.draft(None)], &mut report).await
     {
         report.warnings.push(format!("the subscriptions to rewind could not all be found: {}", error.reason));
@@ -189,10 +191,9 @@ async fn add_rewinds(
             let mut rewind = Rewind::default();
             (rewind.topic, rewind.to, rewind.oldest) = (topic.to_string(), report.since, oldest);
             for (partition, _) in partitions.iter().zip(&times).filter(|(_, oldest)| oldest.is_some()) {
-                match subscription_tools::backlog_time(admin, partition, &subscription).await {
-                    Err(error) if error.status == StatusCode::NOT_FOUND => {}
-                    time => rewind.to = rewind.to.min(time?.unwrap_or(u64::MAX)),
-                }
+                // Without this time, the rewind itself still refuses to skip messages.
+                let unacknowledged = subscription_tools::backlog_time(admin, partition, &subscription).await;
+                rewind.to = rewind.to.min(unacknowledged.ok().flatten().unwrap_or(u64::MAX));
             }
             rewind.subscription = subscription;
             report.rewinds.push(rewind);

@@ -4,10 +4,12 @@
 //! | --- | --- |
 //! | `request` | Reads a manifest and its artifacts |
 //! | `plan` | Makes its changes in drafts of the registry and the bindings, which validates them |
+//! | `order` | Decides whether a class changes before or after the bindings |
 //! | `verdicts` | Compares those drafts with the server on recent messages |
 //! | `apply` | Makes the same changes for real |
 
 mod apply;
+mod order;
 mod plan;
 mod request;
 mod verdicts;
@@ -45,14 +47,14 @@ pub(super) fn routes() -> Api {
     let apply = post(apply, "Validate a manifest and apply it").body::<Manifest>(BODY).without(&["count"]);
     let artifact = get(artifact, "Download the active version of an uploaded class").returns(Content::Bytes);
     Api::new()
-        .route("/manifest", export.without(&["prune", "force", "count"]))
+        .route("/manifest", export.without(&["prune", "force", "allow-mixed-state", "count"]))
         .route("/manifest/diff", diff)
         .route("/manifest/apply", apply)
         .route("/extensions/{class}/artifact", artifact)
 }
 
 #[derive(Clone, Default, Deserialize, JsonSchema)]
-#[serde(default, deny_unknown_fields)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 struct Options {
     /// The only tenant that the manifest is about.
     tenant: Option<String>,
@@ -60,6 +62,8 @@ struct Options {
     prune: bool,
     /// Activates new versions without a trial, even if they were rolled back.
     force: bool,
+    /// Accepts that a subscription is filtered by a mixture of the old and the new state between two steps.
+    allow_mixed_state: bool,
     /// The number of recent messages to compare for each binding.
     count: Option<usize>,
 }
@@ -106,7 +110,7 @@ impl Managed {
                     .then_some((info.key.class, ManagedClass { upload, config })),
             );
         }
-        let mut bindings = admin.bindings.list();
+        let mut bindings = [admin.bindings.list(), admin.bindings.hidden()].concat();
         bindings.retain(|it| it.origin == Origin::Rest && options.covers(tenant_of(&it.target).as_deref()));
         let choice =
             Some(admin.listing.choice()).filter(|choice| !choice.is_configured && options.covers(None));

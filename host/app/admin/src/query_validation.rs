@@ -20,6 +20,7 @@ pub(super) const KNOWN_PARAMS: &[&str] = &[
     "after",
     "again",
     "all",
+    "allow-mixed-state",
     "applied",
     "brokerId",
     "bundle",

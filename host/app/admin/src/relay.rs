@@ -42,7 +42,7 @@ pub(super) async fn handle(admin: &Shared, request: Request) -> ApiResult<Outcom
     let path = parts.uri.path();
     if !stays_in_place(path) {
         return Err(ApiError::bad_request(
-            "the path has a segment that is empty, a dot or two dots, or it is not valid percent-encoding",
+            "the path is not in normal form: it has an empty or dot segment, a semicolon, or needless or invalid percent-encoding",
         ));
     }
     let relay = Relay { gateway, parts: &parts, peer };
@@ -136,8 +136,15 @@ impl Relay<'_> {
 /// Returns whether a broker reads a path as it is written. Otherwise it could reach a lookup, or a listing that weir serves.
 fn stays_in_place(path: &str) -> bool {
     let is_plain = |segment: &str| !["", ".", ".."].contains(&segment.split(';').next().unwrap_or_default());
+    let is_letter = |rest: &str| {
+        rest.get(..2)
+            .and_then(|hex| u8::from_str_radix(hex, 16).ok())
+            .is_some_and(|byte| byte.is_ascii_alphanumeric())
+    };
     let inner = path.strip_suffix('/').unwrap_or(path).strip_prefix('/');
-    inner.and_then(decode).is_some_and(|decoded| decoded.split(['/', '\\']).all(is_plain))
+    !path.contains(';')
+        && !path.split('%').skip(1).any(is_letter)
+        && inner.and_then(decode).is_some_and(|decoded| decoded.split(['/', '\\']).all(is_plain))
 }
 
 /// Returns a cheap request that Pulsar allows to the same roles as a listing or an analysis.
@@ -189,6 +196,8 @@ mod tests {
             "/v2",
             "v2//",
             "%ff",
+            "v2/namespaces/a/b/topics;a",
+            "v2/namespaces/a/b/%74opics",
         ] {
             assert!(!stays_in_place(&format!("/admin/{rest}")), "{rest}");
         }

@@ -43,6 +43,9 @@ pub(super) struct Apply {
     /// Activate new versions without a trial, even if they were rolled back or reject a binding's present configuration.
     #[arg(long)]
     force: bool,
+    /// Apply even if a subscription is filtered by a mixture of the old and the new state between two steps.
+    #[arg(long)]
+    allow_mixed_state: bool,
 }
 
 #[derive(Debug, Args)]
@@ -86,6 +89,7 @@ impl Apply {
         let mut files = read::Files::read(&self.location.directory)?;
         (options.tenant, options.prune, options.force, options.count) =
             (self.location.tenant, self.prune, self.force, count);
+        options.allow_mixed_state = self.allow_mixed_state;
         let artifacts =
             files.load_artifacts(&admin.manifest(options.tenant.as_deref()).await?, global.output).await?;
         let sent = match count {
@@ -137,15 +141,12 @@ fn print(Plan { changes, kept, verdicts, .. }: &Plan) {
         output::line("");
     }
     for VerdictChange { name, messages, different, no_longer_accepted, note, .. } in verdicts {
+        let compared = pluralize(*messages, "recent message", "recent messages");
         let counts = match (*messages, *different) {
             (0, _) => "no messages were compared".to_owned(),
-            (_, 0) => format!(
-                "none of {} would get another verdict",
-                pluralize(*messages, "recent message", "recent messages")
-            ),
+            (_, 0) => format!("of {compared}, none would get another verdict"),
             _ => format!(
-                "{different} of {} would get another verdict; {no_longer_accepted} would no longer be accepted",
-                pluralize(*messages, "recent message", "recent messages")
+                "of {compared}, {different} would get another verdict; {no_longer_accepted} would no longer be accepted"
             ),
         };
         output::line(&format!(

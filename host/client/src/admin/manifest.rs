@@ -21,6 +21,8 @@ pub struct ManifestOptions {
     pub prune: bool,
     /// Whether to activate new versions without a trial, even if they were rolled back.
     pub force: bool,
+    /// Whether a subscription may be filtered by a mixture of the old and the new state while the manifest is applied.
+    pub allow_mixed_state: bool,
     /// The number of recent messages that a comparison evaluates for each binding. The default is 1,000.
     pub count: Option<u64>,
 }
@@ -83,6 +85,7 @@ impl Admin {
             ("tenant", options.tenant.as_deref()),
             ("prune", flag(options.prune)),
             ("force", flag(options.force)),
+            ("allow-mixed-state", flag(options.allow_mixed_state)),
             ("count", count.as_deref()),
         ];
         let query = Vec::from_iter(query.into_iter().filter_map(|(name, value)| Some((name, value?))));

@@ -144,7 +144,7 @@ pub enum BindingError {
     Conflict { pattern: String, other: String, topic: String },
     #[error("{target} is bound under `bindings` in the configuration file and can be changed only there")]
     DefinedInFile { target: Target },
-    #[error("someone else has changed the binding of {target} in the meantime; nothing was changed")]
+    #[error("someone else has changed the binding of {target} in the meantime")]
     Changed { target: Target },
     #[error("cannot add a binding: the limit of {MAX_BINDINGS} bindings has been reached")]
     TooManyBindings,

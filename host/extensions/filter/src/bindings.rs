@@ -210,6 +210,19 @@ impl Bindings {
         self.table.load().all.get(&key(target, subscription)).map(|entry| Binding::clone(&entry.binding))
     }
 
+    /// Returns a class for which a binding would have to wait. The consumers of a RocketMQ group may still upload theirs.
+    pub fn missing_class<'a>(&self, binding: &'a Binding) -> Option<&'a ClassName> {
+        let classes = binding.filters.iter().map(|filter| &filter.class);
+        classes
+            .filter(|_| !matches!(binding.target, Target::Group(_)))
+            .find(|class| self.extensions().info(class).is_none())
+    }
+
+    /// Returns the bindings of the REST API that are inactive because the configuration file has the same ones.
+    pub fn hidden(&self) -> Vec<Binding> {
+        self.table.load().overridden.values().map(|entry| Binding::clone(&entry.binding)).collect()
+    }
+
     /// Returns all bindings, sorted by target and subscription.
     pub fn list(&self) -> Vec<Binding> {
         self.table.load().all.values().map(|entry| Binding::clone(&entry.binding)).collect()
@@ -326,11 +339,12 @@ pub fn usage_in<'a>(
     class: &ClassName,
 ) -> Option<ClassUsage> {
     let named = bindings.into_iter().flat_map(|binding| &binding.filters);
-    let mut named = named.filter(|filter| filter.class == *class).peekable();
-    named.peek()?;
-    Some(ClassUsage {
-        configs: named.filter_map(|filter| filter.config.clone()).collect(),
-        ..Kind::Filter.into()
+    let configs =
+        Vec::from_iter(named.filter(|filter| filter.class == *class).map(|filter| filter.config.clone()));
+    (!configs.is_empty()).then(|| ClassUsage {
+        kind: Kind::Filter,
+        needs_class_config: configs.contains(&None),
+        configs: configs.into_iter().flatten().collect(),
     })
 }
 

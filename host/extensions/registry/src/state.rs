@@ -35,12 +35,14 @@ pub struct ClassUsage {
     pub kind: Kind,
     /// The configurations that its bindings specify.
     pub configs: Vec<Value>,
+    /// Whether some use has no configuration of its own.
+    pub needs_class_config: bool,
 }
 
 impl From<Kind> for ClassUsage {
     /// Creates a usage that relies on the class configuration.
     fn from(kind: Kind) -> Self {
-        Self { kind, configs: Vec::new() }
+        Self { kind, configs: Vec::new(), needs_class_config: true }
     }
 }
 
@@ -150,6 +152,12 @@ impl State {
     pub(crate) fn used_as(&self, class: &ClassName) -> Option<Kind> {
         let referred_to = || self.table.load().is_referred_to(class).then_some(Kind::Filter);
         self.usage.get().and_then(|usage| usage(class)).map(|usage| usage.kind).or_else(referred_to)
+    }
+
+    /// Returns whether anything relies on the configuration of a class.
+    pub(crate) fn needs_config(&self, class: &ClassName) -> bool {
+        let usage = self.usage.get().and_then(|usage| usage(class));
+        usage.is_some_and(|usage| usage.needs_class_config) || self.table.load().is_referred_to(class)
     }
 
     /// Returns the configurations that the bindings of a class specify.

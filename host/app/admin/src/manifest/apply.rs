@@ -1,5 +1,6 @@
 //! Carries out a validated plan, with the operations and audit records of the other routes.
 
+use axum::http::StatusCode;
 use serde_json::Value;
 use weir_filter::Change;
 use weir_registry::Upload;
@@ -8,6 +9,7 @@ use weir_types::ClassName;
 
 use crate::access::Access;
 use crate::errors::{ApiError, ApiResult};
+use crate::gateway::CONFIRM_TIMEOUT;
 use crate::{bindings, extensions, lister};
 
 /// An atomic change.
@@ -19,10 +21,23 @@ pub(super) enum Step {
     Remove(ClassName),
 }
 
+impl Step {
+    fn describe(&self) -> String {
+        match self {
+            Self::Register(class, _) => format!("registering {class}"),
+            Self::Configure(class, _) => format!("configuring {class}"),
+            Self::Bindings(_) => "changing the bindings".to_owned(),
+            Self::Lister(_) => "switching the lister".to_owned(),
+            Self::Remove(class) => format!("removing {class}"),
+        }
+    }
+}
+
 /// A step can still fail because of a store, or of someone else's change. Those before it stay.
 pub(super) async fn run(access: &Access, steps: Vec<Step>) -> ApiResult<()> {
-    let count = steps.len();
-    for (done, step) in steps.into_iter().enumerate() {
+    let (mut steps, mut done) = (steps.into_iter().peekable(), Vec::new());
+    while let Some(step) = steps.next() {
+        let (description, is_bindings) = (step.describe(), matches!(step, Step::Bindings(_)));
         let result = match step {
             Step::Register(class, upload) => {
                 extensions::activate(access, class, upload, false).await.map(drop)
@@ -33,12 +48,28 @@ pub(super) async fn run(access: &Access, steps: Vec<Step>) -> ApiResult<()> {
             Step::Remove(class) => extensions::remove_installed(access, class, false).await,
         };
         result.map_err(|error| {
-            let reason = format!(
-                "stopped after {done} of {count} steps; apply the manifest again to finish: {}",
-                error.reason
-            );
-            ApiError { reason, ..error }
+            let done = if done.is_empty() { "nothing".to_owned() } else { done.join(", ") };
+            // 422 would claim that nothing has changed.
+            let status = if error.status == StatusCode::UNPROCESSABLE_ENTITY {
+                StatusCode::CONFLICT
+            } else {
+                error.status
+            };
+            ApiError::new(
+                status,
+                format!(
+                    "{description} failed: {}; completed before that: {done}; a second apply does the rest",
+                    error.reason
+                ),
+            )
         })?;
+        done.push(description);
+        // An instance that got both at once would change its classes first. The response reports any that stays behind.
+        if let Some(state) =
+            access.admin.shared_state.as_ref().filter(|_| is_bindings && steps.peek().is_some())
+        {
+            state.confirm(CONFIRM_TIMEOUT).await;
+        }
     }
     Ok(())
 }

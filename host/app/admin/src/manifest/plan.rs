@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
-use weir_filter::{Binding, Bindings, Change, Target, revision};
+use weir_filter::{Binding, Bindings, Change, revision};
 use weir_model::{Plan, PlannedChange, build_label};
 use weir_registry::{Draft, ExtensionInfo, Registry};
 use weir_state::ChosenLister;
 use weir_types::{ClassName, Kind};
 
 use super::apply::Step;
+use super::order::{ClassChange, arrange};
 use super::request::{Problems, Wanted, WantedClass};
 use super::{Managed, ManagedClass, Options};
 use crate::Admin;
@@ -34,9 +35,11 @@ struct Planner<'a> {
     options: Options,
     draft: Draft,
     plan: Plan,
-    steps: Vec<Step>,
-    /// Removals, which have to wait until no binding needs what they remove.
-    last_steps: Vec<Step>,
+    classes: Vec<ClassChange>,
+    bindings: Option<Step>,
+    lister: Option<Step>,
+    /// They have to wait until nothing needs their classes.
+    removals: Vec<Step>,
     /// The classes that change, each with the item that causes it.
     touched: BTreeMap<ClassName, String>,
     problems: Problems,
@@ -51,24 +54,36 @@ pub(super) async fn draft(access: &Access, options: Options, wanted: Wanted) -> 
             options,
             draft: admin.extensions.draft(),
             plan: Plan::default(),
-            steps: Vec::new(),
-            last_steps: Vec::new(),
+            classes: Vec::new(),
+            bindings: None,
+            lister: None,
+            removals: Vec::new(),
             touched: BTreeMap::new(),
             problems: Problems::default(),
         };
         planner.classes(wanted.classes, managed.classes);
         // The bindings of an invalid class would only repeat its problem.
         planner.problems.check()?;
-        let (table, mut affected) = planner.bindings(wanted.bindings, managed.bindings);
+        let (table, changed) = planner.bindings(wanted.bindings, managed.bindings);
         planner.lister(wanted.lister, managed.lister.as_ref());
-        affected.extend(planner.check_uses(&table, &affected));
-        let Planner { plan, mut steps, mut last_steps, problems, options, .. } = planner;
+        let using = planner.check_uses(&table, &changed);
+        let Planner { plan, classes, bindings, lister, removals, mut problems, options, .. } = planner;
         problems.check()?;
+        let [early, late] = arrange(
+            classes,
+            [&admin.bindings, &table],
+            &changed,
+            &admin.backend().known_topics(),
+            &mut problems,
+        );
+        if !options.allow_mixed_state {
+            problems.check()?;
+        }
         if has_quota {
             check_tenant_quota(table.list(), options.tenant.as_deref(), &admin.extensions)?;
         }
-        steps.append(&mut last_steps);
-        Ok(Drafted { plan, steps, table, affected })
+        let steps = early.into_iter().chain(bindings).chain(late).chain(lister).chain(removals).collect();
+        Ok(Drafted { plan, steps, table, affected: [changed, using].concat() })
     };
     blocking(&access.admin, work).await?
 }
@@ -151,20 +166,21 @@ impl Planner<'_> {
         let sent = config.clone().or_else(|| (clears && upload.is_some()).then(|| json!({})));
         let effective = sent.as_ref().or(old_config.as_ref().filter(|_| !clears));
         self.draft.put(&class, upload.clone(), effective).map_err(|error| error.to_string())?;
+        let is_new_class = old.is_none();
         if upload.is_some() {
             self.add("extension", class.to_string(), label(old), label(self.draft.registry().info(&class)));
         }
         if config.is_some() || clears {
             self.add("config", class.to_string(), json!(old_config), json!(config));
         }
-        match (upload, sent) {
-            (Some(upload), config) => {
-                self.steps.push(Step::Register(class.clone(), weir_registry::Upload { config, ..upload }));
+        let set = match upload {
+            Some(upload) => {
+                Some(Step::Register(class.clone(), weir_registry::Upload { config: sent, ..upload }))
             }
-            (None, Some(config)) => self.steps.push(Step::Configure(class.clone(), Some(config))),
-            (None, None) => {}
-        }
-        self.last_steps.extend(clears.then(|| Step::Configure(class.clone(), None)));
+            None => sent.map(|config| Step::Configure(class.clone(), Some(config))),
+        };
+        let steps = set.into_iter().chain(clears.then(|| Step::Configure(class.clone(), None))).collect();
+        self.classes.push(ClassChange { class: class.clone(), item: item.to_owned(), is_new_class, steps });
         self.touched.insert(class, item.to_owned());
         Ok(())
     }
@@ -173,7 +189,7 @@ impl Planner<'_> {
         if self.prunes(format!("the extension {class}")) {
             self.draft.remove(&class).map_err(|error| error.to_string())?;
             self.add("extension", class.to_string(), label(self.admin.extensions.info(&class)), Value::Null);
-            self.last_steps.push(Step::Remove(class.clone()));
+            self.removals.push(Step::Remove(class.clone()));
             self.touched.insert(class, item.to_owned());
         }
         Ok(())
@@ -183,9 +199,13 @@ impl Planner<'_> {
     fn bindings(&mut self, wanted: Vec<Binding>, managed: Vec<Binding>) -> (Bindings, Vec<Binding>) {
         let key = |binding: &Binding| (binding.target.clone(), binding.subscription.clone());
         let (table, mut seen) = (self.admin.bindings.draft(Some(&self.draft)), BTreeSet::new());
+        let managed = BTreeMap::from_iter(managed.into_iter().map(|binding| (key(&binding), binding)));
         let (mut changes, mut items, mut changed) = (Vec::new(), Vec::new(), Vec::new());
         let mut add = |planner: &mut Self, item: String, change: Change, shown: Binding| {
-            let before = table.get(&change.target, change.subscription.as_deref());
+            let before = match change.binding {
+                Some(_) => table.get(&change.target, change.subscription.as_deref()),
+                None => Some(shown.clone()),
+            };
             planner.add(
                 "binding",
                 shown.scope(),
@@ -198,9 +218,8 @@ impl Planner<'_> {
         };
         for (i, binding) in wanted.into_iter().enumerate() {
             let item = format!("bindings[{i}]");
-            let is_same =
-                table.get(&binding.target, binding.subscription.as_deref()).as_ref() == Some(&binding);
-            match self.check_binding(&binding, is_same) {
+            let is_same = managed.get(&key(&binding)) == Some(&binding);
+            match self.check_binding(&binding, table.missing_class(&binding).filter(|_| !is_same)) {
                 _ if !seen.insert(key(&binding)) => {
                     self.problems.add(&item, format!("{} is bound twice", binding.scope()));
                 }
@@ -209,7 +228,7 @@ impl Planner<'_> {
                 Ok(()) => add(self, item, Change::set(binding.clone()), binding),
             }
         }
-        for binding in managed.into_iter().filter(|binding| !seen.contains(&key(binding))) {
+        for binding in managed.into_values().filter(|binding| !seen.contains(&key(binding))) {
             let description = format!("the binding of {}", binding.scope());
             if self.prunes(description.clone()) {
                 add(
@@ -228,30 +247,25 @@ impl Planner<'_> {
             changes.remove(i);
             self.problems.add(&items.remove(i), error);
         }
-        self.steps.extend((!changes.is_empty()).then_some(Step::Bindings(changes)));
+        self.bindings = (!changes.is_empty()).then_some(Step::Bindings(changes));
         (table, changed)
     }
 
-    fn check_binding(&self, binding: &Binding, is_same: bool) -> Result<(), String> {
-        let (tenant, extensions) = (tenant_of(&binding.target), self.draft.registry());
+    fn check_binding(&self, binding: &Binding, missing: Option<&ClassName>) -> Result<(), String> {
+        let tenant = tenant_of(&binding.target);
         self.check_tenant(tenant.as_deref(), ", whose topics and patterns start with TENANT/")?;
-        for class in binding.filters.iter().map(|filter| &filter.class) {
-            check_use(class, tenant.as_deref()).map_err(|error| error.reason)?;
-            // The consumers of a RocketMQ group may still upload the class.
-            if !is_same && !matches!(binding.target, Target::Group(_)) && extensions.info(class).is_none() {
-                let usable = extensions
-                    .list()
-                    .into_iter()
-                    .map(|it| it.key.class)
-                    .filter(|it| check_use(it, tenant.as_deref()).is_ok());
-                let usable = Vec::from_iter(usable);
-                let nearest =
-                    weir_text::nearest(class.as_str(), &Vec::from_iter(usable.iter().map(ClassName::as_str)));
-                let hint = nearest.map(|name| format!("; did you mean {name}?")).unwrap_or_default();
-                return Err(format!("{class} would not be registered{hint}"));
-            }
-        }
-        Ok(())
+        binding
+            .filters
+            .iter()
+            .try_for_each(|filter| check_use(&filter.class, tenant.as_deref()))
+            .map_err(|error| error.reason)?;
+        let Some(class) = missing else { return Ok(()) };
+        let registered = self.draft.registry().list().into_iter().map(|info| info.key.class);
+        let usable = Vec::from_iter(registered.filter(|class| check_use(class, tenant.as_deref()).is_ok()));
+        let nearest =
+            weir_text::nearest(class.as_str(), &Vec::from_iter(usable.iter().map(ClassName::as_str)));
+        let hint = nearest.map(|name| format!("; did you mean {name}?")).unwrap_or_default();
+        Err(format!("{class} would not be registered{hint}"))
     }
 
     fn lister(&mut self, wanted: Option<ChosenLister>, managed: Option<&ChosenLister>) {
@@ -287,13 +301,13 @@ impl Planner<'_> {
         }
         if is_changed {
             self.add("lister", class.to_string(), json!(managed), json!(wanted));
-            self.steps.push(Step::Lister(wanted));
+            self.lister = Some(Step::Lister(wanted));
         }
     }
 
     /// Checks the bindings that use a class that changes, and returns those that are not in `changed`.
     fn check_uses(&mut self, table: &Bindings, changed: &[Binding]) -> Vec<Binding> {
-        let mut using = table.list();
+        let mut using = [table.list(), table.hidden()].concat();
         using.retain(|it| {
             it.filters.iter().any(|filter| self.touched.contains_key(&filter.class)) && !changed.contains(it)
         });

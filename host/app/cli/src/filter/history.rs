@@ -54,7 +54,11 @@ pub(super) async fn roll_back(
             let state = restored
                 .as_ref()
                 .map_or("binding removed".to_owned(), |it| format!("filtered by {}", describe_filters(it)));
-            output::line(&format!("{}: {state}, as before {}", describe_scope(binding), format_time(*since)));
+            output::line(&format!(
+                "{}: {state}; restored the state from before {}",
+                describe_scope(binding),
+                format_time(*since)
+            ));
             if !rewinds.is_empty() {
                 output::paragraph(
                     "Messages that were rejected since then stay acknowledged. Rewinding delivers them, and repeats the others:",
@@ -77,8 +81,8 @@ fn print_rewind(Rewind { topic, subscription, to, oldest, .. }: &Rewind, since: 
     output::line(&match *oldest {
         Some(oldest) if oldest <= since => "    the topic still retains those messages".to_owned(),
         Some(oldest) => format!(
-            "    the topic retains messages only from {}; any earlier ones are gone",
-            format_time(oldest)
+            "    the oldest message that the topic retains is from {}; if there were earlier ones, they are gone",
+            exact(oldest)
         ),
         None => "    the topic retains no messages".to_owned(),
     });

@@ -31,6 +31,8 @@ pub(super) struct Files {
     /// Where each item is written, by the name that the server gives it. The reasons are empty.
     places: BTreeMap<String, ConfigIssue>,
     issues: Vec<ConfigIssue>,
+    /// Whether any file has a key.
+    has_content: bool,
 }
 
 /// A key within a file, and what is wrong with its value.
@@ -68,7 +70,15 @@ impl Files {
                 &weir_text::read(&path).with_context(|| format!("cannot read {}", path.display()))?,
             );
         }
-        files.check().map(|()| files)
+        files.check()?;
+        // Pruning would remove everything because of a truncated file.
+        if !files.has_content {
+            bail!(
+                "the .toml files of {} are empty; to manage nothing, write `bindings = []`",
+                directory.display()
+            );
+        }
+        Ok(files)
     }
 
     fn check(&mut self) -> anyhow::Result<()> {
@@ -97,6 +107,7 @@ impl Files {
             reason,
         };
         let (directory, first) = (path.parent().unwrap_or(path), self.issues.len());
+        self.has_content |= !table.is_empty();
         for (section, value) in &table {
             let items = match (section.as_str(), value) {
                 ("extensions" | "bindings", Value::Array(items)) => {

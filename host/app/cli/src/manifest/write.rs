@@ -61,6 +61,7 @@ fn to_toml(manifest: &Manifest) -> String {
         pairs.into_iter().flatten().fold(format!("{header}\n"), |all, pair| all + &pair + "\n")
     };
     let mut tables = vec!["# Managed with `weir diff` and `weir apply`.\n".to_owned()];
+    tables.extend(manifest.bindings.is_empty().then(|| "bindings = []\n".to_owned()));
     for ManifestExtension { class, sha256, signature, config: value, .. } in &manifest.extensions {
         let path = |key, extension| text(key, &artifact_path(class, extension));
         let files = [

@@ -7,15 +7,20 @@ use anyhow::anyhow;
 use tokio::signal::unix::Signal;
 use tracing::{error, info, warn};
 use weir_auth::AuditLog;
-use weir_filter::Bindings;
+use weir_filter::{Binding, Bindings, FilterRef, OnFailure, Origin};
 use weir_listing::Listing;
 use weir_model::AuditRecord;
+use weir_registry::Reload;
+use weir_types::ClassName;
 
 use super::validate_classes::{ClassReport, Coverage};
 use crate::config::{self, Config, ConfigError, Sources, extensions_dir, registry_options};
 
 /// Number of times that a reload starts again because an extension has changed meanwhile.
 const RELOAD_ATTEMPTS: usize = 5;
+
+/// A class that is never registered, so that a binding with it pauses delivery.
+const PLACEHOLDER: &str = "weir.ReloadInProgress";
 
 /// Marks the failure of a reload that a concurrent change has stopped halfway.
 #[derive(Debug, thiserror::Error)]
@@ -50,7 +55,7 @@ impl Reloader {
                     "configuration reloaded, except for keys that need a restart"
                 ),
                 Err(error) if error.is::<Partial>() => {
-                    error!(error = format!("{error:#}"), "only the extension sections were reloaded");
+                    error!(error = format!("{error:#}"), "only a part of the configuration was reloaded");
                 }
                 Err(error) => error!(
                     error = format!("{error:#}"),
@@ -62,7 +67,8 @@ impl Reloader {
 
     /// Returns the keys that differ from those at startup and need a restart. Blocks.
     fn reload(&self) -> anyhow::Result<Vec<String>> {
-        let (read, origins) = config::read(&self.sources)?.into_result()?;
+        let (read, origins) =
+            config::read(&self.sources).map_err(|error| anyhow!("{error}"))?.into_result()?;
         let mut config = Config {
             extensions: read.extensions.clone(),
             bindings: read.bindings.clone(),
@@ -81,15 +87,44 @@ impl Reloader {
             let reload = reload.map_err(|(class, reason)| {
                 invalid(vec![(format!("extensions.\"{class}\""), format!("is invalid: {reason}"))])
             })?;
-            let issues = ClassReport::validate(&config, reload.draft.registry(), Coverage::Partial).invalid;
-            if !issues.is_empty() {
-                return Err(invalid(issues).into());
+            let report = ClassReport::validate(&config, reload.draft.registry(), Coverage::Partial);
+            if !report.invalid.is_empty() {
+                return Err(invalid(report.invalid).into());
             }
-            self.bindings.draft(Some(&reload.draft)).put_all(from_file.clone()).map_err(rejected)?;
-            if !extensions.commit_reload(reload) {
+            let (before, draft) = (self.bindings.list(), self.bindings.draft(Some(&reload.draft)));
+            draft.put_all(from_file.clone()).map_err(rejected)?;
+            let activated = without(draft.list(), &before);
+            if let Some((binding, class)) =
+                activated.iter().find_map(|it| Some((it, draft.missing_class(it)?)))
+            {
+                let reason = format!("needs {class}, which is not registered");
+                return Err(match from_file.iter().position(|it| it == binding) {
+                    Some(i) => invalid(vec![(format!("bindings[{i}]"), reason)]).into(),
+                    None => {
+                        anyhow!("the stored binding of {} would apply again, and {reason}", binding.scope())
+                    }
+                });
+            }
+            if !self.commit(reload, &before, &from_file)? {
                 continue;
             }
             self.bindings.put_all(from_file).map_err(|error| anyhow!(rejected(error)).context(Partial))?;
+            report
+                .unchecked
+                .iter()
+                .for_each(|reason| warn!(reason, "a part of the configuration could not be checked"));
+            for binding in activated.iter().filter(|it| it.origin == Origin::Rest) {
+                warn!(
+                    binding = binding.scope(),
+                    "the file no longer overrides a stored binding, which applies again"
+                );
+            }
+            for binding in self.bindings.hidden().iter().filter(|it| before.contains(it)) {
+                warn!(
+                    binding = binding.scope(),
+                    "a stored binding is inactive while the configuration file overrides it"
+                );
+            }
             self.listing.set_rules(config.listing.rules.clone());
             let target =
                 self.sources.file.as_ref().map(|file| file.display().to_string()).unwrap_or_default();
@@ -103,6 +138,35 @@ impl Reloader {
         }
         Err(anyhow!("extensions kept changing during the reload; send the signal again"))
     }
+
+    /// Activates the extension sections, unless the registry has changed. Subscriptions whose binding is about to change
+    /// too are paused first, so that their old binding never runs with a new configuration.
+    fn commit(&self, reload: Reload, active: &[Binding], new: &[Binding]) -> anyhow::Result<bool> {
+        if !reload.changes_classes() {
+            return Ok(self.bindings.extensions().commit_reload(reload));
+        }
+        let old = Vec::from_iter(active.iter().filter(|it| it.origin == Origin::File).cloned());
+        let (added, removed) = (without(new.to_vec(), &old), without(old.clone(), new));
+        let class = ClassName::new(PLACEHOLDER).map_err(|reason| anyhow!(reason))?;
+        let pause = |binding| Binding {
+            filters: vec![FilterRef { class: class.clone(), config: None }],
+            on_failure: OnFailure::Withhold,
+            ..binding
+        };
+        let meanwhile: Vec<_> =
+            old.iter().cloned().chain(removed.into_iter().chain(added).map(pause)).collect();
+        self.bindings.put_all(meanwhile).map_err(|(_, error)| error)?;
+        let is_committed = self.bindings.extensions().commit_reload(reload);
+        if !is_committed {
+            self.bindings.put_all(old).map_err(|(_, error)| anyhow!(error).context(Partial))?;
+        }
+        Ok(is_committed)
+    }
+}
+
+fn without(mut bindings: Vec<Binding>, others: &[Binding]) -> Vec<Binding> {
+    bindings.retain(|binding| !others.contains(binding));
+    bindings
 }
 
 fn differing_keys(running: &Config, read: &Config) -> anyhow::Result<Vec<String>> {

@@ -20,7 +20,7 @@ pub struct Change {
     pub subscription: Option<String>,
     /// The new binding, or `None` to remove it.
     pub binding: Option<Binding>,
-    /// The [revision] that it must have now.
+    /// The [revision] that it must have now. A removal can name that of a [hidden](Bindings::hidden) binding.
     pub expected: Option<String>,
 }
 
@@ -119,6 +119,11 @@ impl Table {
         let mut before = Vec::new();
         for (i, Change { target, subscription, binding, expected }) in changes.iter().enumerate() {
             let key = key(target, subscription.as_deref());
+            let is_expected = |entry: &Arc<Entry>| *expected == Some(revision(Some(&entry.binding)));
+            if binding.is_none() && self.overridden.get(&key).is_some_and(is_expected) {
+                before.push(self.overridden.remove(&key).map(|entry| Binding::clone(&entry.binding)));
+                continue;
+            }
             let old = self.all.get(&key).map(|entry| Binding::clone(&entry.binding));
             if expected.as_ref().is_some_and(|expected| *expected != revision(old.as_ref())) {
                 return Err((i, BindingError::Changed { target: key.0 }));

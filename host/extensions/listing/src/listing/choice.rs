@@ -69,9 +69,10 @@ impl Listing {
         let uses = [(&file.class, &file.config), (&choice.class, &choice.config)];
         let mut uses = uses.into_iter().filter(|(used, _)| *used == class).peekable();
         uses.peek()?;
+        let needs_class_config = uses.clone().any(|(_, config)| config.is_none());
         let mut configs: Vec<_> = uses.filter_map(|(_, config)| config.clone()).collect();
         configs.dedup();
-        Some(ClassUsage { configs, ..Kind::Lister.into() })
+        Some(ClassUsage { kind: Kind::Lister, configs, needs_class_config })
     }
 
     /// Switches to a class and its configuration, or with `None` to the configured lister. Watches follow.

@@ -191,6 +191,8 @@ fn how_to_force(incoming: &IncomingArtifact) -> &'static str {
         Origin::File(path) if path.extension().is_some_and(|extension| extension == "so") => {
             "to force it, run weir extension remove and copy the file in again"
         }
-        _ => "to force it, run weir extension register FILE --force, or PUT with ?force=true",
+        _ => {
+            "to force it, run weir extension register FILE --force or weir apply --force, or PUT with ?force=true"
+        }
     }
 }

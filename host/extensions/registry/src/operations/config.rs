@@ -63,7 +63,7 @@ fn apply_config(
         })?;
         let default = version.configured_or_empty(config.as_deref());
         if let Err(rejection) = &default
-            && (config.is_some() || state.used_as(class).is_some())
+            && (config.is_some() || state.needs_config(class))
         {
             return Err(reject_config(state, class, rejection.clone()));
         }

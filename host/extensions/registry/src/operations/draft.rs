@@ -97,7 +97,15 @@ impl Draft {
             }
         };
         drop(check_class_config(&version, config)?);
-        self.set([&Entry::new(registration, Ok(version), config.cloned().map(Arc::new))].into_iter());
+        let entry = Entry::new(registration, Ok(version), config.cloned().map(Arc::new));
+        if let Some(rejection) =
+            entry.default.as_ref().err().filter(|_| state.table.load().is_referred_to(class))
+        {
+            return Err(RegisterError::Rejected(format!(
+                "a RocketMQ group needs its configuration: {rejection}"
+            )));
+        }
+        self.set([&entry].into_iter());
         Ok(())
     }
 

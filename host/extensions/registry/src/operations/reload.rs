@@ -71,6 +71,11 @@ impl Registry {
 }
 
 impl Reload {
+    /// Returns whether any loaded class is affected.
+    pub fn changes_classes(&self) -> bool {
+        !self.entries.is_empty()
+    }
+
     fn add(
         &mut self,
         state: &State,
@@ -117,7 +122,7 @@ impl Reload {
                 Candidate::new(class.clone(), stored, opened, own_config.as_ref())
             });
             let is_needed = own_config.is_some()
-                || old.default.is_ok() && (state.used_as(class).is_some() || !key.is_installed());
+                || old.default.is_ok() && (state.needs_config(class) || !key.is_installed());
             match (&entry.opened, &entry.default) {
                 (Err(reason), _) if old.opened.is_ok() => {
                     return Err(format!("{key} would not load: {reason}"));
