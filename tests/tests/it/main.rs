@@ -38,6 +38,7 @@ mod group_bindings;
 mod hanging;
 mod instances;
 mod invalid_artifacts;
+mod issuer;
 mod java_source;
 mod ledgers;
 mod limits;

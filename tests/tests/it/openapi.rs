@@ -14,6 +14,7 @@ use weir_tests::wait;
 use weir_tests::weir::{Home, Weir};
 
 use crate::driver::Driver;
+use crate::issuer::Issuer;
 
 const CLASS: &str = "demo.Misbehaving";
 const NAMESPACE: &str = "/admin/v2/namespaces/{tenant}/{namespace}";
@@ -315,6 +316,11 @@ fn responses_of_the_embedded_broker_match() {
             "POST /quarantine/release?all=true",
             "POST /extensions/{class}/promote?force=true",
             "DELETE /extensions/{class}/config",
+            r#"POST /bindings {"topic":"t","filters":["a.Put"]}"#,
+            "GET /bindings/history?topic=t",
+            "POST /bindings/rollback?topic=t",
+            r#"POST /manifest/diff {"bindings":[{"topic":"t","filters":["a.Put"]}]}"#,
+            r#"POST /manifest/apply {"bindings":[{"topic":"t","filters":["a.Put"]}]}"#,
             "DELETE /bindings?topic=t",
             "DELETE /extensions/{class}",
         ],
@@ -333,9 +339,26 @@ fn responses_of_the_embedded_broker_match() {
     api.get_all("/admin/");
     api.run("/weir/v1", &["POST /subscriptions/rewind", "DELETE /subscriptions"]);
     api.run(SCHEMAS, &["DELETE /schema"]);
+    api.seen.append(&mut sign_in());
     let mut unseen = api.unseen();
     unseen.sort();
     assert_eq!(unseen, GATEWAY_ONLY, "only the gateway's test covers these");
+}
+
+/// Checks the routes that need an issuer, and returns the responses seen.
+fn sign_in() -> BTreeSet<String> {
+    let issuer = Issuer::start();
+    let token =
+        issuer.rotate("key")(&json!({ "iss": issuer.url, "sub": "user", "aud": "weir", "exp": u32::MAX }));
+    let home =
+        Home::new().set(&format!("auth.oidc-issuers=['{}']", issuer.url)).set("auth.audiences=['weir']");
+    let mut api = Checker::new(home.set("auth.console-client-id=console").acting_with(&token).start());
+    issuer.state.lock().granted = token;
+    api.run(
+        "/weir/v1/sign-in",
+        &["GET", r#"POST  {"code":"c","code-verifier":"v","redirect-uri":"http://localhost/"}"#],
+    );
+    api.seen
 }
 
 const GATEWAY_ONLY: [&str; 3] =

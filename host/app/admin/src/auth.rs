@@ -22,10 +22,7 @@ use super::{Shared, paths};
 
 /// Adds the [`Caller`] to a request, unless authentication is off or the route needs no credentials.
 pub(super) async fn authenticate(admin: &Shared, request: &mut Request) -> ApiResult<()> {
-    if !admin.authenticator.is_enabled()
-        || paths::is_readiness_check(request.uri().path())
-        || request.uri().path() == "/weir/v1/sign-in"
-    {
+    if !admin.authenticator.is_enabled() || paths::needs_no_credentials(request.uri().path()) {
         return Ok(());
     }
     let (ConnectInfo::<Peer>(peer), headers) =

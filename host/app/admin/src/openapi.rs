@@ -6,7 +6,7 @@ use schemars::{Schema, SchemaGenerator};
 use serde_json::{Value, json};
 
 use super::errors::Refusal;
-use super::paths::is_readiness_check;
+use super::paths::needs_no_credentials;
 use super::signature::{Body, Content, Operation, Parameter, Signature, request_generator};
 
 /// An error response that operations share: its status, name and description, and which operations list it.
@@ -34,7 +34,7 @@ const UPLOAD_HEADERS: &[(&str, &str, &str)] = &[
 ];
 
 fn needs_credentials(operation: &Operation) -> bool {
-    !is_readiness_check(&operation.path)
+    !needs_no_credentials(&operation.path)
 }
 
 fn has_parameters(operation: &Operation) -> bool {

@@ -46,6 +46,11 @@ pub(super) fn is_readiness_check(path: &str) -> bool {
     matches!(path, "/weir/v1/ready" | "/weir/v1/ready/")
 }
 
+/// Returns whether a path is served without credentials.
+pub(super) fn needs_no_credentials(path: &str) -> bool {
+    is_readiness_check(path) || path == "/weir/v1/sign-in"
+}
+
 /// The topic and subscription that a path names when it is percent-decoded once.
 #[derive(PartialEq)]
 struct Target {

@@ -74,8 +74,8 @@ pub use stats::{
     earliest_time,
 };
 pub use subscription::{
-    Ack, AckKind, BacklogAnalysis, ConsumerOptions, Deliveries, Delivery, DeliveryDiagnosis, DeliveryState,
-    KeyRanges, QuarantineItem, QuarantineSelection, SubscriptionType, is_alias,
+    Ack, AckKind, ConsumerOptions, Deliveries, Delivery, DeliveryDiagnosis, DeliveryState, KeyRanges,
+    QuarantineItem, QuarantineSelection, SubscriptionType, is_alias,
 };
 pub use topic::{
     AccessMode, Admission, Consumer, MAX_QUARANTINE_PAGE, PositionedEntry, Producer, ProducerOptions,

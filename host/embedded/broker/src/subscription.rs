@@ -55,7 +55,6 @@ use crate::error::BrokerError;
 use crate::non_persistent::{Inbox, NonPersistentLog};
 use crate::position::SeekTarget;
 use crate::topic_core::TopicCore;
-pub use weir_inspect::BacklogAnalysis;
 
 pub use self::part::is_alias;
 pub use self::quarantine_admin::{QuarantineItem, QuarantineSelection};

@@ -74,8 +74,10 @@ pub(super) async fn roll_back(
 }
 
 fn print_rewind(Rewind { topic, subscription, to, oldest, .. }: &Rewind, since: u64) {
-    let time =
-        humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(MAX_TIMESTAMP_MILLIS.min(*to)));
+    let exact = |millis: u64| {
+        humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(millis.min(MAX_TIMESTAMP_MILLIS)))
+    };
+    let time = exact(*to);
     let subscription = shell_option("subscription", subscription);
     output::line(&format!("  weir subscription rewind {} {subscription} --to {time}", shell_quote(topic)));
     output::line(&match *oldest {

@@ -1,6 +1,7 @@
 //! Tests for backlog analysis.
 
 use weir_filter::OnFailure;
+use weir_inspect::BacklogAnalysis;
 
 use super::harness::*;
 use crate::*;

@@ -2,13 +2,12 @@
 //! counted.
 
 use weir_filter::Worker;
-use weir_inspect::Reevaluation;
+use weir_inspect::{BacklogAnalysis, Reevaluation};
 use weir_pipeline::{EvaluationPurpose, Indexes};
 use weir_types::{MessagePosition, Position};
 
 use super::Topic;
 use crate::error::BrokerError;
-use crate::subscription::BacklogAnalysis;
 use crate::subscription::diagnosis::DeliveryDiagnosis;
 use crate::subscription::task::dry_run_task;
 
