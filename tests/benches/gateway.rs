@@ -10,7 +10,6 @@
 #[path = "gateway/orders.rs"]
 mod orders;
 
-use std::io::BufRead as _;
 use std::net::SocketAddr;
 use std::process::ExitCode;
 
