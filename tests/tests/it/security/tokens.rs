@@ -1,7 +1,7 @@
 //! Tokens: refusals, key files, expiry on open connections, OpenID Connect and the limit on failures.
 
 use std::fs;
-use std::io::{BufRead as _, Read as _, Write as _};
+use std::io::Read as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Command, Output};
 use std::thread;
