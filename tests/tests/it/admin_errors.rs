@@ -26,7 +26,7 @@ fn every_error_is_json_with_a_reason() {
         ("GET", &format!("{topic}/stats"), b"", 404),
         ("DELETE", &format!("{topic}?force=maybe"), b"", 400),
         ("DELETE", &properties, b"", 400),
-        ("POST", "/weir/v1/bindings", b"", 405),
+        ("PATCH", "/weir/v1/bindings", b"", 405),
         ("PATCH", "/metrics", b"", 405),
         ("POST", "/admin/v2/tenants", b"", 405),
         ("DELETE", "/weir/v1/extensions", b"", 405),

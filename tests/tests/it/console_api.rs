@@ -89,7 +89,9 @@ fn check_views(home: Home, namespace: &str, is_embedded: bool, create: impl Fn(&
     }
     assert_eq!(funnel(&chain()), json!([[40, 32, 8, 0], [32, 8, 8, 16], [24, 16, 8, 0], [40, 8, 24, 8]]));
     assert_eq!(each(&chain()["steps"], "source"), json!(["binding", "binding", "consumer"]));
-    assert_eq!(chain()["binding"], get("bindings")[0]);
+    let mut listed = get("bindings")[0].take();
+    listed.as_object_mut().unwrap().remove("revision");
+    assert_eq!(chain()["binding"], listed);
     let backlog = || search("search=orders&limit=1")["topics"][0]["activity"]["backlog"].take();
     eventually(&json!(is_embedded.then_some(16)), backlog);
 

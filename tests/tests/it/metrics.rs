@@ -31,7 +31,7 @@ fn value(scraped: &[Value], name: &str, labels: &[(&str, &str)]) -> f64 {
 
 /// Source: <https://prometheus.io/docs/practices/naming/>.
 fn check_conventions(scraped: &[Value]) {
-    const LABELS: [&str; 6] = ["cluster", "class", "version", "form", "outcome", "le"];
+    const LABELS: [&str; 7] = ["reason", "cluster", "class", "version", "form", "outcome", "le"];
     // These have Pulsar's and RocketMQ's names. `monitoring.rs` tests the limit on their series.
     let is_borrowed = |name: &str| name.starts_with("pulsar_") || name.starts_with("rocketmq_");
     let is_limited = |name: &str| is_borrowed(name) || name.starts_with("weir_subscription_");

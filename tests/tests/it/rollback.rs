@@ -95,7 +95,10 @@ fn rollback_survives_kill_and_reactivation_needs_force() {
     assert_eq!(extension["taken-back"], json!([]));
     assert_eq!(extension["kept"][0]["sha256"].as_str().unwrap().len(), 64, "{extension}");
     let reason = extension["kept"][0]["reason"].as_str().unwrap();
-    assert!(reason.starts_with("replaced by version ") && reason.contains(" from PUT"), "{extension}");
+    assert!(
+        reason.starts_with("replaced by version ") && reason.contains(" (an upload from 127"),
+        "{extension}"
+    );
 }
 
 /// A stock producer and consumer on a filtered subscription.

@@ -189,7 +189,7 @@ impl Bindings {
             })
         };
         let restored: Vec<_> = bindings.into_iter().map(restore).collect();
-        if !restored.is_empty() {
+        if restored.iter().any(|result| matches!(result, Ok(()) | Err(BindingError::DefinedInFile { .. }))) {
             self.publish(table);
         }
         restored

@@ -253,7 +253,7 @@ impl Local {
         let (active, last_good) = match (shared.active, own_active) {
             (Some(active), _) => {
                 let replaced = own_active.map(|record| {
-                    let reason = format!("replaced by version {} from {}", active.label(), active.origin);
+                    let reason = format!("replaced by version {} ({})", active.label(), active.origin);
                     let config =
                         self.entry.as_ref().and_then(|entry| entry.good_config().as_deref().cloned());
                     let deactivation = Some(Deactivation { at: active.since, reason, config });

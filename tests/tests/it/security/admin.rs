@@ -11,7 +11,7 @@ use weir_tests::{artifacts, http};
 const CLASS: &str = "/weir/v1/extensions/demo.A";
 
 #[test]
-fn every_route_but_readiness_needs_credentials() {
+fn every_route_but_readiness_and_sign_in_needs_credentials() {
     let secrets = Secrets::new();
     let weir = secrets.secure(Home::new()).set("auth.metrics-roles=[\"prometheus\"]").start();
     let mut open = Vec::new();
@@ -22,7 +22,7 @@ fn every_route_but_readiness_needs_credentials() {
             open.extend((response.status != 401).then(|| format!("{method} {path}")));
         }
     }
-    assert_eq!(open, ["GET /weir/v1/ready"]);
+    assert_eq!(open, ["GET /weir/v1/ready", "GET /weir/v1/sign-in", "POST /weir/v1/sign-in"]);
     let scrape = |role: &str| weir.call_as(&secrets.token(role), "GET", "/metrics", b"").status;
     assert_eq!([scrape("prometheus"), scrape("other")], [200, 403]);
 }

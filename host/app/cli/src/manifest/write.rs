@@ -113,10 +113,11 @@ fn filter(filter: &Filter) -> String {
 
 /// TOML has no null and no unsigned 64-bit integers, so a configuration with those stays JSON.
 fn config(json: &Json) -> String {
-    match Value::try_from(json).ok().filter(|value| to_json(value).as_ref() == Ok(json)) {
-        Some(value) => format!("config = {value}"),
-        None => text("config-json", &json.to_string()),
-    }
+    let reads_back = |pair: &String| {
+        pair.parse::<toml::Table>().is_ok_and(|table| to_json(&table["config"]).as_ref() == Ok(json))
+    };
+    let pair = Value::try_from(json).ok().map(|value| format!("config = {value}"));
+    pair.filter(reads_back).unwrap_or_else(|| text("config-json", &json.to_string()))
 }
 
 #[cfg(test)]

@@ -174,16 +174,18 @@ fn put_all_is_one_atomic_change() {
     let patterns = names().take(2000).map(|name| from_file(pattern(&format!("{name}-.*"))));
     table.put_all(patterns).unwrap();
     check(&table, "a/b/t1999-x", "s", Some("test.A"));
+    check(&table, "a/b/t4999", "s", None);
 
     // All bindings are added or none, and the error has the index of the invalid one.
     let same = ["a/c/.*", "a/d/.*", "a/c/.*"];
     table.put_all(same.map(|text| from_file(pattern(text)))).unwrap();
     let (i, error) = table.put_all([pattern("a/e/.*"), pattern("(")].map(from_file)).unwrap_err();
     assert!(i == 1 && error.to_string().contains("unclosed group"), "{error}");
-    let too_many = (0..5000).map(|n| from_file(exact(&format!("a/f/t{n}"))));
-    assert_eq!(table.put_all(too_many).unwrap_err(), (10_000 - 7002, BindingError::TooManyBindings));
+    let too_many = (0..=10_000).map(|n| from_file(exact(&format!("a/f/t{n}"))));
+    assert_eq!(table.put_all(too_many).unwrap_err(), (10_000, BindingError::TooManyBindings));
     check(&table, "a/e/x", "s", None);
     check(&table, "a/f/t0", "s", None);
+    check(&table, "a/c/x", "s", Some("test.A"));
 }
 
 #[test]

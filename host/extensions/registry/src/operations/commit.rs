@@ -89,7 +89,7 @@ pub(crate) fn commit(
         let last_good = trial.as_deref().and_then(RunningTrial::last_good_digest);
         let record = incoming.record(description, form);
         let previous = old_entry.map_or_else(Vec::new, |old_entry| {
-            let reason = format!("replaced by version {} from {origin}", record.label());
+            let reason = format!("replaced by version {} ({origin})", record.label());
             let config = old_entry.good_config().as_deref().cloned();
             let deactivation = Deactivation { at: record.since, reason, config };
             let max_previous = if key.is_installed() { usize::MAX } else { GROUP_PREVIOUS_VERSIONS };

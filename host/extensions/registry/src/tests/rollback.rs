@@ -61,7 +61,7 @@ fn rollback_activates_previous_version_and_survives_restart() {
     let info = fixture.extensions.info(&class("demo.F")).unwrap();
     let previous: Vec<&str> = info.previous.iter().map(|previous| previous.version.as_str()).collect();
     assert_eq!((previous, fixture.artifacts().len()), (vec!["2", "1"], 3));
-    assert_eq!(info.previous[0].reason, format!("replaced by version {} from PUT from a test", label("3")));
+    assert_eq!(info.previous[0].reason, format!("replaced by version {} (PUT from a test)", label("3")));
     assert!(info.previous[0].until >= Some(info.previous[0].since));
 
     let rolled_back = roll_back(&fixture).unwrap();
