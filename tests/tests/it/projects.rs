@@ -38,6 +38,14 @@ fn assert_warns(project: &Project, expected: &str) {
 
 /// Creates a project, reduces it to what a Git clone would contain, then builds and tests it.
 fn build_from_clone(name: &str, language: &str, kind: &str) -> Project {
+    // The snapshots of an earlier test run must not replace the compilation. Languages share a name, and run concurrently.
+    static CLEARED: parking_lot::Mutex<Vec<String>> = parking_lot::Mutex::new(Vec::new());
+    let mut cleared = CLEARED.lock();
+    if !cleared.iter().any(|it| it == name) {
+        let _ = fs::remove_dir_all(weir_tests::target().join("tools/projects/snapshots").join(name));
+        cleared.push(name.to_owned());
+    }
+    drop(cleared);
     let project = Project::new(name, language, kind);
     // A busy machine can exceed the default deadline.
     append(&project, "weir.toml", "[samples]\ndeadline = '10s'\n");

@@ -84,6 +84,14 @@ fn java_consumer_without_listing_properties_follows_its_rule() {
     let weir = cluster.gateway().config(ONLY_PROD).start();
     let mut java = Driver::start(Client::Java("4.1.1"), &weir.service_url());
     java.run(&format!("consume\tas=s\tsubscription=s\tpattern=persistent://{namespace}/.*\tperiod=3600"));
+    // This client opens its watch in the background, and leaves the topics created until then to its next poll.
+    let mut probes = Vec::new();
+    wait::until("the watch", || {
+        probes.push(create(cluster, &namespace, &format!("probe-{}", probes.len()), "prod"));
+        let is_found =
+            |topic: &String| cluster.get(&format!("{}/subscriptions", topic_path(topic))) == json!(["s"]);
+        probes.iter().any(is_found).then_some(()).ok_or(probes.len())
+    });
     let hidden = create(cluster, &namespace, "hidden", "test");
     for name in ["a", "b"] {
         java.publish(&create(cluster, &namespace, name, "prod"), "", &[name]);
