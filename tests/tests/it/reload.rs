@@ -60,7 +60,7 @@ fn bindings_and_extension_sections_change_under_a_consumer() {
         check(&["45", "90"]);
     }
 
-    // The old binding must not run with the new configuration of the class.
+    // Changing a class and its binding together pauses delivery, which must resume with both changes.
     let own = format!("[{{ class = '{LATE}', config.minutes = 30 }}]");
     reload(&weir, &file("500", "").replace(&format!("['{LATE}']"), &own));
     check(&["45", "90"]);
