@@ -20,7 +20,7 @@ mod topics;
 #[cfg(target_family = "wasm")]
 pub(crate) use batch::Row;
 #[cfg(target_family = "wasm")]
-pub use exports::{Filter, Lister, describe_filter, describe_lister};
+pub use exports::{Filter, Lister, Transform, describe_filter, describe_lister, describe_transform};
 #[cfg(target_family = "wasm")]
 pub(crate) use imports::log;
 #[cfg(all(target_family = "wasm", feature = "next-minor"))]
@@ -34,6 +34,9 @@ pub const FILTER_GUEST: &[u8] = include_bytes!("component/filter-guest.bin");
 /// The component type of a lister.
 #[cfg(any(target_family = "wasm", test))]
 pub const LISTER_GUEST: &[u8] = include_bytes!("component/lister-guest.bin");
+/// The component type of a transform.
+#[cfg(any(target_family = "wasm", test))]
+pub const TRANSFORM_GUEST: &[u8] = include_bytes!("component/transform-guest.bin");
 /// The component type of a filter for the test-only next minor version.
 #[cfg(all(any(target_family = "wasm", test), feature = "next-minor"))]
 pub const NEXT_FILTER_GUEST: &[u8] = include_bytes!("component/next-filter-guest.bin");

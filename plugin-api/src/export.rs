@@ -3,7 +3,8 @@
 
 /// Exports a type as the crate's extension.
 ///
-/// Use `export!(MyFilter)` for a [`MessageFilter`](crate::MessageFilter) and `export!(lister MyLister)` for a
+/// Use `export!(MyFilter)` for a [`MessageFilter`](crate::MessageFilter), `export!(transform MyTransform)` for a
+/// [`MessageTransform`](crate::MessageTransform), and `export!(lister MyLister)` for a
 /// [`TopicLister`](crate::TopicLister). The crate must be a `cdylib` and can invoke this macro only once.
 #[macro_export]
 macro_rules! export {
@@ -51,6 +52,53 @@ macro_rules! export {
         };
     };
 
+    // A type would also match the filter `transform::Name`.
+    (transform $($path:ident)::+) => {
+        #[cfg(target_family = "wasm")]
+        const _: () = {
+            use $crate::component as weir;
+            static TRANSFORM: weir::Transform<$($path)::+> = weir::Transform::new();
+            $crate::__component_type!(
+                "component-type:weir:extension@1.0.0:transform-guest",
+                weir::TRANSFORM_GUEST
+            );
+
+            #[unsafe(export_name = "weir:extension/meta@1.0.0#describe")]
+            extern "C" fn describe() -> *const u32 {
+                weir::describe_transform::<$($path)::+>(env!("CARGO_PKG_VERSION"), "1.0")
+            }
+
+            #[unsafe(export_name = "weir:extension/meta@1.0.0#configure")]
+            unsafe extern "C" fn configure(config: *const u8, len: usize) -> *const u32 {
+                // SAFETY: called by the host, which passes a string.
+                unsafe { TRANSFORM.configure(weir::v1_0::IMPORTS, config, len) }
+            }
+
+            #[unsafe(export_name = "weir:extension/transform@1.0.0#apply")]
+            unsafe extern "C" fn apply(batch: *const u8, len: usize) -> *const u32 {
+                // SAFETY: called by the host, which passes a batch.
+                unsafe { TRANSFORM.apply(batch, len) }
+            }
+        };
+
+        #[cfg(not(target_family = "wasm"))]
+        const _: () = {
+            use $crate::native as weir;
+            extern "C" fn describe() -> $crate::private::abi_stable::std_types::RString {
+                weir::describe_transform::<$($path)::+>(env!("CARGO_PKG_VERSION"), "1.2")
+            }
+            $crate::__native_root!(
+                v1_2,
+                weir::v1_2::Root {
+                    start: weir::start,
+                    describe,
+                    filter: weir::no_filter,
+                    lister: weir::no_lister,
+                    transform: weir::transform::<$($path)::+>,
+                }
+            );
+        };
+    };
     (next_minor $type:ty) => {
         $crate::__filter_component!(
             $type,

@@ -62,10 +62,14 @@ impl<F: MessageFilter> Ready<F> {
 
     /// Returns the fields that a filter reads, or an error if they do not extend `READS`.
     pub(crate) fn checked_reads(filter: &F) -> Result<Fields, Error> {
-        let reads = filter.reads();
-        if !reads.begins_with(Self::READS) {
-            return Err(Error::new("reads() must start with Self::READS and can only append fields to it"));
-        }
-        Ok(reads)
+        checked_reads(filter.reads(), Self::READS)
     }
+}
+
+/// Returns the fields that an instance reads, or an error if they do not extend the `declared` ones.
+pub(crate) fn checked_reads(reads: Fields, declared: &Fields) -> Result<Fields, Error> {
+    if !reads.begins_with(declared) {
+        return Err(Error::new("reads() must start with Self::READS and can only append fields to it"));
+    }
+    Ok(reads)
 }

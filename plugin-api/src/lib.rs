@@ -1,4 +1,4 @@
-//! The API for writing weir extensions: message filters and topic listers. One crate builds as both a native
+//! The API for writing weir extensions: message filters, transforms and topic listers. One crate builds as both a native
 //! library and a WebAssembly component.
 //!
 //! This is a complete filter:
@@ -39,7 +39,7 @@
 //! Panics must unwind, which is the default. A native library that aborts on panic would terminate the host.
 //!
 //! A lister implements [`TopicLister`], whose documentation has an example, and is exported with
-//! `export!(lister MyLister)`.
+//! `export!(lister MyLister)`. A transform implements [`MessageTransform`].
 //!
 //! [`Message::json`] decodes a payload into your own type, and so does `Message::avro` with the feature `avro`.
 //! The module `testing` runs filters and listers in unit tests.
@@ -54,6 +54,7 @@ mod message;
 mod schema;
 #[cfg(not(target_family = "wasm"))]
 pub mod testing;
+mod transform;
 mod verdict;
 
 #[cfg(feature = "avro")]
@@ -73,6 +74,7 @@ pub use filter::MessageFilter;
 pub use lister::{Mode, Request, Set, TopicLister, Topics};
 pub use message::{Message, RocketmqMessage};
 pub use schema::MessageSchema;
+pub use transform::{Changes, MessageTransform};
 pub use verdict::{Error, Verdict};
 pub use weir_plugin_derive::Config;
 

@@ -14,6 +14,7 @@
 pub mod v1_0;
 #[cfg(feature = "next-minor")]
 pub mod v1_1;
+pub mod v1_2;
 
 mod library;
 mod row;
@@ -26,6 +27,7 @@ pub use v1_0::{
 pub(crate) use library::log;
 #[doc(hidden)]
 pub use library::{
-    constructed, describe_filter, describe_lister, filter, lister, no_filter, no_lister, start,
+    constructed, describe_filter, describe_lister, describe_transform, filter, lister, no_filter, no_lister,
+    start, transform,
 };
 pub(crate) use row::Row;

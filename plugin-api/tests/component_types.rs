@@ -55,6 +55,11 @@ fn lister_type_matches_the_wit() {
 }
 
 #[test]
+fn transform_type_matches_the_wit() {
+    check(WIT, "transform-guest", "transform-guest.bin");
+}
+
+#[test]
 fn next_minor_filter_type_matches_the_wit() {
     check(&next_minor(), "filter-guest", "next-filter-guest.bin");
 }

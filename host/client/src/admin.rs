@@ -15,6 +15,7 @@ pub mod model;
 mod offload;
 mod pulsar;
 mod quarantine;
+mod required;
 mod subscriptions;
 mod weir;
 

@@ -8,7 +8,7 @@ from datetime import datetime, timedelta
 from typing import Annotated, Any, Literal
 
 import weir
-from weir.testing import evaluate, list_topics
+from weir.testing import apply, evaluate, list_topics
 
 
 class Colour(enum.Enum):
@@ -34,6 +34,10 @@ def named(message: weir.Message, config: Config) -> bool:
     return message.number(config.name) is not None
 
 
+def returning(result: Any) -> Any:
+    return lambda message: result
+
+
 class SdkTest(unittest.TestCase):
     def test_dataclass_gives_schema_and_conversion(self) -> None:
         schema = json.loads(named.description)["schema"]
@@ -45,6 +49,16 @@ class SdkTest(unittest.TestCase):
         self.assertEqual(members["mode"]["anyOf"], [{"enum": ["a", "b"]}, {"type": "null"}])
         defaults = {name: member.get("default", "n") for name, member in members.items()}
         self.assertEqual(named.config_type.convert(defaults), Config("n"))
+
+    def test_wrong_result_of_a_transform_is_an_error(self) -> None:
+        cases: list[tuple[Any, str]] = [
+            (None, "returned NoneType"),
+            (weir.Changes(payload={"a": 1}), "must be bytes or str"),  # type: ignore[arg-type]
+            (weir.Changes(properties={"a": 1}), "the property 'a'"),  # type: ignore[dict-item]
+        ]
+        for result, reason in cases:
+            with self.assertRaisesRegex(TypeError, reason):
+                apply(weir.transform("test.Wrong")(returning(result)))
 
     def test_wrong_declarations_name_the_mistake(self) -> None:
         @dataclass

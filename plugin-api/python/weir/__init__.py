@@ -1,12 +1,14 @@
-"""The Python SDK for weir's message filters and topic listers. README.md is its manual."""
+"""The Python SDK for weir's message filters, transforms and topic listers. README.md is its manual."""
 
 from ._filter import ACCEPT, REJECT, Filter, Verdict, filter, reschedule
 from ._lister import Lister, Mode, Request, Topics, TopicSet, lister
 from ._message import DecodedField, Field, Message, Schema, UndeclaredFieldError
+from ._transform import Changes, Transform, transform
 
 __all__ = [
     "ACCEPT",
     "REJECT",
+    "Changes",
     "DecodedField",
     "Field",
     "Filter",
@@ -17,9 +19,11 @@ __all__ = [
     "Schema",
     "TopicSet",
     "Topics",
+    "Transform",
     "UndeclaredFieldError",
     "Verdict",
     "filter",
     "lister",
     "reschedule",
+    "transform",
 ]

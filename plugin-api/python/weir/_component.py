@@ -9,13 +9,14 @@ from typing import Any
 from componentize_py_types import Err
 from wit_world.imports import host
 
-from . import _columns, _files, _filter, _lister, _sandbox, _unavailable
+from . import _columns, _files, _filter, _lister, _sandbox, _transform, _unavailable
 from ._extension import Extension
 from ._message import Message, Slot
 from ._traceback import Formatter
 
 _CODES = {"accept": 0, "reject": 1, "reschedule": 2}
 _FAILED = 3
+_FAILED_TRANSFORM = 1
 
 # Where componentize-py mounts the directories of the Python path that `weir build` gives it.
 _PROJECT_DIR = "/0"
@@ -81,7 +82,7 @@ class Meta:
         _sandbox.start_instance()
         try:
             _config = _extension.config_type.convert(json.loads(config))
-            _slots = _extension.slots(_config) if isinstance(_extension, _filter.Filter) else []
+            _slots = _extension.slots(_config) if isinstance(_extension, _filter.Reading) else []
             _unavailable.check()
             return json.dumps([_declaration(slot) for slot in _slots])
         except BaseException as error:
@@ -90,13 +91,31 @@ class Meta:
             _sandbox.flush()
 
 
+def _open(batch: bytes) -> tuple[int, Message]:
+    """Returns the number of messages in a batch, and a view of them."""
+    try:
+        rows, columns = _columns.decode(batch, len(_slots))
+    except ValueError as error:
+        raise Err(str(error)) from None
+    return rows, Message(zip(_slots, columns, strict=True), host.payload)
+
+
+def _fail_message(error: BaseException) -> None:
+    _unavailable.acknowledge(error)
+    # The host takes the last warning as the reason for the failure.
+    _sandbox.log(_sandbox.WARN, _report(error))
+
+
+def _finish(response: bytearray) -> bytes:
+    if _unavailable.uses:
+        raise Err(_report(_unavailable.uses[0]))
+    _sandbox.flush()
+    return bytes(response)
+
+
 class Filter:
     def judge(self, batch: bytes) -> bytes:
-        try:
-            rows, columns = _columns.decode(batch, len(_slots))
-        except ValueError as error:
-            raise Err(str(error)) from None
-        message = Message(zip(_slots, columns, strict=True), host.payload)
+        rows, message = _open(batch)
         function, config = _extension.function, _config
         accept, reject = _filter.ACCEPT, _filter.REJECT
         response = bytearray([_CODES["reject"]]) * rows
@@ -117,14 +136,26 @@ class Filter:
                 if verdict.action == "reschedule":
                     response += verdict.delay_ms.to_bytes(4, "little")
             except BaseException as error:
-                _unavailable.acknowledge(error)
-                # The host takes the last warning as the reason for the failure.
-                _sandbox.log(_sandbox.WARN, _report(error))
+                _fail_message(error)
                 response[row] = _FAILED
-        if unavailable_uses:
-            raise Err(_report(unavailable_uses[0]))
-        _sandbox.flush()
-        return bytes(response)
+        return _finish(response)
+
+
+class Transform:
+    def apply(self, batch: bytes) -> bytes:
+        rows, message = _open(batch)
+        arguments = (message,) if _config is None else (message, _config)
+        response = bytearray()
+        for row in range(rows):
+            if _unavailable.uses:
+                break
+            message._row = row
+            try:
+                response += _transform.encode(_transform.to_changes(_extension.function(*arguments)))
+            except BaseException as error:
+                _fail_message(error)
+                response.append(_FAILED_TRANSFORM)
+        return _finish(response)
 
 
 class Lister:

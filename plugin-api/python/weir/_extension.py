@@ -1,4 +1,4 @@
-"""What filters and listers have in common: a class name, a version and a configurable function."""
+"""What all extensions have in common: a class name, a version and a configurable function."""
 
 import json
 from collections.abc import Callable

@@ -51,24 +51,31 @@ Names: TypeAlias = Iterable[N] | Callable[[Any], Iterable[N]]
 Function: TypeAlias = Callable[[Message], bool | Verdict] | Callable[[Message, Any], bool | Verdict]
 
 
-class Filter(Extension):
-    """A function that is decorated with `weir.filter`. Call it through `weir.testing.evaluate`."""
+class Reading(Extension):
+    """An extension that reads the declared fields of messages."""
 
-    kind = "filter"
     parameters = ("message",)
 
-    def __init__(self, class_name: str, version: str, function: Function, **reads: Names[str]) -> None:
+    def __init__(
+        self, class_name: str, version: str, function: Callable[..., object], **reads: Names[str]
+    ) -> None:
         super().__init__(class_name, version, function)
         self._reads = {
             group: names if callable(names) else _slots(group, names) for group, names in reads.items()
         }
 
     def slots(self, config: object) -> list[Slot]:
-        """Returns the distinct fields that the filter reads with this configuration."""
+        """Returns the distinct fields that the extension reads with this configuration."""
         slots = []
         for group, reads in self._reads.items():
             slots += _slots(group, reads(config)) if callable(reads) else reads
         return list(dict.fromkeys(slots))
+
+
+class Filter(Reading):
+    """A function that is decorated with `weir.filter`. Call it through `weir.testing.evaluate`."""
+
+    kind = "filter"
 
 
 def _slots(group: str, names: Iterable[str]) -> list[Slot]:

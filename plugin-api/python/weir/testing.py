@@ -1,4 +1,4 @@
-"""Runs filters and listers in unit tests, without a component or a server. Exceptions reach the test."""
+"""Runs extensions in unit tests, without a component or a server. Exceptions reach the test."""
 
 import json
 import os
@@ -7,11 +7,12 @@ import time
 from collections.abc import Mapping
 from typing import Any, Self, TypedDict, Unpack
 
-from ._filter import Filter, Verdict, to_verdict
+from ._filter import Filter, Reading, Verdict, to_verdict
 from ._lister import Lister, Mode, Request, TopicSet
 from ._message import SCHEMA_FIELDS, Message, Schema, Slot
+from ._transform import Changes, Transform, to_changes
 
-__all__ = ["MessageValues", "evaluate", "list_topics"]
+__all__ = ["MessageValues", "apply", "evaluate", "list_topics"]
 
 # The local time zone of every extension.
 if hasattr(time, "tzset"):
@@ -50,9 +51,18 @@ class MessageValues(TypedDict, total=False):
 
 def evaluate(filter: Filter, config: object = None, **values: Unpack[MessageValues]) -> Verdict:
     """Returns the verdict on one message. `config` is an instance of the filter's dataclass."""
+    return to_verdict(_call(filter, config, values))
+
+
+def apply(transform: Transform, config: object = None, **values: Unpack[MessageValues]) -> Changes:
+    """Returns a transform's changes to one message."""
+    return to_changes(_call(transform, config, values))
+
+
+def _call(extension: Reading, config: object, values: MessageValues) -> object:
     if unknown := values.keys() - MessageValues.__optional_keys__:
         raise TypeError(f"a message has no {', '.join(sorted(unknown))}")
-    config = filter.config_type.convert({}) if config is None else config
+    config = extension.config_type.convert({}) if config is None else config
     payload = _to_bytes(values.get("payload", b""))
     cells: dict[str, Any] = {**values, "payload": payload}
     is_decoded = "decoded_payload" in values
@@ -62,8 +72,8 @@ def evaluate(filter: Filter, config: object = None, **values: Unpack[MessageValu
     cells["decoded_key"] = json.dumps(values.get("decoded_key", values.get("key")))
     if "schema" in values:
         cells.update(zip(SCHEMA_FIELDS, values["schema"], strict=True))
-    message = Message([(slot, [_cell(slot, cells)]) for slot in filter.slots(config)], lambda _: payload)
-    return to_verdict(filter.function(message) if config is None else filter.function(message, config))
+    message = Message([(slot, [_cell(slot, cells)]) for slot in extension.slots(config)], lambda _: payload)
+    return extension.function(message) if config is None else extension.function(message, config)
 
 
 def _to_bytes(payload: object) -> bytes:

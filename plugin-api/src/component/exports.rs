@@ -10,10 +10,12 @@ use super::arena;
 use super::batch::Batch;
 use super::imports::{self, Imports};
 use super::topics::Sets;
+use crate::MessageTransform;
 use crate::config::Config;
 use crate::filter::{MessageFilter, Ready};
 use crate::lister::{Request, TopicLister, Topics};
 use crate::message::Message;
+use crate::transform::Transforming;
 use crate::verdict::{Error, encode};
 
 /// The return area of an export: a discriminant (if the type has one), an address and a length.
@@ -32,12 +34,20 @@ const ERR: u32 = 1;
 /// A filter component's state.
 pub struct Filter<F>(Global<Option<(Ready<F>, Batch)>>);
 
+/// A transform component's state.
+pub type Transform<T> = Filter<Transforming<T>>;
+
 /// A lister component's state.
 pub struct Lister<L>(Global<Option<L>>);
 
 /// Implements `meta.describe` for a filter.
 pub fn describe_filter<F: MessageFilter>(version: &str, contract: &str) -> *const u32 {
     string(crate::json::describe(F::CLASS, "filter", version, contract, F::Config::SCHEMA))
+}
+
+/// Implements `meta.describe` for a transform.
+pub fn describe_transform<T: MessageTransform>(version: &str, contract: &str) -> *const u32 {
+    string(crate::json::describe(T::CLASS, "transform", version, contract, T::Config::SCHEMA))
 }
 
 /// Implements `meta.describe` for a lister.
@@ -115,6 +125,22 @@ impl<F: MessageFilter> Filter<F> {
         // SAFETY: each message was borrowed only for its own evaluation.
         unsafe { arena::reset() };
         point_to(OK, &answer[..len])
+    }
+}
+
+impl<T: MessageTransform> Transform<T> {
+    /// Implements `transform.apply`.
+    ///
+    /// # Safety
+    /// As for [`judge`](Self::judge).
+    pub unsafe fn apply(&self, bytes: *const u8, len: usize) -> *const u32 {
+        // SAFETY: the caller's guarantees are those of `judge`.
+        let judged = unsafe { self.judge(bytes, len) };
+        // SAFETY: exports do not nest, and `judge` returns the address of `RESULT`.
+        match unsafe { (self.0.get(), *judged) } {
+            (Some((ready, _)), OK) => result(OK, std::mem::take(&mut ready.filter.response)),
+            _ => judged,
+        }
     }
 }
 

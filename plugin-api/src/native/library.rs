@@ -7,14 +7,17 @@ use std::panic::{AssertUnwindSafe, catch_unwind, set_hook};
 use std::sync::OnceLock;
 
 use abi_stable::sabi_trait::TD_Opaque;
-use abi_stable::std_types::{RNone, ROption, RResult, RSliceMut, RSome, RStr, RString};
+use abi_stable::std_types::{RNone, ROption, RResult, RSliceMut, RSome, RStr, RString, RVec};
 
 use super::v1_0::{
     Batch, Failure, Filter, Filter_TO, FilterBox, Host, Lister, Lister_TO, ListerBox, TopicSetsRef,
 };
+use super::v1_2::{Transform, Transform_TO, TransformBox};
+use crate::MessageTransform;
 use crate::filter::{MessageFilter, Ready};
 use crate::lister::{Request, TopicLister, Topics};
 use crate::message::Message;
+use crate::transform::Transforming;
 use crate::verdict::{Error, encode};
 
 /// The host that receives this library's log lines. Each library has its own copy of this static.
@@ -54,6 +57,19 @@ pub fn describe_filter<F: MessageFilter>(version: &str, contract: &str) -> RStri
 pub fn describe_lister<L: TopicLister>(version: &str, contract: &str) -> RString {
     let schema = <L::Config as crate::Config>::SCHEMA;
     crate::json::describe(L::CLASS, "lister", version, contract, schema).into()
+}
+
+/// Implements `Root::describe` for a transform.
+pub fn describe_transform<T: MessageTransform>(version: &str, contract: &str) -> RString {
+    let schema = <T::Config as crate::Config>::SCHEMA;
+    crate::json::describe(T::CLASS, "transform", version, contract, schema).into()
+}
+
+/// Implements `Root::transform`.
+pub extern "C" fn transform<T: MessageTransform>(config: RStr<'_>) -> RResult<TransformBox, Failure> {
+    catch_failure(|| Ready::<Transforming<T>>::new(config.as_str()))
+        .map(|ready| Transform_TO::from_value(Guarded::new(ready), TD_Opaque))
+        .into()
 }
 
 /// Implements `Root::filter` for a filter.
@@ -120,6 +136,20 @@ impl<F: MessageFilter> Filter for Guarded<Ready<F>> {
         match outcome {
             Ok(()) => RNone,
             Err(payload) => RSome(panic_text(payload).into()),
+        }
+    }
+}
+
+impl<T: MessageTransform> Transform for Guarded<Ready<Transforming<T>>> {
+    fn reads(&self) -> RString {
+        Filter::reads(self)
+    }
+
+    fn apply(&mut self, batch: Batch<'_>) -> RResult<RVec<u8>, Failure> {
+        let mut verdicts = vec![0; batch.len()];
+        match self.judge(batch, verdicts.as_mut_slice().into()) {
+            RNone => RResult::ROk(std::mem::take(&mut self.0.filter.response).into()),
+            RSome(panic) => RResult::RErr(Failure::Panic(panic)),
         }
     }
 }

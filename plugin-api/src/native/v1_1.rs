@@ -1,5 +1,5 @@
-//! Test-only version 1.1 of the native ABI, which adds one function to 1.0. Before a real second minor
-//! version exists, it verifies that a host loads libraries of both versions, and that an older host does too.
+//! Test-only version 1.1 of the native ABI, which adds one function to 1.0. It verifies
+//! that a host loads a library with a function that it does not know.
 
 use abi_stable::StableAbi;
 use abi_stable::library::RootModule;

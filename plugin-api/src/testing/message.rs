@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use abi_stable::std_types::{RResult, RSlice, RString};
 
-use crate::filter::Ready;
+use crate::filter::{Ready, checked_reads};
 use crate::native::{Batch, Payloads, Slot};
-use crate::{Error, Message, MessageFilter, Verdict};
+use crate::transform::Transforming;
+use crate::{Changes, Error, Fields, Message, MessageFilter, MessageTransform, Verdict};
 
 /// A message for a unit test. Its payload is empty and its other fields are missing until they are set.
 #[derive(Clone, Debug, Default)]
@@ -38,14 +39,36 @@ impl TestMessage {
     /// Panics if the filter reads a field that it has not declared, as it would in weir.
     pub fn evaluate<F: MessageFilter>(&self, filter: &mut F) -> Result<Verdict, Error> {
         let reads = Ready::checked_reads(&*filter)?;
+        self.read(Ready::<F>::READS, &reads, |message| filter.judge(message))
+    }
+
+    /// Returns the transform's changes to this message.
+    ///
+    /// # Errors
+    /// Returns the transform's error.
+    ///
+    /// # Panics
+    /// Panics if the transform reads a field that it has not declared.
+    pub fn transform<T: MessageTransform>(&self, transform: &mut T) -> Result<Changes, Error> {
+        let declared = Ready::<Transforming<T>>::READS;
+        let reads = checked_reads(transform.reads(), declared)?;
+        self.read(declared, &reads, |message| transform.transform(message))
+    }
+
+    fn read<R>(
+        &self,
+        fixed: &'static Fields,
+        reads: &Fields,
+        read: impl FnOnce(&Message<'_>) -> Result<R, Error>,
+    ) -> Result<R, Error> {
         let requests: Vec<BTreeMap<String, String>> = serde_json::from_str(&reads.to_json())?;
         let complete = self.with_maps();
         let slots: Vec<_> = requests.into_iter().map(|request| complete.slot(request)).collect();
         let columns: Vec<_> = slots.iter().map(RSlice::from_ref).collect();
         let batch = Batch::new(&columns, &[0], &EmptyPayload);
-        let declared = batch.declared(Ready::<F>::READS.n_declared());
+        let declared = batch.declared(fixed.n_declared());
         let row = batch.messages(&declared).next().expect("the batch has one row");
-        filter.judge(&Message::new(row, Ready::<F>::READS, &reads))
+        read(&Message::new(row, fixed, reads))
     }
 
     /// Sets a message property.

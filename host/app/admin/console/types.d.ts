@@ -161,12 +161,13 @@ interface Filter {
   config?: unknown;
 }
 
-type Target = Partial<Record<"topic" | "pattern" | "group" | "subscription", string>>;
+type Target = Partial<Record<"topic" | "pattern" | "group" | "subscription" | "required", string>>;
 
 interface Binding extends Target {
   filters: Filter[];
   "on-failure": string;
   "all-consumers"?: boolean;
+  "except-roles"?: string[];
   origin?: string;
   revision?: string;
 }
@@ -193,6 +194,7 @@ interface Rollback {
 
 interface Step extends Filter, Counts {
   source?: string;
+  required?: string;
 }
 
 interface Chain extends Counts {
@@ -263,6 +265,8 @@ interface Messages {
   scanned: number;
   unreadable: number;
   stopped: string | null;
+  required?: string[];
+  withheld?: number;
 }
 
 interface Decision {

@@ -22,6 +22,8 @@ pub(super) struct Access {
     pub(super) caller: Caller,
     /// False for a client without the admin token, if there is one and authentication is off.
     pub(super) sees_configs: bool,
+    /// False if the caller's rights are unproven, because authentication is off and an admin token guards the bindings.
+    pub(super) may_bind: bool,
 }
 
 impl FromRequestParts<Shared> for Access {

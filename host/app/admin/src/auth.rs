@@ -17,7 +17,8 @@ use super::access::Access;
 use super::errors::{ApiError, ApiResult};
 use super::extractors::{PathNames, QueryParams};
 use super::listener::Peer;
-use super::permissions::{self, Need};
+use super::permissions::{self, Need, Rule};
+use super::required::refuse_if_applied;
 use super::{Shared, paths};
 
 /// Adds the [`Caller`] to a request, unless authentication is off or the route needs no credentials.
@@ -57,7 +58,11 @@ pub(super) async fn guard(
     let (mut parts, body) = request.into_parts();
     let route = parts.extensions.get::<MatchedPath>().cloned();
     let route = route.as_ref().map(MatchedPath::as_str);
-    match authorize(admin, peer, route, &mut parts).await {
+    let admitted = async {
+        let access = authorize(admin, peer, route, &mut parts).await?;
+        enforce_required(&access, route.unwrap_or_default(), &mut parts).await.map(|()| access)
+    };
+    match admitted.await {
         Ok(access) => drop(parts.extensions.insert(access)),
         Err(error) => return error.into_response(),
     }
@@ -88,13 +93,35 @@ async fn authorize(admin: Shared, peer: Peer, route: Option<&str>, parts: &mut P
     } else {
         refuse_read_only(&admin, &caller)?;
     }
-    let access = Access { admin, peer, caller, sees_configs: true };
+    let access = Access { admin, peer, caller, sees_configs: true, may_bind: true };
     if !access.caller.is_superuser
         && let Some(permission) = permission(need, &access, parts).await?
     {
         access.require(&permission).await?;
     }
     Ok(access)
+}
+
+/// Refuses a route of Pulsar's API that would show a caller what required bindings hide from it.
+async fn enforce_required(access: &Access, route: &str, parts: &mut Parts) -> ApiResult<()> {
+    let Some(rule) = permissions::rule(route).filter(|_| route.starts_with("/admin/")) else { return Ok(()) };
+    let policy = access.policy(&topic_in_path(&access.admin, parts).await?).await?;
+    if rule == Rule::RefusedWithExemptions && !policy.depends_on_role() {
+        Ok(())
+    } else {
+        refuse_if_applied(&policy)
+    }
+}
+
+async fn topic_in_path(admin: &Shared, parts: &mut Parts) -> ApiResult<TopicName> {
+    let names = PathNames::from_request_parts(parts, admin).await?;
+    // The layer that marks a route's domain runs later.
+    let is_non_persistent = parts.uri.path().starts_with("/admin/v2/non-persistent/");
+    names.topic_in(match names.domain.as_str() {
+        "" if is_non_persistent => "non-persistent",
+        "" => "persistent",
+        named => named,
+    })
 }
 
 /// Fills in the names that a need refers to. They are parsed by the extractors that the handlers use.
@@ -134,13 +161,7 @@ async fn permission(need: Need, access: &Access, parts: &mut Parts) -> ApiResult
         Need::List => Permission::List(NamespaceName::from_request_parts(parts, admin).await?),
         Need::Lookup | Need::Produce | Need::Consume => {
             let names = PathNames::from_request_parts(parts, admin).await?;
-            // The layer that marks a route's domain runs later.
-            let is_non_persistent = parts.uri.path().starts_with("/admin/v2/non-persistent/");
-            let topic = names.topic_in(match names.domain.as_str() {
-                "" if is_non_persistent => "non-persistent",
-                "" => "persistent",
-                named => named,
-            })?;
+            let topic = topic_in_path(admin, parts).await?;
             match need {
                 Need::Lookup => Permission::Lookup(topic),
                 Need::Produce => Permission::Produce(topic),
@@ -151,7 +172,8 @@ async fn permission(need: Need, access: &Access, parts: &mut Parts) -> ApiResult
 }
 
 fn check_admin_token(admin: Shared, peer: Peer, route: &str, parts: &Parts) -> ApiResult<Access> {
-    let mut access = Access { admin, peer, caller: Caller::UNRESTRICTED, sees_configs: true };
+    let may_bind = !admin.authenticator.has_admin_token();
+    let mut access = Access { admin, peer, caller: Caller::UNRESTRICTED, sees_configs: true, may_bind };
     let authenticator = &access.admin.authenticator;
     // Pulsar's clients may send other tokens to Pulsar's routes.
     let is_own_route = route.starts_with("/weir/") || route.ends_with("/entryFilters");
@@ -164,7 +186,7 @@ fn check_admin_token(admin: Shared, peer: Peer, route: &str, parts: &Parts) -> A
             .any(|it| route.ends_with(it));
     match token(&parts.headers).map(|token| authenticator.authenticate_admin(token, access.peer.address.ip()))
     {
-        Some(Ok(caller)) => access.caller = caller,
+        Some(Ok(caller)) => (access.caller, access.may_bind) = (caller, true),
         // Signing in with a wrong token must not appear to succeed.
         Some(Err(error)) if is_guarded || route.ends_with("/session") => return Err(error.into()),
         _ if !is_guarded => access.sees_configs = false,

@@ -130,6 +130,10 @@ pub(crate) trait Backend: Send + Sync {
         force: bool,
     ) -> Result<(), BrokerError>;
 
+    /// Records the role that a subscription serves.
+    async fn assign_role(&self, topic: &TopicName, subscription: &str, role: &str)
+    -> Result<(), BrokerError>;
+
     /// Returns the warnings about a binding that apply only in this mode.
     async fn binding_warnings(&self, admin: &Shared, binding: &Binding) -> ApiResult<Vec<String>>;
 

@@ -29,6 +29,7 @@ use super::extensions::blocking;
 use super::extractors::{QueryParams, RequestBody};
 use super::ownership::tenant_of;
 use super::recent::{Item, Scan, with_view};
+use super::required::Reader;
 use super::route_builder::{Api, post};
 use super::{Shared, bindings};
 
@@ -66,12 +67,13 @@ async fn preview(
     RequestBody(body): RequestBody,
 ) -> ApiResult<Json<BindingPreview>> {
     let binding = bindings::read(&access, &body).await?;
-    let (scan, chain) = prepare(&access.admin, &binding, count.unwrap_or(DEFAULT_COUNT)).await?;
+    let (scan, chain) = prepare(&access, &binding, count.unwrap_or(DEFAULT_COUNT)).await?;
     let is_partial = matches!(binding.target, Target::Pattern(_)) && scan.topics.len() == MAX_PATTERN_TOPICS;
     if let Some(paused) = chain.paused() {
         return Err(ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, paused.reason.to_string()));
     }
     let (pinned, mut warnings) = (chain.clone(), schema_warnings(&access.admin, &scan.topics, &chain).await?);
+    warnings.extend(required_warning(&access, &binding, &scan.topics[0]).await?);
     let mut recent = scan.run(&access.admin, move |worker, batch| evaluate(worker, &pinned, batch)).await?;
     let (evaluated, presence): (Vec<_>, Vec<_>) = recent.take().into_iter().unzip();
     warnings.extend(property_warnings(&chain, &presence));
@@ -110,9 +112,16 @@ async fn preview(
 async fn check(access: Access, RequestBody(body): RequestBody) -> ApiResult<Json<Vec<String>>> {
     let binding = bindings::read(&access, &body).await?;
     let mut warnings = access.admin.backend().binding_warnings(&access.admin, &binding).await?;
-    let prepared = prepare(&access.admin, &binding, CHECK_COUNT).await;
+    let prepared = prepare(&access, &binding, CHECK_COUNT).await;
     if let Ok((scan, chain)) = &prepared {
         warnings.extend(schema_warnings(&access.admin, &scan.topics, chain).await?);
+    }
+    if let Ok((scan, _)) = &prepared {
+        warnings.extend(required_warning(&access, &binding, &scan.topics[0]).await?);
+    }
+    if !binding.except_roles.is_empty() && !access.admin.authenticator.is_enabled() {
+        warnings
+            .push("authentication is off, so a consumer may have no role, and is then not exempt".to_owned());
     }
     let check = async {
         let (scan, chain) = prepared?;
@@ -135,14 +144,29 @@ async fn check(access: Access, RequestBody(body): RequestBody) -> ApiResult<Json
     Ok(Json(warnings))
 }
 
+/// Warns if the caller tries an ordinary binding on originals, which most of its consumers will not get.
+async fn required_warning(
+    access: &Access,
+    binding: &Binding,
+    topic: &TopicName,
+) -> ApiResult<Option<String>> {
+    let (all, own) = (access.admin.bindings.policy(topic, None), access.policy(topic).await?);
+    let lifted =
+        all.names().find(|name| binding.required.is_none() && own.names().all(|other| other != *name));
+    Ok(lifted.map(|name| {
+        format!("this check saw the stored messages, but the filters get those that the required binding {name} lets through, with its changes")
+    }))
+}
+
 /// Validates a binding. A table of its own keeps it away from subscriptions.
-async fn own_table(admin: &Shared, binding: Binding) -> ApiResult<Bindings> {
+pub(super) async fn own_table(admin: &Shared, binding: Binding) -> ApiResult<Bindings> {
     let table = Bindings::with_shadows(Arc::clone(admin.bindings.shadows()));
     Ok(blocking(admin, move |_| table.put(binding, []).map(|()| table)).await??)
 }
 
 /// Validates a binding, and returns the scan of its topics and its configured filters.
-async fn prepare(admin: &Shared, binding: &Binding, count: usize) -> ApiResult<(Scan, Pinned)> {
+async fn prepare(access: &Access, binding: &Binding, count: usize) -> ApiResult<(Scan, Pinned)> {
+    let admin = &access.admin;
     let table = own_table(admin, binding.clone()).await?;
     let topics = match &binding.target {
         Target::Topic(topic) => admin.backend().partitions(topic).await?,
@@ -153,13 +177,22 @@ async fn prepare(admin: &Shared, binding: &Binding, count: usize) -> ApiResult<(
             ));
         }
     };
+    let reader = Reader::new(access).through(binding.filters.iter().map(|filter| &filter.class));
     let subscription = binding.subscription.clone();
     let first =
         topics.first().ok_or_else(|| ApiError::not_found("no persistent topic matches the pattern"))?;
-    let chain = table.chain(first, subscription.as_deref().unwrap_or_default());
+    let chain = table.chain_with(
+        first,
+        subscription.as_deref().unwrap_or_default(),
+        &table.policy(first, None),
+        None,
+    );
     let chain =
         chain.ok_or_else(|| ApiError::conflict(format!("the system topic {first} is never filtered")))?;
-    Ok((Scan { topics, subscription, count, entry: None }, blocking(admin, move |_| chain.pin()).await?))
+    Ok((
+        Scan { topics, subscription, count, entry: None, reader },
+        blocking(admin, move |_| chain.pin()).await?,
+    ))
 }
 
 /// Returns the first persistent topics and partitions that a pattern covers.

@@ -5,7 +5,7 @@ use axum::http::StatusCode;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use weir_filter::{Binding, Change, FilterRef, OnFailure, Origin, Target, revision};
+use weir_filter::{Binding, BindingId, Change, FilterRef, OnFailure, Origin, RequiredName, Target, revision};
 use weir_model::{AuditRecord, BindingChange, BindingDetails};
 use weir_registry::Registry;
 use weir_types::{ClassName, Form, TopicName};
@@ -14,9 +14,9 @@ use super::access::Access;
 use super::errors::{ApiError, ApiResult};
 use super::extensions::blocking;
 use super::extractors::{NoBody, QueryParams, RequestBody, from_json};
-use super::ownership::{check_quota, check_use, tenant_of};
+use super::ownership::{check_ownership, check_quota, owner_of, tenant_of};
 use super::route_builder::{Api, get};
-use super::{audit, history};
+use super::{audit, history, required};
 
 const BODY: &str = "a binding such as {\"topic\": \"…\", \"subscription\": \"…\", \"filters\": [\"class\"]}";
 
@@ -40,6 +40,8 @@ pub(super) struct BindingSelector {
     /// RocketMQ `topic@group`.
     group: Option<String>,
     subscription: Option<String>,
+    /// The name of a required binding, which identifies it without the other parameters.
+    required: Option<RequiredName>,
     /// The revision that the binding must have, or `none`.
     expect: Option<String>,
     /// The number of the last change to keep.
@@ -49,9 +51,12 @@ pub(super) struct BindingSelector {
 impl BindingSelector {
     /// Checks that the caller owns the binding, and returns its removal.
     pub(super) async fn removal(self, access: &Access) -> ApiResult<Change> {
-        let target = target(self.topic, self.pattern, self.group)?;
-        require_owner(access, &target).await?;
-        Ok(Change { expected: self.expect, ..Change::remove(target, self.subscription) })
+        let id = match self.required {
+            Some(name) => BindingId::Required(name),
+            None => BindingId::Ordinary(target(self.topic, self.pattern, self.group)?, self.subscription),
+        };
+        require_owner(access, &id).await?;
+        Ok(Change { expected: self.expect, ..Change::remove(id) })
     }
 }
 
@@ -77,6 +82,11 @@ pub(super) struct BindingRequest {
     /// Whether the binding of a RocketMQ group also applies after a consumer's own expression or class.
     #[serde(default)]
     all_consumers: bool,
+    /// The name of a required binding: `NAME` for a superuser's, or `NAME@TENANT`.
+    required: Option<RequiredName>,
+    /// The roles to which a required binding does not apply.
+    #[serde(default)]
+    except_roles: Vec<String>,
     /// Ignored, so that a listed binding can be sent back.
     #[serde(default, rename = "origin")]
     #[schemars(with = "Option<String>")]
@@ -95,6 +105,8 @@ impl BindingRequest {
             filters: self.filters,
             on_failure: self.on_failure,
             all_consumers: self.all_consumers,
+            required: self.required,
+            except_roles: self.except_roles,
             origin: Origin::Rest,
         })
     }
@@ -119,31 +131,35 @@ async fn list(access: Access) -> ApiResult<Json<Vec<BindingDetails>>> {
 
 /// Returns the bindings of the caller's tenants.
 pub(super) async fn visible(access: &Access) -> ApiResult<Vec<Binding>> {
-    access.own(access.admin.bindings.list(), |binding| tenant_of(&binding.target)).await
+    access.own(access.admin.bindings.list(), |binding| owner_of(&binding.id())).await
 }
 
-/// Checks that the caller may change the bindings of a target, and returns its tenant.
-async fn require_owner(access: &Access, target: &Target) -> ApiResult<Option<String>> {
-    let tenant = tenant_of(target);
-    access.require_owner(tenant.as_deref()).await.map_err(|error| match (target, &tenant) {
-        (Target::Pattern(_), None) => {
-            let reason = format!("{}, unless the pattern starts with the literal text TENANT/", error.reason);
-            ApiError { reason, ..error }
-        }
-        _ => error,
+/// Checks that the caller may change a binding, and returns its tenant.
+async fn require_owner(access: &Access, id: &BindingId) -> ApiResult<Option<String>> {
+    let tenant = owner_of(id);
+    access.require_owner(tenant.as_deref()).await.map_err(|error| {
+        let exception = match (id, &tenant) {
+            (BindingId::Ordinary(Target::Pattern(_), _), None) => {
+                "the pattern starts with the literal text TENANT/"
+            }
+            (BindingId::Required(_), None) => "the required binding is named NAME@TENANT",
+            _ => return error,
+        };
+        ApiError { reason: format!("{}, unless {exception}", error.reason), ..error }
     })?;
     Ok(tenant)
 }
 
 /// Checks that the caller may set a binding.
 pub(super) async fn check(access: &Access, binding: &Binding) -> ApiResult<()> {
-    let tenant = require_owner(access, &binding.target).await?;
-    binding.filters.iter().try_for_each(|filter| check_use(&filter.class, tenant.as_deref()))?;
+    let tenant = require_owner(access, &binding.id()).await?;
+    check_ownership(binding)?;
+    required::check_schemas(&access.admin, binding).await?;
     if access.caller.is_superuser {
         return Ok(());
     }
     let mut all = access.admin.bindings.list();
-    all.retain(|it| (&it.target, &it.subscription) != (&binding.target, &binding.subscription));
+    all.retain(|it| it.id() != binding.id());
     all.push(binding.clone());
     check_tenant_quota(all, tenant.as_deref(), &access.admin.extensions)
 }
@@ -154,7 +170,7 @@ pub(super) fn check_tenant_quota(
     tenant: Option<&str>,
     extensions: &Registry,
 ) -> ApiResult<()> {
-    bindings.retain(|it| tenant_of(&it.target).as_deref() == tenant);
+    bindings.retain(|it| owner_of(&it.id()).as_deref() == tenant);
     let is_built_in = |class: &ClassName| {
         extensions.info(class).is_some_and(|info| info.summary.form == Form::BuiltIn.as_str())
     };
@@ -194,16 +210,22 @@ pub(super) async fn commit(
     Ok(before)
 }
 
-fn record(Change { target, subscription, binding, .. }: &Change) -> AuditRecord {
-    let subscription =
-        subscription.as_ref().map_or("all subscriptions".to_owned(), |name| format!("subscription {name:?}"));
-    let classes = binding.iter().flat_map(|binding| &binding.filters).map(|filter| filter.class.to_string());
-    let name = match target {
-        Target::Topic(topic) => topic.as_str(),
-        Target::Pattern(text) | Target::Group(text) => text,
+fn record(Change { id, binding, .. }: &Change) -> AuditRecord {
+    let name_of = |target: &Target| match target {
+        Target::Topic(topic) => topic.to_string(),
+        Target::Pattern(text) | Target::Group(text) => text.clone(),
     };
-    let detail = Some(Vec::from_iter([subscription].into_iter().chain(classes)).join(", "));
-    AuditRecord { target: name.to_owned(), tenant: tenant_of(target), detail, ..AuditRecord::default() }
+    let (target, scope) = match (id, binding) {
+        (BindingId::Ordinary(target, None), _) => (name_of(target), "all subscriptions".to_owned()),
+        (BindingId::Ordinary(target, Some(name)), _) => (name_of(target), format!("subscription {name:?}")),
+        (BindingId::Required(name), None) => (name.to_string(), "required".to_owned()),
+        (BindingId::Required(name), Some(Binding { target, except_roles, .. })) => {
+            (name.to_string(), format!("required for {}, except the roles {except_roles:?}", name_of(target)))
+        }
+    };
+    let classes = binding.iter().flat_map(|binding| &binding.filters).map(|filter| filter.class.to_string());
+    let detail = Some(Vec::from_iter([scope].into_iter().chain(classes)).join(", "));
+    AuditRecord { target, tenant: owner_of(id), detail, ..AuditRecord::default() }
 }
 
 /// Returns the less specific bindings that `binding` takes the place of. Of a pattern that spans tenants, only a
@@ -254,7 +276,7 @@ async fn remove(
     _: NoBody,
 ) -> ApiResult<StatusCode> {
     let change = selector.removal(&access).await?;
-    let missing = ApiError::not_found(format!("no such binding for {}", change.target));
+    let missing = ApiError::not_found(format!("no such binding for {}", change.id));
     commit(&access, vec![change], None).await?.remove(0).map(|_| StatusCode::NO_CONTENT).ok_or(missing)
 }
 

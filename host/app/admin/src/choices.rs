@@ -4,9 +4,10 @@
 
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tracing::{error, info, warn};
-use weir_filter::{Binding, BindingError, Bindings, Change, Target};
+use weir_filter::{Binding, BindingError, BindingId, Bindings, Change, Target};
 use weir_listing::Listing;
 use weir_state::ChosenLister;
 use weir_store::{Records, StoreError};
@@ -17,6 +18,24 @@ use super::errors::{ApiError, ApiResult};
 const BINDINGS: &str = "bindings";
 const LISTING: &str = "listing";
 const LISTER: &str = "lister";
+
+/// A binding in the store. An older release cannot read a required one, and so does not start without enforcing it.
+#[derive(Serialize, Deserialize)]
+#[serde(untagged, rename_all_fields = "kebab-case")]
+enum Stored<B> {
+    Required { required_binding: B },
+    Ordinary(B),
+}
+
+impl<'a> From<&'a Binding> for Stored<&'a Binding> {
+    fn from(binding: &'a Binding) -> Self {
+        if binding.required.is_some() {
+            Self::Required { required_binding: binding }
+        } else {
+            Self::Ordinary(binding)
+        }
+    }
+}
 
 /// The owner of the stored bindings and the stored lister, in every mode.
 #[derive(Clone)]
@@ -35,7 +54,10 @@ impl Choices {
 
     /// Returns the stored bindings. Blocks.
     pub fn stored_bindings(&self) -> Result<Vec<Binding>, StoreError> {
-        Ok(self.records.scan(BINDINGS, "")?.into_iter().map(|(_, binding)| binding).collect())
+        let binding = |(_, stored)| match stored {
+            Stored::Required { required_binding: binding } | Stored::Ordinary(binding) => binding,
+        };
+        Ok(self.records.scan(BINDINGS, "")?.into_iter().map(binding).collect())
     }
 
     /// Returns the stored lister. Blocks.
@@ -45,7 +67,7 @@ impl Choices {
 
     /// Activates the stored bindings. Those of the configuration file must have been added first.
     pub fn restore(&self, stored: Vec<Binding>) {
-        let keys = Vec::from_iter(stored.iter().map(|it| key(&it.target, it.subscription.as_deref())));
+        let keys = Vec::from_iter(stored.iter().map(|it| key(&it.id())));
         for (key, restored) in keys.into_iter().zip(self.bindings.restore(stored)) {
             match restored {
                 Ok(()) => {}
@@ -68,8 +90,7 @@ impl Choices {
         record: impl FnOnce(&[Change], &[Option<Binding>]) + Send + 'static,
     ) -> ApiResult<Vec<Option<Binding>>> {
         self.change(move |Self { records, bindings, .. }| {
-            let stored =
-                changes.iter().map(|it| (key(&it.target, it.subscription.as_deref()), it.binding.as_ref()));
+            let stored = changes.iter().map(|it| (key(&it.id), it.binding.as_ref().map(Stored::from)));
             let (store, mut failure) = (|| records.change_all(BINDINGS, stored.clone()), None);
             let persist = || store().map_err(|error| BindingError::Store(failure.insert(error).to_string()));
             let changed = bindings.change(&changes, &topics, persist);
@@ -117,7 +138,11 @@ impl Choices {
 }
 
 /// Returns the key under which a binding and its history are stored.
-pub(super) fn key(target: &Target, subscription: Option<&str>) -> String {
+pub(super) fn key(id: &BindingId) -> String {
+    let (target, subscription) = match id {
+        BindingId::Ordinary(target, subscription) => (target, subscription),
+        BindingId::Required(name) => return serde_json::json!(["required", name]).to_string(),
+    };
     let (kind, text) = match target {
         Target::Topic(topic) => ("topic", topic.as_str()),
         Target::Pattern(pattern) => ("pattern", pattern.as_str()),
@@ -147,6 +172,8 @@ pub(crate) mod tests {
             filters: vec![FilterRef { class: ClassName::new("weir.Tag").unwrap(), config }],
             on_failure: OnFailure::Discard,
             all_consumers: false,
+            required: None,
+            except_roles: Vec::new(),
             origin: Origin::Rest,
         }
     }
@@ -159,10 +186,7 @@ pub(crate) mod tests {
         let change = |changes| choices.change_bindings(changes, Vec::new(), |_, _| ());
         change(vec![Change::set(binding("t")), Change::set(binding("u"))]).await.unwrap();
         for before in [Some(binding("u")), None] {
-            assert_eq!(
-                change(vec![Change::remove(binding("u").target, Some("s".to_owned()))]).await,
-                Ok(vec![before])
-            );
+            assert_eq!(change(vec![Change::remove(binding("u").id())]).await, Ok(vec![before]));
         }
         let stale = Change { expected: Some("none".to_owned()), ..Change::set(binding("t")) };
         assert_eq!(change(vec![Change::set(binding("v")), stale]).await.unwrap_err().status, 412);

@@ -9,7 +9,7 @@ use axum::http::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use weir_broker::PolicyScope;
-use weir_filter::{Binding, BindingError, Bindings, Change, FilterRef, OnFailure, Origin, Target};
+use weir_filter::{Binding, BindingError, BindingId, Bindings, Change, FilterRef, OnFailure, Origin, Target};
 use weir_types::{ClassName, NamespaceName, TopicName};
 
 use super::bindings;
@@ -124,11 +124,18 @@ async fn set(
         names.split(',').filter_map(|name| ClassName::new(name.trim()).ok()).collect();
     let filters = classes.iter().map(|class| FilterRef { class: class.clone(), config: None }).collect();
     let (subscription, on_failure, origin) = (None, OnFailure::default(), Origin::Rest);
-    bindings::check(
-        &admin.access,
-        &Binding { target: target.clone(), subscription, filters, on_failure, all_consumers: false, origin },
-    )
-    .await?;
+    let (required, except_roles, all_consumers) = (None, Default::default(), false);
+    let binding = Binding {
+        target: target.clone(),
+        subscription,
+        required,
+        except_roles,
+        filters,
+        on_failure,
+        all_consumers,
+        origin,
+    };
+    bindings::check(&admin.access, &binding).await?;
     let change = Change::set(replacement(&admin.bindings, target, &names)?);
     bindings::commit(&admin.access, vec![change], Some(&body)).await?;
     Ok(StatusCode::NO_CONTENT)
@@ -140,7 +147,12 @@ async fn remove(
     _: QueryParams<RoutingParams>,
     _: NoBody,
 ) -> ApiResult<StatusCode> {
-    bindings::commit(&admin.access, vec![Change::remove(target(&admin, &scope)?, None)], None).await?;
+    bindings::commit(
+        &admin.access,
+        vec![Change::remove(BindingId::Ordinary(target(&admin, &scope)?, None))],
+        None,
+    )
+    .await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -176,6 +188,8 @@ fn replacement(bindings: &Bindings, target: Target, names: &str) -> Result<Bindi
         filters,
         on_failure,
         all_consumers: false,
+        required: None,
+        except_roles: Vec::new(),
         origin: Origin::Rest,
     })
 }

@@ -8,7 +8,7 @@ use axum::Json;
 use axum::http::StatusCode;
 use tracing::error;
 use weir_broker::BrokerError;
-use weir_filter::{Binding, Bindings, Change, Target, revision};
+use weir_filter::{Binding, BindingId, Bindings, Change, Target, revision};
 use weir_inspect::Start;
 use weir_model::{BindingRevision, BindingRollback, Rewind, timestamp};
 use weir_types::{Domain, Position, TopicName};
@@ -32,7 +32,7 @@ pub(super) fn routes() -> Api {
 }
 
 fn journal(change: &Change) -> String {
-    let key = choices::key(&change.target, change.subscription.as_deref());
+    let key = choices::key(&change.id);
     format!("binding-history/{}", weir_registry::digest_of(key.as_bytes()))
 }
 
@@ -52,7 +52,7 @@ pub(super) fn recorder(access: &Access) -> impl FnOnce(&[Change], &[Option<Bindi
                 serde_json::json!(entry).to_string().into_bytes()
             };
             if let Err(error) = access.admin.audit.append(&journal(change), entry) {
-                error!(%error, target = %change.target, "a binding has changed, but its history could not be written");
+                error!(%error, target = %change.id, "a binding has changed, but its history could not be written");
             }
         }
     }
@@ -92,7 +92,7 @@ async fn roll_back(
     let (admin, to) = (&access.admin, selector.to);
     let mut change = selector.removal(&access).await?;
     admin.refresh().await?;
-    let current = admin.bindings.get(&change.target, change.subscription.as_deref());
+    let current = admin.bindings.find(&change.id);
     let undone = first_to_undo(admin, &change, to, current.as_ref()).await?;
     let restored =
         undone.before.map(|before| serde_json::from_value::<BindingRequest>(serde_json::json!(before)));
@@ -151,9 +151,13 @@ async fn add_rewinds(
     tables: &[Bindings],
     report: &mut BindingRollback,
 ) -> ApiResult<()> {
-    let topics = match &change.target {
+    // A required binding may have moved. What it has rejected is on the topics that it covered before the rollback.
+    let Some(Binding { target, .. }) = tables.iter().find_map(|table| table.find(&change.id)) else {
+        return Ok(());
+    };
+    let topics = match &target {
         Target::Topic(topic) => vec![topic.clone()],
-        Target::Pattern(_) => matching_topics(admin, &change.target).await?,
+        Target::Pattern(_) => matching_topics(admin, &target).await?,
         Target::Group(_) => {
             report.warnings.push(
                 "to deliver the group's messages again, use RocketMQ's mqadmin resetOffsetByTime".to_owned(),
@@ -173,10 +177,11 @@ async fn add_rewinds(
             names => names?,
         };
         let mut chains = |name: &String| {
-            tables
-                .iter()
-                .filter_map(|table| table.chain(&topic, name))
-                .any(|it| change.concerns(it.binding()))
+            matches!(change.id, BindingId::Required(_))
+                || tables
+                    .iter()
+                    .filter_map(|table| table.chain(&topic, name))
+                    .any(|it| change.concerns(it.binding()))
         };
         names.retain(&mut chains);
         if names.is_empty() {

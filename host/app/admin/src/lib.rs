@@ -52,6 +52,7 @@ mod query_validation;
 mod recent;
 mod relay;
 mod replay;
+mod required;
 mod responses;
 mod retention;
 mod rocketmq;

@@ -33,7 +33,7 @@ use super::binding_preview::DEFAULT_COUNT;
 use super::errors::{ApiError, ApiResult};
 use super::extensions::blocking;
 use super::extractors::QueryParams;
-use super::ownership::tenant_of;
+use super::ownership::owner_of;
 use super::route_builder::{Api, get, post};
 use super::signature::Content;
 use super::{Admin, Shared, bindings, recent};
@@ -111,7 +111,7 @@ impl Managed {
             );
         }
         let mut bindings = [admin.bindings.list(), admin.bindings.hidden()].concat();
-        bindings.retain(|it| it.origin == Origin::Rest && options.covers(tenant_of(&it.target).as_deref()));
+        bindings.retain(|it| it.origin == Origin::Rest && options.covers(owner_of(&it.id()).as_deref()));
         let choice =
             Some(admin.listing.choice()).filter(|choice| !choice.is_configured && options.covers(None));
         Self {
@@ -162,7 +162,7 @@ async fn diff(
     let (wanted, permit) = request::read(&access, &options, &headers, body).await?;
     let plan::Drafted { mut plan, table, affected, .. } = plan::draft(&access, options, wanted).await?;
     drop(permit);
-    plan.verdicts = verdicts::compare(&access.admin, table, affected, count).await;
+    plan.verdicts = verdicts::compare(&access, table, affected, count).await;
     Ok(Json(plan))
 }
 

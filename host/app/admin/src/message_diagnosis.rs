@@ -41,9 +41,15 @@ async fn diagnose(
     access: Access,
     QueryParams(params): QueryParams<DiagnosisParams>,
 ) -> ApiResult<Json<ExplainedDiagnosis>> {
+    let originals = access.require_originals(&params.topic).await;
+    let sees_originals = originals.is_ok();
+    if params.again {
+        originals?;
+    }
     let (diagnosis, mut explanations) = find(&admin, &access, &params, params.again).await?;
     // An explanation quotes the message and the expression, so it needs the rights for both.
     if !access.sees_configs
+        || !sees_originals
         || !access.has(&Permission::TenantAdmin(params.topic.namespace().tenant().to_owned())).await?
     {
         explanations.clear();

@@ -14,10 +14,12 @@ use weir_schema::Schema;
 use weir_schema::decode::{ByteOrder, FormatSpec, PayloadSettings};
 use weir_types::{Cell, Field, Messages, TopicName};
 
+use super::access::Access;
 use super::errors::{ApiError, ApiResult};
 use super::extractors::QueryParams;
 use super::quarantine::MessageId;
 use super::recent::{Item, MAX_BYTES, Scan, number, with_view};
+use super::required::Reader;
 use super::route_builder::{Api, get};
 use super::{Shared, properties};
 
@@ -46,10 +48,14 @@ struct SearchParams {
     /// Text that the payload contains.
     #[serde(default)]
     payload: String,
+    /// A role whose required bindings apply, in addition to the caller's.
+    #[serde(rename = "as")]
+    role: Option<String>,
 }
 
 async fn search(
     admin: Shared,
+    access: Access,
     QueryParams(params): QueryParams<SearchParams>,
 ) -> ApiResult<Json<DecodedMessages>> {
     let count = params.count.unwrap_or(DEFAULT_COUNT);
@@ -64,7 +70,10 @@ async fn search(
         Some(id) => vec![id.topic_in_cluster(&params.topic)?],
         None => admin.backend().partitions(&params.topic).await?,
     };
-    let scan = Scan { topics, subscription: None, count, entry: params.message.map(|id| id.position) };
+    let reader = Reader { as_role: params.role, ..Reader::new(&access) };
+    let required = reader.policy(&params.topic).await?.names().map(ToString::to_string).collect();
+    let scan =
+        Scan { topics, subscription: None, count, entry: params.message.map(|id| id.position), reader };
     let mut recent = scan.run(&admin, move |_, batch| search.select(batch)).await?;
     let (mut response, mut schemas, mut newest) =
         (DecodedMessages::default(), BTreeMap::new(), FormatSpec::default());
@@ -78,6 +87,7 @@ async fn search(
     response.payload_settings = newest.settings.as_deref().map(settings_model);
     (response.scanned, response.unreadable, response.stopped) =
         (recent.scanned, recent.unreadable, recent.stopped);
+    (response.required, response.withheld) = (required, recent.withheld);
     Ok(Json(response))
 }
 

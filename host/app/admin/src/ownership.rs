@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use axum::http::StatusCode;
 use regex_syntax::hir::{HirKind, Literal};
-use weir_filter::{Binding, MAX_PATTERN_BYTES, Target};
+use weir_filter::{Binding, BindingId, FilterRef, MAX_PATTERN_BYTES, Target};
 use weir_types::ClassName;
 
 use super::errors::{ApiError, ApiResult};
@@ -33,6 +33,33 @@ pub(super) fn tenant_of(target: &Target) -> Option<String> {
     let first = if let HirKind::Concat(parts) = parsed.kind() { parts.first()? } else { &parsed };
     let HirKind::Literal(Literal(prefix)) = first.kind() else { return None };
     Some(str::from_utf8(prefix).ok()?.split_once('/')?.0.to_owned())
+}
+
+/// Returns the tenant whose admins may change a binding. That of a required binding is in its name.
+pub(super) fn owner_of(id: &BindingId) -> Option<String> {
+    match id {
+        BindingId::Ordinary(target, _) => tenant_of(target),
+        BindingId::Required(name) => name.tenant().map(str::to_owned),
+    }
+}
+
+/// Checks that a binding covers only its owner's topics, and that nobody else can replace its classes.
+pub(super) fn check_ownership(binding: &Binding) -> ApiResult<()> {
+    let owner = owner_of(&binding.id());
+    let foreign = binding.filters.iter().find(|it| it.class.tenant().is_some());
+    let reason = match (&binding.required, &owner, foreign) {
+        (Some(name), Some(tenant), _) if tenant_of(&binding.target) != owner => {
+            format!(
+                "{name} can cover only the topics of its tenant, whose names and patterns start with {tenant}/"
+            )
+        }
+        (Some(name), None, Some(FilterRef { class, .. })) => format!(
+            "a tenant's admins can replace {class}, and could thus lift {name}; install the class without a tenant, or \
+             name the binding NAME@TENANT"
+        ),
+        _ => return binding.filters.iter().try_for_each(|filter| check_use(&filter.class, owner.as_deref())),
+    };
+    Err(ApiError::new(StatusCode::FORBIDDEN, reason))
 }
 
 /// Checks that a class may see the messages of `tenant`. This applies to superusers too, because the class's owner

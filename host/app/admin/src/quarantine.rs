@@ -129,8 +129,10 @@ async fn list(
 
 async fn show(
     admin: Shared,
+    access: Access,
     QueryParams(params): QueryParams<ShowParams>,
 ) -> ApiResult<Json<QuarantinedMessage>> {
+    access.require_originals(&params.topic).await?;
     admin.backend().quarantine().show(&admin, params).await.map(Json)
 }
 
@@ -141,6 +143,9 @@ async fn release(
     let ReleaseParams { topic, subscription, message, all, to, force } = params;
     if force && to.is_none() {
         return Err(ApiError::bad_request("force=true applies only with to=TOPIC"));
+    }
+    if to.is_some() {
+        access.require_originals(&topic).await?;
     }
     let params = SelectParams { topic, subscription, message, all };
     access.admin.backend().quarantine().release(&access, &params, to, force).await.map(Json)

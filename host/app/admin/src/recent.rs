@@ -10,13 +10,14 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use weir_broker::BrokerError;
-use weir_filter::{Viewable as _, Worker};
+use weir_filter::{Pinned, Viewable as _, Worker};
 use weir_inspect::{ReplayBatch, Start};
 use weir_types::position::next;
 use weir_types::{Cell, Domain, Field, Messages, Position, TopicName};
 
 use super::Shared;
 use super::errors::{ApiError, ApiResult};
+use super::required::Reader;
 
 /// Maximum number of messages that a scan keeps.
 const MAX_COUNT: usize = 10_000;
@@ -50,6 +51,8 @@ pub(super) struct Scan {
     pub(super) count: usize,
     /// The only entry to read, if not the most recent ones.
     pub(super) entry: Option<Position>,
+    /// Only what required bindings let this reader see is scanned.
+    pub(super) reader: Reader,
 }
 
 /// The order of messages: publish time, partition, start of the window, and number within the window.
@@ -64,6 +67,8 @@ pub(super) struct Recent<T> {
     floor: Option<Order>,
     pub(super) scanned: u64,
     pub(super) unreadable: u64,
+    /// The messages that required bindings have kept from the reader.
+    pub(super) withheld: u64,
     /// The limit that ended the scan early.
     pub(super) stopped: Option<String>,
 }
@@ -77,6 +82,7 @@ impl<T> Recent<T> {
             floor: None,
             scanned: 0,
             unreadable: 0,
+            withheld: 0,
             stopped: None,
         }
     }
@@ -149,16 +155,21 @@ impl Scan {
         if let Some(topic) = self.topics.iter().find(|topic| topic.domain() != Domain::Persistent) {
             return Err(ApiError::conflict(format!("{topic} is non-persistent and stores no messages")));
         }
+        let mut chains = Vec::new();
+        for topic in &self.topics {
+            chains.push(self.reader.chain(topic).await?);
+        }
         let (shared, runtime, stop) = (admin.clone(), Handle::current(), admin.stop.child_token());
         let _cancel = stop.clone().drop_guard();
-        let work =
-            move |worker: &mut Worker| self.read(&shared, &runtime, &stop, |batch| select(worker, batch));
+        let work = move |worker: &mut Worker| {
+            self.read((&shared, &chains), &runtime, &stop, |batch| select(worker, batch))
+        };
         Ok(admin.permits.scans.run(work).await?)
     }
 
     fn read<T>(
         &self,
-        admin: &Shared,
+        (admin, chains): (&Shared, &[Option<Pinned>]),
         runtime: &Handle,
         stop: &CancellationToken,
         mut select: impl FnMut(&ReplayBatch) -> Result<Vec<Item<T>>, BrokerError>,
@@ -176,7 +187,7 @@ impl Scan {
             let mut unread = unread.map_or_else(|| runtime.block_on(self.open(admin, topic)), Ok)?;
             let Some((first, last)) = unread.take_window() else { continue };
             let replay = admin.backend().replay(topic, self.subscription.as_deref(), Start::At(first));
-            let mut replay = runtime.block_on(replay)?.until(last);
+            let mut replay = runtime.block_on(replay)?.until(last).restricted(chains[index].clone());
             let (mut messages, mut items, mut bytes) = (0, 0, 0);
             while !is_over()
                 && let Some(batch) = replay.read()?
@@ -195,6 +206,7 @@ impl Scan {
             }
             recent.scanned += messages;
             recent.unreadable += replay.unreadable();
+            recent.withheld += replay.withheld();
             unread.resize(items, bytes, self.count as u64);
             pending.extend(self.entry.is_none().then_some(((oldest, index, first, 0), Some(unread))));
         }

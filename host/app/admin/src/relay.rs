@@ -4,6 +4,7 @@
 //! extensions, so weir answers them itself, after the cluster has allowed the caller a request that needs the same right.
 
 mod header_case;
+mod required;
 
 use std::sync::Arc;
 
@@ -63,6 +64,7 @@ pub(super) async fn handle(admin: &Shared, request: Request) -> ApiResult<Outcom
         )
     };
     let body = to_bytes(body, limit.bytes()).await.map_err(unreadable)?;
+    required::check(admin, peer, &parts, &body).await?;
     let (admin, gateway) = (admin.clone(), Arc::clone(gateway));
     // In its own task, so that a client cannot keep a change out of the audit log by disconnecting.
     let relayed = tokio::spawn(async move { relay_and_audit(admin, &gateway, parts, body).await });
@@ -84,7 +86,7 @@ async fn relay_and_audit(admin: Shared, gateway: &Gateway, parts: Parts, body: B
     if let Some((topic, subscription, filter)) =
         stored_filter(&parts, &body).filter(|_| response.status().is_success())
     {
-        let access = Access { admin, peer: peer.clone(), caller, sees_configs: true };
+        let access = Access { admin, peer: peer.clone(), caller, sees_configs: true, may_bind: true };
         subscriptions::audit_filter(&access, &topic, &subscription, filter.as_deref()).await;
     }
     Ok(response)

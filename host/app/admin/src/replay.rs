@@ -30,6 +30,7 @@ use super::extractors::QueryParams;
 use super::listener::Peer;
 use super::ndjson::{self, KEEP_ALIVE_BYTES, line};
 use super::ownership::check_use;
+use super::required::Reader;
 use super::upload::read_upload;
 use super::{Admin, MAX_REPLAYS, Shared};
 
@@ -131,9 +132,14 @@ pub(super) async fn replay(
         let reason = format!("too many replays are running (the limit is {MAX_REPLAYS})");
         ApiError::new(StatusCode::SERVICE_UNAVAILABLE, reason)
     })?;
+    let restriction = Reader::new(&access).through([&class]).chain(&name).await?;
     let candidate = candidate(&admin, &class, access.peer, &headers, body).await?;
     let config = binding_config(&admin, &name, params.subscription.as_deref(), &class)?;
-    let replay = admin.backend().replay(&name, params.subscription.as_deref(), params.from.0).await?;
+    let replay = admin
+        .backend()
+        .replay(&name, params.subscription.as_deref(), params.from.0)
+        .await?
+        .restricted(restriction);
     let share = admin.options.replay_share.0;
     // This may configure an extension, which can block for up to its deadline.
     let evaluator =
@@ -194,7 +200,7 @@ fn binding_config(
     class: &ClassName,
 ) -> ApiResult<Option<Value>> {
     let Some(subscription) = subscription else { return Ok(None) };
-    let chain = admin.bindings.chain(topic, subscription);
+    let chain = admin.bindings.chain_with(topic, subscription, &admin.bindings.policy(topic, None), None);
     let filters = chain.iter().flat_map(|chain| &chain.binding().filters);
     match filters.into_iter().find(|filter| filter.class == *class) {
         Some(filter) => Ok(filter.config.clone()),

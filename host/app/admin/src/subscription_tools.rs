@@ -34,7 +34,10 @@ pub(super) fn routes() -> Api {
     let methods = get(list, "List the subscriptions of a topic, with their backlogs and filters")
         .delete(delete, "Delete a subscription from all partitions");
     let rewind = post(rewind, "Move a subscription to earliest, latest, a time or a message id");
-    Api::new().route("/subscriptions", methods).route("/subscriptions/rewind", rewind)
+    Api::new().route("/subscriptions", methods).route("/subscriptions/rewind", rewind).route(
+        "/subscriptions/assign",
+        post(assign, "Make a subscription serve a role, and those that required bindings treat alike"),
+    )
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -58,6 +61,13 @@ struct RewindParams {
     position: String,
     #[serde(default)]
     force: bool,
+}
+
+#[derive(Deserialize, JsonSchema)]
+struct AssignParams {
+    topic: TopicName,
+    subscription: String,
+    role: String,
 }
 
 /// A subscription with its filter chain.
@@ -108,7 +118,8 @@ async fn list(
     let mut all = summaries(admin, &partitions).await?;
     for (name, row) in &mut all {
         let Some(activity) = admin.bindings.activity(&topic, name) else { continue };
-        let bound = activity.binding.iter().flat_map(|binding| &binding.filters);
+        let required = activity.filters.iter().take(activity.required.len());
+        let bound = required.chain(activity.binding.iter().flat_map(|binding| &binding.filters));
         row.summary.filters = bound.map(|filter| filter.class.to_string()).collect();
         row.chain = Some(ChainView::new(&access, activity));
     }
@@ -186,6 +197,31 @@ async fn delete(
     let changes =
         partitions.iter().map(|it| admin.backend().delete_subscription(it, &subscription, force)).collect();
     apply(&access, "subscription.delete", &topic, format!("subscription {subscription:?}"), changes).await
+}
+
+async fn assign(
+    access: Access,
+    QueryParams(params): QueryParams<AssignParams>,
+    _: NoBody,
+) -> ApiResult<StatusCode> {
+    let (admin, AssignParams { topic, subscription, role }) = (&access.admin, params);
+    let partitions = admin.backend().partitions(&topic.base()).await?;
+    // They would go on rejecting messages for the previous role.
+    if find(admin, &partitions, &subscription).await?.consumers > 0 {
+        return Err(BrokerError::InUse(format!(
+            "subscription {subscription} has connected consumers; stop them first"
+        ))
+        .into());
+    }
+    let changes = partitions.iter().map(|it| admin.backend().assign_role(it, &subscription, &role)).collect();
+    apply(
+        &access,
+        "subscription.assign",
+        &topic,
+        format!("subscription {subscription:?}, role {role:?}"),
+        changes,
+    )
+    .await
 }
 
 async fn rewind(

@@ -4,7 +4,7 @@ mod history;
 
 use std::time::Duration;
 
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use serde_json::json;
 use weir_client::admin::model::{
     Binding, BindingChange, BindingDetails, BindingPreview, Extension, Filter as FilterSpec, PreviewFailure,
@@ -26,7 +26,7 @@ const UNCHECKED: &str = "recent messages could not be checked, nor a gateway's q
 pub(super) enum Filter {
     /// Bind filters to topics and a subscription, replacing any existing binding with the same target.
     #[command(
-        after_help = "Examples:\n  weir filter bind --topic orders -s urgent --cel 'payload.priority > 7' --dry-run\n  weir filter bind --topic flights --subscription late demo.LateFlights --on-failure withhold\n  weir filter bind --topic orders -s large weir.Sql92 --config '{\"expression\": \"amount > 99\"}'"
+        after_help = "Examples:\n  weir filter bind --topic orders -s urgent --cel 'payload.priority > 7' --dry-run\n  weir filter bind --topic flights --subscription late demo.LateFlights --on-failure withhold\n  weir filter bind --topic orders -s large weir.Sql92 --config '{\"expression\": \"amount > 99\"}'\n  weir filter bind --required pii --topic orders --except-role billing weir.Redact --config redact.json"
     )]
     Bind(Bind),
     /// List all bindings.
@@ -57,16 +57,21 @@ pub(super) enum Filter {
 }
 
 #[derive(Debug, Args)]
+#[command(group = ArgGroup::new("binding").required(true).multiple(true).args(["topic", "pattern", "group", "required"]))]
 pub(super) struct BindingSelector {
     #[command(flatten)]
     target: Target,
     /// Subscription name. If omitted, the binding applies to all subscriptions of the topic.
     #[arg(long, short = 's')]
     subscription: Option<String>,
+    /// The name of a required binding, which applies to every subscription in addition to all other bindings, and may
+    /// have transforms. A tenant's admin names it NAME@TENANT.
+    #[arg(long, value_name = "NAME")]
+    required: Option<String>,
 }
 
 #[derive(Debug, Args)]
-#[group(required = true, multiple = false)]
+#[group(multiple = false)]
 struct Target {
     /// Topic name. The binding applies to all its partitions.
     #[arg(long, value_parser = arguments::full_topic)]
@@ -100,6 +105,9 @@ pub(super) struct Bind {
     /// With --group: apply the filters to every consumer, after its own tags, SQL92 expression or class.
     #[arg(long, conflicts_with_all = ["topic", "pattern"])]
     all_consumers: bool,
+    /// With --required: a role to which the binding does not apply. May be repeated.
+    #[arg(long, value_name = "ROLE", requires = "required")]
+    except_role: Vec<String>,
     /// Replace an existing binding even if the new classes are not registered yet.
     #[arg(long)]
     force: bool,
@@ -127,9 +135,12 @@ enum FailurePolicy {
 }
 
 impl BindingSelector {
-    fn binding(self) -> Binding {
-        let Self { target: Target { topic, pattern, group }, subscription } = self;
-        Binding { topic, pattern, group, subscription, ..Binding::default() }
+    fn binding(self) -> BindingDetails {
+        let Self { target: Target { topic, pattern, group }, subscription, required } = self;
+        let mut details =
+            BindingDetails::from(Binding { topic, pattern, group, subscription, ..Binding::default() });
+        details.required = required;
+        details
     }
 }
 
@@ -146,8 +157,11 @@ impl Filter {
             Self::Bind(bind) => bind.run(global).await,
             Self::Unbind(which) => {
                 let binding = which.binding();
-                admin.remove_binding(&binding).await?;
-                confirm(global.output, &format!("{}: binding removed", describe_scope(&binding)))
+                match &binding.required {
+                    Some(name) => admin.remove_required_binding(name).await?,
+                    None => admin.remove_binding(&binding.binding).await?,
+                }
+                confirm(global.output, &format!("{}: binding removed", describe_id(&binding)))
             }
         }
     }
@@ -172,13 +186,15 @@ impl Bind {
 
     async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
         let admin = global.admin()?;
-        let binding = Binding {
-            filters: self.chain()?,
-            on_failure: self.on_failure.to_possible_value().map(|value| value.get_name().to_owned()),
-            ..self.which.binding()
-        };
+        let filters = self.chain()?;
+        let mut details = self.which.binding();
+        details.binding.filters = filters;
+        details.binding.on_failure =
+            self.on_failure.to_possible_value().map(|value| value.get_name().to_owned());
+        (details.all_consumers, details.except_roles) = (self.all_consumers, self.except_role);
+        let binding = &details.binding;
         if self.dry_run {
-            let preview = admin.preview_binding(&binding, self.count).await?;
+            let preview = admin.preview_binding_details(&details, self.count).await?;
             return output::result(global.output, &preview, |preview| {
                 print_preview(preview, self.on_failure);
             });
@@ -188,8 +204,8 @@ impl Bind {
         let is_missing = |class: &str| registered.iter().all(|extension| extension.class != class);
         let missing: Vec<&str> = classes.iter().copied().filter(|class| is_missing(class)).collect();
         if let Some(first) = missing.first().filter(|_| !self.force)
-            && let Some(replaced) =
-                admin.bindings().await?.iter().find(|old| selectors(old) == selectors(&binding))
+            && let Some(BindingDetails { binding: replaced, .. }) =
+                admin.binding_details().await?.iter().find(|old| selectors(old) == selectors(&details))
             && !replaced.filters.iter().any(|filter| is_missing(filter.class()))
         {
             anyhow::bail!(
@@ -199,7 +215,7 @@ impl Bind {
             );
         }
         // Afterwards, the messages that it rejects may be gone.
-        let check = tokio::time::timeout(CHECK_TIMEOUT, admin.check_binding(&binding)).await;
+        let check = tokio::time::timeout(CHECK_TIMEOUT, admin.check_binding_details(&details)).await;
         let warnings = match check {
             Ok(Ok(warnings)) => warnings,
             // There is nothing to check, as for a RocketMQ group, or setting the binding reports the same error.
@@ -213,8 +229,6 @@ impl Bind {
             });
             anyhow::bail!("the binding was not set, because of --strict");
         }
-        let mut details = BindingDetails::from(binding.clone());
-        details.all_consumers = self.all_consumers;
         let change = match admin.change_binding(&details, None).await {
             // An older server does not report the change.
             Err(error) if error.status() == Some(http::StatusCode::METHOD_NOT_ALLOWED) => {
@@ -225,7 +239,7 @@ impl Bind {
         let scope = match &binding.group {
             Some(group) if self.all_consumers => format!("all consumers of {group}"),
             Some(group) => format!("class filter consumers of {group}"),
-            None => describe_scope(&binding),
+            None => describe_audience(&details),
         };
         for filter in missing {
             output::note(
@@ -301,9 +315,14 @@ fn print_preview(BindingPreview { counts, filters, warnings }: &BindingPreview, 
 }
 
 /// Returns the options that identify a binding. A binding replaces one with the same values.
-fn selectors(binding: &Binding) -> [(&'static str, &Option<String>); 4] {
-    let Binding { topic, pattern, group, subscription, .. } = binding;
-    [("topic", topic), ("pattern", pattern), ("group", group), ("subscription", subscription)]
+fn selectors(details: &BindingDetails) -> Vec<(&'static str, &Option<String>)> {
+    let Binding { topic, pattern, group, subscription, .. } = &details.binding;
+    match details.required {
+        Some(_) => vec![("required", &details.required)],
+        None => {
+            vec![("topic", topic), ("pattern", pattern), ("group", group), ("subscription", subscription)]
+        }
+    }
 }
 
 /// Returns the warning for a bound filter that is not registered.
@@ -330,9 +349,34 @@ pub(super) fn describe_scope(binding: &Binding) -> String {
     }
 }
 
+/// Like [`describe_scope`], with the name and the exemptions of a required binding.
+pub(super) fn describe_audience(details: &BindingDetails) -> String {
+    let scope = describe_scope(&details.binding);
+    details
+        .required
+        .as_ref()
+        .map_or(scope.clone(), |name| format!("{scope} (required binding {name}{})", exceptions(details)))
+}
+
+/// Names a binding that is known only by its [`selectors`].
+fn describe_id(details: &BindingDetails) -> String {
+    details
+        .required
+        .as_ref()
+        .map_or_else(|| describe_scope(&details.binding), |name| format!("required binding {name}"))
+}
+
+fn exceptions(details: &BindingDetails) -> String {
+    if details.except_roles.is_empty() {
+        String::new()
+    } else {
+        format!(", except {}", details.except_roles.join(", "))
+    }
+}
+
 /// Returns the command or instruction that removes a binding.
-pub(super) fn unbind_hint(binding: &Binding) -> String {
-    if binding.origin.as_deref() == Some("file") {
+pub(super) fn unbind_hint(binding: &BindingDetails) -> String {
+    if binding.binding.origin.as_deref() == Some("file") {
         return "remove it from [[bindings]] in the configuration file".to_owned();
     }
     let mut command = String::from("weir filter unbind");
@@ -387,22 +431,33 @@ fn with_config(filter: &FilterSpec) -> String {
 }
 
 /// Describes everything about a binding but its scope.
-pub(super) fn describe_filters(BindingDetails { binding, all_consumers, .. }: &BindingDetails) -> String {
+pub(super) fn describe_filters(
+    details @ BindingDetails { binding, all_consumers, .. }: &BindingDetails,
+) -> String {
     let filters = Vec::from_iter(binding.filters.iter().map(with_config)).join(", then ");
     let consumers = if *all_consumers { ", all consumers" } else { "" };
+    // A required binding keeps its name when it moves to other topics.
+    let required = details
+        .required
+        .as_ref()
+        .map(|_| format!(", required for {}{}", target(binding), exceptions(details)));
+    let consumers = required.as_deref().unwrap_or(consumers);
     format!("{filters} (on failure: {}{consumers})", binding.on_failure.as_deref().unwrap_or("withhold"))
 }
 
 fn print(bindings: &[BindingDetails]) {
     let mut table =
         Table::new(&["topic, pattern or group", "subscription", "filters", "on failure", "set by"]);
-    for BindingDetails { binding, all_consumers, .. } in bindings {
+    for details @ BindingDetails { binding, all_consumers, required, .. } in bindings {
         let filters: Vec<String> = binding.filters.iter().map(with_config).collect();
         table.row([
             target(binding),
             binding
                 .subscription
                 .clone()
+                .or_else(|| {
+                    required.as_ref().map(|name| format!("(required: {name}{})", exceptions(details)))
+                })
                 .unwrap_or_else(|| if *all_consumers { "(all consumers)" } else { "(all)" }.into()),
             filters.join(", "),
             binding.on_failure.clone().unwrap_or_default(),
@@ -437,7 +492,7 @@ mod tests {
                 subscription: Some(subscription.to_owned()),
                 ..Binding::default()
             };
-            let command = unbind_hint(&binding);
+            let command = unbind_hint(&binding.into());
             assert!(!command.contains(needs_escape), "{command:?}");
             let topic = "<--topic><persistent://public/default/flights>";
             let subscription = match subscription {

@@ -18,6 +18,9 @@ pub(super) struct Peek {
     /// Maximum number of messages to print.
     #[arg(long, short = 'n', default_value_t = 10, value_parser = arguments::number)]
     count: u64,
+    /// Show the messages as the required bindings leave them for this role.
+    #[arg(long = "as", value_name = "ROLE")]
+    role: Option<String>,
 }
 
 #[derive(Debug, Default, Args)]
@@ -38,6 +41,7 @@ impl Peek {
     pub(super) async fn run(self, conditions: Conditions, global: &GlobalOptions) -> anyhow::Result<()> {
         key_value::map(&conditions.properties)?;
         let mut query = MessageQuery::new(&self.topic).count(self.count);
+        query.role = self.role.as_deref();
         query.key = conditions.key.as_deref();
         query.properties = &conditions.properties;
         query.payload = conditions.payload.as_deref();
@@ -59,6 +63,7 @@ fn print(found: &DecodedMessages) {
         ]);
     }
     match (found.messages.len(), found.scanned) {
+        (0, 0) if found.withheld > 0 => {}
         (0, 0) => output::note("no stored messages were found; a broker deletes what no subscription needs"),
         (0, scanned) => output::note(&format!("no match in {}", pluralize(scanned, "message", "messages"))),
         _ => table.print(),
@@ -69,6 +74,10 @@ fn print(found: &DecodedMessages) {
             let Some(reason) = &message.undecodable else { continue };
             output::note(&format!("{} is shown as it is stored: {reason}", message.stored.id));
         }
+    }
+    if !found.required.is_empty() {
+        let (names, withheld) = (found.required.join(", "), pluralize(found.withheld, "message", "messages"));
+        output::note(&format!("required bindings applied: {names}; they rejected or failed on {withheld}"));
     }
     if found.unreadable > 0 {
         output::note(&format!(

@@ -33,6 +33,8 @@ enum KindArg {
     Filter,
     /// Decides which topics a client sees.
     Lister,
+    /// Changes the payload and the properties of messages (Rust and Python).
+    Transform,
 }
 
 fn language_parser() -> impl TypedValueParser<Value = &'static Language> {
@@ -45,6 +47,7 @@ impl New {
         let kind = match self.kind {
             KindArg::Filter => Kind::Filter,
             KindArg::Lister => Kind::Lister,
+            KindArg::Transform => Kind::Transform,
         };
         let name = self.name.map_or_else(|| directory_name(&self.dir), Ok)?;
         let manifest = Manifest::new(&name, self.lang, kind)

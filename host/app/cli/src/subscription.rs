@@ -29,6 +29,15 @@ pub(super) enum Subscription {
         #[arg(long)]
         force: bool,
     },
+    /// Make a subscription serve a role. Consumers that a required binding treats differently are refused.
+    #[command(after_help = "Example:\n  weir subscription assign orders -s invoices --role billing")]
+    Assign {
+        #[command(flatten)]
+        which: Selector,
+        /// The role. Without this command, it is that of the first consumer.
+        #[arg(long)]
+        role: String,
+    },
     /// Delete a subscription and its backlog. Its binding stays.
     #[command(after_help = "Example:\n  weir subscription delete orders -s urgent")]
     Delete {
@@ -61,6 +70,13 @@ impl Subscription {
                 admin.rewind_subscription(&topic, &subscription, &to, force).await?;
                 let to = to.parse().map_or(to, output::format_time);
                 confirm(global.output, &format!("subscription {subscription} of {topic}: moved to {to}"))
+            }
+            Self::Assign { which: Selector { topic, subscription }, role } => {
+                admin.assign_subscription(&topic, &subscription, &role).await?;
+                confirm(
+                    global.output,
+                    &format!("subscription {subscription} of {topic}: serves the role {role}"),
+                )
             }
             Self::Delete { which: Selector { topic, subscription }, force } => {
                 admin.delete_subscription(&topic, &subscription, force).await?;

@@ -1,7 +1,7 @@
 //! `weir try`: runs an extension on sample input, in this process, with the server's registry and runtime.
 //!
 //! For a filter, `sample` reads the messages, `formats` says how to decode them, `evaluate` calls it and `filter`
-//! prints the results. `lister` does all that for a lister. `report` has the output that both kinds share.
+//! prints the results. `transform` adds what a transform makes of them. `lister` does all that for a lister. `report` has the output that both kinds share.
 
 mod evaluate;
 mod filter;
@@ -9,6 +9,7 @@ mod formats;
 mod lister;
 mod report;
 mod sample;
+mod transform;
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};
@@ -22,6 +23,7 @@ use indicatif::ProgressBar;
 use serde_json::{Value, json};
 use stdio_override::StdoutOverride;
 use tempfile::TempDir;
+use weir_filter::HashKey;
 use weir_registry::{ConfiguredExtension, ExtensionInfo, Options, Registry};
 use weir_runtime::{Grant, Limits, LogCapture};
 use weir_server::config::{MAX_ARTIFACT_SIZE, builtins};
@@ -40,7 +42,7 @@ const LARGE_COMPONENT_BYTES: u64 = 1 << 20;
 #[command(
     group = ArgGroup::new("source").required(true).args(["input", "topic"]),
     after_help = "Examples:\n  echo '{\"properties\": {\"delay\": \"90\"}, \"expect\": \"accept\"}' | weir try \
-         plugins/late-flights.wasm --input -\n  weir try --cel 'payload.priority > 7' --topic orders\n\nFor a filter, each input line is a message: {\"payload\": …, \"properties\": {…}, \"expect\": \
+         plugins/late-flights.wasm --input -\n  weir try --cel 'payload.priority > 7' --topic orders\n\nFor a filter or transform, each input line is a message: {\"payload\": …, \"properties\": {…}, \"expect\": \
          \"accept\"}.\nFor a lister, it is a topic, {\"topic\": \"a\", \"properties\": {…}}, or a request,\n{\"list\": \
          {\"properties\": {…}}, \"expect\": [\"a\"]}. The command fails if an expectation is not met."
 )]
@@ -78,6 +80,9 @@ pub(super) struct Try {
     /// Wait for optimized code for a component of 1 MiB or more, to measure the cost that it has in a server.
     #[arg(long)]
     optimize: bool,
+    /// File with the secret of the action hash of weir.Redact.
+    #[arg(long, value_name = "FILE")]
+    hash_key_file: Option<PathBuf>,
     #[command(flatten)]
     payloads: PayloadOptions,
 }
@@ -112,7 +117,7 @@ impl Try {
             let samples =
                 sample::fetch(&global.admin()?, topic, self.last, &self.subscription, settings).await?;
             let extension = self.load(config)?;
-            if !extension.implements(Kind::Filter) {
+            if extension.message_kind().is_none() {
                 bail!(
                     "{} is a lister, which reads no messages; give it topics with --input",
                     extension.class
@@ -123,7 +128,7 @@ impl Try {
         let lines = read_lines(input)?;
         let extension = self.load(config)?;
         if extension.implements(Kind::Lister)
-            && (!extension.implements(Kind::Filter) || lister::has_request(&lines))
+            && (extension.message_kind().is_none() || lister::has_request(&lines))
         {
             return lister::run(&extension, &lines, global.output).await;
         }
@@ -146,7 +151,11 @@ impl Try {
             tiered_compilation: is_large && !self.optimize,
             ..Options::new(directory.path().to_owned(), limits)
         };
-        let registry = Registry::open(options, builtins())
+        let key = self
+            .hash_key_file
+            .as_deref()
+            .map(|file| read_hash_key(file).with_context(|| file.display().to_string()));
+        let registry = Registry::open(options, builtins(key.transpose()?))
             .with_context(|| format!("cannot use {}", directory.path().display()))?;
         let log = LogCapture::start();
         let class = activate(&registry, artifact, &config);
@@ -162,6 +171,11 @@ impl LocalExtension {
 
     fn implements(&self, kind: Kind) -> bool {
         self.info().summary.kinds.iter().any(|name| name == kind.as_str())
+    }
+
+    /// Returns the kind under which the extension reads messages, if it does.
+    fn message_kind(&self) -> Option<Kind> {
+        [Kind::Filter, Kind::Transform].into_iter().find(|kind| self.implements(*kind))
     }
 
     fn configured(&self, kind: Kind) -> anyhow::Result<Arc<ConfiguredExtension>> {
@@ -192,6 +206,10 @@ fn activate(registry: &Registry, artifact: &Path, config: &Value) -> anyhow::Res
     let class = registry.activate_unstored(artifact, config);
     progress.finish_and_clear();
     class.context(name)
+}
+
+fn read_hash_key(file: &Path) -> anyhow::Result<HashKey> {
+    HashKey::new(&std::fs::read(file)?).map_err(anyhow::Error::msg)
 }
 
 /// Sends standard output to standard error until the result is dropped. What a native library prints would

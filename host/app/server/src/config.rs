@@ -27,7 +27,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use serde_json::{Value, json};
 use weir_auth::admin_token::TokenSource;
 use weir_broker::{BrokerOptions, Retention};
-use weir_filter::{Binding, DEFAULT_SHADOW_CPU_PPM, FilterRef, OnFailure, Origin, Target};
+use weir_filter::{Binding, DEFAULT_SHADOW_CPU_PPM, FilterRef, OnFailure, Origin, RequiredName, Target};
 use weir_net::Limits;
 use weir_registry::WatchOptions;
 use weir_rocketmq::config::RocketmqConfig;
@@ -44,7 +44,7 @@ pub use load::{ConfigError, ConfigIssue, KeyOrigins, LoadedConfig, Sources, is_a
 pub use object_store::ObjectStoreKeys;
 pub use payloads::read_descriptor_set;
 pub use registry::builtins;
-pub(crate) use registry::{EXTENSIONS_DIR, extensions_dir, registry_options};
+pub(crate) use registry::{EXTENSIONS_DIR, extensions_dir, hash_key, registry_options};
 pub use renamed::{to_json, to_toml};
 pub(crate) use security::RocketmqTls;
 pub use validate::{MAX_ARTIFACT_SIZE, log_filter};
@@ -302,6 +302,8 @@ pub struct Plugins {
     pub(crate) native_sha256: Vec<String>,
     /// Public keys of cosign. If there are any, only artifacts that one of them has signed are loaded.
     pub(crate) trusted_keys: Vec<PathBuf>,
+    /// File with the secret of the action `hash` of `weir.Redact`. Empty refuses that action.
+    pub(crate) hash_key_file: PathBuf,
     /// Maximum classes of one tenant.
     pub(crate) max_tenant_extensions: usize,
     /// Maximum memory of all instances of one tenant's components.
@@ -396,6 +398,12 @@ pub(crate) struct BindingEntry {
     /// Whether the binding of a RocketMQ group also applies after a consumer's own expression or class.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) all_consumers: bool,
+    /// The name of a required binding, which applies to every subscription in addition to all other bindings.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) required: Option<RequiredName>,
+    /// The roles to which a required binding does not apply.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) except_roles: Vec<String>,
 }
 
 /// Writes a filter without a configuration as its bare class name, such as `"demo.LateFlights"`.
@@ -516,6 +524,7 @@ impl Default for Plugins {
             poll: WatchOptions::default().poll,
             native_sha256: Vec::new(),
             trusted_keys: Vec::new(),
+            hash_key_file: PathBuf::new(),
             max_tenant_extensions: 20,
             max_tenant_memory: ByteSize(512 << 20),
             max_total_memory: ByteSize(8 << 30),
@@ -594,6 +603,8 @@ impl BindingEntry {
             filters: self.filters.clone(),
             on_failure: self.on_failure,
             all_consumers: self.all_consumers,
+            required: self.required.clone(),
+            except_roles: self.except_roles.clone(),
             origin: Origin::File,
         })
     }

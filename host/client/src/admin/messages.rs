@@ -21,6 +21,8 @@ pub struct MessageQuery<'a> {
     pub properties: &'a [(String, String)],
     /// Text that its payload must contain.
     pub payload: Option<&'a str>,
+    /// A role whose required bindings apply, in addition to the caller's. The conditions see their result.
+    pub role: Option<&'a str>,
 }
 
 impl<'a> MessageQuery<'a> {
@@ -56,6 +58,7 @@ impl Admin {
     async fn search<T: DeserializeOwned>(&self, query: &MessageQuery<'_>) -> Result<T, AdminError> {
         let (count, properties) = (query.count.to_string(), join(query.properties));
         let mut pairs = vec![("topic", query.topic), ("count", &count), ("properties", &properties)];
+        pairs.extend(query.role.map(|role| ("as", role)));
         pairs.extend(query.key.map(|key| ("key", key)));
         pairs.extend(query.payload.map(|text| ("payload", text)));
         self.fetch_json(self.call(Method::GET, &["weir", "v1", "messages"], &pairs)).await

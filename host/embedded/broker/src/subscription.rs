@@ -19,6 +19,7 @@ mod pause_status;
 pub(crate) mod properties;
 pub(crate) mod quarantine_admin;
 pub(crate) mod quarantine_state;
+pub(crate) mod required;
 mod snapshot;
 mod stats;
 pub(crate) mod task;
@@ -49,6 +50,7 @@ use self::dispatch_state::{DispatchLimits, DispatchState, Recovered};
 use self::evaluate::Evaluator;
 use self::pause_status::ChainCache;
 use self::properties::{Properties, write_properties};
+use self::required::{Audience, delete_role};
 pub use self::types::{Ack, AckKind, ConsumerOptions, Delivery, KeyRanges, SubscriptionType};
 use crate::delivery_budget::cost;
 use crate::error::BrokerError;
@@ -148,6 +150,7 @@ impl Subscription {
             stop: topic.context.stop.child_token(),
             deleted: Mutex::new(false),
         });
+        subscription.close_outdated(&mut subscription.state.lock());
         if is_changed {
             subscription.dirty.notify_one();
         }
@@ -162,11 +165,12 @@ impl Subscription {
     pub(crate) fn add_consumer(
         self: &Arc<Self>,
         options: ConsumerOptions,
-        filter: Option<Arc<ConsumerFilter>>,
+        (filter, audience): (Option<Arc<ConsumerFilter>>, Audience),
     ) -> Result<(u64, Deliveries), BrokerError> {
         /// Each consumer costs a few hundred bytes plus its queue.
         const MAX_CONSUMERS: usize = 10_000;
         let mut state = self.state.lock();
+        self.close_outdated(&mut state);
         if self.durable != options.durable {
             let (existing, requested) =
                 if self.durable { ("durable", "non-durable") } else { ("non-durable", "durable") };
@@ -198,6 +202,7 @@ impl Subscription {
         }
         state.consumers.check_ranges(options.key_ranges.as_ref()).map_err(BrokerError::ConsumerAssign)?;
         let source = self.filter_source().join(filter, state.consumers.is_empty())?;
+        self.join_audience(&mut state, audience)?;
         self.set_filter_source(&mut state, source);
         let wake = Arc::new(Notify::new());
         let consumer_state = ConsumerState::new(options, Arc::clone(&wake));
@@ -360,13 +365,14 @@ impl Subscription {
         state.remove_all_consumers();
     }
 
-    /// Deletes the cursor and the properties. Blocks on disk I/O.
+    /// Deletes the cursor, the properties and the role. Blocks on disk I/O.
     pub(crate) fn delete_cursor(&self) -> Result<(), BrokerError> {
         let mut deleted = self.deleted.lock();
         if self.durable && !*deleted {
             let records = &self.topic.context.records;
             records.delete_cursor(self.topic.id, &self.name)?;
             write_properties(records, self.topic.id, &self.name, &Properties::default())?;
+            delete_role(records, self.topic.id, &self.name)?;
         }
         *deleted = true;
         Ok(())

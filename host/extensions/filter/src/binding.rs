@@ -8,8 +8,10 @@ use serde::de::value::MapAccessDeserializer;
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
-use weir_registry::{Unavailable, check_config_limits};
-use weir_types::{ClassName, TopicName};
+use weir_registry::{Registry, Unavailable, check_config_limits};
+use weir_types::{ClassName, Kind, TopicName};
+
+use crate::required::RequiredName;
 
 /// Maximum number of filters in one binding.
 pub const MAX_FILTERS: usize = 32;
@@ -30,6 +32,9 @@ const MAX_SCOPE_BYTES: usize = 31 * 1024;
 
 /// Maximum number of bindings. Every change copies the table, which takes about a millisecond at this size.
 pub const MAX_BINDINGS: usize = 10_000;
+
+/// Maximum number of roles that a required binding exempts.
+const MAX_EXCEPT_ROLES: usize = 1000;
 
 /// The topics that a binding covers.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
@@ -103,8 +108,32 @@ pub struct Binding {
     /// Whether the binding of a RocketMQ group also applies after a consumer's own expression or class.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub all_consumers: bool,
+    /// The name of a required binding, which applies in addition to all others.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub required: Option<RequiredName>,
+    /// The roles to which a required binding does not apply.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub except_roles: Vec<String>,
     /// Where the binding was defined.
     pub origin: Origin,
+}
+
+/// What identifies a binding. A new one replaces the one with the same id.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub enum BindingId {
+    /// The target and the subscription of an ordinary binding.
+    Ordinary(Target, Option<String>),
+    /// The name of a required binding.
+    Required(RequiredName),
+}
+
+impl fmt::Display for BindingId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Ordinary(target, _) => target.fmt(f),
+            Self::Required(name) => write!(f, "the required binding {name}"),
+        }
+    }
 }
 
 /// Reason for rejecting a binding. The table is left unchanged. An unknown filter name and an invalid group
@@ -142,10 +171,10 @@ pub enum BindingError {
              one of the patterns"
     )]
     Conflict { pattern: String, other: String, topic: String },
-    #[error("{target} is bound under `bindings` in the configuration file and can be changed only there")]
-    DefinedInFile { target: Target },
-    #[error("someone else has changed the binding of {target} in the meantime")]
-    Changed { target: Target },
+    #[error("{id} is bound under `bindings` in the configuration file and can be changed only there")]
+    DefinedInFile { id: BindingId },
+    #[error("someone else has changed the binding of {id} in the meantime")]
+    Changed { id: BindingId },
     #[error("cannot add a binding: the limit of {MAX_BINDINGS} bindings has been reached")]
     TooManyBindings,
     /// The change could not be written to the shared state, for this reason.
@@ -157,6 +186,65 @@ pub enum BindingError {
 }
 
 impl Binding {
+    /// Creates an ordinary binding of the REST API, for all subscriptions and with the default failure policy.
+    pub fn new(target: Target, filters: Vec<FilterRef>) -> Self {
+        Self {
+            target,
+            subscription: None,
+            filters,
+            on_failure: OnFailure::default(),
+            all_consumers: false,
+            required: None,
+            except_roles: Vec::new(),
+            origin: Origin::Rest,
+        }
+    }
+
+    /// Returns what identifies it.
+    pub fn id(&self) -> BindingId {
+        let ordinary = || BindingId::Ordinary(self.target.clone(), self.subscription.clone());
+        self.required.clone().map_or_else(ordinary, BindingId::Required)
+    }
+
+    /// Returns whether a required binding does not apply to a role.
+    pub fn exempts(&self, role: Option<&str>) -> bool {
+        self.except_roles.iter().any(|exempt| Some(exempt.as_str()) == role)
+    }
+
+    /// Returns the kind that one of its classes must have. Only a required binding can have transforms.
+    pub fn kind_of(&self, class: &ClassName, extensions: &Registry) -> Kind {
+        if self.required.is_some() { extensions.kind_of_step(class) } else { Kind::Filter }
+    }
+
+    /// Checks the options of required bindings. A stored one is not exempt, because they guarantee its effect.
+    pub(crate) fn check_required(&self) -> Result<(), BindingError> {
+        let reason = match (&self.required, &self.target) {
+            (None, _) if self.except_roles.is_empty() => return Ok(()),
+            (None, _) => "only a required binding can exempt roles",
+            (_, Target::Group(_)) => {
+                "a required binding is for Pulsar topics; it cannot cover a RocketMQ group"
+            }
+            _ if self.subscription.is_some() => {
+                "a required binding covers every subscription, so it cannot name one"
+            }
+            _ if self.on_failure == OnFailure::Deliver => {
+                "a required binding never delivers a message that it fails on; use withhold, pause or discard"
+            }
+            _ if self.except_roles.len() > MAX_EXCEPT_ROLES => {
+                "a required binding can exempt up to 1000 roles"
+            }
+            _ if self
+                .except_roles
+                .iter()
+                .any(|role| role.is_empty() || role.len() > MAX_SUBSCRIPTION_BYTES) =>
+            {
+                "an exempt role must have 1 to 4096 bytes"
+            }
+            _ => return Ok(()),
+        };
+        Err(BindingError::BadScope(reason.to_owned()))
+    }
+
     /// Describes the subscriptions that it covers.
     pub fn scope(&self) -> String {
         let topics = match &self.target {
@@ -164,6 +252,9 @@ impl Binding {
             Target::Pattern(_) => self.target.to_string(),
             Target::Group(_) => return self.target.to_string(),
         };
+        if let Some(name) = &self.required {
+            return format!("{topics} (required binding {name})");
+        }
         self.subscription.as_ref().map_or(format!("every subscription of {topics}"), |name| {
             format!("subscription {name} of {topics}")
         })

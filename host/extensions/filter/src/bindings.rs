@@ -3,6 +3,7 @@
 pub(crate) mod activity;
 pub(crate) mod change;
 mod overrides;
+mod policies;
 pub(crate) mod shared;
 
 use std::collections::BTreeMap;
@@ -14,12 +15,13 @@ use weir_registry::{ClassUsage, ConfigCheck, Draft, Registry, Unavailable};
 use weir_types::{ClassName, Kind, Scope, TopicName};
 
 use crate::binding::{
-    Binding, BindingError, MAX_BINDINGS, MAX_FILTERS, MAX_SUBSCRIPTION_BYTES, OnFailure, Origin, Target,
+    Binding, BindingError, BindingId, MAX_BINDINGS, MAX_FILTERS, MAX_SUBSCRIPTION_BYTES, Origin, Target,
 };
 use crate::chain::{Chain, LinkedBinding, LiveChains, PauseReason};
 use crate::consumer_filter::ConsumerFilter;
 use crate::pattern::TopicPattern;
 use crate::payload_rules::PayloadRules;
+use crate::required::Policy;
 use crate::retry_topic::{is_named_by, is_retry_topic};
 use crate::shadow::Shadows;
 use change::Change;
@@ -44,15 +46,12 @@ pub struct Bindings {
     payload_rules: Arc<PayloadRules>,
 }
 
-/// A target and a subscription.
-type Key = (Target, Option<String>);
-
 #[derive(Clone, Default)]
 struct Table {
     generation: u64,
-    all: BTreeMap<Key, Arc<Entry>>,
+    all: BTreeMap<BindingId, Arc<Entry>>,
     /// The bindings of the REST API that are inactive because the configuration file has the same key.
-    overridden: BTreeMap<Key, Arc<Entry>>,
+    overridden: BTreeMap<BindingId, Arc<Entry>>,
 }
 
 /// A binding in the table. Dropped when the binding is removed or replaced.
@@ -153,12 +152,18 @@ impl Bindings {
         entry.binding.check_new()?;
         for filter in &entry.binding.filters {
             let (class, config) = (&filter.class, filter.config.as_ref());
-            match self.extensions().configured(class, Kind::Filter, config) {
+            let kind = entry.binding.kind_of(class, self.extensions());
+            if kind != self.extensions().kind_of_step(class) {
+                return Err(BindingError::BadScope(format!(
+                    "{class} is a transform, which only a required binding of Pulsar topics can have (--required NAME)"
+                )));
+            }
+            match self.extensions().configured(class, kind, config) {
                 Ok(_) | Err(Unavailable::Missing { .. }) => {}
                 Err(Unavailable::Rejected { .. })
                     if entry.binding.origin == Origin::File
                         && !matches!(
-                            self.extensions().check_config(class, Some(Kind::Filter), config),
+                            self.extensions().check_config(class, Some(kind), config),
                             ConfigCheck::Invalid(_)
                         ) => {}
                 Err(other) => return Err(other.into()),
@@ -200,14 +205,18 @@ impl Bindings {
     /// # Errors
     /// If the binding is defined in the configuration file.
     pub fn remove(&self, target: &Target, subscription: Option<&str>) -> Result<bool, BindingError> {
-        let changed =
-            self.change(&[Change::remove(target.clone(), subscription.map(str::to_owned))], &[], || Ok(()));
+        let changed = self.change(&[Change::remove(key(target, subscription))], &[], || Ok(()));
         changed.map(|before| before[0].is_some()).map_err(|(_, error)| error)
     }
 
-    /// Returns the binding with exactly this target and subscription.
+    /// Returns the ordinary binding with exactly this target and subscription.
     pub fn get(&self, target: &Target, subscription: Option<&str>) -> Option<Binding> {
-        self.table.load().all.get(&key(target, subscription)).map(|entry| Binding::clone(&entry.binding))
+        self.find(&key(target, subscription))
+    }
+
+    /// Returns the binding with this id.
+    pub fn find(&self, id: &BindingId) -> Option<Binding> {
+        self.table.load().all.get(id).map(|entry| Binding::clone(&entry.binding))
     }
 
     /// Returns a class for which a binding would have to wait. The consumers of a RocketMQ group may still upload theirs.
@@ -223,7 +232,7 @@ impl Bindings {
         self.table.load().overridden.values().map(|entry| Binding::clone(&entry.binding)).collect()
     }
 
-    /// Returns all bindings, sorted by target and subscription.
+    /// Returns all bindings, sorted by target and subscription, and then the required ones in their order.
     pub fn list(&self) -> Vec<Binding> {
         self.table.load().all.values().map(|entry| Binding::clone(&entry.binding)).collect()
     }
@@ -251,7 +260,7 @@ impl Bindings {
         &self.payload_rules
     }
 
-    /// Returns a new chain for a topic (or partition) and subscription, or `None` if no binding covers them.
+    /// Returns a new chain of the ordinary binding for a topic (or partition) and subscription, if there is one.
     /// The chain holds its own circuit breaker state, so the caller should keep it until
     /// [`generation`](Self::generation) changes.
     ///
@@ -259,10 +268,11 @@ impl Bindings {
     /// subscription takes precedence over one that does not. If two patterns tie, the chain is paused. System
     /// topics have no chain.
     pub fn chain(&self, topic: &TopicName, subscription: &str) -> Option<Arc<Chain>> {
-        self.chain_with(topic, subscription, None)
+        self.chain_with(topic, subscription, &Policy::default(), None)
     }
 
-    /// Like [`chain`](Self::chain), followed by a consumer filter. The binding's failure policy covers both.
+    /// Like [`chain`](Self::chain), after the required bindings of `policy` and before a consumer filter. The ordinary
+    /// binding's failure policy covers the consumer filter too.
     ///
     /// On the subscription's own retry topic, filters that could reject a client's copy of an accepted message
     /// are waived, unless their binding names that topic.
@@ -270,21 +280,19 @@ impl Bindings {
         &self,
         topic: &TopicName,
         subscription: &str,
+        policy: &Policy,
         consumer_filter: Option<Arc<ConsumerFilter>>,
     ) -> Option<Arc<Chain>> {
         let table = self.table.load();
         let found = table.find(topic, &[Some(subscription), None]);
         let empty = || Binding {
-            target: Target::Topic(topic.base()),
             subscription: Some(subscription.to_owned()),
-            filters: Vec::new(),
-            on_failure: OnFailure::default(),
-            all_consumers: false,
-            origin: Origin::Rest,
+            ..Binding::new(Target::Topic(topic.base()), Vec::new())
         };
         let (mut binding, entry) = match found {
             Some((entry, _)) => entry.link(),
-            None => consumer_filter.as_ref().map(|_| (Arc::new(empty()), None))?,
+            None if consumer_filter.is_none() && policy.applied().next().is_none() => return None,
+            None => (Arc::new(empty()), None),
         };
         let named_filters = if is_named_by(&binding.target) { binding.filters.len() } else { 0 };
         let mut blocked = found.and_then(|(first, tied)| {
@@ -298,10 +306,17 @@ impl Bindings {
             }
             None => {}
         }
+        let required = Vec::from_iter(policy.applied().flat_map(|binding| binding.filters.iter().cloned()));
+        let first_ordinary = required.len();
+        if first_ordinary > 0 {
+            Arc::make_mut(&mut binding).filters.splice(..0, required);
+        }
+        let blocked = policies::obstacle(policy, topic, &binding.filters).or(blocked);
         let log_context = format!("{topic}, subscription {subscription}");
         let mut chain =
             Chain::new((binding, entry), &self.shadows, Scope::Installed, subscription, &log_context);
-        chain.waivable_from = is_retry_topic(topic, subscription).then_some(named_filters);
+        chain.enforce(policy, topic);
+        chain.waivable_from = is_retry_topic(topic, subscription).then_some(first_ordinary + named_filters);
         chain.tenant = Some(crate::tenant::tenant_of(topic));
         (chain.blocked, chain.consumer_filter) = (blocked, consumer_filter);
         Some(self.live.add((Target::Topic(topic.base()), subscription.to_owned()), chain))
@@ -319,7 +334,7 @@ impl Bindings {
 
     /// Returns the binding of a RocketMQ group, given as `topic@group`.
     pub(crate) fn for_group(&self, group: &str) -> Option<LinkedBinding> {
-        self.table.load().all.get(&(Target::Group(group.to_owned()), None)).map(Entry::link)
+        self.table.load().all.get(&key(&Target::Group(group.to_owned()), None)).map(Entry::link)
     }
 
     /// Returns how the bindings use a class: its kind and configurations.
@@ -338,18 +353,22 @@ pub fn usage_in<'a>(
     bindings: impl IntoIterator<Item = &'a Binding>,
     class: &ClassName,
 ) -> Option<ClassUsage> {
-    let named = bindings.into_iter().flat_map(|binding| &binding.filters);
-    let configs =
-        Vec::from_iter(named.filter(|filter| filter.class == *class).map(|filter| filter.config.clone()));
+    let (mut configs, mut kind) = (Vec::new(), Kind::Transform);
+    for binding in bindings {
+        for filter in binding.filters.iter().filter(|filter| filter.class == *class) {
+            configs.push(filter.config.clone());
+            kind = if binding.required.is_some() { kind } else { Kind::Filter };
+        }
+    }
     (!configs.is_empty()).then(|| ClassUsage {
-        kind: Kind::Filter,
+        kind,
         needs_class_config: configs.contains(&None),
         configs: configs.into_iter().flatten().collect(),
     })
 }
 
-fn key(target: &Target, subscription: Option<&str>) -> Key {
-    (target.clone(), subscription.map(str::to_owned))
+fn key(target: &Target, subscription: Option<&str>) -> BindingId {
+    BindingId::Ordinary(target.clone(), subscription.map(str::to_owned))
 }
 
 impl Table {
@@ -357,7 +376,7 @@ impl Table {
         let key = entry.key();
         match self.all.get(&key) {
             Some(old) if old.binding.origin == Origin::File && entry.binding.origin == Origin::Rest => {
-                return Err(BindingError::DefinedInFile { target: key.0 });
+                return Err(BindingError::DefinedInFile { id: key });
             }
             Some(old) if old.binding.origin != entry.binding.origin => {
                 self.overridden.insert(key.clone(), Arc::clone(old));
@@ -371,8 +390,9 @@ impl Table {
 
     /// Returns the entries that target a pattern and have exactly this subscription.
     fn patterns(&self, subscription: Option<&str>) -> impl Iterator<Item = &Arc<Entry>> {
-        let from_first = self.all.range((Target::Pattern(String::new()), None)..).map(|(_, entry)| entry);
-        let patterns = from_first.take_while(|entry| entry.pattern.is_some());
+        let from_first = self.all.range(key(&Target::Pattern(String::new()), None)..).map(|(_, entry)| entry);
+        let patterns =
+            from_first.take_while(|entry| entry.pattern.is_some() && entry.binding.required.is_none());
         patterns.filter(move |entry| entry.binding.subscription.as_deref() == subscription)
     }
 
@@ -404,7 +424,7 @@ impl Table {
         entry: &Entry,
         known_topics: impl IntoIterator<Item = TopicName>,
     ) -> Result<(), BindingError> {
-        let Some(pattern) = &entry.pattern else { return Ok(()) };
+        let (Some(pattern), None) = (&entry.pattern, &entry.binding.required) else { return Ok(()) };
         let others: Vec<&TopicPattern> = self
             .patterns(entry.binding.subscription.as_deref())
             .filter(|other| other.binding.target != entry.binding.target)
@@ -448,6 +468,7 @@ impl Entry {
         {
             return Err(BindingError::BadSubscription { length });
         }
+        binding.check_required()?;
         let pattern = match &binding.target {
             Target::Topic(topic) if topic.partition().is_some() => {
                 return Err(BindingError::OnePartition { topic: topic.clone() });
@@ -468,8 +489,8 @@ impl Entry {
         Ok(Self { binding: Arc::new(binding), pattern })
     }
 
-    fn key(&self) -> Key {
-        key(&self.binding.target, self.binding.subscription.as_deref())
+    fn key(&self) -> BindingId {
+        self.binding.id()
     }
 
     fn link(self: &Arc<Self>) -> LinkedBinding {

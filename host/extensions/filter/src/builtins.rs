@@ -11,12 +11,18 @@ use weir_runtime::log_failure;
 use weir_types::message::ColumnMapping;
 use weir_types::{CallFailure, CallFailureKind, ClassName, Field, MessageFilter, Messages, Verdict};
 
+use crate::redact::{self, HashKey};
 use crate::sql92::{MAX_SQL92_EXPRESSION, Sql92};
 use crate::tag::TagExpression;
 
-/// Returns `weir.Tag`, `weir.Sql92` and `weir.Cel`, for the [`Registry`](weir_registry::Registry).
+/// Returns `weir.Tag`, `weir.Sql92`, `weir.Cel` and `weir.Redact`, for the [`Registry`](weir_registry::Registry).
 pub fn builtins() -> Vec<Builtin> {
-    vec![tag(), sql92(), cel()]
+    builtins_with(None)
+}
+
+/// Like [`builtins`], with the key that `weir.Redact` needs for hashes.
+pub fn builtins_with(key: Option<HashKey>) -> Vec<Builtin> {
+    vec![tag(), sql92(), cel(), redact::builtin(key)]
 }
 
 /// Default name of the property that holds a message's tag.

@@ -33,6 +33,8 @@ pub(crate) struct FilterCaller {
     /// Time after which a time-sliced evaluation starts no further batched call. Isolating a failure always
     /// gets the full [`TIME_SLICE`], which it needs to tell a call that was too large from a poison message.
     pub(crate) time_slice: Duration,
+    /// Whether the reasons for failures must not quote the filter; see [`Step`](crate::chain::Step).
+    pub(crate) is_confidential: bool,
     /// Receives the start of each call. `None` if no watchdog monitors the thread.
     pub(crate) activity: Option<Arc<CallActivity>>,
 }
@@ -40,7 +42,14 @@ pub(crate) struct FilterCaller {
 impl FilterCaller {
     pub(crate) fn new(isolation_budget: Duration) -> Self {
         let (instances, batch_sizers) = Default::default();
-        Self { instances, batch_sizers, isolation_budget, time_slice: TIME_SLICE, activity: None }
+        Self {
+            instances,
+            batch_sizers,
+            isolation_budget,
+            time_slice: TIME_SLICE,
+            is_confidential: false,
+            activity: None,
+        }
     }
 
     /// Evaluates rows with one filter and updates its metrics. In a time slice, the results may cover only
@@ -58,7 +67,7 @@ impl FilterCaller {
         let mut stats = BatchStats { elapsed: calls.budget.spent(), ..calls.stats };
         for result in results.iter().flatten() {
             match result {
-                RowResult::Accept => stats.accepted += 1,
+                RowResult::Accept | RowResult::Rewritten(_) => stats.accepted += 1,
                 RowResult::Reject => stats.rejected += 1,
                 RowResult::Reschedule(_) => stats.rescheduled += 1,
                 RowResult::Failed(_) => stats.failed += 1,

@@ -15,18 +15,19 @@ use serde_json::Value;
 use weir_registry::{ConfiguredExtension, Registry, Trial, Unavailable, VersionIdentity};
 use weir_runtime::LogContext;
 use weir_schema::decode::Format;
-use weir_types::{ClassName, Field, Key, Kind, Scope};
+use weir_types::{ClassName, Field, Key, Kind, Scope, TopicName};
 
 use crate::binding::{Binding, FilterRef, OnFailure};
 use crate::breaker::SharedBreaker;
 use crate::consumer_filter::ConsumerFilter;
-use crate::retry_topic::differs_in_copy;
+use crate::required::Policy;
+use crate::retry_topic::{differs_in_copy, sources_of};
 use crate::shadow::{ShadowHandle, Shadows};
 pub(crate) use live::LiveChains;
 pub use live::{ChainCounts, TenantActivity, add_counts};
 pub use outcome::{Evaluation, Failure, Outcome, PauseReason, Paused};
-pub(crate) use pinned::FilterHealth;
 pub use pinned::Pinned;
+pub(crate) use pinned::{FilterHealth, Step};
 pub use stopped_queues::StoppedQueues;
 
 /// Delay before a subscription retries an extension that cannot be called.
@@ -71,6 +72,12 @@ pub struct Chain {
     pub(crate) waivable_from: Option<usize>,
     /// The decoder of a RocketMQ topic that has settings.
     pub(crate) rocketmq_format: Option<Arc<Format>>,
+    /// The required bindings of the topic.
+    policy: Policy,
+    /// The failure policy of each of the first filters of `binding`, which come from required bindings.
+    required: Vec<OnFailure>,
+    /// Whether the topic is a retry or dead-letter topic, whose messages may have been transformed before.
+    has_copies: bool,
     stopped_queues: StoppedQueues,
     resolved: ArcSwapOption<ResolvedFilters>,
     /// One per filter.
@@ -96,6 +103,7 @@ struct ResolvedFilters {
     versions: Arc<[FilterVersion]>,
     reads: Arc<[Field]>,
     all_components: bool,
+    transforms: bool,
     /// When to resolve again even if the registry is unchanged. Set if configuring a filter failed.
     expires: Option<Instant>,
 }
@@ -140,6 +148,9 @@ impl Chain {
             rocketmq_format: None,
             consumer_filter: None,
             waivable_from: None,
+            policy: Policy::default(),
+            required: Vec::new(),
+            has_copies: false,
             stopped_queues: StoppedQueues::default(),
             resolved: ArcSwapOption::empty(),
             breakers,
@@ -152,6 +163,27 @@ impl Chain {
         }
     }
 
+    /// Declares that the first filters are those of the bindings that `policy` applies.
+    pub(crate) fn enforce(&mut self, policy: &Policy, topic: &TopicName) {
+        self.required = policy.applied().flat_map(|it| it.filters.iter().map(|_| it.on_failure)).collect();
+        self.has_copies = !self.required.is_empty() && !sources_of(topic).is_empty();
+        self.policy = policy.clone();
+    }
+
+    /// Returns the policy that the chain was built for.
+    pub fn policy(&self) -> &Policy {
+        &self.policy
+    }
+
+    /// Returns the failure policy of one filter.
+    fn on_failure_of(&self, step: usize) -> OnFailure {
+        self.required.get(step).copied().unwrap_or(self.binding.on_failure)
+    }
+
+    fn kind_of(&self, step: usize, class: &ClassName) -> Kind {
+        if step < self.required.len() { self.extensions.kind_of_step(class) } else { Kind::Filter }
+    }
+
     pub(crate) fn is_from_table(&self) -> bool {
         self.entry.is_some()
     }
@@ -160,7 +192,8 @@ impl Chain {
         self.entry.as_ref().is_none_or(|entry| entry.strong_count() > 0)
     }
 
-    /// Returns the binding that the chain was built from, with any consumer filter appended.
+    /// Returns the binding that the chain was built from, with the classes of required bindings first, and any consumer
+    /// filter last.
     pub fn binding(&self) -> &Arc<Binding> {
         &self.binding
     }
@@ -170,9 +203,13 @@ impl Chain {
         self.consumer_filter.as_ref()
     }
 
-    /// Returns the failure policy.
+    /// Returns the failure policy for whatever concerns the whole chain. With required bindings, that is the strictest.
     pub fn on_failure(&self) -> OnFailure {
-        self.binding.on_failure
+        match self.binding.on_failure {
+            _ if self.required.contains(&OnFailure::Pause) => OnFailure::Pause,
+            OnFailure::Deliver | OnFailure::Discard if !self.required.is_empty() => OnFailure::Withhold,
+            own => own,
+        }
     }
 
     /// Returns the RocketMQ queues that the policy `pause` has stopped.
@@ -202,6 +239,7 @@ impl Chain {
         entry(self) == entry(other)
             && self.consumer_filter == other.consumer_filter
             && self.blocked == other.blocked
+            && self.policy == other.policy
     }
 
     /// Pins the active filter versions for one batch.
@@ -237,14 +275,16 @@ impl Chain {
         let generation = self.extensions.generation();
         let cached = self.resolved.load_full().filter(|cached| cached.generation == generation);
         let Some(resolved) = cached else {
-            let mut filters = self.binding.filters.iter().enumerate();
+            let mut filters = self.binding.filters.iter().enumerate().take(self.essential_steps());
             let unavailable = filters.find_map(|filter| {
                 let (key, config) = self.locate(filter);
-                self.extensions.check_key_available(&key, Kind::Filter, config.as_ref()).err()
+                self.extensions
+                    .check_key_available(&key, self.kind_of(filter.0, &key.class), config.as_ref())
+                    .err()
             });
             return unavailable.map(PauseReason::from);
         };
-        if let Some(reason) = resolved.pause_reason() {
+        if let Some(reason) = resolved.pause_reason(self.essential_steps()) {
             return Some(reason);
         }
         if let Some(reason) = self.stopped_queues.reason() {
@@ -288,9 +328,13 @@ impl Chain {
         if let Some(cached) = self.cached(generation, now) {
             return cached;
         }
-        let resolve_filter = |filter| {
+        let resolve_filter = |filter: (usize, &FilterRef)| {
             let (key, config) = self.locate(filter);
-            let found = self.extensions.configured_with_trial_by_key(&key, Kind::Filter, config.as_ref());
+            let found = self.extensions.configured_with_trial_by_key(
+                &key,
+                self.kind_of(filter.0, &key.class),
+                config.as_ref(),
+            );
             let shadow = match key.scope {
                 Scope::Installed => self.shadows.handle_for(&key.class, config.as_ref()),
                 Scope::Group(_) => None,
@@ -312,7 +356,10 @@ impl Chain {
         let has_config_error = filters.iter().any(|found| matches!(found, Err(Unavailable::Rejected { .. })));
         let called =
             || filters.iter().flatten().filter(|it| !it.is_waived).flat_map(CallableFilter::versions);
-        let reads = Field::union(called().map(|filter| &**filter.reads()));
+        // A transform's result replaces the payload, so that must be readable even if the transform ignores it.
+        let transforms = called().any(|filter| filter.is_transform());
+        let payload = transforms.then_some(&[Field::Payload][..]);
+        let reads = Field::union(called().map(|filter| &**filter.reads()).chain(payload));
         let all_components = called().all(|filter| filter.is_component());
         let versions = self.binding.filters.iter().zip(&filters).map(|(filter, found)| FilterVersion {
             class: filter.class.clone(),
@@ -323,11 +370,21 @@ impl Chain {
             versions: versions.collect(),
             reads,
             all_components,
+            transforms,
             filters,
             expires: has_config_error.then(|| now + UNAVAILABLE_RETRY_DELAY),
         });
         self.resolved.store(Some(Arc::clone(&resolved)));
         resolved
+    }
+
+    /// Returns the number of leading filters that no message may skip.
+    fn essential_steps(&self) -> usize {
+        if self.binding.on_failure == OnFailure::Deliver {
+            self.required.len()
+        } else {
+            self.binding.filters.len()
+        }
     }
 
     fn paused(&self, resolved: &ResolvedFilters, now: Instant) -> Option<Paused> {
@@ -337,10 +394,10 @@ impl Chain {
         if self.on_failure() == OnFailure::Deliver {
             return None;
         }
-        if let Some(reason) = resolved.pause_reason() {
+        if let Some(reason) = resolved.pause_reason(self.essential_steps()) {
             return Some(Paused::unavailable(reason));
         }
-        let mut filters = resolved.filters.iter().flatten().zip(&self.breakers);
+        let mut filters = resolved.filters.iter().take(self.essential_steps()).flatten().zip(&self.breakers);
         filters.find_map(|(CallableFilter { filter, .. }, breaker)| {
             let (retry_after, cause) = breaker.remaining_backoff(filter.id(), now)?;
             Some(Paused::circuit_open(filter.class(), cause, retry_after))
@@ -349,12 +406,15 @@ impl Chain {
 }
 
 impl ResolvedFilters {
-    /// Returns a reason if a filter cannot be called, or is disabled because too many of its calls hang.
-    fn pause_reason(&self) -> Option<PauseReason> {
-        if let Some(unavailable) = self.filters.iter().find_map(|found| found.as_ref().err()) {
+    /// Returns a reason if one of the first filters cannot be called, or is disabled because too many of its calls hang.
+    fn pause_reason(&self, steps: usize) -> Option<PauseReason> {
+        if let Some(unavailable) = self.filters.iter().take(steps).find_map(|found| found.as_ref().err()) {
             return Some(unavailable.clone().into());
         }
-        self.callable().find(|filter| filter.exceeds_hung_limit(MAX_HUNG_CALLS)).map(PauseReason::hung)
+        self.callable()
+            .take(steps)
+            .find(|filter| filter.exceeds_hung_limit(MAX_HUNG_CALLS))
+            .map(PauseReason::hung)
     }
 
     fn callable(&self) -> impl Iterator<Item = &ConfiguredExtension> {

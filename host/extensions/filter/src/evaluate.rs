@@ -21,6 +21,7 @@ use weir_types::clock::Stopwatch;
 
 use crate::call::{FilterCaller, RowResult};
 use crate::chain::{CallableFilter, Evaluation, PauseReason, Paused, Pinned};
+use crate::rewrites::Rewrites;
 use crate::shadow::ShadowBatch;
 use admission::Admission;
 use batch::Batch;
@@ -54,6 +55,7 @@ pub struct Worker {
     spare: Option<Messages<'static>>,
     shadow_batches: Vec<ShadowBatch>,
     decided_by: Vec<u8>,
+    rewrites: Rewrites,
     /// Set during [`explaining`](Self::explaining).
     explanations: Option<Vec<Explanation>>,
 }
@@ -67,7 +69,14 @@ impl Default for Worker {
 impl Worker {
     fn with_isolation_budget(isolation_budget: Duration) -> Self {
         let caller = FilterCaller::new(isolation_budget);
-        Self { caller, spare: None, shadow_batches: Vec::new(), decided_by: Vec::new(), explanations: None }
+        Self {
+            caller,
+            spare: None,
+            shadow_batches: Vec::new(),
+            decided_by: Vec::new(),
+            rewrites: Rewrites::default(),
+            explanations: None,
+        }
     }
 
     /// Returns an empty view with the fields that a chain reads. If the last [recycled](Self::recycle) view
@@ -102,6 +111,11 @@ impl Worker {
     /// accepted has no meaning.
     pub fn decided_by(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.decided_by)
+    }
+
+    /// Takes the changes that transforms have made to the last batch, by the rows of its view.
+    pub fn rewrites(&mut self) -> Rewrites {
+        std::mem::take(&mut self.rewrites)
     }
 
     /// Evaluates a batch. Each filter receives the messages that the previous filters accepted. If a call
@@ -160,13 +174,14 @@ impl Worker {
         }
         self.shadow_batches.clear();
         self.decided_by.clear();
-        let mut batch = Batch::new(messages.len(), first, chain.on_failure());
+        let mut batch = Batch::new(messages.len(), first, chain);
         let admission = Admission::new(chain, start, pass == Pass::RetrySlice);
         for (filter_index, (callable, breaker)) in (0..).zip(chain.filters()) {
             if batch.rows.is_empty() {
                 break;
             }
-            batch.tally.step = filter_index;
+            let step = batch.begin(chain, filter_index);
+            self.caller.is_confidential = step.is_confidential;
             let callable = match callable {
                 Ok(callable) if callable.is_waived => continue,
                 Ok(callable) => callable,
@@ -180,12 +195,20 @@ impl Worker {
                 continue;
             }
             if time_sliced {
-                admission.check_samples(&mut self.caller, callable, breaker, messages, &batch.rows)?;
+                let (caller, callable) = (&mut self.caller, (callable, step.on_failure));
+                admission.check_samples(
+                    caller,
+                    callable,
+                    breaker,
+                    (messages, &batch.rewrites),
+                    &batch.rows,
+                )?;
             }
             let n_requested = batch.rows.len();
-            match self.run_filter(callable, messages, time_sliced, &mut batch) {
+            match self.run_filter(callable, messages, (time_sliced, step.is_required), &mut batch) {
                 Ok(results) => {
-                    let policy = admission.record(filter, breaker, &results, n_requested)?;
+                    let policy =
+                        admission.record((filter, step.on_failure), breaker, &results, n_requested)?;
                     batch.apply(filter, filter_index, policy, results);
                 }
                 Err(unavailable) => {
@@ -196,28 +219,30 @@ impl Worker {
         }
         chain.clear_pause();
         batch.add_to(&mut chain.counts());
-        Ok(batch.finish(&mut self.decided_by))
+        Ok(batch.finish(&mut self.decided_by, &mut self.rewrites))
     }
 
     /// Returns a filter's result for each row of the batch, and keeps the verdicts for its shadow candidate.
-    /// If the time slice ends first, the batch ends there too.
+    /// If the time slice ends first, the batch ends there too. `manner` is as for [`evaluate_with_fallback`].
     fn run_filter(
         &mut self,
         callable: &CallableFilter,
         messages: &Messages<'_>,
-        time_sliced: bool,
+        manner: (bool, bool),
         batch: &mut Batch,
     ) -> Result<Vec<RowResult>, Unavailable> {
         let CallableFilter { filter, shadow, .. } = callable;
         let shadow = shadow.as_ref().map(|shadow| (shadow, Stopwatch::start(!filter.is_component())));
-        let results = evaluate_with_fallback(&mut self.caller, callable, messages, &batch.rows, time_sliced)?;
+        let results = batch.rewrites.view(messages, |view| {
+            evaluate_with_fallback(&mut self.caller, callable, view, &batch.rows, manner)
+        })?;
         if let Some(end) = batch.rows.get(results.len()).copied() {
             batch.end_at(end);
             self.shadow_batches.iter_mut().for_each(|earlier| earlier.end_at(end));
         }
         if let Some((shadow, mut stopwatch)) = shadow {
-            let verdicts = batch.rows.iter().copied().zip(results.iter().map(RowResult::to_verdict));
-            self.shadow_batches.extend(shadow.record(verdicts, stopwatch.lap()));
+            let inputs = (&batch.rewrites, self.caller.is_confidential);
+            self.shadow_batches.extend(shadow.record(inputs, &batch.rows, &results, stopwatch.lap()));
         }
         Ok(results)
     }

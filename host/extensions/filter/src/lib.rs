@@ -4,6 +4,8 @@
 //! filters in order, ready to be called by a worker. This crate does no network or disk I/O. The caller
 //! stores the bindings and passes them in.
 //!
+//! Required bindings add their filters and transforms in front of that. A [`Policy`] says which of them apply to a role.
+//!
 //! Two RocketMQ filters are built in, [`tag`] and [`sql92`]. They implement the same trait as any extension,
 //! and bindings refer to them by class name ([`builtins()`]).
 //!
@@ -24,13 +26,16 @@ pub mod binding;
 mod breaker;
 mod payload_rules;
 
+mod required;
 pub mod retry;
 mod tenant;
 
 // Topic patterns, retry topics, the built-in filter languages, and calls to a single filter.
 mod call;
 mod pattern;
+mod redact;
 mod retry_topic;
+mod rewrites;
 pub mod sql92;
 pub mod tag;
 
@@ -47,18 +52,23 @@ mod evaluate;
 pub mod group_filters;
 pub mod workers;
 
-pub use binding::{Binding, BindingError, FilterRef, MAX_PATTERN_BYTES, OnFailure, Origin, Target};
+pub use binding::{
+    Binding, BindingError, BindingId, FilterRef, MAX_PATTERN_BYTES, OnFailure, Origin, Target,
+};
 pub use bindings::activity::ChainActivity;
 pub use bindings::change::{Change, revision};
 pub use bindings::shared::{BindingStore, Coverage, PreparedBindings};
 pub use bindings::{Bindings, DEFAULT_SHADOW_CPU_PPM, usage_in};
-pub use builtins::builtins;
+pub use builtins::{builtins, builtins_with};
 pub use chain::{Chain, Evaluation, Failure, FilterVersion, Outcome, PauseReason, Paused, Pinned};
 pub use evaluate::{StepVerdict, Worker};
 pub use group_filters::GroupFilters;
 pub use pattern::literal;
 pub use payload_rules::{PayloadRule, PayloadRules};
+pub use redact::HashKey;
+pub use required::{Policy, RequiredName};
 pub use retry::RetryPolicy;
+pub use rewrites::Rewrites;
 pub use shadow::{MessageLocation, ShadowBatch, ShadowReplay, Shadows, Viewable};
 pub use tenant::tenant_of;
 pub use workers::{EvaluationHandle, HungCall, Panicked, SubscriptionSchedule, TopicSchedule, Workers};

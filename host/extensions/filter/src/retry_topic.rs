@@ -17,6 +17,19 @@ pub(crate) fn is_retry_topic(topic: &TopicName, subscription: &str) -> bool {
     source.is_some_and(|source| source.is_empty() || source.ends_with('-'))
 }
 
+/// Returns the base topics from which this one may have copies, by its name: `TOPIC-SUBSCRIPTION-RETRY`, or the same
+/// with `DLQ` or `WEIR-DLQ`. Both names can contain hyphens, so there may be several.
+pub(crate) fn sources_of(topic: &TopicName) -> Vec<TopicName> {
+    let base = topic.base();
+    let suffixes = ["-RETRY", TopicName::DEAD_LETTER_SUFFIX, "-DLQ"];
+    let names = suffixes.iter().find_map(|suffix| base.local().strip_suffix(suffix)).unwrap_or_default();
+    let namespace = base.without_domain().strip_suffix(base.local()).unwrap_or_default();
+    let sources = names.match_indices('-').flat_map(|(end, _)| {
+        ["persistent", "non-persistent"].map(|domain| format!("{domain}://{namespace}{}", &names[..end]))
+    });
+    sources.filter_map(|name| TopicName::new(&name).ok()).map(|source| source.base()).collect()
+}
+
 /// Returns whether a binding that covers a retry topic was written for it, and so applies in full.
 pub(crate) fn is_named_by(target: &Target) -> bool {
     !matches!(target, Target::Pattern(pattern) if !pattern.contains("RETRY"))

@@ -23,7 +23,7 @@ use weir_model::{ComparedVersion, Diff};
 use weir_registry::{Candidate, Registry};
 use weir_runtime::in_shadow_mode;
 use weir_types::clock::thread_cpu_time;
-use weir_types::{ClassName, Field, Messages, Verdict};
+use weir_types::{ClassName, Field, Messages, Rewrite, Verdict};
 
 mod comparison;
 mod cpu_throttle;
@@ -38,7 +38,8 @@ use comparison::Comparison;
 use cpu_throttle::CpuThrottle;
 use evaluate::CandidateEvaluator;
 
-use crate::call::panic_text;
+use crate::call::{RowResult, panic_text};
+use crate::rewrites::Rewrites;
 
 /// Maximum number of batches queued for one candidate.
 const MAX_QUEUED_BATCHES: usize = 64;
@@ -114,7 +115,11 @@ pub(crate) struct ShadowHandle {
 /// The active filter's verdicts for one batch, to be offered to its candidate along with the messages.
 pub struct ShadowBatch {
     handle: ShadowHandle,
-    verdicts: Vec<(u32, Verdict)>,
+    /// Each with its row, and for a transform with its changes.
+    verdicts: Vec<(u32, Verdict, Option<Rewrite>)>,
+    /// What earlier transforms had changed. The candidate must not see more than the active version.
+    inputs: Rewrites,
+    is_confidential: bool,
     took: Duration,
 }
 
@@ -282,7 +287,7 @@ impl Shadow {
                 error!(class = %self.candidate.class(), panic = panic_text(&*panic), "shadow thread panicked");
                 self.candidate.stop(format!("evaluation panicked: {}", panic_text(&*panic)));
             }
-            self.queued_bytes.fetch_sub(messages.bytes(), Ordering::Relaxed);
+            self.queued_bytes.fetch_sub(messages.bytes() + batch.bytes(), Ordering::Relaxed);
             self.throttle
                 .spend(thread_cpu_time().saturating_sub(start), self.running.load(Ordering::Relaxed));
             if let Some(reason) = self.candidate.stopped() {
@@ -295,13 +300,16 @@ impl Shadow {
     }
 
     fn evaluate(&self, evaluator: &mut CandidateEvaluator, batch: &ShadowBatch, messages: &dyn Viewable) {
-        let rows: Vec<u32> = batch.verdicts.iter().map(|(row, _)| *row).collect();
-        let (results, took) = evaluator.evaluate(batch.handle.config.as_deref(), messages, &rows);
+        let rows: Vec<u32> = batch.verdicts.iter().map(|(row, ..)| *row).collect();
+        evaluator.set_confidential(batch.is_confidential);
+        let (results, took) =
+            evaluator.evaluate(batch.handle.config.as_deref(), (messages, &batch.inputs), &rows);
         let mut comparison = self.comparison.lock();
         comparison.record_cost(batch.verdicts.len(), batch.took, took);
-        for ((row, verdict), result) in batch.verdicts.iter().zip(&results) {
+        for ((row, verdict, rewrite), result) in batch.verdicts.iter().zip(&results) {
             // The comparison retains the latest differences for status queries.
-            let _difference = comparison.compare(*verdict, result, || messages.location(*row));
+            let _difference =
+                comparison.compare((*verdict, rewrite.as_ref()), result, || messages.location(*row));
         }
         evaluator.stop_if_due();
     }
@@ -311,28 +319,40 @@ impl ShadowHandle {
     /// Records the active filter's verdicts, if the candidate has capacity for the batch.
     pub(crate) fn record(
         &self,
-        verdicts: impl ExactSizeIterator<Item = (u32, Option<Verdict>)>,
+        (inputs, is_confidential): (&Rewrites, bool),
+        rows: &[u32],
+        results: &[RowResult],
         took: Duration,
     ) -> Option<ShadowBatch> {
-        if !self.shadow.has_capacity(verdicts.len()) {
+        if !self.shadow.has_capacity(results.len()) {
             return None;
         }
         // A message that was not evaluated has no verdict.
-        let verdicts = verdicts.filter_map(|(row, verdict)| Some((row, verdict?))).collect();
-        Some(ShadowBatch { handle: self.clone(), verdicts, took })
+        let verdict =
+            |(row, result): (&u32, &RowResult)| Some((*row, result.to_verdict()?, result.rewrite().cloned()));
+        let verdicts = rows.iter().zip(results).filter_map(verdict).collect();
+        Some(ShadowBatch { handle: self.clone(), verdicts, inputs: inputs.clone(), is_confidential, took })
     }
 }
 
 impl ShadowBatch {
+    /// Returns the size of the changes that it holds.
+    fn bytes(&self) -> usize {
+        let size = |(row, _, rewrite): &(u32, Verdict, Option<Rewrite>)| {
+            self.inputs.of(*row as usize).size() + rewrite.as_ref().map_or(0, Rewrite::size)
+        };
+        self.verdicts.iter().map(size).sum()
+    }
+
     /// Drops the verdicts from row `end` onwards.
     pub(crate) fn end_at(&mut self, end: u32) {
-        self.verdicts.retain(|(row, _)| *row < end);
+        self.verdicts.retain(|(row, ..)| *row < end);
     }
 
     /// Queues the messages for the candidate without blocking, or skips them if the queue is full.
     pub fn offer(self, messages: &Arc<dyn Viewable + Send + Sync>) {
         let shadow = Arc::clone(&self.handle.shadow);
-        let (bytes, count) = (messages.bytes(), self.verdicts.len());
+        let (bytes, count) = (messages.bytes() + self.bytes(), self.verdicts.len());
         shadow.queued_bytes.fetch_add(bytes, Ordering::Relaxed);
         let job = Job { batch: self, messages: Arc::clone(messages) };
         let queued = shadow.queue.lock().as_ref().map(|queue| queue.try_send(job).is_ok());

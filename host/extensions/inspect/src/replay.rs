@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use weir_filter::{MessageLocation, ShadowBatch, Viewable};
+use weir_filter::{Evaluation, MessageLocation, Outcome, Paused, Pinned, ShadowBatch, Viewable, Worker};
 use weir_pipeline::{
     Chunk, DecodedMessages, DeliveryTarget, EntryDecoder, FollowingChunks, Indexes, SubscriptionContext,
 };
 use weir_types::position::next;
-use weir_types::{Field, Messages, Position, StoredEntry, TopicName};
+use weir_types::{Field, Messages, Position, Rewrite, StoredEntry, TopicName};
 
 use crate::chunk_scan::scan_for_chunks;
 use crate::error::ToolError;
@@ -130,12 +130,17 @@ pub struct Replay {
     next: Position,
     last: Option<Position>,
     unreadable: u64,
+    /// The required bindings that apply to the reader, with a worker for them.
+    restriction: Option<(Pinned, Box<Worker>)>,
+    withheld: u64,
 }
 
 /// A batch of decoded messages from a [`Replay`].
 pub struct ReplayBatch {
     context: SubscriptionContext,
     entries: Vec<(Position, Box<dyn DecodedMessages>)>,
+    /// Under required bindings, the rows that the reader may see, with their changes.
+    visible: Option<Vec<(u32, Rewrite)>>,
     /// The time at which the read started.
     pub started: Instant,
 }
@@ -148,7 +153,16 @@ impl Replay {
         context: SubscriptionContext,
         last: Option<Position>,
     ) -> Self {
-        Self { source, decoder, context, next: Position { ledger: 0, entry: 0 }, last, unreadable: 0 }
+        Self {
+            source,
+            decoder,
+            context,
+            next: Position { ledger: 0, entry: 0 },
+            last,
+            unreadable: 0,
+            restriction: None,
+            withheld: 0,
+        }
     }
 
     /// Starts the replay at the first entry at or after `first`.
@@ -163,6 +177,12 @@ impl Replay {
         Self { last: self.last.min(Some(last)), ..self }
     }
 
+    /// Shows only what a chain of required bindings lets through, and as it leaves that.
+    #[must_use]
+    pub fn restricted(self, chain: Option<Pinned>) -> Self {
+        Self { restriction: chain.map(|chain| (chain, Box::default())), ..self }
+    }
+
     /// Returns the publish time of the next entry, if it has one. Blocks on I/O.
     pub fn next_publish_time(&mut self) -> Result<Option<u64>, ToolError> {
         let entries = self.source.read(self.next, 1, 1)?;
@@ -171,6 +191,32 @@ impl Replay {
 
     /// Reads the next batch, or returns `None` at the end. Blocks on I/O.
     pub fn read(&mut self) -> Result<Option<ReplayBatch>, ToolError> {
+        let Some(mut batch) = self.read_stored()? else { return Ok(None) };
+        let Some((chain, worker)) = &mut self.restriction else { return Ok(Some(batch)) };
+        let mut evaluation = None;
+        batch
+            .view(chain.reads(), &mut |view| evaluation = Some(worker.evaluate_dry_run(chain, view)))
+            .map_err(ToolError::Cluster)?;
+        let outcomes = match evaluation.expect("a successful view calls back once") {
+            Evaluation::Completed(outcomes) => outcomes,
+            Evaluation::Paused(Paused { reason, .. }) => {
+                return Err(ToolError::NotAllowed(format!("cannot apply the required bindings: {reason}")));
+            }
+        };
+        let rewrites = worker.rewrites();
+        let accepted = (0..).zip(&outcomes).filter(|(_, outcome)| **outcome == Outcome::Accept);
+        let visible = Vec::from_iter(accepted.map(|(row, _)| (row, rewrites.of(row as usize).clone())));
+        self.withheld += (outcomes.len() - visible.len()) as u64;
+        batch.visible = Some(visible);
+        Ok(Some(batch))
+    }
+
+    /// Returns the number of messages so far that required bindings have rejected or failed on.
+    pub fn withheld(&self) -> u64 {
+        self.withheld
+    }
+
+    fn read_stored(&mut self) -> Result<Option<ReplayBatch>, ToolError> {
         let started = Instant::now();
         let (source, decoder) = (&mut *self.source, &*self.decoder);
         let (mut entries, mut messages, mut decompressed) = (Vec::new(), 0, 0);
@@ -203,7 +249,12 @@ impl Replay {
                 }
             }
         }
-        Ok((!entries.is_empty()).then(|| ReplayBatch { context: self.context.clone(), entries, started }))
+        Ok((!entries.is_empty()).then(|| ReplayBatch {
+            context: self.context.clone(),
+            entries,
+            visible: None,
+            started,
+        }))
     }
 
     /// Returns the number of messages so far that could not be decoded, such as encrypted ones.
@@ -215,17 +266,25 @@ impl Replay {
 impl ReplayBatch {
     /// Returns all properties of each message. The last value of a repeated name counts.
     pub fn properties(&self) -> impl Iterator<Item = Vec<(&str, &str)>> {
-        self.entries.iter().flat_map(|(_, decoded)| decoded.properties())
+        let mut stored = Vec::from_iter(self.entries.iter().flat_map(|(_, decoded)| decoded.properties()));
+        if let Some(visible) = &self.visible {
+            stored = visible
+                .iter()
+                .map(|(row, it)| it.all_properties(stored[*row as usize].iter().copied()))
+                .collect();
+        }
+        stored.into_iter()
     }
 
-    /// Returns the position of each entry, and the number of its messages.
+    /// Returns the position of each entry, and the number of its stored messages.
     pub fn entries(&self) -> impl Iterator<Item = (Position, usize)> {
         self.entries.iter().map(|(position, decoded)| (*position, decoded.len()))
     }
 
     /// Returns the number of messages.
     pub fn messages(&self) -> u64 {
-        self.entries.iter().map(|(_, decoded)| decoded.len() as u64).sum()
+        self.visible.as_ref().map_or_else(|| self.entries().map(|(_, messages)| messages).sum(), Vec::len)
+            as u64
     }
 }
 
@@ -236,10 +295,18 @@ impl Viewable for ReplayBatch {
 
     fn view(&self, fields: &Arc<[Field]>, evaluate: &mut dyn FnMut(&Messages<'_>)) -> Result<(), String> {
         let target = DeliveryTarget::default();
-        view(&self.context, self.entries.iter().map(|(_, decoded)| (&**decoded, &target)), fields, evaluate)
+        let entries = self.entries.iter().map(|(_, decoded)| (&**decoded, &target));
+        view(&self.context, entries, fields, &mut |stored| match &self.visible {
+            Some(visible) => {
+                evaluate(&stored.rewritten(visible.iter().map(|(row, rewrite)| (*row, rewrite))))
+            }
+            None => evaluate(stored),
+        })
     }
 
     fn location(&self, row: u32) -> MessageLocation {
+        let row =
+            self.visible.as_ref().and_then(|visible| visible.get(row as usize)).map_or(row, |(row, _)| *row);
         let lengths =
             self.entries.iter().map(|(_, decoded)| u32::try_from(decoded.len()).unwrap_or(u32::MAX));
         let at = locate_row(lengths, row).map(|(entry, index)| {

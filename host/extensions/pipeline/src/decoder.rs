@@ -1,7 +1,7 @@
 //! Entry decoder: the protocol-independent interface through which entries are read.
 
 use bytes::Bytes;
-use weir_types::{Messages, TopicName};
+use weir_types::{Messages, Rewrite, TopicName};
 
 /// The hash of a key, in Pulsar's range of 65,536 slots.
 pub type KeyHash = u16;
@@ -126,6 +126,25 @@ pub trait DecodedMessages: Send + Sync {
     /// # Errors
     /// See [`retain`](Self::retain).
     fn mask(&self, retain: &[bool], padding: usize) -> Result<Bytes, DecodeError>;
+
+    /// Returns the entry with the changes to each message, and with an empty slot in place of a message that has `None`.
+    /// Nothing of such a message remains.
+    ///
+    /// # Errors
+    /// Fails if the entry cannot be changed, as a chunk cannot, or the compression codec fails.
+    fn rewrite(&self, _rewrites: &[Option<&Rewrite>]) -> Result<Bytes, DecodeError> {
+        Err(DecodeError("its format does not support required bindings".to_owned()))
+    }
+
+    /// Returns by how many bytes the stored entry may grow, so that clients still accept it.
+    fn room(&self) -> usize {
+        usize::MAX
+    }
+
+    /// Returns the size of each message's payload.
+    fn payload_sizes(&self) -> Vec<usize> {
+        vec![0; self.len()]
+    }
 
     /// Returns all properties of each message, for display. The last value of a repeated name counts.
     fn properties(&self) -> Vec<Vec<(&str, &str)>> {

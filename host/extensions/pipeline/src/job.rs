@@ -9,7 +9,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use weir_filter::{Evaluation, Failure, OnFailure, Outcome, PauseReason, Paused, Pinned, Worker};
+use bytes::Bytes;
+use weir_filter::{Evaluation, Failure, OnFailure, Outcome, PauseReason, Paused, Pinned, Rewrites, Worker};
 use weir_types::{CpuYielder, Field};
 
 use crate::context::SubscriptionContext;
@@ -18,6 +19,7 @@ use crate::decoder::{DecodeError, EntryDecoder};
 use crate::hooks::Hooks;
 use crate::indexes::Indexes;
 use crate::outbound::OutboundEntry;
+use crate::restriction::is_accepted;
 use crate::selection::{SelectedMessages, Selection, count};
 use crate::stats::{FilterStats, truncate_failure};
 use crate::task::{EntryTask, TaskAction, TaskResult, WaitReason, WithholdCause};
@@ -81,6 +83,7 @@ struct Verdicts {
     outcomes: Vec<Outcome>,
     /// See [`Worker::decided_by`].
     decided_by: Vec<u8>,
+    rewrites: Rewrites,
 }
 
 /// One time slice of evaluation for one subscription.
@@ -139,7 +142,7 @@ impl<'a, H: Hooks> Job<'a, H> {
             chunks => chunks.decode(self.decoder, &task.bytes).map(EntryHandle::Owned),
         };
         let Ok(decoded) = decoded else { return false };
-        if decoded.check_fields_readable(chain.reads()).is_err() {
+        if self.check_readable(chain, task, &decoded).is_err() {
             return false;
         }
         let Ok(schemas) = self.context.schemas_of(chain.reads(), [&*decoded]) else { return false };
@@ -162,7 +165,8 @@ impl<'a, H: Hooks> Job<'a, H> {
                 && (job.purpose == EvaluationPurpose::DryRun || started.elapsed() < job.worker.time_slice())
         };
         for mut task in tasks {
-            if matches!(task.action, TaskAction::Deliver(_)) {
+            // The changes of an earlier evaluation are not kept.
+            if matches!(task.action, TaskAction::Deliver(_)) && !chain.is_required() {
                 self.deliver(task);
                 continue;
             }
@@ -206,8 +210,25 @@ impl<'a, H: Hooks> Job<'a, H> {
             (None, FollowingChunks::None) => self.hooks.decode(self.decoder, task)?,
             (_, chunks) => EntryHandle::Owned(chunks.decode(self.decoder, &task.bytes)?),
         };
-        decoded.check_fields_readable(chain.reads())?;
+        self.check_readable(chain, task, &decoded)?;
         SelectedMessages::of(task, decoded, self.decoder)
+    }
+
+    /// Fails if the chain cannot see all that it reads. A required binding must not take a chunk for a whole payload.
+    fn check_readable(
+        &self,
+        chain: &Pinned,
+        task: &EntryTask<H::Tag>,
+        decoded: &EntryHandle,
+    ) -> Result<(), DecodeError> {
+        let is_stray_chunk = chain.is_required()
+            && chain.reads().contains(&Field::Payload)
+            && matches!(task.chunks, FollowingChunks::None)
+            && self.decoder.delivery_metadata(&task.bytes).chunk.is_some();
+        if is_stray_chunk {
+            return Err(DecodeError("it is a chunk without the rest of its message".to_owned()));
+        }
+        decoded.check_fields_readable(chain.reads())
     }
 
     /// Prepares messages that need no evaluation. An entry that cannot be reduced is sent whole: that
@@ -251,6 +272,7 @@ impl<'a, H: Hooks> Job<'a, H> {
         match self.call_filters(chain, &group, count(first)) {
             Evaluation::Completed(outcomes) => {
                 verdicts.outcomes.extend(outcomes);
+                verdicts.rewrites.adopt(self.worker.rewrites(), first..verdicts.outcomes.len());
                 verdicts.decided_by.resize(first, 0);
                 verdicts.decided_by.extend(self.worker.decided_by());
             }
@@ -299,39 +321,61 @@ impl<'a, H: Hooks> Job<'a, H> {
 
     /// Applies `verdicts` to the entries in order. Returns false if they do not cover all messages.
     fn apply_verdicts(&mut self, chain: &Pinned, group: Vec<Selection<H::Tag>>, verdicts: Verdicts) -> bool {
-        let Verdicts { outcomes, mut decided_by } = verdicts;
+        let Verdicts { mut outcomes, mut decided_by, mut rewrites } = verdicts;
         decided_by.resize(outcomes.len(), 0);
-        let complete = group.iter().scan(0, |end, selection| {
-            let rows = *end..*end + selection.decoded().len();
-            *end = rows.end;
-            Some((selection, outcomes.get(rows.clone())?, &decided_by[rows]))
+        let ranges = group.iter().scan(0, |end, selection| {
+            *end += selection.decoded().len();
+            Some(*end - selection.decoded().len()..*end)
         });
-        self.hooks.on_evaluated(chain, complete);
-        let (mut start, yielder) = (0, CpuYielder::default());
+        let (known, yielder) = (outcomes.len(), CpuYielder::default());
+        let complete = group.iter().zip(ranges.take_while(|rows| rows.end <= known));
+        // Empty without required bindings.
+        let mut restricted = Vec::new();
+        for (selection, rows) in complete.clone().filter(|_| chain.is_required()) {
+            let changes = Vec::from_iter(rows.clone().map(|row| rewrites.of(row)));
+            restricted.push(selection.restrict(
+                chain,
+                &changes,
+                (&mut outcomes[rows.clone()], &mut decided_by[rows]),
+            ));
+            yielder.record(selection.decoded().decompressed_bytes());
+        }
+        let reported = complete.enumerate().filter(|(i, _)| restricted.get(*i).is_none_or(Result::is_ok));
+        self.hooks.on_evaluated(
+            chain,
+            reported.map(|(_, (it, rows))| (it, &outcomes[rows.clone()], &decided_by[rows])),
+        );
+        let (mut start, mut restricted) = (0, restricted.into_iter());
         for selection in group {
             let (end, size) = (start + selection.decoded().len(), selection.decoded().decompressed_bytes());
             if end > outcomes.len() {
                 if start < outcomes.len() {
-                    let verdicts = Verdicts {
-                        outcomes: outcomes[start..].to_vec(),
-                        decided_by: decided_by[start..].to_vec(),
-                    };
-                    self.batch.partial = Some((selection, verdicts));
+                    rewrites.skip(start);
+                    let (outcomes, decided_by) = (outcomes.split_off(start), decided_by.split_off(start));
+                    self.batch.partial = Some((selection, Verdicts { outcomes, decided_by, rewrites }));
                 }
                 return false;
             }
-            self.finish_entry(chain, selection, &outcomes[start..end], &decided_by[start..end]);
+            match restricted.next().unwrap_or(Ok(None)) {
+                Ok(bytes) => self.finish_entry(
+                    chain,
+                    (selection, bytes),
+                    &outcomes[start..end],
+                    &decided_by[start..end],
+                ),
+                Err(error) => self.handle_unreadable(chain, selection.task, &error),
+            }
             yielder.record(size + ENTRY_WORK_BYTES);
             start = end;
         }
         true
     }
 
-    /// Turns the outcomes of an entry's messages into its result.
+    /// Turns the outcomes of an entry's messages into its result. `restricted` takes the place of the stored entry.
     fn finish_entry(
         &mut self,
         chain: &Pinned,
-        mut selection: Selection<H::Tag>,
+        (mut selection, restricted): (Selection<H::Tag>, Option<Bytes>),
         outcomes: &[Outcome],
         decided_by: &[u8],
     ) {
@@ -341,7 +385,6 @@ impl<'a, H: Hooks> Job<'a, H> {
         }
         let (mut retained, mut waits) = (0, Vec::new());
         let is_waiting = |outcome: &Outcome| matches!(outcome, Outcome::Reschedule(_) | Outcome::Withhold(_));
-        let is_accepted = |outcome: &Outcome| matches!(outcome, Outcome::Accept | Outcome::Deliver(_));
         let first_waiting =
             if selection.task.preserves_order { outcomes.iter().position(is_waiting) } else { None };
         let is_blocked = |i| first_waiting.is_some_and(|first| i > first);
@@ -377,8 +420,12 @@ impl<'a, H: Hooks> Job<'a, H> {
                 ))
             }
         };
-        let Selection { task, messages } = selection;
+        let Selection { mut task, messages } = selection;
+        let is_restricted = restricted.map(|bytes| task.bytes = bytes).is_some();
         let prepare = |accepted| match task.needs_reducing(&accepted) {
+            true if is_restricted => {
+                OutboundEntry::reduced(&*self.decoder.decode(&task.bytes)?, &task, accepted)
+            }
             true => OutboundEntry::reduced(messages.whole(), &task, accepted),
             false => Ok(self.unchanged(&task, accepted, true)),
         };

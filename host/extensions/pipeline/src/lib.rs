@@ -22,6 +22,7 @@
 //! | `stats` | Counts of outcomes |
 //! | `task` | Input and output for one entry |
 //! | `selection`, `hooks` | The messages under evaluation, and the caller's access to them |
+//! | `restriction` | The entry as required bindings leave it |
 //! | `job` | Grouping, time slices, ordering, and the failure policy for unreadable entries |
 
 mod context;
@@ -31,6 +32,7 @@ mod hooks;
 mod indexes;
 mod job;
 mod outbound;
+mod restriction;
 mod schemas;
 mod selection;
 mod stats;

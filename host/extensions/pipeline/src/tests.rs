@@ -155,6 +155,8 @@ fn run(on_failure: Option<OnFailure>, tasks: Vec<EntryTask<usize>>) -> Run {
             filters,
             on_failure,
             all_consumers: false,
+            required: None,
+            except_roles: Vec::new(),
             origin: Origin::Rest,
         };
         bindings.put(binding, vec![topic.clone()]).unwrap();

@@ -21,7 +21,7 @@ pub(crate) type Compile = fn(&Build<'_>) -> Result<PathBuf, Error>;
 pub struct Language {
     /// The name on the command line and in the manifest, and of the SDK's and templates' directories.
     pub name: &'static str,
-    /// The file that the author edits. `{{kind}}` stands for `filter` or `lister`, and `{{Kind}}` for the same
+    /// The file that the author edits. `{{kind}}` stands for the kind of extension, and `{{Kind}}` for the same
     /// with a capital.
     pub(crate) source: &'static str,
     /// The shell command that runs a project's unit test. It may contain `{{kind}}`.

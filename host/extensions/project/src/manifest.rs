@@ -21,15 +21,18 @@ pub enum Kind {
     Filter,
     /// A topic lister.
     Lister,
+    /// A message transform.
+    Transform,
 }
 
 impl Kind {
-    /// Returns `filter` or `lister`.
+    /// Returns `filter`, `lister` or `transform`.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             Self::Filter => "filter",
             Self::Lister => "lister",
+            Self::Transform => "transform",
         }
     }
 
@@ -38,6 +41,16 @@ impl Kind {
         match self {
             Self::Filter => "filter-guest",
             Self::Lister => "lister-guest",
+            Self::Transform => "transform-guest",
+        }
+    }
+
+    /// Returns the name with a capital.
+    pub(crate) fn title(self) -> &'static str {
+        match self {
+            Self::Filter => "Filter",
+            Self::Lister => "Lister",
+            Self::Transform => "Transform",
         }
     }
 }
@@ -117,10 +130,6 @@ impl Manifest {
     /// Returns the source file of a new project, relative to its directory.
     #[must_use]
     pub fn source(&self) -> String {
-        let capitalised = match self.kind {
-            Kind::Filter => "Filter",
-            Kind::Lister => "Lister",
-        };
-        self.language.source.replace("{{kind}}", self.kind.name()).replace("{{Kind}}", capitalised)
+        self.language.source.replace("{{kind}}", self.kind.name()).replace("{{Kind}}", self.kind.title())
     }
 }

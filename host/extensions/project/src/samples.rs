@@ -41,7 +41,9 @@ struct SampleResult {
     batch_verdict: Option<String>,
     expect: Option<Value>,
     matches: Option<bool>,
-    topics: Option<Value>,
+    /// What a lister or transform has returned.
+    #[serde(alias = "topics", alias = "after")]
+    output: Option<Value>,
     failure: Option<Failure>,
 }
 
@@ -61,7 +63,7 @@ impl SampleResult {
             (None, ..) => return None,
             (Some(false), ..) => {
                 let expected = self.expect.as_ref().unwrap_or(&Value::Null);
-                let found = self.topics.clone().unwrap_or_else(|| verdict.as_str().into());
+                let found = self.output.clone().unwrap_or_else(|| verdict.as_str().into());
                 format!("expected {expected}, but got {found}")
             }
         };

@@ -32,7 +32,8 @@ fn every_project_template_is_complete() {
     let filters = Language::ALL.map(|language| (language, Kind::Filter));
     let listers =
         ["rust", "python", "typescript", "java"].map(|name| (Language::named(name).unwrap(), Kind::Lister));
-    for (language, kind) in filters.into_iter().chain(listers) {
+    let transforms = ["rust", "python"].map(|name| (Language::named(name).unwrap(), Kind::Transform));
+    for (language, kind) in filters.into_iter().chain(listers).chain(transforms) {
         let (dir, manifest) = (tempfile::tempdir().unwrap(), Manifest::new("a-b", language, kind).unwrap());
         create(dir.path(), &manifest).unwrap();
         let read = |name: &str| fs::read_to_string(dir.path().join(name)).expect(name);

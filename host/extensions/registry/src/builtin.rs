@@ -5,9 +5,12 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 use weir_runtime::{ConfigureError, Description, LoadedArtifact};
-use weir_types::{CallFailure, CallFailureKind, ClassName, Field, Kind, MessageFilter, TopicLister};
+use weir_types::{
+    CallFailure, CallFailureKind, ClassName, Field, Kind, MessageFilter, MessageTransform, TopicLister,
+};
 
 type NewFilter = dyn Fn(&Value) -> Result<Box<dyn MessageFilter>, CallFailure> + Send + Sync;
+type NewTransform = dyn Fn(&Value) -> Result<Box<dyn MessageTransform>, CallFailure> + Send + Sync;
 type NewLister = dyn Fn(&Value) -> Result<Box<dyn TopicLister>, CallFailure> + Send + Sync;
 type FieldsFn = dyn Fn(&Value) -> Result<Vec<Field>, CallFailure> + Send + Sync;
 
@@ -20,6 +23,7 @@ pub struct Builtin {
 
 enum Factory {
     Filter(Box<NewFilter>),
+    Transform(Box<NewTransform>),
     Lister(Box<NewLister>),
 }
 
@@ -41,6 +45,15 @@ impl Builtin {
     ) -> Self {
         let reads = Box::new(|_: &Value| Ok(Vec::new()));
         Self { description: describe(class, Kind::Lister), reads, factory: Factory::Lister(Box::new(new)) }
+    }
+
+    /// Creates a transform, whose fields are set [with](Self::with_reads) its configuration.
+    pub fn transform(
+        class: ClassName,
+        new: impl Fn(&Value) -> Result<Box<dyn MessageTransform>, CallFailure> + Send + Sync + 'static,
+    ) -> Self {
+        let (reads, factory) = (Box::new(|_: &Value| Ok(Vec::new())), Factory::Transform(Box::new(new)));
+        Self { description: describe(class, Kind::Transform), reads, factory }
     }
 
     /// Sets the JSON Schema of the configuration. By default any object is accepted.
@@ -81,14 +94,21 @@ impl LoadedArtifact for Builtin {
     fn filter(&self, config: &str, _: &Arc<[Field]>) -> Result<Box<dyn MessageFilter>, CallFailure> {
         match &self.factory {
             Factory::Filter(new) => new(&parse(config)?),
-            Factory::Lister(_) => Err(error(format!("{} is not a filter", self.description.class))),
+            _ => Err(error(format!("{} is not a filter", self.description.class))),
+        }
+    }
+
+    fn transform(&self, config: &str, _: &Arc<[Field]>) -> Result<Box<dyn MessageTransform>, CallFailure> {
+        match &self.factory {
+            Factory::Transform(new) => new(&parse(config)?),
+            _ => Err(error(format!("{} is not a transform", self.description.class))),
         }
     }
 
     fn lister(&self, config: &str) -> Result<Box<dyn TopicLister>, CallFailure> {
         match &self.factory {
             Factory::Lister(new) => new(&parse(config)?),
-            Factory::Filter(_) => Err(error(format!("{} is not a lister", self.description.class))),
+            _ => Err(error(format!("{} is not a lister", self.description.class))),
         }
     }
 }

@@ -9,8 +9,8 @@ use weir_schema::decode::Format;
 use weir_types::clock::Stopwatch;
 use weir_types::message::Decoding;
 use weir_types::{
-    CallFailure, ClassName, Field, ListRequest, MessageFilter, Messages, TopicLister, TopicSet, Topics,
-    Verdict,
+    CallFailure, ClassName, Field, Kind, ListRequest, MessageFilter, Messages, Rewrite, TopicLister,
+    TopicSet, Topics, Transforming, Verdict,
 };
 
 use crate::stats::{BatchStats, VersionCounters};
@@ -107,6 +107,14 @@ impl MessageFilter for CountedInstance<dyn MessageFilter> {
         result
     }
 
+    fn take_rewrites(&mut self) -> Option<Vec<Rewrite>> {
+        self.instance.take_rewrites()
+    }
+
+    fn check_schemas(&self, topics: &[(&str, &Format)]) -> Result<(), String> {
+        self.instance.check_schemas(topics)
+    }
+
     fn explain(&mut self, messages: &Messages<'_>, row: u32) -> Option<Explanation> {
         self.instance.explain(messages, row)
     }
@@ -166,6 +174,11 @@ impl ConfiguredExtension {
         self.identity().sha256.is_empty()
     }
 
+    /// Returns whether this is a transform, which is never another kind too.
+    pub fn is_transform(&self) -> bool {
+        self.code.loaded.description().kinds.contains(&Kind::Transform)
+    }
+
     /// Returns whether this is a component. Use [`Messages::for_components`] for a view that only components
     /// evaluate.
     pub fn is_component(&self) -> bool {
@@ -204,9 +217,12 @@ impl ConfiguredExtension {
         self.slow_calls.fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// Creates a filter instance for the calling worker.
+    /// Creates an instance of a filter, or of a transform as a step of a chain, for the calling worker.
     pub fn filter(self: &Arc<Self>) -> Result<Box<dyn MessageFilter>, CallFailure> {
-        let instance = self.code.loaded.filter(&self.config, &self.fields)?;
+        let instance = match self.is_transform() {
+            true => Box::new(Transforming::new(self.code.loaded.transform(&self.config, &self.fields)?)),
+            false => self.code.loaded.filter(&self.config, &self.fields)?,
+        };
         let (class, identity) = (self.class().clone(), Arc::clone(self.identity()));
         let report = move |reason: &str| log_failure(class.as_str(), &identity.version, reason);
         Ok(CountedInstance::new(self, Decoding::around(instance, &self.fields, report)))

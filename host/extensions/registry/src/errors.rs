@@ -376,6 +376,10 @@ fn describe_usage(kind: Kind) -> &'static str {
                  (weir filter list, weir filter unbind) and remove group references to it (weir \
                  extension list)"
         }
+        Kind::Transform => {
+            "a step of a required binding, and removing it would pause the subscriptions of its topics; remove it \
+                 from that binding (weir filter list, weir filter unbind --required)"
+        }
         Kind::Lister => {
             "the lister, and without it topics cannot be listed; choose another with weir listing use or \
                  listing.class"

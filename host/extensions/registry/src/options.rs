@@ -178,7 +178,7 @@ impl TrialRule {
     /// Scales the rule for `kind`. Listings are rarer than messages, and each one affects a client.
     pub(crate) fn for_kind(self, kind: Kind) -> Self {
         match kind {
-            Kind::Filter => self,
+            Kind::Filter | Kind::Transform => self,
             Kind::Lister => {
                 Self { messages: self.messages.div_ceil(10), minimum: self.minimum.div_ceil(10), ..self }
             }

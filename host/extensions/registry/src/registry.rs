@@ -145,6 +145,11 @@ impl Registry {
         Ok((entry.configured(kind, config)?, entry.trial(kind, config)))
     }
 
+    /// Returns the kind to ask for where both a filter and a transform can be used.
+    pub fn kind_of_step(&self, class: &ClassName) -> Kind {
+        self.state.kind_of_step(class).unwrap_or(Kind::Filter)
+    }
+
     /// Checks whether [`configured`](Self::configured) would fail, as far as is known without calling the
     /// extension. Intended for status queries.
     pub fn check_available(

@@ -31,7 +31,7 @@ use crate::version_metrics::VersionMetrics;
 /// How a class is currently used.
 #[derive(Clone, Debug)]
 pub struct ClassUsage {
-    /// The kind of extension that the class is used as.
+    /// The kind of extension that the class is used as. `Transform` stands for a use in which a filter works too.
     pub kind: Kind,
     /// The configurations that its bindings specify.
     pub configs: Vec<Value>,
@@ -151,7 +151,23 @@ impl State {
 
     pub(crate) fn used_as(&self, class: &ClassName) -> Option<Kind> {
         let referred_to = || self.table.load().is_referred_to(class).then_some(Kind::Filter);
-        self.usage.get().and_then(|usage| usage(class)).map(|usage| usage.kind).or_else(referred_to)
+        match self.usage.get().and_then(|usage| usage(class)).map(|usage| usage.kind) {
+            Some(Kind::Transform) => Some(self.kind_of_step(class).unwrap_or(Kind::Transform)),
+            kind => kind.or_else(referred_to),
+        }
+    }
+
+    /// Returns whether a class is a filter or a transform, if it is loaded.
+    pub(crate) fn kind_of_step(&self, class: &ClassName) -> Option<Kind> {
+        let version = self.table.installed(class)?.opened.clone().ok()?;
+        Some(if version.implements(Kind::Transform) { Kind::Transform } else { Kind::Filter })
+    }
+
+    /// Returns the kind that a new version of a class must have. A filter must not take the place of a transform,
+    /// because messages would then pass unchanged.
+    pub(crate) fn kind_to_replace(&self, new: &Version) -> Option<Kind> {
+        let is_first_filter = self.kind_of_step(new.class()).is_none() && new.implements(Kind::Filter);
+        self.used_as(new.class()).filter(|kind| *kind != Kind::Transform || !is_first_filter)
     }
 
     /// Returns whether anything relies on the configuration of a class.

@@ -224,7 +224,7 @@ impl RunningTrial {
             return "a call did not return".to_owned();
         }
         let reset = if self.was_reset { "reconfigured during its trial, then " } else { "" };
-        let unit = if self.kind == Kind::Filter { "messages" } else { "listings" };
+        let unit = if self.kind == Kind::Lister { "listings" } else { "messages" };
         let last = self.counts.last_failure.lock().as_ref().map_or("unknown".to_owned(), ToString::to_string);
         format!(
             "{reset}failed on {} of its first {} {unit}, which {last_good} handled; last failure: {last}",

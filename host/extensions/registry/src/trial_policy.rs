@@ -93,5 +93,5 @@ impl TrialPolicy {
 
 /// Returns the kind for a trial, preferring `Filter` among the kinds that `implements` accepts.
 pub(crate) fn trial_kind(implements: impl Fn(Kind) -> bool) -> Option<Kind> {
-    [Kind::Filter, Kind::Lister].into_iter().find(|kind| implements(*kind))
+    [Kind::Filter, Kind::Transform, Kind::Lister].into_iter().find(|kind| implements(*kind))
 }

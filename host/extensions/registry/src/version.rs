@@ -31,7 +31,7 @@ impl Version {
         advisory_limits: Option<Limits>,
     ) -> Result<Self, String> {
         if loaded.description().kinds.is_empty() {
-            return Err("the artifact declares no kind; expected filter, lister or both".to_owned());
+            return Err("the artifact declares no kind; expected filter, lister or transform".to_owned());
         }
         let schema = Schema::compile(&loaded.description().schema)?;
         let version = loaded.description().version.clone();

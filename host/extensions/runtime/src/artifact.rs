@@ -5,10 +5,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use serde_json::Value;
-use weir_types::{CallFailure, ClassName, Field, Kind, MessageFilter, TopicLister};
+use weir_types::{CallFailure, ClassName, Field, Kind, MessageFilter, MessageTransform, TopicLister};
 
 pub(crate) mod calls;
 mod describe;
+pub(crate) mod rewrites;
 mod sniff;
 
 pub(crate) use describe::parse_fields;
@@ -61,6 +62,15 @@ pub trait LoadedArtifact: Send + Sync {
 
     /// Creates a filter instance. `fields` is the result of [`configure`](Self::configure).
     fn filter(&self, config: &str, fields: &Arc<[Field]>) -> Result<Box<dyn MessageFilter>, CallFailure>;
+
+    /// Creates a transform instance, likewise.
+    fn transform(
+        &self,
+        _config: &str,
+        _fields: &Arc<[Field]>,
+    ) -> Result<Box<dyn MessageTransform>, CallFailure> {
+        Err(calls::wrong_kind(self.description().class.as_str(), Kind::Transform))
+    }
 
     /// Creates a lister instance.
     fn lister(&self, config: &str) -> Result<Box<dyn TopicLister>, CallFailure>;

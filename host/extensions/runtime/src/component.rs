@@ -2,7 +2,7 @@
 //!
 //! Bottom-up: `shared_memory`, `limits` and `deadline` bound an instance, and `instance_state` holds its
 //! host-side state. `topic_sets` and `imports` define the host functions, and `code` creates instances.
-//! `columns` encodes a batch and `verdicts` decodes the response. `filter` and `lister` implement the two
+//! `columns` encodes a batch and `verdicts` decodes the response. `filter` and `lister` implement the
 //! traits.
 
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use wasmtime::component::{
     Component, ComponentExportIndex, ComponentNamedList, Instance, Lift, Lower, TypedFunc,
 };
 use wasmtime::{Config, Engine, Store, Strategy, Trap};
-use weir_types::{CallFailure, CallFailureKind, Field, Kind, MessageFilter, TopicLister};
+use weir_types::{CallFailure, CallFailureKind, Field, Kind, MessageFilter, MessageTransform, TopicLister};
 
 use crate::artifact::calls::invalid_response;
 use crate::artifact::{CompilerInfo, ComponentCost, ConfigureError, Description, LoadedArtifact};
@@ -134,6 +134,7 @@ struct Exports {
     describe: ComponentExportIndex,
     configure: ComponentExportIndex,
     judge: Option<ComponentExportIndex>,
+    apply: Option<ComponentExportIndex>,
     answer: Option<ComponentExportIndex>,
 }
 
@@ -157,10 +158,12 @@ impl LoadedComponent {
         settings.log_source = LogSource::new(description.class.as_str(), &description.version)
             .with_digest(sha256)
             .owned_by(tenant);
-        let Exports { judge, answer, .. } = &linked.exports;
-        for (kind, export, name) in
-            [(Kind::Filter, judge, imports::FILTER), (Kind::Lister, answer, imports::LISTER)]
-        {
+        let Exports { judge, apply, answer, .. } = &linked.exports;
+        for (kind, export, name) in [
+            (Kind::Filter, judge, imports::FILTER),
+            (Kind::Lister, answer, imports::LISTER),
+            (Kind::Transform, apply, imports::TRANSFORM),
+        ] {
             if description.kinds.contains(&kind) && export.is_none() {
                 return Err(format!(
                     "{} declares itself a {kind} but does not export {name}",
@@ -195,7 +198,15 @@ impl LoadedArtifact for LoadedComponent {
     }
 
     fn filter(&self, config: &str, fields: &Arc<[Field]>) -> Result<Box<dyn MessageFilter>, CallFailure> {
-        Ok(Box::new(filter::ComponentFilter::new(&self.code, config, fields)?))
+        Ok(Box::new(filter::BatchGuest::new(&self.code, Kind::Filter, config, fields)?))
+    }
+
+    fn transform(
+        &self,
+        config: &str,
+        fields: &Arc<[Field]>,
+    ) -> Result<Box<dyn MessageTransform>, CallFailure> {
+        Ok(Box::new(filter::BatchGuest::new(&self.code, Kind::Transform, config, fields)?))
     }
 
     fn lister(&self, config: &str) -> Result<Box<dyn TopicLister>, CallFailure> {
@@ -210,10 +221,11 @@ impl Exports {
             component.get_export_index(Some(&interface), function)
         };
         let judge = find(imports::FILTER, "judge");
+        let apply = find(imports::TRANSFORM, "apply");
         let answer = find(imports::LISTER, "answer");
         match (find(imports::META, "describe"), find(imports::META, "configure")) {
-            (Some(describe), Some(configure)) if judge.is_some() || answer.is_some() => {
-                Ok(Self { describe, configure, judge, answer })
+            (Some(describe), Some(configure)) if judge.is_some() || apply.is_some() || answer.is_some() => {
+                Ok(Self { describe, configure, judge, apply, answer })
             }
             _ => Err(imports::wrong_world(component)),
         }

@@ -14,13 +14,15 @@ use std::sync::Arc;
 use abi_stable::std_types::{RResult, RSlice, RSliceMut, RSome, RStr, RString};
 use parking_lot::RwLock;
 use tracing::debug;
+use weir_plugin_api::native::v1_2::TransformBox;
 use weir_plugin_api::native::{Batch, Failure, FilterBox, Host, Payloads, Slot};
 use weir_types::message::{Column, ColumnMapping};
 use weir_types::{
-    CallFailure, CallFailureKind, Cell, Delay, Field, Kind, MessageFilter, Messages, TopicLister, Verdict,
+    CallFailure, CallFailureKind, Cell, Delay, Field, Kind, MessageFilter, MessageTransform, Messages,
+    TopicLister, Verdict,
 };
 
-use crate::artifact::calls::{check_same_fields, invalid_response, returned_error};
+use crate::artifact::calls::{check_same_fields, invalid_response, returned_error, wrong_kind};
 use crate::artifact::{ConfigureError, Description, LoadedArtifact, parse_fields};
 use crate::guest_log::{self, LogSource, truncate_reason};
 
@@ -31,6 +33,7 @@ mod probe;
 
 #[cfg(test)]
 mod tests;
+mod transform;
 
 use library::Library;
 pub(crate) use loader::LibraryLoader;
@@ -69,8 +72,19 @@ impl LoadedLibrary {
         Ok(Self { description, library, config_probe: None })
     }
 
+    fn new_transform(&self, config: &str) -> Result<TransformBox, CallFailure> {
+        let new = self
+            .library
+            .transform
+            .ok_or_else(|| wrong_kind(self.description.class.as_str(), Kind::Transform))?;
+        new(config.into()).into_result().map_err(to_call_failure)
+    }
+
     /// Creates an instance with `config` and returns its declared field list.
     fn reads(&self, config: &str) -> Result<String, CallFailure> {
+        if self.description.kinds.contains(&Kind::Transform) {
+            return Ok(self.new_transform(config)?.reads().into());
+        }
         if !self.description.kinds.contains(&Kind::Filter) {
             return self.lister(config).map(|_| "[]".to_owned());
         }
@@ -102,6 +116,16 @@ impl LoadedArtifact for LoadedLibrary {
             words: Vec::new(),
             first_failure: None,
         }))
+    }
+
+    fn transform(
+        &self,
+        config: &str,
+        fields: &Arc<[Field]>,
+    ) -> Result<Box<dyn MessageTransform>, CallFailure> {
+        let transform = self.new_transform(config)?;
+        check_same_fields(&parse_fields(transform.reads().as_str())?, fields)?;
+        Ok(Box::new(transform::NativeTransform { transform, fields: fields.clone(), mapping: None }))
     }
 
     fn lister(&self, config: &str) -> Result<Box<dyn TopicLister>, CallFailure> {
@@ -183,12 +207,7 @@ fn borrowed_or_copied<'m>(messages: &'m Messages<'_>, column: Option<usize>) -> 
     if let Some(slots) = borrowed(messages, column) {
         return Cow::Borrowed(slots);
     }
-    let slot = |row| match column.map_or(Cell::Missing, |column| messages.column(column).cell(row)) {
-        Cell::Missing => Slot::MISSING,
-        Cell::Bytes(bytes) => Slot::bytes(bytes),
-        Cell::Text(text) => Slot::text(text),
-        Cell::Number(number) => Slot::number(number),
-    };
+    let slot = |row| column.map_or(Cell::Missing, |column| messages.column(column).cell(row)).slot();
     (0..messages.len()).map(slot).collect()
 }
 

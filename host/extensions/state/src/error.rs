@@ -35,6 +35,11 @@ pub(crate) enum StateError {
          policy pause or covered all consumers; upgrade all instances first"
     )]
     NotUpgraded(String),
+    #[error(
+        "instance {0} has not confirmed that it supports required bindings; upgrade it, or if it has stopped, run \
+         `weir gateway forget {0}`"
+    )]
+    LacksRequiredBindings(String),
     #[error("the state would have {size} bytes; the limit is {limit}")]
     TooLarge { size: usize, limit: u64 },
     #[error("the store overwrites an object despite If-None-Match, so concurrent changes would be lost")]

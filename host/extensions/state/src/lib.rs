@@ -35,6 +35,7 @@ mod peers;
 mod records;
 mod replica;
 mod reporter;
+mod roles;
 mod setup;
 mod status;
 #[cfg(test)]

@@ -13,7 +13,9 @@ use crate::error::StateError;
 
 /// Version of the format. Raise it for every new field, because an older instance would drop the field when it
 /// writes the next generation.
-const FORMAT: u64 = 4;
+pub(crate) const FORMAT: u64 = 5;
+/// The format of a generation without required bindings, which an older instance would take for ordinary ones.
+const FORMAT_WITHOUT_REQUIRED: u64 = 4;
 
 /// The format of a generation without the failure policy `pause`, which release 33351de would call corrupt, and
 /// without `all-consumers`, which it would ignore.
@@ -104,14 +106,19 @@ impl Manifest {
             manifest: &'a Manifest,
         }
         let format = match self.lister {
-            _ if self.needs_newest_format() => FORMAT,
+            _ if self.required_bindings().next().is_some() => FORMAT,
+            _ if self.exceeds_released_format() => FORMAT_WITHOUT_REQUIRED,
             Some(_) => RELEASED_FORMAT,
             None => FORMAT_WITHOUT_LISTER,
         };
         serde_json::to_vec(&Stored { format, manifest: self }).expect("a manifest has only string keys")
     }
 
-    pub(crate) fn needs_newest_format(&self) -> bool {
+    pub(crate) fn required_bindings(&self) -> impl Iterator<Item = &Binding> {
+        self.bindings.iter().filter(|binding| binding.required.is_some())
+    }
+
+    pub(crate) fn exceeds_released_format(&self) -> bool {
         self.bindings.iter().any(|binding| binding.on_failure == OnFailure::Pause || binding.all_consumers)
     }
 

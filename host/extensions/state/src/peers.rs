@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use weir_model::GatewayInstance;
 
 use crate::error::StateError;
-use crate::manifest::Manifest;
+use crate::manifest::{FORMAT, Manifest};
 use crate::setup::Setup;
 
 /// An instance is live while its report is younger than this.
@@ -23,6 +23,8 @@ pub(crate) struct Details {
     pub generation_id: Option<u64>,
     /// `None` until the instance has applied a generation from the store.
     pub setup: Option<Setup>,
+    /// The newest format of a generation that it can follow, or 0 if it does not say.
+    pub format: u64,
 }
 
 /// Another instance, as it last reported itself.
@@ -46,6 +48,10 @@ impl Peer {
     pub(crate) fn lacks(&self, generation: u64) -> bool {
         let GatewayInstance { generation: applied, last_error, .. } = &self.instance;
         applied.map_or(last_error.is_none(), |applied| applied < generation)
+    }
+
+    pub(crate) fn supports_required_bindings(&self) -> bool {
+        self.details.as_ref().is_some_and(|details| details.format >= FORMAT)
     }
 
     /// Returns what operators see.

@@ -22,7 +22,7 @@ use crate::replica::Replica;
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Longer than a read, because other instances do not see a fact that goes to the outbox.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Interval between attempts to write a mark that neither the store nor the data directory accepts.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
@@ -33,9 +33,9 @@ const MAX_OPERATIONS: usize = 64;
 /// The records of all subscriptions. A partition has its own. Clones are cheap.
 #[derive(Clone)]
 pub struct Records {
-    local: Arc<Bucket>,
-    replica: Option<Arc<Replica>>,
-    operations: Arc<Semaphore>,
+    pub(crate) local: Arc<Bucket>,
+    pub(crate) replica: Option<Arc<Replica>>,
+    pub(crate) operations: Arc<Semaphore>,
 }
 
 impl Records {
@@ -128,7 +128,7 @@ impl Records {
 }
 
 /// Makes a request to the store, unless it is known to be down.
-async fn request<T: Send + 'static>(
+pub(crate) async fn request<T: Send + 'static>(
     replica: &Replica,
     limit: Duration,
     work: impl FnOnce(&Bucket) -> io::Result<T> + Send + 'static,

@@ -23,7 +23,7 @@ use crate::error::StateError;
 use crate::gaps::Gaps;
 use crate::generations::{Generations, object_name};
 use crate::instances::Instances;
-use crate::manifest::{ChosenLister, Manifest, REMOVAL_MEMORY, RemovedBinding, is_within};
+use crate::manifest::{ChosenLister, FORMAT, Manifest, REMOVAL_MEMORY, RemovedBinding, is_within};
 use crate::outbox::Outbox;
 use crate::peers::{Details, Peer, ensure_not_behind};
 use crate::setup::Setup;
@@ -206,7 +206,7 @@ impl Replica {
     pub(crate) fn report(&self) -> Result<(), StateError> {
         self.instances.report(|| {
             let status = self.status.borrow();
-            (self.describe(&status), status.details.clone())
+            (self.describe(&status), Details { format: FORMAT, ..status.details.clone() })
         })
     }
 
@@ -259,7 +259,8 @@ impl Replica {
                 .iter()
                 .for_each(|error| warn!(generation, error, "part of the shared state does not work here"));
         }
-        let details = Details { generation_id: manifest.id_of(generation), setup: Some(self.setup()) };
+        let details =
+            Details { generation_id: manifest.id_of(generation), setup: Some(self.setup()), format: FORMAT };
         self.status.send_if_modified(|status| {
             let before = status.clone();
             (status.generation, status.details) = (Some(generation), details);
@@ -315,16 +316,23 @@ impl Replica {
         }
         let joined = self.generations.update(|manifest| {
             manifest.extensions.extend(own.missing_from(&manifest.extensions));
-            let taken: HashSet<_> = manifest.bindings.iter().map(|b| (&b.target, &b.subscription)).collect();
-            let added =
-                bindings.iter().filter(|binding| !taken.contains(&(&binding.target, &binding.subscription)));
-            let added: Vec<Binding> = added.cloned().collect();
+            let taken: HashSet<_> = manifest.bindings.iter().map(Binding::id).collect();
+            let added = Vec::from_iter(bindings.iter().filter(|it| !taken.contains(&it.id())).cloned());
+            if added.iter().any(|binding| binding.required.is_some()) {
+                self.ensure_required_is_supported()?;
+            }
             manifest.bindings.extend(added);
             manifest.lister = manifest.lister.take().or_else(|| self.unshared_lister.clone());
             Ok(())
         })?;
         self.disk.set_joined().map_err(StateError::Disk)?;
         Ok(joined)
+    }
+
+    /// Fails unless every known instance supports required bindings. One that is unreachable may still deliver.
+    fn ensure_required_is_supported(&self) -> io::Result<()> {
+        let other = self.survey()?.into_iter().find(|peer| !peer.supports_required_bindings());
+        other.map_or(Ok(()), |peer| Err(StateError::LacksRequiredBindings(peer.instance.name).into()))
     }
 
     /// Stores a change as the next generation, and applies that.
@@ -334,10 +342,14 @@ impl Replica {
             ExtensionStore::refresh(self)?;
         }
         let stored = self.generations.update(|manifest| {
-            let needed_it = manifest.needs_newest_format();
+            let needed_it = manifest.exceeds_released_format();
+            let before = Vec::from_iter(manifest.required_bindings().cloned());
             change(manifest);
+            if manifest.required_bindings().any(|binding| !before.contains(binding)) {
+                self.ensure_required_is_supported()?;
+            }
             if !needed_it
-                && manifest.needs_newest_format()
+                && manifest.exceeds_released_format()
                 && let Some(old) =
                     self.survey()?.into_iter().find(|peer| peer.is_live() && peer.details.is_none())
             {

@@ -140,14 +140,17 @@ pub enum Kind {
     Filter,
     /// Selects the topics in a listing.
     Lister,
+    /// Changes messages.
+    Transform,
 }
 
 impl Kind {
-    /// Returns the display name: `filter` or `lister`.
+    /// Returns the display name: `filter`, `lister` or `transform`.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Filter => "filter",
             Self::Lister => "lister",
+            Self::Transform => "transform",
         }
     }
 }

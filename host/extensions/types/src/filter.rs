@@ -5,6 +5,7 @@ use std::time::Duration;
 use weir_model::Explanation;
 use weir_schema::decode::Format;
 
+use crate::Rewrite;
 use crate::message::Messages;
 
 /// A filter's decision about one message.
@@ -54,6 +55,19 @@ pub trait MessageFilter: Send {
         rows: &[u32],
         verdicts: &mut Vec<Verdict>,
     ) -> Result<(), CallFailure>;
+
+    /// For a transform, takes the changes to each message that has been accepted since the last call, in order.
+    fn take_rewrites(&mut self) -> Option<Vec<Rewrite>> {
+        None
+    }
+
+    /// Checks the configuration against the names and the latest formats of the topics that a binding covers.
+    ///
+    /// # Errors
+    /// Returns why it cannot work for them.
+    fn check_schemas(&self, _topics: &[(&str, &Format)]) -> Result<(), String> {
+        Ok(())
+    }
 
     /// Explains the verdict on one message, if this kind of filter can.
     fn explain(&mut self, _messages: &Messages<'_>, _row: u32) -> Option<Explanation> {

@@ -1,12 +1,12 @@
-//! Types shared by extensions and their callers: names, message views, verdicts, and the filter and lister
-//! traits. Nothing here loads or runs an extension.
+//! Types shared by extensions and their callers: names, message views, verdicts, and the traits of the
+//! three kinds. Nothing here loads or runs an extension.
 //!
 //! Reading order, bottom-up:
 //!
 //! 1. Utilities: [`millis`], [`clock`], `cpu_yield`, `histogram`, `recent` and `ref_counter`.
 //! 2. Names: [`names`] for topics and namespaces, `class` for extensions, [`position`] for stored entries.
 //! 3. [`message`]: the columnar view of a batch, and the fields that a filter can read.
-//! 4. The two traits: [`filter`] and [`lister`].
+//! 4. The three traits: [`filter`], `transform` and [`lister`].
 
 pub mod access;
 mod class;
@@ -24,6 +24,7 @@ mod recent;
 mod ref_counter;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+mod transform;
 
 pub use class::{ClassName, Form, Key, Kind, Scope};
 pub use cpu_yield::{CpuYielder, YIELD_INTERVAL, yield_cpu, yielding_chunks};
@@ -36,3 +37,4 @@ pub use position::{MessagePosition, Position, SeekTo, StoredEntry};
 pub use quarantine::QuarantineRow;
 pub use recent::{ACTIVITY_WINDOW, Recent};
 pub use ref_counter::RefCounter;
+pub use transform::{MessageTransform, Rewrite, Transforming};

@@ -7,7 +7,8 @@
 //! `projection.rs` extracts properties, `delivery_context.rs` adds subscription and consumer fields, and
 //! `column.rs` stores cells. `mapping.rs` locates a filter's columns, and `shared.rs` shares extracted
 //! columns between subscriptions. `encoded.rs` has what a payload's decoder needs, and `decoding.rs` passes
-//! decoded payloads to extensions. `built.rs` has the fields whose text is not in the message.
+//! decoded payloads to extensions. `built.rs` has the fields whose text is not in the message,
+//! and `rewritten.rs` applies the changes of transforms.
 
 use std::iter::once;
 use std::sync::Arc;
@@ -23,6 +24,7 @@ mod encoded;
 mod field;
 mod mapping;
 mod projection;
+mod rewritten;
 mod shared;
 
 #[cfg(test)]

@@ -9,9 +9,9 @@ use bytes::Bytes;
 use murmur3::{murmur3_32, murmur3_x64_128};
 use weir_net::MAX_DECOMPRESSION_RATIO;
 use weir_pipeline::{Chunk, DecodeError, DecodedMessages, DeliveryMetadata, EntryDecoder, KeyHash, Sequence};
-use weir_types::{Field, Messages, Properties, TopicName};
+use weir_types::{Field, Messages, Properties, Rewrite, TopicName};
 use weir_wire::pulsar::entry;
-use weir_wire::pulsar::entry::{Entry, EntryError, Message, OpenEntry};
+use weir_wire::pulsar::entry::{Edit, Entry, EntryError, Message, OpenEntry};
 
 /// Decoder for Pulsar entries.
 pub struct PulsarEntryDecoder {
@@ -187,6 +187,26 @@ impl DecodedMessages for DecodedEntry {
 
     fn mask(&self, keep: &[bool], padding: usize) -> Result<Bytes, DecodeError> {
         self.deliverable(self.entry.mask(keep, padding))
+    }
+
+    fn rewrite(&self, rewrites: &[Option<&Rewrite>]) -> Result<Bytes, DecodeError> {
+        let edits = self.entry.messages().zip(rewrites).map(|(message, rewrite)| {
+            rewrite.map(|rewrite| Edit {
+                payload: rewrite.payload.as_deref(),
+                properties: rewrite
+                    .changes_properties()
+                    .then(|| rewrite.all_properties(message.properties())),
+            })
+        });
+        self.entry.edit(&Vec::from_iter(edits)).map_err(|error| decode_error(&error))
+    }
+
+    fn room(&self) -> usize {
+        self.max_message_size.saturating_sub(self.entry.entry().stored_bytes())
+    }
+
+    fn payload_sizes(&self) -> Vec<usize> {
+        self.entry.messages().map(|message| message.payload().len()).collect()
     }
 
     fn properties(&self) -> Vec<Vec<(&str, &str)>> {

@@ -105,8 +105,11 @@ impl Gateway {
         force: bool,
     ) -> Result<(), ToolError> {
         let (path, query) = (["subscription", subscription], force.then_some("force=true"));
-        let exists = self.rest.change(Method::DELETE, topic, &path, query, None).await?;
-        exists.then_some(()).ok_or_else(|| ToolError::SubscriptionNotFound(subscription.to_owned()))
+        if !self.rest.change(Method::DELETE, topic, &path, query, None).await? {
+            return Err(ToolError::SubscriptionNotFound(subscription.to_owned()));
+        }
+        self.forget_role(topic, subscription).await;
+        Ok(())
     }
 
     async fn topic_resource<T: DeserializeOwned>(

@@ -9,12 +9,13 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tracing::warn;
+use weir_filter::Policy;
 use weir_filter::consumer_filter::{Allowed, PROPERTY, Refusal, check_stored, stated, text_in};
 use weir_pulsar_common::RequestError;
 use weir_pulsar_common::frames::properties;
 use weir_state::{Mark, Record};
 use weir_types::{Domain, TopicName};
-use weir_wire::pulsar::command::{CommandSubscribe, KeyValue, SubType};
+use weir_wire::pulsar::command::{CommandSubscribe, KeyValue, ServerError, SubType};
 
 use super::Gateway;
 use super::cluster::{unavailable, until};
@@ -50,15 +51,23 @@ pub(super) struct Admission {
     stores: bool,
     /// Whether it is durable and on a persistent topic.
     pub(super) has_record: bool,
+    pub(super) role: Option<Arc<str>>,
+    /// The required bindings, as they applied to the role when it subscribed.
+    pub(super) policy: Policy,
 }
 
 impl Admission {
-    /// Fails if other instances could not know the stated filter.
+    /// Fails if the role may not read the topic, or other instances could not know the stated filter.
     pub(super) fn new(
         gateway: &Gateway,
         topic: &TopicName,
         request: &CommandSubscribe,
-    ) -> Result<Self, Refusal> {
+        role: Option<Arc<str>>,
+    ) -> Result<Self, RequestError> {
+        let policy = gateway.bindings.policy(topic, role.as_deref());
+        policy
+            .check_readable(topic)
+            .map_err(|reason| RequestError::new(ServerError::AuthorizationError, reason))?;
         let of_subscription = properties(request.subscription_properties.clone());
         let is_on = gateway.consumer_filters.allowed() != Allowed::Off && !topic.is_system();
         let is_durable = request.durable() && topic.domain() == Domain::Persistent;
@@ -68,6 +77,8 @@ impl Admission {
             stated: stated(&of_subscription, &properties(request.metadata.clone()))?.map(str::to_owned),
             is_exclusive: request.sub_type() == SubType::Exclusive,
             has_record: is_durable,
+            role,
+            policy,
             stores: false,
             // The admin API cannot address these names.
             reads_stored: is_on
@@ -82,7 +93,7 @@ impl Admission {
             () if !admission.reads_stored => "the admin API cannot address this subscription",
             () => return Ok(Self { stores: text_in(&of_subscription).is_none(), ..admission }),
         };
-        Err(not_stored(problem))
+        Err(not_stored(problem).into())
     }
 
     /// Returns the subscription properties to add to the request. The broker stores them if it creates the subscription.
@@ -110,8 +121,25 @@ impl Admission {
         Ok((Some(SubscriptionFilter::stated(admit(&gateway, &self.topic, text).await?)), None))
     }
 
-    /// Reads the record, and finds the filter that applies.
+    /// Returns whether the subscription must record which role it serves. That of a reader ends with the reader.
+    pub(super) fn needs_role(&self) -> bool {
+        self.policy.depends_on_role() && (self.has_record || !self.is_exclusive)
+    }
+
+    /// Checks the role, reads the record, and finds the filter that applies.
     pub(super) async fn after_subscribe(self, gateway: Arc<Gateway>, stated: Filter) -> Admitted {
+        if self.needs_role() {
+            let claim = Some(self.role.as_deref().map(str::to_owned));
+            let owner = gateway.records.role(&self.topic, &self.subscription, claim).await;
+            let owner = owner.and_then(|owner| owner.ok_or_else(|| std::io::ErrorKind::NotFound.into()));
+            let owner = owner
+                .map_err(|error| unavailable(format!("cannot record the subscription's role: {error}")))?;
+            let shares = self.policy.check_shares_with(owner.as_deref(), &self.topic, &self.subscription);
+            shares.map_err(RequestError::not_allowed)?;
+        }
+        if !self.has_record {
+            return Ok((stated, None));
+        }
         let record = gateway.records.read(&self.topic, &self.subscription).await;
         let filter = if self.reads_stored { self.compare(&gateway, stated, &record).await? } else { stated };
         Ok((filter, Some(record)))

@@ -37,7 +37,8 @@ impl Gateway {
             Some(text) => Some(admit(self, topic, text).await?),
             None => self.subscriptions.get(topic, subscription).and_then(|served| served.consumer_filter()),
         };
-        let chain = self.bindings.chain_with(topic, subscription, consumer_filter);
+        let policy = self.policy_of(topic, subscription).await;
+        let chain = self.bindings.chain_with(topic, subscription, &policy, consumer_filter);
         let start = Start::At(cursor.start().max(from.unwrap_or(cursor.start())));
         let replay = self.replay(topic, Some(subscription), start).await?;
         let work = move |worker: &mut Worker| {

@@ -49,7 +49,8 @@ pub(super) struct Consumer {
     /// Kept until the consumer is filtered.
     earlier: EarlierDeliveries,
     request: Box<CommandSubscribe>,
-    role: Option<Arc<str>>,
+    /// Whether the required bindings have changed since its admission. It then gets nothing more, and is closed.
+    pub(super) is_outdated: bool,
     /// The generation of the bindings when they were last consulted.
     generation: Option<u64>,
     /// The permits that the broker has, while the consumer is not filtered.
@@ -73,7 +74,7 @@ impl Consumer {
         Ok(Self {
             id,
             serial,
-            admission: Admission::new(gateway, &topic, &request)?,
+            admission: Admission::new(gateway, &topic, &request, role)?,
             filter: None,
             schedule: gateway.workers.schedule_of(&topic),
             topic,
@@ -83,7 +84,7 @@ impl Consumer {
             record: None,
             earlier: EarlierDeliveries::new(batches.masking != Masking::Always),
             request: Box::new(request),
-            role,
+            is_outdated: false,
             generation: None,
             relayed_permits: 0,
             filtered: None,
@@ -131,9 +132,12 @@ impl Consumer {
         self.schedule.record_sibling();
     }
 
-    /// Removes the filter of a deleted subscription from its record, because the name may be used again.
+    /// Removes the filter and the role of a deleted subscription from its record, because the name may be used again.
     pub(super) async fn unsubscribed(mut self, gateway: Arc<Gateway>) {
         self.filtered = None;
+        if self.admission.needs_role() {
+            gateway.forget_role(&self.topic, &self.request.subscription).await;
+        }
         if self.filter.is_some_and(|filter| filter.is_stored) {
             gateway.records.set_filter(&self.topic, &self.request.subscription, None).await;
         }
@@ -166,9 +170,14 @@ impl Consumer {
         let has_new_filter = applied.map(Arc::as_ptr) != filter.as_ref().map(Arc::as_ptr);
         if self.generation.replace(generation) != Some(generation) || has_new_filter {
             let name = &self.request.subscription;
-            let chain = gateway.bindings.chain_with(&self.topic, name, filter);
+            let Admission { role, policy, .. } = &self.admission;
+            self.is_outdated |= gateway.bindings.policy(&self.topic, role.as_deref()) != *policy;
+            let chain = gateway.bindings.chain_with(&self.topic, name, policy, filter);
             if self.filtered.is_none()
-                && (chain.is_some() || self.filter.is_some() || self.may_hold_rewritten(gateway))
+                && (chain.is_some()
+                    || self.is_outdated
+                    || self.filter.is_some()
+                    || self.may_hold_rewritten(gateway))
             {
                 self.filtered = Some(Box::new(self.start_filtering(gateway, memory)));
             }
@@ -180,6 +189,12 @@ impl Consumer {
             }
         }
         self.filtered.as_deref_mut()
+    }
+
+    /// Like [`filtered`](Self::filtered), unless the consumer [is outdated](Self::is_outdated).
+    pub(super) fn current(&mut self, gateway: &Arc<Gateway>, memory: &Arc<Memory>) -> Option<&mut Filtered> {
+        self.filtered(gateway, memory)?;
+        self.filtered.as_deref_mut().filter(|_| !self.is_outdated)
     }
 
     /// Makes the consumer a filtered one, because a binding that this instance does not know may cover it.
@@ -220,7 +235,7 @@ impl Consumer {
         let subscription =
             gateway.subscriptions.get_or_create(&self.topic, &request.subscription, || gateway.evaluator());
         let identity = ConsumerIdentity {
-            role: self.role.clone(),
+            role: self.admission.role.clone(),
             name: request.consumer_name().to_owned(),
             metadata: properties(request.metadata.clone()),
         };

@@ -63,7 +63,8 @@ impl Gateway {
             let consumer_filter = served.as_ref().and_then(|served| served.consumer_filter());
             let paused = served.and_then(|served| served.status().summary.paused);
             let paused = paused.map(|reason| format!("; delivery is paused on this instance: {reason}"));
-            let chain = self.bindings.chain_with(topic, subscription, consumer_filter);
+            let policy = self.policy_of(topic, subscription).await;
+            let chain = self.bindings.chain_with(topic, subscription, &policy, consumer_filter);
             let filters = chain.iter().flat_map(|chain| &chain.binding().filters);
             let filters = filters.map(|filter| filter.class.clone()).collect();
             let reevaluation = match chain {

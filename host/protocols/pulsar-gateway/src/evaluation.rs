@@ -269,7 +269,9 @@ impl Evaluator {
             match task.chunks {
                 FollowingChunks::Missing(_) => {}
                 // Its first chunk went elsewhere. The client cannot assemble it either, and discards it.
-                _ if chunk.index > 0 && !chain.has_consumer_filter() => return Err(Box::new(task.accept())),
+                _ if chunk.index > 0 && !chain.has_consumer_filter() && !chain.is_required() => {
+                    return Err(Box::new(task.accept()));
+                }
                 // A reader has no quarantine, and loses nothing by skipping it.
                 _ if chunk.index > 0 && self.own_properties.is_some() => return Err(Box::new(task.reject())),
                 FollowingChunks::Incomplete => {

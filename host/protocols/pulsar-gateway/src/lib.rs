@@ -18,7 +18,7 @@
 //! | `listing`, `topic_watch`, `admin_listing` | Listings and watches for clients, and listings for the admin API |
 //! | `admission`, `filtered`, `consumer`, `relay`, `connection` | A consumer, the protocol state of a connection, and its sockets |
 //! | `stored`, `cursor`, `backlog` | Reading the cluster's entries, acknowledgements and dead letters for operators |
-//! | `tools`, `administration`, `quarantine`, `diagnosis`, `backlog_analysis`, `grants` | The operator's requests, and the cluster's grants that allow them |
+//! | `tools`, `administration`, `quarantine`, `diagnosis`, `backlog_analysis`, `roles`, `grants` | The operator's requests, and the cluster's grants that allow them |
 //! | `admin_relay` | Clients' requests to Pulsar's admin API |
 
 mod acks;
@@ -52,6 +52,7 @@ mod queue;
 mod reader;
 mod relay;
 mod rest;
+mod roles;
 mod schemas;
 mod side_connection;
 mod side_producer;

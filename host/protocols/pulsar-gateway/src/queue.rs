@@ -521,8 +521,12 @@ impl Queue {
             self.waiting.remove(&id);
             return self.fresh.push_front(id);
         }
-        if waits.is_empty() && (held.accepted.is_empty() || matches!(result.action, TaskAction::Deliver(_))) {
+        // Under required bindings, the accepted messages have been evaluated again to assemble them.
+        let was_assembled = matches!(result.action, TaskAction::Deliver(_));
+        if was_assembled {
             held.accepted.clear();
+        }
+        if waits.is_empty() && held.accepted.is_empty() {
             return self.finish(id, result.outbound);
         }
         held.accepted
@@ -532,6 +536,8 @@ impl Queue {
             held.waiting.append(&mut history.waiting);
         }
         let mut delay = held.wait(waits, &self.rules.retry);
+        // A message that fails only together with the others would otherwise pass each retry, forever.
+        held.waiting.values_mut().for_each(|it| it.is_exhausted |= was_assembled && it.cause.is_final());
         if waits.is_empty() {
             return self.finish(id, None);
         }

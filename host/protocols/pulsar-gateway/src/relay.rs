@@ -437,16 +437,19 @@ impl Relay {
                 request_id,
                 ..Default::default()
             }),
-            ResourceType::Consumer => {
-                self.close_consumer(id);
-                self.release_id(id);
-                self.to_client.send(CommandCloseConsumer {
-                    consumer_id: id,
-                    request_id,
-                    ..Default::default()
-                });
-            }
+            ResourceType::Consumer => self.dismiss_consumer(id),
         }
+    }
+
+    /// Closes a consumer on both sides.
+    fn dismiss_consumer(&mut self, id: u64) {
+        self.close_consumer(id);
+        self.release_id(id);
+        self.to_client.send(CommandCloseConsumer {
+            consumer_id: id,
+            request_id: NO_REQUEST,
+            ..Default::default()
+        });
     }
 
     /// Runs a job that answers a request and may open a side connection.

@@ -44,6 +44,13 @@ pub struct BindingDetails {
     /// Whether the binding of a RocketMQ group also applies after a consumer's own expression or class.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub all_consumers: bool,
+    /// The name of a required binding, which applies to every subscription in addition to all other bindings. Only
+    /// superusers can change `NAME`, and the admins of a tenant can change `NAME@TENANT`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub required: Option<String>,
+    /// The roles to which a required binding does not apply.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub except_roles: Vec<String>,
     /// Identifies the content, for a change that must not overwrite another. Set only in the list of bindings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<String>,

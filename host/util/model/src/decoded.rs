@@ -25,6 +25,11 @@ pub struct DecodedMessages {
     pub scanned: u64,
     /// The number of messages that were skipped because their entry cannot be read, such as encrypted ones.
     pub unreadable: u64,
+    /// The required bindings that were applied to the messages, in order.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub required: Vec<String>,
+    /// The number of messages that were left out because those bindings reject them or fail on them.
+    pub withheld: u64,
     /// The limit that ended the search early, if any.
     pub stopped: Option<String>,
 }

@@ -9,6 +9,7 @@
 //! | `json`, `avro`, `protobuf`, `primitive` | One decoder for each encoding |
 //! | `hints` | What an Avro definition says about a value: units, defaults and aliases |
 //! | `codec`, `format` | Choose the decoder for a message's schema |
+//! | `redaction` | Rules that hide values; the `redact` module of each encoding applies them |
 //! | `json_text` | Writes a value as JSON |
 //! | `shape` | The fields and types that a schema allows, for checking an expression |
 
@@ -21,6 +22,7 @@ mod json;
 mod json_text;
 mod primitive;
 mod protobuf;
+mod redaction;
 mod selection;
 mod shape;
 #[cfg(test)]
@@ -28,7 +30,10 @@ mod tests;
 mod value;
 
 pub use budget::{BYTES_PER_STEP, Budget, MAX_STEPS};
-pub use format::{ByteOrder, Format, FormatSpec, PayloadSettings, RawMessage, check_descriptor_set};
+pub use format::{
+    ByteOrder, Format, FormatSpec, PayloadSettings, RawMessage, Redactor, check_descriptor_set,
+};
+pub use redaction::{Action, Hasher, Redaction};
 pub use selection::Selection;
 pub use shape::{Shape, ShapeField, Shapes};
 pub use value::{NANOS_PER_MILLI, NANOS_PER_SECOND, Time, Value, Written};

@@ -32,11 +32,12 @@ export function remember(page, changes) {
 }
 
 /** @param {Target} binding */
-export const targetOf = ({ topic, pattern, group, subscription }) => ({
+export const targetOf = ({ topic, pattern, group, subscription, required }) => ({
   topic,
   pattern,
   group,
   subscription,
+  required,
 });
 
 /** @param {MessageRef} message */

@@ -75,6 +75,7 @@ export function chainDiagram({ messages, accepted }, steps) {
           "row",
           link(step.class, href("extension", { class: step.class })),
           step.source === "consumer" && badge("set by consumer"),
+          step.required && badge(`required: ${step.required}`),
         ),
         configSummary(step.config),
       ),
@@ -104,8 +105,9 @@ export function chainDiagram({ messages, accepted }, steps) {
 }
 
 /** @param {Target} target */
-export function describeTarget({ topic, pattern, group, subscription }) {
+export function describeTarget({ topic, pattern, group, subscription, required }) {
   if (group) return `the group ${group}`;
+  if (required && !topic && !pattern) return `the required binding ${required}`;
   return `${subscription ? `the subscription ${subscription}` : "all subscriptions"} of ${topic ? shortTopic(topic) : `topics that match ${pattern}`}`;
 }
 

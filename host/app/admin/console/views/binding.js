@@ -140,7 +140,7 @@ async function save(page, guard, binding) {
       "",
       `It applies at once to ${describeTarget(binding)}. Messages that it rejects are acknowledged permanently.`,
     ),
-    binding.group ? notice("plain", GROUP_RULE) : h("small", "", PRECEDENCE),
+    binding.group ? notice("plain", GROUP_RULE) : !binding.required && h("small", "", PRECEDENCE),
     findings,
   ];
   const title = guard.seenAt(binding) ? "Replace the existing binding?" : "Save this binding?";
@@ -159,7 +159,10 @@ async function save(page, guard, binding) {
 /** @param {Guard} guard
  * @param {Binding} binding */
 function remove(guard, binding) {
-  const body = `Its filters no longer apply to ${describeTarget(binding)}. Unless another binding matches, consumers get every message. You can restore it from its history.`;
+  const effect = binding.required
+    ? "Every role can then read what it has hidden, also in stored messages."
+    : "Unless another binding matches, consumers get every message.";
+  const body = `Its filters no longer apply to ${describeTarget(binding)}. ${effect} You can restore it from its history.`;
   confirm({ title: "Delete this binding?", body, label: "Delete" }, () =>
     guarded(guard, binding, async (expect) => {
       await call("DELETE", "bindings", { ...targetOf(binding), expect });
@@ -177,7 +180,7 @@ function editor(page, existing, extensions) {
   const draft = takeDraft(page);
   const initial = draft?.binding ?? existing;
   const guard = conflictGuard(page, draft ? draft.base : existing);
-  const target = targetEditor(draft?.binding ?? page.params, !!existing);
+  const target = targetEditor(initial ?? page.params, !!existing);
   const filters = filtersEditor(extensions, initial?.filters);
   const policy = select(POLICIES, { value: initial?.["on-failure"] });
 

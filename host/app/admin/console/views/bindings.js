@@ -48,13 +48,19 @@ export const bindingsView = (page) => [
             " ",
             row.pattern && badge("pattern"),
             row.group && badge("RocketMQ"),
+            row.required && badge(`required: ${row.required}`),
           ],
         ],
         [
           "Subscription",
           (row) =>
             row.subscription ??
-            h("span", "muted", row.group ? (row["all-consumers"] ? "All consumers" : "–") : "All"),
+            h(
+              "span",
+              "muted",
+              row.group ? (row["all-consumers"] ? "All consumers" : "–") : "All",
+              row["except-roles"]?.length ? `, except for ${row["except-roles"].join(", ")}` : null,
+            ),
         ],
         [
           "Filters",

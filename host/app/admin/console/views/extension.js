@@ -23,7 +23,8 @@ export async function extensionView(page) {
   const title = heading(
     name,
     describeKind(extension),
-    extension.kinds.includes("filter") && link("Show bindings", href("bindings", { search: name }), "button"),
+    extension.kinds.some((kind) => kind !== "lister") &&
+      link("Show bindings", href("bindings", { search: name }), "button"),
   );
   const status = () => live(page, async () => statusTab(page, await load()));
   if (!extension.counts) {

@@ -160,6 +160,15 @@ impl Backend for EmbeddedBackend {
         self.broker.topic(topic, false).await?.delete_subscription(subscription, force).await
     }
 
+    async fn assign_role(
+        &self,
+        topic: &TopicName,
+        subscription: &str,
+        role: &str,
+    ) -> Result<(), BrokerError> {
+        self.broker.topic(topic, false).await?.assign_role(subscription, role).await
+    }
+
     async fn binding_warnings(&self, _: &Shared, _: &Binding) -> ApiResult<Vec<String>> {
         Ok(Vec::new())
     }

@@ -150,6 +150,15 @@ impl Backend for GatewayBackend {
         Ok(self.0.delete_subscription(topic, subscription, force).await?)
     }
 
+    async fn assign_role(
+        &self,
+        topic: &TopicName,
+        subscription: &str,
+        role: &str,
+    ) -> Result<(), BrokerError> {
+        Ok(self.0.assign_role(topic, subscription, role).await?)
+    }
+
     async fn binding_warnings(&self, admin: &Shared, binding: &Binding) -> ApiResult<Vec<String>> {
         warnings(admin, &self.0, binding).await
     }

@@ -28,8 +28,11 @@ pub(crate) struct ChainView {
 struct ChainStep {
     class: String,
     config: Option<Value>,
-    /// `binding` or `consumer`.
+    /// `required`, `binding` or `consumer`.
     source: &'static str,
+    /// The name of its required binding.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    required: Option<String>,
     #[serde(flatten)]
     counts: VerdictCounts,
 }
@@ -37,8 +40,8 @@ struct ChainStep {
 impl ChainView {
     /// The caller must own the topic. A pattern that spans tenants is shown only to superusers.
     pub(crate) fn new(access: &Access, activity: ChainActivity) -> Self {
-        let ChainActivity { binding, filters, on_failure, counts, .. } = activity;
-        let bound = binding.as_ref().map_or(0, |binding| binding.filters.len());
+        let ChainActivity { binding, filters, required, on_failure, counts, .. } = activity;
+        let bound = required.len() + binding.as_ref().map_or(0, |binding| binding.filters.len());
         let is_own = |binding: &&Binding| access.caller.is_superuser || tenant_of(&binding.target).is_some();
         let mut binding = binding.as_deref().filter(is_own).cloned();
         if !access.sees_configs {
@@ -47,10 +50,21 @@ impl ChainView {
                 .flat_map(|binding| &mut binding.filters)
                 .for_each(|filter| filter.config = None);
         }
+        let is_visible = |index: usize| match required.get(index) {
+            Some(name) => access.caller.is_superuser || name.tenant().is_some(),
+            None => binding.is_some() || index >= bound,
+        };
         let step = |(index, (filter, counts)): (usize, (FilterRef, _))| ChainStep {
             class: filter.class.to_string(),
-            config: filter.config.filter(|_| access.sees_configs && (binding.is_some() || index >= bound)),
-            source: if index < bound { "binding" } else { "consumer" },
+            config: filter.config.filter(|_| access.sees_configs && is_visible(index)),
+            source: if index < required.len() {
+                "required"
+            } else if index < bound {
+                "binding"
+            } else {
+                "consumer"
+            },
+            required: required.get(index).map(ToString::to_string),
             counts,
         };
         let steps = filters.into_iter().zip(counts.steps).enumerate().map(step).collect();

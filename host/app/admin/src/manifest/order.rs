@@ -41,7 +41,7 @@ pub(super) fn arrange(
     problems: &mut Problems,
 ) -> [Vec<Step>; 2] {
     let [old, new] = tables.map(|table| {
-        let applying = |binding: &Binding| match table.get(&binding.target, binding.subscription.as_deref()) {
+        let applying = |binding: &Binding| match table.find(&binding.id()) {
             Some(own) => vec![own],
             None => table.overridden_by(binding, topics),
         };

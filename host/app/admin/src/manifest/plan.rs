@@ -18,7 +18,8 @@ use crate::access::Access;
 use crate::bindings::{check_tenant_quota, details};
 use crate::errors::ApiResult;
 use crate::extensions::blocking;
-use crate::ownership::{check_use, tenant_of};
+use crate::ownership::{check_ownership, check_use, owner_of};
+use crate::required::check_schemas;
 
 /// A valid manifest.
 pub(super) struct Drafted {
@@ -46,6 +47,18 @@ struct Planner<'a> {
 }
 
 pub(super) async fn draft(access: &Access, options: Options, wanted: Wanted) -> ApiResult<Drafted> {
+    let mut problems = Problems::default();
+    for (i, binding) in wanted.bindings.iter().enumerate() {
+        let is_new = access.admin.bindings.find(&binding.id()).as_ref() != Some(binding);
+        // The planner refuses a binding of someone else's topics, whose schemas must not be revealed.
+        let is_own = options.covers(owner_of(&binding.id()).as_deref()) && check_ownership(binding).is_ok();
+        if is_new
+            && is_own
+            && let Err(error) = check_schemas(&access.admin, binding).await
+        {
+            problems.add(&format!("bindings[{i}]"), error.reason);
+        }
+    }
     let (admin, has_quota) = (access.admin.clone(), !access.caller.is_superuser);
     let work = move |_: &Registry| {
         let managed = Managed::of(&admin, &options);
@@ -59,7 +72,7 @@ pub(super) async fn draft(access: &Access, options: Options, wanted: Wanted) -> 
             lister: None,
             removals: Vec::new(),
             touched: BTreeMap::new(),
-            problems: Problems::default(),
+            problems,
         };
         planner.classes(wanted.classes, managed.classes);
         // The bindings of an invalid class would only repeat its problem.
@@ -197,13 +210,13 @@ impl Planner<'_> {
 
     /// Returns the table afterwards, and the bindings that are set or removed.
     fn bindings(&mut self, wanted: Vec<Binding>, managed: Vec<Binding>) -> (Bindings, Vec<Binding>) {
-        let key = |binding: &Binding| (binding.target.clone(), binding.subscription.clone());
+        let key = Binding::id;
         let (table, mut seen) = (self.admin.bindings.draft(Some(&self.draft)), BTreeSet::new());
         let managed = BTreeMap::from_iter(managed.into_iter().map(|binding| (key(&binding), binding)));
         let (mut changes, mut items, mut changed) = (Vec::new(), Vec::new(), Vec::new());
         let mut add = |planner: &mut Self, item: String, change: Change, shown: Binding| {
             let before = match change.binding {
-                Some(_) => table.get(&change.target, change.subscription.as_deref()),
+                Some(_) => table.find(&change.id),
                 None => Some(shown.clone()),
             };
             planner.add(
@@ -231,12 +244,7 @@ impl Planner<'_> {
         for binding in managed.into_values().filter(|binding| !seen.contains(&key(binding))) {
             let description = format!("the binding of {}", binding.scope());
             if self.prunes(description.clone()) {
-                add(
-                    self,
-                    format!("removing {description}"),
-                    Change::remove(binding.target.clone(), binding.subscription.clone()),
-                    binding,
-                );
+                add(self, format!("removing {description}"), Change::remove(binding.id()), binding);
             }
         }
         let topics = self.admin.backend().known_topics();
@@ -252,13 +260,13 @@ impl Planner<'_> {
     }
 
     fn check_binding(&self, binding: &Binding, missing: Option<&ClassName>) -> Result<(), String> {
-        let tenant = tenant_of(&binding.target);
-        self.check_tenant(tenant.as_deref(), ", whose topics and patterns start with TENANT/")?;
-        binding
-            .filters
-            .iter()
-            .try_for_each(|filter| check_use(&filter.class, tenant.as_deref()))
-            .map_err(|error| error.reason)?;
+        let tenant = owner_of(&binding.id());
+        let remedy = match binding.required {
+            Some(_) => ", whose required bindings are named NAME@TENANT",
+            None => ", whose topics and patterns start with TENANT/",
+        };
+        self.check_tenant(tenant.as_deref(), remedy)?;
+        check_ownership(binding).map_err(|error| error.reason)?;
         let Some(class) = missing else { return Ok(()) };
         let registered = self.draft.registry().list().into_iter().map(|info| info.key.class);
         let usable = Vec::from_iter(registered.filter(|class| check_use(class, tenant.as_deref()).is_ok()));
@@ -315,8 +323,11 @@ impl Planner<'_> {
             using.iter().flat_map(|binding| binding.filters.iter().map(move |filter| (binding, filter)))
         {
             if let Some(item) = self.touched.get(&filter.class)
-                && let Err(error) =
-                    self.draft.registry().configured(&filter.class, Kind::Filter, filter.config.as_ref())
+                && let Err(error) = self.draft.registry().configured(
+                    &filter.class,
+                    binding.kind_of(&filter.class, self.draft.registry()),
+                    filter.config.as_ref(),
+                )
             {
                 self.problems
                     .add(item, format!("the binding of {} would stop working: {error}", binding.scope()));

@@ -2,20 +2,21 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use weir_client::admin::model::{Binding, BindingRevision, BindingRollback, Rewind};
+use weir_client::admin::model::{BindingDetails, BindingRevision, BindingRollback, Rewind};
 use weir_units::MAX_TIMESTAMP_MILLIS;
 
-use super::{describe_filters, describe_scope, shell_option, shell_quote, warn};
+use super::{describe_filters, describe_id, shell_option, shell_quote, warn};
 use crate::GlobalOptions;
 use crate::output::{self, Table, format_time, or_dash};
 
-pub(super) async fn list(global: &GlobalOptions, binding: &Binding) -> anyhow::Result<()> {
-    output::result(global.output, &global.admin()?.binding_history(binding).await?, |changes| {
+pub(super) async fn list(global: &GlobalOptions, binding: &BindingDetails) -> anyhow::Result<()> {
+    let changes = match &binding.required {
+        Some(name) => global.admin()?.required_binding_history(name).await?,
+        None => global.admin()?.binding_history(&binding.binding).await?,
+    };
+    output::result(global.output, &changes, |changes| {
         if changes.is_empty() {
-            return output::line(&format!(
-                "the binding of {} has no recorded changes",
-                describe_scope(binding)
-            ));
+            return output::line(&format!("the binding of {} has no recorded changes", describe_id(binding)));
         }
         let mut table = Table::new(&["number", "time", "role", "source", "filters"]);
         if let Some(BindingRevision { number, before: Some(before), .. }) = changes.first() {
@@ -43,10 +44,13 @@ pub(super) async fn list(global: &GlobalOptions, binding: &Binding) -> anyhow::R
 
 pub(super) async fn roll_back(
     global: &GlobalOptions,
-    binding: &Binding,
+    binding: &BindingDetails,
     to: Option<u64>,
 ) -> anyhow::Result<()> {
-    let rollback = global.admin()?.roll_back_binding(binding, to).await?;
+    let rollback = match &binding.required {
+        Some(name) => global.admin()?.roll_back_required_binding(name, to).await?,
+        None => global.admin()?.roll_back_binding(&binding.binding, to).await?,
+    };
     output::result(
         global.output,
         &rollback,
@@ -56,7 +60,7 @@ pub(super) async fn roll_back(
                 .map_or("binding removed".to_owned(), |it| format!("filtered by {}", describe_filters(it)));
             output::line(&format!(
                 "{}: {state}; restored the state from before {}",
-                describe_scope(binding),
+                describe_id(binding),
                 format_time(*since)
             ));
             if !rewinds.is_empty() {

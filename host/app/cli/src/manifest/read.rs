@@ -18,8 +18,17 @@ use weir_server::config::{ConfigError, ConfigIssue, KeyLines, parse_toml};
 use crate::{Format, artifact, output};
 
 const EXTENSION_KEYS: &[&str] = &["class", "artifact", "signature", "config", "config-json"];
-const BINDING_KEYS: &[&str] =
-    &["topic", "pattern", "group", "subscription", "filters", "on-failure", "all-consumers"];
+const BINDING_KEYS: &[&str] = &[
+    "topic",
+    "pattern",
+    "group",
+    "subscription",
+    "filters",
+    "on-failure",
+    "all-consumers",
+    "required",
+    "except-roles",
+];
 const CLASS_KEYS: &[&str] = &["class", "config", "config-json"];
 
 /// A manifest without its artifacts.
@@ -316,6 +325,10 @@ impl<'a> Item<'a> {
             origin: None,
         });
         details.all_consumers = self.get("all-consumers", "true or false", Value::as_bool)?.unwrap_or(false);
+        details.required = self.text("required")?;
+        let roles =
+            |value: &Value| value.as_array()?.iter().map(|it| Some(it.as_str()?.to_owned())).collect();
+        details.except_roles = self.get("except-roles", "a list of roles", roles)?.unwrap_or_default();
         Ok(details)
     }
 }

@@ -73,17 +73,20 @@ fn to_toml(manifest: &Manifest) -> String {
             [&[Some(text("class", class))], &files[..], &[value.as_ref().map(config)]].concat(),
         ));
     }
-    for BindingDetails { binding, all_consumers, .. } in &manifest.bindings {
+    for BindingDetails { binding, all_consumers, required, except_roles, .. } in &manifest.bindings {
         let optional = |key, value: &Option<String>| value.as_ref().map(|value| text(key, value));
         let filters =
             binding.filters.iter().map(|it| format!("    {},\n", filter(it))).collect::<Vec<_>>().concat();
         tables.push(table(
             "[[bindings]]",
             vec![
+                optional("required", required),
                 optional("topic", &binding.topic),
                 optional("pattern", &binding.pattern),
                 optional("group", &binding.group),
                 optional("subscription", &binding.subscription),
+                (!except_roles.is_empty())
+                    .then(|| format!("except-roles = {}", Value::from(except_roles.clone()))),
                 Some(format!("filters = [\n{filters}]")),
                 optional("on-failure", &binding.on_failure),
                 all_consumers.then(|| "all-consumers = true".to_owned()),

@@ -1,4 +1,4 @@
-//! The calls that `weir try` makes to a filter.
+//! The calls that `weir try` makes to a filter or transform.
 //!
 //! Each message is first evaluated alone, so that logs and failures can be attributed to it. A server evaluates
 //! batches, so a second instance then gets the messages together: once to compare the verdicts, and repeatedly to
@@ -13,7 +13,7 @@ use weir_model::Explanation;
 use weir_registry::ConfiguredExtension;
 use weir_runtime::{CapturedLine, LogCapture, take_last_warning};
 use weir_types::clock::Stopwatch;
-use weir_types::{CallFailure, CallFailureKind, MessageFilter, Messages, Verdict};
+use weir_types::{CallFailure, CallFailureKind, MessageFilter, Messages, Rewrite, Verdict};
 
 use super::sample::Sample;
 
@@ -35,6 +35,10 @@ pub(super) struct Outcome {
     pub(super) verdict: Verdict,
     /// The verdict within a batch, if the message was in one.
     pub(super) batch_verdict: Option<Verdict>,
+    /// The changes, if a transform has accepted the message.
+    pub(super) rewrite: Option<Rewrite>,
+    /// Whether those differ within a batch.
+    pub(super) has_other_batch_output: bool,
     pub(super) failure: Option<CallFailure>,
     pub(super) logs: Vec<CapturedLine>,
     pub(super) explanation: Option<Explanation>,
@@ -78,8 +82,10 @@ impl Evaluator {
         let mut instance = None;
         let outcomes = (0..self.samples.len()).map(|index| self.evaluate_alone(index, &mut instance));
         let mut outcomes = outcomes.collect::<anyhow::Result<Vec<_>>>()?;
-        let warnings =
-            instance.zip(self.samples.last()).map(|(filter, sample)| filter.warnings(&sample.format));
+        let warnings = instance.zip(self.samples.last()).map(|(filter, sample)| {
+            let misfit = filter.check_schemas(&[("the last message", &sample.format)]).err();
+            filter.warnings(&sample.format).into_iter().chain(misfit).collect()
+        });
         let cost = self.evaluate_together(&mut outcomes);
         Ok(Evaluation { outcomes, cost, warnings: warnings.unwrap_or_default() })
     }
@@ -100,8 +106,10 @@ impl Evaluator {
         let result = self.call(&mut *instance, &batch);
         let (duration, logs) = (stopwatch.lap(), self.log.take());
         let explanation = result.is_ok().then(|| instance.explain(&batch.messages, 0)).flatten();
+        let mut rewrite = None;
         let (verdict, failure, duration) = match result {
-            Ok(verdicts) => {
+            Ok((verdicts, mut rewrites)) => {
+                rewrite = rewrites.pop();
                 *used = Some(instance);
                 let failure = (verdicts[0] == Verdict::Failed).then(|| {
                     let reason = take_last_warning();
@@ -126,7 +134,16 @@ impl Evaluator {
                 return Ok(outcome);
             }
         };
-        Ok(Outcome { verdict, batch_verdict: None, failure, logs, explanation, duration })
+        Ok(Outcome {
+            verdict,
+            batch_verdict: None,
+            rewrite,
+            has_other_batch_output: false,
+            failure,
+            logs,
+            explanation,
+            duration,
+        })
     }
 
     /// Records the verdicts of batched calls, and measures their cost on the messages that do not fail.
@@ -136,8 +153,13 @@ impl Evaluator {
         let batch_size = self.batch_size(&indices, outcomes);
         let mut instance = self.filter.filter()?;
         for chunk in indices.chunks(batch_size) {
-            for (index, verdict) in chunk.iter().zip(self.call(&mut *instance, &self.batch(chunk))?) {
-                outcomes[*index].batch_verdict = Some(verdict);
+            let (verdicts, rewrites) = self.call(&mut *instance, &self.batch(chunk))?;
+            let mut rewrites = rewrites.into_iter();
+            for (index, verdict) in chunk.iter().zip(verdicts) {
+                let outcome = &mut outcomes[*index];
+                outcome.batch_verdict = Some(verdict);
+                outcome.has_other_batch_output =
+                    verdict == Verdict::Accept && rewrites.next() != outcome.rewrite;
             }
         }
         indices.retain(|index| outcomes[*index].verdict != Verdict::Failed);
@@ -170,7 +192,7 @@ impl Evaluator {
         let (mut stopwatch, mut time, mut evaluations) = (self.stopwatch(), Duration::ZERO, 0);
         while time < MEASUREMENT_DURATION {
             for batch in &batches {
-                evaluations += self.call(instance, batch)?.len() as u32;
+                evaluations += self.call(instance, batch)?.0.len() as u32;
             }
             time += stopwatch.lap();
         }
@@ -185,11 +207,15 @@ impl Evaluator {
         Batch { first_sample: indices[0], messages, rows: (0..).take(indices.len()).collect() }
     }
 
-    fn call(&self, instance: &mut dyn MessageFilter, batch: &Batch<'_>) -> Result<Vec<Verdict>, CallFailure> {
+    fn call(
+        &self,
+        instance: &mut dyn MessageFilter,
+        batch: &Batch<'_>,
+    ) -> Result<(Vec<Verdict>, Vec<Rewrite>), CallFailure> {
         self.progress.send_replace(batch.first_sample);
         let mut verdicts = Vec::with_capacity(batch.rows.len());
         instance.evaluate(&batch.messages, &batch.rows, &mut verdicts)?;
-        Ok(verdicts)
+        Ok((verdicts, instance.take_rewrites().unwrap_or_default()))
     }
 
     fn stopwatch(&self) -> Stopwatch {

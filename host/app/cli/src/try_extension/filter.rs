@@ -1,4 +1,4 @@
-//! `weir try` for a filter: prints a result for each message, then a summary.
+//! `weir try` for a filter or transform: prints a result for each message, then a summary.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,11 +9,12 @@ use tokio::sync::watch;
 use weir_model::Explanation;
 use weir_registry::ConfiguredExtension;
 use weir_runtime::CapturedLine;
-use weir_types::{Field, Kind, Verdict};
+use weir_types::{Field, Kind, Rewrite, Verdict};
 
 use super::evaluate::{Cost, Evaluation, Evaluator, Outcome};
 use super::report::{self, Failure};
-use super::sample::{Origin, Sample, VerdictName};
+use super::sample::{Expected, Origin, Sample, VerdictName};
+use super::transform::Content;
 use super::{LocalExtension, divert_stdout};
 use crate::message::explanation_lines;
 use crate::{Format, output};
@@ -36,7 +37,13 @@ struct MessageResult<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     batch_verdict: Option<VerdictName>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    expect: Option<VerdictName>,
+    before: Option<Content>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    after: Option<Content>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    other_batch_output: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expect: Option<&'a Expected>,
     #[serde(skip_serializing_if = "Option::is_none")]
     matches: Option<bool>,
     logs: Vec<CapturedLine>,
@@ -51,7 +58,8 @@ pub(super) async fn run(
     samples: Vec<Sample>,
     format: Format,
 ) -> anyhow::Result<()> {
-    let (filter, samples) = (extension.configured(Kind::Filter)?, Arc::from(samples));
+    let kind = extension.message_kind().unwrap_or(Kind::Filter);
+    let (filter, samples) = (extension.configured(kind)?, Arc::from(samples));
     let Evaluation { outcomes, cost, warnings } = evaluate(extension, &filter, &samples).await?;
     let per_message = cost.as_ref().ok().and_then(Option::as_ref).map(|cost| cost.per_message);
     let results: Vec<_> = samples
@@ -76,12 +84,12 @@ pub(super) async fn run(
             format!("not measured, because messages that pass alone failed as a batch ({failure})")
         }
     };
-    report::print_summary(extension, &totals(&results), &cost, format);
+    report::print_summary(extension, &totals(&results, kind), &cost, format);
     for field in filter.reads().iter() {
         if let Field::Property(name) | Field::Number(name) = field
             && !samples.iter().any(|sample| sample.properties.contains_key(&**name))
         {
-            output::note(&format!("the filter reads the property {name:?}, which no message has"));
+            output::note(&format!("the {} reads the property {name:?}, which no message has", kind.as_str()));
         }
     }
     warnings.iter().for_each(|warning| output::note(&format!("warning: {warning}")));
@@ -119,6 +127,12 @@ impl<'a> MessageResult<'a> {
     fn new(sample: &'a Sample, outcome: Outcome, per_message: Option<Duration>) -> Self {
         let verdict = name(outcome.verdict);
         let batch_verdict = outcome.batch_verdict.map(name).filter(|other| *other != verdict);
+        let after = outcome.rewrite.map(|rewrite| Content::new(sample, &rewrite));
+        let is_met = |expected: &Expected| match expected {
+            Expected::Verdict(expected) => *expected == verdict,
+            Expected::Output(expected) => after.as_ref().is_some_and(|after| expected.matches(after)),
+        };
+        let is_repeatable = batch_verdict.is_none() && !outcome.has_other_batch_output;
         Self {
             origin: &sample.origin,
             verdict,
@@ -127,8 +141,11 @@ impl<'a> MessageResult<'a> {
                 Verdict::Accept | Verdict::Reject | Verdict::Failed => None,
             },
             batch_verdict,
-            expect: sample.expect,
-            matches: sample.expect.map(|expected| expected == verdict && batch_verdict.is_none()),
+            other_batch_output: outcome.has_other_batch_output,
+            expect: sample.expect.as_ref(),
+            matches: sample.expect.as_ref().map(|expected| is_met(expected) && is_repeatable),
+            before: after.as_ref().map(|_| Content::new(sample, &Rewrite::default())),
+            after,
             logs: outcome.logs,
             failure: outcome.failure.map(Failure::from),
             explanation: outcome.explanation,
@@ -141,9 +158,22 @@ impl<'a> MessageResult<'a> {
             Some(delay) => format!("{} in {}", self.verdict, output::format_duration(delay)),
             None => self.verdict.to_string(),
         };
-        output::line_if_open(
-            format!("{:width$}  {verdict:6}  {}", self.origin.to_string(), preview(sample)).trim_end(),
-        );
+        let origin = self.origin.to_string();
+        match self.before.as_ref().zip(self.after.as_ref()) {
+            Some((before, after)) if before != after => {
+                output::line_if_open(&format!("{origin:width$}  changed"));
+                after.print_after(before);
+            }
+            Some(_) => {
+                output::line_if_open(format!("{origin:width$}  same    {}", preview(sample)).trim_end())
+            }
+            None => {
+                output::line_if_open(format!("{origin:width$}  {verdict:6}  {}", preview(sample)).trim_end())
+            }
+        }
+        if self.other_batch_output {
+            report::print_detail("in a batch", "another output, which depends on more than this message");
+        }
         report::print_details(&self.logs, self.failure.as_ref());
         // An accepted message is explained only if it is a surprise.
         if let Some(explanation) =
@@ -176,15 +206,24 @@ fn name(verdict: Verdict) -> VerdictName {
 
 fn preview(sample @ Sample { properties, payload, .. }: &Sample) -> String {
     let properties: String = properties.iter().map(|(name, value)| format!("{name}={value} ")).collect();
-    let text = match sample.decoded_payload().as_deref().map_or_else(|| str::from_utf8(payload), Ok) {
+    let text = match sample
+        .decoded_payload(&Rewrite::default())
+        .as_deref()
+        .map_or_else(|| str::from_utf8(payload), Ok)
+    {
         Ok(text) => format!("{properties}{text}"),
         Err(_binary) => format!("{properties}({}, binary)", output::format_size(payload.len() as u64)),
     };
     output::shorten(&text, PREVIEW_CHARS)
 }
 
-fn totals(results: &[MessageResult<'_>]) -> String {
+fn totals(results: &[MessageResult<'_>], kind: Kind) -> String {
     let count = |verdict| results.iter().filter(|result| result.verdict == verdict).count();
+    if kind == Kind::Transform {
+        let changed = results.iter().filter(|result| result.before != result.after).count();
+        let (same, failed) = (count(VerdictName::Accept) - changed, count(VerdictName::Fail));
+        return format!("{changed} changed, {same} unchanged, {failed} failed");
+    }
     format!(
         "{} accepted, {} rejected, {} rescheduled, {} failed",
         count(VerdictName::Accept),

@@ -9,16 +9,18 @@ use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 use weir_client::Admin;
 use weir_client::admin::MessageQuery;
 use weir_client::admin::model::DecodedMessage;
 use weir_schema::decode::{Format, FormatSpec, PayloadSettings};
 use weir_schema::{Schema, SchemaKind};
 use weir_types::message::{DeliveryContext, Encoding};
-use weir_types::{Field, Messages, TopicName};
+use weir_types::{Field, Messages, Rewrite, TopicName};
 
 use super::InputLine;
 use super::formats::{schema_of, settings_of};
+use super::transform::ExpectedOutput;
 use crate::output;
 use crate::produce::json_line::{Content, parse_message};
 
@@ -38,6 +40,33 @@ pub(super) enum VerdictName {
 impl std::fmt::Display for VerdictName {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.serialize(f)
+    }
+}
+
+/// What a line expects.
+#[derive(Debug, Serialize)]
+#[serde(untagged)]
+pub(super) enum Expected {
+    Verdict(VerdictName),
+    Output(ExpectedOutput),
+}
+
+impl Expected {
+    fn parse(value: Value) -> anyhow::Result<Self> {
+        let expected = match value {
+            Value::Object(_) => serde_json::from_value(value).map(Self::Output),
+            _ => serde_json::from_value(value).map(Self::Verdict),
+        };
+        expected.context("expect")
+    }
+}
+
+impl std::fmt::Display for Expected {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Verdict(verdict) => verdict.fmt(f),
+            Self::Output(output) => json!(output).fmt(f),
+        }
     }
 }
 
@@ -62,7 +91,7 @@ impl std::fmt::Display for Origin {
 #[derive(Debug)]
 pub(super) struct Sample {
     pub(super) origin: Origin,
-    pub(super) expect: Option<VerdictName>,
+    pub(super) expect: Option<Expected>,
     pub(super) payload: Bytes,
     pub(super) properties: BTreeMap<String, String>,
     key: Option<String>,
@@ -104,7 +133,7 @@ struct SampleLine {
     payload: Content,
     payload_base64: Option<String>,
     properties: BTreeMap<String, String>,
-    expect: Option<VerdictName>,
+    expect: Option<Value>,
     tombstone: bool,
     key: Option<String>,
     key_base64: Option<String>,
@@ -189,7 +218,7 @@ fn parse_line(
     ensure!(line.key.is_none() || line.key_base64.is_none(), "key and key-base64 are mutually exclusive");
     Ok(Sample {
         origin: Origin::Line(input.number),
-        expect: line.expect,
+        expect: line.expect.map(Expected::parse).transpose()?,
         payload: payload.unwrap_or_default(),
         properties: line.properties,
         key_is_base64: line.key_base64.is_some(),
@@ -279,14 +308,15 @@ pub(super) async fn fetch(
 }
 
 impl Sample {
-    /// Returns the payload as JSON, if it is not plain text and can be decoded.
-    pub(super) fn decoded_payload(&self) -> Option<String> {
+    /// Returns the payload after `rewrite` as JSON, if it is not plain text and can be decoded.
+    pub(super) fn decoded_payload(&self, rewrite: &Rewrite) -> Option<String> {
         let FormatSpec { writer, latest, settings } = self.format.spec();
         let kind = writer.as_ref().or(latest.as_ref()).map(|schema| schema.kind);
         let is_text =
             matches!(kind, None | Some(SchemaKind::Json | SchemaKind::String)) && settings.is_none();
         let mut messages = Messages::new([Field::Payload, Field::Encoding].into());
         self.append_to(&mut messages);
+        let messages = messages.rewritten(once((0, rewrite)));
         let decoded = (self.is_null || !is_text).then(|| messages.decode_to_json(0, [true, false]).ok());
         decoded.flatten().map(|[payload, _]| payload)
     }

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use weir_filter::HashKey;
 use weir_net::FileError;
 use weir_oci::TrustedKeys;
 use weir_registry::{ClassOptions, SignatureVerifier, TrialRule};
@@ -18,9 +19,18 @@ pub(crate) fn extensions_dir(config: &Config) -> PathBuf {
     config.storage.data.join(EXTENSIONS_DIR)
 }
 
+/// Reads `plugins.hash-key-file`, if it is set.
+pub(crate) fn hash_key(config: &Config) -> Result<Option<HashKey>, FileError> {
+    let path = &config.plugins.hash_key_file;
+    let read =
+        || fs::read(path).map_err(|error| error.to_string()).and_then(|content| HashKey::new(&content));
+    let key = (!path.as_os_str().is_empty()).then(read).transpose();
+    key.map_err(|reason| FileError { key: "plugins.hash-key-file", path: path.clone(), reason })
+}
+
 /// Returns the built-in extensions.
-pub fn builtins() -> Vec<weir_registry::Builtin> {
-    let mut builtins = weir_filter::builtins();
+pub fn builtins(key: Option<HashKey>) -> Vec<weir_registry::Builtin> {
+    let mut builtins = weir_filter::builtins_with(key);
     builtins.push(weir_listing::property_equality());
     builtins
 }

@@ -292,6 +292,7 @@ const INVALID_SETTINGS: &[(&str, &str)] = &[
     ("gateway.tls-cert-file=missing", "expected an existing file"),
     ("gateway.tls-key-file=missing", "expected an existing file"),
     ("auth.token-secret-key=missing", "expected a path, not the key itself"),
+    ("plugins.hash-key-file=missing", "cannot be used"),
     ("plugins.trusted-keys=[\"missing\"]", "expected an existing file"),
     ("listen.pulsar-tls=127.0.0.1:6651", "listen.pulsar-tls requires tls.cert-file"),
     ("listen.admin-tls=127.0.0.1:6650", "conflicts with listen.pulsar"),

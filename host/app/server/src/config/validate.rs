@@ -14,11 +14,12 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
 use weir_bucket::OffloadAddress;
 use weir_filter::{Bindings, FilterRef};
+use weir_net::FileError;
 use weir_pulsar_gateway::{AdminUrl, AllowedBroker, ServiceUrl};
 use weir_registry::{MAX_CONFIG_BYTES, Registry};
 
 use super::registry::builtins;
-use super::{ByteSize, Config, Limits, Listen, ObjectStoreKeys, Offload, Target};
+use super::{ByteSize, Config, Limits, Listen, ObjectStoreKeys, Offload, Target, hash_key};
 
 /// Maximum of any duration key: one year. Longer waits have no practical use, and instants several centuries
 /// away overflow.
@@ -545,7 +546,11 @@ fn limits(limits: &Limits, findings: &mut Findings) {
 fn bindings(config: &Config, findings: &mut Findings) {
     // Validate with the same table that `serve` uses. Only built-in classes are known here, because the
     // plugin directory has not been read yet.
-    let table = Bindings::new(Registry::with_builtins(builtins()));
+    let key = hash_key(config).unwrap_or_else(|FileError { key, path, reason }| {
+        findings.add(key, format!("cannot be used: {}: {reason}", path.display()));
+        None
+    });
+    let table = Bindings::new(Registry::with_builtins(builtins(key)));
     let mut seen = Vec::new();
     for (i, entry) in config.bindings.iter().enumerate() {
         let key = format!("bindings[{i}]");
@@ -559,15 +564,15 @@ fn bindings(config: &Config, findings: &mut Findings) {
                 continue;
             }
         };
-        let names = (binding.target.clone(), binding.subscription.clone());
+        let names = binding.id();
         if let Some((first, _)) = seen.iter().find(|(_, known)| *known == names) {
             let kind = match binding.target {
-                Target::Topic(_) => "topic",
-                Target::Pattern(_) => "pattern",
-                Target::Group(_) => "group",
+                _ if binding.required.is_some() => "name",
+                Target::Topic(_) => "topic and subscription",
+                Target::Pattern(_) => "pattern and subscription",
+                Target::Group(_) => "group and subscription",
             };
-            let reason =
-                format!("has the same {kind} and subscription as bindings[{first}]; remove one of them");
+            let reason = format!("has the same {kind} as bindings[{first}]; remove one of them");
             findings.add(&key, reason);
             continue;
         }

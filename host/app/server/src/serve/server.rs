@@ -25,7 +25,7 @@ use super::security::{AUDIT_DIR, Security, open_audit_log};
 use super::startup_dirs::StartupDir;
 use super::validate_classes::{ClassReport, Coverage};
 use super::{offload, pulsar_broker, pulsar_gateway, shared_state};
-use crate::config::{self, Config, EXTENSIONS_DIR, builtins, extensions_dir, registry_options};
+use crate::config::{self, Config, EXTENSIONS_DIR, builtins, extensions_dir, hash_key, registry_options};
 
 /// Entries that weir creates in the data directory. The store comes last because it holds the lock against
 /// other instances.
@@ -118,8 +118,8 @@ impl Server {
         let mut options = registry_options(config, extensions_dir(config))?;
         let log = audit.clone();
         options.audit = AuditHook::new(move |record| log.record_blocking(record));
-        let extensions =
-            Registry::open(options, builtins()).context("cannot read the registered extensions")?;
+        let extensions = Registry::open(options, builtins(hash_key(config)?))
+            .context("cannot read the registered extensions")?;
         if was_missing {
             extensions.directory_was_missing(&config.plugins.directory);
         }

@@ -14,7 +14,7 @@ use weir_listing::Listing;
 use weir_state::{ChosenLister, Records, SharedState};
 
 use super::object_store::variables;
-use crate::config::Config;
+use crate::config::{Config, hash_key};
 
 /// The subdirectory of the data directory that holds the last generation and the records of subscriptions.
 pub(super) const STATE_DIR: &str = "state";
@@ -72,7 +72,13 @@ fn configured(config: &Config) -> BTreeMap<String, String> {
         Some((format!("extensions.\"{class}\".config"), canonical(extension.config.clone()?)))
     });
     let payloads = config.payloads_summary().map(|summary| ("[[payloads]]".to_owned(), summary));
-    classes.chain(payloads).chain(sections.map(|(name, value)| (name.to_owned(), canonical(value)))).collect()
+    let key =
+        hash_key(config).ok().flatten().map(|key| ("plugins.hash-key-file".to_owned(), key.fingerprint()));
+    classes
+        .chain(payloads)
+        .chain(key)
+        .chain(sections.map(|(name, value)| (name.to_owned(), canonical(value))))
+        .collect()
 }
 
 /// Withdraws the instance's report if its startup fails, so that the others neither wait for it nor warn of it.

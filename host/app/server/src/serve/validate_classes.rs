@@ -12,9 +12,9 @@ use tempfile::TempDir;
 use weir_filter::FilterRef;
 use weir_net::FileError;
 use weir_registry::{ConfigCheck, ExtensionInfo, Registry, RejectedFile, WatchOptions, Watcher};
-use weir_types::{ClassName, Form, Kind};
+use weir_types::{Form, Kind};
 
-use crate::config::{Config, builtins, extensions_dir, registry_options};
+use crate::config::{Config, builtins, extensions_dir, hash_key, registry_options};
 
 /// Result of validating the referenced classes.
 #[derive(Debug, Default)]
@@ -87,7 +87,9 @@ impl ClassReport {
                     Some(_) => format!("bindings[{i}].filters.\"{class}\".config"),
                     None => format!("bindings[{i}].filters.\"{class}\""),
                 };
-                let fit = extensions.check_config(class, Some(Kind::Filter), config.as_ref());
+                let kind =
+                    if entry.required.is_some() { extensions.kind_of_step(class) } else { Kind::Filter };
+                let fit = extensions.check_config(class, Some(kind), config.as_ref());
                 // An invalid class configuration has already been reported above.
                 if !matches!(&fit, ConfigCheck::Invalid(reason) if class_errors.contains(&rejected(reason))) {
                     report.add(key, fit);
@@ -137,8 +139,11 @@ pub fn dry_run_startup(config: &Config) -> DryRunReport {
 fn open_copy(config: &Config) -> anyhow::Result<(TempDir, Arc<Registry>)> {
     let temp_dir = TempDir::new().context("cannot create a temporary directory to load extensions")?;
     let registry_dir = extensions_dir(config);
-    let opened =
-        Registry::open_copy(registry_options(config, temp_dir.path().to_owned())?, builtins(), &registry_dir);
+    let opened = Registry::open_copy(
+        registry_options(config, temp_dir.path().to_owned())?,
+        builtins(hash_key(config)?),
+        &registry_dir,
+    );
     let extensions = opened.with_context(|| format!("cannot inspect {}", registry_dir.display()))?;
     Ok((temp_dir, extensions))
 }
@@ -153,11 +158,10 @@ fn check_extensions(config: &Config, temp_dir: &Path, extensions: &Arc<Registry>
         not_checked.push(format!("{}: does not exist yet, so nothing is registered", registry_dir.display()));
     }
     let lister = config.listing.class.clone();
-    let bound: BTreeSet<ClassName> =
-        config.bindings.iter().flat_map(|entry| &entry.filters).map(|filter| filter.class.clone()).collect();
+    let bound = config.bindings().unwrap_or_default();
     extensions.set_usage(move |class| match *class == lister {
         true => Some(Kind::Lister.into()),
-        false => bound.contains(class).then(|| Kind::Filter.into()),
+        false => weir_filter::usage_in(&bound, class).map(|usage| usage.kind.into()),
     });
     let dir = &config.plugins.directory;
     let watcher = scan_once(extensions, dir.clone());
@@ -241,6 +245,8 @@ fn scan_once(extensions: &Arc<Registry>, dir: PathBuf) -> std::io::Result<Watche
 mod tests {
     use std::fs;
     use std::time::SystemTime;
+
+    use weir_types::ClassName;
 
     use super::*;
 

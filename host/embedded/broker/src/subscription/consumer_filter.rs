@@ -51,7 +51,8 @@ impl Subscription {
     pub(super) fn set_filter_source(&self, state: &mut DispatchState, source: FilterSource) {
         let mut cache = self.chain_cache.lock();
         if cache.source != source {
-            *cache = ChainCache::new(source);
+            let audience = std::mem::replace(&mut *cache, ChainCache::new(source)).audience;
+            cache.audience = audience;
             state.restart_evaluation(Instant::now());
             self.wake.notify_one();
         }

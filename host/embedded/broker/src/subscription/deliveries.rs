@@ -31,6 +31,7 @@ impl Deliveries {
         loop {
             let taken = {
                 let mut state = self.subscription.state.lock();
+                self.subscription.close_outdated(&mut state);
                 let taken = state.next_delivery(self.id);
                 self.subscription.log_late_message(&mut state, self.id);
                 taken

@@ -81,6 +81,7 @@ pub(crate) async fn dispatch(subscription: Arc<Subscription>) {
             filters_changed && has_chain_changed(&subscription, dispatcher.last_versions.as_ref()).await;
         let (work, epoch, needs_poll, budgets, done) = {
             let mut state = subscription.state.lock();
+            subscription.close_outdated(&mut state);
             if filters_changed {
                 state.pause.unpause();
                 state.retry_halted_now(Instant::now());

@@ -155,6 +155,8 @@ pub(crate) struct DispatchState {
     evidence: ChainEvidence,
     /// The final failures that were skipped and have not been logged.
     pub skipped: QuarantineRows,
+    /// The generation of the bindings at which the policy of the consumers was last found to be current.
+    pub(super) checked_bindings: Option<u64>,
     filter_stats: FilterStats,
     expired: u64,
 }
@@ -192,6 +194,7 @@ impl DispatchState {
             halt: None,
             evidence: ChainEvidence::default(),
             skipped: Vec::new(),
+            checked_bindings: None,
             filter_stats: FilterStats::default(),
             expired: 0,
         }

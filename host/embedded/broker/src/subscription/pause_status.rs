@@ -12,18 +12,27 @@ use weir_filter::{Chain, OnFailure};
 use super::Subscription;
 use super::consumer_filter::FilterSource;
 use super::dispatch_state::DispatchState;
+use super::required::Audience;
 use crate::metrics::BrokerMetrics;
 
 /// The subscription's filter chain, cached until its binding or its consumer filter changes.
 pub(super) struct ChainCache {
     pub(super) source: FilterSource,
+    pub(super) audience: Audience,
     generation: Option<u64>,
     chain: Option<Arc<Chain>>,
 }
 
 impl ChainCache {
     pub(super) fn new(source: FilterSource) -> Self {
-        Self { source, generation: None, chain: None }
+        Self { source, audience: Audience::default(), generation: None, chain: None }
+    }
+
+    /// Returns whether the policy has changed.
+    pub(super) fn set_audience(&mut self, audience: Audience) -> bool {
+        let is_changed = std::mem::replace(&mut self.audience, audience).policy != self.audience.policy;
+        self.generation.take_if(|_| is_changed);
+        is_changed
     }
 }
 
@@ -33,7 +42,12 @@ impl Subscription {
         let generation = bindings.generation();
         let mut cache = self.chain_cache.lock();
         if cache.generation != Some(generation) {
-            let found = bindings.chain_with(&self.topic.name, &self.name, cache.source.filter().cloned());
+            let found = bindings.chain_with(
+                &self.topic.name,
+                &self.name,
+                &cache.audience.policy,
+                cache.source.filter().cloned(),
+            );
             let chain = match (cache.chain.take(), found) {
                 // Only another binding has changed, so retain this chain and the state of its filters.
                 (Some(cached), Some(found)) if cached.is_same(&found) => Some(cached),
@@ -55,6 +69,7 @@ impl Subscription {
 
     /// Locks the dispatch state after updating its pause status from the chain. Calls no extension.
     pub(super) fn lock_refreshed_state(&self) -> MutexGuard<'_, DispatchState> {
+        self.close_outdated(&mut self.state.lock());
         let chain = self.chain();
         let status = chain.as_ref().and_then(|chain| chain.pause_reason());
         let reason = status.map(|reason| reason.to_string());

@@ -476,6 +476,8 @@ pub(super) fn binding(topic: &str, class: &str, on_failure: OnFailure) -> Bindin
         filters: vec![FilterRef { class: ClassName::new(class).unwrap(), config: None }],
         on_failure,
         all_consumers: false,
+        required: None,
+        except_roles: Vec::new(),
         origin: Origin::Rest,
     }
 }

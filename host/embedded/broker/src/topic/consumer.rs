@@ -12,6 +12,7 @@ use crate::position::TopicBounds;
 use crate::subscription::Subscription;
 use crate::subscription::cursor::wait_until_persisted;
 use crate::subscription::deliveries::Deliveries;
+use crate::subscription::required::Audience;
 use crate::subscription::types::{Ack, AckKind, ConsumerOptions};
 
 /// A consumer's handle for requests to its subscription.
@@ -33,10 +34,10 @@ impl Consumer {
         topic: &Arc<Topic>,
         subscription: &Arc<Subscription>,
         options: ConsumerOptions,
-        filter: Option<Arc<ConsumerFilter>>,
+        admitted: (Option<Arc<ConsumerFilter>>, Audience),
     ) -> Result<(Self, Deliveries), BrokerError> {
         let (name, batches) = (options.consumer_name.clone(), options.partial_batches);
-        let (id, deliveries) = subscription.add_consumer(options, filter)?;
+        let (id, deliveries) = subscription.add_consumer(options, admitted)?;
         let (topic, subscription) = (Arc::clone(topic), Arc::clone(subscription));
         Ok((Self { topic, subscription, id, name, batches }, deliveries))
     }

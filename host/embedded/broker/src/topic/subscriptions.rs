@@ -14,6 +14,7 @@ use crate::position::SubscriptionStart;
 use crate::subscription::Subscription;
 use crate::subscription::deliveries::Deliveries;
 use crate::subscription::properties::{Properties, write_properties};
+use crate::subscription::required::{Audience, delete_role};
 use crate::subscription::types::ConsumerOptions;
 use crate::topic_core::{TopicCore, TopicLifecycle};
 
@@ -64,6 +65,10 @@ impl Topic {
         check_properties_of("subscription", &options.subscription_properties)?;
         let filter =
             self.core.admit_filter(stated(&options.subscription_properties, &options.metadata)?).await?;
+        let role = options.origin.role.clone();
+        let audience =
+            Audience { policy: self.core.context.bindings.policy(self.name(), role.as_deref()), role };
+        audience.policy.check_readable(self.name()).map_err(BrokerError::NotAllowed)?;
         let exists = self.state.lock().subscriptions.contains_key(&options.subscription);
         // Declared first, so that it is dropped after the topic's lock has been released.
         let _guard = match exists {
@@ -81,13 +86,19 @@ impl Topic {
                 }
             }
         };
+        if options.durable && audience.policy.depends_on_role() {
+            let audience = audience.clone();
+            let claim = move |it: &Subscription| if it.durable { it.claim(&audience) } else { Ok(()) };
+            self.change_subscription("recording the role of a subscription", &options.subscription, claim)
+                .await?;
+        }
         // Hold the topic's lock, so that the subscription cannot be removed as unused in between.
         let state = self.state.lock();
         state.check_open(self.name())?;
         let Some(subscription) = state.subscriptions.get(&options.subscription) else {
             return Err(BrokerError::SubscriptionNotFound(options.subscription));
         };
-        Consumer::attach(self, subscription, options, filter)
+        Consumer::attach(self, subscription, options, (filter, audience))
     }
 
     /// Creates a durable subscription without a consumer.
@@ -150,6 +161,7 @@ impl Topic {
                 }
                 // Write the properties first, so that the cursor never exists without them.
                 write_properties(records, core.id, &name, &properties)?;
+                delete_role(records, core.id, &name)?;
                 records.put_cursor(core.id, &name, &cursor)?;
             }
             let mut state = topic.state.lock();
@@ -234,13 +246,37 @@ impl Topic {
     ) -> Result<(), BrokerError> {
         check_properties_of("subscription", &properties)?;
         let _counted = self.core.admit_filter(text_in(&properties)).await?;
-        let (topic, name) = (Arc::clone(self), subscription.to_owned());
-        let set = move |_: &Arc<TopicCore>| {
+        let set = move |it: &Subscription| it.set_properties(properties);
+        self.change_subscription("writing the properties of a subscription", subscription, set).await
+    }
+
+    /// Makes a durable subscription serve a role. Consumers that a required binding treats differently are refused.
+    ///
+    /// # Errors
+    /// Fails if the subscription does not exist or is not durable, or the store cannot be written.
+    pub async fn assign_role(self: &Arc<Self>, subscription: &str, role: &str) -> Result<(), BrokerError> {
+        let role = role.to_owned();
+        let assign = move |it: &Subscription| match it.durable {
+            true => it.set_role(Some(&role)),
+            false => Err(BrokerError::NotAllowed(format!("subscription {} is not durable", it.name))),
+        };
+        self.change_subscription("recording the role of a subscription", subscription, assign).await
+    }
+
+    /// Runs `change` on a blocking thread, under the topic's change lock.
+    async fn change_subscription(
+        self: &Arc<Self>,
+        action: &'static str,
+        name: &str,
+        change: impl FnOnce(&Subscription) -> Result<(), BrokerError> + Send + 'static,
+    ) -> Result<(), BrokerError> {
+        let (topic, name) = (Arc::clone(self), name.to_owned());
+        let locked = move |_: &Arc<TopicCore>| {
             let _guard = topic.change_lock.lock();
             topic.state.lock().check_open(topic.name())?;
-            topic.subscription(&name)?.set_properties(properties)
+            change(&*topic.subscription(&name)?)
         };
-        self.core.blocking("writing the properties of a subscription", set).await
+        self.core.blocking(action, locked).await
     }
 
     /// Removes a non-durable subscription if its last [`Consumer`] handle has been dropped.

@@ -7,16 +7,19 @@ use weir_registry::Unavailable;
 use weir_types::{Scope, TopicName};
 
 use super::Bindings;
-use crate::binding::{Binding, FilterRef, OnFailure, Target};
+use crate::binding::{Binding, BindingId, FilterRef, OnFailure, Target};
 use crate::chain::{Chain, ChainCounts, PauseReason, TenantActivity};
+use crate::required::RequiredName;
 
 /// The chain of a subscription, over all partitions, or of a RocketMQ group.
 #[derive(Clone, Debug)]
 pub struct ChainActivity {
     /// The binding that applies, unless only consumers have chosen a filter.
     pub binding: Option<Arc<Binding>>,
-    /// The binding's filters, followed by that of the consumers.
+    /// The classes of the required bindings, the binding's filters, and that of the consumers.
     pub filters: Vec<FilterRef>,
+    /// For each of the first `filters`, the required binding that it belongs to.
+    pub required: Vec<RequiredName>,
     /// The failure policy.
     pub on_failure: OnFailure,
     /// The counts since the chain last changed.
@@ -31,7 +34,7 @@ impl ChainActivity {
         chains.iter().for_each(|chain| counts.add(&chain.counts.lock()));
         let on_failure = binding.as_ref().map(|binding| binding.on_failure).unwrap_or_default();
         let paused = chains.iter().find_map(|chain| chain.pause_reason());
-        Self { binding, filters, on_failure, counts, paused }
+        Self { binding, filters, required: Vec::new(), on_failure, counts, paused }
     }
 }
 
@@ -40,10 +43,14 @@ impl Bindings {
     pub fn activity(&self, topic: &TopicName, subscription: &str) -> Option<ChainActivity> {
         let mut chains = self.live.of((Target::Topic(topic.base()), subscription.to_owned()));
         let consumer_filter = chains.iter().find_map(|chain| chain.consumer_filter().cloned());
-        let current = self.chain_with(topic, subscription, consumer_filter)?;
+        let policy = chains.first().map_or_else(|| self.policy(topic, None), |chain| chain.policy().clone());
+        let current = self.chain_with(topic, subscription, &policy, consumer_filter)?;
         chains.retain(|chain| chain.is_same(&current));
         let binding = self.chain(topic, subscription).map(|chain| Arc::clone(chain.binding()));
-        Some(ChainActivity::new(binding, current.binding().filters.clone(), &chains))
+        let mut activity = ChainActivity::new(binding, current.binding().filters.clone(), &chains);
+        activity.required =
+            policy.applied().flat_map(|it| it.filters.iter().filter_map(|_| it.required.clone())).collect();
+        Some(activity)
     }
 
     /// Returns the chain of a RocketMQ group, or `None` if it has no class filter.
@@ -73,8 +80,8 @@ impl Bindings {
     /// Returns the RocketMQ groups that have a binding or have pulled through a class filter, as `topic@group`.
     pub fn filtered_groups(&self) -> BTreeSet<String> {
         let mut groups = BTreeSet::from_iter(self.live.groups());
-        for (target, _) in self.table.load().all.keys() {
-            if let Target::Group(name) = target {
+        for id in self.table.load().all.keys() {
+            if let BindingId::Ordinary(Target::Group(name), _) = id {
                 groups.insert(name.clone());
             }
         }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use weir_registry::digest_of;
 use weir_types::TopicName;
 
-use super::{Bindings, Entry, Table, key};
-use crate::binding::{Binding, BindingError, Origin, Target};
+use super::{Bindings, Entry, Table};
+use crate::binding::{Binding, BindingError, BindingId, Origin};
 
 /// The revision of a binding that does not exist.
 const NO_REVISION: &str = "none";
@@ -14,10 +14,8 @@ const NO_REVISION: &str = "none";
 /// Sets or removes a binding.
 #[derive(Clone, Debug)]
 pub struct Change {
-    /// Its target.
-    pub target: Target,
-    /// Its subscription.
-    pub subscription: Option<String>,
+    /// The binding that changes.
+    pub id: BindingId,
     /// The new binding, or `None` to remove it.
     pub binding: Option<Binding>,
     /// The [revision] that it must have now. A removal can name that of a [hidden](Bindings::hidden) binding.
@@ -27,22 +25,17 @@ pub struct Change {
 impl Change {
     /// Sets a binding, whatever it replaces.
     pub fn set(binding: Binding) -> Self {
-        Self {
-            target: binding.target.clone(),
-            subscription: binding.subscription.clone(),
-            binding: Some(binding),
-            expected: None,
-        }
+        Self { id: binding.id(), binding: Some(binding), expected: None }
     }
 
     /// Removes a binding, if it exists.
-    pub fn remove(target: Target, subscription: Option<String>) -> Self {
-        Self { target, subscription, binding: None, expected: None }
+    pub fn remove(id: BindingId) -> Self {
+        Self { id, binding: None, expected: None }
     }
 
     /// Returns whether this changes `binding`.
     pub fn concerns(&self, binding: &Binding) -> bool {
-        binding.target == self.target && binding.subscription == self.subscription
+        binding.id() == self.id
     }
 }
 
@@ -117,8 +110,8 @@ impl Table {
         known_topics: &[TopicName],
     ) -> Changed {
         let mut before = Vec::new();
-        for (i, Change { target, subscription, binding, expected }) in changes.iter().enumerate() {
-            let key = key(target, subscription.as_deref());
+        for (i, Change { id, binding, expected }) in changes.iter().enumerate() {
+            let key = id.clone();
             let is_expected = |entry: &Arc<Entry>| *expected == Some(revision(Some(&entry.binding)));
             if binding.is_none() && self.overridden.get(&key).is_some_and(is_expected) {
                 before.push(self.overridden.remove(&key).map(|entry| Binding::clone(&entry.binding)));
@@ -126,12 +119,12 @@ impl Table {
             }
             let old = self.all.get(&key).map(|entry| Binding::clone(&entry.binding));
             if expected.as_ref().is_some_and(|expected| *expected != revision(old.as_ref())) {
-                return Err((i, BindingError::Changed { target: key.0 }));
+                return Err((i, BindingError::Changed { id: key }));
             }
             if binding.is_none()
                 && self.all.remove(&key).is_some_and(|old| old.binding.origin == Origin::File)
             {
-                return Err((i, BindingError::DefinedInFile { target: key.0 }));
+                return Err((i, BindingError::DefinedInFile { id: key }));
             }
             before.push(old);
         }

@@ -28,7 +28,9 @@ impl Bindings {
             };
         let is_overridden = |other: &Entry| {
             let names = other.binding.subscription.as_ref().zip(binding.subscription.as_ref());
-            precedence(&other.binding) < precedence(binding)
+            binding.required.is_none()
+                && other.binding.required.is_none()
+                && precedence(&other.binding) < precedence(binding)
                 && names.is_none_or(|(one, two)| one == two)
                 && overlaps(other)
         };

@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 
 use weir_types::TopicName;
 
-use super::{Bindings, Entry, Table, key};
+use super::{Bindings, Entry, Table};
 use crate::binding::{Binding, BindingError, Origin, Target};
 use crate::pattern::TopicPattern;
 
@@ -81,7 +81,7 @@ impl Bindings {
     pub fn prepare(&self, bindings: &[Binding]) -> Result<PreparedBindings, BindingError> {
         let table = self.table.load();
         let prepare = |binding: &Binding| {
-            let known = table.all.get(&key(&binding.target, binding.subscription.as_deref()));
+            let known = table.all.get(&binding.id());
             let binding = Binding { origin: Origin::Rest, ..binding.clone() };
             // An unchanged binding keeps its entry, and so its subscriptions keep their chains.
             let unchanged = known.filter(|known| *known.binding == binding).cloned();

@@ -42,6 +42,8 @@ fn binding(target: Target, subscription: Option<&str>, name: &str) -> Binding {
         filters: vec![FilterRef { class: class(name), config: None }],
         on_failure: OnFailure::Withhold,
         all_consumers: false,
+        required: None,
+        except_roles: Vec::new(),
         origin: Origin::Rest,
     }
 }
@@ -283,6 +285,8 @@ fn binding_serde_round_trip() {
         filters,
         on_failure: OnFailure::Discard,
         all_consumers: false,
+        required: None,
+        except_roles: Vec::new(),
         origin: Origin::File,
     };
     assert_eq!(read, expected);

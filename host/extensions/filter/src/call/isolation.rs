@@ -7,12 +7,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use weir_registry::{BatchStats, ConfiguredExtension, Unavailable};
-use weir_runtime::{LogContext, take_failure_reasons, take_last_warning};
+use weir_runtime::{LogContext, log_failure, take_failure_reasons, take_last_warning};
 use weir_types::{CallFailure, CallFailureKind, MessageFilter, Messages, Verdict, yield_cpu};
 
 use super::FilterCaller;
 use super::batch_size::{MAX_CALL_DURATION, TimeBudget};
-use super::row_result::RowResult;
+use super::row_result::{RETURNED_ERROR, RowResult};
+
+/// Size of the results of a transform at which no further call starts. A transform can multiply its input.
+const MAX_REWRITTEN_BYTES: usize = 32 << 20;
 
 /// The calls of one filter on one batch, with their results so far and the time that they have used.
 pub(super) struct CallSequence<'a> {
@@ -23,6 +26,8 @@ pub(super) struct CallSequence<'a> {
     /// The number of calls and their failures. Verdicts are not counted.
     pub(super) stats: BatchStats,
     results: Vec<RowResult>,
+    /// The size of the changes in `results`.
+    rewritten_bytes: usize,
 }
 
 impl<'a> CallSequence<'a> {
@@ -34,7 +39,15 @@ impl<'a> CallSequence<'a> {
         time_slice: Option<Duration>,
     ) -> Self {
         let budget = TimeBudget::new(filter, caller.isolation_budget, time_slice);
-        Self { caller, filter, messages, budget, stats: BatchStats::default(), results: Vec::new() }
+        Self {
+            caller,
+            filter,
+            messages,
+            budget,
+            stats: BatchStats::default(),
+            results: Vec::new(),
+            rewritten_bytes: 0,
+        }
     }
 
     /// Returns the results for as many leading rows as the time budget allows, and at least one. No batched
@@ -42,7 +55,10 @@ impl<'a> CallSequence<'a> {
     pub(super) fn run(&mut self, rows: &[u32], turn: Duration) -> Result<Vec<RowResult>, Unavailable> {
         self.results.reserve_exact(rows.len());
         let has_time = |budget: &TimeBudget| !budget.is_exhausted() && budget.success_time() < turn;
-        while self.results.len() < rows.len() && (self.results.is_empty() || has_time(&self.budget)) {
+        while self.results.len() < rows.len()
+            && (self.results.is_empty()
+                || (has_time(&self.budget) && self.rewritten_bytes < MAX_REWRITTEN_BYTES))
+        {
             if !self.results.is_empty() {
                 yield_cpu();
                 self.budget.skip();
@@ -51,7 +67,36 @@ impl<'a> CallSequence<'a> {
             let size = remaining.len().min(self.caller.batch_sizers.max_messages(self.filter));
             self.evaluate_together(&remaining[..size])?;
         }
+        if self.caller.is_confidential && self.filter.class().as_str() != crate::redact::CLASS {
+            self.conceal_reasons();
+        }
         Ok(std::mem::take(&mut self.results))
+    }
+
+    /// Leaves the reasons for failures to the class's log, which only its owner reads. They can quote a message, and
+    /// would reach statistics, traces and quarantine records.
+    fn conceal_reasons(&mut self) {
+        let (class, version) = (self.filter.class(), &self.filter.identity().version);
+        for result in &mut self.results {
+            if let RowResult::Failed(CallFailure { kind, reason }) = result
+                && *kind != CallFailureKind::Deadline
+            {
+                if !reason.starts_with(RETURNED_ERROR) {
+                    log_failure(class.as_str(), version, reason);
+                }
+                *reason = format!("a required binding hides the reason; see weir extension logs {class}");
+            }
+        }
+    }
+
+    /// Adds a transform's changes to the results from `first` on.
+    fn add_rewrites(&mut self, instance: &mut dyn MessageFilter, first: usize) {
+        let Some(rewrites) = instance.take_rewrites() else { return };
+        let accepted = self.results[first..].iter_mut().filter(|result| matches!(result, RowResult::Accept));
+        for (result, rewrite) in accepted.zip(rewrites) {
+            self.rewritten_bytes += rewrite.size();
+            *result = RowResult::Rewritten(Box::new(rewrite));
+        }
     }
 
     /// Evaluates rows in one call, or individually if that call fails. Appends the results for the leading
@@ -70,9 +115,10 @@ impl<'a> CallSequence<'a> {
         let called = self.call(&mut *instance, rows, &mut verdicts);
         let took = self.budget.lap();
         let Err(cause) = called else {
+            self.results.extend(row_results(&verdicts));
+            self.add_rewrites(&mut *instance, self.results.len() - verdicts.len());
             self.caller.instances.put(filter, instance);
             self.caller.batch_sizers.record_call(filter, rows.len(), took);
-            self.results.extend(row_results(&verdicts));
             return Ok(());
         };
         self.budget.failed_time += took;
@@ -105,11 +151,13 @@ impl<'a> CallSequence<'a> {
     /// `MAX_CALL_DURATION` the remaining rows are left to smaller batched calls.
     fn evaluate_individually(&mut self, rows: &[u32]) -> Result<bool, Unavailable> {
         let mut verdicts = Vec::with_capacity(1);
-        let mut used = None;
+        let mut used: Option<Box<dyn MessageFilter>> = None;
         let (mut all_succeeded, mut success_time) = (true, Duration::ZERO);
         for row in rows {
             if !self.results.is_empty()
-                && (self.budget.is_exhausted() || (all_succeeded && success_time >= MAX_CALL_DURATION))
+                && (self.budget.is_exhausted()
+                    || self.rewritten_bytes >= MAX_REWRITTEN_BYTES
+                    || (all_succeeded && success_time >= MAX_CALL_DURATION))
             {
                 break;
             }
@@ -133,6 +181,9 @@ impl<'a> CallSequence<'a> {
                 }
             };
             self.results.push(result);
+            if let Some(instance) = &mut used {
+                self.add_rewrites(&mut **instance, self.results.len() - 1);
+            }
         }
         if let Some(instance) = used {
             self.caller.instances.put(self.filter, instance);

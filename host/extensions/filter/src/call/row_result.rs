@@ -1,9 +1,14 @@
 //! One filter's result for one message.
 
-use weir_types::{CallFailure, CallFailureKind, Delay, Verdict};
+use weir_types::{CallFailure, CallFailureKind, Delay, Rewrite, Verdict};
+
+/// The start of the reason for an error that the filter has logged.
+pub(super) const RETURNED_ERROR: &str = "the filter returned an error for this message";
 
 pub(crate) enum RowResult {
     Accept,
+    /// A transform has accepted the message with these changes.
+    Rewritten(Box<Rewrite>),
     Reject,
     Reschedule(Delay),
     Failed(CallFailure),
@@ -25,23 +30,29 @@ impl RowResult {
             Verdict::Reschedule(delay) => Self::Reschedule(delay),
             Verdict::Failed => {
                 let detail = guest_message().map_or_else(String::new, |message| format!(": {message}"));
-                let reason = format!("the filter returned an error for this message{detail}");
+                let reason = format!("{RETURNED_ERROR}{detail}");
                 Self::Failed(CallFailure::new(CallFailureKind::Error, reason))
             }
         }
     }
 
+    pub(crate) fn rewrite(&self) -> Option<&Rewrite> {
+        if let Self::Rewritten(rewrite) = self { Some(rewrite) } else { None }
+    }
+
     pub(crate) fn failure(&self) -> Option<&CallFailure> {
         match self {
             Self::Failed(failure) => Some(failure),
-            Self::Accept | Self::Reject | Self::Reschedule(_) | Self::NotEvaluated => None,
+            Self::Accept | Self::Rewritten(_) | Self::Reject | Self::Reschedule(_) | Self::NotEvaluated => {
+                None
+            }
         }
     }
 
     /// Returns the result in the form used for comparisons, or `None` if the row was not evaluated.
     pub(crate) fn to_verdict(&self) -> Option<Verdict> {
         Some(match self {
-            Self::Accept => Verdict::Accept,
+            Self::Accept | Self::Rewritten(_) => Verdict::Accept,
             Self::Reject => Verdict::Reject,
             Self::Reschedule(delay) => Verdict::Reschedule(*delay),
             Self::Failed(_) => Verdict::Failed,
@@ -50,7 +61,7 @@ impl RowResult {
     }
 
     pub(crate) fn is_verdict(&self) -> bool {
-        matches!(self, Self::Accept | Self::Reject | Self::Reschedule(_))
+        matches!(self, Self::Accept | Self::Rewritten(_) | Self::Reject | Self::Reschedule(_))
     }
 }
 

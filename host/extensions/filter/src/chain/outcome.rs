@@ -119,6 +119,9 @@ pub enum PauseReason {
     Replaced { class: ClassName },
     #[error("cannot get the schema of a message: {reason}")]
     NoSchema { reason: String },
+    /// A required binding cannot be enforced.
+    #[error("{reason}")]
+    Required { reason: String },
     /// The subscription's stored `weir.filter` cannot be used.
     #[error("{reason}")]
     BadConsumerFilter { reason: String },

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use parking_lot::MutexGuard;
-use weir_registry::{ConfiguredExtension, Unavailable};
+use weir_registry::{ConfiguredExtension, Unavailable, VersionIdentity};
 use weir_runtime::LogContext;
 use weir_schema::decode::Format;
 use weir_types::{ClassName, Field, MessageFilter, Messages};
@@ -34,6 +34,17 @@ pub(crate) enum FilterHealth {
     /// A filter has only failed so far, hangs in its first calls, or returned no verdict for this
     /// subscription's last messages.
     Failing,
+}
+
+/// How the results of one filter of a chain are treated.
+#[derive(Clone, Copy)]
+pub(crate) struct Step {
+    pub(crate) on_failure: OnFailure,
+    pub(crate) is_required: bool,
+    /// Whether it sees what a required binding hides from some role, so that its errors must not be quoted.
+    pub(crate) is_confidential: bool,
+    /// Whether a reject counts as a failure. In a copy, a transform may have removed what the filter accepted.
+    pub(crate) keeps_rejected: bool,
 }
 
 impl Pinned {
@@ -65,6 +76,11 @@ impl Pinned {
         self.paused.as_ref()
     }
 
+    /// Returns why the chain has no filters to call, if that is so.
+    pub(crate) fn obstacle(&self) -> Option<&PauseReason> {
+        self.chain.blocked.as_ref()
+    }
+
     /// Returns the failure policy.
     pub fn on_failure(&self) -> OnFailure {
         self.chain.on_failure()
@@ -74,6 +90,37 @@ impl Pinned {
     /// that it reads, or the consumer could evade the binding.
     pub fn has_consumer_filter(&self) -> bool {
         self.chain.consumer_filter.is_some()
+    }
+
+    /// Returns whether required bindings apply. A verdict from before they did is then void, and no part of a message
+    /// may be sent without one.
+    pub fn is_required(&self) -> bool {
+        !self.chain.required.is_empty()
+    }
+
+    /// Returns whether the chain has a transform, so that a message must be evaluated each time it is prepared.
+    pub fn transforms(&self) -> bool {
+        self.resolved.transforms
+    }
+
+    /// Returns the index, class and version of the last transform.
+    pub fn last_transform(&self) -> Option<(u8, ClassName, Arc<VersionIdentity>)> {
+        let filters = (0..)
+            .zip(&self.resolved.filters)
+            .filter_map(|(index, it)| Some((index, &it.as_ref().ok()?.filter)));
+        let (index, filter) = filters.filter(|(_, filter)| filter.is_transform()).last()?;
+        Some((index, filter.class().clone(), Arc::clone(filter.identity())))
+    }
+
+    /// Returns how the results of the filter with this index are treated.
+    pub(crate) fn step(&self, index: usize) -> Step {
+        let is_required = index < self.chain.required.len();
+        Step {
+            on_failure: self.chain.on_failure_of(index),
+            is_required,
+            is_confidential: is_required || self.chain.policy.exemptions().next().is_some(),
+            keeps_rejected: is_required && self.chain.has_copies,
+        }
     }
 
     /// Returns whether a component reads this field.
@@ -94,6 +141,14 @@ impl Pinned {
     /// Returns whether a built-in filter reads a field that the schema of this format lacks. Blocks.
     pub fn reads_unknown_field(&self, format: &Format) -> bool {
         self.built_in().any(|instance| instance.reads_unknown_field(format))
+    }
+
+    /// Checks the built-in classes against the names and latest formats of the topics that they will run on. Blocks.
+    ///
+    /// # Errors
+    /// Returns why one of them cannot work there.
+    pub fn check_schemas(&self, topics: &[(&str, &Format)]) -> Result<(), String> {
+        self.built_in().try_for_each(|instance| instance.check_schemas(topics))
     }
 
     fn built_in(&self) -> impl Iterator<Item = Box<dyn MessageFilter>> {

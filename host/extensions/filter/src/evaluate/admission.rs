@@ -10,6 +10,7 @@ use crate::binding::OnFailure;
 use crate::breaker::{Breaker, MIN_FAILED_MESSAGES, SharedBreaker};
 use crate::call::{FilterCaller, RowResult, all_failed};
 use crate::chain::{CallableFilter, Failure, Paused, Pinned};
+use crate::rewrites::Rewrites;
 
 /// If time ran out before the whole batch was evaluated, each failed message counts as this many. A filter
 /// that loops on every message then opens the breaker quickly, while one that loops only on the first message
@@ -55,21 +56,22 @@ impl<'a> Admission<'a> {
     pub(super) fn check_samples(
         &self,
         caller: &mut FilterCaller,
-        CallableFilter { filter, trial, .. }: &CallableFilter,
+        (CallableFilter { filter, trial, .. }, policy): (&CallableFilter, OnFailure),
         breaker: &SharedBreaker,
-        messages: &Messages<'_>,
+        (messages, rewrites): (&Messages<'_>, &Rewrites),
         rows: &[u32],
     ) -> Result<(), Paused> {
         let (id, class) = (filter.id(), filter.class());
         let is_suspect = trial.is_none()
-            && self.chain.on_failure() != OnFailure::Deliver
+            && policy != OnFailure::Deliver
             && filter.failures_without_verdict() >= MIN_FAILED_MESSAGES as u64
             && (!self.is_retry || breaker.lock().has_opened(id));
         // The breaker must not be locked across a call.
         let Some(sample) = is_suspect.then(|| breaker.lock().sample(id, rows)).flatten() else {
             return Ok(());
         };
-        let (results, _took) = caller.evaluate_uncounted(filter, messages, &sample);
+        let (results, _took) =
+            rewrites.view(messages, |view| caller.evaluate_uncounted(filter, view, &sample));
         let Some(cause) = all_failed(&results) else { return Ok(()) };
         let backoff = breaker.lock().record_failure(id, MIN_FAILED_MESSAGES, cause, self.now());
         let Some(backoff) = backoff else { return Ok(()) };
@@ -85,12 +87,12 @@ impl<'a> Admission<'a> {
     /// failed, or a pause if the breaker opens.
     pub(super) fn record(
         &self,
-        filter: &ConfiguredExtension,
+        (filter, policy): (&ConfiguredExtension, OnFailure),
         breaker: &SharedBreaker,
         results: &[RowResult],
         n_requested: usize,
     ) -> Result<OnFailure, Paused> {
-        let (id, class, policy) = (filter.id(), filter.class(), self.chain.on_failure());
+        let (id, class) = (filter.id(), filter.class());
         let Some(cause) = all_failed(results) else {
             breaker.record_success(id);
             return Ok(policy);

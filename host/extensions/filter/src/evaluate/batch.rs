@@ -3,15 +3,19 @@
 use std::sync::Arc;
 
 use weir_registry::{ConfiguredExtension, Unavailable};
+use weir_types::{CallFailure, CallFailureKind};
 
 use super::tally::{Exception, Tally};
 use crate::binding::OnFailure;
 use crate::call::RowResult;
-use crate::chain::{ChainCounts, Evaluation, Failure, Outcome, Paused};
+use crate::chain::{ChainCounts, Evaluation, Failure, Outcome, Paused, Pinned, Step};
+use crate::rewrites::Rewrites;
 
 /// The outcomes of a batch so far.
 pub(super) struct Batch {
-    policy: OnFailure,
+    /// The filter that is running.
+    step: Step,
+    pub(super) rewrites: Rewrites,
     /// The messages before this one were evaluated in an earlier time slice.
     first: usize,
     outcomes: Vec<Outcome>,
@@ -23,18 +27,33 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    pub(super) fn new(messages: usize, first: u32, policy: OnFailure) -> Self {
+    pub(super) fn new(messages: usize, first: u32, chain: &Pinned) -> Self {
         let rows = (first..u32::try_from(messages).expect("batch size fits in u32")).collect();
         let outcomes = vec![Outcome::Accept; messages];
-        Self { policy, first: first as usize, outcomes, rows, decided_by: Vec::new(), tally: Tally::new() }
+        Self {
+            step: chain.step(0),
+            rewrites: Rewrites::default(),
+            first: first as usize,
+            outcomes,
+            rows,
+            decided_by: Vec::new(),
+            tally: Tally::new(),
+        }
+    }
+
+    /// Goes on to the filter with this index.
+    pub(super) fn begin(&mut self, chain: &Pinned, index: u8) -> Step {
+        (self.tally.step, self.step) = (index, chain.step(index.into()));
+        self.step
     }
 
     pub(super) fn add_to(&self, counts: &mut ChainCounts) {
         self.tally.add_to(counts, self.outcomes.get(self.first..).unwrap_or_default());
     }
 
-    /// Returns the outcomes from the first message on, and stores the index of the filter that decided each.
-    pub(super) fn finish(mut self, decided_by: &mut Vec<u8>) -> Evaluation {
+    /// Returns the outcomes from the first message on, and stores the index of the filter that decided each, and the changes.
+    pub(super) fn finish(mut self, decided_by: &mut Vec<u8>, rewrites: &mut Rewrites) -> Evaluation {
+        *rewrites = self.rewrites;
         self.outcomes.drain(..self.first.min(self.outcomes.len()));
         self.decided_by.drain(..self.first.min(self.decided_by.len()));
         *decided_by = self.decided_by;
@@ -75,6 +94,14 @@ impl Batch {
             };
             *outcome = match (results.next().expect("one result per row"), policy) {
                 (RowResult::Accept, _) => return true,
+                (RowResult::Rewritten(rewrite), _) => {
+                    self.rewrites.add(*row as usize, *rewrite);
+                    return true;
+                }
+                (RowResult::Reject, _) if self.step.keeps_rejected => {
+                    let reason = "it rejected a copy in a retry or dead-letter topic, whose original it may have accepted";
+                    tallied(Exception::Failed, Outcome::Withhold(failure(CallFailure::new(CallFailureKind::Error, reason))))
+                }
                 (RowResult::Reject, _) => Outcome::Reject,
                 (RowResult::Reschedule(delay), _) => {
                     tallied(Exception::Rescheduled, Outcome::Reschedule(delay.into()))
@@ -106,7 +133,7 @@ impl Batch {
     /// Handles a filter that cannot be called. With the `deliver` policy, the remaining rows pass it with
     /// `failure`. Any other policy returns `paused`.
     pub(super) fn skip_filter(&mut self, failure: Failure, paused: Paused) -> Result<(), Paused> {
-        if self.policy != OnFailure::Deliver {
+        if self.step.on_failure != OnFailure::Deliver {
             return Err(paused);
         }
         let failure = Arc::new(failure);

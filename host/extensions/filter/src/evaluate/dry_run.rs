@@ -12,10 +12,11 @@ use weir_types::Messages;
 use super::Worker;
 use super::batch::Batch;
 use crate::binding::OnFailure;
-use crate::breaker::Evidence;
+use crate::breaker::{Evidence, SharedBreaker};
 use crate::call::RowResult;
-use crate::chain::{CallableFilter, Chain, Evaluation, Failure, Pinned};
+use crate::chain::{CallableFilter, Chain, Evaluation, Failure, Paused, Pinned, Step};
 use crate::retry::is_final;
+use crate::rewrites::Rewrites;
 use crate::shadow::ShadowReplay;
 
 /// Rows in one call of [`Worker::evaluate_steps`]. The runtime keeps no more failure reasons for a call.
@@ -71,25 +72,61 @@ impl Worker {
     /// circuit breaker. Without the probe, a run of poison messages would block all later messages forever.
     pub fn evaluate_probe(&mut self, chain: &Pinned, messages: &Messages<'_>) -> bool {
         chain.log_context().enter();
-        let mut probed: Vec<_> = chain.breakers().collect();
-        probed.retain(|(filter, breaker)| breaker.evidence(filter.id()) >= Evidence::FewFailures);
-        if probed.is_empty() {
-            probed.extend(chain.breakers().next());
-        }
-        let mut all_work = !probed.is_empty();
-        for (filter, breaker) in probed {
-            if !chain.is_disabled(filter) && self.gets_verdict(filter, messages) {
-                breaker.lock().record_probe_success(filter.id());
-            } else {
-                all_work = false;
+        let is_failing = |(filter, breaker): (&Arc<ConfiguredExtension>, &SharedBreaker)| {
+            breaker.evidence(filter.id()) >= Evidence::FewFailures
+        };
+        let mut remaining = chain.breakers().filter(|it| is_failing(*it)).count();
+        let takes_first = remaining == 0;
+        remaining = remaining.max(1);
+        let (mut all_work, mut batch) = (true, Batch::new(messages.len(), 0, chain));
+        for (index, (callable, breaker)) in (0..).zip(chain.filters()) {
+            let step = batch.begin(chain, index);
+            self.caller.is_confidential = step.is_confidential;
+            let filter = match callable {
+                Ok(CallableFilter { filter, is_waived: false, .. }) => filter,
+                _ if step.is_required => return false,
+                _ => continue,
+            };
+            let is_usable = !chain.is_disabled(filter);
+            if takes_first || is_failing((filter, breaker)) {
+                let works = is_usable
+                    && batch.rewrites.view(messages, |view| self.gets_verdict(filter, view, &batch.rows));
+                if works {
+                    breaker.lock().record_probe_success(filter.id());
+                }
+                (all_work, remaining) = (all_work && works, remaining - 1);
+            }
+            if remaining == 0 || (step.is_required && !is_usable) {
+                break;
+            }
+            // Later filters may see only what a required one lets through.
+            if step.is_required {
+                batch.rows.drain(..batch.rows.len().saturating_sub(MAX_STEP_ROWS));
+                let results = self.call_uncounted(filter, messages, &batch);
+                batch.apply(filter, index, OnFailure::Withhold, results);
             }
         }
-        all_work
+        all_work && remaining == 0
+    }
+
+    /// Calls a filter with the rows of a batch, as earlier transforms have left them.
+    fn call_uncounted(
+        &mut self,
+        filter: &Arc<ConfiguredExtension>,
+        messages: &Messages<'_>,
+        batch: &Batch,
+    ) -> Vec<RowResult> {
+        batch.rewrites.view(messages, |view| self.caller.evaluate_uncounted(filter, view, &batch.rows).0)
     }
 
     /// Tries messages from the last one backwards. A missed deadline ends the search, which would be slow.
-    fn gets_verdict(&mut self, filter: &Arc<ConfiguredExtension>, messages: &Messages<'_>) -> bool {
-        let rows = (0..u32::try_from(messages.len()).unwrap_or(u32::MAX)).rev().take(MAX_PROBE_ROWS);
+    fn gets_verdict(
+        &mut self,
+        filter: &Arc<ConfiguredExtension>,
+        messages: &Messages<'_>,
+        rows: &[u32],
+    ) -> bool {
+        let rows = rows.iter().copied().rev().take(MAX_PROBE_ROWS);
         rows.flat_map(|row| self.caller.evaluate_uncounted(filter, messages, &[row]).0)
             .find(|result| !result.failure().is_some_and(is_final))
             .is_some_and(|result| result.is_verdict())
@@ -100,7 +137,10 @@ impl Worker {
         chain.log_context().enter();
         let mut steps = vec![Vec::new(); messages.len()];
         let mut rows: Vec<u32> = (0..).take(messages.len()).collect();
-        for (callable, _breaker) in chain.filters() {
+        self.rewrites = Rewrites::default();
+        for (index, (callable, _breaker)) in chain.filters().enumerate() {
+            let step = chain.step(index);
+            self.caller.is_confidential = step.is_confidential;
             let results = match callable {
                 _ if rows.is_empty() => break,
                 Ok(called) if called.is_waived => rows.iter().map(|_| RowResult::Accept).collect(),
@@ -108,16 +148,23 @@ impl Worker {
                 Ok(CallableFilter { filter, .. }) if chain.is_disabled(filter) => {
                     RowResult::fail_all(&rows, Failure::Hung { class: filter.class().clone() }.to_string())
                 }
-                Ok(CallableFilter { filter, .. }) => {
-                    let call = |rows| self.caller.evaluate_uncounted(filter, messages, rows).0;
+                Ok(CallableFilter { filter, .. }) => self.rewrites.view(messages, |view| {
+                    let call = |rows| self.caller.evaluate_uncounted(filter, view, rows).0;
                     rows.chunks(MAX_STEP_ROWS).flat_map(call).collect()
-                }
+                }),
             };
             for (row, result) in std::mem::take(&mut rows).into_iter().zip(results) {
-                let is_excused = result.failure().is_some() && chain.on_failure() == OnFailure::Deliver;
-                rows.extend((is_excused || matches!(result, RowResult::Accept)).then_some(row));
+                let is_excused = result.failure().is_some() && step.on_failure == OnFailure::Deliver;
+                rows.extend(
+                    (is_excused || matches!(result, RowResult::Accept | RowResult::Rewritten(_)))
+                        .then_some(row),
+                );
                 steps[row as usize].push(match result {
                     RowResult::Accept => StepVerdict::Accepted,
+                    RowResult::Rewritten(rewrite) => {
+                        self.rewrites.add(row as usize, *rewrite);
+                        StepVerdict::Accepted
+                    }
                     RowResult::Reject => StepVerdict::Rejected,
                     RowResult::Reschedule(_) => StepVerdict::Rescheduled,
                     RowResult::Failed(cause) => StepVerdict::Failed(cause.to_string()),
@@ -141,23 +188,30 @@ impl Worker {
     /// trial is called without its fallback, and an open circuit breaker is ignored.
     pub fn evaluate_dry_run(&mut self, chain: &Pinned, messages: &Messages<'_>) -> Evaluation {
         chain.log_context().enter();
-        let mut batch = Batch::new(messages.len(), 0, chain.on_failure());
+        if let Some(reason) = chain.obstacle() {
+            return Evaluation::Paused(Paused::unavailable(reason.clone()));
+        }
+        let mut batch = Batch::new(messages.len(), 0, chain);
         for (filter_index, (callable, _breaker)) in (0..).zip(chain.filters()) {
             if batch.rows.is_empty() {
                 break;
             }
+            let Step { on_failure, is_confidential, .. } = batch.begin(chain, filter_index);
+            self.caller.is_confidential = is_confidential;
             let step = match callable {
                 Ok(called) if called.is_waived => continue,
                 Err(unavailable) => batch.skip_unavailable(unavailable),
                 Ok(CallableFilter { filter, .. }) if chain.is_disabled(filter) => batch.skip_hung(filter),
                 Ok(CallableFilter { filter, .. }) => {
-                    let (results, _took) = self.caller.evaluate_uncounted(filter, messages, &batch.rows);
+                    let results = self.call_uncounted(filter, messages, &batch);
                     if let Some(explanations) = self.explanations.as_mut().filter(|_| filter.is_built_in()) {
                         explanations.extend(
-                            filter.filter().ok().and_then(|mut it| it.explain(messages, batch.rows[0])),
+                            batch
+                                .rewrites
+                                .view(messages, |view| filter.filter().ok()?.explain(view, batch.rows[0])),
                         );
                     }
-                    batch.apply(filter, filter_index, chain.on_failure(), results);
+                    batch.apply(filter, filter_index, on_failure, results);
                     Ok(())
                 }
             };
@@ -165,6 +219,6 @@ impl Worker {
                 return Evaluation::Paused(paused);
             }
         }
-        batch.finish(&mut self.decided_by)
+        batch.finish(&mut self.decided_by, &mut self.rewrites)
     }
 }

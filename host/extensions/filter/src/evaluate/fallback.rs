@@ -1,5 +1,6 @@
 //! Trial fallback: while a version is on trial, the last good version evaluates the rows that it fails on or
-//! is too slow for.
+//! is too slow for. In a required binding, it only shows which failures are the new version's fault, because it may hide
+//! less.
 
 use weir_registry::Unavailable;
 use weir_types::Messages;
@@ -14,7 +15,7 @@ pub(super) fn evaluate_with_fallback(
     CallableFilter { filter, trial, .. }: &CallableFilter,
     messages: &Messages<'_>,
     rows: &[u32],
-    time_sliced: bool,
+    (time_sliced, is_required): (bool, bool),
 ) -> Result<Vec<RowResult>, Unavailable> {
     let mut evaluate = |filter, rows: &[u32]| caller.evaluate(filter, messages, rows, time_sliced);
     let Some(trial) = trial else { return evaluate(filter, rows) };
@@ -45,11 +46,15 @@ pub(super) fn evaluate_with_fallback(
     let verdicts = count_verdicts(&results);
     let (mut failed, mut last_failure) = (0, None);
     for (position, result) in positions.into_iter().zip(fallback) {
-        if result.is_verdict()
-            && let RowResult::Failed(before) = std::mem::replace(&mut results[position], result)
-        {
+        if !result.is_verdict() {
+            continue;
+        }
+        if let Some(before) = results[position].failure() {
             failed += 1;
-            last_failure = Some(before);
+            last_failure = Some(before.clone());
+        }
+        if !is_required {
+            results[position] = result;
         }
     }
     trial.count(verdicts, failed, last_failure.as_ref());

@@ -117,6 +117,8 @@ fn fixture(policy: OnFailure, filters: usize, capacity: usize) -> Fixture {
         filters,
         on_failure: policy,
         all_consumers: false,
+        required: None,
+        except_roles: Vec::new(),
         origin: Origin::Rest,
     };
     bindings.put(binding, []).unwrap();

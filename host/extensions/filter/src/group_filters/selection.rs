@@ -210,6 +210,8 @@ impl GroupFilters {
             filters: vec![own],
             on_failure: OnFailure::Withhold,
             all_consumers: false,
+            required: None,
+            except_roles: Vec::new(),
             origin: Origin::Rest,
         };
         Ok(((Arc::new(binding), None), scope))

@@ -193,6 +193,8 @@ fn group_without_upload_uses_installed_class_or_binding() {
         }],
         on_failure: OnFailure::Withhold,
         all_consumers: false,
+        required: None,
+        except_roles: Vec::new(),
         origin: Origin::Rest,
     };
     filters.bindings.put(binding.clone(), []).unwrap();
@@ -217,6 +219,8 @@ fn binding_for_all_consumers_follows_their_own_filter() {
             filters: vec![filter],
             on_failure: OnFailure::Withhold,
             all_consumers,
+            required: None,
+            except_roles: Default::default(),
             origin: Origin::Rest,
         };
         filters.bindings.put(binding, []).unwrap();

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use weir_model::{ComparedVersion, Cost, Diff, Difference, FailureKind, VerdictDifference, timestamp};
 use weir_registry::Candidate;
-use weir_types::{CallFailure, CallFailureKind, LatencyHistogram, Verdict};
+use weir_types::{CallFailure, CallFailureKind, LatencyHistogram, Rewrite, Verdict};
 
 use super::MessageLocation;
 use crate::call::RowResult;
@@ -42,7 +42,7 @@ impl Comparison {
     /// Records both results for one message. Returns the difference, if any.
     pub(super) fn compare(
         &mut self,
-        active: Verdict,
+        (active, rewrite): (Verdict, Option<&Rewrite>),
         candidate: &RowResult,
         location: impl FnOnce() -> MessageLocation,
     ) -> Option<&Difference> {
@@ -51,12 +51,17 @@ impl Comparison {
             return None;
         };
         self.messages += 1;
-        let reason = candidate.failure().map(|cause| self.record_failure(cause));
-        if verdict == active {
+        let changed = rewrite.zip(candidate.rewrite()).and_then(|(one, other)| differing_part(one, other));
+        let reason =
+            candidate.failure().map(|cause| self.record_failure(cause)).or(changed.map(str::to_owned));
+        if verdict == active && changed.is_none() {
             self.agreements += 1;
             return None;
         }
-        *self.differences.entry((name(active), name(verdict))).or_default() += 1;
+        *self
+            .differences
+            .entry((name(active), changed.map_or(name(verdict), |_| OTHER_OUTPUT)))
+            .or_default() += 1;
         let MessageLocation { topic, subscription, id } = location();
         if self.last.len() >= MAX_DIFFERENCES {
             self.last.pop_front();
@@ -67,7 +72,7 @@ impl Comparison {
             subscription,
             id,
             in_force: describe(active),
-            candidate: describe(verdict),
+            candidate: changed.map_or_else(|| describe(verdict), |_| OTHER_OUTPUT.to_owned()),
             reason,
         });
         self.last.back()
@@ -116,6 +121,21 @@ impl Comparison {
             candidate_cost: cost(&self.candidate),
             last: self.last.into(),
         }
+    }
+}
+
+/// Stands in place of the candidate's verdict if both versions of a transform succeed, with different results.
+const OTHER_OUTPUT: &str = "other-output";
+
+/// Says where two results of a transform differ, without quoting them.
+fn differing_part(one: &Rewrite, other: &Rewrite) -> Option<&'static str> {
+    let properties =
+        |rewrite: &Rewrite| (rewrite.clears_properties, BTreeMap::from_iter(rewrite.properties.clone()));
+    match (one.payload == other.payload, properties(one) == properties(other)) {
+        (true, true) => None,
+        (false, true) => Some("the payloads differ"),
+        (true, false) => Some("the properties differ"),
+        (false, false) => Some("the payloads and the properties differ"),
     }
 }
 

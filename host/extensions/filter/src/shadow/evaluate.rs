@@ -10,6 +10,7 @@ use weir_types::Messages;
 
 use super::Viewable;
 use crate::call::{FilterCaller, RowResult, last_failure};
+use crate::rewrites::Rewrites;
 
 /// Time allowed for evaluating the messages of a failed batch individually. The remaining messages are not
 /// evaluated.
@@ -41,11 +42,15 @@ impl CandidateEvaluator {
         Self { candidate, caller, evaluated: 0, failed: 0, stop_reason: None }
     }
 
+    pub(super) fn set_confidential(&mut self, is_confidential: bool) {
+        self.caller.is_confidential = is_confidential;
+    }
+
     /// Decodes the messages and evaluates the given rows.
     pub(super) fn evaluate(
         &mut self,
         config: Option<&Value>,
-        messages: &dyn Viewable,
+        (messages, inputs): (&dyn Viewable, &Rewrites),
         rows: &[u32],
     ) -> CandidateResults {
         let configured = match self.candidate.configured(config) {
@@ -58,7 +63,7 @@ impl CandidateEvaluator {
         };
         let mut outcome = None;
         let decoded = messages.view(configured.reads(), &mut |view| {
-            outcome = Some(self.evaluate_view(&configured, view, rows));
+            outcome = Some(inputs.view(view, |view| self.evaluate_view(&configured, view, rows)));
         });
         match (decoded, outcome) {
             (Ok(()), Some(outcome)) => outcome,

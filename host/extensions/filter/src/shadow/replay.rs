@@ -8,8 +8,8 @@ use serde_json::Value;
 use weir_model::{ComparedVersion, Diff, Difference};
 use weir_registry::{Candidate, ConfiguredExtension, Registry};
 use weir_runtime::in_shadow_mode;
+use weir_types::Field;
 use weir_types::clock::thread_cpu_time;
-use weir_types::{Field, Kind};
 
 use super::comparison::Comparison;
 use super::cpu_throttle::CpuThrottle;
@@ -48,7 +48,9 @@ impl ShadowReplay {
     ) -> Result<Self, String> {
         let class = candidate.class();
         let info = extensions.info(class).ok_or_else(|| format!("{class} is not registered"))?.summary;
-        let active = extensions.configured(class, Kind::Filter, config).map_err(|error| error.to_string())?;
+        let active = extensions
+            .configured(class, extensions.kind_of_step(class), config)
+            .map_err(|error| error.to_string())?;
         let shadow = in_shadow_mode(|| candidate.configured(config))
             .map_err(|reason| format!("cannot configure the candidate: {reason}"))?;
         let fields = Field::union([&active, &shadow].into_iter().map(|filter| &**filter.reads()));
@@ -98,8 +100,11 @@ impl ShadowReplay {
                     self.comparison.not_evaluated += 1;
                     continue;
                 };
-                differences
-                    .extend(self.comparison.compare(verdict, shadow, || messages.location(*row)).cloned());
+                differences.extend(
+                    self.comparison
+                        .compare((verdict, active.rewrite()), shadow, || messages.location(*row))
+                        .cloned(),
+                );
             }
             self.evaluator.stop_if_due();
         });

@@ -113,6 +113,8 @@ impl Fixture {
             filters: vec![FilterRef { class: class(), config: None }],
             on_failure,
             all_consumers: false,
+            required: None,
+            except_roles: Vec::new(),
             origin: Origin::Rest,
         };
         bindings.put(binding, []).unwrap();
@@ -265,6 +267,8 @@ fn candidate_uses_the_configuration_it_would_have_when_active() {
         filters: vec![FilterRef { class: class(), config: Some(json!({ "reject": true })) }],
         on_failure: OnFailure::Withhold,
         all_consumers: false,
+        required: None,
+        except_roles: Vec::new(),
         origin: Origin::Rest,
     };
     fixture.bindings.put(binding, []).unwrap();
@@ -330,11 +334,11 @@ fn queue_is_bounded_by_bytes() {
     let fixture = Fixture::with_candidate(vec![], vec![]);
     let shadow = fixture.bindings.shadows().handle_for(&class(), None).unwrap();
     shadow.shadow.queued_bytes.fetch_add(MAX_QUEUED_BYTES, Ordering::Relaxed);
-    let verdicts = || (0..4).map(|row| (row, Some(Verdict::Accept)));
-    assert!(shadow.record(verdicts(), Duration::ZERO).is_none());
+    let record = || shadow.record((&Rewrites::default(), false), &[0], &[RowResult::Accept], Duration::ZERO);
+    assert!(record().is_none());
     assert_eq!(fixture.diff(|_| true).skipped, 4);
     shadow.shadow.queued_bytes.fetch_sub(MAX_QUEUED_BYTES, Ordering::Relaxed);
-    let batch = shadow.record(verdicts(), Duration::ZERO).expect("the queue has capacity again");
+    let batch = record().expect("the queue has capacity again");
     let large: Arc<dyn Viewable + Send + Sync> = Arc::new(Large);
     batch.offer(&large);
     assert_eq!(

@@ -43,6 +43,8 @@ fn blocking_chain_on(topic: &str) -> (Sender<()>, Pinned) {
         filters: vec![FilterRef { class, config: None }],
         on_failure: OnFailure::Withhold,
         all_consumers: false,
+        required: None,
+        except_roles: Vec::new(),
         origin: Origin::Rest,
     };
     bindings.put(binding, []).unwrap();

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::snapshots::{Inputs, reuse_or_compile};
-use crate::{Build, Error, Kind, Language, files};
+use crate::{Build, Error, Language, files};
 
 const COMPONENTIZE_PY: &str = "0.25.1";
 
@@ -33,10 +33,7 @@ fn component(build: &Build<'_>) -> Result<PathBuf, Error> {
     let packages = install_requirements(build, &environment)?;
 
     let kind = build.manifest.kind.name();
-    let export = match build.manifest.kind {
-        Kind::Filter => "Filter",
-        Kind::Lister => "Lister",
-    };
+    let export = build.manifest.kind.title();
     // Python would take cached bytecode for current if a file changed within a second and kept its size.
     let entry = format!(
         "import sys\nsys.dont_write_bytecode = True\n\

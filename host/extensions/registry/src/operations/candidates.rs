@@ -193,9 +193,10 @@ fn open_candidate(
     let version = in_shadow_mode(|| loader.open(bytes, &checksums.sha256, form, origin, Some(class)))?;
     drop(permit);
     check_class(&version, class)?;
-    check_kind(&version, state.used_as(class).unwrap_or(Kind::Filter))?;
-    // Only filters can be candidates, because listings cannot be compared message by message.
-    check_kind(&version, Kind::Filter)?;
+    // A lister cannot be a candidate, because listings cannot be compared message by message.
+    let kind = state.kind_of_step(class).unwrap_or(Kind::Filter);
+    check_kind(&version, state.used_as(class).unwrap_or(kind))?;
+    check_kind(&version, kind)?;
     Ok(Arc::new(version))
 }
 

@@ -40,7 +40,7 @@ pub(crate) fn commit(
     let description = version.description();
     let class = version.class();
     let key = incoming.key(class);
-    let expected = if key.is_installed() { state.used_as(class) } else { Some(Kind::Filter) };
+    let expected = if key.is_installed() { state.kind_to_replace(version) } else { Some(Kind::Filter) };
     expected.map_or(Ok(()), |expected| check_kind(version, expected))?;
     check_reference(state, version)?;
     state.table.load().check_group_limits(&key, checksums)?;

@@ -56,7 +56,12 @@ impl Description {
         kinds.sort_unstable();
         kinds.dedup();
         if kinds.is_empty() {
-            return Err(format!("{class} declares neither a filter nor a lister"));
+            return Err(format!("{class} declares neither a filter nor a lister nor a transform"));
+        }
+        if kinds.len() > 1 && kinds.contains(&Kind::Transform) {
+            return Err(format!(
+                "{class} declares a transform and another kind; a transform must be the only one"
+            ));
         }
         Ok(Self {
             class,

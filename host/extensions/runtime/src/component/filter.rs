@@ -1,21 +1,23 @@
-//! Message filter backed by a component.
+//! Message filter or transform backed by a component.
 
 use std::sync::Arc;
 
 use wasmtime::component::TypedFunc;
 use weir_types::message::ColumnMapping;
-use weir_types::{CallFailure, Field, Kind, MessageFilter, Messages, Verdict};
+use weir_types::{CallFailure, Field, Kind, MessageFilter, MessageTransform, Messages, Rewrite, Verdict};
 
 use super::code::{ComponentCode, InstanceSource};
 use super::columns::BatchEncoder;
 use super::{Guest, verdicts};
 use crate::artifact::calls::{check_same_fields, returned_error, wrong_kind};
+use crate::artifact::rewrites;
 use crate::limits::Limits;
 
-/// The guest's `judge` export. Despite the `'static`, wasmtime accepts a batch of any lifetime.
+/// The guest's `judge` or `apply` export. Despite the `'static`, wasmtime accepts a batch of any lifetime.
 pub(super) type JudgeFunc = TypedFunc<(&'static [u8],), (Result<Vec<u8>, String>,)>;
 
-pub(super) struct ComponentFilter {
+pub(super) struct BatchGuest {
+    kind: Kind,
     guest: Guest,
     judge: JudgeFunc,
     source: InstanceSource,
@@ -26,17 +28,22 @@ pub(super) struct ComponentFilter {
     reads_payload: bool,
 }
 
-impl ComponentFilter {
+impl BatchGuest {
     pub(super) fn new(
         code: &Arc<ComponentCode>,
+        kind: Kind,
         config: &str,
         fields: &Arc<[Field]>,
     ) -> Result<Self, CallFailure> {
         let (mut guest, source, found) = code.configured(config)?;
         check_same_fields(&found, fields)?;
-        let judge = source.linked.exports.judge.ok_or_else(|| wrong_kind(code.class(), Kind::Filter))?;
+        let exports = &source.linked.exports;
+        let (export, name) =
+            if kind == Kind::Transform { (exports.apply, "apply") } else { (exports.judge, "judge") };
+        let export = export.ok_or_else(|| wrong_kind(code.class(), kind))?;
         Ok(Self {
-            judge: guest.function(&judge, "judge")?,
+            kind,
+            judge: guest.function(&export, name)?,
             guest,
             source,
             fields: fields.clone(),
@@ -46,20 +53,13 @@ impl ComponentFilter {
             reads_payload: fields.contains(&Field::Payload),
         })
     }
-}
 
-impl MessageFilter for ComponentFilter {
-    fn evaluate(
-        &mut self,
-        messages: &Messages<'_>,
-        rows: &[u32],
-        verdicts: &mut Vec<Verdict>,
-    ) -> Result<(), CallFailure> {
-        if rows.is_empty() {
-            return Ok(());
-        }
+    /// Returns the guest's response to these rows.
+    #[inline]
+    fn call(&mut self, messages: &Messages<'_>, rows: &[u32]) -> Result<Vec<u8>, CallFailure> {
         if self.source.is_superseded()
-            && let Some(optimized) = self.source.tier_up(|code, config| Self::new(code, config, &self.fields))
+            && let Some(optimized) =
+                self.source.tier_up(|code, config| Self::new(code, self.kind, config, &self.fields))
         {
             *self = optimized;
         }
@@ -73,6 +73,30 @@ impl MessageFilter for ComponentFilter {
         let deadline = self.limits.batch_deadline(rows.len());
         let response = guest.call(judge, (batch,), deadline);
         guest.store.data_mut().payloads.clear();
-        verdicts::read(&response?.0.map_err(|reason| returned_error(&reason))?, rows.len(), verdicts)
+        response?.0.map_err(|reason| returned_error(&reason))
+    }
+}
+
+impl MessageFilter for BatchGuest {
+    fn evaluate(
+        &mut self,
+        messages: &Messages<'_>,
+        rows: &[u32],
+        verdicts: &mut Vec<Verdict>,
+    ) -> Result<(), CallFailure> {
+        if rows.is_empty() {
+            return Ok(());
+        }
+        verdicts::read(&self.call(messages, rows)?, rows.len(), verdicts)
+    }
+}
+
+impl MessageTransform for BatchGuest {
+    fn transform(
+        &mut self,
+        messages: &Messages<'_>,
+        rows: &[u32],
+    ) -> Result<Vec<Option<Rewrite>>, CallFailure> {
+        rewrites::read(self.call(messages, rows)?, rows.len())
     }
 }

@@ -23,6 +23,7 @@ use crate::limits::{Grant, Grants};
 pub(super) const META: &str = "weir:extension/meta@1.0.0";
 pub(super) const FILTER: &str = "weir:extension/filter@1.0.0";
 pub(super) const LISTER: &str = "weir:extension/lister@1.0.0";
+pub(super) const TRANSFORM: &str = "weir:extension/transform@1.0.0";
 const HOST: &str = "weir:extension/host@1.0.0";
 const TOPICS: &str = "weir:extension/topics@1.0.0";
 const TEXT_FILTER: &str = "weir:extension/filter-text";
@@ -317,6 +318,6 @@ pub(super) fn wrong_world(component: &Component) -> String {
     };
     format!(
         "the component implements a different WIT world: it exports {found}; expected {META} and \
-             {FILTER} or {LISTER}, with all their functions"
+             {FILTER} or {LISTER} or {TRANSFORM}, with all their functions"
     )
 }

@@ -332,6 +332,7 @@ fn load_as_next_minor(runtime: &Runtime, file: &str) -> LoadedComponent {
         component.get_export_index(Some(&interface), function).unwrap()
     };
     let exports = Exports {
+        apply: None,
         describe: find("meta", "describe"),
         configure: find("meta", "configure"),
         judge: Some(find("filter", "judge")),

@@ -6,7 +6,7 @@ use abi_stable::library::{AbiHeaderRef, LibHeader, LibraryError, ROOT_MODULE_LOA
 use abi_stable::std_types::{RResult, RStr, RString};
 use libloading::os::unix::{self, RTLD_LOCAL, RTLD_NOW};
 use tracing::debug;
-use weir_plugin_api::native::{Failure, FilterBox, Host, ListerBox, v1_0};
+use weir_plugin_api::native::{Failure, FilterBox, Host, ListerBox, v1_0, v1_2};
 
 use crate::artifact::OpenError;
 
@@ -17,6 +17,8 @@ pub(crate) struct Library {
     pub(super) describe: extern "C" fn() -> RString,
     pub(super) filter: extern "C" fn(RStr<'_>) -> RResult<FilterBox, Failure>,
     pub(super) lister: extern "C" fn(RStr<'_>) -> RResult<ListerBox, Failure>,
+    /// Since version 1.2.
+    pub(super) transform: Option<extern "C" fn(RStr<'_>) -> RResult<v1_2::TransformBox, Failure>>,
 }
 
 #[derive(Debug)]
@@ -54,11 +56,26 @@ impl Library {
         }
         match minor.split('.').next() {
             #[cfg(test)]
-            Some(minor) if minor != "0" => super::tests::open_as_next_minor(header, version),
+            Some("1") => super::tests::open_as_next_minor(header, version),
+            Some(minor) if minor.parse::<u32>().is_ok_and(|minor| minor < 2) => {
+                Self::from_v1_0(header, version)
+            }
             // Load a later minor version as the latest known one, because minor versions only extend the
             // types.
-            _ => Self::from_v1_0(header, version),
+            _ => Self::from_v1_2(header, version),
         }
+    }
+
+    fn from_v1_2(header: &'static LibHeader, version: String) -> Result<Self, LibraryRejection> {
+        let root: v1_2::RootRef = header.init_root_module().map_err(|error| describe_error(&error))?;
+        Ok(Self {
+            version,
+            start: root.start(),
+            describe: root.describe(),
+            filter: root.filter(),
+            lister: root.lister(),
+            transform: root.transform(),
+        })
     }
 
     pub(super) fn from_v1_0(header: &'static LibHeader, version: String) -> Result<Self, LibraryRejection> {
@@ -69,6 +86,7 @@ impl Library {
             describe: root.describe(),
             filter: root.filter(),
             lister: root.lister(),
+            transform: None,
         })
     }
 }

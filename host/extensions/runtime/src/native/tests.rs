@@ -25,6 +25,7 @@ pub(super) fn open_as_next_minor(
         describe: root.describe(),
         filter: root.filter(),
         lister: root.lister(),
+        transform: None,
     })
 }
 

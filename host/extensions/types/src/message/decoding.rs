@@ -7,9 +7,9 @@ use std::time::Duration;
 use weir_plugin_api::native::Slot;
 use weir_schema::decode::{Budget, Selection, Undecodable};
 
-use super::{Cell, Column, ColumnMapping, Field, Messages};
+use super::{Column, ColumnMapping, Field, Messages};
 use crate::clock::Stopwatch;
-use crate::{CallFailure, CallFailureKind, MessageFilter, Verdict, YIELD_INTERVAL, yield_cpu};
+use crate::{CallFailure, CallFailureKind, MessageFilter, Rewrite, Verdict, YIELD_INTERVAL, yield_cpu};
 
 /// Size of the JSON at which the filter is called with the messages so far.
 const MAX_CALL_BYTES: usize = 1 << 20;
@@ -111,12 +111,7 @@ impl Decoding {
             let decoded = DECODED.iter().position(|decoded| decoded == field);
             let slots = rows.iter().map(|(row, texts)| match (decoded, source) {
                 (Some(index), _) => Slot::text(&texts[index]),
-                (None, Some(source)) => match messages.column(source).cell(*row as usize) {
-                    Cell::Missing => Slot::MISSING,
-                    Cell::Bytes(bytes) => Slot::bytes(bytes),
-                    Cell::Text(text) => Slot::text(text),
-                    Cell::Number(number) => Slot::number(number),
-                },
+                (None, Some(source)) => messages.column(source).cell(*row as usize).slot(),
                 (None, None) => Slot::MISSING,
             });
             *column = Column::Slots(slots.collect());
@@ -134,6 +129,10 @@ impl MessageFilter for Decoding {
     ) -> Result<(), CallFailure> {
         let before = verdicts.len();
         self.evaluate_rows(messages, rows, verdicts).inspect_err(|_| verdicts.truncate(before))
+    }
+
+    fn take_rewrites(&mut self) -> Option<Vec<Rewrite>> {
+        self.filter.take_rewrites()
     }
 }
 

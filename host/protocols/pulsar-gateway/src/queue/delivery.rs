@@ -98,6 +98,7 @@ impl Delivery {
     }
 
     pub(super) fn memory(&self) -> usize {
-        self.entry.memory() + if self.layout == Layout::Stored { 0 } else { self.bytes.len() }
+        self.entry.memory()
+            + if self.bytes.as_ptr() == self.entry.bytes.as_ptr() { 0 } else { self.bytes.len() }
     }
 }

@@ -83,6 +83,8 @@ impl Pipeline {
             filters,
             on_failure: OnFailure::Withhold,
             all_consumers: false,
+            required: None,
+            except_roles: Vec::new(),
             origin: Origin::Rest,
         };
         bindings.put(binding, []).unwrap();

@@ -127,11 +127,14 @@ impl Relay {
     /// Lets the filtered consumers react to what has been processed. Their acknowledgements and permits are thus
     /// coalesced over a whole read.
     pub(crate) fn advance(&mut self) -> Result<(), ConnectionError> {
-        let mut waiting = Vec::new();
+        let (mut waiting, mut outdated) = (Vec::new(), Vec::new());
         for id in self.changed.drain() {
             let Some(consumer) = self.consumers.get_mut(&id) else { continue };
             let serial = consumer.serial;
-            let Some(filtered) = consumer.filtered(&self.gateway, &self.memory) else { continue };
+            let Some(filtered) = consumer.current(&self.gateway, &self.memory) else {
+                outdated.extend(consumer.is_outdated.then_some(id));
+                continue;
+            };
             let event = move |event| Event { consumer: Some((id, serial, event)), ..Event::default() };
             let outbound = (&mut self.to_client, &mut self.to_broker);
             filtered.advance(outbound, &self.login.credentials, &mut self.jobs, event);
@@ -142,6 +145,8 @@ impl Relay {
                 return Err(ConnectionError::Violation(reason.to_owned()));
             }
         }
+        // The client subscribes again, and is admitted under the new required bindings.
+        outdated.into_iter().for_each(|id| self.dismiss_consumer(id));
         waiting.into_iter().for_each(|(id, serial)| self.request_positions(id, serial));
         Ok(())
     }

@@ -54,7 +54,7 @@ impl Relay {
 
     /// Handles the broker's SUCCESS.
     pub(super) fn subscribed(&mut self, consumer: Consumer, bytes: &[u8]) {
-        if !consumer.admission.has_record {
+        if !consumer.admission.has_record && !consumer.admission.needs_role() {
             return self.accept(consumer, bytes);
         }
         let check =

@@ -272,6 +272,8 @@ impl Script {
             filters,
             on_failure,
             all_consumers: false,
+            required: None,
+            except_roles: Vec::new(),
             origin: Origin::Rest,
         };
         self.gateway.bindings.put(binding, []).unwrap();

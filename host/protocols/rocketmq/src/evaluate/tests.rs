@@ -69,6 +69,8 @@ impl Fixture {
                 filters: vec![FilterRef { class: class.clone(), config: None }],
                 on_failure,
                 all_consumers: false,
+                required: None,
+                except_roles: Vec::new(),
                 origin: Origin::Rest,
             };
             bindings.put(binding, []).unwrap();

@@ -10,10 +10,11 @@
 //! its metadata and its payload.
 //!
 //! An entry is never re-encoded from its decoded metadata, because unknown fields would be lost. Instead,
-//! [`OpenEntry::keep`] (`entry/rewrite.rs`) edits the bytes. `entry/message.rs` reads single messages, and
+//! [`OpenEntry::keep`] (`entry/rewrite.rs`) and [`OpenEntry::edit`] change the bytes. `entry/message.rs` reads single messages, and
 //! `entry/build.rs` builds entries.
 
 mod build;
+mod edit;
 mod message;
 mod metadata_view;
 mod rewrite;
@@ -24,6 +25,7 @@ use bytes::Bytes;
 use prost::Message as _;
 
 pub use build::{BatchBuilder, single, write};
+pub use edit::Edit;
 pub use message::Message;
 
 use super::codec::{CodecError, MAX_UNCOMPRESSED_SIZE, decompress};
@@ -82,6 +84,9 @@ pub enum EntryError {
     /// Messages cannot be removed from this entry.
     #[error("cannot remove messages from the entry: {0}")]
     NotDivisible(&'static str),
+    /// The messages of this entry cannot be changed.
+    #[error("cannot change the entry: {0}")]
+    NotEditable(&'static str),
 }
 
 /// The metadata of an entry that affects how it is dispatched.

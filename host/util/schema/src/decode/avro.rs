@@ -5,6 +5,8 @@
 //!
 //! Source: the Avro specification, 1.12.
 
+pub(super) mod redact;
+
 use std::collections::HashSet;
 
 use super::hints::{Definition, Meaning, Type};

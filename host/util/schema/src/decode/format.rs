@@ -1,5 +1,7 @@
 //! The choice of a decoder, from a message's schema, the topic's latest schema and the operator's settings.
 
+mod redactor;
+
 use std::borrow::Cow;
 use std::convert::Infallible;
 use std::hash::{Hash, Hasher};
@@ -15,6 +17,8 @@ use super::codec::Codec;
 use super::protobuf::descriptors::{self, Types};
 use super::{Budget, Decoded, MAX_STEPS, Selection, Shapes, Undecodable, Value, primitive, take, take_array};
 use crate::{Schema, SchemaKind, key_value};
+
+pub use self::redactor::Redactor;
 
 /// Capacity of the cache of decoders.
 const CACHE_BYTES: u64 = 64 << 20;

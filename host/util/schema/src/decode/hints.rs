@@ -178,6 +178,31 @@ impl<'a> Type<'a> {
         self.definition.fields[self.id].get(name).map(|index| &self.fields()[*index])
     }
 
+    /// Returns the name and the aliases of the field that has this name or alias.
+    pub(super) fn names_of(self, name: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+        let names = &self.definition.fields[self.id];
+        let index = names.get(name);
+        names.iter().filter(move |(_, other)| Some(*other) == index).map(|(name, _)| name.as_str())
+    }
+
+    pub(super) fn is_null(self) -> bool {
+        *self.kind() == NodeType::Primitive(Primitive::Null)
+    }
+
+    /// Names the type for an error message.
+    pub(super) fn describe(self) -> String {
+        let name = match self.kind() {
+            NodeType::Primitive(primitive) => format!("{primitive:?}").to_lowercase(),
+            NodeType::Array(_) => "a list (write [*] for its items)".to_owned(),
+            NodeType::Map(_) => "a map".to_owned(),
+            NodeType::Union(_) => Vec::from_iter(self.branches().take(8).map(Self::describe)).join(" or "),
+            NodeType::Fixed { name, .. } | NodeType::Enum { name, .. } | NodeType::Record { name, .. } => {
+                name.clone()
+            }
+        };
+        if self.meaning() == Meaning::Plain { name } else { format!("{name} with a logical type") }
+    }
+
     /// Returns the type of the items of an array or map.
     pub(super) fn items(self) -> Option<Self> {
         if let NodeType::Array(id) | NodeType::Map(id) = self.kind() { Some(self.at(*id)) } else { None }

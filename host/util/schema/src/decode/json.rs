@@ -6,6 +6,7 @@
 //!
 //! Source: RFC 8259.
 
+pub(super) mod redact;
 mod scanner;
 
 use std::borrow::Cow;
@@ -33,6 +34,10 @@ pub(super) fn decode<'a>(
     let hint = Hint { writer: writer.map(Definition::root), reader: reader.or(writer).map(Definition::root) };
     let value = input.value(hint, selection, 0)?;
     input.scanner.end().map(|()| value)
+}
+
+pub(super) fn is_valid(data: &[u8]) -> bool {
+    utf8(data).map(Scanner::new).is_ok_and(|mut scanner| scanner.skip().and_then(|()| scanner.end()).is_ok())
 }
 
 /// Returns the exact value of a text that is a JSON number.

@@ -45,7 +45,9 @@ function settingsEditor(filter, extension) {
  * @returns {Editor<Filter[]>} */
 export function filtersEditor(extensions, initial = [DEFAULT_FILTER]) {
   const classes = new Map(
-    extensions.filter(({ kinds, scope }) => kinds.includes("filter") && !scope).map((it) => [it.class, it]),
+    extensions
+      .filter(({ kinds, scope }) => kinds.some((kind) => kind !== "lister") && !scope)
+      .map((it) => [it.class, it]),
   );
   /** @type {WeakMap<Element, Editor<Filter>>} */
   const editors = new WeakMap();

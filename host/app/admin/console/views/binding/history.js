@@ -3,7 +3,7 @@
 import { call, get } from "../../lib/api.js";
 import { fill, h } from "../../lib/dom.js";
 import { plural, shortTopic, time } from "../../lib/format.js";
-import { go, href } from "../../lib/links.js";
+import { go, href, targetOf } from "../../lib/links.js";
 import { lacksToken } from "../../lib/session.js";
 import { describeTarget } from "../../ui/chain.js";
 import { author, badge, card, empty, facts, heading, needsToken, notice, padded } from "../../ui/content.js";
@@ -121,7 +121,11 @@ async function changes(page, target, report) {
  * @param {Page} page */
 function targetForm(page) {
   const target = targetEditor(page.params, false);
-  const form = actionForm(() => go(href(page.path, target.read())), target.node, submit("Show history"));
+  const form = actionForm(
+    () => go(href(page.path, targetOf(target.read()))),
+    target.node,
+    submit("Show history"),
+  );
   return h("div", "columns", card("Target", null, padded(form)));
 }
 

@@ -11,13 +11,15 @@ import { tabs } from "../../ui/content.js";
  * @param {Page} page
  * @returns {Target | undefined} */
 export const addressedTarget = ({ params }) =>
-  params.topic || params.pattern || params.group
+  params.topic || params.pattern || params.group || params.required
     ? targetOf({ ...params, topic: params.topic && fullTopic(params.topic) })
     : undefined;
 
-/** @param {Target} a
+/** A required binding is identified by its name.
+ * @param {Target} a
  * @param {Target} b */
-export const isSameTarget = (a, b) => href("", targetOf(a)) === href("", targetOf(b));
+export const isSameTarget = (a, b) =>
+  a.required || b.required ? a.required === b.required : href("", targetOf(a)) === href("", targetOf(b));
 
 /** @param {Target} target */
 export const findBinding = async (target) =>
@@ -44,6 +46,7 @@ export const bindingSummary = (binding) =>
           "",
           `On failure: ${binding["on-failure"]}`,
           binding["all-consumers"] && " · all consumers",
+          binding["except-roles"]?.length ? ` · except ${binding["except-roles"].join(", ")}` : null,
         ),
       )
     : h("span", "muted", "No binding");

@@ -16,9 +16,12 @@ const KINDS = [
 const PRECEDENCE =
   "A subscription uses one binding: a topic's before a pattern's, and then its own before one for all.";
 
-/** @param {Target & { kind?: string }} params The initial values.
+const REQUIRED =
+  "A required binding applies to all subscriptions and readers, before their own binding. It may have transforms.";
+
+/** @param {Target & { kind?: string, "except-roles"?: string[] }} params The initial values.
  * @param {boolean} isFixed The target identifies a binding, so an existing one keeps it.
- * @returns {Editor<Target>} */
+ * @returns {Editor<Target & { "except-roles"?: string[] }>} */
 export function targetEditor(params, isFixed) {
   const [initial] = KINDS.find(([name]) => params[name] || params.kind === name) ?? KINDS[0];
   const kind = select(KINDS, { value: initial, disabled: isFixed, onchange: adapt });
@@ -28,6 +31,15 @@ export function targetEditor(params, isFixed) {
     placeholder: "All subscriptions",
     readonly: isFixed,
   });
+  const required = input({
+    value: params.required,
+    placeholder: "Not required",
+    readonly: isFixed,
+    oninput: adapt,
+  });
+  const roles = input({ value: params["except-roles"]?.join(", "), placeholder: "role, …" });
+  const [requiredField, rolesField] = [field("Required as", required), field("Except for roles", roles)];
+  const isRequired = () => kind.value !== "group" && !!required.value;
   const topicNames = topicSuggestions();
   const hint = h("small");
   const isTopic = () => kind.value === "topic";
@@ -38,8 +50,17 @@ export function targetEditor(params, isFixed) {
 
   function adapt() {
     name.placeholder = KINDS[kind.selectedIndex][2];
-    subscriptionField.hidden = kind.value === "group";
-    hint.textContent = kind.value === "group" ? GROUP_RULE : PRECEDENCE;
+    subscriptionField.hidden = kind.value === "group" || isRequired();
+    requiredField.hidden = kind.value === "group" || (isFixed && !required.value);
+    rolesField.hidden = !isRequired();
+    hint.textContent = kind.value === "group" ? GROUP_RULE : isRequired() ? REQUIRED : PRECEDENCE;
+  }
+
+  /** A role can have a comma, so the stored roles are kept unless the user has edited them. */
+  function exceptRoles() {
+    const stored = params["except-roles"];
+    if (stored && roles.value === stored.join(", ")) return stored;
+    return roles.value.split(",").flatMap((role) => role.trim() || []);
   }
 
   function read() {
@@ -47,12 +68,22 @@ export function targetEditor(params, isFixed) {
     return {
       [kind.value]: isTopic() ? fullTopic(name.value) : name.value,
       subscription: (!subscriptionField.hidden && subscription.value) || undefined,
+      ...(isRequired() && { required: required.value, "except-roles": exceptRoles() }),
     };
   }
 
   adapt();
   return {
-    node: h("div", "stack", field("Applies to", kind), nameField, subscriptionField, hint),
+    node: h(
+      "div",
+      "stack",
+      field("Applies to", kind),
+      nameField,
+      subscriptionField,
+      requiredField,
+      rolesField,
+      hint,
+    ),
     read,
   };
 }

@@ -59,7 +59,7 @@ export async function configTab(page, { class: name, kinds, config, "config-set-
       "Settings",
       origin === "file"
         ? "From the configuration file"
-        : kinds.includes("filter") && "Used unless a binding has its own",
+        : kinds.some((kind) => kind !== "lister") && "Used unless a binding has its own",
       padded(isViewer(page.session) ? h("pre", "", pretty(config ?? {})) : form),
     ),
     card("Schema", null, padded(h("pre", "", pretty(schema)))),

@@ -124,7 +124,7 @@ export function statusTab(page, extension) {
       h(
         "div",
         "stats",
-        extension.kinds.includes("filter")
+        extension.kinds.some((kind) => kind !== "lister")
           ? [
               stat("Evaluated", count(counts.messages), `${count(counts.broke)} failed`),
               stat(

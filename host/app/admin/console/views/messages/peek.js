@@ -1,15 +1,15 @@
 // The most recent messages of a topic.
 
 import { get } from "../../lib/api.js";
-import { h } from "../../lib/dom.js";
+import { fill, h } from "../../lib/dom.js";
 import { count, plural, time } from "../../lib/format.js";
 import { remember, whyHref } from "../../lib/links.js";
-import { badge, card, chips, empty, link, needsToken, notice } from "../../ui/content.js";
+import { badge, card, chips, empty, link, needsToken, notice, padded } from "../../ui/content.js";
 import { button, field, param, queryForm } from "../../ui/controls.js";
 import { dialog } from "../../ui/dialogs.js";
 import { PAGE_SIZE, table } from "../../ui/lists.js";
 import { live } from "../../ui/live.js";
-import { keyOf, messageContent, payloadOf } from "../../ui/message.js";
+import { keyOf, messageContent, payloadOf, storedContent } from "../../ui/message.js";
 import { topicFields } from "../../ui/pickers.js";
 
 const MAX_MESSAGES = 500;
@@ -21,6 +21,20 @@ function excerpt(message) {
   return encoding === "base64" ? badge("binary") : h("code", "clamp", text.slice(0, EXCERPT_CHARS));
 }
 
+/** Shows a message. Seen as another role, it is shown below what the caller gets.
+ * @param {Page} page
+ * @param {Message & MessageRef} message */
+async function show(page, message) {
+  const role = page.params.as;
+  if (!role) return void dialog(`Message ${message.id}`, messageContent(message));
+  const before = h("div", "stack", "Reading the message…");
+  dialog(`Message ${message.id}`, [
+    card("Before", "As you get it", padded(before)),
+    card("After", `As ${role} gets it`, padded(messageContent(message))),
+  ]);
+  fill(before, await storedContent(message, page.signal));
+}
+
 /** @param {Page} page */
 function results(page) {
   const { topic, subscription, key, properties, payload } = page.params;
@@ -28,9 +42,9 @@ function results(page) {
   /** @returns {Promise<Child>} */
   async function render() {
     const limit = Math.min(MAX_MESSAGES, parseInt(page.params.count) || PAGE_SIZE);
-    const { messages, scanned, unreadable, stopped } = await get(
+    const { messages, scanned, unreadable, stopped, required, withheld } = await get(
       "messages",
-      { topic, key, properties, payload, count: limit },
+      { topic, key, properties, payload, as: page.params.as, count: limit },
       page.signal,
     );
     const showMore = () => {
@@ -39,6 +53,12 @@ function results(page) {
     };
     return [
       stopped && notice("warn", stopped),
+      required?.length
+        ? notice(
+            "plain",
+            `Required bindings applied: ${required.join(", ")}. They rejected or failed on ${plural(withheld ?? 0, "message")}.`,
+          )
+        : null,
       unreadable > 0 && notice("warn", `Skipped ${plural(unreadable, "message")} that cannot be decoded.`),
       card(
         "Newest messages",
@@ -48,7 +68,7 @@ function results(page) {
               [
                 "Message",
                 (row) =>
-                  button(row.id, () => dialog(`Message ${row.id}`, messageContent(row)), {
+                  button(row.id, () => show(page, row), {
                     style: "text mono",
                   }),
                 "fit",
@@ -88,6 +108,7 @@ export function peekTab(page) {
       field("Key", param(page, "key")),
       field("Properties", param(page, "properties", { placeholder: "name=value,…" })),
       field("Payload contains", param(page, "payload")),
+      field("As role", param(page, "as")),
     ),
     page.params.topic
       ? results(page)

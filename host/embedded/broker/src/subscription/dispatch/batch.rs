@@ -69,8 +69,10 @@ pub(super) async fn dispatch_batch(
     let reads = |predicate: fn(&Field) -> bool| {
         chain.as_ref().is_some_and(|chain| chain.reads().iter().any(predicate))
     };
-    // An unacknowledged message may have been accepted for an earlier consumer with another filter.
-    let reevaluates = chain.as_ref().is_some_and(Pinned::has_consumer_filter) || reads(Field::is_per_attempt);
+    // An unacknowledged message may have been accepted for an earlier consumer with another filter, or before a
+    // required binding. The result of a transform is not kept either.
+    let reevaluates = chain.as_ref().is_some_and(|chain| chain.has_consumer_filter() || chain.is_required())
+        || reads(Field::is_per_attempt);
     let (mut tasks, parts, mut precomputed) = {
         let mut state = subscription.state.lock();
         if state.epoch() != epoch {
@@ -241,6 +243,7 @@ fn apply_batch(
     let BatchResult { evaluated: mut results, stats, paused, .. } = batch;
     results.sort_unstable_by_key(|evaluated| evaluated.tag.part);
     let mut state = subscription.state.lock();
+    subscription.close_outdated(&mut state);
     // New entries after one that was not evaluated are read again, so that there are no gaps before the
     // frontier.
     if results.len() < parts.len() {

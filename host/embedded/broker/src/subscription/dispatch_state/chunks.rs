@@ -72,6 +72,10 @@ impl ChunkTracker {
         self.open.insert(position, chunk);
     }
 
+    pub(super) fn forget_verdicts(&mut self) {
+        self.verdicts.clear();
+    }
+
     pub(super) fn finish(&mut self, position: Position) {
         let Some(chunk) = self.open.remove(&position) else { return };
         if let Some(chunks) = self.messages.get_mut(&chunk.message) {

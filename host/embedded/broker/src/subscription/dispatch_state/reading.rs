@@ -285,6 +285,11 @@ impl DispatchState {
         self.pause.unpause();
     }
 
+    /// Keeps later chunks from following a verdict that was given under other required bindings.
+    pub(crate) fn forget_chunk_verdicts(&mut self) {
+        self.chunks.forget_verdicts();
+    }
+
     pub(crate) fn record_metadata(
         &mut self,
         keys: BTreeMap<Position, KeyHash>,

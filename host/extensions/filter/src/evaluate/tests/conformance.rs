@@ -101,6 +101,8 @@ fn batch_outcomes(
         filters: vec![filter],
         on_failure: policy,
         all_consumers: false,
+        required: None,
+        except_roles: Vec::new(),
         origin: Origin::Rest,
     };
     bindings.put(binding, []).unwrap();

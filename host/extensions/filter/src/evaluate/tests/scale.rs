@@ -75,6 +75,8 @@ fn bind(bindings: &Bindings, topic: &TopicName) {
         filters: vec![FilterRef { class: class(), config: None }],
         on_failure: OnFailure::Withhold,
         all_consumers: false,
+        required: None,
+        except_roles: Vec::new(),
         origin: Origin::Rest,
     };
     bindings.put(binding, []).unwrap();

@@ -89,6 +89,8 @@ fn two_chains(control: &Arc<FilterControl>, per_message: Duration) -> [BoundChai
         filters: vec![FilterRef { class, config: None }],
         on_failure: OnFailure::Discard,
         all_consumers: false,
+        required: None,
+        except_roles: Vec::new(),
         origin: Origin::Rest,
     };
     bindings.put(binding, []).unwrap();

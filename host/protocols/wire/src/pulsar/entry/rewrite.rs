@@ -9,7 +9,7 @@ use crate::pulsar::codec::compress_as;
 use crate::pulsar::protobuf_reader::{Value, fields, put_varint_field};
 
 /// An empty batch slot: the metadata length, `payload_size = 0` and `compacted_out = true`.
-const EMPTY_SLOT: [u8; 8] = [0, 0, 0, 4, 3 << 3, 0, 4 << 3, 1];
+pub(super) const EMPTY_SLOT: [u8; 8] = [0, 0, 0, 4, 3 << 3, 0, 4 << 3, 1];
 
 /// The fields that describe one message: each one's tag in `SingleMessageMetadata` and in `MessageMetadata`, and
 /// whether a message that lacks it has the batch's value. Source: Pulsar's Java `MessageImpl`.
@@ -28,7 +28,7 @@ const MESSAGE_FIELDS: [(u32, u32, bool); 8] = [
 const BROKER_INDEX_TAG: u32 = 2;
 
 /// Returns a masked batch with the broker metadata of the `stored` entry, adjusted for its `padding`.
-fn with_broker_metadata(stored: &[u8], masked: Bytes, padding: u32) -> Bytes {
+pub(super) fn with_broker_metadata(stored: &[u8], masked: Bytes, padding: u32) -> Bytes {
     let Some(original) = broker_metadata(stored).get(6..) else {
         return masked;
     };

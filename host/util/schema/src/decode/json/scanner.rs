@@ -16,6 +16,10 @@ impl<'a> Scanner<'a> {
         Self { text, at: 0 }
     }
 
+    pub(super) fn offset(&self) -> usize {
+        self.at
+    }
+
     /// Returns the first byte of the next token, or 0 at the end.
     #[inline(always)]
     pub(super) fn peek(&mut self) -> u8 {

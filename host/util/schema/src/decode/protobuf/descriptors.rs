@@ -66,6 +66,7 @@ pub(in crate::decode) struct Field {
     pub(in crate::decode) content: Content,
     pub(in crate::decode) repetition: Repetition,
     pub(in crate::decode) has_presence: bool,
+    pub(super) is_required: bool,
     pub(super) oneof: Option<usize>,
     /// Whether it has two names, and so may be decoded twice.
     pub(super) is_renamed: bool,
@@ -273,6 +274,7 @@ impl Builder {
             content,
             repetition,
             has_presence: field.supports_presence(),
+            is_required: field.cardinality() == prost_reflect::Cardinality::Required,
             oneof,
             is_renamed,
             default,

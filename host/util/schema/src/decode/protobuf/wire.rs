@@ -16,7 +16,7 @@ pub(super) enum Wire<'a> {
 
 const VARINT: u64 = 0;
 const FIXED_64: u64 = 1;
-const BYTES: u64 = 2;
+pub(super) const BYTES: u64 = 2;
 const GROUP_START: u64 = 3;
 const GROUP_END: u64 = 4;
 const FIXED_32: u64 = 5;
@@ -60,7 +60,7 @@ fn group<'a>(rest: &mut &'a [u8], end_tag: u64) -> Decoded<Wire<'a>> {
 }
 
 #[inline]
-fn wire_type(content: Content) -> u64 {
+pub(super) fn wire_type(content: Content) -> u64 {
     match content {
         Content::Fixed32 | Content::Sfixed32 | Content::Float => FIXED_32,
         Content::Fixed64 | Content::Sfixed64 | Content::Double => FIXED_64,

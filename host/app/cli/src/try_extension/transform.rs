@@ -1,0 +1,91 @@
+//! What `weir try` shows of a message before and after a transform.
+
+use std::collections::BTreeMap;
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use weir_types::Rewrite;
+
+use super::report;
+use super::sample::Sample;
+use crate::output;
+
+/// Number of characters shown of a message.
+const MAX_CHARS: usize = 2000;
+
+/// The parts of a message that a transform can change.
+#[derive(PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) struct Content {
+    #[serde(flatten)]
+    payload: Payload,
+    /// JSON text, for a payload that is not plain text.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    decoded_payload: Option<String>,
+    properties: BTreeMap<String, String>,
+}
+
+#[derive(PartialEq, Eq, Serialize)]
+enum Payload {
+    #[serde(rename = "payload")]
+    Text(String),
+    #[serde(rename = "payload-base64")]
+    Base64(String),
+}
+
+impl Content {
+    pub(super) fn new(sample: &Sample, rewrite: &Rewrite) -> Self {
+        let bytes = rewrite.payload.as_ref().unwrap_or(&sample.payload);
+        let properties =
+            rewrite.all_properties(sample.properties.iter().map(|(name, value)| (&**name, &**value)));
+        Self {
+            payload: str::from_utf8(bytes).map_or_else(
+                |_| Payload::Base64(BASE64_STANDARD.encode(bytes)),
+                |text| Payload::Text(text.to_owned()),
+            ),
+            decoded_payload: sample.decoded_payload(rewrite),
+            properties: properties
+                .into_iter()
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                .collect(),
+        }
+    }
+
+    fn text(&self) -> &str {
+        let (Payload::Text(text) | Payload::Base64(text)) = &self.payload;
+        self.decoded_payload.as_ref().unwrap_or(text)
+    }
+
+    pub(super) fn print_after(&self, before: &Self) {
+        for (label, content) in [("before", before), (" after", self)] {
+            let properties: String =
+                content.properties.iter().map(|(name, value)| format!("{name}={value} ")).collect();
+            report::print_detail(label, &output::shorten(&(properties + content.text()), MAX_CHARS));
+        }
+        if before.decoded_payload.is_some() && self.decoded_payload.is_none() {
+            report::print_detail("warning", "the new payload is not valid under the message's schema");
+        }
+    }
+}
+
+/// The result that a line expects from a transform. What it leaves out is not compared.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ExpectedOutput {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    payload: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    properties: Option<BTreeMap<String, String>>,
+}
+
+impl ExpectedOutput {
+    pub(super) fn matches(&self, output: &Content) -> bool {
+        let is_payload = |expected: &Value| {
+            expected == output.text()
+                || serde_json::from_str::<Value>(output.text()).is_ok_and(|it| it == *expected)
+        };
+        self.payload.as_ref().is_none_or(is_payload)
+            && self.properties.as_ref().is_none_or(|it| *it == output.properties)
+    }
+}

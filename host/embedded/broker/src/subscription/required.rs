@@ -1,0 +1,95 @@
+//! Required bindings on a subscription: the role that it serves, and the policy of its consumers.
+//!
+//! All connected consumers have one [`Policy`]. If that changes, they are closed, and are admitted again when they
+//! reconnect.
+
+use std::sync::Arc;
+
+use tokio::time::Instant;
+use weir_filter::Policy;
+use weir_store::{Records, TopicId};
+
+use super::Subscription;
+use super::dispatch_state::DispatchState;
+use super::properties::prefix;
+use crate::error::BrokerError;
+
+/// The role of each durable subscription that a required binding with exemptions has covered.
+const TABLE: &str = "subscription-roles";
+
+/// The role of a subscription's consumers, and its policy at their admission.
+#[derive(Clone, Default)]
+pub(crate) struct Audience {
+    pub role: Option<Arc<str>>,
+    pub policy: Policy,
+}
+
+pub(crate) fn delete_role(records: &Records, topic: TopicId, subscription: &str) -> Result<(), BrokerError> {
+    let key = prefix(topic) + subscription;
+    if records.get::<Option<String>>(TABLE, &key)?.is_some() {
+        records.delete(TABLE, &key)?;
+    }
+    Ok(())
+}
+
+pub(crate) fn delete_roles(records: &Records, topic: TopicId) -> Result<(), BrokerError> {
+    Ok(records.delete_all(TABLE, &prefix(topic))?)
+}
+
+impl Subscription {
+    /// Records the role of the first consumer, and checks later ones against it. The caller must hold the topic's change
+    /// lock. Blocks on disk I/O.
+    pub(crate) fn claim(&self, Audience { role, policy }: &Audience) -> Result<(), BrokerError> {
+        let key = prefix(self.topic.id) + &self.name;
+        let Some(owner) = self.topic.context.records.get::<Option<String>>(TABLE, &key)? else {
+            return self.set_role(role.as_deref());
+        };
+        policy
+            .check_shares_with(owner.as_deref(), &self.topic.name, &self.name)
+            .map_err(BrokerError::NotAllowed)
+    }
+
+    /// Replaces the recorded role, under the same conditions.
+    pub(crate) fn set_role(&self, role: Option<&str>) -> Result<(), BrokerError> {
+        Ok(self.topic.context.records.put(TABLE, &(prefix(self.topic.id) + &self.name), &role)?)
+    }
+
+    /// Checks a new consumer against the connected ones. Without any, the subscription takes its policy.
+    pub(super) fn join_audience(&self, state: &mut DispatchState, new: Audience) -> Result<(), BrokerError> {
+        let old = self.chain_cache.lock().audience.clone();
+        if state.consumers.is_empty() {
+            self.set_audience(state, new);
+        } else if old.policy != new.policy {
+            let shares = new.policy.check_shares_with(old.role.as_deref(), &self.topic.name, &self.name);
+            shares.map_err(BrokerError::NotAllowed)?;
+            return Err(BrokerError::Closing("the required bindings of the topic are changing".to_owned()));
+        }
+        Ok(())
+    }
+
+    /// Closes the consumers if their policy has changed, and discards what has been prepared for them. Costs an atomic
+    /// load unless the bindings have changed.
+    pub(super) fn close_outdated(&self, state: &mut DispatchState) {
+        let bindings = &self.topic.context.bindings;
+        let generation = Some(bindings.generation());
+        if std::mem::replace(&mut state.checked_bindings, generation) == generation {
+            return;
+        }
+        let Audience { role, policy: old } = self.chain_cache.lock().audience.clone();
+        let policy = bindings.policy(&self.topic.name, role.as_deref());
+        if policy != old {
+            state.remove_all_consumers();
+            self.set_audience(state, Audience { role, policy });
+        }
+    }
+
+    fn set_audience(&self, state: &mut DispatchState, audience: Audience) {
+        // The bindings may have changed since the policy was looked up.
+        state.checked_bindings = None;
+        if self.chain_cache.lock().set_audience(audience) {
+            state.restart_evaluation(Instant::now());
+            state.forget_chunk_verdicts();
+            self.wake.notify_one();
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! Views of messages as transforms have changed them.
+
+use std::sync::Arc;
+
+use weir_plugin_api::native::Slot;
+
+use super::built::to_json;
+use super::column::number_slot;
+use super::{Cell, Column, Field, Messages};
+use crate::Rewrite;
+
+impl<'a> Cell<'a> {
+    /// Returns the value in the form that native libraries read.
+    pub fn slot(self) -> Slot<'a> {
+        match self {
+            Self::Missing => Slot::MISSING,
+            Self::Bytes(bytes) => Slot::bytes(bytes),
+            Self::Text(text) => Slot::text(text),
+            Self::Number(number) => Slot::number(number),
+        }
+    }
+}
+
+impl Messages<'_> {
+    /// Returns a view of these rows, each with its changes.
+    pub fn rewritten<'b>(&'b self, rows: impl Iterator<Item = (u32, &'b Rewrite)> + Clone) -> Messages<'b> {
+        let mut view = Messages::new(Arc::clone(&self.fields));
+        view.append(rows.clone().count());
+        for (new, (row, rewrite)) in rows.clone().enumerate() {
+            if let Some(payload) = view.payloads.get_mut(new) {
+                *payload = rewrite.payload.as_ref().or(self.payload(row)).cloned();
+            }
+            if let Some(encoding) = view.encodings.get_mut(new) {
+                *encoding = self.encodings[row as usize];
+                encoding.is_null &= rewrite.payload.as_ref().is_none_or(|payload| payload.is_empty());
+            }
+        }
+        for ((column, field), source) in view.columns.iter_mut().zip(&*self.fields).zip(&self.columns) {
+            let cells = rows.clone().map(|(row, rewrite)| (source.cell(row as usize), rewrite));
+            *column = match field {
+                Field::Properties => Column::Built(cells.map(all_properties).collect()),
+                _ => Column::Slots(cells.map(|(cell, rewrite)| slot(field, cell, rewrite)).collect()),
+            };
+        }
+        view
+    }
+}
+
+fn slot<'a>(field: &Field, before: Cell<'a>, rewrite: &'a Rewrite) -> Slot<'a> {
+    let is_changed =
+        |name: &str| rewrite.clears_properties || rewrite.properties.iter().any(|it| it.0 == name);
+    match field {
+        Field::Property(name) if is_changed(name) => {
+            rewrite.property(name, None).map_or(Slot::MISSING, Slot::text)
+        }
+        Field::Number(name) if is_changed(name) => {
+            rewrite.property(name, None).map_or(Slot::MISSING, number_slot)
+        }
+        _ => before.slot(),
+    }
+}
+
+fn all_properties((before, rewrite): (Cell<'_>, &Rewrite)) -> Option<Arc<str>> {
+    let Cell::Text(json) = before else { return None };
+    if !rewrite.changes_properties() {
+        return Some(json.into());
+    }
+    let before: std::collections::BTreeMap<String, String> = serde_json::from_str(json).ok()?;
+    let before = before.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+    Some(to_json(rewrite.all_properties(before).into_iter()))
+}
