@@ -92,7 +92,7 @@ test-full: pulsar-proxy test ## run `make test` with the slow cases and the whol
 		tests::model:: tests::shared_model:: queue::tests::model
 
 .PHONY: differential
-differential: pulsar-clients pulsar-broker build-for-tests ## compare what consumers observe on weir and on Pulsar (ARGS="--only REGEX --seed N")
+differential: guests pulsar-clients pulsar-broker build-for-tests ## compare what consumers observe on weir and on Pulsar (ARGS="--only REGEX --seed N")
 	$(TARGET)/python/bin/python tests/python/gateway_differential.py --weir $(TARGET)/debug/weir --full $(ARGS)
 
 .PHONY: soak

@@ -19,6 +19,7 @@ use weir_tests::load::median;
 use weir_tests::proxies::Proxy;
 use weir_tests::pulsar::Connection;
 use weir_tests::reference::BrokerAddresses;
+use weir_tests::security::setting;
 use weir_tests::standalone::Standalone;
 use weir_tests::{http, process, pulsar_cluster, python};
 
@@ -98,7 +99,10 @@ fn measure() -> bool {
     let (proxy, proxy_address) =
         Proxy::pulsar(BrokerAddresses { pulsar: broker.pulsar, admin: broker.admin });
     let addresses = BrokerAddresses { pulsar: broker.pulsar, admin: broker.admin };
-    let weir = pulsar_cluster::gateway(addresses, &[addresses]).set("limits.connections=20000").start();
+    let home = pulsar_cluster::gateway(addresses, &[addresses]).set("limits.connections=20000");
+    let key = home.directory().join("hash.key");
+    std::fs::write(&key, "the key of the benchmark").expect("the key is written");
+    let weir = home.set(&setting("plugins.hash-key-file", &key)).start();
     let _ = weir.register(CLASS, &artifact).ok();
     let binding: Value = json!({ "pattern": "public/in-gateway/.*", "filters": [CLASS] });
     let _ = weir.put("/weir/v1/bindings", &binding).ok();

@@ -21,6 +21,7 @@ import {
   step,
 } from "./browser.js";
 import { dropFile, dropFromQuarantine, filterTopic } from "./tasks.js";
+import { hideField } from "./required.js";
 import { undoMistake } from "./undo.js";
 import { MARKUP, guestPath, numbered, publish, register, rest, rocketmq, setup } from "./weir.js";
 
@@ -210,6 +211,7 @@ await step("configure a lister, and list as a client", async () => {
 });
 
 await undoMistake("public/default");
+await hideField("public/default");
 
 await step("bind a RocketMQ group", async () => {
   await follow("RocketMQ groups");

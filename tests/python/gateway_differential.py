@@ -23,12 +23,13 @@ from differential.stage import Stage
 
 
 def sample(clients, turn):
-    """Returns the clients and filters of the short form. The last two differ between scenarios."""
+    """Returns the clients and filters of the short form. The last three differ between scenarios."""
     rewritten = [client for client in clients if str(client) in ("python-on", "go-on", "java-4.0.9-on")] or clients
     return [
         (clients[0], "selective"),
         (rewritten[turn % len(rewritten)], "selective"),
-        (clients[turn % len(clients)], list(FILTERS)[turn % len(FILTERS)]),
+        (clients[turn % len(clients)], ["none", "all", "selective"][turn % 3]),
+        (clients[(turn + 1) % len(clients)], ["none-copied", "selective-copied"][turn % 2]),
     ]
 
 
@@ -40,13 +41,15 @@ def select(arguments, turn, scenario):
         pairs = sample(scenario.clients, turn) if scenario.is_short else []
     routes = ["gateway", "embedded"] if scenario.runs_embedded else ["gateway"]
     cases = dict.fromkeys((*pair, route) for pair in pairs for route in routes)
+    # An earlier release has no transforms.
+    cases = [case for case in cases if not (arguments.previous and case[1].endswith("-copied"))]
     return [case for case in cases if re.search(arguments.only, "/".join([scenario.name, *map(str, case)]))]
 
 
 def check(stage, cases):
     """Runs the cases, and returns how many passed, failed, and showed each known difference."""
     started, totals = time.monotonic(), Counter()
-    runs = {Run(stage, *case): (case[0], "selective" if case[1] == "selective" else "none") for case in cases}
+    runs = {Run(stage, *case): (case[0], "selective" if case[1].startswith("selective") else "none") for case in cases}
     references = {key: Run(stage, *key, "pulsar") for key in runs.values()}
     stage.perform([*runs, *references.values()])
     lines = [f"{stage.scenario.name}: {len(runs)} cases in {time.monotonic() - started:.1f} s"]

@@ -1,6 +1,6 @@
 """The stock Python client's rows of the payload test. `payload_filters.py` describes the output.
 
-Usage: payload_driver.py URL TOPIC-PREFIX DIRECTORY, where the directory has the descriptor sets and sample orders.
+Usage: payload_driver.py URL TOPIC-PREFIX DIRECTORY [ROW...]. The directory has the descriptor sets and sample orders.
 """
 
 import base64
@@ -21,6 +21,7 @@ import pulsar
 from google.protobuf import (
     descriptor_pb2,
     descriptor_pool,
+    json_format,
     message_factory,
     text_format,
 )
@@ -97,6 +98,7 @@ class Row:
         consumer.close()
         messages = [
             {"n": message.properties()["n"]} | ({"decoded-payload": self.shown(value)} if self.shown else {})
+            | ({"value": json_format.MessageToDict(value)} if hasattr(value, "DESCRIPTOR") else {})
             for message, value in zip(read, values, strict=True)
         ]
         conditions = [
@@ -294,10 +296,11 @@ def rows(directory):
     ]
 
 
-def main(url, prefix, directory):
+def main(url, prefix, directory, *names):
+    chosen = [row for row in rows(pathlib.Path(directory)) if row.name in names or not names]
     client = common.client(url)
     with ThreadPoolExecutor(CONCURRENT_ROWS) as threads:
-        running = [threads.submit(row.run, client, prefix + row.name) for row in rows(pathlib.Path(directory))]
+        running = [threads.submit(row.run, client, prefix + row.name) for row in chosen]
         for row in as_completed(running):
             common.say(**row.result())
     client.close()

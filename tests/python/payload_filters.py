@@ -7,7 +7,7 @@ property `n`, and then a marker with `n=end`. It decodes them with an unfiltered
     topic        The topic's full name.
     evolves      Whether the topic has several schemas.
     messages     For each message, `n` and what a peek must show: `decoded-payload`, `decoded-key`, or a part of the
-                 reason in `undecodable`.
+                 reason in `undecodable`. A Protobuf message may instead have its `value` in the client's own JSON.
     conditions   Each has a CEL `filter`. It also has `matches`, the result of the same condition in the client's
                  language for each message, or `failure`, a part of the reason why every message is quarantined.
     error        Instead of the last three, why the row could not run.

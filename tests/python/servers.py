@@ -7,6 +7,7 @@ import json
 import os
 import pathlib
 import random
+import shutil
 import socket
 import subprocess
 import tempfile
@@ -131,11 +132,13 @@ class Cluster(Server):
 class Weir(Server):
     """A weir process that keeps its addresses and data across restarts."""
 
-    def __init__(self, binary, settings):
+    def __init__(self, binary, settings, plugins=()):
         super().__init__(free_address(), free_address())
         self.home = tempfile.TemporaryDirectory(prefix="weir-")
         self.log = pathlib.Path(self.home.name, "log")
         self.log.with_name("plugins").mkdir()
+        for plugin in plugins:
+            shutil.copy(plugin, self.log.with_name("plugins"))
         self.settings = [f"listen.pulsar={self.address}", f"listen.admin={self.admin}", *settings]
         self.settings += [f"listen.rocketmq-{name}=127.0.0.1:0" for name in ("name-server", "broker", "filter-server")]
         self.start(binary)

@@ -1,5 +1,5 @@
 //! What users run: the stock Go client, LZ4 batches of 600-byte orders, and a CEL filter on two fields that passes a
-//! tenth. Each round reads the same backlogs with new subscriptions.
+//! tenth, or a redaction of two fields. Each round reads the same backlogs with new subscriptions.
 
 use std::net::SocketAddr;
 use std::process::Command;
@@ -37,6 +37,16 @@ pub(super) fn measure(broker: &Standalone, proxy: (SocketAddr, u32), weir: &Weir
         client("publish", direct, &topic, ORDERS, format);
         topic
     });
+    let redacted = create_topic(broker, "default", "redacted");
+    client("publish", direct, &redacted, ORDERS, "json");
+    let fields = json!([
+        { "path": "customer.email", "action": "hash" },
+        { "path": "customer.street", "action": "keep-last", "count": 4 },
+    ]);
+    let filters = json!([{ "class": "weir.Redact", "config": { "fields": fields } }]);
+    let _ = weir
+        .put("/weir/v1/bindings", &json!({ "required": "pii", "topic": redacted, "filters": filters }))
+        .ok();
     let round = |round: usize| {
         let scan = |topic: &str, name: &str, expression: &str| {
             let subscription = format!("{name}-{round}");
@@ -53,10 +63,11 @@ pub(super) fn measure(broker: &Standalone, proxy: (SocketAddr, u32), weir: &Weir
             scan(&protobuf, "payload", ON_PAYLOAD),
             all("all", proxy, "proxy"),
             all("all", gateway, "gateway"),
+            client("all", gateway, &redacted, ORDERS, &format!("redacted-{round}")),
         ]
     };
     let rounds: Vec<_> = (0..=ROUNDS).map(round).collect();
-    let each = |figure: fn(&[Cost; 7]) -> f64| rounds[1..].iter().map(figure);
+    let each = |figure: fn(&[Cost; 8]) -> f64| rounds[1..].iter().map(figure);
     let results = [
         report("orders, thousands per second", each(|it| f64::from(ORDERS) / 1e3 / it[1].time), ..),
         report("orders, rate relative to a consumer that filters", each(|it| it[0].time / it[1].time), 3.0..),
@@ -65,6 +76,18 @@ pub(super) fn measure(broker: &Standalone, proxy: (SocketAddr, u32), weir: &Weir
         report("orders, CPU for Avro relative to JSON", each(|it| it[3].cpu / it[1].cpu), ..=1.0),
         report("orders, CPU for Protobuf relative to JSON", each(|it| it[4].cpu / it[1].cpu), ..=1.0),
         report("orders, unfiltered CPU relative to Pulsar Proxy", each(|it| it[6].cpu / it[5].cpu), ..1.0),
+        report(
+            "orders, unfiltered thousands per second",
+            each(|it| f64::from(ORDERS) / 1e3 / it[6].time),
+            ..,
+        ),
+        report("orders, redacted rate relative to unfiltered", each(|it| it[6].time / it[7].time), 0.7..),
+        report("orders, CPU microseconds to redact each", each(|it| it[7].cpu * 1e6 / f64::from(ORDERS)), ..),
+        report(
+            "orders, peak resident MiB",
+            [weir.peak_resident() as f64 / f64::from(1 << 20)].into_iter(),
+            ..,
+        ),
     ];
     !results.contains(&false)
 }

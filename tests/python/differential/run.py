@@ -21,6 +21,8 @@ FILTERS = {
     "all": 'producer.startsWith("source")',
     "selective": 'producer.startsWith("source") && payload.keep',
 }
+# These also have a required transform, which returns a copy of each payload.
+FILTERS |= {f"{name}-copied": FILTERS[name] for name in ("none", "selective")}
 SUBSCRIPTION = "s"
 # The number of a received message whose payload is empty.
 EMPTY = -1
@@ -59,7 +61,7 @@ class Run:
         self.topic = f"{stage.namespace}/{self.name.replace('/', '-')}"
         self.connection = f"{self.scenario.name}/{route}"
         self.random = random.Random(f"{stage.arguments.seed}/{self.scenario.name}/{client}")
-        self.is_selective, self.is_bound = filter_name == "selective", False
+        self.is_selective, self.is_bound = filter_name.startswith("selective"), False
         self.names = (f"{self.name}/{count}" for count in itertools.count())
         self.consumer, self.producers = None, {}
         # By message number: its entry, and the driver's name for its latest delivery.
@@ -71,6 +73,9 @@ class Run:
 
     def perform(self):
         try:
+            if self.filter.endswith("-copied"):
+                binding = {"required": self.name.replace("/", "."), "pattern": f"{self.topic}.*", "filters": ["demo.Mask"]}
+                self.server.call("PUT", "/weir/v1/bindings", binding)
             self.bind(FILTERS[self.filter])
             self.scenario.steps(self)
         except (StepError, json.JSONDecodeError, pulsar.PulsarException) as error:

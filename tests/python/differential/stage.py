@@ -28,7 +28,8 @@ class Stage(contextlib.ExitStack):
             self.servers["embedded"].create_namespace(namespace)
 
     def start(self, settings):
-        return self.enter_context(contextlib.closing(Weir(self.arguments.previous or self.arguments.weir, settings)))
+        binary, transform = self.arguments.previous or self.arguments.weir, self.arguments.target / "guests/mask.so"
+        return self.enter_context(contextlib.closing(Weir(binary, settings, [transform])))
 
     def stop(self):
         self.servers["gateway"].stop(signal.SIGKILL)

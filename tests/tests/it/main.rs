@@ -84,6 +84,7 @@ mod released_api;
 mod reload;
 mod remoting;
 mod replay;
+mod required_bindings;
 mod restart;
 mod rocketmq;
 mod rocketmq_clients;

@@ -1,11 +1,13 @@
 //! Filters agree with what a stock consumer decodes, for each schema type of the Java, Go and Python clients.
 //!
 //! `tests/python/payload_filters.py` runs the clients' tables, and prints every disagreement.
+//! `payload_redaction.py` does the same for redacted messages.
 
 use std::process::Command;
 
 use serde_json::json;
 use weir_tests::pulsar_cluster::PulsarCluster;
+use weir_tests::security::setting;
 use weir_tests::weir::Home;
 use weir_tests::{python, require, target, workspace};
 
@@ -32,15 +34,19 @@ fn check(home: Home, namespace: &str) {
         byte-order = "little"
         "#
     );
-    let home = home.config(&config);
+    let key = home.directory().join("hash.key");
+    std::fs::write(&key, "the key of the payload test\n").unwrap();
+    let home = home.config(&config).set(&setting("plugins.hash-key-file", &key));
     let weir = home.set("broker.withhold-initial-backoff=20ms").set("broker.quarantine-after=2").start();
 
-    let mut command = Command::new(python::interpreter());
-    command.arg(workspace().join("tests/python/payload_filters.py")).arg("--target").arg(target());
-    command.arg(weir.service_url()).arg(format!("http://{}", weir.admin)).arg(namespace);
-    let output = command.output().unwrap();
-    let printed = [output.stderr, output.stdout].concat();
-    assert!(output.status.success(), "{}\n{}", output.status, String::from_utf8_lossy(&printed));
+    for (script, option) in [("payload_redaction.py", None), ("payload_filters.py", Some("--target"))] {
+        let mut command = Command::new(python::interpreter());
+        command.arg(workspace().join("tests/python").join(script));
+        command.arg(weir.service_url()).arg(format!("http://{}", weir.admin)).arg(namespace);
+        let output = command.args(option).arg(target()).output().unwrap();
+        let printed = [output.stderr, output.stdout].concat();
+        assert!(output.status.success(), "{}\n{}", output.status, String::from_utf8_lossy(&printed));
+    }
 }
 
 #[test]

@@ -130,6 +130,38 @@ fn check_lister(language: &str) {
     assert!(is_subscribed("public/default/all") && !is_subscribed("public/default/red"));
 }
 
+fn check_transform(language: &str) {
+    const CLASS: &str = "my.Digits";
+    let project = build_from_clone("digits", language, "transform");
+    assert_eq!(column(&project.try_artifact("wasm", &json!({})), "matches"), [true; 3]);
+
+    let weir = Home::new().with_long_deadline(CLASS).start();
+    succeeded(&weir.command(&["extension", "register", &project.artifact("wasm")]));
+    succeeded(&weir.command(&["filter", "bind", "--required", "digits", "--topic", "notes", CLASS]));
+    let consumer = python::start("consume.py", &[&weir.service_url(), "notes", "s", "--count", "2"]);
+    assert_eq!(consumer.json()["subscribed"], true);
+    let mut producer = python::start("produce.py", &[&weir.service_url(), "notes"]);
+    fs::read_to_string(project.path("messages.jsonl"))
+        .unwrap()
+        .lines()
+        .take(2)
+        .for_each(|line| producer.send(line));
+    assert_eq!(producer.rest().len(), 2);
+    let received = [consumer.json(), consumer.json()];
+    assert_eq!(column(&received, "payload"), ["call ***-****", "a lamp"]);
+    assert_eq!(received[1]["properties"], json!({ "region": "eu" }));
+}
+
+#[test]
+fn rust_transform_works() {
+    check_transform("rust");
+}
+
+#[test]
+fn python_transform_works() {
+    check_transform("python");
+}
+
 #[test]
 fn rust_filter_works_in_both_forms() {
     let project = check_filter("rust");

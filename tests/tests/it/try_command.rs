@@ -188,3 +188,56 @@ fn stored_messages_predict_what_a_first_version_delivers() {
     driver.subscribe(topic, "s", "");
     driver.consume("s", &["b", "d"]);
 }
+
+#[test]
+fn transform_shows_each_message_before_and_after() {
+    let lines = [
+        json!({ "payload": "a secret", "expect": { "payload": "a ******" } }),
+        json!({ "payload": "plain", "expect": "accept" }),
+        json!({ "payload": "x", "properties": { "mask": "label" }, "expect": { "properties": { "masked": "all" } } }),
+        json!({ "properties": { "mask": "fail" }, "expect": "fail" }),
+        json!({ "payload": "secret", "expect": { "payload": "secret" } }),
+    ];
+    for form in [Form::Component, Form::Native] {
+        let arguments = [&artifact("mask", form), "--config", r#"{"text": "secret"}"#, "--deadline", "10s"];
+        let shown = run(&arguments, &lines, 1);
+        assert_contains(
+            &shown.stdout,
+            &["before: a secret\n     after: a ******", "3 changed, 1 unchanged, 1 failed"],
+        );
+        let results = results(&run(&[&arguments[..], &["-o", "json"]].concat(), &lines, 1));
+        assert_eq!(column(&results, "matches"), [true, true, true, true, false]);
+        assert_eq!(results[2]["after"], json!({ "payload": "", "properties": { "masked": "all" } }));
+    }
+}
+
+#[test]
+fn redaction_of_a_binary_payload_is_shown_decoded() {
+    let schema = json!({ "type": "record", "name": "R", "fields": [{ "name": "card", "type": "string" }] });
+    let line = json!({ "payload": "\u{8}4111", "schema-type": "AVRO", "schema-definition": schema });
+    let config =
+        |path, action| json!({ "fields": [{ "path": path, "action": action, "count": 2 }] }).to_string();
+    let shown =
+        run(&["weir.Redact", "--config", &config("card", "keep-last")], std::slice::from_ref(&line), 0);
+    assert_contains(&shown.stdout, &[r#"after: {"card":"**11"}"#]);
+    let misspelled = run(&["weir.Redact", "--config", &config("crad", "keep-last")], &[line], 0);
+    assert_contains(&misspelled.stderr, &["has no field crad"]);
+}
+
+#[test]
+fn redaction_fails_a_message_whose_field_may_have_been_renamed() {
+    let schema = |names: &[&str]| {
+        let fields =
+            Vec::from_iter(names.iter().map(|name| json!({ "name": name, "type": "string", "default": "" })));
+        json!({ "type": "record", "name": "R", "fields": fields })
+    };
+    let line = |written, latest| json!({ "payload": "\u{2}x", "schema-type": "AVRO", "schema-definition": schema(&[written]), "latest-schema-definition": schema(latest) });
+    let lines = [line("email", &["address"]), line("id", &["id", "email"]), line("address", &["address"])];
+    for (optional, last) in [(false, "fail"), (true, "accept")] {
+        let config = json!({ "fields": [{ "path": "email", "action": "replace", "value": "-", "optional": optional }] });
+        let results =
+            results(&run(&["weir.Redact", "--config", &config.to_string(), "-o", "json"], &lines, 0));
+        assert_eq!(column(&results, "verdict"), ["accept", "accept", last]);
+        assert_eq!(results[0]["after"]["payload"], "\u{2}-");
+    }
+}

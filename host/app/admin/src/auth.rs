@@ -18,7 +18,6 @@ use super::errors::{ApiError, ApiResult};
 use super::extractors::{PathNames, QueryParams};
 use super::listener::Peer;
 use super::permissions::{self, Need, Rule};
-use super::required::refuse_if_applied;
 use super::{Shared, paths};
 
 /// Adds the [`Caller`] to a request, unless authentication is off or the route needs no credentials.
@@ -105,11 +104,10 @@ async fn authorize(admin: Shared, peer: Peer, route: Option<&str>, parts: &mut P
 /// Refuses a route of Pulsar's API that would show a caller what required bindings hide from it.
 async fn enforce_required(access: &Access, route: &str, parts: &mut Parts) -> ApiResult<()> {
     let Some(rule) = permissions::rule(route).filter(|_| route.starts_with("/admin/")) else { return Ok(()) };
-    let policy = access.policy(&topic_in_path(&access.admin, parts).await?).await?;
-    if rule == Rule::RefusedWithExemptions && !policy.depends_on_role() {
-        Ok(())
-    } else {
-        refuse_if_applied(&policy)
+    let topic = topic_in_path(&access.admin, parts).await?;
+    match rule {
+        Rule::RefusedWithExemptions => access.require_any_subscription(&topic).await,
+        _ => access.require_originals(&topic).await,
     }
 }
 

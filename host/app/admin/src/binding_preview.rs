@@ -18,7 +18,7 @@ use weir_filter::{
 };
 use weir_inspect::ReplayBatch;
 use weir_model::{BindingPreview, FilterPreview, PreviewFailure, VerdictCounts};
-use weir_types::{Field, Mode, TopicName};
+use weir_types::{Field, Mode, Rewrite, TopicName};
 
 use self::warnings::{
     Presence, find_properties, properties_read, property_warnings, schema_warnings, verdict_warning,
@@ -219,6 +219,7 @@ pub(super) async fn matching_topics(admin: &Shared, pattern: &Target) -> ApiResu
 struct Evaluated {
     location: MessageLocation,
     steps: Vec<StepVerdict>,
+    is_changed: bool,
 }
 
 impl Evaluated {
@@ -241,10 +242,18 @@ fn evaluate(
 ) -> Result<Vec<Item<Observation>>, BrokerError> {
     let verdicts = with_view(batch, chain.reads(), |view| worker.evaluate_steps(chain, view))?;
     let messages = find_properties(&properties_read(chain), batch)?.into_iter().zip(verdicts);
+    let rewrites = worker.rewrites();
     let items = messages.map(|(Item { row, bytes, value }, steps)| Item {
         row,
         bytes: bytes + steps.iter().filter_map(StepVerdict::failure).map(str::len).sum::<usize>(),
-        value: (Evaluated { location: batch.location(row), steps }, value),
+        value: (
+            Evaluated {
+                location: batch.location(row),
+                steps,
+                is_changed: *rewrites.of(row as usize) != Rewrite::default(),
+            },
+            value,
+        ),
     });
     Ok(items.collect())
 }
@@ -265,7 +274,7 @@ fn tally<'a>(verdicts: impl Iterator<Item = &'a StepVerdict>) -> VerdictCounts {
 
 fn summarize(class: &str, step: usize, messages: &[Evaluated]) -> FilterPreview {
     let mut failures = BTreeMap::new();
-    for Evaluated { location: MessageLocation { topic, id, .. }, steps } in messages {
+    for Evaluated { location: MessageLocation { topic, id, .. }, steps, .. } in messages {
         let Some(reason) = steps.get(step).and_then(StepVerdict::failure) else { continue };
         let new =
             || PreviewFailure { reason: reason.into(), messages: 0, topic: topic.clone(), id: id.clone() };

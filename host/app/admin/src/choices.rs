@@ -72,7 +72,7 @@ impl Choices {
             match restored {
                 Ok(()) => {}
                 Err(BindingError::DefinedInFile { .. }) => {
-                    info!(key, "a stored binding is inactive while the configuration file overrides it");
+                    warn!(key, "a stored binding is inactive while the configuration file overrides it");
                 }
                 Err(error) => error!(key, %error, "failed to restore binding"),
             }

@@ -83,6 +83,11 @@ async fn relay_and_audit(admin: Shared, gateway: &Gateway, parts: Parts, body: B
         auth::refuse_read_only(&admin, &caller)?;
     }
     let response = relay.send(&parts.method, parts.uri.path(), parts.uri.query(), body.clone()).await?;
+    if let Some((topic, subscription, rest)) = subscription_in(&parts)
+        && (&parts.method, rest.is_empty(), response.status().is_success()) == (&Method::DELETE, true, true)
+    {
+        gateway.forget_role(&topic, &subscription).await;
+    }
     if let Some((topic, subscription, filter)) =
         stored_filter(&parts, &body).filter(|_| response.status().is_success())
     {
@@ -162,17 +167,27 @@ fn same_right(path: &str) -> String {
 
 /// Returns the topic, subscription and `weir.filter` of a request that stores one, or may remove one.
 fn stored_filter(parts: &Parts, body: &[u8]) -> Option<(TopicName, String, Option<String>)> {
-    let path = parts.uri.path().strip_prefix("/admin/v2/").filter(|_| parts.method == Method::PUT)?;
-    let segments = path.trim_end_matches('/').split('/').map(decode).collect::<Option<Vec<_>>>()?;
-    let [domain, tenant, namespace, topic, word, name, rest @ ..] = &segments[..] else { return None };
-    let json: Value = serde_json::from_slice(body).ok().filter(|_| word == "subscription")?;
-    let filter = match rest {
+    let (topic, subscription, rest) = subscription_in(parts).filter(|_| parts.method == Method::PUT)?;
+    let json: Value = serde_json::from_slice(body).ok()?;
+    let filter = match &rest[..] {
         [] => Some(json["properties"][PROPERTY].as_str()?),
         [last] if last == "properties" => json[PROPERTY].as_str(),
         _ => return None,
     };
-    let topic = TopicName::new(&format!("{domain}://{tenant}/{namespace}/{topic}")).ok()?;
-    Some((topic, decode(name).unwrap_or_else(|| name.clone()), filter.map(str::to_owned)))
+    Some((topic, subscription, filter.map(str::to_owned)))
+}
+
+/// Returns the topic and the subscription that a path names, and its further segments.
+fn subscription_in(parts: &Parts) -> Option<(TopicName, String, Vec<String>)> {
+    let path = parts.uri.path().strip_prefix("/admin/v2/")?;
+    let segments = path.trim_end_matches('/').split('/').map(decode).collect::<Option<Vec<_>>>()?;
+    let [domain, tenant, namespace, topic, word, name, rest @ ..] = &segments[..] else { return None };
+    let topic = TopicName::new(&format!("{domain}://{tenant}/{namespace}/{topic}")).ok();
+    Some((
+        topic.filter(|_| word == "subscription")?,
+        decode(name).unwrap_or_else(|| name.clone()),
+        rest.to_vec(),
+    ))
 }
 
 #[cfg(test)]

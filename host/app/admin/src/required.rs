@@ -79,13 +79,19 @@ impl Access {
     pub(super) async fn require_originals(&self, topic: &TopicName) -> ApiResult<()> {
         refuse_if_applied(&self.policy(topic).await?)
     }
+
+    /// Refuses a request that makes a subscription evaluate for the caller, if that subscription could be exempt.
+    pub(super) async fn require_any_subscription(&self, topic: &TopicName) -> ApiResult<()> {
+        let policy = self.policy(topic).await?;
+        if policy.depends_on_role() { refuse_if_applied(&policy) } else { Ok(()) }
+    }
 }
 
 pub(super) fn refuse_if_applied(policy: &Policy) -> ApiResult<()> {
     let Some(name) = policy.names().next() else { return Ok(()) };
     let reason = format!(
-        "the required binding {name} applies to the caller, and this request would bypass it; use a consumer or \
-         `weir message peek`"
+        "the required binding {name} applies to the caller, and this request could reveal what it hides; ask an \
+         exempt role or the binding's owner"
     );
     Err(ApiError::new(StatusCode::FORBIDDEN, reason))
 }

@@ -155,6 +155,8 @@ async fn delete(
     topic: TopicName,
     QueryParams(ForceParams { force }): QueryParams<ForceParams>,
 ) -> ApiResult<Json<SchemaVersion>> {
+    // Another schema could then take the version, and give the fields of stored messages other names.
+    admin.access.require_originals(&topic).await?;
     if force {
         admin.broker.purge_schemas(&topic).await?;
         return Ok(Json(SchemaVersion { version: -1 }));

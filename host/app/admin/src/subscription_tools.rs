@@ -12,7 +12,7 @@ use weir_broker::BrokerError;
 use weir_filter::consumer_filter::{Allowed, PROPERTY};
 use weir_inspect::Start;
 use weir_model::SubscriptionSummary;
-use weir_types::{MessagePosition, Position, SeekTo, TopicName};
+use weir_types::{Domain, MessagePosition, Position, SeekTo, TopicName};
 
 use super::access::Access;
 use super::console::chain::ChainView;
@@ -206,8 +206,13 @@ async fn assign(
 ) -> ApiResult<StatusCode> {
     let (admin, AssignParams { topic, subscription, role }) = (&access.admin, params);
     let partitions = admin.backend().partitions(&topic.base()).await?;
-    // They would go on rejecting messages for the previous role.
-    if find(admin, &partitions, &subscription).await?.consumers > 0 {
+    let consumers = match find(admin, &partitions, &subscription).await {
+        // Such a subscription exists only while it has consumers.
+        Err(error) if error.status == StatusCode::NOT_FOUND && topic.domain() == Domain::NonPersistent => 0,
+        found => found?.consumers,
+    };
+    // They would go on rejecting messages for the previous role. The first exemption closes them anyway.
+    if consumers > 0 && admin.bindings.policy(&topic, None).depends_on_role() {
         return Err(BrokerError::InUse(format!(
             "subscription {subscription} has connected consumers; stop them first"
         ))

@@ -60,6 +60,9 @@ async fn create(
     RequestBody(body): RequestBody,
 ) -> ApiResult<StatusCode> {
     let (to, properties) = read_start(&body)?;
+    if properties.contains_key(PROPERTY) {
+        admin.access.require_any_subscription(&name).await?;
+    }
     let start = match to {
         SeekTo::Earliest => SubscriptionStart::Earliest,
         SeekTo::Position(position) | SeekTo::Message(MessagePosition { position, .. }) => {
@@ -136,6 +139,9 @@ async fn set_properties(
     let properties: BTreeMap<String, String> =
         from_json(&body, "a map of properties such as {\"region\": \"west\"}")?;
     let (filter, mut is_audited) = (properties.get(PROPERTY).map(String::as_str), false);
+    if filter.is_some() {
+        admin.access.require_any_subscription(&name).await?;
+    }
     for topic in topics(&admin.broker, &name, false).await? {
         let is_changed = text_in(&*topic.subscription_properties(&path.subscription)?) != filter;
         topic.set_subscription_properties(&path.subscription, properties.clone()).await?;

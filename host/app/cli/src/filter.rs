@@ -106,7 +106,7 @@ pub(super) struct Bind {
     #[arg(long, conflicts_with_all = ["topic", "pattern"])]
     all_consumers: bool,
     /// With --required: a role to which the binding does not apply. May be repeated.
-    #[arg(long, value_name = "ROLE", requires = "required")]
+    #[arg(long, value_name = "ROLE", requires = "required", value_parser = one_role)]
     except_role: Vec<String>,
     /// Replace an existing binding even if the new classes are not registered yet.
     #[arg(long)]
@@ -250,9 +250,11 @@ impl Bind {
             if change.outcome.is_empty() { String::new() } else { format!(" ({})", change.outcome) };
         confirm(global.output, &format!("{scope}: filtered by {}{outcome}", classes.join(", then ")))?;
         if let Some(before) = change.before.filter(|_| change.outcome == "replaced") {
+            let name =
+                details.required.as_ref().map(|name| format!(" --required {name}")).unwrap_or_default();
             confirm(
                 global.output,
-                &format!("before: {}; weir filter rollback restores that", describe_filters(&before)),
+                &format!("before: {}; weir filter rollback{name} restores that", describe_filters(&before)),
             )?;
         }
         for other in &change.overrides {
@@ -267,6 +269,14 @@ impl Bind {
         warn(&warnings);
         Ok(())
     }
+}
+
+/// Refuses a list, which would be taken for the name of one role.
+fn one_role(text: &str) -> Result<String, &'static str> {
+    if text.contains(',') {
+        return Err("repeat the option for each role; a role with a comma needs a manifest");
+    }
+    Ok(text.to_owned())
 }
 
 /// Suggests a registered class for one that is missing. A tenant's class has the suffix `@TENANT`.

@@ -100,7 +100,7 @@ enum Command {
     Serve(serve::Serve),
     /// Run a temporary server with sample traffic and filters, to explore in the web console.
     Demo(demo::Demo),
-    /// Create a project for a filter or lister.
+    /// Create a project for a filter, transform or lister.
     New(project::New),
     /// Build a project into a component.
     Build(project::Build),

@@ -17,7 +17,6 @@ use crate::catalogue::{PendingDeletion, complete_deletion};
 use crate::error::BrokerError;
 use crate::failure_log::FailureSource;
 use crate::subscription::properties::delete_properties;
-use crate::subscription::required::delete_roles;
 use crate::tasks::{blocking, sleep_unless_stopped};
 use crate::topic::admission::delete_producer_state;
 
@@ -103,7 +102,6 @@ impl RemovalTask {
                 log.mark_deleted(*id)?;
                 delete_producer_state(&records, *id)?;
                 delete_properties(&records, *id)?;
-                delete_roles(&records, *id)?;
                 if !log.remove(*id, &|| !stop.is_cancelled())? {
                     return Ok(());
                 }

@@ -372,7 +372,7 @@ impl Subscription {
             let records = &self.topic.context.records;
             records.delete_cursor(self.topic.id, &self.name)?;
             write_properties(records, self.topic.id, &self.name, &Properties::default())?;
-            delete_role(records, self.topic.id, &self.name)?;
+            delete_role(records, &self.topic.name, &self.name)?;
         }
         *deleted = true;
         Ok(())

@@ -11,6 +11,7 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use weir_registry::{ClassUsage, ConfigCheck, Draft, Registry, Unavailable};
 use weir_types::{ClassName, Kind, Scope, TopicName};
 
@@ -44,6 +45,7 @@ pub struct Bindings {
     store: OnceLock<Weak<dyn BindingStore>>,
     pub(crate) live: Arc<LiveChains>,
     payload_rules: Arc<PayloadRules>,
+    required_changes: watch::Sender<()>,
 }
 
 #[derive(Clone, Default)]
@@ -75,6 +77,7 @@ impl Bindings {
             write_lock: Mutex::default(),
             store: OnceLock::new(),
             live: Arc::default(),
+            required_changes: watch::Sender::default(),
         }
     }
 
@@ -344,7 +347,10 @@ impl Bindings {
 
     /// Replaces the current table. The caller must hold `write_lock`.
     fn publish(&self, table: Table) {
+        let is_same =
+            self.table.load().required().map(|it| &it.binding).eq(table.required().map(|it| &it.binding));
         self.table.store(Arc::new(Table { generation: table.generation + 1, ..table }));
+        self.required_changes.send_if_modified(|()| !is_same);
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod hash;
 
+use std::cell::LazyCell;
 use std::sync::Arc;
 
 use serde::Deserialize;
@@ -32,7 +33,9 @@ struct Rule {
     action: String,
     #[serde(default)]
     value: Value,
-    count: Option<usize>,
+    count: Option<f64>,
+    #[serde(default)]
+    optional: bool,
 }
 
 /// Returns the class. Without a key, it refuses the action `hash`.
@@ -44,8 +47,9 @@ pub(crate) fn builtin(key: Option<HashKey>) -> Builtin {
             "path": text("A field of the payload, such as customer.email or cards[*].number."),
             "property": text("A property, in place of a path."),
             "action": { "enum": ["remove", "replace", "keep-last", "hash"] },
+            "optional": { "type": "boolean", "description": "Whether a topic's schema may lack the path." },
             "value": { "type": ["string", "number", "boolean"], "description": "The new value, for replace." },
-            "count": { "type": "integer", "minimum": 0, "description": "The characters to keep, for keep-last." },
+            "count": { "type": "integer", "minimum": 0, "maximum": u32::MAX, "description": "The characters to keep, for keep-last." },
         },
         "required": ["action"],
         "additionalProperties": false,
@@ -75,7 +79,7 @@ impl Rule {
             ("hash", Value::Null, None) => {
                 Err("hash needs a key; set plugins.hash-key-file, or for weir try, --hash-key-file")
             }
-            ("keep-last", Value::Null, Some(count)) => Ok(Action::KeepLast(count)),
+            ("keep-last", Value::Null, Some(count)) => Ok(Action::KeepLast(count as usize)),
             ("keep-last", _, None) => Err("keep-last needs a count"),
             ("replace", Value::Null, _) => Err("replace needs a value"),
             ("replace", value, None) if self.property.is_some() && !value.is_string() => {
@@ -89,6 +93,8 @@ impl Rule {
 
 struct Redact {
     payload: Redaction,
+    /// For each path, whether a schema may lack it.
+    optional: Vec<bool>,
     properties: Vec<(Arc<str>, Action)>,
     key: Option<HashKey>,
     /// The properties in their order, the topic, and what decoding needs.
@@ -120,7 +126,8 @@ impl Redact {
         fields.push(Field::Topic);
         fields
             .extend(payload.paths().next().map(|_| [Field::Payload, Field::Encoding]).into_iter().flatten());
-        Ok(Self { payload, properties, key, fields, mapping: None, redactors: Vec::new() })
+        let optional = rules.iter().filter(|rule| rule.path.is_some()).map(|rule| rule.optional).collect();
+        Ok(Self { payload, optional, properties, key, fields, mapping: None, redactors: Vec::new() })
     }
 
     fn rewrite(&mut self, messages: &Messages<'_>, row: u32) -> Result<Rewrite, Undecodable> {
@@ -140,15 +147,37 @@ impl Redact {
         let known = self.redactors.iter().rposition(|(spec, _)| spec == format.spec());
         let index = known.unwrap_or_else(|| {
             self.redactors.drain(..(self.redactors.len() + 1).saturating_sub(MAX_FORMATS));
-            self.redactors.push((format.spec().clone(), Redactor::new(&self.payload, format)));
+            self.redactors.push((format.spec().clone(), fit(&self.payload, &self.optional, format)));
             self.redactors.len() - 1
         });
         // A message that is marked as a tombstone could still have bytes.
         if let Some(payload) = messages.payload(row).filter(|payload| !payload.is_empty()) {
             let redactor = self.redactors[index].1.as_ref().map_err(Clone::clone)?;
-            rewrite.payload = Some(redactor.apply(format, payload, &hash)?.into());
+            let redacted = redactor.apply(format, payload, &hash)?;
+            rewrite.payload = (redacted != *payload).then(|| redacted.into());
         }
         Ok(rewrite)
+    }
+}
+
+/// Fits the rules to a format. If neither the message's schema nor the latest has a path, its field may have been renamed.
+fn fit(rules: &Redaction, optional: &[bool], format: &Format) -> Result<Redactor, Undecodable> {
+    let redactor = Redactor::new(rules, format)?;
+    let latest = LazyCell::new(|| {
+        let spec = FormatSpec { writer: format.spec().latest.clone(), ..format.spec().clone() };
+        Redactor::new(rules, &Format::cached(spec.writer.is_some().then_some(spec)?)).ok()
+    });
+    let is_missing = |(index, _): &(usize, &str)| {
+        !(optional[*index]
+            || redactor.found()[*index]
+            || latest.as_ref().is_some_and(|it| it.found()[*index]))
+    };
+    match rules.paths().enumerate().find(is_missing) {
+        Some((_, path)) => Err(format!(
+            "the schema has no field {path}; correct the path, or set \"optional\": true if a schema may lack it"
+        )
+        .into()),
+        None => Ok(redactor),
     }
 }
 
@@ -162,12 +191,12 @@ impl MessageTransform for Redact {
         Ok(rows.iter().map(|row| self.rewrite(messages, *row).map_err(report).ok()).collect())
     }
 
-    /// No schema may contradict a rule, and some topic must be able to have each path.
+    /// No schema may contradict a rule, and some topic must be able to have each optional path.
     fn check_schemas(&self, topics: &[(&str, &Format)]) -> Result<(), String> {
-        let fit = |(name, format): &(&str, &Format)| {
-            Redactor::new(&self.payload, format).map_err(|reason| format!("on {name}, {reason}"))
+        let fitted = |(name, format): &(&str, &Format)| {
+            fit(&self.payload, &self.optional, format).map_err(|reason| format!("on {name}, {reason}"))
         };
-        let redactors = topics.iter().map(fit).collect::<Result<Vec<_>, _>>()?;
+        let redactors = topics.iter().map(fitted).collect::<Result<Vec<_>, _>>()?;
         let is_unknown = |(index, _): &(usize, &str)| redactors.iter().all(|it| !it.found()[*index]);
         match (self.payload.paths().enumerate().find(is_unknown), topics) {
             (None, _) | (_, []) => Ok(()),

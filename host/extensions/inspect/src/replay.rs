@@ -298,7 +298,7 @@ impl Viewable for ReplayBatch {
         let entries = self.entries.iter().map(|(_, decoded)| (&**decoded, &target));
         view(&self.context, entries, fields, &mut |stored| match &self.visible {
             Some(visible) => {
-                evaluate(&stored.rewritten(visible.iter().map(|(row, rewrite)| (*row, rewrite))))
+                evaluate(&stored.rewritten(visible.iter().map(|(row, rewrite)| (*row, rewrite))));
             }
             None => evaluate(stored),
         })

@@ -1,6 +1,7 @@
 //! The entry as required bindings leave it. It takes the place of the stored bytes before anything is prepared for a
 //! consumer, so that no later step can fall back to the original.
 
+use std::cell::LazyCell;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -22,14 +23,20 @@ impl<T> Selection<T> {
     ) -> Result<Option<Bytes>, DecodeError> {
         let whole = self.messages.whole();
         let limit = whole.room().saturating_add(self.task.bytes.len());
-        let entry = self.encode(rewrites, outcomes)?;
-        if entry.as_ref().is_none_or(|entry| entry.len() <= limit) {
-            return Ok(entry);
+        let sizes = LazyCell::new(|| self.decoded().payload_sizes());
+        let growth = |i: usize| {
+            rewrites[i].size().saturating_sub(rewrites[i].payload.as_ref().map_or(0, |_| sizes[i]))
+        };
+        // Compression must not hide an output that is over the limit by itself.
+        if !(0..rewrites.len()).any(|i| rewrites[i].size() > limit && growth(i) > whole.room()) {
+            let entry = self.encode(rewrites, outcomes)?;
+            if entry.as_ref().is_none_or(|entry| entry.len() <= limit) {
+                return Ok(entry);
+            }
         }
-        let (mut room, sizes) = (whole.room(), self.decoded().payload_sizes());
-        for (i, rewrite) in rewrites.iter().enumerate() {
-            let growth = rewrite.size().saturating_sub(rewrite.payload.as_ref().map_or(0, |_| sizes[i]));
-            match (is_accepted(&outcomes[i]), room.checked_sub(growth), chain.last_transform()) {
+        let mut room = whole.room();
+        for i in 0..rewrites.len() {
+            match (is_accepted(&outcomes[i]), room.checked_sub(growth(i)), chain.last_transform()) {
                 (true, Some(rest), _) => room = rest,
                 (true, None, Some((step, class, identity))) => {
                     let reason = format!("its output would make the entry larger than {limit} bytes");

@@ -126,6 +126,17 @@ impl Admission {
         self.policy.depends_on_role() && (self.has_record || !self.is_exclusive)
     }
 
+    /// Returns whether the consumer can stay under the `current` policy. A reader that reconnects could miss messages, so
+    /// it takes a new one, unless its queue may hold the results of other bindings.
+    pub(super) fn keeps(&mut self, current: Policy, has_queue: bool) -> bool {
+        let is_alone = self.is_exclusive && !self.has_record;
+        if is_alone && (!has_queue || current.applied().eq(self.policy.applied())) {
+            self.policy = current;
+            return true;
+        }
+        current == self.policy
+    }
+
     /// Checks the role, reads the record, and finds the filter that applies.
     pub(super) async fn after_subscribe(self, gateway: Arc<Gateway>, stated: Filter) -> Admitted {
         if self.needs_role() {

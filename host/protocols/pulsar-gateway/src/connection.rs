@@ -152,6 +152,7 @@ async fn pump(
     keep_alive.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut stopped = std::pin::pin!(stop.cancelled());
     let (mut silent_intervals, mut is_draining, mut large_frame) = (0, false, None);
+    let mut required = gateway.bindings.required_changes();
     relay.read_client(&mut from_client)?;
     loop {
         relay.advance()?;
@@ -198,6 +199,7 @@ async fn pump(
                     return Ok(());
                 }
             },
+            Ok(()) = required.changed() => relay.review_consumers(),
             _ = keep_alive.tick() => {
                 silent_intervals += 1;
                 match silent_intervals {

@@ -170,8 +170,9 @@ impl Consumer {
         let has_new_filter = applied.map(Arc::as_ptr) != filter.as_ref().map(Arc::as_ptr);
         if self.generation.replace(generation) != Some(generation) || has_new_filter {
             let name = &self.request.subscription;
-            let Admission { role, policy, .. } = &self.admission;
-            self.is_outdated |= gateway.bindings.policy(&self.topic, role.as_deref()) != *policy;
+            let current = gateway.bindings.policy(&self.topic, self.admission.role.as_deref());
+            self.is_outdated |= !self.admission.keeps(current, self.filtered.is_some());
+            let policy = &self.admission.policy;
             let chain = gateway.bindings.chain_with(&self.topic, name, policy, filter);
             if self.filtered.is_none()
                 && (chain.is_some()

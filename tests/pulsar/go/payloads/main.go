@@ -1,7 +1,7 @@
 // Command payloads runs the stock Go client's rows of the payload test. tests/python/payload_filters.py describes the
 // output.
 //
-// Usage: payloads URL TOPIC-PREFIX DIRECTORY, where the directory has the descriptor sets and sample orders.
+// Usage: payloads URL TOPIC-PREFIX DIRECTORY [ROW...], where the directory has the descriptor sets and sample orders.
 package main
 
 import (
@@ -10,12 +10,14 @@ import (
 	"fmt"
 	"log"
 	"os"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
 
 	"github.com/apache/pulsar-client-go/pulsar"
 	pulsarlog "github.com/apache/pulsar-client-go/pulsar/log"
+	"google.golang.org/protobuf/encoding/protojson"
 )
 
 const timeout = 2 * time.Minute
@@ -50,6 +52,7 @@ type condition[T any] struct {
 
 type runner interface {
 	run(client pulsar.Client, prefix string) object
+	isIn(names []string) bool
 }
 
 type object = map[string]any
@@ -112,10 +115,16 @@ func (r row[T]) read(client pulsar.Client, topic string, count int) (values []T,
 			fields["undecodable"] = r.undecodable
 		} else if r.shown != nil {
 			fields["decoded-payload"] = r.shown(value)
+		} else if decoded, isProtobuf := any(value).(dynamic); isProtobuf {
+			fields["value"] = json.RawMessage(must(protojson.Marshal(decoded)))
 		}
 		values, messages = append(values, value), append(messages, fields)
 	}
 	return values, messages
+}
+
+func (r row[T]) isIn(names []string) bool {
+	return len(names) == 0 || slices.Contains(names, r.name)
 }
 
 // run writes and reads the topic, and returns the row's line of output.
@@ -144,8 +153,8 @@ func (r row[T]) run(client pulsar.Client, prefix string) object {
 }
 
 func main() {
-	if len(os.Args) != 4 {
-		log.Fatal("usage: payloads URL TOPIC-PREFIX DIRECTORY")
+	if len(os.Args) < 4 {
+		log.Fatal("usage: payloads URL TOPIC-PREFIX DIRECTORY [ROW...]")
 	}
 	client := must(pulsar.NewClient(pulsar.ClientOptions{
 		URL: os.Args[1], OperationTimeout: timeout, Logger: pulsarlog.DefaultNopLogger(),
@@ -153,6 +162,9 @@ func main() {
 	defer client.Close()
 	var running sync.WaitGroup
 	for _, r := range rows(os.Args[3]) {
+		if !r.isIn(os.Args[4:]) {
+			continue
+		}
 		running.Add(1)
 		go func() {
 			defer running.Done()

@@ -15,7 +15,7 @@ import org.apache.pulsar.client.api.PulsarClient;
 /**
  * The stock Java client's rows of the payload test. `tests/python/payload_filters.py` describes the output.
  *
- * <p>Usage: Payloads URL TOPIC-PREFIX DIRECTORY, where the directory has the sample orders.
+ * <p>Usage: Payloads URL TOPIC-PREFIX DIRECTORY [ROW...], where the directory has the sample orders.
  */
 public class Payloads {
     private static final int CONCURRENT_ROWS = 8;
@@ -25,7 +25,8 @@ public class Payloads {
 
     public static void main(String[] arguments) throws Exception {
         List<Row<?>> rows = Stream.of(RecordRows.all(), ProtobufRows.all(Path.of(arguments[2])), KeyValueRows.all(),
-                PrimitiveRows.all()).flatMap(List::stream).toList();
+                PrimitiveRows.all()).flatMap(List::stream)
+                .filter(row -> arguments.length == 3 || List.of(arguments).contains(row.name)).toList();
         ExecutorService threads = Executors.newFixedThreadPool(CONCURRENT_ROWS);
         try (PulsarClient client = PulsarClient.builder().serviceUrl(arguments[0]).build()) {
             List<Callable<Void>> tasks = rows.stream().<Callable<Void>>map(row -> () -> {

@@ -51,7 +51,7 @@ pub(super) async fn schema_warnings(
     .await
 }
 
-/// Warns if the filters reject or fail every message.
+/// Warns if the filters reject or fail every message, or the transforms change none.
 pub(super) fn verdict_warning(chain: &Pinned, messages: &[Evaluated]) -> Option<String> {
     let outcomes = || messages.iter().filter_map(Evaluated::outcome);
     let counts = tally(outcomes());
@@ -59,6 +59,12 @@ pub(super) fn verdict_warning(chain: &Pinned, messages: &[Evaluated]) -> Option<
     let is_telling = chain.paused().is_none()
         && chain.versions().iter().all(|version| version.identity.is_some())
         && !chain.reads().iter().any(Field::is_consumer_field);
+    if is_telling && counts.accepted > 0 && chain.transforms() && !messages.iter().any(|it| it.is_changed) {
+        return Some(format!(
+            "the binding changes none of the recent messages ({}); check it with weir try",
+            counts.messages
+        ));
+    }
     if !is_telling || counts.messages == 0 || counts.rejected + counts.failed < counts.messages {
         return None;
     }

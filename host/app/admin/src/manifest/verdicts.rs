@@ -96,6 +96,10 @@ async fn compare_one(
     }
     let notes = [
         recent.stopped,
+        binding
+            .required
+            .as_ref()
+            .map(|_| "for a role that is not exempt, on the topics named here".to_owned()),
         is_partial.then(|| format!("only the first {MAX_PATTERN_TOPICS} matching topics were read")),
         (recent.unreadable > 0)
             .then(|| format!("messages that cannot be decoded were skipped: {}", recent.unreadable)),

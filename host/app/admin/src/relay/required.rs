@@ -1,8 +1,10 @@
 //! The requests to Pulsar's admin API that would get around required bindings.
 
+use axum::http::Method;
 use axum::http::request::Parts;
 use serde_json::Value;
 use weir_auth::Caller;
+use weir_filter::consumer_filter::PROPERTY;
 use weir_types::TopicName;
 
 use super::{Peer, decode};
@@ -11,7 +13,7 @@ use crate::errors::ApiResult;
 use crate::required::refuse_if_applied;
 use crate::{Shared, auth};
 
-/// Refuses a request for stored messages, or for something in the cluster that copies them, if a required binding
+/// Refuses a request that reads, copies or reinterprets stored messages, or sets a filter on them, if a required binding
 /// applies to the caller.
 pub(super) async fn check(admin: &Shared, peer: &Peer, parts: &Parts, body: &[u8]) -> ApiResult<()> {
     let segments = Vec::from_iter(parts.uri.path().trim_matches('/').split('/').filter_map(decode));
@@ -22,7 +24,10 @@ pub(super) async fn check(admin: &Shared, peer: &Peer, parts: &Parts, body: &[u8
             | [.., "ledger", _, "entry", _]
             | [.., "subscription", _, "position", _]
     );
-    if !(is_read || (!parts.method.is_safe() && copies(&segments, body))) {
+    let deletes_schema = parts.method == Method::DELETE && segments.iter().take(3).any(|it| *it == "schemas");
+    let sets_filter =
+        parts.method == Method::PUT && segments.contains(&"subscription") && may_name(body, PROPERTY);
+    if !(is_read || deletes_schema || sets_filter || (!parts.method.is_safe() && copies(&segments, body))) {
         return Ok(());
     }
     // Without authentication, only the cluster knows who the caller is.
@@ -38,26 +43,32 @@ pub(super) async fn check(admin: &Shared, peer: &Peer, parts: &Parts, body: &[u8
     };
     let access = Access { admin: admin.clone(), peer: peer.clone(), caller, sees_configs: false, may_bind };
     // Pulsar reads a plus sign in a topic's name as a space.
-    if let (true, ["admin", "v2", domain, tenant, namespace, name, ..]) = (is_read, &segments[..])
+    if let (true, ["admin", "v2", domain, tenant, namespace, name, ..]) =
+        (is_read || deletes_schema || sets_filter, &segments[..])
         && !name.contains(['+', '/'])
+        && let domain = if deletes_schema { &"persistent" } else { domain }
         && let Ok(topic) = TopicName::new(&format!("{domain}://{tenant}/{namespace}/{name}"))
     {
-        return access.require_originals(&topic).await;
+        return match sets_filter && !is_read {
+            true => access.require_any_subscription(&topic).await,
+            false => access.require_originals(&topic).await,
+        };
     }
     let all = admin.bindings.policy_of_all_topics(access.caller.role.as_deref());
     let relevant = all.lifting(|name| name.tenant().is_some_and(|tenant| !segments.contains(&tenant)));
     refuse_if_applied(&access.lift_own(relevant).await?)
 }
 
-/// Returns whether a change sets up a function, a sink or a shadow topic. These read from the brokers directly.
+/// Returns whether a change sets up something in the cluster that reads from the brokers directly.
 fn copies(segments: &[&str], body: &[u8]) -> bool {
-    let names_source = || {
-        let json = serde_json::Deserializer::from_slice(body).into_iter::<Value>().next();
-        // What only the cluster can parse may name one too.
-        json.is_some_and(|json| json.map_or(true, |json| json.to_string().contains("PULSAR.SHADOW_SOURCE")))
-    };
     let is_topic = segments.iter().take(3).any(|it| *it == "persistent");
     segments.iter().take(3).any(|it| ["functions", "sinks", "sink"].contains(it))
-        || segments.last() == Some(&"shadowTopics")
-        || (is_topic && names_source())
+        || segments.last().is_some_and(|it| ["shadowTopics", "offloadPolicies", "replication"].contains(it))
+        || (is_topic && may_name(body, "PULSAR.SHADOW_SOURCE"))
+}
+
+/// Returns whether a JSON body contains a name. What only the cluster can parse may contain it too.
+fn may_name(body: &[u8], name: &str) -> bool {
+    let json = serde_json::Deserializer::from_slice(body).into_iter::<Value>().next();
+    json.is_some_and(|json| json.map_or(true, |json| json.to_string().contains(name)))
 }

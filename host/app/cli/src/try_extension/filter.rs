@@ -165,10 +165,10 @@ impl<'a> MessageResult<'a> {
                 after.print_after(before);
             }
             Some(_) => {
-                output::line_if_open(format!("{origin:width$}  same    {}", preview(sample)).trim_end())
+                output::line_if_open(format!("{origin:width$}  same    {}", preview(sample)).trim_end());
             }
             None => {
-                output::line_if_open(format!("{origin:width$}  {verdict:6}  {}", preview(sample)).trim_end())
+                output::line_if_open(format!("{origin:width$}  {verdict:6}  {}", preview(sample)).trim_end());
             }
         }
         if self.other_batch_output {

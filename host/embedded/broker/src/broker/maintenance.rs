@@ -20,6 +20,15 @@ pub(super) fn start_maintenance(broker: &Arc<BrokerInner>) {
     spawn("rate sampling", SAMPLE_INTERVAL, |broker, elapsed| {
         broker.loaded(None).iter().for_each(|topic| topic.sample_rates(elapsed));
     });
+    let (mut changes, broker) = (broker.context.bindings.required_changes(), Arc::downgrade(broker));
+    tasks.spawn(stop.child_token().run_until_cancelled_owned(async move {
+        while changes.changed().await.is_ok()
+            && let Some(broker) = broker.upgrade()
+        {
+            // A visit closes the consumers whose required bindings have changed.
+            broker.loaded(None).iter().for_each(|topic| topic.visit_subscriptions(|_, _, _| {}));
+        }
+    }));
 }
 
 /// Rolls due ledgers and deletes unneeded ones.

@@ -12,6 +12,7 @@ use crate::error::BrokerError;
 use crate::policies::PolicyScope;
 use crate::position::SubscriptionStart;
 use crate::schemas::SchemaRegistry;
+use crate::subscription::required::delete_roles;
 use crate::topic::Topic;
 use crate::topic_core::TopicLifecycle;
 
@@ -235,6 +236,7 @@ impl BrokerInner {
         }
         // After a crash at this point, the next start deletes the grants, schemas and policies.
         self.grants.delete(&GrantScope::Topic(base.clone()))?;
+        delete_roles(&self.context.records, base)?;
         delete_unshared_schemas(&self.catalogue, &self.context.schemas, base)?;
         self.delete_policies(&PolicyScope::Topic(base.clone()))
     }

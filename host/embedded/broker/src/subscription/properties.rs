@@ -16,7 +16,7 @@ pub(crate) type Properties = BTreeMap<String, String>;
 
 const TABLE: &str = "subscription-properties";
 
-pub(super) fn prefix(topic: TopicId) -> String {
+fn prefix(topic: TopicId) -> String {
     format!("{:016x} ", topic.0)
 }
 

@@ -5,17 +5,21 @@
 
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use weir_filter::Policy;
-use weir_store::{Records, TopicId};
+use weir_store::Records;
+use weir_types::TopicName;
 
 use super::Subscription;
 use super::dispatch_state::DispatchState;
-use super::properties::prefix;
 use crate::error::BrokerError;
 
 /// The role of each durable subscription that a required binding with exemptions has covered.
 const TABLE: &str = "subscription-roles";
+
+/// Serializes the writes of roles, because each partition has its own change lock. Held across disk I/O.
+static CLAIMS: Mutex<()> = Mutex::new(());
 
 /// The role of a subscription's consumers, and its policy at their admission.
 #[derive(Clone, Default)]
@@ -24,34 +28,50 @@ pub(crate) struct Audience {
     pub policy: Policy,
 }
 
-pub(crate) fn delete_role(records: &Records, topic: TopicId, subscription: &str) -> Result<(), BrokerError> {
-    let key = prefix(topic) + subscription;
+/// Returns the key of a subscription, which all partitions share. Topic names cannot contain a newline.
+fn key(topic: &TopicName, subscription: &str) -> String {
+    format!("{}\n{subscription}", topic.base())
+}
+
+/// Replaces the recorded role. Like the other functions on records, this blocks on disk I/O.
+pub(crate) fn set_role(
+    records: &Records,
+    topic: &TopicName,
+    subscription: &str,
+    role: &str,
+) -> Result<(), BrokerError> {
+    let _guard = CLAIMS.lock();
+    Ok(records.put(TABLE, &key(topic, subscription), &role)?)
+}
+
+pub(crate) fn delete_role(
+    records: &Records,
+    topic: &TopicName,
+    subscription: &str,
+) -> Result<(), BrokerError> {
+    let key = key(topic, subscription);
     if records.get::<Option<String>>(TABLE, &key)?.is_some() {
         records.delete(TABLE, &key)?;
     }
     Ok(())
 }
 
-pub(crate) fn delete_roles(records: &Records, topic: TopicId) -> Result<(), BrokerError> {
-    Ok(records.delete_all(TABLE, &prefix(topic))?)
+pub(crate) fn delete_roles(records: &Records, topic: &TopicName) -> Result<(), BrokerError> {
+    Ok(records.delete_all(TABLE, &key(topic, ""))?)
 }
 
 impl Subscription {
     /// Records the role of the first consumer, and checks later ones against it. The caller must hold the topic's change
-    /// lock. Blocks on disk I/O.
+    /// lock.
     pub(crate) fn claim(&self, Audience { role, policy }: &Audience) -> Result<(), BrokerError> {
-        let key = prefix(self.topic.id) + &self.name;
-        let Some(owner) = self.topic.context.records.get::<Option<String>>(TABLE, &key)? else {
-            return self.set_role(role.as_deref());
+        let (_guard, records, key) =
+            (CLAIMS.lock(), &self.topic.context.records, key(&self.topic.name, &self.name));
+        let Some(owner) = records.get::<Option<String>>(TABLE, &key)? else {
+            return Ok(records.put(TABLE, &key, &role.as_deref())?);
         };
         policy
             .check_shares_with(owner.as_deref(), &self.topic.name, &self.name)
             .map_err(BrokerError::NotAllowed)
-    }
-
-    /// Replaces the recorded role, under the same conditions.
-    pub(crate) fn set_role(&self, role: Option<&str>) -> Result<(), BrokerError> {
-        Ok(self.topic.context.records.put(TABLE, &(prefix(self.topic.id) + &self.name), &role)?)
     }
 
     /// Checks a new consumer against the connected ones. Without any, the subscription takes its policy.

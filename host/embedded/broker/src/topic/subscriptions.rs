@@ -14,7 +14,7 @@ use crate::position::SubscriptionStart;
 use crate::subscription::Subscription;
 use crate::subscription::deliveries::Deliveries;
 use crate::subscription::properties::{Properties, write_properties};
-use crate::subscription::required::{Audience, delete_role};
+use crate::subscription::required::{Audience, set_role};
 use crate::subscription::types::ConsumerOptions;
 use crate::topic_core::{TopicCore, TopicLifecycle};
 
@@ -161,7 +161,6 @@ impl Topic {
                 }
                 // Write the properties first, so that the cursor never exists without them.
                 write_properties(records, core.id, &name, &properties)?;
-                delete_role(records, core.id, &name)?;
                 records.put_cursor(core.id, &name, &cursor)?;
             }
             let mut state = topic.state.lock();
@@ -257,7 +256,7 @@ impl Topic {
     pub async fn assign_role(self: &Arc<Self>, subscription: &str, role: &str) -> Result<(), BrokerError> {
         let role = role.to_owned();
         let assign = move |it: &Subscription| match it.durable {
-            true => it.set_role(Some(&role)),
+            true => set_role(&it.topic.context.records, &it.topic.name, &it.name, &role),
             false => Err(BrokerError::NotAllowed(format!("subscription {} is not durable", it.name))),
         };
         self.change_subscription("recording the role of a subscription", subscription, assign).await

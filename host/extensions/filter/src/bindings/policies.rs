@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use tokio::sync::watch;
 use weir_types::TopicName;
 
 use super::{Bindings, Entry, Table};
@@ -34,6 +35,12 @@ impl Bindings {
         Policy::of(self.table.load().required(), role)
     }
 
+    /// Returns a receiver that is notified when any required binding changes. A consumer that is closed only at its
+    /// next message could miss that message.
+    pub fn required_changes(&self) -> watch::Receiver<()> {
+        self.required_changes.subscribe()
+    }
+
     /// Returns a chain of only the required bindings that apply, for reading stored messages.
     pub fn required_chain(&self, topic: &TopicName, policy: &Policy) -> Option<Arc<Chain>> {
         Self::with_shadows(Arc::clone(&self.shadows)).chain_with(topic, "", policy, None)
@@ -51,7 +58,7 @@ impl Policy {
 
 impl Table {
     /// Returns the required bindings, last first.
-    fn required(&self) -> impl Iterator<Item = &Arc<Entry>> {
+    pub(super) fn required(&self) -> impl Iterator<Item = &Arc<Entry>> {
         self.all
             .iter()
             .rev()

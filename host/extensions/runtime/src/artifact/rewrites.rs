@@ -80,4 +80,11 @@ mod tests {
         read(RECORD.repeat(2), 1).unwrap_err();
         read(vec![8, 0, 0, 0, 0], 1).unwrap_err();
     }
+
+    #[test]
+    fn fuzz_responses() {
+        weir_fuzz::fuzz(&[RECORD.repeat(2)], |response, _| {
+            assert!(read(response.to_vec(), 2).ok().is_none_or(|records| records.len() == 2));
+        });
+    }
 }

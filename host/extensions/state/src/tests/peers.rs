@@ -3,10 +3,11 @@
 use std::fs;
 use std::time::{Duration, Instant, SystemTime};
 
+use serde_json::json;
 use tempfile::TempDir;
 use weir_filter::{Binding, OnFailure};
 
-use super::{DAY, Instance, Store, backdate, binding, object_name};
+use super::{CLASS, DAY, Instance, Store, backdate, binding, object_name, topic};
 use crate::Options;
 use crate::instances::UNREACHABLE_PERIOD;
 
@@ -120,4 +121,22 @@ fn fuzz_report() {
         fs::write(&path, bytes).unwrap();
         assert!(a.state.0.survey().unwrap().len() <= 1);
     });
+}
+
+#[test]
+fn required_binding_is_refused_until_every_known_instance_supports_it() {
+    let store = Store::new();
+    let instance = store.instance();
+    instance.upload(0);
+    let required = json!({ "topic": topic("t"), "required": "pii", "filters": [CLASS], "origin": "rest" });
+    let bind = || instance.bindings.put(serde_json::from_value(required.clone()).unwrap(), []);
+    store.add_released_instance();
+    // An instance that is cut off from the store may still deliver.
+    backdate(&store.path("instances/old.json"));
+    let reason = bind().unwrap_err().to_string();
+    assert!(reason.contains("instance old has not confirmed"), "{reason}");
+    assert!(instance.bindings.list().is_empty());
+    store.bucket().delete("instances/old.json").unwrap();
+    bind().unwrap();
+    assert_eq!(store.instance().bindings.policy(&topic("t"), None).names().count(), 1);
 }

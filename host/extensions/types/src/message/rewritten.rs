@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use weir_plugin_api::native::Slot;
 
 use super::built::to_json;
@@ -23,7 +24,11 @@ impl<'a> Cell<'a> {
 
 impl Messages<'_> {
     /// Returns a view of these rows, each with its changes.
-    pub fn rewritten<'b>(&'b self, rows: impl Iterator<Item = (u32, &'b Rewrite)> + Clone) -> Messages<'b> {
+    pub fn rewritten<'b>(
+        &'b self,
+        rows: impl IntoIterator<Item = (u32, &'b Rewrite), IntoIter: Clone>,
+    ) -> Messages<'b> {
+        let rows = rows.into_iter();
         let mut view = Messages::new(Arc::clone(&self.fields));
         view.append(rows.clone().count());
         for (new, (row, rewrite)) in rows.clone().enumerate() {
@@ -32,7 +37,7 @@ impl Messages<'_> {
             }
             if let Some(encoding) = view.encodings.get_mut(new) {
                 *encoding = self.encodings[row as usize];
-                encoding.is_null &= rewrite.payload.as_ref().is_none_or(|payload| payload.is_empty());
+                encoding.is_null &= rewrite.payload.as_ref().is_none_or(Bytes::is_empty);
             }
         }
         for ((column, field), source) in view.columns.iter_mut().zip(&*self.fields).zip(&self.columns) {

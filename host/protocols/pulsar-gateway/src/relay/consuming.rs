@@ -124,6 +124,11 @@ impl Relay {
         });
     }
 
+    /// Makes every consumer consult the bindings at the next [`advance`](Self::advance).
+    pub(crate) fn review_consumers(&mut self) {
+        self.changed.extend(self.consumers.keys());
+    }
+
     /// Lets the filtered consumers react to what has been processed. Their acknowledgements and permits are thus
     /// coalesced over a whole read.
     pub(crate) fn advance(&mut self) -> Result<(), ConnectionError> {

@@ -196,10 +196,7 @@ impl<'a> Planner<'a> {
 }
 
 /// Returns the only rules of `fields` for which `is_meant` holds. A field with aliases has several names.
-pub(super) fn named<'a>(
-    fields: &'a [(String, Node)],
-    is_meant: impl Fn(&str) -> bool,
-) -> Decoded<Option<&'a Node>> {
+pub(super) fn named(fields: &[(String, Node)], is_meant: impl Fn(&str) -> bool) -> Decoded<Option<&Node>> {
     let mut found = fields.iter().filter(|(name, _)| is_meant(name));
     match (found.next(), found.next()) {
         (Some((one, _)), Some((other, _))) => {

@@ -1,6 +1,7 @@
 mod avro;
 mod json;
 mod protobuf;
+mod redact;
 
 use std::sync::Arc;
 

@@ -647,3 +647,58 @@ fn fuzz_unbatching_keeps_the_payload() {
         }
     });
 }
+
+#[test]
+fn edited_batch_keeps_indexes_and_keys_and_has_no_trace_of_the_originals() {
+    for compression in CODECS {
+        let mut batch = BatchBuilder::new();
+        for (id, key) in [(0, "secret"), (1, "b"), (2, "c")] {
+            let properties = [("p", "secret"), ("q", "kept")];
+            let metadata = message(id, &properties[usize::from(id == 2)..]);
+            let payload = if id == 2 { "same" } else { "secret" };
+            batch.push(
+                SingleMessageMetadata { partition_key: Some(key.to_owned()), ..metadata },
+                payload.as_bytes(),
+            );
+        }
+        let copied = MessageMetadata {
+            properties: vec![KeyValue::new("p", "secret")],
+            partition_key: Some("secret".to_owned()),
+            ..metadata()
+        };
+        let changed = Edit {
+            payload: Some(b"longer than before"),
+            properties: Some(vec![("q", "kept"), ("r", "new")]),
+        };
+        let stored = open(&batch.finish(copied, compression).unwrap());
+        let bytes = stored.edit(&[None, Some(changed), Some(Edit::default())]).unwrap();
+        assert!(verify_checksum(&bytes).unwrap().is_some());
+        let edited = open(&bytes);
+        assert_eq!(edited.entry().compression().unwrap(), compression);
+        assert_eq!(payloads(&edited), ["", "longer than before", "same"]);
+        assert_eq!(Vec::from_iter(edited.messages().map(|it| it.key())), [None, Some("b"), Some("c")]);
+        assert_eq!(Vec::from_iter(edited.message(1).unwrap().properties()), [("q", "kept"), ("r", "new")]);
+        assert!(!String::from_utf8_lossy(&[&bytes[..], &edited.body].concat()).contains("secret"));
+    }
+}
+
+#[test]
+fn fuzz_edited_entries_have_the_new_content() {
+    weir_fuzz::fuzz(
+        &[SINGLE.into(), BATCH.into(), batch_of_ten(CompressionType::Lz4).to_vec()],
+        |bytes, _| {
+            let edit = Some(Edit { payload: Some(b"new"), properties: Some(vec![("a", "b")]) });
+            if let Ok(entry) =
+                Entry::parse(&Bytes::copy_from_slice(bytes)).and_then(|entry| entry.open(1 << 16))
+                && let Ok(edited) = entry.edit(&vec![edit; entry.len()])
+            {
+                for message in open(&edited).messages() {
+                    assert_eq!(
+                        (&message.payload()[..], Vec::from_iter(message.properties())),
+                        (&b"new"[..], vec![("a", "b")])
+                    );
+                }
+            }
+        },
+    );
+}

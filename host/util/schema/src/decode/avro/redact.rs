@@ -165,7 +165,7 @@ impl<'a> Input<'a, '_> {
     ) -> Decoded<()> {
         let start = self.rest;
         let copy = |input: &Self, output: &mut Vec<u8>| {
-            output.extend_from_slice(&start[..start.len() - input.rest.len()])
+            output.extend_from_slice(&start[..start.len() - input.rest.len()]);
         };
         match plan {
             Plan::Keep => self.skip(declared, depth).map(|()| copy(self, output))?,

@@ -54,7 +54,7 @@ impl<'a> Declared<'a> {
                     inner.may_be_absent &= field(branch).is_none_or(|field| field.default.is_some());
                 }
                 (NodeType::Map(item), _) | (NodeType::Array(item), true) => {
-                    inner.types.push(branch.at(*item))
+                    inner.types.push(branch.at(*item));
                 }
                 _ => return Err(planner.misfit(node, &branch.describe())),
             }

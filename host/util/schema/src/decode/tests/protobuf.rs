@@ -36,11 +36,11 @@ const TEXT: &str = r#"
     { null_value: NULL_VALUE }, { number_value: 0 }] } } } } raw: "a""#;
 
 /// Returns a descriptor set without its imports.
-fn descriptor_set(source: &str) -> Vec<u8> {
+pub(super) fn descriptor_set(source: &str) -> Vec<u8> {
     FileDescriptorSet { file: vec![protox_parse::parse("order.proto", source).unwrap()] }.encode_to_vec()
 }
 
-fn native(set: &[u8]) -> Option<Arc<crate::Schema>> {
+pub(super) fn native(set: &[u8]) -> Option<Arc<crate::Schema>> {
     let definition =
         json!({ "fileDescriptorSet": BASE64_STANDARD.encode(set), "rootMessageTypeName": "shop.Order" });
     schema(SchemaKind::ProtobufNative, definition.to_string(), &[])

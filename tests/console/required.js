@@ -1,0 +1,55 @@
+// An operator hides a field from all roles but one. It is the same in every mode.
+
+import assert from "node:assert/strict";
+import { button, confirm, field, look, open, page, region, row, see, step } from "./browser.js";
+import { bindCel, bindings, publish, rest, subscribe } from "./weir.js";
+
+export async function hideField(namespace) {
+  const topic = `persistent://${namespace}/customers`;
+  const stored = async () => (await bindings()).filter((binding) => binding.topic === topic);
+
+  await step("a required binding is created beside an ordinary one, and keeps its roles", async () => {
+    const receives = await subscribe(topic, "s");
+    // This subscription retains the message.
+    await rest("PUT", `/admin/v2/persistent/${namespace}/customers/subscription/idle`);
+    await bindCel({ topic }, "true");
+    await open("binding", { kind: "topic" });
+    await field("Name").fill(topic);
+    await field("Required as").fill("pii");
+    await field("Except for roles").fill("billing, audit");
+    await field("Class").selectOption("weir.Redact");
+    await button("Edit as JSON").click();
+    const config = { fields: [{ path: "email", action: "keep-last", count: 2 }] };
+    await page.locator("textarea:visible").fill(JSON.stringify(config));
+    await button("Save binding").click();
+    await confirm("Save");
+    await row("required: pii").getByRole("link").first().click();
+    await button("Save binding").click();
+    await confirm("Save");
+    await see("Binding unchanged");
+    assert.deepEqual(
+      (await stored()).map((binding) => binding["except-roles"]),
+      [undefined, ["billing", "audit"]],
+    );
+    await publish(topic, [{ payload: '{"email":"ann@x"}' }]);
+    await receives([{ payload: '{"email":"***@x"}' }]);
+  });
+
+  await step("a message is shown before and after, and deleting leaves the ordinary binding", async () => {
+    await open("messages", { topic, as: "support" });
+    await see("Required bindings applied: pii");
+    await row("***@x").getByRole("button").click();
+    await see("ann@x", region("Before"));
+    await see("***@x", region("After"));
+    await look("before-and-after");
+    await page.keyboard.press("Escape");
+    await open("binding", { topic, required: "pii" });
+    await button("Delete binding").click();
+    await confirm("Delete");
+    await see("Binding deleted");
+    assert.deepEqual(
+      (await stored()).map((binding) => binding.required),
+      [undefined],
+    );
+  });
+}
