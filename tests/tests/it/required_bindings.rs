@@ -53,7 +53,7 @@ impl Shop {
         let home = match mode {
             // The cluster's limit, so that the same messages are chunked.
             Mode::Embedded => Home::new().set("limits.max-message-size=64KiB"),
-            Mode::Gateway => PulsarCluster::shared().gateway(),
+            Mode::Gateway => PulsarCluster::shared().gateway().set("gateway.pulsar-admin-relay=true"),
         };
         let weir = secrets
             .secure(home.with_long_deadline(MASK))

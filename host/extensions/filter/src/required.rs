@@ -120,12 +120,15 @@ impl Policy {
         let owner = owner.map_or("clients without a role".to_owned(), |role| format!("the role {role:?}"));
         let (theirs, own) =
             if *is_exempt { ("applies to", "is exempt") } else { ("exempts", "is not exempt") };
-        Err(format!(
+        let reason = format!(
             "subscription {subscription} serves {owner}, and {} {theirs} that, but this consumer's role {own}; use \
              another subscription, or have an admin run `weir subscription assign {} -s {subscription:?} --role ROLE`",
             binding.id(),
             topic.base()
-        ))
+        );
+        // Some clients show only the error's code.
+        tracing::warn!(%topic, reason, "refused a consumer");
+        Err(reason)
     }
 
     /// Checks that the role may read a topic at all. A gateway's dead letters are originals without a schema.

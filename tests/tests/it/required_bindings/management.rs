@@ -144,7 +144,9 @@ fn transform_is_shadowed_promoted_and_rolled_back() {
     command(&shop.weir, &["extension", "promote", MASK], 0);
     check("a*c");
     command(&shop.weir, &["extension", "rollback", MASK], 0);
-    check("*bc");
+    shop.weir.wait_until_active(MASK, &salted(&component, 0));
+    // The class keeps its configuration.
+    check("a*c");
     let filter = shop.weir.register(MASK, &artifacts::accepting(MASK));
     assert!(filter.status >= 400 && filter.reason().contains("transform"), "{filter}");
 }

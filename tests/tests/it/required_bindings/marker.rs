@@ -35,7 +35,7 @@ fn publish_dirty(java: &mut Driver, topic: &str, ids: &mut Vec<String>) {
     java.publish(topic, "", &[failing[0].clone(), order(ids)]);
     // A batch takes the key of its first message.
     let batch =
-        Vec::from_iter(failing.into_iter().flat_map(|it| [format!("{it}\tkey={MARKER}"), order(ids)]));
+        Vec::from_iter(failing.into_iter().flat_map(|it| [format!("{it}\tkey=withheld"), order(ids)]));
     java.publish(topic, "\tbatch=10\tcompression=lz4", &batch);
     java.publish(topic, "\tencrypted=yes", &[marked("encrypted")]);
     java.publish(topic, "\tchunked=yes", &[marked(&"long ".repeat(20_000))]);
@@ -50,7 +50,7 @@ fn check(mode: Mode) {
     shop.weir.wait_until_active(MASK, &native);
     let fields = json!([{ "path": "email", "action": "hash" }, { "property": "phone", "action": "remove" }]);
     shop.require("first", &topic, &redact(&fields));
-    shop.require("second", &topic, &json!({ "class": MASK, "config": { "text": "MARKER-NOTE" } }));
+    shop.require("second", &topic, &json!({ "class": MASK, "config": { "text": "KER-NOTE" } }));
     // Neither a more specific binding nor its policy lifts them.
     shop.weir.bind(&topic, "s", "weir.Cel", &json!({ "expression": "true" }), "deliver");
 
@@ -121,7 +121,7 @@ fn check(mode: Mode) {
             seen.find(MARKER).map(|at| &seen[seen.floor_char_boundary(at.saturating_sub(200))..]),
             None
         );
-        assert!(!seen.contains("encrypted") && !seen.contains("long long"));
+        assert!(["encrypted", "long long", "withheld"].iter().all(|text| !seen.contains(text)));
     }
     let stored: Value = shop.weir.get(&format!("/weir/v1/messages?topic={topic}&count=1"));
     assert!(stored.to_string().contains("MARKER@x"), "{stored}");

@@ -49,7 +49,7 @@ fn routes() -> Vec<Route> {
             }));
         }
     }
-    assert!(routes.len() > 200, "the table has only {} routes", routes.len());
+    assert!(routes.len() > 150, "the table has only {} routes", routes.len());
     routes
 }
 

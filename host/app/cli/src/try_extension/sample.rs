@@ -57,7 +57,7 @@ impl Expected {
             Value::Object(_) => serde_json::from_value(value).map(Self::Output),
             _ => serde_json::from_value(value).map(Self::Verdict),
         };
-        expected.context("expect")
+        expected.context("invalid JSON message: expect")
     }
 }
 
