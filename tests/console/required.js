@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { button, confirm, field, look, open, page, region, row, see, step } from "./browser.js";
-import { bindCel, bindings, publish, rest, subscribe } from "./weir.js";
+import { bindCel, bindings, publish, subscribe } from "./weir.js";
 
 export async function hideField(namespace) {
   const topic = `persistent://${namespace}/customers`;
@@ -10,8 +10,6 @@ export async function hideField(namespace) {
 
   await step("a required binding is created beside an ordinary one, and keeps its roles", async () => {
     const receives = await subscribe(topic, "s");
-    // This subscription retains the message.
-    await rest("PUT", `/admin/v2/persistent/${namespace}/customers/subscription/idle`);
     await bindCel({ topic }, "true");
     await open("binding", { kind: "topic" });
     await field("Name").fill(topic);

@@ -97,7 +97,8 @@ def ack_timeout(run, change):
 
 @known
 def empty_dead_letters(run, change):
-    is_affected = run.client.language == "python" and run.client.is_declared and run.is_selective
+    hides = run.is_selective or (run.filter.endswith("-copied") and run.route == "embedded")
+    is_affected = run.client.language == "python" and run.client.is_declared and hides
     return is_affected and change.step == "dead-lettered" and change.number == EMPTY
 
 

@@ -513,7 +513,7 @@ def rebind(run):
     run.subscribe()
     for step, name in enumerate([run.filter, "none", "selective", "all"]):
         run.bind(FILTERS[name])
-        run.is_selective = name == "selective"
+        run.is_selective = name.startswith("selective")
         run.publish("+-+ -")
         receive_again(run, f"filter {step}")
         finish(run)

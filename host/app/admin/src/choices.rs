@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
-use tracing::{error, info, warn};
+use tracing::{error, warn};
 use weir_filter::{Binding, BindingError, BindingId, Bindings, Change, Target};
 use weir_listing::Listing;
 use weir_state::ChosenLister;

@@ -26,7 +26,7 @@ const UNCHECKED: &str = "recent messages could not be checked, nor a gateway's q
 pub(super) enum Filter {
     /// Bind filters to topics and a subscription, replacing any existing binding with the same target.
     #[command(
-        after_help = "Examples:\n  weir filter bind --topic orders -s urgent --cel 'payload.priority > 7' --dry-run\n  weir filter bind --topic flights --subscription late demo.LateFlights --on-failure withhold\n  weir filter bind --topic orders -s large weir.Sql92 --config '{\"expression\": \"amount > 99\"}'\n  weir filter bind --required pii --topic orders --except-role billing weir.Redact --config redact.json"
+        after_help = "Examples:\n  weir filter bind --topic orders -s urgent --cel 'payload.priority > 7' --dry-run\n  weir filter bind --topic flights --subscription late demo.LateFlights --on-failure withhold\n  weir filter bind --topic orders -s large weir.Sql92 --config '{\"expression\": \"amount > 99\"}'\n  weir filter bind --required pii --topic orders --except-role billing weir.Redact --config '{\"fields\": [{\"path\": \"email\", \"action\": \"remove\"}]}'"
     )]
     Bind(Bind),
     /// List all bindings.

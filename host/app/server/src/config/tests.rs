@@ -134,7 +134,7 @@ fn examples_in_sample_file_are_valid() {
         .join("\n")
         .replace("orders.binpb", descriptors.path().to_str().unwrap());
     let config = load(&example, &[], &[]).unwrap();
-    assert_eq!(config.bindings().unwrap().len(), 1);
+    assert_eq!(config.bindings().unwrap().len(), 2);
     assert_eq!((config.extensions.len(), config.payloads.len()), (1, 1));
 }
 

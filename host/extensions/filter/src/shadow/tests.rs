@@ -334,7 +334,14 @@ fn queue_is_bounded_by_bytes() {
     let fixture = Fixture::with_candidate(vec![], vec![]);
     let shadow = fixture.bindings.shadows().handle_for(&class(), None).unwrap();
     shadow.shadow.queued_bytes.fetch_add(MAX_QUEUED_BYTES, Ordering::Relaxed);
-    let record = || shadow.record((&Rewrites::default(), false), &[0], &[RowResult::Accept], Duration::ZERO);
+    let record = || {
+        shadow.record(
+            (&Rewrites::default(), false),
+            &[0, 1, 2, 3],
+            &[const { RowResult::Accept }; 4],
+            Duration::ZERO,
+        )
+    };
     assert!(record().is_none());
     assert_eq!(fixture.diff(|_| true).skipped, 4);
     shadow.shadow.queued_bytes.fetch_sub(MAX_QUEUED_BYTES, Ordering::Relaxed);
