@@ -89,7 +89,9 @@ pub fn compress_as(
 pub fn compress(compression: CompressionType, payload: &Bytes) -> Result<Bytes, CodecError> {
     Ok(match compression {
         CompressionType::None => payload.clone(),
-        CompressionType::Lz4 => lz4_flex::block::compress(payload).into(),
+        CompressionType::Lz4 => {
+            lz4::block::compress(payload, None, false).map_err(corrupt(compression))?.into()
+        }
         CompressionType::Snappy => {
             snap::raw::Encoder::new().compress_vec(payload).map_err(corrupt(compression))?.into()
         }
