@@ -4,6 +4,7 @@ mod management;
 mod marker;
 mod roles;
 mod routes;
+mod schemas;
 mod wire;
 
 use serde_json::{Value, json};

@@ -96,7 +96,8 @@ impl SchemaSource for SchemaRegistry {
         let key = (self.changes.load(Ordering::Acquire), prefix(topic));
         let read = || self.read_one(topic, None).map(|found| found.map(|found| Arc::new(found.schema)));
         let latest = self.cache.get_or_insert_with(&key, read).map_err(|error| error.to_string())?;
-        Ok(FormatSpec { writer: None, latest, settings: self.rules.of(topic) })
+        let has_evolved = latest.is_some() && self.get(topic, 0)? != latest;
+        Ok(FormatSpec { writer: None, latest, has_evolved, settings: self.rules.of(topic) })
     }
 }
 

@@ -27,6 +27,8 @@ pub struct Schemas {
     pub versions: BTreeMap<u64, Option<Arc<Schema>>>,
     /// The topic's latest schema, if payloads are decoded.
     pub latest: Option<Arc<Schema>>,
+    /// See [`FormatSpec::has_evolved`].
+    pub has_evolved: bool,
     /// The operator's settings, likewise.
     pub settings: Option<Arc<PayloadSettings>>,
     /// The decoders, by the version that an entry names.
@@ -50,7 +52,12 @@ impl Schemas {
             schemas.versions.insert(version, source.get(topic, version)?);
         }
         if fields.contains(&Field::Encoding) {
-            FormatSpec { latest: schemas.latest, settings: schemas.settings, .. } = source.latest(topic)?;
+            FormatSpec {
+                latest: schemas.latest,
+                has_evolved: schemas.has_evolved,
+                settings: schemas.settings,
+                ..
+            } = source.latest(topic)?;
             schemas.formats = versions.into_iter().map(|it| (it, Format::cached(schemas.spec(it)))).collect();
         }
         Ok(schemas)
@@ -60,7 +67,12 @@ impl Schemas {
         let writer = version.map(|version| self.versions[&version].clone());
         // The latest schema cannot stand in for one that has been deleted.
         let latest = self.latest.clone().filter(|_| writer != Some(None));
-        FormatSpec { writer: writer.flatten(), latest, settings: self.settings.clone() }
+        FormatSpec {
+            writer: writer.flatten(),
+            latest,
+            has_evolved: self.has_evolved,
+            settings: self.settings.clone(),
+        }
     }
 
     /// Fills in the schema of `entry`, whose rows are the last of the view and start at `first`.

@@ -51,6 +51,7 @@ pub(super) struct SchemaCache {
 
 struct Latest {
     schema: Option<Arc<Schema>>,
+    has_evolved: bool,
     fetched: Instant,
     /// The fields of the filters that it was fetched for. Other filters have another list, and may read a new field.
     reads: Arc<[Field]>,
@@ -118,7 +119,7 @@ impl SchemaCache {
             schemas.settings = self.rules.of(topic);
             // A version that has not been seen may be a new one.
             match self.current_latest(reads).filter(|_| wanted.is_empty()) {
-                Some(latest) => schemas.latest = latest,
+                Some(latest) => (schemas.latest, schemas.has_evolved) = latest,
                 None => wanted.push(None),
             }
         }
@@ -139,13 +140,17 @@ impl SchemaCache {
         self.fetch(topic, BTreeSet::new(), reads).await.is_ok_and(|schemas| schemas.latest != old.schema)
     }
 
-    fn current_latest(&self, reads: &Arc<[Field]>) -> Option<Option<Arc<Schema>>> {
+    fn current_latest(&self, reads: &Arc<[Field]>) -> Option<(Option<Arc<Schema>>, bool)> {
         let is_current = |latest: &&Latest| {
             Arc::ptr_eq(&latest.reads, reads)
                 && latest.fetched.elapsed() < MAX_LATEST_AGE
                 && latest.lacks_field != Some(true)
         };
-        self.latest.lock().as_ref().filter(is_current).map(|latest| latest.schema.clone())
+        self.latest
+            .lock()
+            .as_ref()
+            .filter(is_current)
+            .map(|latest| (latest.schema.clone(), latest.has_evolved))
     }
 
     /// `None` stands for the latest version.
@@ -160,9 +165,11 @@ impl SchemaCache {
         let mut connection = self.kept.lock().take();
         let mut keeps_connection = false;
         for version in wanted {
-            match (version, self.request(&mut connection, topic, version).await?.map(Arc::new)) {
+            let found = self.request(&mut connection, topic, version).await?;
+            let has_evolved = found.as_ref().is_some_and(|(_, is_first)| !is_first);
+            match (version, found.map(|(schema, _)| Arc::new(schema))) {
                 (None, schema) => {
-                    schemas.latest.clone_from(&schema);
+                    (schemas.latest, schemas.has_evolved) = (schema.clone(), has_evolved);
                     let mut latest = self.latest.lock();
                     let lacks_field = latest
                         .take()
@@ -171,6 +178,7 @@ impl SchemaCache {
                     keeps_connection = lacks_field == Some(true);
                     *latest = Some(Latest {
                         schema,
+                        has_evolved,
                         fetched: Instant::now(),
                         reads: Arc::clone(reads),
                         lacks_field,
@@ -197,7 +205,7 @@ impl SchemaCache {
         connection: &mut Option<SideConnection>,
         topic: &TopicName,
         version: Option<u64>,
-    ) -> Result<Option<Schema>, RequestError> {
+    ) -> Result<Option<(Schema, bool)>, RequestError> {
         if let Some(open) = connection
             && let Ok(schema) = request(open, topic, version).await
         {
@@ -222,11 +230,12 @@ impl SchemaSource for SchemaCache {
     }
 }
 
+/// Returns a schema, and whether it is the first version.
 async fn request(
     connection: &mut SideConnection,
     topic: &TopicName,
     version: Option<u64>,
-) -> Result<Option<Schema>, RequestError> {
+) -> Result<Option<(Schema, bool)>, RequestError> {
     let schema_version = version.map(|version| Bytes::copy_from_slice(&version.to_be_bytes()));
     let request = CommandGetSchema { request_id: 0, topic: topic.to_string(), schema_version };
     let response = match connection.request(request).await? {
@@ -240,7 +249,8 @@ async fn request(
             .map(|kind| {
                 let properties =
                     schema.properties.iter().map(|pair| (pair.key.clone(), pair.value.clone())).collect();
-                Schema { kind, data: schema.schema_data.to_vec(), properties }
+                let is_first = response.schema_version.iter().flatten().all(|byte| *byte == 0);
+                (Schema { kind, data: schema.schema_data.to_vec(), properties }, is_first)
             })),
         (ServerError::TopicNotFound, None) => Ok(None),
         // A gateway needs no right to schemas for JSON. Without it, any other payload fails.

@@ -154,7 +154,7 @@ impl<'a> Walk<'a> {
                         "Refused" => assert_eq!(response.status, 403, "{request}"),
                         // Only superusers may use the routes of an installed class.
                         "Obeyed" if role == TENANT_ADMIN && !route.path.contains("{class}") => {
-                            assert_eq!(response.status, 200, "{request}")
+                            assert_eq!(response.status, 200, "{request}");
                         }
                         _ => {}
                     }

@@ -5,7 +5,8 @@ use std::time::{Duration, UNIX_EPOCH};
 use weir_client::admin::model::{BindingDetails, BindingRevision, BindingRollback, Rewind};
 use weir_units::MAX_TIMESTAMP_MILLIS;
 
-use super::{describe_filters, describe_id, shell_option, shell_quote, warn};
+use super::describe::{describe_filters, describe_id, shell_option, shell_quote};
+use super::warn;
 use crate::GlobalOptions;
 use crate::output::{self, Table, format_time, or_dash};
 

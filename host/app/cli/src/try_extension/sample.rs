@@ -209,6 +209,7 @@ fn parse_line(
     let latest =
         writer.clone().map(|writer| Schema { data: latest.map_or(writer.data, Vec::from), ..writer });
     let spec = FormatSpec {
+        has_evolved: writer != latest,
         writer: writer.map(Arc::new),
         latest: latest.map(Arc::new),
         settings: settings.cloned(),
@@ -277,11 +278,12 @@ pub(super) async fn fetch(
     }
     let schemas = page.schemas.into_iter().map(|schema| Ok((schema.schema.version, schema_of(schema)?)));
     let schemas: BTreeMap<_, _> = schemas.collect::<anyhow::Result<_>>()?;
+    let has_evolved = page.latest_schema.as_ref().is_some_and(|latest| latest.schema.version > 0);
     let latest = page.latest_schema.map(schema_of).transpose()?;
     let settings = settings.map(Ok).or_else(|| page.payload_settings.map(settings_of)).transpose()?;
     let format = |version: Option<i64>| {
         let writer = version.and_then(|version| schemas.get(&version).cloned());
-        Format::cached(FormatSpec { writer, latest: latest.clone(), settings: settings.clone() })
+        Format::cached(FormatSpec { writer, latest: latest.clone(), has_evolved, settings: settings.clone() })
     };
     let samples = page.messages.into_iter().map(
         |DecodedMessage { stored: message, tombstone, key_is_base64, .. }| Sample {
@@ -310,7 +312,7 @@ pub(super) async fn fetch(
 impl Sample {
     /// Returns the payload after `rewrite` as JSON, if it is not plain text and can be decoded.
     pub(super) fn decoded_payload(&self, rewrite: &Rewrite) -> Option<String> {
-        let FormatSpec { writer, latest, settings } = self.format.spec();
+        let FormatSpec { writer, latest, settings, .. } = self.format.spec();
         let kind = writer.as_ref().or(latest.as_ref()).map(|schema| schema.kind);
         let is_text =
             matches!(kind, None | Some(SchemaKind::Json | SchemaKind::String)) && settings.is_none();

@@ -57,6 +57,8 @@ pub struct FormatSpec {
     pub writer: Option<Arc<Schema>>,
     /// The topic's latest schema. It is the reader's schema, and also the writer's if the message names none.
     pub latest: Option<Arc<Schema>>,
+    /// Whether the topic has had another schema before that one.
+    pub has_evolved: bool,
     /// The operator's settings for the topic.
     pub settings: Option<Arc<PayloadSettings>>,
 }

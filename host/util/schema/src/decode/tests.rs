@@ -14,7 +14,7 @@ fn schema(kind: SchemaKind, data: impl Into<Vec<u8>>, properties: &[(&str, &str)
 }
 
 fn format(writer: Option<Arc<Schema>>, latest: Option<Arc<Schema>>) -> Format {
-    Format::new(FormatSpec { writer, latest, settings: None })
+    Format::new(FormatSpec { writer, latest, ..FormatSpec::default() })
 }
 
 fn raw(payload: &[u8]) -> RawMessage<'_> {
@@ -76,8 +76,11 @@ fn primitives_are_read_as_java_writes_them() {
 fn the_operator_chooses_the_byte_order() {
     let decode = |byte_order| {
         let settings = Some(Arc::new(PayloadSettings { byte_order, protobuf: None }));
-        let format =
-            Format::new(FormatSpec { writer: schema(SchemaKind::Int32, "", &[]), latest: None, settings });
+        let format = Format::new(FormatSpec {
+            writer: schema(SchemaKind::Int32, "", &[]),
+            settings,
+            ..FormatSpec::default()
+        });
         assert_eq!(format.obstacle().is_some(), byte_order.is_none());
         whole(&format, &[0, 0, 1, 2])
     };

@@ -100,6 +100,12 @@ impl Redactor {
             _ if data.is_empty() => return Ok(()),
             (Plan::Json(plan), _) => ("JSON", plan.apply(data, hash, output)),
             (Plan::Protobuf(plan), _) => ("Protobuf", plan.apply(data, hash, output)),
+            // Another version may have the fields in another order, and a rule would then hit the wrong one.
+            (Plan::Avro(_), _) if format.spec.writer.is_none() && format.spec.has_evolved => {
+                let reason = "the message names no schema version, and the topic has had several; the Go client names one \
+                              only with batching";
+                ("Avro", Err(reason.into()))
+            }
             (Plan::Avro(plan), Codec::Avro { writer, offset, may_be_older, .. }) => {
                 let (header, data) = data.split_at(data.len().min(*offset));
                 output.extend_from_slice(header);
