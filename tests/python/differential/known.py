@@ -97,8 +97,8 @@ def ack_timeout(run, change):
 
 @known
 def empty_dead_letters(run, change):
-    hides = run.is_selective or (run.filter.endswith("-copied") and run.route == "embedded")
-    is_affected = run.client.language == "python" and run.client.is_declared and hides
+    hides_acknowledged = run.filter.endswith("-copied") and run.route == "embedded" and run.client.has_index_acks
+    is_affected = run.client.language == "python" and (hides_acknowledged or (run.client.is_declared and run.is_selective))
     return is_affected and change.step == "dead-lettered" and change.number == EMPTY
 
 

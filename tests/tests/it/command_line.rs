@@ -392,7 +392,7 @@ fn errors_support_json_output() {
     let usage = error_of(&run(&weir, &["-o", "json", "filter", "unbind"], 2));
     assert_eq!(
         usage["usage"],
-        "weir filter unbind <--topic <TOPIC>|--pattern <REGEX>|--group <TOPIC@GROUP>>"
+        "weir filter unbind <--topic <TOPIC>|--pattern <REGEX>|--group <TOPIC@GROUP>|--required <NAME>>"
     );
 }
 
@@ -465,7 +465,7 @@ fn errors_use_cli_terms() {
         (
             &["filter", "bind"],
             2,
-            "weir filter bind <--topic <TOPIC>|--pattern <REGEX>|--group <TOPIC@GROUP>> <CLASS>...",
+            "weir filter bind <--topic <TOPIC>|--pattern <REGEX>|--group <TOPIC@GROUP>|--required <NAME>> <CLASS>...",
         ),
         (&["produce", "t", "--file", &directory], 1, "is a directory, expected a file"),
     ] {

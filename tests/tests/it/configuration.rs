@@ -154,7 +154,7 @@ fn config_check_reports_its_sources_and_changes_nothing() {
         "checked.toml is valid",
         "checked against: the registrations in ",
         "checked against: the files in ",
-        "5 classes would be available after startup",
+        "6 classes would be available after startup",
         "page.wasm: not an extension: found an HTML page",
         "not checked: demo.None is not registered, and no file in the plugin directory provides it",
     ] {

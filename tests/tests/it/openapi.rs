@@ -337,7 +337,10 @@ fn responses_of_the_embedded_broker_match() {
     );
     set_policies(api);
     api.get_all("/admin/");
-    api.run("/weir/v1", &["POST /subscriptions/rewind", "DELETE /subscriptions"]);
+    api.run(
+        "/weir/v1",
+        &["POST /subscriptions/assign", "POST /subscriptions/rewind", "DELETE /subscriptions"],
+    );
     api.run(SCHEMAS, &["DELETE /schema"]);
     api.seen.append(&mut sign_in());
     let mut unseen = api.unseen();

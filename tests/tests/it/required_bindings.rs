@@ -49,7 +49,7 @@ fn redact(fields: &Value) -> Value {
 
 impl Shop {
     fn open(mode: Mode, name: &str) -> Self {
-        let (secrets, tenant) = (Secrets::new(), format!("{name}-{}", std::process::id()));
+        let (secrets, tenant) = (Secrets::new(), format!("shop-{name}-{}", std::process::id()));
         secrets.write("secret.key", TOKEN_KEY);
         let home = match mode {
             // The cluster's limit, so that the same messages are chunked.

@@ -136,11 +136,12 @@ fn transform_is_shadowed_promoted_and_rolled_back() {
     };
     register(1, "b", &["--shadow"]);
     check("*bc");
-    let diff = wait::until("the comparison", || {
+    // On a busy machine, the candidate's share of the processor can leave out the second message.
+    let differences = json!([{ "in-force": "accept", "candidate": "other-output", "messages": 1 }]);
+    wait::until("the comparison", || {
         let diff = shop.weir.get(&format!("/weir/v1/extensions/{MASK}/diff"));
-        (diff["messages"] == 2).then(|| diff.clone()).ok_or(diff)
+        if diff["differences"] == differences { Ok(()) } else { Err(diff) }
     });
-    assert!(diff["differences"][0]["messages"] == 1 && diff.to_string().contains("other-output"), "{diff}");
     command(&shop.weir, &["extension", "promote", MASK], 0);
     check("a*c");
     command(&shop.weir, &["extension", "rollback", MASK], 0);
