@@ -161,7 +161,7 @@ fn config_check_reports_its_sources_and_changes_nothing() {
         assert!(report.contains(line), "{line:?} is not in {report}");
     }
     let report: Value = serde_json::from_slice(&check(&weir, home, &valid, &["-o", "json"]).stdout).unwrap();
-    assert_eq!((&report["right"], &report["extensions"]["classes"]), (&json!(true), &json!(5)), "{report}");
+    assert_eq!((&report["right"], &report["extensions"]["classes"]), (&json!(true), &json!(6)), "{report}");
     assert_eq!(report["extensions"]["not-checked"].as_array().map(Vec::len), Some(1), "{report}");
 
     let unknown = "[listing]\nclass = \"demo.None\"\n";
