@@ -23,9 +23,9 @@ use weir_types::access::Permission;
 use weir_types::{Mode, NamespaceName, Position, SeekTo, TopicName};
 
 use crate::Shared;
-use crate::errors::ApiResult;
-use crate::lookup::partition_names;
-use crate::quarantine::{MessageId, Quarantine};
+use crate::http::errors::ApiResult;
+use crate::pulsar::lookup::partition_names;
+use crate::weir::quarantine::{MessageId, Quarantine};
 
 /// The mode in which Pulsar clients are served.
 pub struct PulsarBackend(pub(crate) Box<dyn Backend>);

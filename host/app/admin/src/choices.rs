@@ -13,7 +13,7 @@ use weir_state::ChosenLister;
 use weir_store::{Records, StoreError};
 use weir_types::TopicName;
 
-use super::errors::{ApiError, ApiResult};
+use crate::http::errors::{ApiError, ApiResult};
 
 const BINDINGS: &str = "bindings";
 const LISTING: &str = "listing";

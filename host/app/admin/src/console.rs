@@ -12,7 +12,7 @@ mod session;
 mod sign_in;
 mod topics;
 
-use super::route_builder::Api;
+use crate::http::route_builder::Api;
 
 /// Results whose cost grows with the number of topics, shared between requests.
 #[derive(Default)]

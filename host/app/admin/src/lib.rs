@@ -1,75 +1,20 @@
 //! Admin HTTP server. It serves the parts of Pulsar's REST API that the CLI, topic listing and `pulsar-admin`
 //! need, weir's own API under `/weir/v1`, `/metrics` and the web console.
 //!
-//! weir's own routes work over the `backend` trait, which has all that differs between the modes. Those of Pulsar's
-//! API take the broker from `embedded`.
+//! weir's own routes, in `weir`, work over the `backend` trait, which has all that differs between the modes. Those
+//! of Pulsar's API, in `pulsar`, take the broker from `pulsar::embedded`.
 //!
-//! Each group of routes has its own file. As in Pulsar, every error body is `{"reason": "…"}`. The `errors`
-//! module maps errors to status codes, and `permissions` says who may call each route.
+//! Each group of routes has its own file. As in Pulsar, every error body is `{"reason": "…"}`. `http::errors`
+//! maps errors to status codes, and `http::permissions` says who may call each route.
 
-mod access;
-mod audit;
-mod auth;
 mod backend;
-mod binding_preview;
-mod bindings;
-mod brokers;
-mod browser_guard;
-mod candidate;
 mod choices;
 mod console;
-mod drain_body;
-mod embedded;
-mod entry_filters;
-mod errors;
-mod extensions;
-mod extractors;
-mod gateway;
-mod grants;
-mod history;
-mod listener;
-mod lister;
-mod logs;
-mod lookup;
-mod manifest;
-mod message_diagnosis;
-mod message_search;
-mod messages;
+mod http;
 mod metrics;
-mod namespace_operations;
-mod namespace_policies;
-mod namespaces;
-mod ndjson;
-mod offload;
-mod openapi;
-mod ownership;
-mod paths;
-mod permissions;
-mod policies;
-mod properties;
-mod quarantine;
-mod query_validation;
-mod recent;
+mod pulsar;
 mod relay;
-mod replay;
-mod required;
-mod responses;
-mod retention;
-mod rocketmq;
-mod route_builder;
-mod schemas;
-mod signature;
-mod startup_gate;
-mod status;
-mod subscription_tools;
-mod subscriptions;
-mod topic_lists;
-mod topic_stats;
-mod topics;
-mod trace;
-mod unsupported;
-mod upload;
-mod upload_config;
+mod weir;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -102,11 +47,17 @@ use backend::Backend;
 pub use backend::PulsarBackend;
 pub use choices::Choices;
 pub use console::ConsoleCache;
-use errors::ApiError;
-use listener::{LimitedListener, Peer};
-use route_builder::{Api, get};
-use signature::Content;
-pub use startup_gate::StartupGate;
+use http::errors::ApiError;
+use http::listener::{LimitedListener, Peer};
+use http::route_builder::{Api, get};
+use http::signature::Content;
+pub use http::startup_gate::StartupGate;
+use http::{auth, browser_guard, drain_body, errors, query_validation, responses, signature, startup_gate};
+use pulsar::{brokers, embedded, namespaces, schemas, topics, unsupported};
+use weir::{
+    audit, binding_preview, bindings, candidate, extensions, gateway, history, lister, logs, manifest,
+    message_diagnosis, message_search, quarantine, rocketmq, status, subscription_tools, topic_lists, trace,
+};
 
 /// The configuration values that the admin API applies or reports.
 pub struct Options {
@@ -240,7 +191,7 @@ const MAX_FOLLOWERS: usize = 16;
 /// Maximum concurrent replays. Each uses a thread.
 const MAX_REPLAYS: usize = 2;
 
-/// The router's state. As a type of this crate, it lets [`extractors`] be implemented for types of other crates.
+/// The router's state. As a type of this crate, it lets [`http::extractors`] be implemented for types of other crates.
 #[derive(Clone)]
 struct Shared(Arc<Admin>);
 

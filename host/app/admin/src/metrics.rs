@@ -33,11 +33,11 @@ use weir_runtime::{LoaderMetrics, LogMetrics, log_metrics};
 use weir_state::SharedState;
 use weir_types::LatencyHistogram;
 
-use super::Admin;
-use super::backend::Totals;
-use super::errors::{ApiError, ApiResult};
-use super::status::unready_reason;
-use super::{MAX_FOLLOWERS, Shared};
+use crate::Admin;
+use crate::backend::Totals;
+use crate::http::errors::{ApiError, ApiResult};
+use crate::weir::status::unready_reason;
+use crate::{MAX_FOLLOWERS, Shared};
 use format::{Format, Label};
 use series::{Labels, version_labels};
 

@@ -19,11 +19,13 @@ use weir_filter::consumer_filter::PROPERTY;
 use weir_pulsar_gateway::{Gateway, RelayError, Relayed};
 use weir_types::TopicName;
 
-use super::access::Access;
-use super::errors::{ApiError, ApiResult};
-use super::listener::Peer;
-use super::properties::decode;
-use super::{Shared, auth, browser_guard, embedded, subscriptions};
+use crate::Shared;
+use crate::http::access::Access;
+use crate::http::errors::{ApiError, ApiResult};
+use crate::http::listener::Peer;
+use crate::http::properties::decode;
+use crate::http::{auth, browser_guard};
+use crate::pulsar::{embedded, subscriptions};
 
 pub(super) enum Outcome {
     /// The response of the cluster.

@@ -18,9 +18,9 @@ use weir_types::{Mode, NamespaceName, Position, SeekTo, TopicName};
 
 use super::{Backend, Findings, TopicActivity, TopicDetails, Totals};
 use crate::Shared;
-use crate::errors::{ApiError, ApiResult};
-use crate::lookup::partition_names;
-use crate::quarantine::{MessageId, Quarantine, topic_of_message};
+use crate::http::errors::{ApiError, ApiResult};
+use crate::pulsar::lookup::partition_names;
+use crate::weir::quarantine::{MessageId, Quarantine, topic_of_message};
 
 /// The name of the only bundle of a namespace.
 const BUNDLE: &str = "0x00000000_0xffffffff";

@@ -17,9 +17,9 @@ use weir_types::{Mode, NamespaceName, Position, SeekTo, TopicName};
 
 use super::{Backend, Findings, TopicDetails, Totals};
 use crate::Shared;
-use crate::binding_preview::gateway::warnings;
-use crate::errors::{ApiError, ApiResult};
-use crate::quarantine::{MessageId, Quarantine};
+use crate::http::errors::{ApiError, ApiResult};
+use crate::weir::binding_preview::gateway::warnings;
+use crate::weir::quarantine::{MessageId, Quarantine};
 
 pub(super) struct GatewayBackend(pub(super) Arc<Gateway>);
 

@@ -6,8 +6,8 @@ use serde_json::Value;
 use weir_filter::{Binding, ChainActivity, FilterRef, OnFailure};
 use weir_model::VerdictCounts;
 
-use crate::access::Access;
-use crate::ownership::tenant_of;
+use crate::http::access::Access;
+use crate::weir::ownership::tenant_of;
 
 /// The filters that apply, with this instance's counts since they last changed.
 #[derive(Serialize, JsonSchema)]

@@ -8,12 +8,12 @@ use serde::{Deserialize, Serialize};
 
 use super::chain::ChainView;
 use super::paging::Page;
-use crate::access::Access;
-use crate::errors::ApiResult;
-use crate::extensions::blocking;
-use crate::extractors::QueryParams;
-use crate::rocketmq::describe_topic;
-use crate::route_builder::{Api, get};
+use crate::http::access::Access;
+use crate::http::errors::ApiResult;
+use crate::http::extractors::QueryParams;
+use crate::http::route_builder::{Api, get};
+use crate::weir::extensions::blocking;
+use crate::weir::rocketmq::describe_topic;
 use crate::{Admin, Shared};
 
 pub(super) fn routes() -> Api {

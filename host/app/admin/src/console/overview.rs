@@ -13,12 +13,13 @@ use weir_model::{VerdictCounts, build_label, timestamp};
 use weir_registry::{ExtensionInfo, RolledBackVersion};
 use weir_types::TopicName;
 
-use crate::access::Access;
 use crate::backend::Findings;
-use crate::errors::ApiResult;
-use crate::extensions::{blocking, is_for_everyone, missing};
-use crate::route_builder::{Api, get};
-use crate::{Admin, Shared, bindings, status};
+use crate::http::access::Access;
+use crate::http::errors::ApiResult;
+use crate::http::route_builder::{Api, get};
+use crate::weir::extensions::{blocking, is_for_everyone, missing};
+use crate::weir::{bindings, status};
+use crate::{Admin, Shared};
 
 const MAX_ITEMS_PER_KIND: usize = 20;
 

@@ -1,6 +1,6 @@
 //! Searching and paging of long lists.
 
-use crate::errors::{ApiResult, check_limit};
+use crate::http::errors::{ApiResult, check_limit};
 
 const DEFAULT_LIMIT: usize = 50;
 const MAX_LIMIT: usize = 500;

@@ -4,9 +4,9 @@ use axum::Json;
 use serde_json::Value;
 use weir_types::ClassName;
 
-use crate::access::Access;
-use crate::errors::{ApiError, ApiResult};
-use crate::route_builder::{Api, get};
+use crate::http::access::Access;
+use crate::http::errors::{ApiError, ApiResult};
+use crate::http::route_builder::{Api, get};
 
 pub(super) fn routes() -> Api {
     Api::new()

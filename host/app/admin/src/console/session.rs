@@ -6,9 +6,9 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use weir_types::access::Permission;
 
-use crate::access::Access;
-use crate::errors::ApiResult;
-use crate::route_builder::{Api, get};
+use crate::http::access::Access;
+use crate::http::errors::ApiResult;
+use crate::http::route_builder::{Api, get};
 
 /// Number of tenants about which a gateway asks its cluster at a time.
 const CONCURRENT_TENANTS: usize = 8;

@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 use weir_auth::{Authenticator, Grant};
 
 use crate::Shared;
-use crate::access::Access;
-use crate::errors::{ApiError, ApiResult};
-use crate::extractors::{RequestBody, from_json};
-use crate::route_builder::{Api, get};
+use crate::http::access::Access;
+use crate::http::errors::{ApiError, ApiResult};
+use crate::http::extractors::{RequestBody, from_json};
+use crate::http::route_builder::{Api, get};
 
 const BODY: &str = "{\"code\": \"…\", \"code-verifier\": \"…\", \"redirect-uri\": \"…\"}";
 

@@ -8,10 +8,11 @@ use weir_filter::consumer_filter::PROPERTY;
 use weir_types::TopicName;
 
 use super::{Peer, decode};
-use crate::access::Access;
-use crate::errors::ApiResult;
-use crate::required::refuse_if_applied;
-use crate::{Shared, auth};
+use crate::Shared;
+use crate::http::access::Access;
+use crate::http::auth;
+use crate::http::errors::ApiResult;
+use crate::weir::required::refuse_if_applied;
 
 /// Refuses a request that reads, copies or reinterprets stored messages, or sets a filter on them, if a required binding
 /// applies to the caller.

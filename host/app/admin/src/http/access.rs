@@ -1,0 +1,92 @@
+//! The caller of a request, for handlers that check further permissions or record a change.
+
+use std::collections::BTreeMap;
+
+use axum::extract::FromRequestParts;
+use axum::http::StatusCode;
+use axum::http::request::Parts;
+use tracing::info;
+use weir_auth::Caller;
+use weir_model::AuditRecord;
+use weir_types::access::Permission;
+
+use super::errors::{ApiError, ApiResult};
+use super::listener::Peer;
+use crate::Shared;
+
+/// A caller that has the permission of the route.
+#[derive(Clone)]
+pub(crate) struct Access {
+    pub(crate) admin: Shared,
+    pub(crate) peer: Peer,
+    pub(crate) caller: Caller,
+    /// False for a client without the admin token, if there is one and authentication is off.
+    pub(crate) sees_configs: bool,
+    /// False if the caller's rights are unproven, because authentication is off and an admin token guards the bindings.
+    pub(crate) may_bind: bool,
+}
+
+impl FromRequestParts<Shared> for Access {
+    type Rejection = ApiError;
+    async fn from_request_parts(parts: &mut Parts, _: &Shared) -> ApiResult<Self> {
+        Ok(parts.extensions.get::<Self>().expect("every request passes the guard").clone())
+    }
+}
+
+impl Access {
+    /// Returns whether the caller has a permission. A gateway asks its cluster.
+    pub(crate) async fn has(&self, permission: &Permission) -> ApiResult<bool> {
+        Ok(self.caller.is_superuser
+            || self.admin.backend().is_granted(self.caller.name(), permission).await?)
+    }
+
+    pub(crate) async fn require(&self, permission: &Permission) -> ApiResult<()> {
+        if self.has(permission).await? {
+            return Ok(());
+        }
+        info!(role = self.caller.name(), peer = %self.peer, needs = ?permission, "not authorized");
+        Err(ApiError::new(StatusCode::FORBIDDEN, permission.refusal(self.caller.name())))
+    }
+
+    /// Requires an admin of `tenant`, or a superuser for what belongs to no tenant.
+    pub(crate) async fn require_owner(&self, tenant: Option<&str>) -> ApiResult<()> {
+        self.require(&tenant.map_or(Permission::Superuser, |it| Permission::TenantAdmin(it.to_owned()))).await
+    }
+
+    /// Keeps the items whose tenant the caller is an admin of. A superuser keeps all.
+    pub(crate) async fn own<T>(
+        &self,
+        items: Vec<T>,
+        tenant: impl Fn(&T) -> Option<String>,
+    ) -> ApiResult<Vec<T>> {
+        if self.caller.is_superuser {
+            return Ok(items);
+        }
+        let (mut is_admin, mut own) = (BTreeMap::new(), Vec::new());
+        for item in items {
+            let Some(tenant) = tenant(&item) else { continue };
+            if !is_admin.contains_key(&tenant) {
+                let answer = self.has(&Permission::TenantAdmin(tenant.clone())).await?;
+                is_admin.insert(tenant.clone(), answer);
+            }
+            own.extend(is_admin[&tenant].then_some(item));
+        }
+        Ok(own)
+    }
+
+    /// Counts an upload against `auth.uploads-per-minute`. While authentication is off, only the operator can upload.
+    pub(crate) fn admit_upload(&self) -> ApiResult<()> {
+        let authenticator = &self.admin.authenticator;
+        match authenticator.is_enabled() {
+            true => Ok(authenticator.admit_upload(self.caller.role.as_deref(), self.peer.address.ip())?),
+            false => Ok(()),
+        }
+    }
+
+    /// Records a change that the caller has made.
+    pub(crate) async fn audit(&self, action: &str, record: AuditRecord) {
+        let role = self.caller.role.as_deref().map(str::to_owned);
+        let record = AuditRecord { role, source: self.peer.to_string(), action: action.to_owned(), ..record };
+        self.admin.audit.record(record).await;
+    }
+}

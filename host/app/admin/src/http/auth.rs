@@ -1,0 +1,230 @@
+//! Authenticates each request, and checks the permission of its route.
+//!
+//! While authentication is off, every client may do everything, except that an admin token guards the changes
+//! through weir's own routes, and the reading of configurations, stored messages and the audit log.
+
+use axum::extract::{ConnectInfo, FromRequestParts as _, MatchedPath, Request};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::middleware::Next;
+use axum::response::{IntoResponse as _, Response};
+use serde::Deserialize;
+use weir_auth::{Caller, Credentials};
+use weir_types::access::Permission;
+use weir_types::{ClassName, NamespaceName, TopicName};
+
+use super::access::Access;
+use super::errors::{ApiError, ApiResult};
+use super::extractors::{PathNames, QueryParams};
+use super::listener::Peer;
+use super::paths;
+use super::permissions::{self, Need, Rule};
+use crate::Shared;
+
+/// Adds the [`Caller`] to a request, unless authentication is off or the route needs no credentials.
+pub(crate) async fn authenticate(admin: &Shared, request: &mut Request) -> ApiResult<()> {
+    if !admin.authenticator.is_enabled() || paths::needs_no_credentials(request.uri().path()) {
+        return Ok(());
+    }
+    let (ConnectInfo::<Peer>(peer), headers) =
+        (request.extensions().get().expect("the server adds the peer"), request.headers());
+    let caller = admin.authenticator.authenticate(credentials(headers, peer), peer.address.ip()).await?;
+    request.extensions_mut().insert(caller);
+    Ok(())
+}
+
+pub(crate) fn credentials<'a>(headers: &'a HeaderMap, peer: &'a Peer) -> Credentials<'a> {
+    Credentials { token: token(headers), certificate: peer.certificate.as_deref() }
+}
+
+/// Refuses a change by a role in `auth.read-only-roles`.
+pub(crate) fn refuse_read_only(admin: &Shared, caller: &Caller) -> ApiResult<()> {
+    match admin.authenticator.is_read_only(caller) {
+        true => Err(ApiError::new(
+            StatusCode::FORBIDDEN,
+            format!("role {:?} is read-only (auth.read-only-roles)", caller.name()),
+        )),
+        false => Ok(()),
+    }
+}
+
+/// Middleware that checks the permission of the route, and adds the [`Access`] to the request.
+pub(crate) async fn guard(
+    admin: Shared,
+    ConnectInfo(peer): ConnectInfo<Peer>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let (mut parts, body) = request.into_parts();
+    let route = parts.extensions.get::<MatchedPath>().cloned();
+    let route = route.as_ref().map(MatchedPath::as_str);
+    let admitted = async {
+        let access = authorize(admin, peer, route, &mut parts).await?;
+        enforce_required(&access, route.unwrap_or_default(), &mut parts).await.map(|()| access)
+    };
+    match admitted.await {
+        Ok(access) => drop(parts.extensions.insert(access)),
+        Err(error) => return error.into_response(),
+    }
+    let only_reads =
+        |route: &str| ["/analyzeBacklog", "/preview", "/check", "/diff"].iter().any(|it| route.ends_with(it));
+    let is_change = !parts.method.is_safe() && route.is_some_and(|route| !only_reads(route));
+    let response = next.run(Request::from_parts(parts, body));
+    if !is_change {
+        return response.await;
+    }
+    // In its own task, so that a client cannot keep a change out of the audit log by disconnecting.
+    let aborted = |error| ApiError::internal(format!("the operation was aborted: {error}")).into_response();
+    tokio::spawn(response).await.unwrap_or_else(aborted)
+}
+
+async fn authorize(admin: Shared, peer: Peer, route: Option<&str>, parts: &mut Parts) -> ApiResult<Access> {
+    if !admin.authenticator.is_enabled() {
+        return check_admin_token(admin, peer, route.unwrap_or_default(), parts);
+    }
+    // A path without a route only learns that it is unsupported.
+    let need =
+        route.map_or(Need::Role, |route| permissions::need(&parts.method, route).unwrap_or(Need::Superuser));
+    let mut caller =
+        parts.extensions.remove().unwrap_or(Caller { is_superuser: false, ..Caller::UNRESTRICTED });
+    if parts.method.is_safe() {
+        caller.is_superuser |= admin.authenticator.is_read_only(&caller)
+            && route.is_some_and(permissions::is_for_read_only_roles);
+    } else {
+        refuse_read_only(&admin, &caller)?;
+    }
+    let access = Access { admin, peer, caller, sees_configs: true, may_bind: true };
+    if !access.caller.is_superuser
+        && let Some(permission) = permission(need, &access, parts).await?
+    {
+        access.require(&permission).await?;
+    }
+    Ok(access)
+}
+
+/// Refuses a route of Pulsar's API that would show a caller what required bindings hide from it.
+async fn enforce_required(access: &Access, route: &str, parts: &mut Parts) -> ApiResult<()> {
+    let Some(rule) = permissions::rule(route).filter(|_| route.starts_with("/admin/")) else { return Ok(()) };
+    let topic = topic_in_path(&access.admin, parts).await?;
+    match rule {
+        Rule::RefusedWithExemptions => access.require_any_subscription(&topic).await,
+        _ => access.require_originals(&topic).await,
+    }
+}
+
+async fn topic_in_path(admin: &Shared, parts: &mut Parts) -> ApiResult<TopicName> {
+    let names = PathNames::from_request_parts(parts, admin).await?;
+    // The layer that marks a route's domain runs later.
+    let is_non_persistent = parts.uri.path().starts_with("/admin/v2/non-persistent/");
+    names.topic_in(match names.domain.as_str() {
+        "" if is_non_persistent => "non-persistent",
+        "" => "persistent",
+        named => named,
+    })
+}
+
+/// Fills in the names that a need refers to. They are parsed by the extractors that the handlers use.
+async fn permission(need: Need, access: &Access, parts: &mut Parts) -> ApiResult<Option<Permission>> {
+    #[derive(Deserialize)]
+    struct TopicParam {
+        topic: Option<TopicName>,
+        subscription: Option<String>,
+    }
+    let admin = &access.admin;
+    let owner = |tenant: Option<&str>| {
+        tenant.map_or(Permission::Superuser, |it| Permission::TenantAdmin(it.to_owned()))
+    };
+    Ok(Some(match need {
+        Need::Nothing | Need::Role | Need::OwnTenants => return Ok(None),
+        Need::Metrics
+            if admin.authenticator.config().metrics_roles.iter().any(|it| it == access.caller.name()) =>
+        {
+            return Ok(None);
+        }
+        Need::Metrics | Need::Superuser => Permission::Superuser,
+        Need::TenantAdmin => {
+            Permission::TenantAdmin(PathNames::from_request_parts(parts, admin).await?.tenant)
+        }
+        Need::ClassOwner => owner(ClassName::from_request_parts(parts, admin).await?.tenant()),
+        Need::TopicOwner => {
+            let QueryParams(TopicParam { topic, .. }) = QueryParams::from_request_parts(parts, admin).await?;
+            owner(topic.map(|topic| topic.namespace()).as_ref().map(NamespaceName::tenant))
+        }
+        Need::Subscriber => match QueryParams::from_request_parts(parts, admin).await? {
+            QueryParams(TopicParam { topic: Some(topic), subscription: Some(name) }) => {
+                Permission::Consume(topic, Some(name))
+            }
+            // The handler names the missing parameter.
+            _ => return Ok(None),
+        },
+        Need::List => Permission::List(NamespaceName::from_request_parts(parts, admin).await?),
+        Need::Lookup | Need::Produce | Need::Consume => {
+            let names = PathNames::from_request_parts(parts, admin).await?;
+            let topic = topic_in_path(admin, parts).await?;
+            match need {
+                Need::Lookup => Permission::Lookup(topic),
+                Need::Produce => Permission::Produce(topic),
+                _ => Permission::Consume(topic, Some(names.subscription).filter(|name| !name.is_empty())),
+            }
+        }
+    }))
+}
+
+fn check_admin_token(admin: Shared, peer: Peer, route: &str, parts: &Parts) -> ApiResult<Access> {
+    let may_bind = !admin.authenticator.has_admin_token();
+    let mut access = Access { admin, peer, caller: Caller::UNRESTRICTED, sees_configs: true, may_bind };
+    let authenticator = &access.admin.authenticator;
+    // Pulsar's clients may send other tokens to Pulsar's routes.
+    let is_own_route = route.starts_with("/weir/") || route.ends_with("/entryFilters");
+    if !authenticator.has_admin_token() || !is_own_route {
+        return Ok(access);
+    }
+    let is_guarded = !parts.method.is_safe()
+        || ["/config", "/audit", "/messages", "/history", "/manifest", "/artifact"]
+            .iter()
+            .any(|it| route.ends_with(it));
+    match token(&parts.headers).map(|token| authenticator.authenticate_admin(token, access.peer.address.ip()))
+    {
+        Some(Ok(caller)) => (access.caller, access.may_bind) = (caller, true),
+        // Signing in with a wrong token must not appear to succeed.
+        Some(Err(error)) if is_guarded || route.ends_with("/session") => return Err(error.into()),
+        _ if !is_guarded => access.sees_configs = false,
+        _ => {
+            let reason = "making changes, and reading configurations, messages or the audit log, requires the \
+                 admin token (\"Authorization: Bearer TOKEN\")";
+            return Err(ApiError::new(StatusCode::UNAUTHORIZED, reason));
+        }
+    }
+    Ok(access)
+}
+
+fn token(headers: &HeaderMap) -> Option<&str> {
+    bearer(headers.get(header::AUTHORIZATION)?.to_str().ok()?)
+}
+
+/// Returns the token of an `Authorization` header, or `None` for a scheme other than `Bearer`. Schemes are
+/// case-insensitive (RFC 9110).
+fn bearer(header: &str) -> Option<&str> {
+    let (scheme, token) = header.trim().split_once(' ')?;
+    scheme.eq_ignore_ascii_case("Bearer").then_some(token.trim())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn scheme_is_case_insensitive_and_token_keeps_its_case() {
+        for (header, token) in [
+            ("Bearer Abc", Some("Abc")),
+            ("bearer Abc", Some("Abc")),
+            ("BEARER  Abc ", Some("Abc")),
+            ("Basic Abc", None),
+            ("BearerAbc", None),
+            ("Bearer", None),
+            ("", None),
+        ] {
+            assert_eq!(bearer(header), token, "{header:?}");
+        }
+    }
+}

@@ -1,0 +1,303 @@
+//! Admin API errors and the mapping from internal errors to HTTP status codes.
+
+use std::fmt::Display;
+
+use axum::Json;
+use axum::body::to_bytes;
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use schemars::JsonSchema;
+use serde::Serialize;
+use weir_auth::{AuthError, RateLimited};
+use weir_broker::BrokerError;
+use weir_filter::BindingError;
+use weir_inspect::ToolError;
+use weir_listing::ListError;
+use weir_pulsar_gateway::AdminListError;
+use weir_registry::{ConfigError, RegisterError, RemoveError, RollbackError};
+use weir_schema::SchemaError;
+use weir_store::StoreError;
+use weir_types::NameError;
+
+/// An error response of the admin API.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ApiError {
+    pub(crate) status: StatusCode,
+    pub(crate) reason: String,
+    /// The value of `Retry-After`, in seconds.
+    pub(crate) retry_after: Option<u64>,
+}
+
+pub(crate) type ApiResult<T> = Result<T, ApiError>;
+
+impl ApiError {
+    pub(crate) fn new(status: StatusCode, reason: impl Into<String>) -> Self {
+        Self { status, reason: reason.into(), retry_after: None }
+    }
+
+    pub(crate) fn bad_request(reason: impl Into<String>) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, reason)
+    }
+
+    pub(crate) fn not_found(reason: impl Into<String>) -> Self {
+        Self::new(StatusCode::NOT_FOUND, reason)
+    }
+
+    pub(crate) fn conflict(reason: impl Into<String>) -> Self {
+        Self::new(StatusCode::CONFLICT, reason)
+    }
+
+    /// Rejects an option or operation that Pulsar supports and weir does not. Uses 405 because Pulsar's
+    /// clients display the reason for that status.
+    pub(crate) fn unsupported(reason: impl Into<String>) -> Self {
+        Self::new(StatusCode::METHOD_NOT_ALLOWED, reason)
+    }
+
+    pub(crate) fn invalid(reason: impl Into<String>) -> Self {
+        Self::new(StatusCode::UNPROCESSABLE_ENTITY, reason)
+    }
+
+    pub(crate) fn internal(reason: impl Display) -> Self {
+        Self::new(StatusCode::INTERNAL_SERVER_ERROR, reason.to_string())
+    }
+
+    pub(crate) fn unavailable() -> Self {
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, "weir is shutting down")
+    }
+
+    pub(crate) fn too_large(subject: &str, bytes: u64, limit: u64, key: &str) -> Self {
+        let reason = format!("{subject} is {bytes} bytes, the limit is {limit} ({key})");
+        Self::new(StatusCode::PAYLOAD_TOO_LARGE, reason)
+    }
+}
+
+/// Returns the `limit` parameter of a request, or `default` if there is none. Fails if it exceeds `max`.
+pub(crate) fn check_limit(limit: Option<usize>, default: usize, max: usize) -> ApiResult<usize> {
+    match limit.unwrap_or(default) {
+        limit if limit > max => {
+            Err(ApiError::bad_request(format!("limit is {limit}, expected at most {max}")))
+        }
+        limit => Ok(limit),
+    }
+}
+
+/// The body of an error response.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Refusal {
+    /// What went wrong.
+    pub(crate) reason: String,
+}
+
+impl IntoResponse for ApiError {
+    fn into_response(self) -> Response {
+        let mut response = (self.status, Json(Refusal { reason: self.reason })).into_response();
+        if self.status == StatusCode::UNAUTHORIZED {
+            let challenge = header::HeaderValue::from_static("Bearer realm=\"weir\"");
+            response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
+        }
+        if let Some(seconds) = self.retry_after {
+            response.headers_mut().insert(header::RETRY_AFTER, seconds.into());
+        }
+        response
+    }
+}
+
+impl From<RateLimited> for ApiError {
+    fn from(limited: RateLimited) -> Self {
+        let retry_after = Some(limited.retry_seconds());
+        Self { retry_after, ..Self::new(StatusCode::TOO_MANY_REQUESTS, limited.to_string()) }
+    }
+}
+
+impl From<AuthError> for ApiError {
+    fn from(error: AuthError) -> Self {
+        match error {
+            AuthError::Limited(limited) => limited.into(),
+            AuthError::Unavailable(reason) => Self::new(StatusCode::SERVICE_UNAVAILABLE, reason),
+            other => Self::new(StatusCode::UNAUTHORIZED, other.to_string()),
+        }
+    }
+}
+
+/// Converts axum's own error responses, which are plain text or empty, to the JSON error format.
+pub(crate) async fn to_json_error(response: Response) -> Response {
+    /// Axum's error bodies are a single sentence.
+    const MAX_BODY_BYTES: usize = 4096;
+    let status = response.status();
+    let is_json = response.headers().get(header::CONTENT_TYPE).is_some_and(|kind| kind == "application/json");
+    if is_json || !(status.is_client_error() || status.is_server_error()) {
+        return response;
+    }
+    let (parts, body) = response.into_parts();
+    // An unreadable body is treated as empty.
+    let body_text = to_bytes(body, MAX_BODY_BYTES).await.unwrap_or_default();
+    let reason = match String::from_utf8_lossy(&body_text).trim() {
+        "" => status.canonical_reason().unwrap_or("rejected").to_owned(),
+        body_text => body_text.to_owned(),
+    };
+    let mut json_response = ApiError::new(status, reason).into_response();
+    // Preserve headers such as `Allow`.
+    for (name, value) in &parts.headers {
+        if name != header::CONTENT_TYPE && name != header::CONTENT_LENGTH {
+            json_response.headers_mut().insert(name, value.clone());
+        }
+    }
+    json_response
+}
+
+/// Source: the status codes of Pulsar's admin resources.
+impl From<BrokerError> for ApiError {
+    fn from(error: BrokerError) -> Self {
+        let status = match &error {
+            BrokerError::TopicNotFound(_)
+            | BrokerError::NamespaceNotFound(_)
+            | BrokerError::TenantNotFound(_)
+            | BrokerError::SubscriptionNotFound(_)
+            | BrokerError::MessageNotFound(_)
+            | BrokerError::NotQuarantined(_) => StatusCode::NOT_FOUND,
+            BrokerError::TooSlow(_) => StatusCode::GATEWAY_TIMEOUT,
+            BrokerError::AlreadyExists(_)
+            | BrokerError::ProducerBusy(_)
+            | BrokerError::ProducerFenced(_)
+            | BrokerError::ConsumerBusy(_)
+            | BrokerError::NotAllowed(_) => StatusCode::CONFLICT,
+            BrokerError::Schema(SchemaError::Incompatible(_)) => StatusCode::CONFLICT,
+            BrokerError::Schema(SchemaError::Invalid { .. }) => StatusCode::UNPROCESSABLE_ENTITY,
+            BrokerError::InvalidName(error) => name_status(error),
+            BrokerError::InUse(_) => StatusCode::PRECONDITION_FAILED,
+            BrokerError::Invalid(_) | BrokerError::TooMany(_) => StatusCode::UNPROCESSABLE_ENTITY,
+            BrokerError::TooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
+            BrokerError::Closing(_)
+            | BrokerError::Cluster(_)
+            | BrokerError::Storage(StoreError::Paused(_) | StoreError::DirectoryMissing { .. }) => {
+                StatusCode::SERVICE_UNAVAILABLE
+            }
+            _ => StatusCode::INTERNAL_SERVER_ERROR,
+        };
+        Self::new(status, error.to_string())
+    }
+}
+
+impl From<ToolError> for ApiError {
+    fn from(error: ToolError) -> Self {
+        BrokerError::from(error).into()
+    }
+}
+
+impl From<StoreError> for ApiError {
+    fn from(error: StoreError) -> Self {
+        BrokerError::from(error).into()
+    }
+}
+
+impl From<BindingError> for ApiError {
+    fn from(error: BindingError) -> Self {
+        let status = match &error {
+            BindingError::Conflict { .. } | BindingError::DefinedInFile { .. } => StatusCode::CONFLICT,
+            BindingError::Filter(_) | BindingError::TooManyBindings => StatusCode::UNPROCESSABLE_ENTITY,
+            BindingError::Changed { .. } => StatusCode::PRECONDITION_FAILED,
+            BindingError::Store(_) => StatusCode::INTERNAL_SERVER_ERROR,
+            _ => StatusCode::BAD_REQUEST,
+        };
+        Self::new(status, error.to_string())
+    }
+}
+
+impl From<ListError> for ApiError {
+    fn from(error: ListError) -> Self {
+        let status = match &error {
+            ListError::BadPattern { .. }
+            | ListError::TooManyProperties { .. }
+            | ListError::PropertyTooLong { .. }
+            // The client can succeed by requesting fewer topics.
+            | ListError::TooManyTopics { .. }
+            | ListError::ResponseTooLarge { .. } => StatusCode::BAD_REQUEST,
+            ListError::TooManyListings { .. }
+            | ListError::TooManyWaiting { .. }
+            | ListError::MemoryTimeout { .. } => StatusCode::TOO_MANY_REQUESTS,
+            ListError::Aborted => StatusCode::SERVICE_UNAVAILABLE,
+            _ => StatusCode::INTERNAL_SERVER_ERROR,
+        };
+        Self::new(status, error.to_string())
+    }
+}
+
+impl From<AdminListError> for ApiError {
+    fn from(error: AdminListError) -> Self {
+        match error {
+            AdminListError::NoNamespace => Self::not_found(error.to_string()),
+            AdminListError::Cluster(reason) => Self::new(StatusCode::SERVICE_UNAVAILABLE, reason),
+            AdminListError::Listing(error) => error.into(),
+        }
+    }
+}
+
+impl From<RegisterError> for ApiError {
+    fn from(error: RegisterError) -> Self {
+        let status = match &error {
+            RegisterError::TooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
+            RegisterError::NotAnArtifact { .. } | RegisterError::NativeOverSocket => {
+                StatusCode::UNSUPPORTED_MEDIA_TYPE
+            }
+            RegisterError::ChecksumConflict { .. }
+            | RegisterError::ConfigSetByFile { .. }
+            | RegisterError::ClassMismatch { .. }
+            | RegisterError::RolledBack { .. }
+            | RegisterError::BuiltIn { .. }
+            | RegisterError::NoActiveVersion { .. }
+            | RegisterError::AlreadyActive { .. }
+            | RegisterError::TooManyCandidates
+            | RegisterError::TooManyTenantCandidates
+            | RegisterError::SourceConflict { .. } => StatusCode::CONFLICT,
+            RegisterError::NoCandidate { .. } => StatusCode::NOT_FOUND,
+            RegisterError::Store(_) => StatusCode::INTERNAL_SERVER_ERROR,
+            _ => StatusCode::UNPROCESSABLE_ENTITY,
+        };
+        Self::new(status, error.to_string())
+    }
+}
+
+impl From<ConfigError> for ApiError {
+    fn from(error: ConfigError) -> Self {
+        let status = match &error {
+            ConfigError::Missing { .. } => StatusCode::NOT_FOUND,
+            ConfigError::SetByFile { .. } => StatusCode::CONFLICT,
+            ConfigError::Store(_) => StatusCode::INTERNAL_SERVER_ERROR,
+            _ => StatusCode::UNPROCESSABLE_ENTITY,
+        };
+        Self::new(status, error.to_string())
+    }
+}
+
+impl From<RollbackError> for ApiError {
+    fn from(error: RollbackError) -> Self {
+        let status = match &error {
+            RollbackError::Missing { .. } => StatusCode::NOT_FOUND,
+            RollbackError::Rejected { .. } => StatusCode::UNPROCESSABLE_ENTITY,
+            RollbackError::Store(_) => StatusCode::INTERNAL_SERVER_ERROR,
+            _ => StatusCode::CONFLICT,
+        };
+        Self::new(status, error.to_string())
+    }
+}
+
+impl From<RemoveError> for ApiError {
+    fn from(error: RemoveError) -> Self {
+        let status = match &error {
+            RemoveError::Missing { .. } | RemoveError::NoCandidate { .. } => StatusCode::NOT_FOUND,
+            RemoveError::Store(_) => StatusCode::INTERNAL_SERVER_ERROR,
+            _ => StatusCode::CONFLICT,
+        };
+        Self::new(status, error.to_string())
+    }
+}
+
+impl From<NameError> for ApiError {
+    fn from(error: NameError) -> Self {
+        Self::new(name_status(&error), error.to_string())
+    }
+}
+
+fn name_status(error: &NameError) -> StatusCode {
+    if error.is_too_long { StatusCode::BAD_REQUEST } else { StatusCode::PRECONDITION_FAILED }
+}

@@ -1,0 +1,180 @@
+//! Query parameter validation.
+//!
+//! Unknown parameters are rejected. If they were ignored, a typo could turn a filtered listing into a full
+//! one, or delete the active version instead of the candidate.
+
+use std::sync::Arc;
+
+use axum::extract::{MatchedPath, Query, Request, State};
+use axum::http::Method;
+use axum::middleware::Next;
+use axum::response::Response;
+
+use super::errors::{ApiError, ApiResult};
+use super::signature::Operation;
+use super::{paths, properties};
+use weir_text::nearest;
+
+/// Every parameter that affects at least one operation. Add new parameters here.
+pub(crate) const KNOWN_PARAMS: &[&str] = &[
+    "after",
+    "again",
+    "all",
+    "allow-mixed-state",
+    "applied",
+    "as",
+    "brokerId",
+    "bundle",
+    "checkAllowAutoCreation",
+    "class",
+    "client-version",
+    "count",
+    "excludeConsumers",
+    "excludePublishers",
+    "expect",
+    "follow",
+    "force",
+    "from",
+    "getEarliestTimeInBacklog",
+    "group",
+    "includeSystemTopic",
+    "initialPosition",
+    "instance",
+    "key",
+    "limit",
+    "lines",
+    "listenerName",
+    "message",
+    "messagePosition",
+    "messageTTL",
+    "mode",
+    "namespace",
+    "offset",
+    "pattern",
+    "payload",
+    "perPartition",
+    "position",
+    "properties",
+    "prune",
+    "required",
+    "role",
+    "sample",
+    "scope",
+    "search",
+    "shadow",
+    "since",
+    "subscription",
+    "target",
+    "tenant",
+    "to",
+    "topic",
+];
+
+/// Pulsar's flags that weir cannot honour, with the reason. Only `false` is accepted.
+const UNSUPPORTED_FLAGS: &[(&str, &str)] = &[
+    ("isGlobal", "global policies require geo-replication, which is not supported; set a local policy"),
+    ("metadata", "weir's ledgers have no BookKeeper metadata"),
+    ("replicated", "replicated subscriptions require geo-replication, which is not supported"),
+];
+
+/// Parameters whose value is a name.
+const NAME_PARAMS: &[&str] = &["class", "group", "scope", "subscription", "topic"];
+
+/// Middleware that validates query parameters.
+///
+/// weir's own operations reject any parameter that they do not declare. Pulsar ignores unknown parameters,
+/// and its clients send some that have no effect on a single broker, so Pulsar's operations reject only
+/// unsupported flags and misspellings.
+///
+/// Percent-encoding that is not valid UTF-8 is also rejected, because lossy decoding could name a different
+/// resource.
+pub(crate) async fn validate_query(
+    State(operations): State<Arc<[Operation]>>,
+    request: Request,
+    next: Next,
+) -> ApiResult<Response> {
+    check(&operations, &request)?;
+    Ok(next.run(request).await)
+}
+
+fn check(operations: &[Operation], request: &Request) -> ApiResult<()> {
+    let query = request.uri().query().unwrap_or_default();
+    if let Some(part) = query.split('&').find(|part| properties::decode(part).is_none()) {
+        return Err(ApiError::bad_request(format!("{part:?} is not valid percent-encoded UTF-8")));
+    }
+    // A malformed query is rejected later by the handler's extractor.
+    let given = Query::<Vec<(String, String)>>::try_from_uri(request.uri())
+        .map_or_else(|_| Vec::new(), |given| given.0);
+    let is_weir_route = request.uri().path().starts_with("/weir/");
+    let weir_operation = matched_operation(operations, request).filter(|_| is_weir_route);
+    for (name, value) in &given {
+        let name = name.as_str();
+        paths::check_length("the parameter name", name)?;
+        if !KNOWN_PARAMS.contains(&name)
+            && (is_weir_route || KNOWN_PARAMS.iter().any(|param| is_typo(name, param)))
+        {
+            let suggestion = nearest(name, KNOWN_PARAMS)
+                .map(|suggestion| format!("; did you mean {suggestion}?"))
+                .unwrap_or_default();
+            return Err(ApiError::bad_request(format!("unknown query parameter {name:?}{suggestion}")));
+        }
+        if let Some(operation) =
+            weir_operation.filter(|operation| operation.query_names().all(|it| it != name))
+        {
+            let known = operation.query_names().collect::<Vec<_>>().join(", ");
+            let known = if known.is_empty() { "none" } else { &known };
+            return Err(ApiError::bad_request(format!(
+                "unknown field `{name}` in the query; supported parameters: {known}"
+            )));
+        }
+        if let Some((_, reason)) = UNSUPPORTED_FLAGS.iter().find(|(flag, _)| *flag == name)
+            && !(value.is_empty() || value.eq_ignore_ascii_case("false"))
+        {
+            return Err(ApiError::unsupported(format!("{name} must be false: {reason}")));
+        }
+        if NAME_PARAMS.contains(&name) {
+            paths::check_length(&format!("the parameter {name}"), value)?;
+        }
+    }
+    Ok(())
+}
+
+fn matched_operation<'c>(operations: &'c [Operation], request: &Request) -> Option<&'c Operation> {
+    let route = request.extensions().get::<MatchedPath>()?.as_str();
+    let method = if request.method() == Method::HEAD { "get" } else { request.method().as_str() };
+    operations
+        .iter()
+        .find(|operation| operation.path == route && operation.method.eq_ignore_ascii_case(method))
+}
+
+/// Returns whether `name` is so close to `expected` that it must be a typo.
+fn is_typo(name: &str, expected: &str) -> bool {
+    strsim::damerau_levenshtein(name, expected) <= expected.len() / 4
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn typo_detection_ignores_pulsar_parameters() {
+        /// Parameters that Pulsar's clients send and weir ignores.
+        const IGNORED_PULSAR_PARAMS: [&str; 9] = [
+            "authoritative",
+            "createLocalTopicOnly",
+            "deleteSchema",
+            "getPreciseBacklog",
+            "getTotalNonContiguousDeletedMessagesRange",
+            "metadata",
+            "replicated",
+            "subscriptionBacklogSize",
+            "updateLocalTopicOnly",
+        ];
+        for name in IGNORED_PULSAR_PARAMS {
+            assert!(!KNOWN_PARAMS.iter().any(|param| is_typo(name, param)), "{name}");
+        }
+        for (name, expected) in [("propertes", "properties"), ("Mode", "mode"), ("froce", "force")] {
+            assert!(KNOWN_PARAMS.iter().any(|param| *param == expected && is_typo(name, param)), "{name}");
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! Admin route for the audit log, and the subjects of its records.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use axum::Json;
+use axum::http::StatusCode;
+use parking_lot::Mutex;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+use weir_model::AuditRecord;
+use weir_types::access::Permission;
+use weir_types::{ClassName, TopicName};
+
+use crate::http::access::Access;
+use crate::http::errors::{ApiError, ApiResult, check_limit};
+use crate::http::extractors::QueryParams;
+use crate::http::route_builder::{Api, get};
+
+const DEFAULT_AGE: Duration = Duration::from_secs(30 * 24 * 3600);
+
+const DEFAULT_LIMIT: usize = 100;
+
+/// Maximum number of records in one response.
+const MAX_LIMIT: usize = 10_000;
+
+pub(crate) fn routes() -> Api {
+    let list = get(list, "List changes to extensions, bindings, configurations and grants, oldest first");
+    Api::new().route("/audit", list)
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct AuditParams {
+    /// Milliseconds since the Unix epoch.
+    since: Option<u64>,
+    /// Only this many of the newest records are returned.
+    limit: Option<usize>,
+    target: Option<String>,
+    role: Option<String>,
+}
+
+async fn list(
+    access: Access,
+    QueryParams(params): QueryParams<AuditParams>,
+) -> ApiResult<Json<Vec<AuditRecord>>> {
+    let AuditParams { since, limit, target, role } = params;
+    let limit = check_limit(limit, DEFAULT_LIMIT, MAX_LIMIT)?;
+    let now = SystemTime::now();
+    let since = since.map_or(now - DEFAULT_AGE, |millis| {
+        SystemTime::UNIX_EPOCH + Duration::from_millis(millis.min(weir_model::timestamp(now) + 1))
+    });
+    let permits = &access.admin.permits.audit_reads[usize::from(access.caller.is_superuser)];
+    let permit = Arc::clone(permits).acquire_owned().await;
+    let runtime = tokio::runtime::Handle::current();
+    let read = tokio::task::spawn_blocking(move || {
+        let (_permit, foreign, failure) = (permit, Mutex::new(BTreeSet::new()), Mutex::new(None));
+        let is_own = |tenant: &String| {
+            let has = || runtime.block_on(access.has(&Permission::TenantAdmin(tenant.clone())));
+            let is_own = !foreign.lock().contains(tenant)
+                && has().map_err(|error| *failure.lock() = Some(error)) == Ok(true);
+            foreign.lock().extend((!is_own).then(|| tenant.clone()));
+            is_own
+        };
+        let select = |record: &AuditRecord| {
+            target.as_ref().is_none_or(|target| record.target == *target)
+                && (role.is_none() || record.role == role)
+                && (access.caller.is_superuser || record.tenant.as_ref().is_some_and(is_own))
+        };
+        let records = access.admin.audit.list(since, limit, select).map_err(|error| {
+            ApiError::new(StatusCode::SERVICE_UNAVAILABLE, format!("cannot read the audit log: {error}"))
+        });
+        failure.into_inner().map_or(records, Err)
+    });
+    read.await.map_err(|_cancelled| ApiError::unavailable())?.map(Json)
+}
+
+/// Returns the start of a record about a class.
+pub(crate) fn of_class(class: &ClassName) -> AuditRecord {
+    AuditRecord {
+        target: class.to_string(),
+        tenant: class.tenant().map(str::to_owned),
+        ..AuditRecord::default()
+    }
+}
+
+/// Returns a record about a topic.
+pub(crate) fn of_topic(topic: &TopicName, detail: String) -> AuditRecord {
+    let (target, tenant) = (topic.to_string(), Some(topic.namespace().tenant().to_owned()));
+    AuditRecord { target, tenant, detail: Some(detail), ..AuditRecord::default() }
+}
+
+/// Returns the SHA-256 of the request body that held a value, or else of the value as JSON, in hex. A removal has none.
+pub(crate) fn digest(value: Option<&impl Serialize>, request: Option<&[u8]>) -> Option<String> {
+    let json = serde_json::to_vec(value?).ok()?;
+    Some(format!("{:x}", Sha256::digest(request.unwrap_or(&json))))
+}

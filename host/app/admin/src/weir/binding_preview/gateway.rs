@@ -1,0 +1,93 @@
+//! Warnings about a binding that apply only to the Pulsar gateway.
+
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use weir_filter::{Binding, OnFailure, Target};
+use weir_pulsar_gateway::Gateway;
+use weir_types::{Field, TopicName};
+
+use super::{matching_topics, own_table};
+use crate::Shared;
+use crate::http::errors::{ApiError, ApiResult};
+use crate::weir::extensions::blocking;
+use crate::weir::ownership::tenant_of;
+
+/// Time allowed for checking quarantines. The command line waits for it.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+const ROUTING: &str = "a filter reads the consumer or its role, so it can route between consumers. The gateway cannot \
+    split a batch with messages for different consumers: that batch stays in the backlog and can pause delivery. Each \
+    entry that it hands back to the broker gets a higher redelivery count, which clients' own dead-letter policies \
+    act on. Use one subscription for each audience instead";
+
+/// Returns the warnings, also for topics that do not exist yet. An incomplete check fails unless it has some.
+pub(crate) async fn warnings(admin: &Shared, gateway: &Gateway, binding: &Binding) -> ApiResult<Vec<String>> {
+    let mut warnings = Vec::new();
+    if let Target::Group(_) = binding.target {
+        return Ok(warnings);
+    }
+    warnings.extend(reads_consumer(admin, binding).await?.then(|| ROUTING.to_owned()));
+    let named = named_topic(&binding.target);
+    let (checked, of_settings) = tokio::join!(
+        tokio::time::timeout(TIMEOUT, check_quarantines(admin, gateway, binding, &mut warnings)),
+        gateway.delivery_warnings(named.as_ref()),
+    );
+    warnings.extend(of_settings);
+    let late = ApiError::new(StatusCode::GATEWAY_TIMEOUT, "the cluster's admin API did not answer in time");
+    if let Err(error) = checked.unwrap_or(Err(late)) {
+        let suffix = TopicName::DEAD_LETTER_SUFFIX;
+        let reason =
+            format!("the quarantine in TOPIC-SUBSCRIPTION{suffix} could not be checked: {}", error.reason);
+        if warnings.is_empty() {
+            return Err(ApiError { reason, ..error });
+        }
+        warnings.push(reason);
+    }
+    Ok(warnings)
+}
+
+async fn reads_consumer(admin: &Shared, binding: &Binding) -> ApiResult<bool> {
+    // The fields that filters read do not depend on the topic.
+    let tenant = tenant_of(&binding.target).unwrap_or_default();
+    let topic =
+        TopicName::new(&format!("persistent://{tenant}/any/any")).or_else(|_| TopicName::new("any"))?;
+    let binding = Binding { target: Target::Topic(topic.clone()), subscription: None, ..binding.clone() };
+    let Some(chain) = own_table(admin, binding).await?.chain(&topic, "any") else { return Ok(false) };
+    blocking(admin, move |_| chain.pin().reads().iter().any(Field::is_consumer_field)).await
+}
+
+/// Returns the target's topic, or a name in the namespace that its pattern spells out.
+fn named_topic(target: &Target) -> Option<TopicName> {
+    // The caller's rights were checked for that tenant only.
+    let is_own = |topic: &TopicName| tenant_of(target).as_deref() == Some(topic.namespace().tenant());
+    match target {
+        Target::Topic(topic) => Some(topic.clone()),
+        Target::Pattern(pattern) => TopicName::new(pattern.trim_start_matches('^')).ok().filter(is_own),
+        Target::Group(_) => None,
+    }
+}
+
+/// Checks the quarantine of one topic in each namespace.
+async fn check_quarantines(
+    admin: &Shared,
+    gateway: &Gateway,
+    binding: &Binding,
+    warnings: &mut Vec<String>,
+) -> ApiResult<()> {
+    if !matches!(binding.on_failure, OnFailure::Withhold | OnFailure::Discard) {
+        return Ok(());
+    }
+    let mut topics = match &binding.target {
+        Target::Topic(topic) => vec![topic.clone()],
+        pattern => matching_topics(admin, pattern).await?,
+    };
+    if topics.is_empty() {
+        topics.extend(named_topic(&binding.target));
+    }
+    topics.dedup_by_key(|topic| topic.namespace());
+    for topic in &topics {
+        warnings.extend(gateway.quarantine_warnings(topic, binding.subscription.as_deref()).await);
+    }
+    Ok(())
+}

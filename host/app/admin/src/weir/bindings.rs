@@ -1,0 +1,291 @@
+//! Admin routes for bindings, which attach filters to topics and subscriptions.
+
+use axum::Json;
+use axum::http::StatusCode;
+use schemars::JsonSchema;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use weir_filter::{Binding, BindingId, Change, FilterRef, OnFailure, Origin, RequiredName, Target, revision};
+use weir_model::{AuditRecord, BindingChange, BindingDetails};
+use weir_registry::Registry;
+use weir_types::{ClassName, Form, TopicName};
+
+use super::extensions::blocking;
+use super::ownership::{check_ownership, check_quota, owner_of, tenant_of};
+use super::{audit, history, required};
+use crate::http::access::Access;
+use crate::http::errors::{ApiError, ApiResult};
+use crate::http::extractors::{NoBody, QueryParams, RequestBody, from_json};
+use crate::http::route_builder::{Api, get};
+
+const BODY: &str = "a binding such as {\"topic\": \"…\", \"subscription\": \"…\", \"filters\": [\"class\"]}";
+
+pub(crate) fn routes() -> Api {
+    let methods = get(list, "List bindings")
+        .put(put, "Create or replace a binding")
+        .body::<BindingRequest>(BODY)
+        .post(post, "Create or replace a binding, and report what has changed")
+        .body::<BindingRequest>(BODY)
+        .delete(remove, "Delete a binding")
+        .without(&["to"]);
+    Api::new().route("/bindings", methods)
+}
+
+/// Query parameters that identify a binding. Each method accepts only those that its route declares.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub(crate) struct BindingSelector {
+    topic: Option<TopicName>,
+    pattern: Option<String>,
+    /// RocketMQ `topic@group`.
+    group: Option<String>,
+    subscription: Option<String>,
+    /// The name of a required binding, which identifies it without the other parameters.
+    required: Option<RequiredName>,
+    /// The revision that the binding must have, or `none`.
+    expect: Option<String>,
+    /// The number of the last change to keep.
+    pub(crate) to: Option<u64>,
+}
+
+impl BindingSelector {
+    /// Checks that the caller owns the binding, and returns its removal.
+    pub(crate) async fn removal(self, access: &Access) -> ApiResult<Change> {
+        let id = match self.required {
+            Some(name) => BindingId::Required(name),
+            None => BindingId::Ordinary(target(self.topic, self.pattern, self.group)?, self.subscription),
+        };
+        require_owner(access, &id).await?;
+        Ok(Change { expected: self.expect, ..Change::remove(id) })
+    }
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Condition {
+    /// The revision that the existing binding must have, or `none`.
+    expect: Option<String>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub(crate) struct BindingRequest {
+    topic: Option<TopicName>,
+    pattern: Option<String>,
+    /// RocketMQ `topic@group`.
+    group: Option<String>,
+    subscription: Option<String>,
+    #[schemars(with = "Vec<weir_model::Filter>")]
+    filters: Vec<FilterRef>,
+    #[serde(default)]
+    on_failure: OnFailure,
+    /// Whether the binding of a RocketMQ group also applies after a consumer's own expression or class.
+    #[serde(default)]
+    all_consumers: bool,
+    /// The name of a required binding: `NAME` for a superuser's, or `NAME@TENANT`.
+    required: Option<RequiredName>,
+    /// The roles to which a required binding does not apply.
+    #[serde(default)]
+    except_roles: Vec<String>,
+    /// Ignored, so that a listed binding can be sent back.
+    #[serde(default, rename = "origin")]
+    #[schemars(with = "Option<String>")]
+    _origin: IgnoredAny,
+    /// Ignored, so that a listed binding can be sent back.
+    #[serde(default, rename = "revision")]
+    #[schemars(with = "Option<String>")]
+    _revision: IgnoredAny,
+}
+
+impl BindingRequest {
+    pub(crate) fn into_binding(self) -> ApiResult<Binding> {
+        Ok(Binding {
+            target: target(self.topic, self.pattern, self.group)?,
+            subscription: self.subscription,
+            filters: self.filters,
+            on_failure: self.on_failure,
+            all_consumers: self.all_consumers,
+            required: self.required,
+            except_roles: self.except_roles,
+            origin: Origin::Rest,
+        })
+    }
+}
+
+/// Returns a binding in the form of the API.
+pub(crate) fn details(binding: &Binding) -> BindingDetails {
+    serde_json::from_value(serde_json::json!(binding)).expect("both types have the same JSON")
+}
+
+async fn list(access: Access) -> ApiResult<Json<Vec<BindingDetails>>> {
+    let show = |mut binding: Binding| {
+        // A revision would confirm a guess at the configuration.
+        let revision = access.sees_configs.then(|| revision(Some(&binding)));
+        binding.filters.iter_mut().for_each(|filter| drop(filter.config.take_if(|_| !access.sees_configs)));
+        let mut shown = details(&binding);
+        shown.revision = revision;
+        shown
+    };
+    Ok(Json(visible(&access).await?.into_iter().map(show).collect()))
+}
+
+/// Returns the bindings of the caller's tenants.
+pub(crate) async fn visible(access: &Access) -> ApiResult<Vec<Binding>> {
+    access.own(access.admin.bindings.list(), |binding| owner_of(&binding.id())).await
+}
+
+/// Checks that the caller may change a binding, and returns its tenant.
+async fn require_owner(access: &Access, id: &BindingId) -> ApiResult<Option<String>> {
+    let tenant = owner_of(id);
+    access.require_owner(tenant.as_deref()).await.map_err(|error| {
+        let exception = match (id, &tenant) {
+            (BindingId::Ordinary(Target::Pattern(_), _), None) => {
+                "the pattern starts with the literal text TENANT/"
+            }
+            (BindingId::Required(_), None) => "the required binding is named NAME@TENANT",
+            _ => return error,
+        };
+        ApiError { reason: format!("{}, unless {exception}", error.reason), ..error }
+    })?;
+    Ok(tenant)
+}
+
+/// Checks that the caller may set a binding.
+pub(crate) async fn check(access: &Access, binding: &Binding) -> ApiResult<()> {
+    let tenant = require_owner(access, &binding.id()).await?;
+    check_ownership(binding)?;
+    required::check_schemas(&access.admin, binding).await?;
+    if access.caller.is_superuser {
+        return Ok(());
+    }
+    let mut all = access.admin.bindings.list();
+    all.retain(|it| it.id() != binding.id());
+    all.push(binding.clone());
+    check_tenant_quota(all, tenant.as_deref(), &access.admin.extensions)
+}
+
+/// Checks the quota of one tenant's part of `bindings`.
+pub(crate) fn check_tenant_quota(
+    mut bindings: Vec<Binding>,
+    tenant: Option<&str>,
+    extensions: &Registry,
+) -> ApiResult<()> {
+    bindings.retain(|it| owner_of(&it.id()).as_deref() == tenant);
+    let is_built_in = |class: &ClassName| {
+        extensions.info(class).is_some_and(|info| info.summary.form == Form::BuiltIn.as_str())
+    };
+    check_quota(&bindings, is_built_in)
+}
+
+/// Parses a binding, and checks that the caller may set it.
+pub(crate) async fn read(access: &Access, body: &[u8]) -> ApiResult<Binding> {
+    let binding = from_json::<BindingRequest>(body, BODY)?.into_binding()?;
+    check(access, &binding).await?;
+    Ok(binding)
+}
+
+/// Makes changes that the caller may make, all or none, and records them. Returns the bindings before them. `request` is
+/// the body that asked for them, if there is one.
+pub(crate) async fn commit(
+    access: &Access,
+    changes: Vec<Change>,
+    request: Option<&[u8]>,
+) -> ApiResult<Vec<Option<Binding>>> {
+    let admin = &access.admin;
+    let changed = admin.choices.change_bindings(
+        changes.clone(),
+        admin.backend().known_topics(),
+        history::recorder(access),
+    );
+    let before = changed.await?;
+    for (change, _) in changes.iter().zip(&before).filter(|(change, before)| change.binding != **before) {
+        let action = if change.binding.is_some() { "binding.set" } else { "binding.remove" };
+        access
+            .audit(
+                action,
+                AuditRecord { sha256: audit::digest(change.binding.as_ref(), request), ..record(change) },
+            )
+            .await;
+    }
+    Ok(before)
+}
+
+fn record(Change { id, binding, .. }: &Change) -> AuditRecord {
+    let name_of = |target: &Target| match target {
+        Target::Topic(topic) => topic.to_string(),
+        Target::Pattern(text) | Target::Group(text) => text.clone(),
+    };
+    let (target, scope) = match (id, binding) {
+        (BindingId::Ordinary(target, None), _) => (name_of(target), "all subscriptions".to_owned()),
+        (BindingId::Ordinary(target, Some(name)), _) => (name_of(target), format!("subscription {name:?}")),
+        (BindingId::Required(name), None) => (name.to_string(), "required".to_owned()),
+        (BindingId::Required(name), Some(Binding { target, except_roles, .. })) => {
+            (name.to_string(), format!("required for {}, except the roles {except_roles:?}", name_of(target)))
+        }
+    };
+    let classes = binding.iter().flat_map(|binding| &binding.filters).map(|filter| filter.class.to_string());
+    let detail = Some(Vec::from_iter([scope].into_iter().chain(classes)).join(", "));
+    AuditRecord { target, tenant: owner_of(id), detail, ..AuditRecord::default() }
+}
+
+/// Returns the less specific bindings that `binding` takes the place of. Of a pattern that spans tenants, only a
+/// superuser sees more than the classes.
+pub(crate) async fn overridden(access: &Access, binding: &Binding) -> ApiResult<Vec<Binding>> {
+    let (admin, binding) = (access.admin.clone(), binding.clone());
+    let mut found = blocking(&access.admin, move |_| {
+        admin.bindings.overridden_by(&binding, &admin.backend().known_topics())
+    })
+    .await?;
+    for other in found.iter_mut().filter(|it| !access.caller.is_superuser && tenant_of(&it.target).is_none())
+    {
+        other.target = Target::Pattern("<visible only to superusers>".to_owned());
+        other.filters.iter_mut().for_each(|filter| filter.config = None);
+    }
+    Ok(found)
+}
+
+/// Creates a binding, or replaces the one with the same target and subscription. The binding is active and
+/// persisted before the response is sent.
+async fn put(access: Access, RequestBody(body): RequestBody) -> ApiResult<StatusCode> {
+    commit(&access, vec![Change::set(read(&access, &body).await?)], Some(&body)).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+async fn post(
+    access: Access,
+    QueryParams(Condition { expect }): QueryParams<Condition>,
+    RequestBody(body): RequestBody,
+) -> ApiResult<Json<BindingChange>> {
+    let binding = read(&access, &body).await?;
+    let mut report = BindingChange::default();
+    report.overrides = overridden(&access, &binding).await?.iter().map(details).collect();
+    let change = Change { expected: expect, ..Change::set(binding.clone()) };
+    let before = commit(&access, vec![change], Some(&body)).await?.remove(0);
+    let outcome = match &before {
+        None => "created",
+        Some(before) if *before == binding => "unchanged",
+        Some(_) => "replaced",
+    };
+    (report.outcome, report.before) = (outcome.to_owned(), before.as_ref().map(details));
+    Ok(Json(report))
+}
+
+async fn remove(
+    access: Access,
+    QueryParams(selector): QueryParams<BindingSelector>,
+    _: NoBody,
+) -> ApiResult<StatusCode> {
+    let change = selector.removal(&access).await?;
+    let missing = ApiError::not_found(format!("no such binding for {}", change.id));
+    commit(&access, vec![change], None).await?.remove(0).map(|_| StatusCode::NO_CONTENT).ok_or(missing)
+}
+
+fn target(topic: Option<TopicName>, pattern: Option<String>, group: Option<String>) -> ApiResult<Target> {
+    match (topic, pattern, group) {
+        (Some(topic), None, None) => Ok(Target::Topic(topic)),
+        (None, Some(pattern), None) => Ok(Target::Pattern(pattern)),
+        (None, None, Some(group)) => Ok(Target::Group(group)),
+        (None, None, None) => Err(ApiError::bad_request("one of topic, pattern or group is required")),
+        _ => Err(ApiError::bad_request("only one of topic, pattern and group may be specified")),
+    }
+}

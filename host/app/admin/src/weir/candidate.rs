@@ -1,0 +1,48 @@
+//! Admin routes for candidate versions: comparison with the active version, promotion and replay.
+//!
+//! Candidates are registered and removed through the extension routes with `?shadow=true`.
+
+use axum::Json;
+use weir_model::{AuditRecord, Diff, Registered, ReplayEvent};
+use weir_types::ClassName;
+
+use super::extensions::blocking;
+use super::{audit, replay};
+use crate::Shared;
+use crate::http::access::Access;
+use crate::http::errors::{ApiError, ApiResult};
+use crate::http::extractors::{ForceParams, NoBody, QueryParams};
+use crate::http::route_builder::{Api, get, post};
+use crate::http::signature::Content;
+
+pub(crate) fn routes() -> Api {
+    let replay = post(replay::replay, "Replay stored messages through the candidate and the active version")
+        .returns(Content::lines::<ReplayEvent>())
+        .optional_component("a component; if empty, the registered candidate is used");
+    Api::new()
+        .route("/extensions/{class}/diff", get(diff, "Compare the candidate with the active version"))
+        .route("/extensions/{class}/promote", post(promote, "Activate the candidate"))
+        .route("/extensions/{class}/replay", replay)
+}
+
+/// Compares the candidate with the active version over the period in which both have been evaluating
+/// messages. Returns 404 if there is no candidate.
+async fn diff(admin: Shared, class: ClassName) -> ApiResult<Json<Diff>> {
+    let diff = admin.bindings.shadows().diff(&class);
+    diff.map(Json).ok_or_else(|| ApiError::not_found(format!("{class} has no candidate")))
+}
+
+/// Activates the candidate, like a PUT of its artifact. Returns 404 if there is no candidate.
+async fn promote(
+    admin: Shared,
+    class: ClassName,
+    access: Access,
+    QueryParams(ForceParams { force }): QueryParams<ForceParams>,
+    _: NoBody,
+) -> ApiResult<Json<Registered>> {
+    let (requester, record) = (format!("a request from {}", access.peer), audit::of_class(&class));
+    let promoted =
+        blocking(&admin, move |extensions| extensions.promote(&class, &requester, force)).await??;
+    access.audit("candidate.promote", AuditRecord { sha256: Some(promoted.sha256.clone()), ..record }).await;
+    Ok(Json(promoted))
+}

@@ -1,0 +1,370 @@
+//! Admin routes to list, register, remove and configure extensions.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use axum::Json;
+use axum::body::Body;
+use axum::http::{HeaderMap, StatusCode};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use tracing::warn;
+use weir_model::{AuditRecord, Extension, ExtensionStatus, MissingClass, Registered, RolledBack};
+use weir_registry::{ExtensionInfo, Registry, RejectedFile, Upload};
+use weir_types::{ClassName, Scope};
+
+use super::upload::read_upload;
+use super::{audit, bindings};
+use crate::http::access::Access;
+use crate::http::errors::{ApiError, ApiResult};
+use crate::http::extractors::{ForceParams, NoBody, QueryParams, RequestBody, from_json};
+use crate::http::route_builder::{Api, get, post};
+use crate::{Admin, Shared};
+
+pub(crate) fn routes() -> Api {
+    let extension = get(show, "Get an extension")
+        .without(&["force", "shadow", "tenant"])
+        .put(
+            register,
+            "Register a component as the active version of its class, or as a candidate in shadow mode",
+        )
+        .without(&["scope", "tenant"])
+        .statuses(&[StatusCode::OK, StatusCode::CREATED])
+        .component("the component")
+        .delete(remove, "Remove an extension, its candidate, or a RocketMQ group's registration")
+        .without(&["tenant"]);
+    let config = get(config, "Get the configuration of a class")
+        .put(set_config, "Set the configuration of a class, effective immediately")
+        .body::<Value>("JSON that matches the configuration schema of the class")
+        .delete(clear_config, "Remove the configuration of a class");
+    let extensions = get(list, "List extensions")
+        .post(register_declared, "Register a component under the class that it declares")
+        .without(&["scope"])
+        .statuses(&[StatusCode::OK, StatusCode::CREATED])
+        .component("the component");
+    Api::new()
+        .route("/extensions", extensions)
+        .route("/extensions/{class}", extension)
+        .route("/extensions/{class}/config", config)
+        .route("/extensions/{class}/rollback", post(rollback, "Roll back to the previous version"))
+        .route("/refused", get(rejected_files, "List inactive files in the plugin directory, with reasons"))
+        .route("/missing", get(missing, "List classes that are referenced but not registered"))
+}
+
+/// Lists the classes of the caller's tenants in full, and the installed ones, which every tenant may bind, in brief.
+async fn list(access: Access) -> ApiResult<Json<Vec<ExtensionView>>> {
+    let is_brief = |info: &ExtensionInfo| !access.caller.is_superuser && is_for_everyone(info);
+    let (brief, full): (Vec<_>, Vec<_>) = access.admin.extensions.list().into_iter().partition(is_brief);
+    let full = access.own(full, |info| info.key.class.tenant().map(str::to_owned)).await?;
+    Ok(Json(brief.into_iter().chain(full).map(|info| view(&access, info)).collect()))
+}
+
+pub(crate) fn is_for_everyone(info: &ExtensionInfo) -> bool {
+    info.key.is_installed() && info.key.class.tenant().is_none()
+}
+
+/// An extension. Only superusers see more than the summary of one that is installed for all tenants.
+#[derive(Serialize, JsonSchema)]
+#[serde(untagged)]
+enum ExtensionView {
+    Full(Box<ExtensionInfo>),
+    Summary {
+        #[serde(flatten)]
+        summary: Box<Extension>,
+        status: ExtensionStatus,
+    },
+}
+
+/// Returns what the caller may see of an extension. The errors and statistics of an installed class can quote any
+/// tenant's messages.
+fn view(access: &Access, mut info: ExtensionInfo) -> ExtensionView {
+    if !access.caller.is_superuser && is_for_everyone(&info) {
+        let (status, mut summary) = (info.status, Box::new(info.summary));
+        (summary.source, summary.last_error, summary.last_error_at) = Default::default();
+        if status != ExtensionStatus::Active {
+            summary.state = status.words().to_owned();
+        }
+        return ExtensionView::Summary { summary, status };
+    }
+    if !access.sees_configs {
+        info.config = None;
+        info.candidate.iter_mut().for_each(|candidate| candidate.config = None);
+    }
+    ExtensionView::Full(Box::new(info))
+}
+
+/// The plugin directory belongs to no tenant.
+async fn rejected_files(access: Access) -> ApiResult<Json<Vec<RejectedFile>>> {
+    access.own(blocking(&access.admin, Registry::rejected_files).await?, |_| None).await.map(Json)
+}
+
+/// Lists the unregistered classes that `listing.class` or a binding references, with the consequence of each.
+pub(crate) async fn missing(access: Access) -> ApiResult<Json<Vec<MissingClass>>> {
+    let (admin, mut missing) = (&access.admin, Vec::new());
+    let choice = admin.listing.choice();
+    let lister = &choice.class;
+    if access.caller.is_superuser && admin.extensions.info(lister).is_none() {
+        let by = if choice.is_configured { "listing.class" } else { "weir listing use" };
+        let reason = format!("referenced by {by}: topic listing fails until it is registered");
+        missing.push(MissingClass { class: lister.to_string(), reason, other: Map::new() });
+    }
+    let mut bindings: BTreeMap<ClassName, usize> = BTreeMap::new();
+    for binding in bindings::visible(&access).await? {
+        let classes: BTreeSet<ClassName> = binding.filters.into_iter().map(|filter| filter.class).collect();
+        classes.into_iter().for_each(|class| *bindings.entry(class).or_default() += 1);
+    }
+    bindings.retain(|class, _| admin.extensions.info(class).is_none());
+    missing.extend(bindings.into_iter().map(|(class, n)| {
+        let noun = if n == 1 { "binding" } else { "bindings" };
+        let reason = format!(
+            "referenced by {n} {noun}: delivery to the bound subscriptions is paused until it is \
+             registered, unless the failure policy is deliver"
+        );
+        MissingClass { class: class.to_string(), reason, other: Map::new() }
+    }));
+    Ok(Json(missing))
+}
+
+/// Query parameters of the extension routes. Each method accepts only those that its route declares.
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+struct ExtensionParams {
+    force: bool,
+    /// Selects the candidate instead of the active version.
+    shadow: bool,
+    /// `TOPIC@GROUP` selects a RocketMQ group's own registration instead of the installed extension.
+    scope: Option<String>,
+    /// The owner of an upload that names no class.
+    tenant: Option<String>,
+}
+
+async fn show(
+    admin: Shared,
+    access: Access,
+    class: ClassName,
+    QueryParams(ExtensionParams { scope, .. }): QueryParams<ExtensionParams>,
+) -> ApiResult<Json<ExtensionView>> {
+    if scope.is_some() || class.tenant().is_some() {
+        access.require_owner(class.tenant().filter(|_| scope.is_none())).await?;
+    }
+    let info = match &scope {
+        None => admin.extensions.info(&class),
+        Some(_) => admin
+            .extensions
+            .list()
+            .into_iter()
+            .find(|info| info.key.class == class && info.summary.scope == scope),
+    };
+    let Some(info) = info else {
+        let may_see_groups = access.require_owner(None).await.is_ok();
+        let own = |info: ExtensionInfo| info.summary.scope.filter(|_| info.key.class == class);
+        let registered = admin.extensions.list().into_iter().find_map(own).filter(|_| scope.is_none());
+        let detail = match (admin.extensions.unbuilt(&class, scope.as_deref()), registered) {
+            (Some((group, reason)), _) if may_see_groups => format!("; the upload of {group}: {reason}"),
+            (_, Some(group)) if may_see_groups => {
+                format!(" for everyone; a group has its own, in the scope {group}")
+            }
+            _ => String::new(),
+        };
+        return Err(ApiError::not_found(format!("{class} is not registered{detail}")));
+    };
+    Ok(Json(view(&access, info)))
+}
+
+/// Registers the component in the request body. Returns 201 for a new class, and 200 if a version was
+/// replaced or nothing changed.
+///
+/// - `X-Weir-Config` carries a JSON configuration that is activated atomically with the component. A
+///   configuration too long for a header precedes the component in the body, and `X-Weir-Config-Bytes` gives
+///   its length.
+/// - `?force=true` also accepts an artifact that was rolled back earlier.
+/// - `?shadow=true` registers the component as the candidate of its class, which runs in shadow mode. Returns
+///   201 for the first candidate and 200 for a replacement.
+async fn register(
+    class: ClassName,
+    access: Access,
+    QueryParams(params): QueryParams<ExtensionParams>,
+    headers: HeaderMap,
+    body: Body,
+) -> ApiResult<(StatusCode, Json<Registered>)> {
+    register_as(Some(class), &access, params, &headers, body).await
+}
+
+/// Like [`register`], for the class that the component declares. With `?tenant=`, that is `CLASS@TENANT`.
+async fn register_declared(
+    access: Access,
+    QueryParams(params): QueryParams<ExtensionParams>,
+    headers: HeaderMap,
+    body: Body,
+) -> ApiResult<(StatusCode, Json<Registered>)> {
+    params.tenant.as_deref().map_or(Ok(()), check_tenant_name)?;
+    access.require_owner(params.tenant.as_deref()).await?;
+    register_as(None, &access, params, &headers, body).await
+}
+
+pub(crate) fn check_tenant_name(tenant: &str) -> ApiResult<()> {
+    let class = ClassName::new(&format!("C@{tenant}"));
+    class.map(drop).map_err(|_reason| ApiError::bad_request(format!("{tenant:?} is not a valid tenant name")))
+}
+
+async fn register_as(
+    class: Option<ClassName>,
+    access: &Access,
+    ExtensionParams { force, shadow, tenant, .. }: ExtensionParams,
+    headers: &HeaderMap,
+    body: Body,
+) -> ApiResult<(StatusCode, Json<Registered>)> {
+    if force && shadow {
+        return Err(ApiError::bad_request(
+            "force does not apply to a candidate; use it when promoting the candidate",
+        ));
+    }
+    access.admit_upload()?;
+    let Access { admin, peer, .. } = access;
+    let from = format!("an upload from {peer}");
+    let (upload, _permit) = read_upload(admin, force, from, headers, body).await?;
+    let class = match class {
+        Some(class) => class,
+        None => {
+            let upload = upload.clone();
+            let class = blocking(admin, move |extensions| extensions.class_of(&upload, tenant.as_deref()));
+            class.await?.inspect_err(|error| warn!(%peer, %error, "upload rejected"))?
+        }
+    };
+    let registered = activate(access, class, upload, shadow).await?;
+    let status = match registered.unchanged || registered.replaced {
+        true => StatusCode::OK,
+        false => StatusCode::CREATED,
+    };
+    Ok((status, Json(registered)))
+}
+
+/// Registers an upload as the active version or as the candidate.
+pub(crate) async fn activate(
+    access: &Access,
+    class: ClassName,
+    upload: Upload,
+    shadow: bool,
+) -> ApiResult<Registered> {
+    let (record, source) = (audit::of_class(&class), upload.into_source(class));
+    let registered = blocking(&access.admin, move |extensions| match shadow {
+        false => extensions.register(source),
+        true => extensions.put_candidate(source),
+    });
+    let registered = registered.await??;
+    if !registered.unchanged || registered.configured {
+        let detail = registered.configured.then(|| "with a configuration".to_owned());
+        let action = if shadow { "candidate.register" } else { "extension.register" };
+        access.audit(action, AuditRecord { sha256: Some(registered.sha256.clone()), detail, ..record }).await;
+    }
+    Ok(registered)
+}
+
+/// Rolls back to the previous version. Returns 409 if none is retained. `?force=true` rolls back even if that
+/// version rejects a binding's configuration.
+async fn rollback(
+    admin: Shared,
+    class: ClassName,
+    QueryParams(ForceParams { force }): QueryParams<ForceParams>,
+    access: Access,
+    _: NoBody,
+) -> ApiResult<Json<RolledBack>> {
+    let (requester, record) = (format!("a request from {}", access.peer), audit::of_class(&class));
+    let rolled_back =
+        blocking(&admin, move |extensions| extensions.rollback(&class, &requester, force)).await??;
+    let (sha256, detail) =
+        (Some(rolled_back.sha256.clone()), Some(format!("from {}", rolled_back.from_sha256)));
+    access.audit("extension.rollback", AuditRecord { sha256, detail, ..record }).await;
+    Ok(Json(rolled_back))
+}
+
+/// Removes an extension. `?shadow=true` removes only its candidate, and `?scope=TOPIC@GROUP` removes that
+/// group's registration.
+async fn remove(
+    admin: Shared,
+    access: Access,
+    class: ClassName,
+    QueryParams(ExtensionParams { force, shadow, scope, .. }): QueryParams<ExtensionParams>,
+    _: NoBody,
+) -> ApiResult<StatusCode> {
+    if shadow && scope.is_some() {
+        return Err(ApiError::bad_request(
+            "shadow and scope are mutually exclusive: a RocketMQ group cannot have a candidate",
+        ));
+    }
+    let record = audit::of_class(&class);
+    match scope {
+        Some(group) => {
+            access.require_owner(None).await?;
+            let detail = Some(format!("of {group}"));
+            blocking(&admin, move |extensions| extensions.remove_from_group(&Scope::Group(group), &class))
+                .await??;
+            access.audit("extension.remove", AuditRecord { detail, ..record }).await;
+        }
+        None if shadow => {
+            blocking(&admin, move |extensions| extensions.remove_candidate(&class)).await??;
+            access.audit("candidate.remove", record).await;
+        }
+        None => remove_installed(&access, class, force).await?,
+    }
+    Ok(StatusCode::NO_CONTENT)
+}
+
+pub(crate) async fn remove_installed(access: &Access, class: ClassName, force: bool) -> ApiResult<()> {
+    let sha256 = access.admin.extensions.info(&class).map(|info| info.summary.sha256);
+    let record = AuditRecord { sha256, ..audit::of_class(&class) };
+    blocking(&access.admin, move |extensions| extensions.remove(&class, force)).await??;
+    access.audit("extension.remove", record).await;
+    Ok(())
+}
+
+async fn config(admin: Shared, class: ClassName) -> ApiResult<Json<Value>> {
+    // The registry is locked while a change is written to the shared state.
+    let queried = class.clone();
+    match blocking(&admin, move |extensions| extensions.config(&queried)).await? {
+        Some(set) => Ok(Json(set.config)),
+        None => Err(ApiError::not_found(format!("no configuration is set for {class}"))),
+    }
+}
+
+async fn set_config(
+    access: Access,
+    class: ClassName,
+    RequestBody(body): RequestBody,
+) -> ApiResult<StatusCode> {
+    configure(&access, class, Some(from_json(&body, "a JSON configuration")?), Some(&body)).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+async fn clear_config(access: Access, class: ClassName, _: NoBody) -> ApiResult<StatusCode> {
+    configure(&access, class, None, None).await.map(|()| StatusCode::NO_CONTENT)
+}
+
+/// Sets or removes the configuration of a class. `request` is the body that asked for it, if there is one.
+pub(crate) async fn configure(
+    access: &Access,
+    class: ClassName,
+    config: Option<Value>,
+    request: Option<&[u8]>,
+) -> ApiResult<()> {
+    let record = AuditRecord { sha256: audit::digest(config.as_ref(), request), ..audit::of_class(&class) };
+    let action = if config.is_some() { "config.set" } else { "config.remove" };
+    let change = move |extensions: &Registry| match config {
+        Some(config) => extensions.set_config(&class, config),
+        None => extensions.clear_config(&class),
+    };
+    blocking(&access.admin, change).await??;
+    access.audit(action, record).await;
+    Ok(())
+}
+
+/// Runs a registry operation that compiles, loads or accesses the disk on a blocking thread.
+pub(crate) async fn blocking<T: Send + 'static>(
+    admin: &Admin,
+    work: impl FnOnce(&Registry) -> T + Send + 'static,
+) -> ApiResult<T> {
+    let extensions = Arc::clone(&admin.extensions);
+    let done = tokio::task::spawn_blocking(move || work(&extensions)).await;
+    done.map_err(|error| ApiError::internal(format!("the operation was aborted: {error}")))
+}

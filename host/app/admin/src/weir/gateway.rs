@@ -1,0 +1,105 @@
+//! The gateway's routes, and the wait for other instances after a change.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::{MatchedPath, Request};
+use axum::http::{HeaderValue, StatusCode};
+use axum::middleware::Next;
+use axum::response::Response;
+use schemars::JsonSchema;
+use serde::Deserialize;
+use weir_model::{AuditRecord, GatewayDetails, GatewayInit, WARNING_HEADER};
+use weir_state::SharedState;
+
+use crate::Shared;
+use crate::http::access::Access;
+use crate::http::errors::{ApiError, ApiResult};
+use crate::http::extractors::{NoBody, QueryParams};
+use crate::http::route_builder::{Api, delete, get, post};
+
+/// Time that a change waits for the other instances.
+pub(crate) const CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(crate) fn routes() -> Api {
+    Api::new()
+        .route(
+            "/gateway",
+            get(status, "Get the gateway's brokers, connections, filtered subscriptions and instances"),
+        )
+        .route("/gateway/init", post(init, "Create the shared state in an empty store"))
+        .route("/gateway/instances", delete(forget, "Remove a stopped instance from the list"))
+}
+
+async fn status(admin: Shared) -> ApiResult<Json<GatewayDetails>> {
+    let mut status = match (admin.backend().gateway_status().await, &admin.shared_state) {
+        (Some(status), _) => status,
+        (None, Some(_)) => GatewayDetails::default(),
+        (None, None) => {
+            return Err(ApiError::not_found(
+                "this weir has neither gateway.pulsar-service-url nor gateway.state",
+            ));
+        }
+    };
+    if let Some(state) = &admin.shared_state {
+        status.instances = state.instances().await;
+    }
+    Ok(Json(status))
+}
+
+fn shared_state(admin: &Shared) -> ApiResult<&SharedState> {
+    admin.shared_state.as_ref().ok_or_else(|| ApiError::not_found("this weir has no gateway.state"))
+}
+
+async fn init(access: Access, _: NoBody) -> ApiResult<Json<GatewayInit>> {
+    let outcome = shared_state(&access.admin)?.init().await.map_err(ApiError::internal)?;
+    if outcome.created {
+        access
+            .audit("state.init", AuditRecord { target: "gateway.state".to_owned(), ..AuditRecord::default() })
+            .await;
+    }
+    Ok(Json(outcome))
+}
+
+#[derive(Deserialize, JsonSchema)]
+struct InstanceName {
+    /// The instance's name in the gateway's status.
+    instance: String,
+}
+
+async fn forget(
+    access: Access,
+    QueryParams(InstanceName { instance: name }): QueryParams<InstanceName>,
+    _: NoBody,
+) -> ApiResult<StatusCode> {
+    if !shared_state(&access.admin)?.forget(name.clone()).await.map_err(ApiError::internal)? {
+        return Err(ApiError::not_found("no other instance has this name; see `weir gateway status`"));
+    }
+    access.audit("instance.forget", AuditRecord { target: name, ..AuditRecord::default() }).await;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Returns whether a request that is not a mere read changes the shared state.
+fn changes_shared_state(route: &str) -> bool {
+    match route.strip_prefix("/weir/v1/") {
+        Some("bindings" | "bindings/rollback" | "listing/lister" | "manifest/apply") => true,
+        Some(route) => route.starts_with("extensions") && !route.ends_with("/replay"),
+        None => route.ends_with("/entryFilters"),
+    }
+}
+
+/// Middleware that answers a change once all instances have applied it, or adds a warning that names the others.
+///
+/// A request that changes nothing waits too, because it may repeat one that ended with the warning.
+pub(crate) async fn confirm_changes(admin: Shared, request: Request, next: Next) -> Response {
+    let route = request.extensions().get::<MatchedPath>().map(MatchedPath::as_str);
+    let is_change = !request.method().is_safe() && route.is_some_and(changes_shared_state);
+    let mut response = next.run(request).await;
+    if let Some(state) = admin.shared_state.as_ref().filter(|_| is_change && response.status().is_success())
+        && let Some(warning) = state.confirm(CONFIRM_TIMEOUT).await
+    {
+        let value = HeaderValue::try_from(warning.escape_default().to_string());
+        response.headers_mut().insert(WARNING_HEADER, value.expect("the text has been escaped"));
+    }
+    response
+}

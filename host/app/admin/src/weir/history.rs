@@ -1,0 +1,229 @@
+//! The history of each binding, and rollbacks. The entries are stored beside the audit log.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::time::SystemTime;
+
+use axum::Json;
+use axum::http::StatusCode;
+use tracing::error;
+use weir_broker::BrokerError;
+use weir_filter::{Binding, BindingId, Bindings, Change, Target, revision};
+use weir_inspect::Start;
+use weir_model::{BindingRevision, BindingRollback, Rewind, timestamp};
+use weir_types::{Domain, Position, TopicName};
+
+use super::binding_preview::{MAX_PATTERN_TOPICS, matching_topics};
+use super::bindings::{self, BindingRequest, BindingSelector, details};
+use super::extensions::blocking;
+use super::subscription_tools;
+use crate::http::access::Access;
+use crate::http::errors::{ApiError, ApiResult};
+use crate::http::extractors::{NoBody, QueryParams};
+use crate::http::route_builder::{Api, get, post};
+use crate::{Shared, choices};
+
+/// Maximum number of changes in one response.
+const MAX_LISTED_CHANGES: usize = 100;
+
+pub(crate) fn routes() -> Api {
+    let history = get(list, "List the last changes of a binding, oldest first").without(&["expect", "to"]);
+    let rollback = post(roll_back, "Restore an earlier state of a binding");
+    Api::new().route("/bindings/history", history).route("/bindings/rollback", rollback)
+}
+
+fn journal(change: &Change) -> String {
+    let key = choices::key(&change.id);
+    format!("binding-history/{}", weir_registry::digest_of(key.as_bytes()))
+}
+
+/// Returns a function that appends changes by the caller, given the bindings before them. It blocks.
+pub(crate) fn recorder(access: &Access) -> impl FnOnce(&[Change], &[Option<Binding>]) + use<> {
+    let (access, requested) = (access.clone(), timestamp(SystemTime::now()));
+    move |changes, before| {
+        for (change, before) in
+            changes.iter().zip(before).filter(|(change, before)| change.binding != **before)
+        {
+            let entry = |number| {
+                let mut entry = BindingRevision::default();
+                (entry.number, entry.time, entry.source) = (number, requested, access.peer.to_string());
+                entry.role = access.caller.role.as_deref().map(str::to_owned);
+                (entry.before, entry.after) =
+                    (before.as_ref().map(details), change.binding.as_ref().map(details));
+                serde_json::json!(entry).to_string().into_bytes()
+            };
+            if let Err(error) = access.admin.audit.append(&journal(change), entry) {
+                error!(%error, target = %change.id, "a binding has changed, but its history could not be written");
+            }
+        }
+    }
+}
+
+/// Reads the entries whose numbers `select` takes from all.
+async fn read(
+    admin: &Shared,
+    change: &Change,
+    select: impl FnOnce(Vec<u64>) -> Vec<u64> + Send + 'static,
+) -> ApiResult<Vec<BindingRevision>> {
+    let (log, journal) = (admin.audit.clone(), journal(change));
+    let entries = blocking(admin, move |_| -> io::Result<_> {
+        let found = select(log.numbers(&journal)?)
+            .into_iter()
+            .filter_map(|number| log.entry(&journal, number).transpose());
+        found.map(|json| Ok(serde_json::from_slice(&json?)?)).collect()
+    });
+    entries.await?.map_err(|error| {
+        ApiError::new(StatusCode::SERVICE_UNAVAILABLE, format!("cannot read the history: {error}"))
+    })
+}
+
+async fn list(
+    access: Access,
+    QueryParams(selector): QueryParams<BindingSelector>,
+) -> ApiResult<Json<Vec<BindingRevision>>> {
+    let newest = |mut all: Vec<u64>| all.split_off(all.len().saturating_sub(MAX_LISTED_CHANGES));
+    read(&access.admin, &selector.removal(&access).await?, newest).await.map(Json)
+}
+
+async fn roll_back(
+    access: Access,
+    QueryParams(selector): QueryParams<BindingSelector>,
+    _: NoBody,
+) -> ApiResult<Json<BindingRollback>> {
+    let (admin, to) = (&access.admin, selector.to);
+    let mut change = selector.removal(&access).await?;
+    admin.refresh().await?;
+    let current = admin.bindings.find(&change.id);
+    let undone = first_to_undo(admin, &change, to, current.as_ref()).await?;
+    let restored =
+        undone.before.map(|before| serde_json::from_value::<BindingRequest>(serde_json::json!(before)));
+    change.binding =
+        restored.transpose().map_err(ApiError::internal)?.map(BindingRequest::into_binding).transpose()?;
+    if change.binding == current {
+        return Err(ApiError::conflict("the binding is already in that state"));
+    }
+    if let Some(binding) = &change.binding {
+        bindings::check(&access, binding).await?;
+        if let Some(class) = admin.bindings.missing_class(binding) {
+            return Err(ApiError::conflict(format!(
+                "that state needs {class}, which is no longer registered; register it first"
+            )));
+        }
+    }
+    change.expected.get_or_insert_with(|| revision(current.as_ref()));
+    let before = admin.bindings.draft(None);
+    bindings::commit(&access, vec![change.clone()], None).await?;
+
+    let mut report = BindingRollback::default();
+    (report.binding, report.since) = (change.binding.as_ref().map(details), undone.time);
+    if let Err(error) = add_rewinds(admin, &change, &[before, admin.bindings.draft(None)], &mut report).await
+    {
+        report.warnings.push(format!("the subscriptions to rewind could not all be found: {}", error.reason));
+    }
+    Ok(Json(report))
+}
+
+/// Returns the change after the one with the number `to`, or else the last.
+async fn first_to_undo(
+    admin: &Shared,
+    change: &Change,
+    to: Option<u64>,
+    current: Option<&Binding>,
+) -> ApiResult<BindingRevision> {
+    let select = move |all: Vec<u64>| {
+        Vec::from_iter(to.map_or(all.last().copied(), |to| all.into_iter().find(|it| *it > to)))
+    };
+    match (read(admin, change, select).await?.pop(), to) {
+        (None, None) => Err(ApiError::conflict("the binding has no recorded change to undo")),
+        (None, Some(to)) => {
+            Err(ApiError::conflict(format!("the binding has no recorded change after number {to}")))
+        }
+        (Some(last), None) if last.after != current.map(details) => Err(ApiError::conflict(
+            "the binding differs from the result of its last recorded change, so that is not the one to undo; name the change to return to",
+        )),
+        (Some(found), _) => Ok(found),
+    }
+}
+
+/// Adds the subscriptions to which the binding applies in one of `tables`.
+async fn add_rewinds(
+    admin: &Shared,
+    change: &Change,
+    tables: &[Bindings],
+    report: &mut BindingRollback,
+) -> ApiResult<()> {
+    // A required binding may have moved. What it has rejected is on the topics that it covered before the rollback.
+    let Some(Binding { target, .. }) = tables.iter().find_map(|table| table.find(&change.id)) else {
+        return Ok(());
+    };
+    let topics = match &target {
+        Target::Topic(topic) => vec![topic.clone()],
+        Target::Pattern(_) => matching_topics(admin, &target).await?,
+        Target::Group(_) => {
+            report.warnings.push(
+                "to deliver the group's messages again, use RocketMQ's mqadmin resetOffsetByTime".to_owned(),
+            );
+            return Ok(());
+        }
+    };
+    let is_partial = topics.len() == MAX_PATTERN_TOPICS;
+    report.warnings.extend(
+        is_partial.then(|| format!("only the first {MAX_PATTERN_TOPICS} matching topics are listed")),
+    );
+    let persistent = topics.iter().filter(|topic| topic.domain() == Domain::Persistent);
+    for topic in persistent.map(TopicName::base).collect::<BTreeSet<_>>() {
+        let partitions = admin.backend().partitions(&topic).await?;
+        let mut names = match subscription_tools::names(admin, &partitions).await {
+            Err(error) if error.status == StatusCode::NOT_FOUND => continue,
+            names => names?,
+        };
+        let mut chains = |name: &String| {
+            matches!(change.id, BindingId::Required(_))
+                || tables
+                    .iter()
+                    .filter_map(|table| table.chain(&topic, name))
+                    .any(|it| change.concerns(it.binding()))
+        };
+        names.retain(&mut chains);
+        if names.is_empty() {
+            continue;
+        }
+        let times = oldest_times(admin, &partitions).await?;
+        let oldest = times.iter().flatten().max().copied();
+        if oldest.is_some() && times.contains(&None) {
+            report.warnings.push(format!("some partitions of {topic} store no messages"));
+        }
+        for subscription in names {
+            let mut rewind = Rewind::default();
+            (rewind.topic, rewind.to, rewind.oldest) = (topic.to_string(), report.since, oldest);
+            for (partition, _) in partitions.iter().zip(&times).filter(|(_, oldest)| oldest.is_some()) {
+                // Without this time, the rewind itself still refuses to skip messages.
+                let unacknowledged = subscription_tools::backlog_time(admin, partition, &subscription).await;
+                rewind.to = rewind.to.min(unacknowledged.ok().flatten().unwrap_or(u64::MAX));
+            }
+            rewind.subscription = subscription;
+            report.rewinds.push(rewind);
+        }
+    }
+    Ok(())
+}
+
+/// Returns the publish time of each partition's first stored message.
+async fn oldest_times(admin: &Shared, partitions: &[TopicName]) -> ApiResult<Vec<Option<u64>>> {
+    let mut times = Vec::new();
+    for partition in partitions {
+        let ends = match admin.backend().ledger_ends(partition).await {
+            Err(BrokerError::TopicNotFound(_)) => Vec::new(),
+            ends => ends?,
+        };
+        times.push(match ends.into_iter().find(|end| end.entry > 0) {
+            Some(end) => {
+                let mut replay =
+                    admin.backend().replay(partition, None, Start::At(Position { entry: 0, ..end })).await?;
+                blocking(admin, move |_| replay.next_publish_time()).await??
+            }
+            None => None,
+        });
+    }
+    Ok(times)
+}

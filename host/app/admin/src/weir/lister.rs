@@ -1,0 +1,149 @@
+//! Admin routes that choose the lister, and that preview a client's listing.
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::http::StatusCode;
+use schemars::JsonSchema;
+use serde::Deserialize;
+use weir_auth::Caller;
+use weir_listing::{Client, Query};
+use weir_model::{ActiveLister, AuditRecord, ListingPreview};
+use weir_state::ChosenLister;
+use weir_types::access::Permission;
+use weir_types::{Kind, ListRequest, Mode, NamespaceName};
+
+use super::audit;
+use super::extensions::blocking;
+use super::ownership::check_use;
+use crate::http::access::Access;
+use crate::http::errors::{ApiError, ApiResult, check_limit};
+use crate::http::extractors::{NoBody, QueryParams, RequestBody, from_json};
+use crate::http::properties;
+use crate::http::route_builder::{Api, get};
+use crate::pulsar::lookup::require_namespace;
+use crate::{Admin, Shared};
+
+const BODY: &str = "a lister such as {\"class\": \"…\", \"config\": {…}}";
+
+const DEFAULT_LIMIT: usize = 1000;
+
+/// Maximum number of names in a preview.
+const MAX_LIMIT: usize = 100_000;
+
+pub(crate) fn routes() -> Api {
+    let lister = get(show, "Get the lister in use")
+        .put(choose, "Switch to another lister")
+        .body::<ChosenLister>(BODY)
+        .delete(reset, "Switch back to the lister in listing.class");
+    let preview = get(preview, "List the topics that a client with a given role and properties would see");
+    Api::new().route("/listing/lister", lister).route("/listing/preview/{tenant}/{namespace}", preview)
+}
+
+async fn show(admin: Shared) -> Json<ActiveLister> {
+    let choice = admin.listing.choice();
+    Json(ActiveLister {
+        class: choice.class.to_string(),
+        origin: if choice.is_configured { "file" } else { "rest" }.to_owned(),
+        configured: admin.listing.config().class.to_string(),
+    })
+}
+
+async fn choose(access: Access, RequestBody(body): RequestBody) -> ApiResult<Json<ActiveLister>> {
+    let chosen: ChosenLister = from_json(&body, BODY)?;
+    check_use(&chosen.class, None)?;
+    switch(&access, Some(chosen), Some(&body)).await?;
+    Ok(show(access.admin).await)
+}
+
+async fn reset(access: Access, _: NoBody) -> ApiResult<Json<ActiveLister>> {
+    switch(&access, None, None).await?;
+    Ok(show(access.admin).await)
+}
+
+/// Validates, stores and activates a lister. `None` is the configured one. `request` is the body that asked for it.
+pub(crate) async fn switch(
+    access: &Access,
+    chosen: Option<ChosenLister>,
+    request: Option<&[u8]>,
+) -> ApiResult<()> {
+    let (admin, shared, lister) = (&access.admin, access.admin.clone(), chosen.clone());
+    let (action, class) = chosen
+        .as_ref()
+        .map_or(("lister.reset", &admin.listing.config().class), |it| ("lister.use", &it.class));
+    let record = AuditRecord { sha256: audit::digest(chosen.as_ref(), request), ..audit::of_class(class) };
+    blocking(admin, move |_| validate_and_share(&shared, lister.as_ref())).await??;
+    if admin.shared_state.is_none() {
+        admin.choices.set_lister(Arc::clone(&admin.listing), chosen).await?;
+    }
+    access.audit(action, record).await;
+    Ok(())
+}
+
+/// Validates a lister, and writes it to the shared state if there is one. Blocks.
+fn validate_and_share(admin: &Admin, chosen: Option<&ChosenLister>) -> ApiResult<()> {
+    // Another instance may just have registered the class.
+    admin.shared_state.iter().try_for_each(|state| state.refresh().map_err(ApiError::internal))?;
+    let file = admin.listing.config();
+    let (class, config) = chosen.map_or((&file.class, &file.config), |it| (&it.class, &it.config));
+    let usable = admin.extensions.configured(class, Kind::Lister, config.as_ref());
+    usable.map_err(|error| ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, error.to_string()))?;
+    admin.shared_state.iter().try_for_each(|state| state.set_lister(chosen).map_err(ApiError::internal))
+}
+
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "kebab-case")]
+struct PreviewParams {
+    role: Option<String>,
+    /// In the form `key=value,key=value`.
+    properties: String,
+    client_version: String,
+    pattern: Option<String>,
+    limit: Option<usize>,
+}
+
+async fn preview(
+    access: Access,
+    namespace: NamespaceName,
+    QueryParams(params): QueryParams<PreviewParams>,
+) -> ApiResult<Json<ListingPreview>> {
+    /// No real connection has this id.
+    const CONNECTION: u64 = u64::MAX - 1;
+    let (admin, limit) = (&access.admin, check_limit(params.limit, DEFAULT_LIMIT, MAX_LIMIT)?);
+    let properties = properties::parse(&params.properties).map_err(ApiError::bad_request)?;
+    require_namespace(admin, &namespace)?;
+    let mut warnings = Vec::from_iter(role_warning(&access, params.role.as_deref(), &namespace).await?);
+    let role = params.role.map(Into::into);
+    let client = Client { connection: CONNECTION, peer: String::new(), version: params.client_version, role };
+    let request = ListRequest { namespace, mode: Mode::Persistent, properties, role: client.role.clone() };
+    let query = admin
+        .listing
+        .accept(Some(&client), Query { request, pattern: params.pattern.clone(), hash: None })?;
+    admin.listing.remove_connection(CONNECTION);
+    let (lister, properties) = (query.lister().to_string(), query.request().properties.clone());
+    let list = admin.backend().list(query).await?;
+    if params.pattern.is_some() && !list.filtered {
+        warnings.push("the pattern was not applied; the client would apply it to this list".to_owned());
+    }
+    let topics = list.topics.iter().take(limit).map(str::to_owned).collect();
+    Ok(Json(ListingPreview { lister, properties, topics, total: list.topics.len() as u64, warnings }))
+}
+
+/// Returns why no real client with this role would reach the lister, if that is so.
+async fn role_warning(
+    access: &Access,
+    role: Option<&str>,
+    namespace: &NamespaceName,
+) -> ApiResult<Option<String>> {
+    let authenticator = &access.admin.authenticator;
+    let Some(role) = role else { return Ok(None) };
+    if !authenticator.is_enabled() {
+        return Ok(Some("authentication is off, so real clients have no role".to_owned()));
+    }
+    let is_superuser = authenticator.config().superuser_roles.iter().any(|it| it == role);
+    let client =
+        Access { caller: Caller { role: Some(role.into()), is_superuser, expires: None }, ..access.clone() };
+    let permission = Permission::List(namespace.clone());
+    let is_allowed = client.has(&permission).await?;
+    Ok((!is_allowed).then(|| format!("the client would be refused: {}", permission.refusal(role))))
+}

@@ -1,0 +1,181 @@
+//! Declarative management: the routes that export, compare and apply a manifest.
+//!
+//! | Module | Job |
+//! | --- | --- |
+//! | `request` | Reads a manifest and its artifacts |
+//! | `plan` | Makes its changes in drafts of the registry and the bindings, which validates them |
+//! | `order` | Decides whether a class changes before or after the bindings |
+//! | `verdicts` | Compares those drafts with the server on recent messages |
+//! | `apply` | Makes the same changes for real |
+
+mod apply;
+mod order;
+mod plan;
+mod request;
+mod verdicts;
+
+use std::collections::BTreeMap;
+
+use axum::Json;
+use axum::body::Body;
+use axum::http::{HeaderMap, header};
+use axum::response::{IntoResponse as _, Response};
+use schemars::JsonSchema;
+use serde::Deserialize;
+use serde_json::Value;
+use weir_filter::{Binding, Origin};
+use weir_model::{Manifest, ManifestExtension, ManifestLister, Plan};
+use weir_state::ChosenLister;
+use weir_types::ClassName;
+
+use super::binding_preview::DEFAULT_COUNT;
+use super::extensions::blocking;
+use super::ownership::owner_of;
+use super::{bindings, recent};
+use crate::http::access::Access;
+use crate::http::errors::{ApiError, ApiResult};
+use crate::http::extractors::QueryParams;
+use crate::http::route_builder::{Api, get, post};
+use crate::http::signature::Content;
+use crate::{Admin, Shared};
+
+const BODY: &str = "a manifest; with X-Weir-Manifest-Bytes, the artifacts whose size it gives follow it";
+
+pub(crate) fn routes() -> Api {
+    let export = get(export, "Get the extensions, bindings and lister that are managed through this API");
+    let diff =
+        post(diff, "Validate a manifest, and list what applying it would change").body::<Manifest>(BODY);
+    let apply = post(apply, "Validate a manifest and apply it").body::<Manifest>(BODY).without(&["count"]);
+    let artifact = get(artifact, "Download the active version of an uploaded class").returns(Content::Bytes);
+    Api::new()
+        .route("/manifest", export.without(&["prune", "force", "allow-mixed-state", "count"]))
+        .route("/manifest/diff", diff)
+        .route("/manifest/apply", apply)
+        .route("/extensions/{class}/artifact", artifact)
+}
+
+#[derive(Clone, Default, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+struct Options {
+    /// The only tenant that the manifest is about.
+    tenant: Option<String>,
+    /// Removes what the manifest lacks.
+    prune: bool,
+    /// Activates new versions without a trial, even if they were rolled back.
+    force: bool,
+    /// Accepts that a subscription is filtered by a mixture of the old and the new state between two steps.
+    allow_mixed_state: bool,
+    /// The number of recent messages to compare for each binding.
+    count: Option<usize>,
+}
+
+impl Options {
+    fn covers(&self, tenant: Option<&str>) -> bool {
+        self.tenant.is_none() || self.tenant.as_deref() == tenant
+    }
+
+    /// Checks the caller's rights, and catches up with other instances.
+    async fn admit(&self, access: &Access) -> ApiResult<()> {
+        self.tenant.as_deref().map_or(Ok(()), super::extensions::check_tenant_name)?;
+        access.require_owner(self.tenant.as_deref()).await?;
+        access.admin.refresh().await
+    }
+}
+
+/// What has been set through the API.
+struct Managed {
+    classes: BTreeMap<ClassName, ManagedClass>,
+    bindings: Vec<Binding>,
+    lister: Option<ChosenLister>,
+}
+
+struct ManagedClass {
+    /// The digest and the signature.
+    upload: Option<(String, Option<String>)>,
+    config: Option<Value>,
+}
+
+impl Managed {
+    fn of(admin: &Admin, options: &Options) -> Self {
+        let mut classes = BTreeMap::new();
+        for info in admin
+            .extensions
+            .list()
+            .into_iter()
+            .filter(|it| it.key.is_installed() && options.covers(it.key.class.tenant()))
+        {
+            let config = info.config.filter(|_| info.config_set_by.as_deref() == Some("rest"));
+            let upload = admin.extensions.upload_of(&info.key.class);
+            classes.extend(
+                (upload.is_some() || config.is_some())
+                    .then_some((info.key.class, ManagedClass { upload, config })),
+            );
+        }
+        let mut bindings = [admin.bindings.list(), admin.bindings.hidden()].concat();
+        bindings.retain(|it| it.origin == Origin::Rest && options.covers(owner_of(&it.id()).as_deref()));
+        let choice =
+            Some(admin.listing.choice()).filter(|choice| !choice.is_configured && options.covers(None));
+        Self {
+            classes,
+            bindings,
+            lister: choice.map(|it| ChosenLister { class: it.class.clone(), config: it.config.clone() }),
+        }
+    }
+}
+
+async fn export(access: Access, QueryParams(options): QueryParams<Options>) -> ApiResult<Json<Manifest>> {
+    options.admit(&access).await?;
+    let (Managed { classes, bindings, lister }, mut manifest) =
+        (Managed::of(&access.admin, &options), Manifest::default());
+    for (class, ManagedClass { upload, config }) in classes {
+        let mut entry = ManifestExtension::default();
+        (entry.class, entry.config) = (class.to_string(), config);
+        (entry.sha256, entry.signature) =
+            upload.map_or((None, None), |(sha256, signature)| (Some(sha256), signature));
+        manifest.extensions.push(entry);
+    }
+    manifest.bindings = bindings.iter().map(bindings::details).collect();
+    manifest.lister = lister.map(|chosen| {
+        let mut lister = ManifestLister::default();
+        (lister.class, lister.config) = (chosen.class.to_string(), chosen.config);
+        lister
+    });
+    Ok(Json(manifest))
+}
+
+async fn artifact(admin: Shared, class: ClassName) -> ApiResult<Response> {
+    let missing = || ApiError::not_found(format!("{class} has no uploaded version"));
+    let (sha256, _) = admin.extensions.upload_of(&class).ok_or_else(missing)?;
+    let bytes = blocking(&admin, move |extensions| extensions.artifact(&sha256)).await?;
+    let bytes = bytes
+        .ok_or_else(|| ApiError::internal(format!("the stored artifact of {class} is missing or damaged")))?;
+    Ok(([(header::CONTENT_TYPE, "application/octet-stream")], bytes).into_response())
+}
+
+async fn diff(
+    access: Access,
+    QueryParams(options): QueryParams<Options>,
+    headers: HeaderMap,
+    body: Body,
+) -> ApiResult<Json<Plan>> {
+    options.admit(&access).await?;
+    let count = recent::check_count(options.count.unwrap_or(DEFAULT_COUNT))?;
+    let (wanted, permit) = request::read(&access, &options, &headers, body).await?;
+    let plan::Drafted { mut plan, table, affected, .. } = plan::draft(&access, options, wanted).await?;
+    drop(permit);
+    plan.verdicts = verdicts::compare(&access, table, affected, count).await;
+    Ok(Json(plan))
+}
+
+async fn apply(
+    access: Access,
+    QueryParams(options): QueryParams<Options>,
+    headers: HeaderMap,
+    body: Body,
+) -> ApiResult<Json<Plan>> {
+    options.admit(&access).await?;
+    let (wanted, _permit) = request::read(&access, &options, &headers, body).await?;
+    let plan::Drafted { plan, steps, .. } = plan::draft(&access, options, wanted).await?;
+    apply::run(&access, steps).await?;
+    Ok(Json(plan))
+}

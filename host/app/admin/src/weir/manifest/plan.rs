@@ -1,0 +1,342 @@
+//! The changes that lead to a manifest. Each is made in a draft first, so that an invalid manifest changes nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+use weir_filter::{Binding, Bindings, Change, revision};
+use weir_model::{Plan, PlannedChange, build_label};
+use weir_registry::{Draft, ExtensionInfo, Registry};
+use weir_state::ChosenLister;
+use weir_types::{ClassName, Kind};
+
+use super::apply::Step;
+use super::order::{ClassChange, arrange};
+use super::request::{Problems, Wanted, WantedClass};
+use super::{Managed, ManagedClass, Options};
+use crate::Admin;
+use crate::http::access::Access;
+use crate::http::errors::ApiResult;
+use crate::weir::bindings::{check_tenant_quota, details};
+use crate::weir::extensions::blocking;
+use crate::weir::ownership::{check_ownership, check_use, owner_of};
+use crate::weir::required::check_schemas;
+
+/// A valid manifest.
+pub(super) struct Drafted {
+    pub(super) plan: Plan,
+    pub(super) steps: Vec<Step>,
+    /// The bindings afterwards, with the extensions afterwards.
+    pub(super) table: Bindings,
+    /// The bindings that change, or whose classes do.
+    pub(super) affected: Vec<Binding>,
+}
+
+struct Planner<'a> {
+    admin: &'a Admin,
+    options: Options,
+    draft: Draft,
+    plan: Plan,
+    classes: Vec<ClassChange>,
+    bindings: Option<Step>,
+    lister: Option<Step>,
+    /// They have to wait until nothing needs their classes.
+    removals: Vec<Step>,
+    /// The classes that change, each with the item that causes it.
+    touched: BTreeMap<ClassName, String>,
+    problems: Problems,
+}
+
+pub(super) async fn draft(access: &Access, options: Options, wanted: Wanted) -> ApiResult<Drafted> {
+    let mut problems = Problems::default();
+    for (i, binding) in wanted.bindings.iter().enumerate() {
+        let is_new = access.admin.bindings.find(&binding.id()).as_ref() != Some(binding);
+        // The planner refuses a binding of someone else's topics, whose schemas must not be revealed.
+        let is_own = options.covers(owner_of(&binding.id()).as_deref()) && check_ownership(binding).is_ok();
+        if is_new
+            && is_own
+            && let Err(error) = check_schemas(&access.admin, binding).await
+        {
+            problems.add(&format!("bindings[{i}]"), error.reason);
+        }
+    }
+    let (admin, has_quota) = (access.admin.clone(), !access.caller.is_superuser);
+    let work = move |_: &Registry| {
+        let managed = Managed::of(&admin, &options);
+        let mut planner = Planner {
+            admin: &admin,
+            options,
+            draft: admin.extensions.draft(),
+            plan: Plan::default(),
+            classes: Vec::new(),
+            bindings: None,
+            lister: None,
+            removals: Vec::new(),
+            touched: BTreeMap::new(),
+            problems,
+        };
+        planner.classes(wanted.classes, managed.classes);
+        // The bindings of an invalid class would only repeat its problem.
+        planner.problems.check()?;
+        let (table, changed) = planner.bindings(wanted.bindings, managed.bindings);
+        planner.lister(wanted.lister, managed.lister.as_ref());
+        let using = planner.check_uses(&table, &changed);
+        let Planner { plan, classes, bindings, lister, removals, mut problems, options, .. } = planner;
+        problems.check()?;
+        let [early, late] = arrange(
+            classes,
+            [&admin.bindings, &table],
+            &changed,
+            &admin.backend().known_topics(),
+            &mut problems,
+        );
+        if !options.allow_mixed_state {
+            problems.check()?;
+        }
+        if has_quota {
+            check_tenant_quota(table.list(), options.tenant.as_deref(), &admin.extensions)?;
+        }
+        let steps = early.into_iter().chain(bindings).chain(late).chain(lister).chain(removals).collect();
+        Ok(Drafted { plan, steps, table, affected: [changed, using].concat() })
+    };
+    blocking(&access.admin, work).await?
+}
+
+impl Planner<'_> {
+    fn add(&mut self, kind: &str, name: String, before: Value, after: Value) {
+        let mut change = PlannedChange::default();
+        (change.kind, change.name, change.before, change.after) = (kind.to_owned(), name, before, after);
+        self.plan.changes.push(change);
+    }
+
+    /// Returns whether to remove something that the manifest lacks.
+    fn prunes(&mut self, description: String) -> bool {
+        self.plan.kept.extend((!self.options.prune).then_some(description));
+        self.options.prune
+    }
+
+    fn check_tenant(&self, tenant: Option<&str>, remedy: &str) -> Result<(), String> {
+        match &self.options.tenant {
+            Some(own) if !self.options.covers(tenant) => {
+                Err(format!("it does not belong to tenant {own}{}", remedy.replace("TENANT", own)))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn classes(&mut self, wanted: Vec<WantedClass>, mut managed: BTreeMap<ClassName, ManagedClass>) {
+        let mut seen = BTreeSet::new();
+        for (i, wanted) in wanted.into_iter().enumerate() {
+            let item = format!("extensions[{i}]");
+            managed.remove(&wanted.class);
+            let planned = match seen.insert(wanted.class.clone()) {
+                true => self.class(wanted, &item),
+                false => Err(format!("{} is listed twice", wanted.class)),
+            };
+            planned.unwrap_or_else(|reason| self.problems.add(&item, reason));
+        }
+        for (class, ManagedClass { upload, .. }) in managed {
+            let item =
+                format!("removing {}{class}", if upload.is_some() { "" } else { "the configuration of " });
+            let planned = match upload {
+                Some(_) => self.remove_class(class, &item),
+                None => self.class(WantedClass { class, sha256: None, upload: None, config: None }, &item),
+            };
+            planned.unwrap_or_else(|reason| self.problems.add(&item, reason));
+        }
+    }
+
+    fn class(
+        &mut self,
+        WantedClass { class, sha256, upload, config }: WantedClass,
+        item: &str,
+    ) -> Result<(), String> {
+        self.check_tenant(class.tenant(), ", whose classes are named CLASS@TENANT")?;
+        let old = self.admin.extensions.info(&class);
+        let is_new = sha256
+            .as_ref()
+            .is_some_and(|wanted| old.as_ref().is_none_or(|old| old.summary.sha256 != *wanted));
+        let upload = upload.filter(|_| is_new);
+        if upload.is_none() && (is_new || old.is_none()) {
+            return Err(format!(
+                "the server does not have {}{class}, and the manifest has no artifact",
+                if is_new { "this version of " } else { "" }
+            ));
+        }
+        let old_config = old.as_ref().and_then(|old| old.config.clone());
+        let is_set_by_file = old.as_ref().is_some_and(|old| old.config_set_by.as_deref() == Some("file"));
+        if is_set_by_file && config.is_some() {
+            return Err(format!("the server's configuration file sets the configuration of {class}"));
+        }
+        let clears = config.is_none()
+            && old_config.is_some()
+            && !is_set_by_file
+            && self.prunes(format!("the configuration of {class}"));
+        let config = config.filter(|config| Some(config) != old_config.as_ref());
+        if upload.is_none() && config.is_none() && !clears {
+            return Ok(());
+        }
+        // A new version must not be validated against the configuration that is about to be removed.
+        let sent = config.clone().or_else(|| (clears && upload.is_some()).then(|| json!({})));
+        let effective = sent.as_ref().or(old_config.as_ref().filter(|_| !clears));
+        self.draft.put(&class, upload.clone(), effective).map_err(|error| error.to_string())?;
+        let is_new_class = old.is_none();
+        if upload.is_some() {
+            self.add("extension", class.to_string(), label(old), label(self.draft.registry().info(&class)));
+        }
+        if config.is_some() || clears {
+            self.add("config", class.to_string(), json!(old_config), json!(config));
+        }
+        let set = match upload {
+            Some(upload) => {
+                Some(Step::Register(class.clone(), weir_registry::Upload { config: sent, ..upload }))
+            }
+            None => sent.map(|config| Step::Configure(class.clone(), Some(config))),
+        };
+        let steps = set.into_iter().chain(clears.then(|| Step::Configure(class.clone(), None))).collect();
+        self.classes.push(ClassChange { class: class.clone(), item: item.to_owned(), is_new_class, steps });
+        self.touched.insert(class, item.to_owned());
+        Ok(())
+    }
+
+    fn remove_class(&mut self, class: ClassName, item: &str) -> Result<(), String> {
+        if self.prunes(format!("the extension {class}")) {
+            self.draft.remove(&class).map_err(|error| error.to_string())?;
+            self.add("extension", class.to_string(), label(self.admin.extensions.info(&class)), Value::Null);
+            self.removals.push(Step::Remove(class.clone()));
+            self.touched.insert(class, item.to_owned());
+        }
+        Ok(())
+    }
+
+    /// Returns the table afterwards, and the bindings that are set or removed.
+    fn bindings(&mut self, wanted: Vec<Binding>, managed: Vec<Binding>) -> (Bindings, Vec<Binding>) {
+        let key = Binding::id;
+        let (table, mut seen) = (self.admin.bindings.draft(Some(&self.draft)), BTreeSet::new());
+        let managed = BTreeMap::from_iter(managed.into_iter().map(|binding| (key(&binding), binding)));
+        let (mut changes, mut items, mut changed) = (Vec::new(), Vec::new(), Vec::new());
+        let mut add = |planner: &mut Self, item: String, change: Change, shown: Binding| {
+            let before = match change.binding {
+                Some(_) => table.find(&change.id),
+                None => Some(shown.clone()),
+            };
+            planner.add(
+                "binding",
+                shown.scope(),
+                json!(before.as_ref().map(details)),
+                json!(change.binding.as_ref().map(details)),
+            );
+            changes.push(Change { expected: Some(revision(before.as_ref())), ..change });
+            items.push(item);
+            changed.push(shown);
+        };
+        for (i, binding) in wanted.into_iter().enumerate() {
+            let item = format!("bindings[{i}]");
+            let is_same = managed.get(&key(&binding)) == Some(&binding);
+            match self.check_binding(&binding, table.missing_class(&binding).filter(|_| !is_same)) {
+                _ if !seen.insert(key(&binding)) => {
+                    self.problems.add(&item, format!("{} is bound twice", binding.scope()));
+                }
+                Err(reason) => self.problems.add(&item, reason),
+                Ok(()) if is_same => {}
+                Ok(()) => add(self, item, Change::set(binding.clone()), binding),
+            }
+        }
+        for binding in managed.into_values().filter(|binding| !seen.contains(&key(binding))) {
+            let description = format!("the binding of {}", binding.scope());
+            if self.prunes(description.clone()) {
+                add(self, format!("removing {description}"), Change::remove(binding.id()), binding);
+            }
+        }
+        let topics = self.admin.backend().known_topics();
+        while !changes.is_empty()
+            && !self.problems.is_full()
+            && let Err((i, error)) = table.change(&changes, &topics, || Ok(()))
+        {
+            changes.remove(i);
+            self.problems.add(&items.remove(i), error);
+        }
+        self.bindings = (!changes.is_empty()).then_some(Step::Bindings(changes));
+        (table, changed)
+    }
+
+    fn check_binding(&self, binding: &Binding, missing: Option<&ClassName>) -> Result<(), String> {
+        let tenant = owner_of(&binding.id());
+        let remedy = match binding.required {
+            Some(_) => ", whose required bindings are named NAME@TENANT",
+            None => ", whose topics and patterns start with TENANT/",
+        };
+        self.check_tenant(tenant.as_deref(), remedy)?;
+        check_ownership(binding).map_err(|error| error.reason)?;
+        let Some(class) = missing else { return Ok(()) };
+        let registered = self.draft.registry().list().into_iter().map(|info| info.key.class);
+        let usable = Vec::from_iter(registered.filter(|class| check_use(class, tenant.as_deref()).is_ok()));
+        let nearest =
+            weir_text::nearest(class.as_str(), &Vec::from_iter(usable.iter().map(ClassName::as_str)));
+        let hint = nearest.map(|name| format!("; did you mean {name}?")).unwrap_or_default();
+        Err(format!("{class} would not be registered{hint}"))
+    }
+
+    fn lister(&mut self, wanted: Option<ChosenLister>, managed: Option<&ChosenLister>) {
+        let is_changed = match (&wanted, &managed) {
+            (None, Some(chosen)) => self.prunes(format!("the choice of the lister {}", chosen.class)),
+            _ => wanted.as_ref() != managed,
+        };
+        let (file, active) = (self.admin.listing.config(), self.admin.listing.choice());
+        let configured = (&file.class, &file.config);
+        let (class, config) = match (is_changed, &wanted) {
+            (true, Some(chosen)) => (&chosen.class, &chosen.config),
+            (true, None) => configured,
+            (false, _) => (&active.class, &active.config),
+        };
+        let check = |(class, config): (&ClassName, &Option<Value>)| {
+            check_use(class, None).map_err(|error| error.reason)?;
+            self.draft
+                .registry()
+                .configured(class, Kind::Lister, config.as_ref())
+                .map(drop)
+                .map_err(|error| error.to_string())
+        };
+        if is_changed && let Err(reason) = self.check_tenant(None, "").and_then(|()| check((class, config))) {
+            self.problems.add("lister", reason);
+        }
+        // Startup needs the configured lister too.
+        for lister in [(class, config), configured] {
+            if let Some((item, reason)) =
+                self.touched.get(lister.0).and_then(|item| Some((item, check(lister).err()?)))
+            {
+                self.problems.add(item, format!("topic listing would fail: {reason}"));
+            }
+        }
+        if is_changed {
+            self.add("lister", class.to_string(), json!(managed), json!(wanted));
+            self.lister = Some(Step::Lister(wanted));
+        }
+    }
+
+    /// Checks the bindings that use a class that changes, and returns those that are not in `changed`.
+    fn check_uses(&mut self, table: &Bindings, changed: &[Binding]) -> Vec<Binding> {
+        let mut using = [table.list(), table.hidden()].concat();
+        using.retain(|it| {
+            it.filters.iter().any(|filter| self.touched.contains_key(&filter.class)) && !changed.contains(it)
+        });
+        for (binding, filter) in
+            using.iter().flat_map(|binding| binding.filters.iter().map(move |filter| (binding, filter)))
+        {
+            if let Some(item) = self.touched.get(&filter.class)
+                && let Err(error) = self.draft.registry().configured(
+                    &filter.class,
+                    binding.kind_of(&filter.class, self.draft.registry()),
+                    filter.config.as_ref(),
+                )
+            {
+                self.problems
+                    .add(item, format!("the binding of {} would stop working: {error}", binding.scope()));
+            }
+        }
+        using
+    }
+}
+
+fn label(info: Option<ExtensionInfo>) -> Value {
+    json!(info.map(|info| build_label(&info.summary.version, &info.summary.sha256)))
+}

@@ -1,0 +1,153 @@
+//! Delivery diagnosis: the admin route that explains why a message was not delivered.
+
+use axum::Json;
+use schemars::JsonSchema;
+use serde::Deserialize;
+use weir_inspect::{Decision, Diagnosis, Reevaluation};
+use weir_model::{ExplainedDiagnosis, Explanation, FilterVerdict, MessageDiagnosis};
+use weir_rocketmq::server::is_message_id as is_rocketmq_id;
+use weir_types::TopicName;
+use weir_types::access::Permission;
+
+use super::quarantine::MessageId;
+use crate::http::access::Access;
+use crate::http::errors::{ApiError, ApiResult};
+use crate::http::extractors::QueryParams;
+use crate::http::route_builder::{Api, get};
+use crate::{Admin, Shared};
+
+pub(crate) fn routes() -> Api {
+    let methods = get(
+        diagnose,
+        "Get the delivery state of a message on a subscription, and the filter decisions about it",
+    );
+    Api::new().route("/message/why", methods)
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+struct DiagnosisParams {
+    topic: TopicName,
+    subscription: String,
+    /// A Pulsar or RocketMQ message ID. With a RocketMQ ID, `subscription` is a consumer group.
+    message: String,
+    /// Whether to re-evaluate the message as a dry run.
+    #[serde(default)]
+    again: bool,
+}
+
+async fn diagnose(
+    admin: Shared,
+    access: Access,
+    QueryParams(params): QueryParams<DiagnosisParams>,
+) -> ApiResult<Json<ExplainedDiagnosis>> {
+    let originals = access.require_originals(&params.topic).await;
+    let sees_originals = originals.is_ok();
+    if params.again {
+        originals?;
+    }
+    let (diagnosis, mut explanations) = find(&admin, &access, &params, params.again).await?;
+    // An explanation quotes the message and the expression, so it needs the rights for both.
+    if !access.sees_configs
+        || !sees_originals
+        || !access.has(&Permission::TenantAdmin(params.topic.namespace().tenant().to_owned())).await?
+    {
+        explanations.clear();
+    } else if !params.again && diagnosis.stored && diagnosis.filters.iter().any(|class| class == "weir.Cel") {
+        // The diagnosis is useful without them. With `again`, a failure is reported.
+        explanations = find(&admin, &access, &params, true).await.map(|(_, found)| found).unwrap_or_default();
+    }
+    let mut response = ExplainedDiagnosis::default();
+    (response.diagnosis, response.explanations) = (diagnosis, explanations);
+    Ok(Json(response))
+}
+
+type Found = (MessageDiagnosis, Vec<Explanation>);
+
+async fn find(
+    admin: &Admin,
+    access: &Access,
+    params: &DiagnosisParams,
+    reevaluate: bool,
+) -> ApiResult<Found> {
+    let DiagnosisParams { topic, subscription, message, .. } = params;
+    if is_rocketmq_id(message) {
+        // RocketMQ topics are named as if they were in public/default, but belong to no tenant.
+        access.require_owner(None).await?;
+        return diagnose_rocketmq(admin, topic, subscription.clone(), message.clone(), reevaluate).await;
+    }
+    let message: MessageId = message.parse().map_err(ApiError::bad_request)?;
+    let (topic, position, found) =
+        admin.backend().diagnose(topic, subscription, &message, reevaluate).await?;
+    let id = MessageId { position, partition: topic.partition(), index: found.index };
+    Ok(to_model(topic.to_string(), subscription.clone(), id.to_string(), found))
+}
+
+async fn diagnose_rocketmq(
+    admin: &Admin,
+    topic: &TopicName,
+    group: String,
+    id: String,
+    reevaluate: bool,
+) -> ApiResult<Found> {
+    let Some(service) = &admin.rocketmq else {
+        return Err(ApiError::not_found(format!(
+            "{id} is a RocketMQ message ID, but this server stores no RocketMQ messages; use `weir \
+                 filter trace` to see the verdicts of a gateway"
+        )));
+    };
+    // A RocketMQ topic has no namespace, so its name arrives with the default one.
+    let topic = topic.as_str().strip_prefix("persistent://public/default/").unwrap_or(topic.as_str());
+    let found = service.diagnose(topic, &group, &id, reevaluate).await?;
+    Ok(to_model(topic.to_owned(), group, id, found))
+}
+
+fn to_model(topic: String, subscription: String, id: String, mut diagnosis: Diagnosis) -> Found {
+    let explanations = match &mut diagnosis.reevaluation {
+        Some(Reevaluation::Evaluated(_, explanations)) => std::mem::take(explanations),
+        _ => Vec::new(),
+    };
+    let model = MessageDiagnosis {
+        topic,
+        subscription,
+        id,
+        state: diagnosis.state.to_owned(),
+        reason: diagnosis.reason,
+        stored: diagnosis.is_stored,
+        filters: diagnosis.filters.iter().map(ToString::to_string).collect(),
+        decisions: diagnosis.decisions.iter().map(decision_model).collect(),
+        remembered_since: diagnosis.oldest_decision_at,
+        again: diagnosis.reevaluation.map(reevaluation_model),
+    };
+    (model, explanations)
+}
+
+pub(crate) fn decision_model(decision: &Decision) -> weir_model::Decision {
+    let filters = decision.verdicts().map(|(filter, verdict)| {
+        let identity = filter.identity.as_deref();
+        FilterVerdict {
+            class: filter.class.to_string(),
+            version: identity.map(|identity| identity.version.clone()).unwrap_or_default(),
+            sha256: identity.map(|identity| identity.sha256.clone()).unwrap_or_default(),
+            said: verdict.to_owned(),
+        }
+    });
+    weir_model::Decision {
+        at: decision.at,
+        outcome: decision.outcome.as_str().to_owned(),
+        filters: filters.collect(),
+        reason: decision.reason.clone(),
+    }
+}
+
+fn reevaluation_model(reevaluation: Reevaluation) -> weir_model::Reevaluation {
+    let (decision, reason) = match reevaluation {
+        Reevaluation::Evaluated(decision, _) => (Some(decision_model(&decision)), None),
+        Reevaluation::Paused(reason) => (None, Some(reason)),
+        Reevaluation::Unfiltered => {
+            (None, Some("no binding applies to the subscription, so it receives all messages".to_owned()))
+        }
+        Reevaluation::Deleted => (None, Some("the message is no longer stored".to_owned())),
+    };
+    weir_model::Reevaluation { decision, reason }
+}

@@ -1,0 +1,150 @@
+//! Which tenant a binding belongs to, which classes it may use, and how much a tenant may bind.
+
+use std::collections::BTreeSet;
+
+use axum::http::StatusCode;
+use regex_syntax::hir::{HirKind, Literal};
+use weir_filter::{Binding, BindingId, FilterRef, MAX_PATTERN_BYTES, Target};
+use weir_types::ClassName;
+
+use crate::http::errors::{ApiError, ApiResult};
+
+/// Maximum number of a tenant's bindings.
+const MAX_BINDINGS: usize = 1000;
+
+/// Maximum size of the configurations in a tenant's bindings, which all instances of `gateway.state` hold.
+const MAX_CONFIG_BYTES: usize = 1 << 20;
+
+/// Maximum number of different configurations with which a tenant binds installed classes. Each needs instances, whose
+/// memory does not count against the tenant's limit.
+const MAX_INSTALLED_CONFIGS: usize = 32;
+
+/// Returns the only tenant whose topics a target can cover. A pattern must start with the literal text `TENANT/`.
+pub(crate) fn tenant_of(target: &Target) -> Option<String> {
+    let pattern = match target {
+        Target::Topic(topic) => return Some(topic.namespace().tenant().to_owned()),
+        Target::Pattern(pattern) if pattern.len() <= MAX_PATTERN_BYTES => pattern,
+        Target::Pattern(_) | Target::Group(_) => return None,
+    };
+    let pattern = pattern.strip_prefix('^').unwrap_or(pattern);
+    let expression = pattern.split_once("://").map_or(pattern, |(_domain, rest)| rest);
+    // The parsed form, because `a/.*|b/.*` and `a/?.*` also start with `a/`.
+    let parsed = regex_syntax::parse(expression).ok()?;
+    let first = if let HirKind::Concat(parts) = parsed.kind() { parts.first()? } else { &parsed };
+    let HirKind::Literal(Literal(prefix)) = first.kind() else { return None };
+    Some(str::from_utf8(prefix).ok()?.split_once('/')?.0.to_owned())
+}
+
+/// Returns the tenant whose admins may change a binding. That of a required binding is in its name.
+pub(crate) fn owner_of(id: &BindingId) -> Option<String> {
+    match id {
+        BindingId::Ordinary(target, _) => tenant_of(target),
+        BindingId::Required(name) => name.tenant().map(str::to_owned),
+    }
+}
+
+/// Checks that a binding covers only its owner's topics, and that nobody else can replace its classes.
+pub(crate) fn check_ownership(binding: &Binding) -> ApiResult<()> {
+    let owner = owner_of(&binding.id());
+    let foreign = binding.filters.iter().find(|it| it.class.tenant().is_some());
+    let reason = match (&binding.required, &owner, foreign) {
+        (Some(name), Some(tenant), _) if tenant_of(&binding.target) != owner => {
+            format!(
+                "{name} can cover only the topics of its tenant, whose names and patterns start with {tenant}/"
+            )
+        }
+        (Some(name), None, Some(FilterRef { class, .. })) => format!(
+            "a tenant's admins can replace {class}, and could thus lift {name}; install the class without a tenant, or \
+             name the binding NAME@TENANT"
+        ),
+        _ => return binding.filters.iter().try_for_each(|filter| check_use(&filter.class, owner.as_deref())),
+    };
+    Err(ApiError::new(StatusCode::FORBIDDEN, reason))
+}
+
+/// Checks that a class may see the messages of `tenant`. This applies to superusers too, because the class's owner
+/// can read whatever it logs.
+pub(crate) fn check_use(class: &ClassName, tenant: Option<&str>) -> ApiResult<()> {
+    match class.tenant() {
+        Some(owner) if Some(owner) != tenant => {
+            let reason = format!("{class} can be used only for the topics of its own tenant");
+            Err(ApiError::new(StatusCode::FORBIDDEN, reason))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Checks that one tenant's bindings leave room for the others'. `is_built_in` identifies the classes that are cheap to
+/// configure.
+pub(crate) fn check_quota(bindings: &[Binding], is_built_in: impl Fn(&ClassName) -> bool) -> ApiResult<()> {
+    let filters = bindings.iter().flat_map(|binding| &binding.filters);
+    let configs: Vec<_> =
+        filters.filter_map(|it| Some((&it.class, it.config.as_ref()?.to_string()))).collect();
+    let distinct: BTreeSet<_> = configs.iter().filter(|(class, _)| class.tenant().is_none()).collect();
+    for (what, count, limit) in [
+        ("bindings", bindings.len(), MAX_BINDINGS),
+        (
+            "bytes of configuration in its bindings",
+            configs.iter().map(|(_, json)| json.len()).sum(),
+            MAX_CONFIG_BYTES,
+        ),
+        (
+            "different configurations for installed classes",
+            distinct.iter().filter(|(class, _)| !is_built_in(class)).count(),
+            MAX_INSTALLED_CONFIGS,
+        ),
+    ] {
+        if count > limit {
+            return Err(ApiError::conflict(format!(
+                "the tenant would have {count} {what}, but the limit is {limit}"
+            )));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn quota_counts_bindings_bytes_and_configurations_of_installed_classes() {
+        let check = |count: usize, class: &str, padding: usize| {
+            let filter = |n| json!({ "class": class, "config": [n, "x".repeat(padding)] });
+            let binding = |n| json!({ "topic": "a/b/t", "filters": [filter(n)], "origin": "rest" });
+            let bindings: Vec<Binding> =
+                (0..count).map(|n| serde_json::from_value(binding(n)).unwrap()).collect();
+            check_quota(&bindings, |class| class.as_str() == "weir.Sql92").map_err(|error| error.reason)
+        };
+        assert_eq!(
+            [check(1000, "weir.Sql92", 0), check(1000, "own.A@a", 0), check(32, "all.A", 0)],
+            [const { Ok(()) }; 3]
+        );
+        assert!(check(1001, "own.A@a", 0).unwrap_err().contains("1001 bindings"));
+        assert!(check(5, "own.A@a", 250_000).unwrap_err().contains("bytes of configuration"));
+        assert!(check(33, "all.A", 0).unwrap_err().contains("33 different configurations"));
+    }
+
+    #[test]
+    fn pattern_belongs_to_a_tenant_only_if_it_cannot_match_another() {
+        for (pattern, tenant) in [
+            ("acme/.*", Some("acme")),
+            ("^persistent://acme/shop/(a|b)", Some("acme")),
+            ("non-persistent://acme/shop/orders", Some("acme")),
+            (r"a\.b\-c/shop/.*", Some("a.b-c")),
+            ("a.b/shop/.*", None),
+            ("acme/.*|other/.*", None),
+            ("acme/?.*", None),
+            ("(?i)acme/.*", None),
+            ("acme.*", None),
+            ("acme/.*)|(.*", None),
+            (".*", None),
+            ("", None),
+        ] {
+            let found = tenant_of(&Target::Pattern(pattern.to_owned()));
+            assert_eq!(found.as_deref(), tenant, "{pattern}");
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! The gateway's quarantine, which consists of dead-letter topics in the cluster.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use weir_model::{QuarantinePage, QuarantineReleased, QuarantinedMessage};
+use weir_pulsar_gateway::{Destination, Gateway, Origin};
+use weir_types::access::Permission;
+use weir_types::{MessagePosition, TopicName};
+
+use super::{ListParams, PageCursor, Quarantine, SelectParams, ShowParams};
+use crate::Admin;
+use crate::http::access::Access;
+use crate::http::errors::ApiResult;
+use crate::weir::audit;
+
+impl Quarantine for Arc<Gateway> {
+    fn list(&self, params: ListParams, page_size: usize) -> BoxFuture<'_, ApiResult<QuarantinePage>> {
+        Box::pin(async move {
+            let start = params.after.map(|after| (after.subscription, after.location.position));
+            let (messages, next) =
+                self.quarantined(&params.topic, params.subscription.as_deref(), start, page_size).await?;
+            let next = next.map(|(subscription, position)| {
+                PageCursor { partition: 0, location: MessagePosition { position, index: 0 }, subscription }
+                    .to_string()
+            });
+            Ok(QuarantinePage { messages, next })
+        })
+    }
+
+    fn show<'a>(&'a self, _: &'a Admin, params: ShowParams) -> BoxFuture<'a, ApiResult<QuarantinedMessage>> {
+        Box::pin(async move {
+            let ShowParams { topic, subscription, message } = params;
+            let (topic, origin) = (message.topic_in_cluster(&topic)?, (message.position, message.index));
+            Ok(self.quarantined_message(&topic, &subscription, origin).await?)
+        })
+    }
+
+    fn release<'a>(
+        &'a self,
+        access: &'a Access,
+        params: &'a SelectParams,
+        to: Option<TopicName>,
+        force: bool,
+    ) -> BoxFuture<'a, ApiResult<QuarantineReleased>> {
+        Box::pin(async move {
+            let to = to.ok_or_else(|| Gateway::release_error(&params.topic, &params.subscription))?;
+            let (topic, origin) = in_cluster(params)?;
+            // The gateway publishes with its own credentials, so the caller's rights on the target are checked here.
+            access.require(&Permission::Produce(to.clone())).await?;
+            let may_subscribe =
+                access.has(&Permission::TenantAdmin(to.namespace().tenant().to_owned())).await?;
+            let destination = Destination { topic: to, may_be_source: force, may_subscribe };
+            let result = self.release_quarantined(&topic, &params.subscription, origin, &destination).await;
+            // A request that fails may still have published messages.
+            let outcome =
+                result.as_ref().map_or_else(ToString::to_string, |it| format!("{} messages", it.messages));
+            let detail =
+                format!("subscription {:?}, to {}: {outcome:.200}", params.subscription, destination.topic);
+            access.audit("quarantine.release", audit::of_topic(&topic, detail)).await;
+            Ok(result?)
+        })
+    }
+
+    fn discard<'a>(&'a self, params: &'a SelectParams) -> BoxFuture<'a, ApiResult<u64>> {
+        Box::pin(async move {
+            let (topic, origin) = in_cluster(params)?;
+            Ok(self.drop_quarantined(&topic, &params.subscription, origin).await?)
+        })
+    }
+
+    fn counted(&self) -> &'static str {
+        // It would have to read the dead-letter topic to know what is still there.
+        "quarantined since this instance started"
+    }
+}
+
+/// Returns the topic or partition in a gateway's cluster, and the selected message, or `None` for all.
+fn in_cluster(params: &SelectParams) -> ApiResult<(TopicName, Option<Origin>)> {
+    let Some(id) = params.message()? else { return Ok((params.topic.clone(), None)) };
+    Ok((id.topic_in_cluster(&params.topic)?, Some((id.position, id.index))))
+}

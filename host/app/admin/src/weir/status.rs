@@ -1,0 +1,65 @@
+//! Readiness endpoint.
+
+use std::sync::atomic::Ordering;
+
+use axum::Json;
+use axum::http::StatusCode;
+use schemars::JsonSchema;
+use serde::Serialize;
+use weir_state::SharedState;
+
+use crate::http::route_builder::{Api, get};
+use crate::{Admin, Shared};
+
+pub(crate) fn routes() -> Api {
+    let ready = get(ready, "Check readiness; returns the reason if not ready");
+    Api::new().route("/ready", ready.statuses(&[StatusCode::OK, StatusCode::SERVICE_UNAVAILABLE]))
+}
+
+/// Whether weir is ready, and the reason if it is not.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Readiness {
+    ready: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<String>,
+}
+
+/// Returns 200 if weir is ready for clients. Returns 503 with a reason during startup (see
+/// [`startup_gate`](crate::http::startup_gate)), during shutdown, without a usable shared state, while the store is
+/// not writable, while no broker answers a gateway, and while topic listing is unavailable.
+async fn ready(admin: Shared) -> (StatusCode, Json<Readiness>) {
+    match unready_reason(&admin).await {
+        None => (StatusCode::OK, Json(Readiness { ready: true, reason: None })),
+        Some(reason) => not_ready(&reason),
+    }
+}
+
+pub(crate) fn not_ready(reason: &str) -> (StatusCode, Json<Readiness>) {
+    (StatusCode::SERVICE_UNAVAILABLE, Json(Readiness { ready: false, reason: Some(reason.to_owned()) }))
+}
+
+/// Returns the reason why weir is not ready, or `None` if it is ready.
+pub(crate) async fn unready_reason(admin: &Admin) -> Option<String> {
+    if !admin.ready.load(Ordering::Relaxed) {
+        return Some("weir is starting or shutting down".to_owned());
+    }
+    if let Some(reason) = admin.shared_state.as_ref().and_then(SharedState::unready_reason) {
+        return Some(reason);
+    }
+    if let Some(reason) = admin.rocketmq_unready_reason.borrow().clone() {
+        return Some(reason);
+    }
+    // Probe the store, because without writes a change in its state could go unnoticed for a long time.
+    let records = admin.records.clone();
+    // The check neither panics nor returns a result.
+    let _result = tokio::task::spawn_blocking(move || records.check_directory()).await;
+    if let Some(paused) = admin.records.paused() {
+        return Some(paused.to_string());
+    }
+    if let Some(reason) = admin.backend().unready_reason().await {
+        return Some(reason);
+    }
+    let listing_ready = admin.listing.ready().await;
+    let origin = if admin.listing.choice().is_configured { "listing.class" } else { "weir listing use" };
+    listing_ready.err().map(|error| format!("topic listing is unavailable ({origin}): {error}"))
+}

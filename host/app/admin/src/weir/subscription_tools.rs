@@ -1,0 +1,335 @@
+//! weir's own routes for subscriptions. Unlike Pulsar's, they also work on a gateway.
+
+use std::collections::BTreeMap;
+
+use axum::Json;
+use axum::http::StatusCode;
+use futures_util::{StreamExt as _, stream};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use weir_broker::BrokerError;
+use weir_filter::consumer_filter::{Allowed, PROPERTY};
+use weir_inspect::Start;
+use weir_model::SubscriptionSummary;
+use weir_types::{Domain, MessagePosition, Position, SeekTo, TopicName};
+
+use super::audit;
+use super::extensions::blocking;
+use super::quarantine::MessageId;
+use crate::Admin;
+use crate::console::chain::ChainView;
+use crate::http::access::Access;
+use crate::http::errors::{ApiError, ApiResult};
+use crate::http::extractors::{NoBody, QueryParams};
+use crate::http::route_builder::{Api, get, post};
+use crate::pulsar::lookup::combine_results;
+
+/// Number of partitions that one request works on at a time.
+const CONCURRENT_PARTITIONS: usize = 8;
+
+/// Maximum number of consumers that are listed for one subscription.
+const MAX_LISTED_CONSUMERS: usize = 1000;
+
+pub(crate) fn routes() -> Api {
+    let methods = get(list, "List the subscriptions of a topic, with their backlogs and filters")
+        .delete(delete, "Delete a subscription from all partitions");
+    let rewind = post(rewind, "Move a subscription to earliest, latest, a time or a message id");
+    Api::new().route("/subscriptions", methods).route("/subscriptions/rewind", rewind).route(
+        "/subscriptions/assign",
+        post(assign, "Make a subscription serve a role, and those that required bindings treat alike"),
+    )
+}
+
+#[derive(Deserialize, JsonSchema)]
+struct ListParams {
+    topic: TopicName,
+}
+
+#[derive(Deserialize, JsonSchema)]
+struct DeleteParams {
+    topic: TopicName,
+    subscription: String,
+    #[serde(default)]
+    force: bool,
+}
+
+#[derive(Deserialize, JsonSchema)]
+struct RewindParams {
+    topic: TopicName,
+    subscription: String,
+    /// `earliest`, `latest`, a message ID, or milliseconds since the Unix epoch.
+    position: String,
+    #[serde(default)]
+    force: bool,
+}
+
+#[derive(Deserialize, JsonSchema)]
+struct AssignParams {
+    topic: TopicName,
+    subscription: String,
+    role: String,
+}
+
+/// A subscription with its filter chain.
+#[derive(Default, Serialize, JsonSchema)]
+struct SubscriptionRow {
+    #[serde(flatten)]
+    summary: SubscriptionSummary,
+    /// Messages in quarantine. Null on a gateway.
+    quarantined: Option<u64>,
+    chain: Option<ChainView>,
+    /// The first consumers.
+    connected: Vec<Connected>,
+}
+
+/// A consumer of one partition.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+struct Connected {
+    name: String,
+    /// Behind a gateway, the address that the broker sees.
+    address: String,
+    client_version: String,
+    connected_since: String,
+    unacknowledged: u64,
+    partition: Option<u32>,
+}
+
+impl Connected {
+    fn from_stats(stats: &Value, topic: &TopicName) -> Self {
+        let text = |key: &str| stats[key].as_str().unwrap_or_default().to_owned();
+        Self {
+            name: text("consumerName"),
+            address: text("address").trim_start_matches('/').to_owned(),
+            client_version: text("clientVersion"),
+            connected_since: text("connectedSince"),
+            unacknowledged: stats["unackedMessages"].as_u64().unwrap_or(0),
+            partition: topic.partition(),
+        }
+    }
+}
+
+async fn list(
+    access: Access,
+    QueryParams(ListParams { topic }): QueryParams<ListParams>,
+) -> ApiResult<Json<Vec<SubscriptionRow>>> {
+    let admin = &access.admin;
+    let partitions = admin.backend().partitions(&topic).await?;
+    let mut all = summaries(admin, &partitions).await?;
+    for (name, row) in &mut all {
+        let Some(activity) = admin.bindings.activity(&topic, name) else { continue };
+        let required = activity.filters.iter().take(activity.required.len());
+        let bound = required.chain(activity.binding.iter().flat_map(|binding| &binding.filters));
+        row.summary.filters = bound.map(|filter| filter.class.to_string()).collect();
+        row.chain = Some(ChainView::new(&access, activity));
+    }
+    Ok(Json(all.into_values().collect()))
+}
+
+/// Adds up the statistics of each subscription.
+async fn summaries(admin: &Admin, partitions: &[TopicName]) -> ApiResult<BTreeMap<String, SubscriptionRow>> {
+    let mut all = BTreeMap::<String, SubscriptionRow>::new();
+    let requests: Vec<_> = partitions.iter().map(|partition| admin.backend().stats(partition)).collect();
+    let mut responses = stream::iter(requests).buffered(CONCURRENT_PARTITIONS).enumerate();
+    while let Some((index, response)) = responses.next().await {
+        let stats = match response {
+            // Pulsar may create a partition only when it is first used.
+            Err(BrokerError::TopicNotFound(_)) if partitions.len() > 1 => continue,
+            stats => stats?,
+        };
+        for (name, stats) in stats["subscriptions"].as_object().into_iter().flatten() {
+            let SubscriptionRow { summary, quarantined, connected, .. } =
+                all.entry(name.clone()).or_default();
+            let consumers = stats["consumers"]
+                .as_array()
+                .into_iter()
+                .flatten()
+                .take(MAX_LISTED_CONSUMERS - connected.len());
+            connected.extend(consumers.map(|consumer| Connected::from_stats(consumer, &partitions[index])));
+            *quarantined = stats["quarantinedMsgNow"].as_u64().map(|count| count + quarantined.unwrap_or(0));
+            summary.name.clone_from(name);
+            summary.backlog += stats["msgBacklog"].as_u64().unwrap_or(0);
+            summary.consumers =
+                summary.consumers.max(stats["consumers"].as_array().map_or(0, Vec::len) as u64);
+            summary
+                .properties
+                .append(&mut BTreeMap::deserialize(&stats["subscriptionProperties"]).unwrap_or_default());
+            if let Some(kind) = stats["type"].as_str().filter(|kind| !["", "None"].contains(kind)) {
+                kind.clone_into(&mut summary.kind);
+            }
+            let stated = [&stats["subscriptionProperties"], &stats["consumers"][0]["metadata"]];
+            if admin.options.consumer_filters != Allowed::Off
+                && let Some(filter) = stated.iter().find_map(|properties| properties[PROPERTY].as_str())
+            {
+                summary.consumer_filter = Some(filter.to_owned());
+            }
+            if let Some(reason) = stats["paused"]["reason"].as_str() {
+                summary.paused = Some(reason.to_owned());
+            }
+        }
+    }
+    Ok(all)
+}
+
+/// Returns the names of the subscriptions on any of the partitions.
+pub(crate) async fn names(admin: &Admin, partitions: &[TopicName]) -> ApiResult<Vec<String>> {
+    Ok(summaries(admin, partitions).await?.into_keys().collect())
+}
+
+async fn find(admin: &Admin, partitions: &[TopicName], name: &str) -> ApiResult<SubscriptionSummary> {
+    let found = summaries(admin, partitions).await?.remove(name).map(|row| row.summary);
+    found.ok_or_else(|| BrokerError::SubscriptionNotFound(name.to_owned()).into())
+}
+
+async fn delete(
+    access: Access,
+    QueryParams(params): QueryParams<DeleteParams>,
+    _: NoBody,
+) -> ApiResult<StatusCode> {
+    let (admin, DeleteParams { topic, subscription, force }) = (&access.admin, params);
+    let partitions = admin.backend().partitions(&topic).await?;
+    // Checked first, so that a refusal leaves the subscription on all partitions.
+    if find(admin, &partitions, &subscription).await?.consumers > 0 && !force {
+        let reason =
+            format!("subscription {subscription} has connected consumers; stop them, or force the deletion");
+        return Err(BrokerError::InUse(reason).into());
+    }
+    let changes =
+        partitions.iter().map(|it| admin.backend().delete_subscription(it, &subscription, force)).collect();
+    apply(&access, "subscription.delete", &topic, format!("subscription {subscription:?}"), changes).await
+}
+
+async fn assign(
+    access: Access,
+    QueryParams(params): QueryParams<AssignParams>,
+    _: NoBody,
+) -> ApiResult<StatusCode> {
+    let (admin, AssignParams { topic, subscription, role }) = (&access.admin, params);
+    let partitions = admin.backend().partitions(&topic.base()).await?;
+    let consumers = match find(admin, &partitions, &subscription).await {
+        // Such a subscription exists only while it has consumers.
+        Err(error) if error.status == StatusCode::NOT_FOUND && topic.domain() == Domain::NonPersistent => 0,
+        found => found?.consumers,
+    };
+    // They would go on rejecting messages for the previous role. The first exemption closes them anyway.
+    if consumers > 0 && admin.bindings.policy(&topic, None).depends_on_role() {
+        return Err(BrokerError::InUse(format!(
+            "subscription {subscription} has connected consumers; stop them first"
+        ))
+        .into());
+    }
+    let changes = partitions.iter().map(|it| admin.backend().assign_role(it, &subscription, &role)).collect();
+    apply(
+        &access,
+        "subscription.assign",
+        &topic,
+        format!("subscription {subscription:?}, role {role:?}"),
+        changes,
+    )
+    .await
+}
+
+async fn rewind(
+    access: Access,
+    QueryParams(params): QueryParams<RewindParams>,
+    _: NoBody,
+) -> ApiResult<StatusCode> {
+    let (admin, RewindParams { topic, subscription, position, force }) = (&access.admin, params);
+    let mut partitions = admin.backend().partitions(&topic).await?;
+    let to = match (position.as_str(), position.parse()) {
+        ("earliest", _) => SeekTo::Earliest,
+        ("latest", _) => SeekTo::Latest,
+        (_, Ok(millis)) if millis > weir_model::timestamp(std::time::SystemTime::now()) => {
+            return Err(ApiError::bad_request("the time is in the future; use latest to skip the backlog"));
+        }
+        (_, Ok(millis)) => SeekTo::PublishTime(millis),
+        (id, Err(_)) => {
+            let (partition, to) = locate(admin, &topic, &partitions, id).await?;
+            partitions = vec![partition];
+            to
+        }
+    };
+    find(admin, &partitions, &subscription).await?;
+    for partition in &partitions {
+        if !force && skips_backlog(admin, partition, &subscription, to).await? {
+            return Err(ApiError::conflict(format!(
+                "this would skip unacknowledged messages of {partition}; choose an earlier position, or force the move"
+            )));
+        }
+    }
+    let changes = partitions.iter().map(|it| admin.backend().seek(it, &subscription, to)).collect();
+    apply(
+        &access,
+        "subscription.rewind",
+        &topic,
+        format!("subscription {subscription:?}, to {position}"),
+        changes,
+    )
+    .await
+}
+
+/// Returns whether a time or id is after the start of the backlog.
+async fn skips_backlog(admin: &Admin, topic: &TopicName, subscription: &str, to: SeekTo) -> ApiResult<bool> {
+    let first = admin.backend().first_unacknowledged(topic, subscription);
+    Ok(match to {
+        SeekTo::Earliest | SeekTo::Latest => false,
+        SeekTo::Position(position) => first.await?.is_some_and(|first| first < position),
+        SeekTo::Message(MessagePosition { position, index }) => {
+            first.await?.is_some_and(|first| (first, 0) < (position, index))
+        }
+        SeekTo::PublishTime(time) => {
+            backlog_time(admin, topic, subscription).await?.is_some_and(|first| first < time)
+        }
+    })
+}
+
+/// Returns the publish time of the first unacknowledged message, if there is one.
+pub(crate) async fn backlog_time(
+    admin: &Admin,
+    topic: &TopicName,
+    subscription: &str,
+) -> ApiResult<Option<u64>> {
+    let Some(first) = admin.backend().first_unacknowledged(topic, subscription).await? else {
+        return Ok(None);
+    };
+    let mut replay = admin.backend().replay(topic, None, Start::At(first)).await?;
+    Ok(blocking(admin, move |_| replay.next_publish_time()).await??)
+}
+
+/// Returns the partition and position of a stored message. Seeking to a mistyped id could skip the whole backlog.
+async fn locate(
+    admin: &Admin,
+    topic: &TopicName,
+    partitions: &[TopicName],
+    id: &str,
+) -> ApiResult<(TopicName, SeekTo)> {
+    let id: MessageId = id.parse().map_err(|reason| {
+        ApiError::bad_request(format!("{reason}, or else earliest, latest or milliseconds since 1970"))
+    })?;
+    let (partition, position) = (id.topic_in_cluster(topic)?, id.position);
+    if !partitions.contains(&partition) {
+        return Err(ApiError::bad_request(format!("message id {id} does not name a partition of {topic}")));
+    }
+    let contains = |end: &Position| end.ledger == position.ledger && position.entry < end.entry;
+    if !admin.backend().ledger_ends(&partition).await?.iter().any(contains) {
+        return Err(ApiError::not_found(format!("topic {partition} stores no message {id}")));
+    }
+    let within_batch = id.index.map(|index| SeekTo::Message(MessagePosition { position, index }));
+    Ok((partition, within_batch.unwrap_or(SeekTo::Position(position))))
+}
+
+/// Runs a change for each partition, and audits it if any partition has changed.
+async fn apply(
+    access: &Access,
+    action: &str,
+    topic: &TopicName,
+    detail: String,
+    changes: Vec<impl Future<Output = Result<(), BrokerError>>>,
+) -> ApiResult<StatusCode> {
+    let results: Vec<_> = stream::iter(changes).buffered(CONCURRENT_PARTITIONS).collect().await;
+    if results.iter().any(Result::is_ok) {
+        access.audit(action, audit::of_topic(topic, detail)).await;
+    }
+    combine_results(results, |error| matches!(error, BrokerError::SubscriptionNotFound(_)))
+}
