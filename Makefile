@@ -109,7 +109,7 @@ test-dependencies: downloads guests go s3 pulsar-clients build-for-tests
 run-tests:
 	$(TEST) -- $(addprefix --skip ,$(SDK_REPETITIONS) $(SERVER_REPETITIONS))
 
-FULL_PARTS := doc full-sdks full-servers full-models full-pulsar-versions full-rocketmq full-gateway-check full-chart
+FULL_PARTS := doc full-sdks full-servers full-models full-pulsar-versions full-rocketmq full-gateway-check full-embed full-chart
 
 .PHONY: test-full
 test-full: ## run `make test`, then rustdoc and every full-* target
@@ -122,6 +122,10 @@ full-sdks: test-dependencies ## build the templates and conformance guests that 
 .PHONY: full-servers
 full-servers: test-dependencies pulsar-proxy ## run the slow cases with servers, all flights and Pulsar's whole differential test
 	WEIR_TESTS_FULL=1 $(TEST) --test it -- pulsar_gateway $(SERVER_REPETITIONS)
+
+.PHONY: full-embed
+full-embed: guests ## build and run the README's embedding example as an outside project, from the last commit
+	tests/embed $(TARGET)
 
 .PHONY: full-models
 full-models: guests ## run the subscription model tests with many new cases (CASES=400)
@@ -160,7 +164,7 @@ SDK_LINTS := $(wildcard tests/sdk/*/lint)
 SDK_INSTALLS := $(wildcard tests/sdk/*/install)
 LINTED_SHELL := $(SDK_LINTS) $(SDK_INSTALLS) tests/install-haproxy tests/console/install tests/console/lint tests/sdk/java/fetch-jars tests/sdk/java/fuzz \
 	$(addprefix packaging/,common.sh dist image debian/postinst debian/postrm debian/prerm) \
-	tests/install-tool tests/steps tests/pulsar/proxy/start $(addprefix tests/pulsar/broker/,common.sh start start-cluster) \
+	tests/install-tool tests/embed tests/steps tests/pulsar/proxy/start $(addprefix tests/pulsar/broker/,common.sh start start-cluster) \
 	$(addprefix tests/pulsar/versions/,install-jdk start)
 
 .PHONY: lint

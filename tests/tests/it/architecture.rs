@@ -106,15 +106,42 @@ fn crates_use_only_allowed_workspace_crates() {
     }
 }
 
-#[test]
-fn pulsar_gateway_needs_neither_the_broker_nor_the_store() {
+/// Returns the direct and indirect dependencies of a package that uses the runtime.
+fn all_dependencies(package: &str) -> BTreeSet<String> {
     let dependencies = dependencies();
-    let (mut pending, mut used) = (vec!["weir-pulsar-gateway"], BTreeSet::new());
+    let (mut pending, mut used) = (vec![package], BTreeSet::new());
     while let Some(package) = pending.pop() {
         let uses = dependencies.get(package).into_iter().flatten();
         pending.extend(uses.map(String::as_str).filter(|name| used.insert(*name)));
     }
     assert!(used.contains("weir-runtime"), "indirect dependencies are missing from {used:?}");
+    used.into_iter().map(str::to_owned).collect()
+}
+
+#[test]
+fn host_needs_no_protocol_broker_or_store() {
+    let used = all_dependencies("weir-host");
+    let groups = [
+        "host/protocols/*",
+        "host/embedded/*",
+        "host/app/*",
+        "host/extensions/state",
+        "host/util/bucket",
+        "host/util/net",
+    ];
+    for directory in groups.into_iter().flat_map(directories) {
+        let manifest = read(&directory.join("Cargo.toml"));
+        let package = manifest["package"]["name"].as_str().unwrap();
+        assert!(!used.contains(package), "weir-host depends on {package}");
+    }
+    // Cargo ignores these in a dependency.
+    let workspace = read(&root().join("Cargo.toml"));
+    assert!(workspace.get("patch").is_none() && workspace.get("replace").is_none());
+}
+
+#[test]
+fn pulsar_gateway_needs_neither_the_broker_nor_the_store() {
+    let used = all_dependencies("weir-pulsar-gateway");
     assert!(!used.contains("weir-broker") && !used.contains("weir-store"), "{used:?}");
 }
 

@@ -169,13 +169,11 @@ enum Command {
         /// Existing directory for the pages.
         directory: std::path::PathBuf,
     },
-    /// Internal: compile a component or probe a native library under resource limits.
-    #[command(hide = true)]
-    Child,
 }
 
 /// Parses the process arguments and runs the command.
 pub fn main(version: &'static str) -> ExitCode {
+    weir_host::run_child_if_requested();
     let definition = || Cli::command().version(version);
     let parsed = definition().try_get_matches().and_then(|matches| Cli::from_arg_matches(&matches));
     let Cli { global, command } = match parsed {
@@ -195,12 +193,10 @@ pub fn main(version: &'static str) -> ExitCode {
             | Command::Token(_)
             | Command::Completions { .. }
             | Command::Manual { .. }
-            | Command::Child
     );
     let failure = if matches!(command, Command::Diff(_)) { ExitCode::from(2) } else { ExitCode::FAILURE };
     let result = match command {
         _ if is_client_command && let Some(reason) = misspelled_variable(&global) => Err(anyhow!(reason)),
-        Command::Child => return weir_runtime::child_main(),
         Command::Completions { shell } => {
             let mut text = Vec::new();
             clap_complete::generate(shell, &mut definition(), "weir", &mut text);

@@ -1,4 +1,4 @@
-//! `weir try`: runs an extension on sample input, in this process, with the server's registry and runtime.
+//! `weir try`: runs an extension on sample input, in this process, in the same host as the server's.
 //!
 //! For a filter, `sample` reads the messages, `formats` says how to decode them, `evaluate` calls it and `filter`
 //! prints the results. `transform` adds what a transform makes of them. `lister` does all that for a lister. `report` has the output that both kinds share.
@@ -24,9 +24,11 @@ use serde_json::{Value, json};
 use stdio_override::StdoutOverride;
 use tempfile::TempDir;
 use weir_filter::HashKey;
+use weir_host::Host;
+use weir_host::unstable::{Opening, Parts, Settings};
 use weir_registry::{ConfiguredExtension, ExtensionInfo, Options, Registry};
 use weir_runtime::{Grant, Limits, LogCapture};
-use weir_server::config::{MAX_ARTIFACT_SIZE, builtins};
+use weir_server::config::MAX_ARTIFACT_SIZE;
 use weir_types::{ClassName, Kind};
 use weir_units::{ByteSize, duration};
 
@@ -87,9 +89,9 @@ pub(super) struct Try {
     payloads: PayloadOptions,
 }
 
-/// The extension to try, in a temporary registry.
+/// The extension to try, in a temporary host.
 struct LocalExtension {
-    registry: Arc<Registry>,
+    host: Host,
     class: ClassName,
     config: Value,
     limits: Limits,
@@ -155,18 +157,23 @@ impl Try {
             .hash_key_file
             .as_deref()
             .map(|file| read_hash_key(file).with_context(|| file.display().to_string()));
-        let registry = Registry::open(options, builtins(key.transpose()?))
+        let host = Opening::start(Settings { hash_key: key.transpose()?, ..Settings::new(options) })
+            .map(Opening::finish)
             .with_context(|| format!("cannot use {}", directory.path().display()))?;
         let log = LogCapture::start();
-        let class = activate(&registry, artifact, &config);
+        let class = activate(&Parts::of(&host).registry, artifact, &config);
         report::print_startup_log(log);
-        Ok(LocalExtension { class: class?, registry, config, limits, log, _directory: directory })
+        Ok(LocalExtension { class: class?, host, config, limits, log, _directory: directory })
     }
 }
 
 impl LocalExtension {
+    fn parts(&self) -> &Parts {
+        Parts::of(&self.host)
+    }
+
     fn info(&self) -> ExtensionInfo {
-        self.registry.info(&self.class).expect("the class was activated and is never removed")
+        self.parts().registry.info(&self.class).expect("the class was activated and is never removed")
     }
 
     fn implements(&self, kind: Kind) -> bool {
@@ -179,7 +186,7 @@ impl LocalExtension {
     }
 
     fn configured(&self, kind: Kind) -> anyhow::Result<Arc<ConfiguredExtension>> {
-        match self.registry.configured(&self.class, kind, Some(&self.config)) {
+        match self.parts().registry.configured(&self.class, kind, Some(&self.config)) {
             Err(error) if self.config == json!({}) => bail!("{error}; pass a configuration with --config"),
             result => Ok(result?),
         }

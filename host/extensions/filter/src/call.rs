@@ -35,6 +35,8 @@ pub(crate) struct FilterCaller {
     pub(crate) time_slice: Duration,
     /// Whether the reasons for failures must not quote the filter; see [`Step`](crate::chain::Step).
     pub(crate) is_confidential: bool,
+    /// Whether the reasons for failures are returned even then.
+    pub(crate) reveals_reasons: bool,
     /// Receives the start of each call. `None` if no watchdog monitors the thread.
     pub(crate) activity: Option<Arc<CallActivity>>,
 }
@@ -48,6 +50,7 @@ impl FilterCaller {
             isolation_budget,
             time_slice: TIME_SLICE,
             is_confidential: false,
+            reveals_reasons: false,
             activity: None,
         }
     }

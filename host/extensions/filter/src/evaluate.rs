@@ -67,6 +67,13 @@ impl Default for Worker {
 }
 
 impl Worker {
+    /// Returns a worker that also tells why a required step failed, for a caller that has the original messages anyway.
+    pub fn revealing_reasons() -> Self {
+        let mut worker = Self::default();
+        worker.caller.reveals_reasons = true;
+        worker
+    }
+
     fn with_isolation_budget(isolation_budget: Duration) -> Self {
         let caller = FilterCaller::new(isolation_budget);
         Self {

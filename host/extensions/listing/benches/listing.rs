@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
 use weir_listing::{Config, Index, Listing, Query, property_equality};
 use weir_registry::{Options, Registry, Source};
-use weir_runtime::{CHILD_TASK_ENV, Limits, child_main};
+use weir_runtime::{Limits, run_child_task};
 use weir_types::{ClassName, ListRequest, Mode, NamespaceName, TopicName};
 use weir_units::ByteSize;
 
@@ -346,9 +346,7 @@ fn available() -> ByteSize {
 
 #[expect(clippy::print_stdout, reason = "the benchmark prints its results")]
 fn main() -> ExitCode {
-    if std::env::var_os(CHILD_TASK_ENV).is_some() {
-        return child_main();
-    }
+    run_child_task();
     let mut targets = Targets { missed: Vec::new() };
     println!("in-process listings, including names and hash: median and 99th percentile");
     measure(100_000, &mut targets);

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use weir_registry::{Options, Registry, Source};
-use weir_runtime::{CHILD_TASK_ENV, Limits, child_main};
+use weir_runtime::{Limits, run_child_task};
 use weir_types::{ClassName, Kind, Messages};
 
 /// The allocator that weir uses.
@@ -67,9 +67,7 @@ fn median(times: &mut [Duration]) -> f64 {
 
 #[expect(clippy::print_stdout, reason = "the benchmark prints its results")]
 fn main() -> ExitCode {
-    if std::env::var_os(CHILD_TASK_ENV).is_some() {
-        return child_main();
-    }
+    run_child_task();
     let target = std::env::var_os("CARGO_TARGET_DIR")
         .unwrap_or_else(|| concat!(env!("CARGO_MANIFEST_DIR"), "/../../../target").into());
     println!("time from upload to first verdict and to active Cranelift code, in ms (median of {ROUNDS})\n");

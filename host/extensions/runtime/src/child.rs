@@ -1,20 +1,21 @@
 //! Entry point of a child process, which dispatches to the task that its parent requested.
 
 use std::io::{self, Write};
-use std::process::ExitCode;
 
 use rustix::process::Signal;
 
 use crate::subprocess::{CHILD_TASK_ENV, ChildTask, EXIT_REJECTED};
 use crate::{compiled, native};
 
-/// Entry point of a child process. Sets its resource limits and runs its task.
-pub fn child_main() -> ExitCode {
-    ExitCode::from(run_task())
+/// If this process is a child, sets its resource limits, runs its task and exits.
+pub fn run_child_task() {
+    if std::env::var_os(CHILD_TASK_ENV).is_some() {
+        std::process::exit(run_task().into());
+    }
 }
 
 /// Runs the child's task and returns the exit code.
-pub(crate) fn run_task() -> u8 {
+fn run_task() -> u8 {
     let task_name = std::env::var(CHILD_TASK_ENV).unwrap_or_default();
     let result = exit_with_parent().and_then(|()| {
         match ChildTask::ALL.into_iter().find(|task| task.as_str() == task_name) {

@@ -31,7 +31,7 @@ pub use artifact::{
     CompilerInfo, ComponentCost, ConfigureError, Description, LoadedArtifact, OpenError, TRUNCATED_PREFIX,
     sniff,
 };
-pub use child::child_main;
+pub use child::run_child_task;
 pub use guest_log::{
     CapturedLine, LogCapture, LogContext, LogLagged, LogMetrics, in_shadow_mode, last_lines, lines_after,
     log_failure, log_metrics, take_failure_reasons, take_last_warning,

@@ -53,8 +53,8 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 /// A child is starved if its active time is less than its lifetime divided by this number.
 const STARVED_RATIO: u32 = 10;
 
-/// Command that starts a child process. It runs the current executable, which must then call only
-/// [`child_main`](crate::child_main).
+/// Command that starts a child process. It runs the current executable, which must first call
+/// [`run_child_task`](crate::run_child_task).
 ///
 /// weir executes a child's output as native code. The fields are therefore private, so that no other module
 /// can substitute a different program.
@@ -77,9 +77,11 @@ impl ChildCommand {
     }
 
     /// Returns the command that runs the named test of the current test binary.
-    #[cfg(any(test, feature = "testing"))]
     pub fn this_test(test: &str) -> Self {
-        Self { args: ["--exact", test, "--nocapture"].map(String::from).to_vec(), ..Self::this_program() }
+        Self {
+            args: ["--exact", test, "--nocapture", "--include-ignored"].map(String::from).to_vec(),
+            ..Self::this_program()
+        }
     }
 }
 
@@ -256,8 +258,10 @@ pub(crate) fn run(
     let mut child = Command::new(&command.program);
     child.args(&command.args);
     if !request.task.is_native() {
-        // A compiler needs no environment. A library must see the same environment as in weir.
-        child.env_clear();
+        // A compiler needs only what starts the program. A library must see the same environment as in weir.
+        child.env_clear().envs(std::env::vars_os().filter(|(name, _)| name == "LD_LIBRARY_PATH"));
+        // In a program that uses glibc's allocator, each thread would reserve 64 MiB of the limited address space.
+        child.env("MALLOC_ARENA_MAX", "2");
     }
     let mut child = child
         .env(CHILD_TASK_ENV, request.task.as_str())

@@ -2,17 +2,6 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::child::run_task;
-use crate::subprocess::CHILD_TASK_ENV;
-
-/// Runs the task and exits if this process is a child. Call it from the test that
-/// [`ChildCommand::this_test`](crate::ChildCommand::this_test) names.
-pub fn run_child_task() {
-    if std::env::var_os(CHILD_TASK_ENV).is_some() {
-        std::process::exit(run_task().into());
-    }
-}
-
 /// Reads a guest built by `make guests`.
 #[track_caller]
 pub fn guest(file: &str) -> Vec<u8> {

@@ -34,7 +34,7 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 /// Entry point for the processes that compile components. It is not a test itself.
 #[test]
 fn child() {
-    weir_runtime::testing::run_child_task();
+    weir_runtime::run_child_task();
 }
 
 struct Store {

@@ -83,8 +83,8 @@ impl Evaluator {
         let outcomes = (0..self.samples.len()).map(|index| self.evaluate_alone(index, &mut instance));
         let mut outcomes = outcomes.collect::<anyhow::Result<Vec<_>>>()?;
         let warnings = instance.zip(self.samples.last()).map(|(filter, sample)| {
-            let misfit = filter.check_schemas(&[("the last message", &sample.format)]).err();
-            filter.warnings(&sample.format).into_iter().chain(misfit).collect()
+            let misfit = filter.check_schemas(&[("the last message", &sample.message.format)]).err();
+            filter.warnings(&sample.message.format).into_iter().chain(misfit).collect()
         });
         let cost = self.evaluate_together(&mut outcomes);
         Ok(Evaluation { outcomes, cost, warnings: warnings.unwrap_or_default() })
@@ -172,7 +172,7 @@ impl Evaluator {
     fn batch_size(&self, indices: &[usize], outcomes: &[Outcome]) -> usize {
         let time: Duration = indices.iter().filter_map(|index| outcomes[*index].duration).sum();
         let by_time = MAX_BATCH_DURATION.div_duration_f64(time) * indices.len() as f64;
-        let bytes: usize = indices.iter().map(|index| self.samples[*index].payload.len()).sum();
+        let bytes: usize = indices.iter().map(|index| self.samples[*index].message.payload.len()).sum();
         let by_bytes = MAX_BATCH_BYTES.saturating_mul(indices.len()) / bytes.max(1);
         by_bytes.min(by_time as usize).clamp(1, MAX_BATCH_SIZE)
     }
@@ -203,7 +203,7 @@ impl Evaluator {
         let fields = Arc::clone(self.filter.reads());
         let mut messages =
             if self.filter.is_component() { Messages::for_components(fields) } else { Messages::new(fields) };
-        indices.iter().for_each(|index| self.samples[*index].append_to(&mut messages));
+        indices.iter().for_each(|index| self.samples[*index].message.append_to(&mut messages));
         Batch { first_sample: indices[0], messages, rows: (0..).take(indices.len()).collect() }
     }
 

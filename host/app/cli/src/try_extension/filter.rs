@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::bail;
 use serde::Serialize;
 use tokio::sync::watch;
+use weir_host::unstable::MessageFields;
 use weir_model::Explanation;
 use weir_registry::ConfiguredExtension;
 use weir_runtime::CapturedLine;
@@ -87,7 +88,7 @@ pub(super) async fn run(
     report::print_summary(extension, &totals(&results, kind), &cost, format);
     for field in filter.reads().iter() {
         if let Field::Property(name) | Field::Number(name) = field
-            && !samples.iter().any(|sample| sample.properties.contains_key(&**name))
+            && !samples.iter().any(|sample| sample.message.properties.contains_key(&**name))
         {
             output::note(&format!("the {} reads the property {name:?}, which no message has", kind.as_str()));
         }
@@ -204,7 +205,8 @@ fn name(verdict: Verdict) -> VerdictName {
     }
 }
 
-fn preview(sample @ Sample { properties, payload, .. }: &Sample) -> String {
+fn preview(sample: &Sample) -> String {
+    let MessageFields { properties, payload, .. } = &sample.message;
     let properties: String = properties.iter().map(|(name, value)| format!("{name}={value} ")).collect();
     let text = match sample
         .decoded_payload(&Rewrite::default())

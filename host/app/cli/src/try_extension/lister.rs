@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow, bail};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use weir_listing::{Config, Index, ListError, Listing, Query};
+use weir_listing::{Index, ListError, Query};
 use weir_runtime::CapturedLine;
 use weir_types::{Kind, ListRequest, Mode, NamespaceName, TopicName};
 
@@ -81,14 +81,14 @@ pub(super) async fn run(
     lines: &[InputLine],
     format: Format,
 ) -> anyhow::Result<()> {
-    let (index, mut requests) = (Index::default(), Vec::new());
+    let (index, mut requests) = (extension.parts().listing.index(), Vec::new());
     for line in lines {
-        requests.extend(parse_line(line, &index).with_context(|| Origin::Line(line.number))?);
+        requests.extend(parse_line(line, index).with_context(|| Origin::Line(line.number))?);
     }
     if requests.is_empty() {
         bail!("the input has no request; {LINE_FORMATS}");
     }
-    let results = serve(extension, index, requests).await?;
+    let results = serve(extension, requests).await?;
     for result in &results {
         match format {
             Format::Json => report::print_json(result)?,
@@ -135,20 +135,12 @@ fn parse_line(input: &InputLine, index: &Index) -> anyhow::Result<Option<Request
     }
 }
 
-async fn serve(
-    extension: &LocalExtension,
-    index: Index,
-    requests: Vec<Request>,
-) -> anyhow::Result<Vec<ListingResult>> {
+async fn serve(extension: &LocalExtension, requests: Vec<Request>) -> anyhow::Result<Vec<ListingResult>> {
     let _diverted = divert_stdout()?;
     // A rejected configuration is not the fault of any line.
     let _configured = extension.configured(Kind::Lister)?;
-    let config = Config {
-        class: extension.class.clone(),
-        config: Some(extension.config.clone()),
-        ..Config::default()
-    };
-    let listing = Listing::new(Arc::clone(&extension.registry), Arc::new(index), config);
+    let listing = &extension.parts().listing;
+    listing.choose(Some((extension.class.clone(), Some(extension.config.clone()))));
     let mut results = Vec::new();
     for Request { origin, query, expect } in requests {
         let has_pattern = query.pattern.is_some();

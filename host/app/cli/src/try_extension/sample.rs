@@ -13,9 +13,9 @@ use serde_json::{Value, json};
 use weir_client::Admin;
 use weir_client::admin::MessageQuery;
 use weir_client::admin::model::DecodedMessage;
+use weir_host::unstable::{Delivery, MessageFields, RocketmqFields};
 use weir_schema::decode::{Format, FormatSpec, PayloadSettings};
 use weir_schema::{Schema, SchemaKind};
-use weir_types::message::{DeliveryContext, Encoding};
 use weir_types::{Field, Messages, Rewrite, TopicName};
 
 use super::InputLine;
@@ -87,44 +87,12 @@ impl std::fmt::Display for Origin {
     }
 }
 
-/// A message with every field that a filter can read.
+/// A message to try.
 #[derive(Debug)]
 pub(super) struct Sample {
     pub(super) origin: Origin,
     pub(super) expect: Option<Expected>,
-    pub(super) payload: Bytes,
-    pub(super) properties: BTreeMap<String, String>,
-    key: Option<String>,
-    ordering_key: Option<Bytes>,
-    topic: String,
-    producer: String,
-    publish_time: i64,
-    event_time: Option<i64>,
-    sequence_id: i64,
-    /// As in the server, messages share their format, which makes their schema cheaper to pass.
-    pub(super) format: Arc<Format>,
-    schema_version: i64,
-    is_null: bool,
-    key_is_base64: bool,
-    delivery: Delivery,
-    rocketmq: Rocketmq,
-}
-
-#[derive(Debug, Default)]
-struct Rocketmq {
-    message_id: Option<Arc<str>>,
-    queue: Option<i64>,
-    offset: Option<i64>,
-}
-
-#[derive(Debug, Default)]
-struct Delivery {
-    subscription: String,
-    subscription_properties: BTreeMap<String, String>,
-    consumer: Option<String>,
-    consumer_properties: BTreeMap<String, String>,
-    role: Option<String>,
-    redelivery_count: u32,
+    pub(super) message: MessageFields,
 }
 
 #[derive(Default, Deserialize)]
@@ -217,9 +185,8 @@ fn parse_line(
     let payload = line.payload.or_base64(line.payload_base64, "payload")?;
     ensure!(payload.is_none() || !line.tombstone, "a tombstone has no payload");
     ensure!(line.key.is_none() || line.key_base64.is_none(), "key and key-base64 are mutually exclusive");
-    Ok(Sample {
-        origin: Origin::Line(input.number),
-        expect: line.expect.map(Expected::parse).transpose()?,
+    let expect = line.expect.map(Expected::parse).transpose()?;
+    let message = MessageFields {
         payload: payload.unwrap_or_default(),
         properties: line.properties,
         key_is_base64: line.key_base64.is_some(),
@@ -247,12 +214,13 @@ fn parse_line(
             role: line.role,
             redelivery_count: line.redelivery_count,
         },
-        rocketmq: Rocketmq {
+        rocketmq: RocketmqFields {
             message_id: line.rocketmq_message_id,
             queue: line.rocketmq_queue,
             offset: line.rocketmq_offset,
         },
-    })
+    };
+    Ok(Sample { origin: Origin::Line(input.number), expect, message })
 }
 
 /// Reads the last `count` messages of a topic, oldest first.
@@ -289,21 +257,23 @@ pub(super) async fn fetch(
         |DecodedMessage { stored: message, tombstone, key_is_base64, .. }| Sample {
             origin: Origin::Id(message.id),
             expect: None,
-            payload: message.payload.into(),
-            properties: message.properties,
-            key: message.key,
-            ordering_key: message.ordering_key.map(Bytes::from),
-            topic: message.topic,
-            producer: message.producer,
-            publish_time: message.publish_time,
-            event_time: message.event_time,
-            sequence_id: message.sequence_id,
-            format: format(message.schema_version),
-            schema_version: message.schema_version.unwrap_or(0),
-            is_null: tombstone,
-            key_is_base64,
-            delivery: Delivery { subscription: subscription.to_owned(), ..Delivery::default() },
-            rocketmq: Rocketmq::default(),
+            message: MessageFields {
+                payload: message.payload.into(),
+                properties: message.properties,
+                key: message.key,
+                ordering_key: message.ordering_key.map(Bytes::from),
+                topic: message.topic,
+                producer: message.producer,
+                publish_time: message.publish_time,
+                event_time: message.event_time,
+                sequence_id: message.sequence_id,
+                format: format(message.schema_version),
+                schema_version: message.schema_version.unwrap_or(0),
+                is_null: tombstone,
+                key_is_base64,
+                delivery: Delivery { subscription: subscription.to_owned(), ..Delivery::default() },
+                rocketmq: RocketmqFields::default(),
+            },
         },
     );
     Ok(samples.collect())
@@ -312,52 +282,16 @@ pub(super) async fn fetch(
 impl Sample {
     /// Returns the payload after `rewrite` as JSON, if it is not plain text and can be decoded.
     pub(super) fn decoded_payload(&self, rewrite: &Rewrite) -> Option<String> {
-        let FormatSpec { writer, latest, settings, .. } = self.format.spec();
+        let FormatSpec { writer, latest, settings, .. } = self.message.format.spec();
         let kind = writer.as_ref().or(latest.as_ref()).map(|schema| schema.kind);
         let is_text =
             matches!(kind, None | Some(SchemaKind::Json | SchemaKind::String)) && settings.is_none();
         let mut messages = Messages::new([Field::Payload, Field::Encoding].into());
-        self.append_to(&mut messages);
+        self.message.append_to(&mut messages);
         let messages = messages.rewritten(once((0, rewrite)));
-        let decoded = (self.is_null || !is_text).then(|| messages.decode_to_json(0, [true, false]).ok());
+        let decoded =
+            (self.message.is_null || !is_text).then(|| messages.decode_to_json(0, [true, false]).ok());
         decoded.flatten().map(|[payload, _]| payload)
-    }
-
-    /// Appends this message to a batch.
-    pub(super) fn append_to<'a>(&'a self, messages: &mut Messages<'a>) {
-        let (index, mut row) = (messages.len(), messages.row());
-        row.payload(&self.payload);
-        self.properties.iter().for_each(|(name, value)| row.property(name, value));
-        row.text(&Field::Topic, &self.topic);
-        row.text(&Field::Producer, &self.producer);
-        row.number(&Field::PublishTime, self.publish_time);
-        row.number(&Field::SequenceId, self.sequence_id);
-        self.key.iter().for_each(|key| row.text(&Field::Key, key));
-        self.ordering_key.iter().for_each(|key| row.bytes(&Field::OrderingKey, key));
-        self.event_time.iter().for_each(|time| row.number(&Field::EventTime, *time));
-        if let Some(Schema { kind, data, .. }) = self.format.spec().writer.as_deref() {
-            row.text(&Field::SchemaType, kind.name());
-            row.bytes(&Field::SchemaDefinition, data);
-            row.number(&Field::SchemaVersion, self.schema_version);
-        }
-        self.rocketmq.queue.iter().for_each(|queue| row.number(&Field::RocketmqQueue, *queue));
-        self.rocketmq.offset.iter().for_each(|offset| row.number(&Field::RocketmqOffset, *offset));
-        messages.fill_built(&Field::RocketmqMessageId, index, once(self.rocketmq.message_id.clone()));
-        messages.fill_all_properties(
-            index,
-            once(self.properties.iter().map(|(name, value)| (&**name, &**value))),
-        );
-        let Self { is_null, key_is_base64, .. } = *self;
-        messages.encodings_mut(index).fill(Encoding { format: Some(&self.format), is_null, key_is_base64 });
-        let delivery = &self.delivery;
-        let context = DeliveryContext {
-            subscription: Some(&delivery.subscription),
-            properties: &delivery.subscription_properties,
-            consumer: delivery.consumer.as_deref().map(|name| (name, &delivery.consumer_properties)),
-            role: delivery.role.as_deref(),
-            redelivery_count: delivery.redelivery_count,
-        };
-        messages.fill_delivery_context(index..index + 1, &context);
     }
 }
 
@@ -408,7 +342,7 @@ mod tests {
         ];
         let samples = ["{}", FULL].map(|text| sample(text).unwrap());
         let mut messages = Messages::new(expected.iter().map(|(field, _)| field.clone()).collect());
-        samples.iter().for_each(|sample| sample.append_to(&mut messages));
+        samples.iter().for_each(|sample| sample.message.append_to(&mut messages));
         for (name, field) in Field::NAMED.into_iter().filter(|(name, _)| !name.starts_with("decoded-")) {
             assert!(messages.fields().contains(&field), "an input line cannot set {name}");
         }
@@ -441,7 +375,9 @@ mod tests {
     fn fuzz_message_lines() {
         let seeds = [FULL.into(), br#"{"payload": {"a": [1e9, "\u00e9"]}, "expect": "fail"}"#.into()];
         weir_fuzz::fuzz(&seeds, |bytes, _| match sample(&String::from_utf8_lossy(bytes)) {
-            Ok(sample) => sample.append_to(&mut Messages::new(Field::NAMED.map(|(_, field)| field).into())),
+            Ok(sample) => {
+                sample.message.append_to(&mut Messages::new(Field::NAMED.map(|(_, field)| field).into()))
+            }
             Err(error) => assert_eq!(error.to_string(), "line 9"),
         });
     }

@@ -36,19 +36,14 @@ enum Payload {
 
 impl Content {
     pub(super) fn new(sample: &Sample, rewrite: &Rewrite) -> Self {
-        let bytes = rewrite.payload.as_ref().unwrap_or(&sample.payload);
-        let properties =
-            rewrite.all_properties(sample.properties.iter().map(|(name, value)| (&**name, &**value)));
+        let bytes = rewrite.payload.as_ref().unwrap_or(&sample.message.payload);
         Self {
             payload: str::from_utf8(bytes).map_or_else(
                 |_| Payload::Base64(BASE64_STANDARD.encode(bytes)),
                 |text| Payload::Text(text.to_owned()),
             ),
             decoded_payload: sample.decoded_payload(rewrite),
-            properties: properties
-                .into_iter()
-                .map(|(name, value)| (name.to_owned(), value.to_owned()))
-                .collect(),
+            properties: sample.message.properties_after(rewrite),
         }
     }
 

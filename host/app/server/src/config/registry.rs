@@ -1,10 +1,11 @@
-//! Registry settings that follow from the configuration, shared by validation, the dry run and startup.
+//! Host settings that follow from the configuration, shared by validation, the dry run and startup.
 
 use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use weir_filter::HashKey;
+use weir_host::unstable::Settings;
 use weir_net::FileError;
 use weir_oci::TrustedKeys;
 use weir_registry::{ClassOptions, SignatureVerifier, TrialRule};
@@ -28,11 +29,17 @@ pub(crate) fn hash_key(config: &Config) -> Result<Option<HashKey>, FileError> {
     key.map_err(|reason| FileError { key: "plugins.hash-key-file", path: path.clone(), reason })
 }
 
-/// Returns the built-in extensions.
-pub fn builtins(key: Option<HashKey>) -> Vec<weir_registry::Builtin> {
-    let mut builtins = weir_filter::builtins_with(key);
-    builtins.push(weir_listing::property_equality());
-    builtins
+/// Returns the settings of a host that stores its extensions in `dir`, without its bindings and payload rules.
+///
+/// # Errors
+/// Fails if a file that the configuration names cannot be used.
+pub(crate) fn host_settings(config: &Config, dir: PathBuf) -> Result<Settings, FileError> {
+    Ok(Settings {
+        hash_key: hash_key(config)?,
+        shadow_cpu_ppm: config.plugins.shadow_share.0,
+        listing: config.listing.clone(),
+        ..Settings::new(registry_options(config, dir)?)
+    })
 }
 
 /// The verifier for `plugins.trusted-keys`.

@@ -14,11 +14,11 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
 use weir_bucket::OffloadAddress;
 use weir_filter::{Bindings, FilterRef};
+use weir_host::unstable::builtins;
 use weir_net::FileError;
 use weir_pulsar_gateway::{AdminUrl, AllowedBroker, ServiceUrl};
 use weir_registry::{MAX_CONFIG_BYTES, Registry};
 
-use super::registry::builtins;
 use super::{ByteSize, Config, Limits, Listen, ObjectStoreKeys, Offload, Target, hash_key};
 
 /// Maximum of any duration key: one year. Longer waits have no practical use, and instants several centuries

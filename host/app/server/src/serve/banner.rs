@@ -145,7 +145,8 @@ mod tests {
 
     #[test]
     fn versions_have_a_short_digest() {
-        let mut extensions = weir_registry::Registry::with_builtins(crate::config::builtins(None)).list();
+        let mut extensions =
+            weir_registry::Registry::with_builtins(weir_host::unstable::builtins(None)).list();
         extensions[0].summary.sha256 = "3fa9c1d2".repeat(8);
         let rows = rows(&extensions);
         assert!(rows[0].contains("+3fa9c1d2 ") && !rows[1].contains('+'), "{rows:?}");

@@ -1,7 +1,6 @@
 //! Opening of the server's components, from the store up.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::available_parallelism;
 
 use anyhow::{Context, anyhow};
@@ -11,12 +10,14 @@ use weir_auth::AuditLog;
 use weir_auth::admin_token::{self, Token};
 use weir_broker::queues::{QueueOptions, Queues};
 use weir_broker::{Broker, Retention};
-use weir_filter::{Binding, Bindings, Shadows, Workers, usage_in};
+use weir_filter::{Bindings, Workers};
+use weir_host::Host;
+use weir_host::unstable::{Opening, Parts};
 use weir_inspect::Inspector;
-use weir_listing::{Index, Listing};
+use weir_listing::Listing;
 use weir_net::Metrics;
 use weir_pulsar_gateway::Gateway;
-use weir_registry::{AuditHook, Registry, WatchOptions, Watcher};
+use weir_registry::{AuditHook, Registry, WatchOptions};
 use weir_state::SharedState;
 use weir_store::{Records, RolloverPolicy, Store};
 use weir_types::Kind;
@@ -25,7 +26,7 @@ use super::security::{AUDIT_DIR, Security, open_audit_log};
 use super::startup_dirs::StartupDir;
 use super::validate_classes::{ClassReport, Coverage};
 use super::{offload, pulsar_broker, pulsar_gateway, shared_state};
-use crate::config::{self, Config, EXTENSIONS_DIR, builtins, extensions_dir, hash_key, registry_options};
+use crate::config::{self, Config, EXTENSIONS_DIR, extensions_dir, host_settings};
 
 /// Entries that weir creates in the data directory. The store comes last because it holds the lock against
 /// other instances.
@@ -62,8 +63,8 @@ pub(super) struct Server {
     pub(super) security: Security,
     pub(super) audit: AuditLog,
     pub(super) metrics: Metrics,
-    /// Plugin directory watcher, stopped on drop.
-    _watcher: Watcher,
+    /// Watches the plugin directory until it is dropped.
+    _host: Host,
 }
 
 impl Server {
@@ -115,49 +116,25 @@ impl Server {
     ) -> anyhow::Result<Self> {
         let audit = open_audit_log(config)?;
         gate.step("loading registered extensions");
-        let mut options = registry_options(config, extensions_dir(config))?;
+        let mut settings = host_settings(config, extensions_dir(config))?;
+        settings.payload_rules = config.payload_rules().map_err(|reason| anyhow!(reason))?;
+        settings.bindings = config.bindings().map_err(|reason| anyhow!(reason))?;
         let log = audit.clone();
-        options.audit = AuditHook::new(move |record| log.record_blocking(record));
-        let extensions = Registry::open(options, builtins(hash_key(config)?))
-            .context("cannot read the registered extensions")?;
+        settings.registry.audit = AuditHook::new(move |record| log.record_blocking(record));
+        let mut opening = Opening::start(settings).context("cannot read the registered extensions")?;
+        let Parts { registry, bindings, listing, .. } = opening.parts();
+        let (extensions, bindings, listing) =
+            (Arc::clone(registry), Arc::clone(bindings), Arc::clone(listing));
         if was_missing {
             extensions.directory_was_missing(&config.plugins.directory);
         }
-        let shadows = Shadows::new(Arc::clone(&extensions), config.plugins.shadow_share.0);
-        let payload_rules = config.payload_rules().map_err(|reason| anyhow!(reason))?;
-        let bindings = Arc::new(Bindings::with_shadows(shadows).with_payload_rules(payload_rules));
-        let class = config.listing.class.clone();
-        let from_file = config.bindings().map_err(|reason| anyhow!(reason))?;
         let choices = Choices::new(store.records(), Arc::clone(&bindings));
         let stored = choices.stored_bindings().context("cannot read the stored bindings")?;
-        let index = Arc::new(Index::default());
-        let listing =
-            Arc::new(Listing::new(Arc::clone(&extensions), Arc::clone(&index), config.listing.clone()));
         let lister = choices.stored_lister().context("cannot read the chosen lister")?;
-        listing.choose(lister.clone().map(|it| (it.class, it.config)));
-        let opened = Arc::new(AtomicBool::new(false));
-        // Set this before scanning the plugin directory: a file that changed while weir was stopped may no
-        // longer be the kind of extension that its class is used as.
-        extensions.set_usage({
-            let initial_bindings: Vec<Binding> = from_file.iter().chain(&stored).cloned().collect();
-            let (bound, listing, opened) =
-                (Arc::downgrade(&bindings), Arc::downgrade(&listing), Arc::clone(&opened));
-            move |queried| {
-                if let Some(usage) = listing.upgrade().and_then(|listing| listing.usage(queried)) {
-                    return Some(usage);
-                }
-                // During startup the bindings are still being added one at a time.
-                if !opened.load(Ordering::Acquire)
-                    && let Some(usage) = usage_in(&initial_bindings, queried)
-                {
-                    return Some(usage);
-                }
-                bound.upgrade()?.usage(queried)
-            }
-        });
+        opening.expect_stored(&stored, lister.clone().map(|it| (it.class, it.config)));
         // Load the plugin directory first, because the lister and bindings with a configuration depend on it.
         gate.step("loading the plugin directory (plugins.directory)");
-        let watcher = watch(config, &extensions)?;
+        watch(config, &mut opening)?;
         gate.step("loading the shared state (gateway.state)");
         let shared_state =
             shared_state::start(config, &bindings, stored.clone(), Arc::clone(&listing), lister)?;
@@ -167,13 +144,14 @@ impl Server {
             let issues = issues.into_iter().map(|(key, reason)| origins.issue(key, reason));
             return Err(config::ConfigError::Invalid(issues.collect()).into());
         }
-        bindings
-            .put_all(from_file)
+        opening
+            .bind_configured()
             .map_err(|(i, error)| anyhow!(error).context(format!("bindings[{i}] of the configuration")))?;
         choices.restore(stored);
         // With shared state the lister may still arrive. weir is not ready until then.
         if shared_state.is_none() {
-            extensions.configured(&class, Kind::Lister, config.listing.config.as_ref()).with_context(
+            let class = &config.listing.class;
+            extensions.configured(class, Kind::Lister, config.listing.config.as_ref()).with_context(
                 || format!("cannot start: topic listing is unavailable with listing.class \"{class}\""),
             )?;
         }
@@ -197,7 +175,7 @@ impl Server {
             PulsarMode::Embedded(pulsar_broker::open(
                 config,
                 store,
-                index,
+                Arc::clone(listing.index()),
                 Arc::clone(&bindings),
                 Arc::clone(&workers),
             )?)
@@ -213,7 +191,6 @@ impl Server {
         };
         let queues = Queues::open(store, queues).context("cannot read the queues of RocketMQ topics")?;
         startup.succeed();
-        opened.store(true, Ordering::Release);
         let topics = match &pulsar {
             PulsarMode::Embedded(broker) => broker.metrics().topics,
             PulsarMode::Gateway(_) => 0,
@@ -232,7 +209,7 @@ impl Server {
             security,
             audit,
             metrics,
-            _watcher: watcher,
+            _host: opening.finish(),
         })
     }
 }
@@ -253,9 +230,9 @@ fn open_store(config: &Config) -> anyhow::Result<Store> {
     Ok(store)
 }
 
-fn watch(config: &Config, extensions: &Arc<Registry>) -> anyhow::Result<Watcher> {
+fn watch(config: &Config, opening: &mut Opening) -> anyhow::Result<()> {
     let dir = &config.plugins.directory;
     let options = WatchOptions { poll: config.plugins.poll, ..WatchOptions::default() };
-    let started = Watcher::start(Arc::clone(extensions), dir.clone(), options);
+    let started = opening.load_plugins(dir, options);
     started.with_context(|| format!("cannot watch plugins.directory {}", dir.display()))
 }

@@ -4,6 +4,7 @@ use super::*;
 
 /// Opens a server under `home`, as startup does when the admin address is not loopback.
 fn open(home: &Path, change: impl FnOnce(&mut Config)) -> anyhow::Result<Option<Token>> {
+    weir_host::run_child_if_requested();
     let mut config = Config::default();
     config.storage.data = home.join("data");
     config.plugins.directory = home.join("data/plugins");

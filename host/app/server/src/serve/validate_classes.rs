@@ -4,17 +4,17 @@
 //! At startup this runs against the loaded extensions. `weir config check` runs it against a temporary copy.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::path::Path;
 
 use anyhow::Context as _;
 use tempfile::TempDir;
 use weir_filter::FilterRef;
+use weir_host::unstable::{Opening, Settings};
 use weir_net::FileError;
-use weir_registry::{ConfigCheck, ExtensionInfo, Registry, RejectedFile, WatchOptions, Watcher};
+use weir_registry::{ConfigCheck, ExtensionInfo, Registry, RejectedFile, WatchOptions};
 use weir_types::{Form, Kind};
 
-use crate::config::{Config, builtins, extensions_dir, hash_key, registry_options};
+use crate::config::{Config, extensions_dir, host_settings};
 
 /// Result of validating the referenced classes.
 #[derive(Debug, Default)]
@@ -121,7 +121,7 @@ fn rejected(reason: &str) -> String {
 /// a trusted key is invalid. Only the last is an error.
 pub fn dry_run_startup(config: &Config) -> DryRunReport {
     match open_copy(config) {
-        Ok((temp_dir, extensions)) => check_extensions(config, temp_dir.path(), &extensions),
+        Ok((temp_dir, opening)) => check_extensions(config, temp_dir.path(), opening),
         Err(error) => {
             let mut report = DryRunReport::default();
             if let Some(FileError { key, path, reason }) = error.downcast_ref() {
@@ -136,19 +136,18 @@ pub fn dry_run_startup(config: &Config) -> DryRunReport {
     }
 }
 
-fn open_copy(config: &Config) -> anyhow::Result<(TempDir, Arc<Registry>)> {
+fn open_copy(config: &Config) -> anyhow::Result<(TempDir, Opening)> {
     let temp_dir = TempDir::new().context("cannot create a temporary directory to load extensions")?;
     let registry_dir = extensions_dir(config);
-    let opened = Registry::open_copy(
-        registry_options(config, temp_dir.path().to_owned())?,
-        builtins(hash_key(config)?),
-        &registry_dir,
-    );
-    let extensions = opened.with_context(|| format!("cannot inspect {}", registry_dir.display()))?;
-    Ok((temp_dir, extensions))
+    let settings = host_settings(config, temp_dir.path().to_owned())?;
+    // Malformed bindings have been reported already.
+    let bindings = config.bindings().unwrap_or_default();
+    let opened = Opening::start(Settings { copy_of: Some(registry_dir.clone()), bindings, ..settings });
+    let opening = opened.with_context(|| format!("cannot inspect {}", registry_dir.display()))?;
+    Ok((temp_dir, opening))
 }
 
-fn check_extensions(config: &Config, temp_dir: &Path, extensions: &Arc<Registry>) -> DryRunReport {
+fn check_extensions(config: &Config, temp_dir: &Path, mut opening: Opening) -> DryRunReport {
     let mut coverage = Coverage::Complete;
     let (mut checked, mut not_checked) = (Vec::new(), Vec::new());
     let registry_dir = extensions_dir(config);
@@ -157,16 +156,9 @@ fn check_extensions(config: &Config, temp_dir: &Path, extensions: &Arc<Registry>
     } else {
         not_checked.push(format!("{}: does not exist yet, so nothing is registered", registry_dir.display()));
     }
-    let lister = config.listing.class.clone();
-    let bound = config.bindings().unwrap_or_default();
-    extensions.set_usage(move |class| match *class == lister {
-        true => Some(Kind::Lister.into()),
-        false => weir_filter::usage_in(&bound, class).map(|usage| usage.kind.into()),
-    });
     let dir = &config.plugins.directory;
-    let watcher = scan_once(extensions, dir.clone());
-    match &watcher {
-        Ok(_) => checked.push(format!("the files in {}", dir.display())),
+    match scan_once(&mut opening, dir) {
+        Ok(()) => checked.push(format!("the files in {}", dir.display())),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
             not_checked.push(format!("{}: does not exist yet", dir.display()));
         }
@@ -175,6 +167,7 @@ fn check_extensions(config: &Config, temp_dir: &Path, extensions: &Arc<Registry>
             not_checked.push(format!("{}: {error}", dir.display()));
         }
     }
+    let extensions = &opening.parts().registry;
     let mut rejected = extensions.rejected_files();
     if is_noexec(temp_dir) {
         let unchecked = take_unchecked_libraries(&mut rejected, &extensions.list(), temp_dir);
@@ -183,13 +176,9 @@ fn check_extensions(config: &Config, temp_dir: &Path, extensions: &Arc<Registry>
         }
         not_checked.extend(unchecked);
     }
-    DryRunReport {
-        class_report: ClassReport::validate(config, extensions, coverage),
-        rejected,
-        classes: Some(extensions.list().len()),
-        checked,
-        not_checked,
-    }
+    let class_report = ClassReport::validate(config, extensions, coverage);
+    let classes = Some(opening.finish().extensions().len());
+    DryRunReport { class_report, rejected, classes, checked, not_checked }
 }
 
 /// Returns whether the directory is on a `noexec` mount, where libraries cannot be loaded.
@@ -235,10 +224,10 @@ fn take_unchecked_libraries(
 }
 
 /// Loads every file in the plugin directory once, without watching for changes.
-fn scan_once(extensions: &Arc<Registry>, dir: PathBuf) -> std::io::Result<Watcher> {
+fn scan_once(opening: &mut Opening, dir: &Path) -> std::io::Result<()> {
     let never = std::time::Duration::from_secs(24 * 3600);
     let options = WatchOptions { quiet: never, poll: never, events: false, retry_delay: never };
-    Watcher::start(Arc::clone(extensions), dir, options)
+    opening.load_plugins(dir, options)
 }
 
 #[cfg(test)]
@@ -251,6 +240,7 @@ mod tests {
     use super::*;
 
     fn config_in(home: &Path) -> Config {
+        weir_host::run_child_if_requested();
         let mut config = Config::default();
         config.storage.data = home.join("data");
         config.plugins.directory = home.join("plugins");
@@ -274,12 +264,13 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let mut config = config_in(home.path());
         config.listing.class = ClassName::new("demo.None").unwrap();
-        let (_temp_dir, extensions) = open_copy(&config).unwrap();
-        let complete = ClassReport::validate(&config, &extensions, Coverage::Complete);
+        let (_temp_dir, opening) = open_copy(&config).unwrap();
+        let extensions = &opening.parts().registry;
+        let complete = ClassReport::validate(&config, extensions, Coverage::Complete);
         assert!(
             complete.invalid[0].1.contains("may be outside the configuration): demo.None is not registered")
         );
-        let partial = ClassReport::validate(&config, &extensions, Coverage::Partial);
+        let partial = ClassReport::validate(&config, extensions, Coverage::Partial);
         assert!(partial.invalid.is_empty() && partial.unchecked[0].contains("demo.None"), "{partial:?}");
     }
 

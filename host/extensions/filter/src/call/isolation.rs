@@ -67,7 +67,10 @@ impl<'a> CallSequence<'a> {
             let size = remaining.len().min(self.caller.batch_sizers.max_messages(self.filter));
             self.evaluate_together(&remaining[..size])?;
         }
-        if self.caller.is_confidential && self.filter.class().as_str() != crate::redact::CLASS {
+        if self.caller.is_confidential
+            && !self.caller.reveals_reasons
+            && self.filter.class().as_str() != crate::redact::CLASS
+        {
             self.conceal_reasons();
         }
         Ok(std::mem::take(&mut self.results))

@@ -21,7 +21,7 @@ use crate::watch::{WatchOptions, Watcher};
 /// Entry point for the child processes of these tests. It is not a test itself.
 #[test]
 fn child() {
-    weir_runtime::testing::run_child_task();
+    weir_runtime::run_child_task();
 }
 
 struct GuestFixture {

@@ -5,7 +5,7 @@ use super::*;
 /// Entry point for the child processes of this crate's tests. It is not a test itself.
 #[test]
 fn child() {
-    crate::testing::run_child_task();
+    crate::run_child_task();
 }
 
 /// Returns a command that runs this test binary as the child.

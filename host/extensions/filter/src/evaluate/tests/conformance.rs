@@ -8,7 +8,7 @@ use std::time::Duration;
 use proptest::prelude::*;
 use proptest::sample::select;
 use weir_registry::{Options, Registry, Source};
-use weir_runtime::{CHILD_TASK_ENV, Limits, child_main};
+use weir_runtime::{Limits, run_child_task};
 use weir_types::{ClassName, TopicName};
 
 use crate::binding::{Binding, FilterRef, OnFailure, Origin, Target};
@@ -30,10 +30,7 @@ const ACTIONS: [&str; 7] =
 /// Not a test.
 #[test]
 fn child() {
-    if std::env::var_os(CHILD_TASK_ENV).is_some() {
-        assert_eq!(child_main(), std::process::ExitCode::SUCCESS);
-        std::process::exit(0);
-    }
+    run_child_task();
 }
 
 /// A registry with one active artifact.
