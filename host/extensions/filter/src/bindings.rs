@@ -2,6 +2,7 @@
 
 pub(crate) mod activity;
 pub(crate) mod change;
+pub(crate) mod groups;
 mod overrides;
 mod policies;
 pub(crate) mod shared;

@@ -188,7 +188,8 @@ impl Chain {
         self.entry.is_some()
     }
 
-    pub(crate) fn is_bound(&self) -> bool {
+    /// Returns `false` once the binding has left the binding table.
+    pub fn is_bound(&self) -> bool {
         self.entry.as_ref().is_none_or(|entry| entry.strong_count() > 0)
     }
 

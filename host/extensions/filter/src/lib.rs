@@ -9,9 +9,6 @@
 //! Two RocketMQ filters are built in, [`tag`] and [`sql92`]. They implement the same trait as any extension,
 //! and bindings refer to them by class name ([`builtins()`]).
 //!
-//! [`group_filters`] handles the filters that RocketMQ consumer groups register, and selects the filter for each
-//! group.
-//!
 //! To evaluate a batch:
 //!
 //! 1. Get the chain from [`Bindings::chain`], and cache it until the table changes.
@@ -49,7 +46,6 @@ pub mod consumer_filter;
 mod bindings;
 mod evaluate;
 
-pub mod group_filters;
 pub mod workers;
 
 pub use binding::{
@@ -57,12 +53,12 @@ pub use binding::{
 };
 pub use bindings::activity::ChainActivity;
 pub use bindings::change::{Change, revision};
+pub use bindings::groups::{GroupSelection, MEMBER_TIMEOUT};
 pub use bindings::shared::{BindingStore, Coverage, PreparedBindings};
 pub use bindings::{Bindings, DEFAULT_SHADOW_CPU_PPM, usage_in};
 pub use builtins::{builtins, builtins_with};
 pub use chain::{Chain, Evaluation, Failure, FilterVersion, Outcome, PauseReason, Paused, Pinned};
 pub use evaluate::{StepVerdict, Worker};
-pub use group_filters::GroupFilters;
 pub use pattern::literal;
 pub use payload_rules::{PayloadRule, PayloadRules};
 pub use redact::HashKey;

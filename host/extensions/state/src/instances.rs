@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tracing::debug;
 use weir_bucket::{Bucket, ListedObject};
-use weir_filter::group_filters::MEMBER_TIMEOUT;
+use weir_filter::MEMBER_TIMEOUT;
 use weir_model::GatewayInstance;
 use weir_registry::{MAX_GROUPS, digest_of};
 

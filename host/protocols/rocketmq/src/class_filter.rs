@@ -7,13 +7,12 @@ use bytes::Bytes;
 use tokio::sync::Semaphore;
 use tokio::task::JoinError;
 use tracing::info;
-use weir_filter::GroupFilters;
-use weir_filter::group_filters::{BuildError, GroupError, Upload, UploadOutcome};
 use weir_model::AuditRecord;
 use weir_wire::rocketmq::crc31;
 use weir_wire::rocketmq::header::RegisterFilterClass;
 
 use crate::acl::{Requester, Security};
+use crate::group_filters::{BuildError, GroupError, GroupFilters, Upload, UploadOutcome};
 
 /// Maximum number of concurrent filter registrations. Each occupies a blocking thread until the filter is
 /// compiled, and other work needs those threads too.

@@ -11,13 +11,13 @@ use std::time::{Duration, Instant};
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::sync::Mutex;
-use weir_filter::group_filters::NoGroupFilter;
 use weir_types::ClassName;
 use weir_wire::rocketmq::Frame;
 use weir_wire::rocketmq::body::SubscriptionData;
 use weir_wire::rocketmq::header::{Header, QueryConsumerOffset};
 use weir_wire::rocketmq::json::from_body;
 
+use crate::group_filters::NoGroupFilter;
 use crate::retry_properties::RETRY_PREFIX;
 
 /// Time within which a consumer sends a heartbeat on a new connection.

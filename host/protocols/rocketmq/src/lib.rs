@@ -5,6 +5,7 @@
 //! | [`config`] | The `[rocketmq]` section of the configuration |
 //! | `frames` | Reading requests within a memory budget |
 //! | [`acl`] | Signatures, accounts and the rights that each request needs |
+//! | [`group_filters`] | The filters that groups register, and the choice of a chain for each group |
 //! | `class_filter` | Registration of class filters by consumers |
 //! | `inquiry`, `locks` | What a pull does not say about its consumer: the class, and whether it is orderly |
 //! | `pull` | Limits and response codes of pulls |
@@ -19,6 +20,7 @@ pub mod config;
 mod evaluate;
 mod frames;
 pub mod gateway;
+pub mod group_filters;
 mod inquiry;
 mod locks;
 mod pull;

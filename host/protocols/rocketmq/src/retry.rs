@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
-use weir_filter::group_filters::Selector;
 use weir_filter::retry::{Backoff, RetryCause, RetryPolicy};
 use weir_types::ClassName;
 use weir_wire::rocketmq::body::ConsumeType;
 use weir_wire::rocketmq::{Message, properties};
 
 use crate::evaluate::Disposition;
+use crate::group_filters::Selector;
 use crate::retry_properties::{
     BY_EXPRESSION, CLASS, attempts, for_dead_letter, with_attempts, with_property, with_source,
 };

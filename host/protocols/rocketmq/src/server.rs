@@ -41,7 +41,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tracing::{Instrument, info_span};
 use weir_broker::queues::{QueueTopic, Queues};
-use weir_filter::{GroupFilters, Workers};
+use weir_filter::Workers;
 use weir_inspect::GroupDecisions;
 use weir_net::memory::Memory;
 use weir_net::{Acceptor, AdvertisedAddress, Limits, Listener, MAX_DECOMPRESSION_RATIO, Metrics};
@@ -49,6 +49,7 @@ use weir_net::{Acceptor, AdvertisedAddress, Limits, Listener, MAX_DECOMPRESSION_
 use crate::acl::Security;
 use crate::config::RocketmqConfig;
 use crate::evaluate::Evaluator;
+use crate::group_filters::GroupFilters;
 use crate::locks::Locks;
 use crate::{class_filter, frames};
 use delay::DelayService;

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use tracing::warn;
-use weir_filter::group_filters::{BuildError, SourceCompiler};
-use weir_filter::{Bindings, GroupFilters};
+use weir_filter::Bindings;
 use weir_project::java::{Compiler, UploadError};
+use weir_rocketmq::group_filters::{BuildError, GroupFilters, SourceCompiler};
 use weir_types::ClassName;
 
 use crate::config::Config;

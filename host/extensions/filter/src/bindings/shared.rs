@@ -115,7 +115,10 @@ impl Bindings {
     }
 
     /// Returns the store, or `None` if the bindings are not shared.
-    pub(crate) fn shared_store(&self) -> Result<Option<Arc<dyn BindingStore>>, BindingError> {
+    ///
+    /// # Errors
+    /// If weir is shutting down.
+    pub fn shared_store(&self) -> Result<Option<Arc<dyn BindingStore>>, BindingError> {
         let upgrade =
             |store: &Weak<_>| store.upgrade().ok_or(BindingError::Store("weir is shutting down".to_owned()));
         self.store.get().map(upgrade).transpose()

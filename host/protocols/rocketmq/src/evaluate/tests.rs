@@ -3,11 +3,12 @@
 use bytes::BytesMut;
 use parking_lot::{Condvar, Mutex};
 use tokio::time::Instant;
-use weir_filter::{Binding, Bindings, FilterRef, GroupFilters, OnFailure, Origin, Target};
+use weir_filter::{Binding, Bindings, FilterRef, OnFailure, Origin, Target};
 use weir_registry::{Builtin, Registry};
 use weir_types::{CallFailure, Cell, ClassName, MessageFilter, Verdict};
 
 use super::*;
+use crate::group_filters::GroupFilters;
 
 /// Generous timeout that only a failing test reaches.
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);

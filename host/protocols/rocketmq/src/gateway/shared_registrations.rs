@@ -22,9 +22,9 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 use weir_files::{Readers, Staged, if_found};
-use weir_filter::GroupFilters;
-use weir_filter::group_filters::Upload;
 use weir_registry::{digest_of, source_digest};
+
+use crate::group_filters::{GroupFilters, Upload};
 
 /// Interval between scans of the directory.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -243,12 +243,12 @@ mod tests {
     use std::sync::Arc;
 
     use tempfile::TempDir;
-    use weir_filter::group_filters::UploadOutcome;
     use weir_filter::{Bindings, builtins};
     use weir_registry::{Options, Registry};
     use weir_runtime::Limits;
 
     use super::*;
+    use crate::group_filters::UploadOutcome;
 
     struct Instance {
         shared: SharedRegistrations,

@@ -210,12 +210,12 @@ fn encode_copy(
 mod tests {
     use weir_broker::queues::QueueOptions;
     use weir_filter::Failure;
-    use weir_filter::group_filters::Selector;
     use weir_store::{Options, Store};
     use weir_types::ClassName;
     use weir_wire::rocketmq::properties;
 
     use super::*;
+    use crate::group_filters::Selector;
     use crate::testing::message;
 
     #[tokio::test]

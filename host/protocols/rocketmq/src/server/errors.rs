@@ -2,13 +2,13 @@
 
 use weir_broker::BrokerError;
 use weir_filter::Panicked;
-use weir_filter::group_filters::GroupError;
 use weir_store::StoreError;
 use weir_wire::rocketmq::json::JsonError;
 use weir_wire::rocketmq::message::MessageError;
 use weir_wire::rocketmq::{FieldError, ResponseCode};
 
 use crate::acl::Refusal;
+use crate::group_filters::GroupError;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct RequestError {

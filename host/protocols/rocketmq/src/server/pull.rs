@@ -16,7 +16,6 @@ use tokio::time::Instant;
 use weir_broker::BrokerError;
 use weir_broker::queues::{Queue, QueueEntry, check_group_name, check_topic_name};
 use weir_filter::Paused;
-use weir_filter::group_filters::NoGroupFilter;
 use weir_net::GaugeGuard;
 use weir_store::Search;
 use weir_wire::rocketmq::header::{Header, PullMessage, PullResult};
@@ -30,6 +29,7 @@ use super::peer::{Peer, Permits, Response};
 use super::storage::{blocking, signed};
 use super::traffic::Event;
 use crate::evaluate::Disposition;
+use crate::group_filters::NoGroupFilter;
 use crate::pull::{
     MAX_BYTES, MAX_PROGRESS_REPORT_DELAY, MAX_SCAN_TIME, MAX_SCANNED, long_poll_deadline, max_messages,
     status,

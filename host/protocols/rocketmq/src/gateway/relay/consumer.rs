@@ -8,7 +8,6 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 use weir_filter::Chain;
-use weir_filter::group_filters::NoGroupFilter;
 use weir_types::ClassName;
 use weir_wire::rocketmq::body::{ConsumeType, LockRequest, MessageModel, MessageQueue};
 use weir_wire::rocketmq::frame::encode;
@@ -19,6 +18,7 @@ use weir_wire::rocketmq::{Frame, RequestCode};
 use super::Relay;
 use crate::class_filter::remaining_grace_period;
 use crate::gateway::broker_proxies::BrokerProxy;
+use crate::group_filters::NoGroupFilter;
 use crate::inquiry::{HEARTBEAT_TIMEOUT, Inquiry, MAX_NAME_BYTES};
 
 /// Long enough for a busy client, and short enough to answer its pull within 30 seconds.

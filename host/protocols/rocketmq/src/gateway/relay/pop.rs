@@ -13,7 +13,6 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
-use weir_filter::group_filters::Selector;
 use weir_filter::{Chain, OnFailure, Worker};
 use weir_net::memory::with_guard;
 use weir_types::ClassName;
@@ -27,6 +26,7 @@ use super::{Relay, error_response};
 use crate::class_filter::remaining_grace_period;
 use crate::evaluate::{Disposition, probe};
 use crate::gateway::broker_proxies::BrokerProxy;
+use crate::group_filters::Selector;
 use crate::retry::Subscriber;
 use crate::retry_properties::GATEWAY_GROUP;
 

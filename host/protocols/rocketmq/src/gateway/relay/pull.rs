@@ -15,7 +15,6 @@ use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 use weir_filter::Chain;
-use weir_filter::group_filters::Selector;
 use weir_net::GaugeGuard;
 use weir_net::memory::with_guard;
 use weir_types::ClassName;
@@ -28,6 +27,7 @@ use super::queue_hints::QueueHint;
 use super::{Relay, error_response};
 use crate::evaluate::{Disposition, EvaluatedBatch, probe};
 use crate::gateway::broker_proxies::BrokerProxy;
+use crate::group_filters::Selector;
 use crate::pull::{
     MAX_BYTES, MAX_PROGRESS_REPORT_DELAY, MAX_SCAN_TIME, MAX_SCANNED, long_poll_deadline, max_messages,
     status,

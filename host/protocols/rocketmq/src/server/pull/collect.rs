@@ -2,12 +2,12 @@
 
 use bytes::BytesMut;
 use weir_broker::queues::QueueEntry;
-use weir_filter::group_filters::Selector;
 use weir_net::memory::Reservation;
 use weir_wire::rocketmq::{Message, legacy};
 
 use super::{BlockReason, Pull};
 use crate::evaluate::Disposition;
+use crate::group_filters::Selector;
 use crate::retry::Subscriber;
 use crate::retry_properties::{DLQ_PREFIX, GATEWAY_GROUP};
 use crate::server::errors::RequestError;

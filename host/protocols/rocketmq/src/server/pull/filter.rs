@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use weir_filter::Chain;
-use weir_filter::group_filters::NoGroupFilter;
 use weir_types::ClassName;
 use weir_wire::rocketmq::Message;
 use weir_wire::rocketmq::body::MessageQueue;
@@ -14,6 +13,7 @@ use super::collect::ScanResult;
 use super::{BlockReason, Pull};
 use crate::class_filter::remaining_grace_period;
 use crate::evaluate::{EvaluatedBatch, probe};
+use crate::group_filters::NoGroupFilter;
 use crate::pull::{MAX_BYTES, MAX_SCAN_TIME, MAX_SCANNED};
 use crate::server::errors::RequestError;
 use crate::server::groups::Subscription;

@@ -10,12 +10,11 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tracing::warn;
+use weir_filter::{Binding, Chain, GroupSelection, MEMBER_TIMEOUT};
 use weir_registry::{MAX_GROUPS, Unavailable};
 use weir_types::{ClassName, Kind, Scope};
 
-use super::{BuildError, GroupFilters, MEMBER_TIMEOUT, tenant_class_reason};
-use crate::binding::{Binding, FilterRef, OnFailure, Origin, Target};
-use crate::chain::{Chain, LinkedBinding};
+use super::{BuildError, GroupFilters, tenant_class_reason};
 
 const NOT_UPLOADED: &str = "its consumers have not uploaded one yet";
 
@@ -106,12 +105,12 @@ impl GroupFilters {
     /// consumers.
     pub fn chain_after_expression(&self, topic: &str, group: &str) -> Option<Arc<Chain>> {
         let name = format!("{topic}@{group}");
-        let (binding, _) = self.bindings.for_group(&name)?;
-        if !binding.all_consumers {
-            self.log_bypass(&name, &binding, "tags or an SQL92 expression");
+        let bound = self.bindings.group_binding(&name)?;
+        if !bound.binding().all_consumers {
+            self.log_bypass(&name, bound.binding(), "tags or an SQL92 expression");
             return None;
         }
-        let select = || self.bindings.for_group(&name).map(|bound| (bound, Scope::Installed)).ok_or(());
+        let select = || self.bindings.group_binding(&name).ok_or(());
         self.cached(topic, group, Selector::Expression, select).ok()
     }
 
@@ -135,16 +134,16 @@ impl GroupFilters {
     pub fn may_serve_class(&self, topic: &str, group: &str, class: &ClassName) -> bool {
         self.has_registration(topic, group)
             || self.is_installed(class)
-            || self.bindings.for_group(&format!("{topic}@{group}")).is_some()
+            || self.bindings.group_binding(&format!("{topic}@{group}")).is_some()
     }
 
-    /// `select` returns the filters, and the scope in which the first one is looked up.
+    /// `select` is called only if the bindings, the registry or the named class have changed.
     fn cached<E>(
         &self,
         topic: &str,
         group: &str,
         selector: Selector<'_>,
-        select: impl FnOnce() -> Result<(LinkedBinding, Scope), E>,
+        select: impl FnOnce() -> Result<GroupSelection, E>,
     ) -> Result<Arc<Chain>, E> {
         // Read the generations first, so that the next call detects a concurrent change.
         let generations = self.bindings.generations();
@@ -155,22 +154,9 @@ impl GroupFilters {
         if let Some(cached) = self.selections.chains.lock().get(&key).filter(is_current) {
             return Ok(Arc::clone(&cached.chain));
         }
-        let ((binding, entry), scope) = select()?;
+        let selection = select()?;
         let mut chains = self.selections.chains.lock();
-        let is_same = |CachedChain { chain, .. }: &&CachedChain| {
-            **chain.binding() == *binding && chain.scope == scope && chain.is_bound()
-        };
-        let chain = match chains.get(&key).filter(is_same) {
-            // Reuse the chain to keep its circuit breaker state.
-            Some(cached) => Arc::clone(&cached.chain),
-            None => {
-                let log_context = format!("RocketMQ topic {topic}, group {group}");
-                let mut chain =
-                    Chain::new((binding, entry), self.bindings.shadows(), scope, group, &log_context);
-                chain.rocketmq_format = self.bindings.payload_rules().rocketmq_format(topic);
-                self.bindings.live.add((Target::Group(key.0.clone()), String::new()), chain)
-            }
-        };
+        let chain = self.bindings.group_chain(topic, group, selection, chains.get(&key).map(|it| &it.chain));
         if chains.len() >= MAX_GROUPS && !chains.contains_key(&key) {
             // Chains are rebuilt on demand.
             chains.clear();
@@ -184,37 +170,23 @@ impl GroupFilters {
         topic: &str,
         group: &str,
         named: Option<&ClassName>,
-    ) -> Result<(LinkedBinding, Scope), NoGroupFilter> {
+    ) -> Result<GroupSelection, NoGroupFilter> {
         let (scope, name) = (Scope::of_group(topic, group), format!("{topic}@{group}"));
-        let bound = self.bindings.for_group(&name);
-        let covering = bound.as_ref().filter(|(binding, _)| binding.all_consumers);
+        let bound = self.bindings.group_binding(&name);
+        let covering = bound.as_ref().filter(|bound| bound.binding().all_consumers);
         // The binding may give the installed class a configuration, which is then the only one.
-        let is_bound =
-            |class: &ClassName| covering.iter().any(|(it, _)| it.filters.iter().any(|it| it.class == *class));
+        let is_bound = |class: &ClassName| {
+            covering.iter().any(|it| it.binding().filters.iter().any(|it| it.class == *class))
+        };
         let own = self.extensions().group_registration(&scope).map(|own| own.key.class);
         let own = own.or_else(|| named.filter(|class| self.is_installed(class) && !is_bound(class)).cloned());
         let Some(class) = own else {
-            return bound.map(|bound| (bound, Scope::Installed)).ok_or_else(|| self.no_filter(name, named));
+            return bound.ok_or_else(|| self.no_filter(name, named));
         };
-        let own = FilterRef { class, config: None };
-        if let Some((binding, entry)) = covering {
-            let filters = [own].into_iter().chain(binding.filters.iter().cloned()).collect();
-            return Ok(((Arc::new(Binding { filters, ..Binding::clone(binding) }), entry.clone()), scope));
+        if let (Some(bound), None) = (&bound, covering) {
+            self.log_bypass(&name, bound.binding(), "a class that is uploaded or installed");
         }
-        if let Some((binding, _)) = &bound {
-            self.log_bypass(&name, binding, "a class that is uploaded or installed");
-        }
-        let binding = Binding {
-            target: Target::Group(name),
-            subscription: None,
-            filters: vec![own],
-            on_failure: OnFailure::Withhold,
-            all_consumers: false,
-            required: None,
-            except_roles: Vec::new(),
-            origin: Origin::Rest,
-        };
-        Ok(((Arc::new(binding), None), scope))
+        Ok(GroupSelection::of_class(topic, group, class, covering))
     }
 
     /// A tenant's class is not for RocketMQ groups.

@@ -6,14 +6,12 @@ mod source;
 use std::path::Path;
 
 use serde_json::{Value, json};
+use weir_filter::{Binding, Evaluation, FilterRef, OnFailure, Origin, Outcome, Target, Worker};
 use weir_registry::{Builtin, Options};
 use weir_runtime::Limits;
 use weir_types::{Field, MessageFilter, Messages, Verdict};
 
 use super::*;
-use crate::binding::{Binding, FilterRef, OnFailure, Origin, Target};
-use crate::chain::{Evaluation, Outcome};
-use crate::evaluate::Worker;
 
 /// Accepts keys that start with the given prefix.
 struct PrefixFilter(String);
@@ -47,7 +45,7 @@ fn open(dir: &Path, uploads: bool) -> Arc<GroupFilters> {
 }
 
 fn bindings(dir: &Path) -> Arc<Bindings> {
-    let mut builtins = crate::builtins();
+    let mut builtins = weir_filter::builtins();
     builtins.extend([letter("demo.A", "a"), letter("demo.B", "b"), letter("demo.A@acme", "a")]);
     let extensions = Registry::open(Options::new(dir.to_owned(), Limits::default()), builtins).unwrap();
     Arc::new(Bindings::new(extensions))

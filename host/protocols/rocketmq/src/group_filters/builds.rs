@@ -6,10 +6,9 @@ use std::time::Instant;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tracing::info;
+use weir_filter::MEMBER_TIMEOUT;
 use weir_registry::{MAX_GROUPS, with_source_digest};
 use weir_types::ClassName;
-
-use super::MEMBER_TIMEOUT;
 
 /// Maximum number of uploads that are being built or wait for that. Each occupies a blocking thread.
 const MAX_QUEUED_BUILDS: usize = 8;

@@ -6,13 +6,11 @@
 //! has not resent it yet.
 
 use std::collections::{HashMap, HashSet};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Instant, SystemTime};
 
+use weir_filter::MEMBER_TIMEOUT;
 use weir_registry::{GroupRegistration, MAX_GROUPS};
 use weir_types::Scope;
-
-/// A member that has not resent its version within this time has missed two intervals and no longer counts.
-pub const MEMBER_TIMEOUT: Duration = Duration::from_secs(75);
 
 /// Maximum number of versions tracked per group. The oldest are dropped first.
 const MAX_VERSIONS: usize = 16;
@@ -214,7 +212,7 @@ fn initial_versions(active: &GroupRegistration, now: Instant) -> Vec<Version> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::SystemTime;
+    use std::time::{Duration, SystemTime};
 
     use weir_types::{ClassName, Key};
 

@@ -18,6 +18,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::warn;
+use weir_filter::Bindings;
 use weir_model::Registered;
 use weir_registry::{
     GroupRegistration, MAX_GROUPS, Reference, RegisterError, Registry, Source, digest_of, source_digest,
@@ -29,12 +30,9 @@ pub use body::BodyError;
 use body::{Content, MAX_SOURCE_BYTES};
 use builds::Builds;
 pub use builds::{BuildError, SourceCompiler};
-pub use members::MEMBER_TIMEOUT;
 use members::Members;
 use selection::Selections;
 pub use selection::{NoGroupFilter, Selector};
-
-use crate::bindings::Bindings;
 
 /// The filters of all RocketMQ consumer groups.
 pub struct GroupFilters {
