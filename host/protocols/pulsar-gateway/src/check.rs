@@ -1,5 +1,8 @@
 //! The Pulsar part of `weir gateway check`. It changes nothing in the cluster.
 
+pub(crate) mod survey;
+mod verification;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -13,10 +16,10 @@ use weir_inspect::Level::{Error, NotChecked, Warning};
 use weir_pulsar_common::RequestError;
 use weir_wire::pulsar::ServerError;
 
-use super::cluster::unavailable;
-use super::rest::{AdminUrl, Rest, read_body};
-use super::survey::{CHECK_CREDENTIALS, Setback, Survey, heartbeat_topic, in_time, namespaces_of};
-use super::{broker_settings, probe};
+use self::survey::{CHECK_CREDENTIALS, Setback, Survey, heartbeat_topic, in_time, namespaces_of};
+use crate::cluster::rest::{AdminUrl, Rest, read_body};
+use crate::cluster::unavailable;
+use crate::cluster::{broker_settings, probe};
 
 const SERVICE_URL: &str = "pulsar.service-url";
 const ADMIN_URL: &str = "pulsar.admin-url";

@@ -1,4 +1,23 @@
 //! The cluster behind the gateway: its addresses, and connections to its brokers.
+//!
+//! | Module | Purpose |
+//! | --- | --- |
+//! | `allow_list`, `probe` | Which brokers may be reached, and whether one answers |
+//! | `credentials` | What brokers are told about the gateway and its clients |
+//! | `side_connection`, `side_producer`, `reader`, `rest`, `lookup`, `schemas` | The gateway's own requests |
+//! | `broker_settings`, `index_acks` | The brokers' settings that matter |
+
+pub(crate) mod allow_list;
+pub(crate) mod broker_settings;
+pub(crate) mod credentials;
+pub(crate) mod index_acks;
+pub(crate) mod lookup;
+pub(crate) mod probe;
+pub(crate) mod reader;
+pub(crate) mod rest;
+pub(crate) mod schemas;
+pub(crate) mod side_connection;
+pub(crate) mod side_producer;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,8 +36,8 @@ use weir_net::tls::ClientTls;
 use weir_pulsar_common::RequestError;
 use weir_wire::pulsar::ServerError;
 
-use super::allow_list::{AddressError, AllowList, is_name, split_port};
-use super::credentials::{Credentials, OwnIdentity, Presenter};
+use self::allow_list::{AddressError, AllowList, is_name, split_port};
+use self::credentials::{Credentials, OwnIdentity, Presenter};
 
 /// Time allowed for a TCP connection to one address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);

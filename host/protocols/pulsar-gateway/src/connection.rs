@@ -19,11 +19,11 @@ use weir_state::SharedState;
 use weir_wire::pulsar::command::{Command, CommandConnect, CommandError, CommandPing};
 use weir_wire::pulsar::{Frame, Limits, NO_REQUEST, ServerError};
 
-use super::Gateway;
-use super::cluster::{BrokerSocket, unavailable};
-use super::login::{Login, Refresh};
-use super::relay::Relay;
-use super::stream::{BROKER_LIMITS, Inbound, Outbound, Route};
+use crate::Gateway;
+use crate::cluster::{BrokerSocket, unavailable};
+use crate::login::{Login, Refresh};
+use crate::relay::Relay;
+use crate::stream::{BROKER_LIMITS, Inbound, Outbound, Route};
 
 /// Limits on a client's frames until the broker has accepted it: just enough for a CONNECT with a token.
 const HANDSHAKE_LIMITS: Limits = Limits { frame: SMALL_BUFFER_BYTES, fields: Limits::MAX_REQUEST_FIELDS };

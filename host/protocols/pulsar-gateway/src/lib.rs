@@ -8,75 +8,25 @@
 //!
 //! | Module | Purpose |
 //! | --- | --- |
-//! | `allow_list`, `cluster`, `probe` | Which brokers may be reached, connecting to them, and whether one answers |
-//! | `credentials`, `login` | What brokers are told about the gateway and its clients, and authenticating those |
-//! | `stream`, `memory` | Relaying bytes, and accounting for held entries |
-//! | `side_connection`, `side_producer`, `reader`, `rest`, `lookup`, `schemas` | The gateway's own requests to the cluster |
-//! | `queue`, `numbering`, `batch_form`, `acks` | Acknowledgements, held entries and permits of a filtered consumer, without I/O |
-//! | `subscriptions`, `stored_filter`, `evaluation`, `witness`, `advice`, `dead_letter`, `tail` | The jobs that a filtered consumer needs |
-//! | `broker_settings`, `index_acks`, `broker_advice` | The brokers' settings that matter, and warnings about them |
-//! | `topic_table`, `topic_cache`, `topic_properties` | The topics of listed namespaces, and their properties |
-//! | `listing`, `topic_watch`, `admin_listing` | Listings and watches for clients, and listings for the admin API |
-//! | `admission`, `filtered`, `consumer`, `relay`, `connection` | A consumer, the protocol state of a connection, and its sockets |
-//! | `stored`, `cursor`, `backlog` | Reading the cluster's entries, acknowledgements and dead letters for operators |
-//! | `tools`, `administration`, `quarantine`, `diagnosis`, `backlog_analysis`, `roles`, `grants` | The operator's requests, and the cluster's grants that allow them |
-//! | `admin_relay` | Clients' requests to Pulsar's admin API |
-//! | `survey`, `verification`, `check` | Whether the configuration fits the cluster: for readiness, and for `weir gateway check` |
+//! | `stream` | Relaying bytes |
+//! | `cluster` | Connections to the brokers, and the gateway's own requests to them |
+//! | `delivery` | Consumers: admission, filtering, acknowledgements and quarantine |
+//! | `listing` | Topic listings and watches |
+//! | `login`, `relay`, `connection` | A client's authentication, the protocol state of its connection, and its sockets |
+//! | `tools` | Operators' requests |
+//! | `check` | Whether the configuration fits the cluster: for readiness, and for `weir gateway check` |
 
-mod acks;
-mod admin_listing;
-mod admin_relay;
-mod administration;
-mod admission;
-mod advice;
-mod allow_list;
-mod backlog;
-mod backlog_analysis;
-mod batch_form;
-mod broker_advice;
-mod broker_settings;
 mod check;
 mod cluster;
 mod connection;
-mod consumer;
-mod credentials;
-mod cursor;
-mod dead_letter;
-mod diagnosis;
-mod evaluation;
-mod filtered;
-mod grants;
-mod index_acks;
+mod delivery;
 mod listing;
 mod login;
-mod lookup;
-mod memory;
-mod numbering;
-mod probe;
-mod quarantine;
-mod queue;
-mod reader;
 mod relay;
-mod rest;
-mod roles;
-mod schemas;
-mod side_connection;
-mod side_producer;
-mod stored;
-mod stored_filter;
 mod stream;
-mod subscriptions;
-mod survey;
-mod tail;
 #[cfg(test)]
 mod tests;
 mod tools;
-mod topic_cache;
-mod topic_properties;
-mod topic_table;
-mod topic_watch;
-mod verification;
-mod witness;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -99,21 +49,21 @@ use weir_state::{Records, SharedState};
 use weir_types::TopicName;
 use weir_wire::pulsar::FRAME_PADDING;
 
-pub use admin_listing::AdminListError;
-pub use admin_relay::{RelayError, Relayed};
-pub use allow_list::{AllowList, AllowedBroker};
-pub use backlog::Origin;
 pub use check::Assumptions;
+pub use check::survey::{ClusterAccess, Survey};
 use cluster::Cluster;
+pub use cluster::allow_list::{AllowList, AllowedBroker};
+pub use cluster::credentials::OwnIdentity;
+pub use cluster::rest::AdminUrl;
+use cluster::rest::Rest;
 pub use cluster::{ClusterTls, ServiceUrl};
-pub use credentials::OwnIdentity;
-use grants::GrantCache;
-pub use quarantine::{Destination, PageStart};
-pub use rest::AdminUrl;
-use rest::Rest;
-use subscriptions::Subscriptions;
-pub use survey::{ClusterAccess, Survey};
-use topic_cache::TopicCache;
+use delivery::subscriptions::Subscriptions;
+pub use listing::admin_listing::AdminListError;
+use listing::topic_cache::TopicCache;
+pub use tools::admin_relay::{RelayError, Relayed};
+pub use tools::backlog::Origin;
+use tools::grants::GrantCache;
+pub use tools::quarantine::{Destination, PageStart};
 
 /// Limit on the large commands that all clients together are sending, in bytes.
 const MAX_LARGE_COMMAND_BYTES: usize = 64 << 20;
@@ -195,8 +145,8 @@ pub struct Gateway {
     /// One permit, for the consumer that may complete a chunked message while memory is exhausted.
     overdraft: Arc<Semaphore>,
     quarantined: AtomicUsize,
-    dead_letters: dead_letter::DeadLetterState,
-    reached_limits: broker_advice::ReachedLimits,
+    dead_letters: delivery::dead_letter::DeadLetterState,
+    reached_limits: tools::broker_advice::ReachedLimits,
     skipped: AtomicUsize,
     /// One permit for each of [`MAX_LARGE_COMMAND_BYTES`].
     large_commands: Semaphore,
@@ -221,7 +171,10 @@ impl Gateway {
         let has_admin_url = options.admin_url.is_some();
         let rest = Arc::new(Rest::new(Arc::clone(&cluster), options.admin_url));
         Arc::new(Self {
-            topics: TopicCache::new(options.properties_refresh, topic_properties::fetcher(Arc::clone(&rest))),
+            topics: TopicCache::new(
+                options.properties_refresh,
+                listing::topic_properties::fetcher(Arc::clone(&rest)),
+            ),
             rest,
             cluster,
             logins: Arc::new(login::Policy {
@@ -249,12 +202,12 @@ impl Gateway {
             held_bytes: Arc::default(),
             overdraft: Arc::new(Semaphore::new(1)),
             quarantined: AtomicUsize::new(0),
-            dead_letters: dead_letter::DeadLetterState::default(),
-            reached_limits: broker_advice::ReachedLimits::default(),
+            dead_letters: delivery::dead_letter::DeadLetterState::default(),
+            reached_limits: tools::broker_advice::ReachedLimits::default(),
             skipped: AtomicUsize::new(0),
             large_commands: Semaphore::new(MAX_LARGE_COMMAND_BYTES),
-            schema_fetches: Arc::new(Semaphore::new(schemas::MAX_FETCHES)),
-            filter_lookups: Semaphore::new(admission::MAX_LOOKUPS),
+            schema_fetches: Arc::new(Semaphore::new(cluster::schemas::MAX_FETCHES)),
+            filter_lookups: Semaphore::new(delivery::admission::MAX_LOOKUPS),
             has_admin_url,
             tool_requests: Semaphore::new(tools::MAX_TOOL_REQUESTS),
         })
@@ -279,7 +232,7 @@ impl Gateway {
 
     /// Returns why no consumer can be served: no broker answers, or the configuration is not [verified](Self::verify).
     pub async fn cluster_error(&self) -> Option<String> {
-        probe::error(&self.cluster).await.or_else(|| self.unverified.lock().clone())
+        cluster::probe::error(&self.cluster).await.or_else(|| self.unverified.lock().clone())
     }
 
     /// Returns this instance's connections and filtered subscriptions.

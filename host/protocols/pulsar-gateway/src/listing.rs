@@ -5,6 +5,17 @@
 //!
 //! The request to the broker has an id that the gateway never repeats. A client could reuse its own ids, and so have
 //! the answer for one namespace taken as permission to see the cached topics of another.
+//!
+//! | Module | Purpose |
+//! | --- | --- |
+//! | `topic_table`, `topic_cache`, `topic_properties` | The topics of listed namespaces, and their properties |
+//! | `topic_watch`, `admin_listing` | Watches for clients, and listings for the admin API |
+
+pub(crate) mod admin_listing;
+pub(crate) mod topic_cache;
+pub(crate) mod topic_properties;
+mod topic_table;
+pub(crate) mod topic_watch;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,8 +28,8 @@ use weir_pulsar_common::{ConnectionError, RequestError, frames, topic_list};
 use weir_wire::pulsar::ServerError;
 use weir_wire::pulsar::command::{CommandGetTopicsOfNamespace, CommandGetTopicsOfNamespaceResponse};
 
-use super::Gateway;
-use super::topic_cache::NamesRequest;
+use self::topic_cache::NamesRequest;
+use crate::Gateway;
 
 /// Limit on the memory of one connection's pending listings, in bytes.
 const MAX_PENDING_BYTES: usize = 8 << 20;

@@ -21,8 +21,8 @@ use weir_wire::pulsar::command::{
 };
 use weir_wire::pulsar::{PROTOCOL_VERSION, ServerError};
 
-use super::cluster::Cluster;
-use super::credentials::{Credentials, NO_METHOD, OWN_PRINCIPAL, Presenter, TOKEN_METHOD, VERSION};
+use crate::cluster::Cluster;
+use crate::cluster::credentials::{Credentials, NO_METHOD, OWN_PRINCIPAL, Presenter, TOKEN_METHOD, VERSION};
 
 /// The challenge that makes a client fetch a new token.
 const REFRESH_CHALLENGE: &[u8] = b"PulsarAuthRefresh";

@@ -28,17 +28,18 @@ use weir_wire::pulsar::{Frame, Limits, NO_REQUEST, ServerError, entry};
 
 use self::subscribe::HeldFrame;
 use self::watch::{WatchEvent, Watchers};
-use super::acks::position;
-use super::admission::Admitted;
-use super::consumer::Consumer;
-use super::filtered::ConsumerEvent;
-use super::index_acks::IndexAckSupport;
-use super::listing::{self, ListingEvent, Listings, PendingListing};
-use super::login::Login;
-use super::memory::Memory;
-use super::queue::charged;
-use super::stream::{Inbound, Outbound, Route};
-use super::{Gateway, lookup};
+use crate::Gateway;
+use crate::cluster::index_acks::IndexAckSupport;
+use crate::cluster::lookup;
+use crate::delivery::acks::position;
+use crate::delivery::admission::Admitted;
+use crate::delivery::consumer::Consumer;
+use crate::delivery::filtered::ConsumerEvent;
+use crate::delivery::memory::Memory;
+use crate::delivery::queue::charged;
+use crate::listing::{self, ListingEvent, Listings, PendingListing};
+use crate::login::Login;
+use crate::stream::{Inbound, Outbound, Route};
 
 /// Maximum number of side connections for one client connection.
 const MAX_SIDE_CONNECTIONS: usize = 8;

@@ -1,4 +1,24 @@
 //! Replays, and what they share with the other tools for operators: limits, and the context that filters see.
+//!
+//! | Module | Purpose |
+//! | --- | --- |
+//! | `stored`, `cursor`, `backlog` | Reading the cluster's entries, acknowledgements and dead letters |
+//! | `administration`, `quarantine`, `diagnosis`, `backlog_analysis`, `roles` | The operator's requests |
+//! | `grants` | The cluster's grants that allow them |
+//! | `broker_advice` | Warnings about the brokers' settings |
+//! | `admin_relay` | Clients' requests to Pulsar's admin API |
+
+pub(crate) mod admin_relay;
+mod administration;
+pub(crate) mod backlog;
+mod backlog_analysis;
+pub(crate) mod broker_advice;
+mod cursor;
+mod diagnosis;
+pub(crate) mod grants;
+pub(crate) mod quarantine;
+mod roles;
+mod stored;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,10 +27,10 @@ use weir_inspect::{Replay, Start, ToolError};
 use weir_pipeline::{SchemaSource, SubscriptionContext};
 use weir_types::TopicName;
 
-use super::Gateway;
-use super::schemas::SchemaCache;
-use super::stored::StoredEntries;
-use super::stored_filter::find_properties;
+use self::stored::StoredEntries;
+use crate::Gateway;
+use crate::cluster::schemas::SchemaCache;
+use crate::delivery::stored_filter::find_properties;
 
 /// Maximum number of operators' requests that read from the cluster at once. Further ones wait.
 pub(super) const MAX_TOOL_REQUESTS: usize = 4;

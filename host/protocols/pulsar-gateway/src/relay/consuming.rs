@@ -9,10 +9,10 @@ use weir_wire::pulsar::command::{
 };
 
 use super::{Event, Relay, Request};
-use crate::acks::{self, position};
-use crate::filtered::{ConsumerEvent, Filtered};
-use crate::queue::Received;
-use crate::{advice, tail};
+use crate::delivery::acks::{self, position};
+use crate::delivery::filtered::{ConsumerEvent, Filtered};
+use crate::delivery::queue::Received;
+use crate::delivery::{advice, tail};
 
 /// The id of the gateway's own GET_LAST_MESSAGE_ID is this plus the consumer's serial number.
 const POSITIONS_REQUEST: u64 = 1 << 63;

@@ -7,9 +7,9 @@ use weir_pulsar_common::RequestError;
 use weir_wire::pulsar::command::{CommandCloseConsumer, CommandSubscribe};
 
 use super::{Event, OWN_REQUEST, Relay, Request, encode};
-use crate::admission::Admitted;
 use crate::cluster::unavailable;
-use crate::consumer::Consumer;
+use crate::delivery::admission::Admitted;
+use crate::delivery::consumer::Consumer;
 
 /// The frame that is forwarded when a step of the admission succeeds.
 pub(super) enum HeldFrame {

@@ -20,7 +20,7 @@ use weir_wire::pulsar::command::{
 
 use super::{Event, OWN_REQUEST, Relay};
 use crate::listing;
-use crate::topic_watch::{Output, WatchTask};
+use crate::listing::topic_watch::{Output, WatchTask};
 
 /// A longer hash matches no list, and is not retained.
 const MAX_HASH_BYTES: usize = 8;

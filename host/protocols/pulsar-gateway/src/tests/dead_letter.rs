@@ -8,7 +8,7 @@ use weir_wire::pulsar::entry::Entry;
 use weir_wire::pulsar::{Command, ServerError};
 
 use super::script::{BY_KEY, Connection, Peer, Script, TOPIC, receive, subscribe};
-use crate::acks::whole;
+use crate::delivery::acks::whole;
 
 /// Returns a consumer that holds a batch with one bad message, which is entry 0.
 async fn holding_a_bad_message() -> (Script, Connection) {

@@ -27,7 +27,7 @@ use weir_wire::pulsar::command::{
 use weir_wire::pulsar::entry::{BatchBuilder, Entry};
 use weir_wire::pulsar::{Decoder, Frame, MessageMetadata, PROTOCOL_VERSION, SingleMessageMetadata, frame};
 
-use crate::acks::whole;
+use crate::delivery::acks::whole;
 use crate::{ClusterTls, FailureOptions, Gateway, Options, OwnIdentity};
 
 pub(super) const TOPIC: &str = "persistent://public/default/t";
@@ -387,7 +387,7 @@ pub(super) fn subscribe(kind: SubType) -> CommandSubscribe {
 pub(super) fn ack(entry: u64, ack_set: &[i64]) -> CommandAck {
     let mut id = whole(Position { ledger: 7, entry });
     id.ack_set = ack_set.into();
-    crate::acks::individual(1, vec![id])
+    crate::delivery::acks::individual(1, vec![id])
 }
 
 pub(super) fn found(request_id: u64, kind: LookupType, url: &str) -> CommandLookupTopicResponse {

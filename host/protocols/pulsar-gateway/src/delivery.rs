@@ -1,0 +1,24 @@
+//! Delivery to consumers, from their admission to their acknowledgements.
+//!
+//! | Module | Purpose |
+//! | --- | --- |
+//! | `memory` | Accounting for held entries |
+//! | `queue`, `numbering`, `batch_form`, `acks` | Acknowledgements, held entries and permits of a filtered consumer, without I/O |
+//! | `subscriptions`, `stored_filter`, `evaluation`, `witness`, `advice`, `dead_letter`, `tail` | The jobs that a filtered consumer needs |
+//! | `admission`, `filtered`, `consumer` | A consumer |
+
+pub(crate) mod acks;
+pub(crate) mod admission;
+pub(crate) mod advice;
+pub(crate) mod batch_form;
+pub(crate) mod consumer;
+pub(crate) mod dead_letter;
+mod evaluation;
+pub(crate) mod filtered;
+pub(crate) mod memory;
+pub(crate) mod numbering;
+pub(crate) mod queue;
+pub(crate) mod stored_filter;
+pub(crate) mod subscriptions;
+pub(crate) mod tail;
+mod witness;

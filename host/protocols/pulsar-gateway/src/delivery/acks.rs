@@ -1,0 +1,357 @@
+//! The batches that a filtered consumer has received, and the translation of its acknowledgements.
+//!
+//! An entry is delivered only when all its messages have a final outcome, so the acknowledgement of a whole
+//! entry is valid, unless the client has merged it from two numberings (see [`grouping`]). A batch index
+//! acknowledgement is applied if its numbering is provable, and dropped otherwise. A client whose acknowledgements
+//! would be dropped is sent all accepted messages of the batch, so that it acknowledges the whole entry in the end.
+
+mod batch;
+mod grouping;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use weir_pipeline::Indexes;
+use weir_types::Position;
+use weir_wire::pulsar::command::{
+    AckType, Command, CommandAck, CommandAckResponse, CommandMessage, MessageIdData,
+};
+use weir_wire::pulsar::{ServerError, ack_set};
+
+use self::batch::Batch;
+pub(crate) use self::grouping::Grouping;
+use super::batch_form::FormChooser;
+use super::numbering::{EarlierDeliveries, Numberings};
+use super::queue::{Delivery, Form, Layout, Received};
+
+/// Maximum number of unacknowledged batches that are remembered for one consumer. A forgotten batch may have
+/// to be delivered again before it can be acknowledged.
+const MAX_REMEMBERED: usize = 16_384;
+
+/// Number of rejected messages in a consumer's unacknowledged batches, beyond which they are acknowledged ahead of
+/// their batch. They count towards the broker's limit of unacknowledged messages, which is 50,000 by default.
+const MAX_HIDDEN: u64 = 5000;
+
+/// More messages than fit in an entry that can be opened. An entry may still declare more.
+const MAX_ACK_SET_BITS: u32 = 1 << 24;
+
+/// The batches that one consumer has received and not yet acknowledged.
+pub(crate) struct Acks {
+    pub(crate) forms: FormChooser,
+    pub(crate) earlier: EarlierDeliveries,
+    pub(crate) grouping: Grouping,
+    /// Whether the client may reconnect to release 33351de, which renumbers every partly acknowledged batch.
+    pub(crate) may_meet_older_release: bool,
+    /// The first masked batch that index acknowledgements have completed. A request to redeliver it shows that the
+    /// client's acknowledgement timer is still running.
+    pub(crate) first_completed: Option<Position>,
+    /// Whether the broker applies index acknowledgements, once that is known. On one that does not, acknowledging
+    /// rejected messages ahead frees nothing, and keeps a transaction from completing their batch.
+    broker_has_index_acks: Option<bool>,
+    batches: BTreeMap<Position, Batch>,
+    /// The sum of [`Batch::hidden`].
+    hidden: u64,
+    /// Acknowledgements of rejected messages, to be sent before any others.
+    rejections: Vec<MessageIdData>,
+}
+
+/// The commands that replace a client's acknowledgement.
+#[derive(Debug, Default, PartialEq)]
+pub(crate) struct Translated {
+    pub(crate) to_broker: Vec<CommandAck>,
+    pub(crate) to_client: Option<Command>,
+    /// Entries that the client needs again, in a numbering that it can acknowledge.
+    pub(crate) returned: Vec<Position>,
+}
+
+impl Acks {
+    pub(crate) fn new(forms: FormChooser, earlier: EarlierDeliveries) -> Self {
+        Self {
+            forms,
+            earlier,
+            grouping: Grouping::default(),
+            may_meet_older_release: false,
+            first_completed: None,
+            broker_has_index_acks: None,
+            batches: BTreeMap::new(),
+            hidden: 0,
+            rejections: Vec::new(),
+        }
+    }
+
+    /// Returns the form in which to prepare an entry.
+    pub(crate) fn form(&self, entry: &Received) -> Form {
+        self.forms.choose(entry, &self.numberings(entry.position()))
+    }
+
+    /// Records a delivery. Returns its command and the permits that the client will return for it, or `None` if it
+    /// must wait for the subscription's record or for the client's grouped acknowledgements.
+    pub(crate) fn deliver(&mut self, delivery: &Delivery, now: Instant) -> Option<(CommandMessage, u32)> {
+        let (entry, stored) = (&delivery.entry, delivery.numbering());
+        let is_early = self.grouping.may_be_pending()
+            && entry.messages > 1
+            && self.numberings(entry.position()).may_be_rewritten();
+        if is_early || !self.forms.admit(delivery, now) {
+            return None;
+        }
+        if entry.messages > 1 {
+            self.remember(delivery);
+        }
+        let (slots, shown, offered) = (delivery.slots(), delivery.shown(), entry.unacked());
+        let hides = shown.count(entry.messages) < slots
+            && (matches!(delivery.layout, Layout::Masked { .. })
+                || self.forms.completes_by_index(&self.numberings(entry.position())));
+        let ack_set = match stored {
+            _ if !hides => Vec::new(),
+            Indexes::All => ack_set::from_unacked(shown.iter(entry.messages)),
+            Indexes::Only(stored) => ack_set::from_unacked(
+                (0..).zip(stored.iter()).filter(|(_, index)| offered.contains(**index)).map(|(slot, _)| slot),
+            ),
+        };
+        let counts_slots = !hides || self.forms.client.counts_empty_slots;
+        let permits = if counts_slots { slots } else { shown.count(entry.messages) };
+        Some((CommandMessage { ack_set, ..entry.command.clone() }, permits))
+    }
+
+    /// Takes the acknowledgements of rejected messages that deliveries have caused.
+    pub(crate) fn take_rejections(&mut self) -> Vec<MessageIdData> {
+        std::mem::take(&mut self.rejections)
+    }
+
+    /// Returns whether rejected messages wait for [`set_index_ack_support`](Self::set_index_ack_support).
+    pub(crate) fn needs_index_ack_support(&self) -> bool {
+        self.broker_has_index_acks.is_none() && self.has_too_many_hidden()
+    }
+
+    /// Records whether the broker applies index acknowledgements.
+    pub(crate) fn set_index_ack_support(&mut self, is_supported: bool) {
+        self.broker_has_index_acks = Some(is_supported);
+        for position in Vec::from_iter(self.batches.keys().rev().copied()) {
+            self.limit_hidden(position);
+        }
+    }
+
+    /// Translates an acknowledgement.
+    pub(crate) fn translate(&mut self, mut ack: CommandAck, now: Instant) -> Translated {
+        self.forms.observe(&ack, now);
+        let (mut translated, mut is_refused) = (Translated::default(), false);
+        let is_cumulative = ack.ack_type() == AckType::Cumulative;
+        for id in std::mem::take(&mut ack.message_id) {
+            let position = position(&id);
+            if ack.txnid_most_bits.is_none() {
+                ack.message_id.extend(self.plain(id, is_cumulative, now));
+            } else if let Some(id) = self.transactional(id, is_cumulative) {
+                ack.message_id.push(id);
+            } else {
+                is_refused = true;
+                if let Some(batch) = self.batches.get_mut(&position).filter(|batch| !batch.is_returned) {
+                    batch.is_returned = true;
+                    translated.returned.push(position);
+                }
+            }
+        }
+        if !self.rejections.is_empty() {
+            translated.to_broker.push(individual(ack.consumer_id, self.take_rejections()));
+        }
+        if is_refused || ack.message_id.is_empty() {
+            translated.to_client = response(&ack, is_refused);
+        } else {
+            translated.to_broker.push(ack);
+        }
+        translated
+    }
+
+    fn numberings(&self, position: Position) -> Numberings {
+        let known = self.batches.get(&position).map(|batch| batch.numberings.clone());
+        self.earlier.extend(position, known.unwrap_or_default())
+    }
+
+    /// Returns whether an index acknowledgement of a batch that is not remembered has the stored numbering.
+    fn is_stored(&self, position: Position) -> bool {
+        let numberings = self.numberings(position);
+        numberings.may_be_stored() && !numberings.may_be_rewritten()
+    }
+
+    fn remember(&mut self, delivery: &Delivery) {
+        let position = delivery.entry.position();
+        let batch = Batch::new(delivery, self.forget(position));
+        if let Some(&oldest) = self.batches.keys().next().filter(|_| self.batches.len() >= MAX_REMEMBERED) {
+            // The client's own acknowledgements can then complete it.
+            if let Some(batch) = self.forget(oldest) {
+                let has_hidden = batch.hidden > 0 || (batch.is_split && !batch.stand_ins.is_empty());
+                self.rejections
+                    .extend(has_hidden.then(|| only(oldest, batch.messages, |index| batch.is_hidden(index))));
+                self.earlier.add(oldest, &batch.numberings);
+            }
+        }
+        self.hidden += u64::from(batch.hidden);
+        self.batches.insert(position, batch);
+        self.limit_hidden(position);
+    }
+
+    fn has_too_many_hidden(&self) -> bool {
+        self.hidden > MAX_HIDDEN && self.forms.shares_subscription
+    }
+
+    fn limit_hidden(&mut self, position: Position) {
+        if self.has_too_many_hidden() && self.broker_has_index_acks == Some(true) {
+            self.reject_hidden(position);
+        }
+    }
+
+    fn forget(&mut self, position: Position) -> Option<Batch> {
+        self.grouping.remove_stuck(position);
+        self.batches.remove(&position).inspect(|batch| self.hidden -= u64::from(batch.hidden))
+    }
+
+    fn reject_hidden(&mut self, position: Position) {
+        if let Some(batch) = self.batches.get_mut(&position).filter(|batch| batch.hidden > 0) {
+            self.hidden -= u64::from(std::mem::take(&mut batch.hidden));
+            (batch.is_split, batch.has_plain_rejections) = (true, true);
+            self.rejections.push(only(position, batch.messages, |index| {
+                batch.is_hidden(index) && !batch.is_stand_in(index)
+            }));
+        }
+    }
+
+    /// Translates an acknowledgement outside a transaction, or returns `None` to drop it.
+    fn plain(&mut self, id: MessageIdData, is_cumulative: bool, now: Instant) -> Option<MessageIdData> {
+        let position = position(&id);
+        if !is_cumulative && self.may_be_stuck(&id) {
+            self.grouping.add_stuck(position, now);
+            if id.ack_set.is_empty() {
+                return None;
+            }
+        }
+        // Java acknowledges the entry before a batch, which can have the id -1.
+        let has_earlier = is_cumulative && id.entry_id.cast_signed() >= 0;
+        while let Some(&first) = self.batches.keys().next().filter(|first| has_earlier && **first < position)
+        {
+            self.forget(first);
+        }
+        let applied = if id.ack_set.is_empty() { Some(id) } else { self.partial(id, is_cumulative) };
+        let applied =
+            applied.filter(|id| id.ack_set.is_empty() || !(is_cumulative && self.may_meet_older_release));
+        if applied.as_ref().is_some_and(|id| id.ack_set.is_empty()) {
+            self.forget(position);
+        }
+        applied.or_else(|| {
+            let entry = position.entry.checked_sub(1).filter(|_| is_cumulative)?;
+            Some(whole(Position { entry, ..position }))
+        })
+    }
+
+    /// Returns whether the client may be unable to complete a batch unless this individual acknowledgement does. See
+    /// [`Grouping`].
+    fn may_be_stuck(&mut self, id: &MessageIdData) -> bool {
+        let (numberings, merges) = (self.numberings(position(id)), self.forms.client.merges_index_acks());
+        let batch = self.batches.get_mut(&position(id));
+        match batch.filter(|_| merges && numberings.may_be_rewritten()) {
+            None => false,
+            // Indexes of a masked batch may have emptied the set of a rewritten one. Later deliveries are trusted,
+            // because a dead-letter policy acknowledges whole entries.
+            Some(batch) if id.ack_set.is_empty() => batch.is_masked && batch.is_first_delivery,
+            Some(batch) if batch.is_masked => numberings.of(id, false, batch.messages).is_none(),
+            Some(batch) => batch.add_named(id),
+        }
+    }
+
+    fn partial(&mut self, id: MessageIdData, is_cumulative: bool) -> Option<MessageIdData> {
+        let (position, numberings) = (position(&id), self.numberings(position(&id)));
+        let Some(batch) = self.batches.get_mut(&position) else {
+            return self.is_stored(position).then_some(id);
+        };
+        let slots = numberings.of(&id, false, batch.messages)?;
+        let mut unacked = batch.unacked_by(&id, &slots);
+        unacked.retain(|index| {
+            let is_earlier = is_cumulative && !batch.offered.contains(*index);
+            batch.unacked.contains(*index) && !batch.is_hidden(*index) && !is_earlier
+        });
+        // The rest could come back with lower indexes, which clients drop as duplicates.
+        if is_cumulative && slots != Indexes::All && !unacked.is_empty() {
+            return None;
+        }
+        if batch.is_masked && unacked.is_empty() {
+            self.first_completed.get_or_insert(position);
+        }
+        (batch.stand_ins, batch.has_plain_rejections) = (Vec::new(), true);
+        batch.unacked = Indexes::Only(unacked.as_slice().into());
+        Some(batch.id(position, unacked))
+    }
+
+    /// Translates an acknowledgement in a transaction, or returns `None` if its numbering is unknown.
+    ///
+    /// The result names the client's messages, each with the rejected ones that are assigned to it, so that it
+    /// conflicts exactly when the original would.
+    fn transactional(&mut self, id: MessageIdData, is_cumulative: bool) -> Option<MessageIdData> {
+        let (position, numberings) = (position(&id), self.numberings(position(&id)));
+        let Some(batch) = self.batches.get_mut(&position) else {
+            return (id.ack_set.is_empty() || self.is_stored(position)).then_some(id);
+        };
+        let slots = match id.ack_set[..] {
+            [] => batch.accepted.clone(),
+            _ => numberings.of(&id, true, batch.messages)?,
+        };
+        let mut unacked = batch.unacked_by(&id, &slots);
+        if is_cumulative {
+            // It replaces the broker's ack set.
+            unacked.retain(|index| batch.accepted.contains(*index));
+            return Some(batch.id(position, unacked));
+        }
+        batch.remove_stand_ins(&mut unacked);
+        if !batch.has_plain_rejections && batch.remove_carried(&mut unacked) {
+            self.hidden -= u64::from(std::mem::take(&mut batch.hidden));
+        }
+        batch.is_split |= !unacked.is_empty();
+        // Without the size, Pulsar 3.0 and 4.0 subtract only one of a whole entry's unacknowledged messages.
+        let batch_size = i32::try_from(batch.messages).ok();
+        let translated = MessageIdData { batch_size, ..batch.id(position, unacked) };
+        if batch.has_plain_rejections {
+            self.reject_hidden(position);
+        }
+        Some(translated)
+    }
+}
+
+/// Translates the acknowledgement of a consumer that has been closed, so that no numbering is known.
+pub(crate) fn without_consumer(ack: CommandAck) -> Translated {
+    Acks::new(FormChooser::default(), EarlierDeliveries::new(true)).translate(ack, Instant::now())
+}
+
+/// Returns the position of the entry that an id refers to.
+pub(crate) fn position(id: &MessageIdData) -> Position {
+    Position { ledger: id.ledger_id, entry: id.entry_id }
+}
+
+/// Returns the id of a whole entry.
+pub(crate) fn whole(position: Position) -> MessageIdData {
+    MessageIdData { ledger_id: position.ledger, entry_id: position.entry, ..MessageIdData::default() }
+}
+
+/// Returns the id that acknowledges some messages of a batch.
+pub(crate) fn only(position: Position, messages: u32, is_acked: impl Fn(u32) -> bool) -> MessageIdData {
+    let ack_set =
+        ack_set::from_unacked((0..messages.min(MAX_ACK_SET_BITS)).filter(|index| !is_acked(*index)));
+    MessageIdData { ack_set, batch_size: i32::try_from(messages).ok(), ..whole(position) }
+}
+
+/// Returns an individual acknowledgement that needs no response.
+pub(crate) fn individual(consumer_id: u64, message_id: Vec<MessageIdData>) -> CommandAck {
+    CommandAck { consumer_id, ack_type: AckType::Individual.into(), message_id, ..CommandAck::default() }
+}
+
+fn response(ack: &CommandAck, is_refused: bool) -> Option<Command> {
+    let error =
+        is_refused.then_some("the gateway does not know how this batch was numbered; abort the transaction");
+    let response = CommandAckResponse {
+        consumer_id: ack.consumer_id,
+        txnid_least_bits: ack.txnid_least_bits,
+        txnid_most_bits: ack.txnid_most_bits,
+        error: error.map(|_| ServerError::TransactionConflict.into()),
+        message: error.map(str::to_owned),
+        request_id: Some(ack.request_id?),
+    };
+    Some(response.into())
+}

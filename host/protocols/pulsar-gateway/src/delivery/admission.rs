@@ -1,0 +1,238 @@
+//! Admission of a consumer: finds and checks its `weir.filter`, and reads its subscription's record.
+//!
+//! A stated filter is checked before the broker sees the request, so that a bad one creates no subscription. The
+//! stored filter is read after the broker has accepted the consumer, because another instance may be creating the
+//! subscription at the same time.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tracing::warn;
+use weir_filter::Policy;
+use weir_filter::consumer_filter::{Allowed, PROPERTY, Refusal, check_stored, stated, text_in};
+use weir_pulsar_common::RequestError;
+use weir_pulsar_common::frames::properties;
+use weir_state::{Mark, Record};
+use weir_types::{Domain, TopicName};
+use weir_wire::pulsar::command::{CommandSubscribe, KeyValue, ServerError, SubType};
+
+use super::stored_filter::{SubscriptionFilter, admit, fetch_properties, is_denied};
+use crate::Gateway;
+use crate::cluster::credentials::Credentials;
+use crate::cluster::side_connection::SideConnection;
+use crate::cluster::{unavailable, until};
+
+/// Maximum number of concurrent requests for stored filters.
+pub(crate) const MAX_LOOKUPS: usize = 32;
+
+/// Time allowed for a request to the cluster, including its wait. Clients wait 30 seconds.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Marks a stored filter that only a consumer has stated. Its owner may not know that it outlives that consumer, so no
+/// other consumer inherits it.
+const STATED_BY_CONSUMER: (&str, &str) = ("weir.filter-stated-by", "consumer");
+
+type Filter = Option<Arc<SubscriptionFilter>>;
+
+/// The result of a step: the consumer's filter so far, and the record once it has been read.
+pub(crate) type Admitted = Result<(Filter, Option<Record>), RequestError>;
+
+/// What a SUBSCRIBE says about filters.
+#[derive(Clone)]
+pub(crate) struct Admission {
+    topic: TopicName,
+    subscription: String,
+    stated: Option<String>,
+    is_exclusive: bool,
+    /// Whether the subscription can have a stored filter.
+    reads_stored: bool,
+    /// Whether the filter is only a consumer property, although others may share the subscription.
+    stores: bool,
+    /// Whether it is durable and on a persistent topic.
+    pub(crate) has_record: bool,
+    pub(crate) role: Option<Arc<str>>,
+    /// The required bindings, as they applied to the role when it subscribed.
+    pub(crate) policy: Policy,
+}
+
+impl Admission {
+    /// Fails if the role may not read the topic, or other instances could not know the stated filter.
+    pub(crate) fn new(
+        gateway: &Gateway,
+        topic: &TopicName,
+        request: &CommandSubscribe,
+        role: Option<Arc<str>>,
+    ) -> Result<Self, RequestError> {
+        let policy = gateway.bindings.policy(topic, role.as_deref());
+        policy
+            .check_readable(topic)
+            .map_err(|reason| RequestError::new(ServerError::AuthorizationError, reason))?;
+        let of_subscription = properties(request.subscription_properties.clone());
+        let is_on = gateway.consumer_filters.allowed() != Allowed::Off && !topic.is_system();
+        let is_durable = request.durable() && topic.domain() == Domain::Persistent;
+        let admission = Self {
+            topic: topic.clone(),
+            subscription: request.subscription.clone(),
+            stated: stated(&of_subscription, &properties(request.metadata.clone()))?.map(str::to_owned),
+            is_exclusive: request.sub_type() == SubType::Exclusive,
+            has_record: is_durable,
+            role,
+            policy,
+            stores: false,
+            // The admin API cannot address these names.
+            reads_stored: is_on
+                && is_durable
+                && gateway.has_admin_url
+                && !matches!(&*request.subscription, "." | ".."),
+        };
+        let problem = match () {
+            () if !is_on || admission.is_exclusive || admission.stated.is_none() => return Ok(admission),
+            () if !is_durable => "this subscription is not durable",
+            () if !gateway.has_admin_url => "gateway.pulsar-admin-url is not set",
+            () if !admission.reads_stored => "the admin API cannot address this subscription",
+            () => return Ok(Self { stores: text_in(&of_subscription).is_none(), ..admission }),
+        };
+        Err(not_stored(problem).into())
+    }
+
+    /// Returns the subscription properties to add to the request. The broker stores them if it creates the subscription.
+    pub(crate) fn properties_to_store(&self) -> Option<[KeyValue; 2]> {
+        let text = self.stated.as_deref().filter(|_| self.stores)?;
+        Some(
+            [(PROPERTY, text), STATED_BY_CONSUMER]
+                .map(|(key, value)| KeyValue { key: key.into(), value: value.into() }),
+        )
+    }
+
+    pub(crate) fn states_filter(&self) -> bool {
+        self.stated.is_some()
+    }
+
+    /// Checks the stated filter.
+    pub(crate) async fn before_subscribe(self, gateway: Arc<Gateway>, credentials: Credentials) -> Admitted {
+        let Some(text) = &self.stated else { return Ok((None, None)) };
+        // Only a client that may use the topic may learn about its tenant's classes, or count towards its limits.
+        until(
+            Instant::now() + TIMEOUT,
+            SideConnection::to_owner(&gateway.cluster, &credentials, &self.topic),
+        )
+        .await?;
+        Ok((Some(SubscriptionFilter::stated(admit(&gateway, &self.topic, text).await?)), None))
+    }
+
+    /// Returns whether the subscription must record which role it serves. That of a reader ends with the reader.
+    pub(crate) fn needs_role(&self) -> bool {
+        self.policy.depends_on_role() && (self.has_record || !self.is_exclusive)
+    }
+
+    /// Returns whether the consumer can stay under the `current` policy. A reader that reconnects could miss messages, so
+    /// it takes a new one, unless its queue may hold the results of other bindings.
+    pub(crate) fn keeps(&mut self, current: Policy, has_queue: bool) -> bool {
+        let is_alone = self.is_exclusive && !self.has_record;
+        if is_alone && (!has_queue || current.applied().eq(self.policy.applied())) {
+            self.policy = current;
+            return true;
+        }
+        current == self.policy
+    }
+
+    /// Checks the role, reads the record, and finds the filter that applies.
+    pub(crate) async fn after_subscribe(self, gateway: Arc<Gateway>, stated: Filter) -> Admitted {
+        if self.needs_role() {
+            let claim = Some(self.role.as_deref().map(str::to_owned));
+            let owner = gateway.records.role(&self.topic, &self.subscription, claim).await;
+            let owner = owner.and_then(|owner| owner.ok_or_else(|| std::io::ErrorKind::NotFound.into()));
+            let owner = owner
+                .map_err(|error| unavailable(format!("cannot record the subscription's role: {error}")))?;
+            let shares = self.policy.check_shares_with(owner.as_deref(), &self.topic, &self.subscription);
+            shares.map_err(RequestError::not_allowed)?;
+        }
+        if !self.has_record {
+            return Ok((stated, None));
+        }
+        let record = gateway.records.read(&self.topic, &self.subscription).await;
+        let filter = if self.reads_stored { self.compare(&gateway, stated, &record).await? } else { stated };
+        Ok((filter, Some(record)))
+    }
+
+    /// Compares the stated filter with the stored one, and returns the one that applies.
+    async fn compare(
+        &self,
+        gateway: &Gateway,
+        stated: Filter,
+        record: &Record,
+    ) -> Result<Filter, RequestError> {
+        let Self { topic, subscription, .. } = self;
+        let fetch = async {
+            let _permit = gateway.filter_lookups.acquire().await;
+            fetch_properties(gateway, topic, subscription).await
+        };
+        let properties = match until(Instant::now() + TIMEOUT, fetch).await {
+            Ok(properties) => properties,
+            Err(error) => return self.last_known(gateway, stated, record, error).await,
+        };
+        let stored = text_in(&properties);
+        let is_of_consumer = stored.is_some()
+            && properties.get(STATED_BY_CONSUMER.0).is_some_and(|by| by == STATED_BY_CONSUMER.1);
+        if is_of_consumer && !record.marks.contains(&Mark::FilterOfConsumer) {
+            gateway.records.mark(topic, subscription, Mark::FilterOfConsumer).await;
+        }
+        if record.filter.as_ref().map(Option::as_deref) != Some(stored) {
+            gateway.records.set_filter(topic, subscription, stored).await;
+        }
+        match stored {
+            Some(stored) if is_of_consumer && self.stated.as_deref() != Some(stored) => Err(Refusal(format!(
+                "the consumer that created the subscription stated the filter {stored:?}; state that one, use another \
+                 subscription, or change it with `pulsar-admin topics update-subscription-properties {} -s {subscription:?}`, \
+                 followed by `-p weir.filter=FILTER` or `--clear`",
+                topic.base()
+            )).into()),
+            Some(stored) => {
+                check_stored(stored, stated.as_ref().and_then(|stated| stated.current()).as_deref())?;
+                Ok(Some(SubscriptionFilter::stored(Some(Some(admit(gateway, topic, stored).await?)))))
+            }
+            None if stated.is_none() || self.is_exclusive => Ok(stated),
+            None => Err(not_stored(
+                "the subscription was created without it; set it with `pulsar-admin topics \
+                 update-subscription-properties`",
+            )
+            .into()),
+        }
+    }
+
+    /// Returns the filter that applies while the stored one cannot be read. The consumer keeps trying to read it.
+    async fn last_known(
+        &self,
+        gateway: &Gateway,
+        stated: Filter,
+        record: &Record,
+        error: RequestError,
+    ) -> Result<Filter, RequestError> {
+        let Self { topic, subscription, .. } = self;
+        let known = match (&record.filter, &self.stated) {
+            (Some(Some(_)), None) if record.marks.contains(&Mark::FilterOfConsumer) => {
+                return Err(unavailable(error.text));
+            }
+            (Some(Some(known)), text) if text.as_ref().is_none_or(|text| text == known) => {
+                admit(gateway, topic, known).await.ok().map(Some)
+            }
+            (Some(None), Some(_)) if self.is_exclusive => return Ok(stated),
+            // The answer may be out of date, so the client must retry instead of giving up.
+            (_, Some(_)) => return Err(unavailable(error.text)),
+            _ if is_denied(&error) => {
+                warn!(%topic, subscription, error = error.text, "ignoring any weir.filter of the subscription");
+                return Ok(None);
+            }
+            (known, None) => known.as_ref().map(|_| None),
+        };
+        warn!(%topic, subscription, error = error.text, has_earlier_answer = known.is_some(), "cannot read the stored filter");
+        Ok(Some(SubscriptionFilter::stored(known)))
+    }
+}
+
+fn not_stored(problem: &str) -> Refusal {
+    Refusal(format!(
+        "through a gateway, a consumer that is not Exclusive needs it as a stored subscription property, but {problem}"
+    ))
+}

@@ -1,0 +1,37 @@
+//! Warnings about client behaviour that the gateway can detect but not correct. Each names the remedy.
+
+use tracing::warn;
+use weir_filter::Bindings;
+use weir_types::TopicName;
+
+pub(crate) const NO_INDEX_ACKS: &str = "a Java consumer has left masked batches unacknowledged, so they are delivered \
+    again; if it has batch index acknowledgement turned off, give it the property weir.batch-index-ack=false";
+
+pub(crate) const ACK_TIMEOUT: &str = "a Java consumer's ackTimeout has expired for a masked batch that it had \
+    acknowledged, which a dead-letter policy can then publish; use Java 4.2.4 or later, or the property \
+    weir.batch-index-ack=false";
+
+pub(crate) const EMPTY_DEAD_LETTERS: &str = "a masked batch was redelivered to a C++ or Python consumer, whose \
+    dead-letter policy would publish its empty slots too; if it has one, remove the property weir.batch-index-ack";
+
+pub(crate) const GO_SEEK: &str = "a Go consumer has sought a message id, and will acknowledge unseen any earlier \
+    message that is delivered to it; close it and subscribe again after a seek";
+
+/// The subscription on which Flink's connector asks where a bounded job ends.
+const FLINK_STOP_SUBSCRIPTION: &str = "LatestMessageStopCursor";
+
+/// Warns if an unfiltered subscription asks for the last message id on behalf of a filtered one.
+pub(crate) fn check_last_id_request(bindings: &Bindings, topic: &TopicName, subscription: &str) {
+    if subscription != FLINK_STOP_SUBSCRIPTION {
+        return;
+    }
+    let mut bound = bindings.list().into_iter().filter_map(|binding| binding.subscription);
+    if let Some(filtered) = bound.find(|name| bindings.chain(topic, name).is_some()) {
+        warn!(
+            %topic,
+            filtered,
+            "a bounded Flink job on the filtered subscription may wait for a rejected message; bind the same filter \
+             to the subscription {FLINK_STOP_SUBSCRIPTION}, or to the whole topic"
+        );
+    }
+}

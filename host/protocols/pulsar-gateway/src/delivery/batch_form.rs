@@ -1,0 +1,206 @@
+//! The choice between masked and rewritten batches for one consumer, and the evidence for it.
+//!
+//! Most clients complete a masked batch only with batch index acknowledgement, and SUBSCRIBE does not reveal that
+//! option. If it is off, they stay silent about the batch, exactly like a slow application. So a silent consumer
+//! gets a *trial*: its latest masked batch once more, rewritten. If it acknowledges that, and nothing by index,
+//! the gateway falls back to rewriting. What one consumer has shown is marked in the subscription's record.
+
+use std::time::{Duration, Instant};
+
+use weir_pulsar_common::{BatchSupport, Masking};
+use weir_state::Mark;
+use weir_types::Position;
+use weir_wire::pulsar::command::{AckType, CommandAck};
+
+use super::acks::position;
+use super::numbering::Numberings;
+use super::queue::{Delivery, Form, Layout, Received};
+
+/// The silence after which a consumer gets a trial. It doubles with each trial.
+const TRIAL_DELAY: Duration = Duration::from_secs(30);
+
+/// The same, if the application is probably just slow: it has left other entries unacknowledged too, or earlier
+/// consumers of the subscription have acknowledged by index.
+const LONG_TRIAL_DELAY: Duration = Duration::from_secs(300);
+
+/// Chooses the form of a consumer's batches.
+#[derive(Default)]
+pub(crate) struct FormChooser {
+    pub(crate) client: BatchSupport,
+    /// Whether the subscription is Shared or Key_Shared, and so has no cumulative acknowledgements.
+    pub(crate) shares_subscription: bool,
+    /// The size up to which a batch can gain a slot without nearing the client's limit.
+    max_padded_bytes: usize,
+    /// `None` if the subscription is not durable, and has no record.
+    marks: Option<Vec<Mark>>,
+    /// New marks. Nothing is delivered until they are recorded.
+    unrecorded: Vec<Mark>,
+    /// Whether the consumer has acknowledged by index outside a transaction.
+    has_index_acks: bool,
+    has_transactions: bool,
+    /// Whether it is assumed to complete masked batches, until it has shown that.
+    is_assumed: bool,
+    /// Whether it has received an entry that is not masked, and whether it has acknowledged anything.
+    has_unmasked: bool,
+    has_acks: bool,
+    trial_delay: Duration,
+    /// The latest batch that was masked on that assumption, and the start of the silence.
+    unanswered: Option<(Delivery, Instant)>,
+    trial: Option<Position>,
+    has_fallen_back: bool,
+}
+
+impl FormChooser {
+    pub(crate) fn new(
+        client: BatchSupport,
+        shares_subscription: bool,
+        max_padded_bytes: usize,
+        marks: Option<Vec<Mark>>,
+    ) -> Self {
+        let has = |mark| marks.as_ref().is_some_and(|marks| marks.contains(&mark));
+        let is_assumed = match client.masking {
+            Masking::ByDefault => marks.is_some() && (has(Mark::IndexAcks) || !has(Mark::NoIndexAcks)),
+            Masking::WithIndexAcks => client.is_java && has(Mark::Transactions) && !has(Mark::NoIndexAcks),
+            Masking::Always | Masking::Never => false,
+        };
+        let is_likely = has(Mark::IndexAcks) && !has(Mark::NoIndexAcks);
+        let trial_delay = if is_likely { LONG_TRIAL_DELAY } else { TRIAL_DELAY };
+        Self {
+            client,
+            shares_subscription,
+            max_padded_bytes,
+            marks,
+            is_assumed,
+            trial_delay,
+            ..Self::default()
+        }
+    }
+
+    /// Returns the form of a batch that the client has never received.
+    pub(crate) fn usual(&self) -> Form {
+        match self.client.masking {
+            Masking::Always => Form::Masked,
+            Masking::ByDefault if self.is_assumed || self.is_proven() => Form::Masked,
+            _ => Form::Rewritten { unbatches: self.client.is_java },
+        }
+    }
+
+    /// Returns the form of a batch that the client may already hold in these numberings.
+    pub(crate) fn choose(&self, entry: &Received, held: &Numberings) -> Form {
+        let is_masked = match self.client.masking {
+            Masking::WithIndexAcks if self.is_assumed || self.has_transactions => !held.differ_in_size(),
+            _ => self.usual() == Form::Masked,
+        };
+        if !is_masked || !held.may_be_rewritten() {
+            return self.usual();
+        }
+        Form::Padded { even_if_whole: entry.messages > 1 && entry.bytes.len() <= self.max_padded_bytes }
+    }
+
+    /// Returns whether the acknowledgements that follow a delivery with an `ack_set` will complete the entry.
+    pub(crate) fn completes_by_index(&self, held: &Numberings) -> bool {
+        // A batch that has only its stored numbering is relayed as the broker sent it.
+        !held.may_be_rewritten()
+            || (self.has_index_acks && held.is_unique())
+            || (self.has_transactions && held.differ_in_size())
+    }
+
+    /// Returns whether a delivery may be sent now, and if so takes note of it.
+    pub(crate) fn admit(&mut self, delivery: &Delivery, now: Instant) -> bool {
+        if delivery.slots() != delivery.entry.messages {
+            self.mark(Mark::Rewritten);
+        }
+        if !self.unrecorded.is_empty() {
+            return false;
+        }
+        let is_masked = matches!(delivery.layout, Layout::Masked { .. });
+        self.has_unmasked |= !is_masked;
+        if is_masked && self.is_assumed && !self.is_proven() {
+            let since = self.unanswered.take().map_or(now, |(_, since)| since);
+            self.unanswered = Some((delivery.clone(), since));
+        }
+        true
+    }
+
+    /// Learns from an acknowledgement.
+    pub(crate) fn observe(&mut self, ack: &CommandAck, now: Instant) {
+        self.has_acks = true;
+        let names = |entry| ack.message_id.iter().any(|id| position(id) == entry);
+        if ack.message_id.iter().any(|id| !id.ack_set.is_empty()) {
+            let is_transactional = ack.txnid_most_bits.is_some();
+            *(if is_transactional { &mut self.has_transactions } else { &mut self.has_index_acks }) = true;
+            (self.unanswered, self.trial) = (None, None);
+            match self.client.masking {
+                Masking::ByDefault => self.mark(Mark::IndexAcks),
+                Masking::WithIndexAcks if is_transactional => self.mark(Mark::Transactions),
+                _ => {}
+            }
+        } else if self.trial.is_some_and(names) {
+            (self.unanswered, self.trial, self.is_assumed, self.has_fallen_back) = (None, None, false, true);
+            self.mark(Mark::NoIndexAcks);
+        } else if let (AckType::Cumulative, [id]) = (ack.ack_type(), &ack.message_id[..]) {
+            // It completes the earlier masked batches.
+            let is_open = |(latest, _): &(Delivery, _)| {
+                id.entry_id.cast_signed() < 0 || latest.entry.position() > position(id)
+            };
+            self.unanswered = self.unanswered.take().filter(is_open).map(|(latest, _)| (latest, now));
+        }
+    }
+
+    /// Returns when the next trial is due.
+    pub(crate) fn trial_due(&self) -> Option<Instant> {
+        let least = if self.is_slow() { LONG_TRIAL_DELAY } else { TRIAL_DELAY };
+        self.unanswered.as_ref().map(|(_, since)| *since + self.trial_delay.max(least))
+    }
+
+    /// Returns the delivery to repeat in rewritten form, if a trial is due.
+    pub(crate) fn start_trial(&mut self, now: Instant) -> Option<Delivery> {
+        self.trial_due().filter(|due| *due <= now)?;
+        let (delivery, _) = self.unanswered.take()?;
+        (self.trial, self.trial_delay) = (Some(delivery.entry.position()), self.trial_delay * 2);
+        Some(delivery)
+    }
+
+    /// Forgets the batch for a trial if the broker takes it back. Without positions, it takes back all entries.
+    pub(crate) fn rewound(&mut self, positions: &[Position]) {
+        self.unanswered.take_if(|(latest, _)| {
+            positions.is_empty() || !self.shares_subscription || positions.contains(&latest.entry.position())
+        });
+    }
+
+    /// Returns true once after the fallback. The masked batches then have to be delivered again.
+    pub(crate) fn take_fallback(&mut self) -> bool {
+        std::mem::take(&mut self.has_fallen_back)
+    }
+
+    /// Returns whether the consumer is silent about masked batches, although it should acknowledge them by default.
+    pub(crate) fn is_silent(&self) -> bool {
+        self.client.masking == Masking::ByDefault
+            && !self.is_slow()
+            && (self.unanswered.is_some() || self.trial.is_some())
+    }
+
+    /// Returns the next mark to record.
+    pub(crate) fn unrecorded(&self) -> Option<Mark> {
+        self.unrecorded.first().copied()
+    }
+
+    pub(crate) fn recorded(&mut self, mark: Mark) {
+        self.unrecorded.retain(|other| *other != mark);
+    }
+
+    fn is_slow(&self) -> bool {
+        self.has_unmasked && !self.has_acks
+    }
+
+    fn is_proven(&self) -> bool {
+        self.has_index_acks || self.has_transactions
+    }
+
+    fn mark(&mut self, mark: Mark) {
+        if let Some(marks) = self.marks.as_mut().filter(|marks| !marks.contains(&mark)) {
+            marks.push(mark);
+            self.unrecorded.push(mark);
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! The tasks that publish dead letters, one for each dead-letter topic and identity.
+//!
+//! Ordered consumers wait for them, so a task keeps its producer open and sends all waiting letters together.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, sleep_until};
+use weir_pulsar_common::RequestError;
+use weir_types::TopicName;
+use weir_wire::pulsar::command::CommandConnect;
+
+use super::policies::Exemptions;
+use super::setup;
+use crate::Gateway;
+use crate::cluster::credentials::Credentials;
+use crate::cluster::rest::Rest;
+use crate::cluster::side_producer::{EntryParts, SideProducer};
+use crate::cluster::{Cluster, unavailable, until};
+
+/// Time allowed for opening a producer, and again for each entry.
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Time for which a task takes letters. The next one restores the subscription, in case it has been deleted.
+const LIFETIME: Duration = Duration::from_secs(60);
+
+/// Maximum number of tasks that wait for letters. A further task ends after its first request.
+const MAX_KEPT: usize = 256;
+
+/// Maximum number of requests that are sent together.
+const MAX_GROUP: usize = 64;
+
+/// The topic, the client's credentials if they are used, and whether the letters are encrypted.
+type Key = (TopicName, Option<CommandConnect>, bool);
+
+type Request = (Vec<EntryParts>, oneshot::Sender<Result<(), RequestError>>);
+
+/// The running tasks. Each consumer has at most one request in their queues.
+#[derive(Default)]
+pub(super) struct Publishers {
+    tasks: Mutex<HashMap<Key, mpsc::UnboundedSender<Request>>>,
+    pub(super) exemptions: Arc<Exemptions>,
+}
+
+impl Publishers {
+    /// Publishes entries with a client's credentials or else the gateway's, and waits for their receipts.
+    pub(super) async fn publish(
+        &self,
+        gateway: &Gateway,
+        client: Option<Credentials>,
+        topic: TopicName,
+        entries: Vec<EntryParts>,
+    ) -> Result<(), RequestError> {
+        let (sender, result) = oneshot::channel();
+        self.submit(gateway, client, topic, (entries, sender));
+        result.await.unwrap_or_else(|_aborted| Err(unavailable("the gateway is stopping")))
+    }
+
+    fn submit(&self, gateway: &Gateway, client: Option<Credentials>, topic: TopicName, mut request: Request) {
+        let is_encrypted = request.0.iter().all(|(metadata, _)| !metadata.encryption_keys.is_empty());
+        let key = (topic.clone(), client.as_ref().map(|client| client.connect.clone()), is_encrypted);
+        let mut tasks = self.tasks.lock();
+        if let Some(task) = tasks.get(&key) {
+            let Err(ended) = task.send(request) else { return };
+            request = ended.0;
+        }
+        let (task, requests) = mpsc::unbounded_channel();
+        tasks.retain(|_, task| !task.is_closed());
+        if tasks.len() < MAX_KEPT {
+            tasks.insert(key, task);
+        }
+        let publisher = Publisher {
+            cluster: Arc::clone(&gateway.cluster),
+            rest: gateway.rest.acting_as(client.clone()),
+            exemptions: Arc::clone(&self.exemptions),
+            client,
+            topic,
+            is_encrypted,
+            producer: None,
+        };
+        tokio::spawn(publisher.run(request, requests));
+    }
+}
+
+struct Publisher {
+    cluster: Arc<Cluster>,
+    rest: Arc<Rest>,
+    exemptions: Arc<Exemptions>,
+    client: Option<Credentials>,
+    topic: TopicName,
+    is_encrypted: bool,
+    producer: Option<SideProducer>,
+}
+
+impl Publisher {
+    async fn run(mut self, first: Request, mut requests: mpsc::UnboundedReceiver<Request>) {
+        let (deadline, mut group) = (Instant::now() + LIFETIME, vec![first]);
+        loop {
+            // The entries of a consumer that has gone are redelivered.
+            group.retain(|(_, sender)| !sender.is_closed());
+            if !group.is_empty() {
+                let result = self.publish(&group).await;
+                group.drain(..).for_each(|(_, sender)| drop(sender.send(result.clone())));
+            }
+            let lost = async {
+                match &mut self.producer {
+                    Some(producer) => producer.idle().await,
+                    None => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                biased;
+                () = sleep_until(deadline), if !requests.is_closed() => requests.close(),
+                () = lost => self.producer = None,
+                count = requests.recv_many(&mut group, MAX_GROUP) => if count == 0 { return },
+            }
+        }
+    }
+
+    async fn publish(&mut self, group: &[Request]) -> Result<(), RequestError> {
+        // The topic may just have moved, so a kept producer's failure is not final.
+        if let Some(producer) = self.producer.take()
+            && self.send(producer, group).await.is_ok()
+        {
+            return Ok(());
+        }
+        let producer = until(Instant::now() + TIMEOUT, self.open()).await?;
+        self.send(producer, group).await
+    }
+
+    /// Keeps the producer if it succeeds.
+    async fn send(&mut self, mut producer: SideProducer, group: &[Request]) -> Result<(), RequestError> {
+        for (entries, _) in group {
+            for entry in entries {
+                until(Instant::now() + TIMEOUT, producer.send(entry.clone())).await?;
+            }
+        }
+        until(Instant::now() + TIMEOUT, producer.confirm()).await?;
+        self.producer = Some(producer);
+        Ok(())
+    }
+
+    async fn open(&self) -> Result<SideProducer, RequestError> {
+        let credentials = match &self.client {
+            Some(credentials) => credentials.clone(),
+            None => self.cluster.own_credentials().await?,
+        };
+        let ready = setup::prepare(&self.cluster, &credentials, &self.rest, &self.topic).await?;
+        let producer = SideProducer::open(ready.connection, &ready.topic, None, self.is_encrypted).await;
+        // A new policy of the namespace may be what refused the producer.
+        self.exemptions.ensure(&self.rest, &self.topic, ready.is_new || producer.is_err());
+        producer
+    }
+}

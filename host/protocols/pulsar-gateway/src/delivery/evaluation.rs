@@ -1,0 +1,305 @@
+//! Evaluation of a consumer's entries on the filter workers.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use weir_filter::{
+    Chain, OnFailure, Panicked, PauseReason, Paused, Pinned, SubscriptionSchedule, TopicSchedule, Worker,
+};
+use weir_inspect::RemoteTag;
+use weir_pipeline::{
+    BatchResult, ConsumerIdentity, EntryTask, EvaluationPurpose, FollowingChunks, Indexes,
+    SubscriptionContext, TaskAction, TaskResult, WaitReason,
+};
+use weir_pulsar_common::RequestError;
+use weir_state::SharedState;
+use weir_types::Field;
+use weir_wire::pulsar::codec::MAX_UNCOMPRESSED_SIZE;
+use weir_wire::pulsar::entry::{self, Entry};
+
+use super::queue::{ChainTraits, Evaluated, Pause, Work};
+use super::stored_filter::{StoredProperties, SubscriptionFilter};
+use super::subscriptions::Subscription;
+use crate::Gateway;
+use crate::cluster::index_acks::IndexAckSupport;
+use crate::cluster::schemas::SchemaCache;
+
+/// Delay after a failure that is not a filter's.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// Interval at which an incomplete chunked message is checked for a timeout.
+const CHUNK_POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// An entry that declares more messages than this is checked before its evaluation. If it cannot be opened, it
+/// counts as one message, because each waiting message takes memory and a broker does not verify the count.
+const MAX_UNCHECKED_MESSAGES: u32 = 4096;
+
+type Task = EntryTask<RemoteTag>;
+type Properties = Arc<BTreeMap<String, String>>;
+
+/// A consumer, as far as filters can see it.
+pub(crate) struct Evaluator {
+    pub(crate) gateway: Arc<Gateway>,
+    pub(crate) subscription: Arc<Subscription>,
+    pub(crate) topic: Arc<TopicSchedule>,
+    pub(crate) consumer: (u64, Arc<ConsumerIdentity>),
+    /// The properties of a non-durable subscription. Those of a durable one come from the cluster.
+    pub(crate) own_properties: Option<Properties>,
+    pub(crate) stored_properties: StoredProperties,
+    pub(crate) schemas: Arc<SchemaCache>,
+    pub(crate) filter: Option<Arc<SubscriptionFilter>>,
+    pub(crate) reads_compacted: bool,
+    pub(crate) index_acks: Arc<IndexAckSupport>,
+}
+
+impl Pause {
+    fn because(reason: String) -> Self {
+        Self { reason, delay: RETRY_DELAY, is_failing: false }
+    }
+}
+
+impl From<Paused> for Pause {
+    fn from(paused: Paused) -> Self {
+        let is_failing = matches!(paused.reason, PauseReason::CircuitOpen { .. });
+        Self { reason: paused.reason.to_string(), delay: paused.retry_after, is_failing }
+    }
+}
+
+impl From<Panicked> for Pause {
+    fn from(panicked: Panicked) -> Self {
+        Self::because(panicked.to_string())
+    }
+}
+
+impl From<RequestError> for Pause {
+    fn from(error: RequestError) -> Self {
+        Self::because(error.text)
+    }
+}
+
+impl Evaluator {
+    /// Returns the properties that the cluster stores with the subscription. A consumer need not repeat them.
+    async fn stored_properties(&self) -> Result<Properties, RequestError> {
+        self.stored_properties.get(&self.gateway, &self.subscription.topic, &self.subscription.name).await
+    }
+
+    /// Carries out work for delivery, when it is the consumer's turn. Without a chain, all messages are accepted.
+    pub(crate) async fn deliver(
+        self: Arc<Self>,
+        chain: Option<Arc<Chain>>,
+        work: Work,
+        schedule: &mut SubscriptionSchedule,
+    ) -> Evaluated {
+        if chain.is_none() {
+            schedule.before_evaluation(None).await;
+        } else if let Some(last) = work.tasks.last().filter(|_| work.purpose == EvaluationPurpose::Delivery) {
+            schedule.record_read(self.topic.continues_after(last.tag.position));
+        }
+        let evaluated = Arc::clone(&self).run(chain, work, Some(schedule)).await;
+        // Publishes are not decoded, so a topic's traffic is what its consumers get.
+        self.topic.record_traffic();
+        schedule.end_time_slice();
+        evaluated
+    }
+
+    /// Carries out the work of a search. It takes no turns, and never uses the spare thread.
+    pub(crate) async fn search(self: &Arc<Self>, chain: &Arc<Chain>, work: Work) -> Evaluated {
+        Arc::clone(self).run(Some(Arc::clone(chain)), work, None).await
+    }
+
+    async fn run(
+        self: Arc<Self>,
+        chain: Option<Arc<Chain>>,
+        work: Work,
+        schedule: Option<&mut SubscriptionSchedule>,
+    ) -> Evaluated {
+        let evaluated = match (self.check_current(chain.as_deref()).await, chain) {
+            (Err(pause), _) => Err(pause),
+            (Ok(()), Some(chain)) => self.filter(chain, work, schedule).await,
+            (Ok(()), None) => self.accept(work).await,
+        };
+        evaluated.unwrap_or_else(|pause| Evaluated { pause: Some(pause), ..Evaluated::default() })
+    }
+
+    /// Fails if the subscription may have other filters than those of `chain`.
+    async fn check_current(&self, chain: Option<&Chain>) -> Result<(), Pause> {
+        if let Some(reason) = self.gateway.shared_state.as_ref().and_then(SharedState::stale_reason) {
+            return Err(Pause::because(reason));
+        }
+        let Some(filter) = self.filter.as_ref().filter(|filter| filter.is_stored) else { return Ok(()) };
+        let Subscription { topic, name, .. } = &*self.subscription;
+        let current = filter.follow(&self.gateway, (topic, name), self.stored_properties().await).await?;
+        if current.as_ref() != chain.and_then(Chain::consumer_filter) {
+            return Err(Pause::because("the subscription's filter has changed".to_owned()));
+        }
+        Ok(())
+    }
+
+    async fn accept(self: Arc<Self>, work: Work) -> Result<Evaluated, Pause> {
+        let workers = Arc::clone(&self.gateway.workers);
+        let context = self.context(Arc::default());
+        let run = move |worker: &mut Worker| {
+            self.subscription.evaluator.run(worker, &context, work.purpose, None, work.tasks)
+        };
+        Ok(Evaluated {
+            results: workers.run(run).await?.evaluated,
+            traits: Some(ChainTraits::default()),
+            ..Evaluated::default()
+        })
+    }
+
+    async fn filter(
+        self: Arc<Self>,
+        chain: Arc<Chain>,
+        work: Work,
+        mut schedule: Option<&mut SubscriptionSchedule>,
+    ) -> Result<Evaluated, Pause> {
+        let chain = chain.pin_async().await.map_err(Panicked::from)?.check_abandoned()?;
+        // A probe without tasks is meant to close an open circuit breaker.
+        if let Some(pause) = chain.paused().cloned().map(Pause::from)
+            && !(pause.is_failing && work.tasks.is_empty())
+        {
+            return Err(pause);
+        }
+        let properties = match &self.own_properties {
+            Some(properties) => Arc::clone(properties),
+            None if chain.reads().iter().any(Field::needs_subscription_properties) => {
+                self.stored_properties().await?
+            }
+            None => Arc::default(),
+        };
+        let (mut context, purpose) = (self.context(properties), work.purpose);
+        let mut lacks_version = false;
+        if chain.reads().iter().any(Field::is_schema_field) {
+            let version = |task: &Task| Entry::parse(&task.bytes).ok()?.schema_version();
+            let versions = work.tasks.iter().chain(&work.probe).map(version);
+            let versions = versions.inspect(|version| lacks_version |= version.is_none()).flatten().collect();
+            let schemas = self.schemas.fetch_for(&context.topic, versions, &chain).await;
+            context.schemas =
+                Arc::new(schemas.map_err(|reason| Paused::unavailable(PauseReason::NoSchema { reason }))?);
+        }
+        let begin = {
+            let (this, context, chain) = (Arc::clone(&self), context.clone(), chain.clone());
+            move |worker: &mut Worker| this.begin(worker, &context, &chain, work)
+        };
+        // Only now, so that no slot is held while the cluster is asked.
+        if let Some(schedule) = &mut schedule {
+            schedule.before_evaluation(Some(&chain)).await;
+        }
+        let (workers, is_scan) = (&self.gateway.workers, schedule.as_ref().is_none_or(|it| it.is_busy()));
+        let job = workers.submit(is_scan, &chain, begin).await;
+        let (mut batch, probe_has_verdict) = job.wait_or_abandon(&chain).await??;
+        while batch.has_partial_entry() {
+            let (this, context, pinned) = (Arc::clone(&self), context.clone(), chain.clone());
+            let resume = move |worker: &mut Worker| {
+                this.subscription.evaluator.resume(worker, &context, purpose, &pinned, batch)
+            };
+            batch = workers.submit(is_scan, &chain, resume).await.wait_or_abandon(&chain).await??;
+        }
+        if let Some(schedule) = schedule {
+            schedule.record_evaluation(batch.evaluated.len(), batch.elapsed);
+        }
+        // A message without a version does not show that the topic has a new schema, except by failing.
+        if lacks_version
+            && batch.stats.last_failure.is_some()
+            && self.schemas.was_outdated(&context.topic, chain.reads()).await
+        {
+            return Err(Pause::because("the topic's schema has changed".to_owned()));
+        }
+        if purpose != EvaluationPurpose::DryRun {
+            self.subscription.stats.lock().add(&batch.stats);
+        }
+        Ok(Evaluated {
+            results: batch.evaluated,
+            pause: batch.paused.map(Pause::from),
+            traits: Some(ChainTraits {
+                is_per_attempt: chain.reads().iter().any(Field::is_per_attempt),
+                routes: chain.reads().iter().any(Field::is_consumer_field),
+                pauses: chain.on_failure() == OnFailure::Pause,
+                gives_verdicts: chain.gives_verdicts(),
+            }),
+            probe_has_verdict,
+        })
+    }
+
+    fn context(&self, properties: Arc<BTreeMap<String, String>>) -> SubscriptionContext {
+        let Subscription { topic, name, .. } = &*self.subscription;
+        let schemas = Arc::clone(&self.schemas);
+        SubscriptionContext {
+            topic: topic.clone(),
+            subscription: Some(Arc::clone(name)),
+            properties,
+            schemas,
+        }
+    }
+
+    /// Runs the first time slice. Also returns whether the probe got a verdict.
+    fn begin(
+        &self,
+        worker: &mut Worker,
+        context: &SubscriptionContext,
+        chain: &Pinned,
+        work: Work,
+    ) -> (BatchResult<RemoteTag>, bool) {
+        let evaluator = &self.subscription.evaluator;
+        let probe = work.probe.and_then(|task| self.prepare(task, chain).ok());
+        let probe_has_verdict = probe.is_some_and(|probe| evaluator.probe(worker, context, chain, &probe));
+        let (mut tasks, mut decided) = (Vec::with_capacity(work.tasks.len()), Vec::new());
+        for task in work.tasks {
+            match self.prepare(task, chain) {
+                Ok(task) => tasks.push(task),
+                Err(result) => decided.push(*result),
+            }
+        }
+        let mut batch = evaluator.run(worker, context, work.purpose, Some(chain), tasks);
+        batch.evaluated.append(&mut decided);
+        (batch, probe_has_verdict)
+    }
+
+    /// Completes a task, or returns its result if it needs no evaluation.
+    fn prepare(&self, mut task: Task, chain: &Pinned) -> Result<Task, Box<TaskResult<RemoteTag>>> {
+        task.target.consumer = Some(self.consumer.clone());
+        let open = |bytes: &Bytes| Entry::parse(bytes).and_then(|entry| entry.open(MAX_UNCOMPRESSED_SIZE));
+        if task.messages > MAX_UNCHECKED_MESSAGES && !open(&task.bytes).is_ok_and(|batch| batch.is_batch()) {
+            (task.messages, task.action) = (1, TaskAction::Evaluate(Indexes::All));
+        }
+        if !chain.reads().contains(&Field::Payload) {
+            task.chunks = FollowingChunks::None;
+        } else if let Some(chunk) = entry::dispatch_metadata(&task.bytes).chunk {
+            match task.chunks {
+                FollowingChunks::Missing(_) => {}
+                // Its first chunk went elsewhere. The client cannot assemble it either, and discards it.
+                _ if chunk.index > 0 && !chain.has_consumer_filter() && !chain.is_required() => {
+                    return Err(Box::new(task.accept()));
+                }
+                // A reader has no quarantine, and loses nothing by skipping it.
+                _ if chunk.index > 0 && self.own_properties.is_some() => return Err(Box::new(task.reject())),
+                FollowingChunks::Incomplete => {
+                    return Err(Box::new(task.wait(&WaitReason::NotEvaluated(CHUNK_POLL_INTERVAL))));
+                }
+                FollowingChunks::None => {
+                    task.chunks =
+                        FollowingChunks::Missing("the other chunks of the message have not arrived");
+                }
+                _ => {}
+            }
+        }
+        if self.reads_compacted
+            && let TaskAction::Evaluate(indexes) = &task.action
+            && let Ok(batch) = open(&task.bytes)
+            && batch.messages().any(|message| message.is_compacted_out())
+        {
+            let is_present = |index: &u32| {
+                batch.message(*index as usize).is_some_and(|message| !message.is_compacted_out())
+            };
+            let present = Indexes::Only(indexes.iter(task.messages).filter(is_present).collect());
+            if present.is_empty() {
+                return Err(Box::new(task.reject()));
+            }
+            task.action = TaskAction::Evaluate(present);
+        }
+        Ok(task)
+    }
+}

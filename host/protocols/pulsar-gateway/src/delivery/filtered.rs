@@ -1,0 +1,492 @@
+//! A filtered consumer: starts the jobs that its queue asks for, and sends the frames that result.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::task::JoinSet;
+use tracing::{info, warn};
+use weir_filter::{Chain, SubscriptionSchedule};
+use weir_pipeline::EntryDecoder as _;
+use weir_pulsar_common::ClientKind;
+use weir_state::Mark;
+use weir_types::Position;
+use weir_wire::pulsar::command::{
+    CommandAck, CommandFlow, CommandGetLastMessageIdResponse, CommandRedeliverUnacknowledgedMessages,
+};
+
+use super::acks::{Acks, Translated, individual, position, whole};
+use super::evaluation::Evaluator;
+use super::memory::{Memory, Shortage};
+use super::queue::{DeadLetters, Evaluated, Layout, Queue, Received, Rules};
+use super::subscriptions::ConsumerStatus;
+use super::tail::{Search, Tail};
+use super::witness::SearchError;
+use super::{advice, dead_letter, witness};
+use crate::cluster::broker_settings::Warning;
+use crate::cluster::credentials::Credentials;
+use crate::stream::Outbound;
+
+/// Interval at which a consumer that waits for a timer checks whether its filters have changed.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Interval at which a consumer that is busy or has waiting entries asks the broker for the cursor and the topic's end.
+const POSITIONS_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Maximum number of ids in one acknowledgement or redelivery request.
+const MAX_IDS: usize = 1000;
+
+/// The state of a filtered consumer.
+pub(crate) struct Filtered {
+    pub(crate) queue: Queue,
+    pub(crate) acks: Acks,
+    pub(crate) evaluator: Arc<Evaluator>,
+    pub(crate) chain: Option<Arc<Chain>>,
+    serial: u64,
+    client: ClientKind,
+    rules: Rules,
+    /// The generations of the bindings and the extensions when `chain` was last used.
+    generations: (u64, u64),
+    tail: Option<Tail>,
+    /// Absent while an evaluation has it.
+    schedule: Option<Box<SubscriptionSchedule>>,
+    /// Whether the schedule was busy after the last evaluation.
+    is_busy: bool,
+    /// When to ask the broker for its positions next.
+    positions_due: Option<Instant>,
+    /// The topic's last entry, until it is used to search for a witness.
+    last_entry: Option<Position>,
+    /// The position up to which such searches have got, exclusive.
+    searched: Option<Position>,
+    running: RunningJobs,
+    /// Permits that wait while the broker is tested for index acknowledgements. Those would not restart a consumer that
+    /// has reached its limit of unacknowledged messages meanwhile.
+    unsent_permits: u32,
+    /// Entries to ask the broker for again.
+    returned: Vec<Position>,
+    /// What the connection's memory accounting knows of the queue: its bytes, and whether it is busy.
+    accounted: (usize, bool),
+    memory: Arc<Memory>,
+    /// The right to complete a chunked message beyond the total limit.
+    overdraft: Option<OwnedSemaphorePermit>,
+    status: ConsumerStatus,
+}
+
+#[derive(Default)]
+struct RunningJobs {
+    timer: bool,
+    mark: bool,
+    witness: bool,
+    index_acks: bool,
+}
+
+/// The result of a job for one consumer. Searches return the generations that they hold for.
+pub(crate) enum ConsumerEvent {
+    Evaluated(Evaluated, Box<SubscriptionSchedule>),
+    Published(Result<(), String>),
+    Recorded(Mark),
+    Timer,
+    IndexAckSupport(bool),
+    Tail(Tail, (u64, u64)),
+    Witness(Result<Box<witness::Found>, SearchError>, (u64, u64)),
+}
+
+impl Filtered {
+    /// `permits` are those that the broker already has.
+    pub(crate) fn new(
+        (serial, client): (u64, ClientKind),
+        evaluator: Evaluator,
+        acks: Acks,
+        rules: Rules,
+        permits: i64,
+        memory: Arc<Memory>,
+    ) -> Self {
+        evaluator.subscription.consumers.lock().insert(serial, ConsumerStatus::default());
+        Self {
+            queue: Queue::new(rules, permits),
+            acks,
+            generations: evaluator.gateway.bindings.generations(),
+            schedule: Some(Box::new(SubscriptionSchedule::new(&evaluator.topic))),
+            is_busy: false,
+            evaluator: Arc::new(evaluator),
+            chain: None,
+            serial,
+            client,
+            rules,
+            tail: None,
+            positions_due: None,
+            last_entry: None,
+            searched: None,
+            running: RunningJobs::default(),
+            unsent_permits: 0,
+            returned: Vec::new(),
+            accounted: (0, false),
+            memory,
+            overdraft: None,
+            status: ConsumerStatus::default(),
+        }
+    }
+
+    pub(crate) fn receive(&mut self, entry: Received) {
+        let chunk = self.evaluator.gateway.decoder.delivery_metadata(&entry.bytes).chunk;
+        let form = self.acks.form(&entry);
+        self.queue.receive(entry, chunk, form, Instant::now());
+    }
+
+    pub(crate) fn acknowledge(&mut self, ack: CommandAck) -> Translated {
+        let mut translated = self.acks.translate(ack, Instant::now());
+        self.returned.append(&mut translated.returned);
+        translated
+    }
+
+    /// Prepares for a redelivery of these entries, or without any, of all.
+    pub(crate) fn redeliver(&mut self, positions: &[Position]) {
+        if self.acks.forms.client.is_java
+            && self.acks.first_completed.is_some_and(|it| positions.contains(&it))
+        {
+            self.evaluator.subscription.warn(advice::ACK_TIMEOUT);
+        }
+        self.queue.redeliver(positions);
+        self.acks.forms.rewound(positions);
+    }
+
+    pub(crate) fn set_active(&mut self, is_active: bool) {
+        self.queue.set_active(is_active);
+        if !is_active {
+            self.acks.forms.rewound(&[]);
+        }
+    }
+
+    /// Returns whether to ask the broker for its [positions](Self::positions) now.
+    pub(crate) fn wants_positions(&mut self) -> bool {
+        let is_waiting = self.queue.is_waiting() && self.rules.is_persistent;
+        if !is_waiting {
+            self.searched = None;
+            self.queue.read_ahead(false);
+        }
+        // The scheduler needs the publish rate of a busy consumer's topic.
+        if !(is_waiting || (self.is_busy && self.rules.is_persistent)) {
+            self.positions_due = None;
+            return false;
+        }
+        let now = Instant::now();
+        let is_due = self.positions_due.take_if(|due| *due <= now).is_some();
+        self.positions_due.get_or_insert(now + POSITIONS_INTERVAL);
+        is_due
+    }
+
+    /// Learns of entries that an operator has skipped, and of new ones.
+    pub(crate) fn positions(&mut self, response: &CommandGetLastMessageIdResponse) {
+        // A compacted read can be behind its cursor.
+        if let Some(mark) = &response.consumer_mark_delete_position
+            && self.queue.is_waiting()
+            && self.rules.has_quarantine
+            && !self.evaluator.reads_compacted
+        {
+            self.queue.skip_to(position(mark));
+        }
+        self.last_entry =
+            Some(position(&response.last_message_id)).filter(|last| last.entry.cast_signed() >= 0);
+        self.last_entry.inspect(|last| self.evaluator.topic.record_end(*last));
+    }
+
+    pub(crate) fn handle(&mut self, event: ConsumerEvent) {
+        match event {
+            ConsumerEvent::Evaluated(evaluated, schedule) => {
+                (self.is_busy, self.schedule) = (schedule.is_busy(), Some(schedule));
+                self.queue.evaluated(evaluated, Instant::now());
+            }
+            ConsumerEvent::Published(result) => self.queue.published(result, Instant::now()),
+            ConsumerEvent::Recorded(mark) => {
+                self.running.mark = false;
+                self.acks.forms.recorded(mark);
+            }
+            ConsumerEvent::Timer => self.running.timer = false,
+            ConsumerEvent::IndexAckSupport(is_supported) => {
+                self.running.index_acks = false;
+                self.acks.set_index_ack_support(is_supported);
+                if !is_supported {
+                    self.evaluator.subscription.warn(&Warning::of_index_acks("off").to_string());
+                }
+            }
+            ConsumerEvent::Tail(tail, generations) => {
+                self.tail = Some(tail).filter(|_| generations == self.generations);
+            }
+            ConsumerEvent::Witness(result, generations) => {
+                self.running.witness = false;
+                match result {
+                    Ok(found) if generations == self.generations => {
+                        self.searched = Some(found.next);
+                        if let Some(witness) = found.witness {
+                            self.queue.witnessed(witness, Instant::now());
+                        }
+                    }
+                    Ok(_) => {}
+                    Err(SearchError::Other(error)) => {
+                        let warning =
+                            format!("cannot test the failing filter on newer messages: {}", error.text);
+                        self.evaluator.subscription.warn(&warning);
+                    }
+                    Err(SearchError::NoReader(error)) => {
+                        self.queue.read_ahead(true);
+                        let warning = format!(
+                            "cannot open a reader to test the failing filter on newer messages: {}; the consumer reads \
+                             ahead instead, up to half of limits.pending-deliveries. For longer runs of bad messages, \
+                             let the topic have one more consumer and subscription",
+                            error.text
+                        );
+                        self.evaluator.subscription.warn(&warning);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Returns a search for the last deliverable message, and the generations that it holds for. Returns `None` if
+    /// no filter applies.
+    pub(crate) fn search(&mut self, credentials: &Credentials) -> Option<(Search, (u64, u64))> {
+        self.notice_changes(Instant::now());
+        let search = Search {
+            evaluator: Arc::clone(&self.evaluator),
+            chain: self.chain.clone()?,
+            rules: self.rules,
+            form: self.acks.forms.usual(),
+            credentials: credentials.clone(),
+            known: self.tail,
+        };
+        Some((search, self.generations))
+    }
+
+    /// Forgets what depends on filters that have changed.
+    pub(crate) fn restart(&mut self, now: Instant) {
+        self.queue.retry_now(now);
+        (self.tail, self.searched) = (None, None);
+    }
+
+    /// Returns a job that adds a mark to the subscription's record.
+    pub(crate) fn record(&self, mark: Mark) -> impl Future<Output = ()> + use<> {
+        let (gateway, subscription) =
+            (Arc::clone(&self.evaluator.gateway), Arc::clone(&self.evaluator.subscription));
+        async move { gateway.records.mark(&subscription.topic, &subscription.name, mark).await }
+    }
+
+    /// Starts the jobs and sends the frames that are due. `event` wraps the result of a job.
+    pub(crate) fn advance<E: Send + 'static>(
+        &mut self,
+        (to_client, to_broker): (&mut Outbound, &mut Outbound),
+        credentials: &Credentials,
+        jobs: &mut JoinSet<E>,
+        event: impl Fn(ConsumerEvent) -> E + Copy + Send + Sync + 'static,
+    ) {
+        let now = Instant::now();
+        self.notice_changes(now);
+        self.account();
+        self.request_redeliveries(to_broker, now);
+        if let Some(work) = self.queue.work(now) {
+            let (evaluator, chain) = (Arc::clone(&self.evaluator), self.chain.clone());
+            let mut schedule = self.schedule.take().expect("the queue has one evaluation at a time");
+            jobs.spawn(async move {
+                event(ConsumerEvent::Evaluated(evaluator.deliver(chain, work, &mut schedule).await, schedule))
+            });
+        } else if let Some(schedule) = &mut self.schedule {
+            schedule.idle();
+        }
+        if let Some(letters) = self.queue.dead_letters() {
+            let job = self.give_up(letters, credentials);
+            jobs.spawn(async move { event(ConsumerEvent::Published(job.await)) });
+        }
+        if let Some(search) = self.search_witness(credentials) {
+            jobs.spawn(async move { event(search.await) });
+        }
+        self.deliver(to_client, now);
+        if let Some(test) = self.test_index_acks(credentials) {
+            jobs.spawn(async move { event(test.await) });
+        }
+        self.answer_broker(to_broker, now);
+        if let Some(mark) = self.acks.forms.unrecorded().filter(|_| !self.running.mark) {
+            self.running.mark = true;
+            let job = self.record(mark);
+            jobs.spawn(async move {
+                job.await;
+                event(ConsumerEvent::Recorded(mark))
+            });
+        }
+        let timers = [self.queue.next_timer(), self.acks.forms.trial_due(), self.acks.grouping.next_timer()];
+        if let Some(due) = timers.into_iter().flatten().min().filter(|_| !self.running.timer) {
+            self.running.timer = true;
+            jobs.spawn(async move {
+                tokio::time::sleep_until(due.min(now + POLL_INTERVAL).into()).await;
+                event(ConsumerEvent::Timer)
+            });
+        }
+        self.report_memory();
+        self.publish_status();
+    }
+
+    fn notice_changes(&mut self, now: Instant) {
+        let generations = self.evaluator.gateway.bindings.generations();
+        if std::mem::replace(&mut self.generations, generations) != generations {
+            self.restart(now);
+        }
+    }
+
+    fn report_memory(&mut self) {
+        let accounted = (self.queue.bytes(), self.queue.is_busy());
+        self.memory.update(std::mem::replace(&mut self.accounted, accounted), accounted);
+    }
+
+    /// Tells the queue of any shortage. If incomplete messages take all memory, they are completed one by one.
+    fn account(&mut self) {
+        self.report_memory();
+        let shortage = self.memory.shortage();
+        let acquire = || Arc::clone(&self.evaluator.gateway.overdraft).try_acquire_owned().ok();
+        let held = self.overdraft.take();
+        if shortage == Shortage::Total && self.queue.needs_chunks() {
+            self.overdraft = held.or_else(acquire);
+        }
+        self.queue.set_shortage(if self.overdraft.is_some() { Shortage::Connection } else { shortage });
+    }
+
+    /// Arranges that the client gets again what it cannot acknowledge in the form that it has.
+    fn request_redeliveries(&mut self, to_broker: &mut Outbound, now: Instant) {
+        if let Some(delivery) = self.acks.forms.start_trial(now) {
+            self.queue.repeat(delivery);
+        }
+        if self.acks.forms.take_fallback() {
+            self.evaluator.subscription.warn(advice::NO_INDEX_ACKS);
+            self.redeliver(&[]);
+            to_broker.send(self.redelivery(&[]));
+        }
+        self.returned.extend(self.acks.grouping.tick(now));
+        for returned in std::mem::take(&mut self.returned).chunks(MAX_IDS) {
+            self.redeliver(returned);
+            to_broker.send(self.redelivery(returned));
+        }
+    }
+
+    fn redelivery(&self, positions: &[Position]) -> CommandRedeliverUnacknowledgedMessages {
+        let (consumer_id, message_ids) =
+            (self.evaluator.consumer.0, positions.iter().copied().map(whole).collect());
+        CommandRedeliverUnacknowledgedMessages { consumer_id, message_ids, consumer_epoch: None }
+    }
+
+    /// Returns the job that quarantines these messages, or for a reader skips them.
+    fn give_up(
+        &self,
+        letters: Vec<DeadLetters>,
+        credentials: &Credentials,
+    ) -> impl Future<Output = Result<(), String>> + use<> {
+        let (evaluator, has_quarantine) = (Arc::clone(&self.evaluator), self.rules.has_quarantine);
+        // A client that chooses the filter also chooses what fails, so it must not borrow the gateway's rights.
+        let has_own_filter = self.chain.as_ref().is_some_and(|chain| chain.consumer_filter().is_some());
+        let client = has_own_filter.then(|| credentials.clone());
+        async move {
+            let Evaluator { gateway, subscription: shared, .. } = &*evaluator;
+            let (topic, subscription) = (&shared.topic, &*shared.name);
+            let messages: usize = letters.iter().map(|letters| letters.messages.len()).sum();
+            if !has_quarantine {
+                let Position { ledger, entry } = letters[0].entry.position();
+                warn!(%topic, subscription, messages, ledger, entry, "a reader skipped messages that its filter fails on");
+                shared.skipped.fetch_add(messages as u64, Ordering::Relaxed);
+                gateway.skipped.fetch_add(messages, Ordering::Relaxed);
+                return Ok(());
+            }
+            if let Err(error) = dead_letter::publish(gateway, client, topic, subscription, &letters).await {
+                warn!(%topic, subscription, messages, error = error.text, "cannot publish to the dead-letter topic");
+                return Err(error.text);
+            }
+            warn!(%topic, subscription, messages, "quarantined messages in the dead-letter topic");
+            let messages = dead_letter::count_new(gateway, topic, subscription, &letters);
+            shared.stats.lock().quarantined += messages as u64;
+            gateway.quarantined.fetch_add(messages, Ordering::Relaxed);
+            Ok(())
+        }
+    }
+
+    fn search_witness(
+        &mut self,
+        credentials: &Credentials,
+    ) -> Option<impl Future<Output = ConsumerEvent> + use<>> {
+        let last = self.last_entry.take().filter(|_| !self.running.witness)?;
+        let start = self.searched.max(Some(self.queue.needs_witness()?)).filter(|start| *start <= last)?;
+        let search = witness::find(
+            Arc::clone(&self.evaluator),
+            self.chain.clone()?,
+            credentials.clone(),
+            (start, last),
+            self.queue.candidates(start),
+        );
+        let generations = self.generations;
+        self.running.witness = true;
+        Some(async move { ConsumerEvent::Witness(search.await, generations) })
+    }
+
+    fn test_index_acks(
+        &mut self,
+        credentials: &Credentials,
+    ) -> Option<impl Future<Output = ConsumerEvent> + use<>> {
+        if self.running.index_acks || !self.acks.needs_index_ack_support() {
+            return None;
+        }
+        self.running.index_acks = true;
+        let (evaluator, credentials) = (Arc::clone(&self.evaluator), credentials.clone());
+        Some(async move {
+            let Evaluator { gateway, subscription, index_acks, .. } = &*evaluator;
+            let subscription = (&subscription.topic, &*subscription.name);
+            ConsumerEvent::IndexAckSupport(index_acks.get(gateway, &credentials, subscription).await)
+        })
+    }
+
+    fn deliver(&mut self, to_client: &mut Outbound, now: Instant) {
+        let metrics = &self.evaluator.gateway.metrics;
+        self.queue.deliver(|delivery| {
+            let (command, permits) = self.acks.deliver(delivery, now)?;
+            if let (ClientKind::Cpp(_), Layout::Masked { .. }, 1..) =
+                (self.client, delivery.layout, command.redelivery_count())
+            {
+                self.evaluator.subscription.warn(advice::EMPTY_DEAD_LETTERS);
+            }
+            metrics.delivered_messages.inc_by(delivery.shown().count(delivery.entry.messages).into());
+            metrics.delivered_bytes.inc_by(delivery.bytes.len() as u64);
+            to_client.deliver(command, &delivery.bytes);
+            Some(permits)
+        });
+    }
+
+    fn answer_broker(&mut self, to_broker: &mut Outbound, now: Instant) {
+        let (consumer_id, mut output) = (self.evaluator.consumer.0, self.queue.output(now));
+        output.rejected.append(&mut self.acks.take_rejections());
+        for rejected in output.rejected.chunks(MAX_IDS) {
+            to_broker.send(individual(consumer_id, rejected.to_vec()));
+        }
+        for returned in output.returned.chunks(MAX_IDS).chain(output.rewinds.then_some(&[][..])) {
+            to_broker.send(self.redelivery(returned));
+        }
+        self.unsent_permits = self.unsent_permits.saturating_add(output.permits);
+        if self.unsent_permits > 0 && !self.running.index_acks {
+            to_broker
+                .send(CommandFlow { consumer_id, message_permits: std::mem::take(&mut self.unsent_permits) });
+        }
+    }
+
+    fn publish_status(&mut self) {
+        let status =
+            ConsumerStatus { paused: self.queue.pause_reason(), withheld: self.queue.waiting_messages() };
+        if status != self.status {
+            let subscription = &self.evaluator.subscription;
+            if let (None, Some(reason)) = (&self.status.paused, &status.paused) {
+                info!(topic = %subscription.topic, subscription = &*subscription.name, reason, "delivery paused");
+            }
+            subscription.consumers.lock().insert(self.serial, status.clone());
+            self.status = status;
+        }
+    }
+}
+
+impl Drop for Filtered {
+    fn drop(&mut self) {
+        self.memory.update(self.accounted, (0, false));
+        self.evaluator.subscription.remove_consumer(self.serial);
+    }
+}

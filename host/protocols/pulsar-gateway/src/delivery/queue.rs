@@ -1,0 +1,622 @@
+//! The entries of one filtered consumer, between their arrival from the broker and their delivery.
+//!
+//! The queue does no I/O. Its owner feeds it entries and permits, carries out the evaluations and dead-letter
+//! publishes that it asks for, and sends its [`Output`].
+//!
+//! Two rules make it safe to lose this state at any time:
+//!
+//! - An entry is delivered or acknowledged only when all its messages have a final outcome.
+//! - Except on Shared subscriptions, no entry overtakes an undecided one, which a cumulative acknowledgement
+//!   would otherwise complete.
+
+mod chunks;
+mod delivery;
+mod failures;
+mod held;
+mod permits;
+mod rewind;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::{Duration, Instant};
+
+use weir_filter::RetryPolicy;
+use weir_inspect::RemoteTag;
+use weir_pipeline::{
+    Chunk, EntryTask, EvaluationPurpose, FollowingChunks, Indexes, OutboundEntry, TaskAction, TaskResult,
+    WaitReason,
+};
+use weir_types::Position;
+use weir_wire::pulsar::codec::MAX_UNCOMPRESSED_SIZE;
+use weir_wire::pulsar::command::MessageIdData;
+
+use super::memory::Shortage;
+use chunks::{Follow, OpenMessages};
+pub(crate) use delivery::{Delivery, Form, Layout};
+use failures::Failures;
+pub(crate) use failures::{DeadLetters, Witness};
+use held::Held;
+pub(crate) use held::{Received, Waiting, charged};
+use permits::Permits;
+use rewind::Rewinds;
+
+/// Maximum number of entries in one evaluation.
+const MAX_TASKS: usize = 2048;
+
+/// A consumer asks for entries until it holds this fraction of [`Rules::max_bytes`].
+const WINDOW_DIVISOR: usize = 8;
+
+/// An entry that is not for this consumer goes back to the broker at once, unless it has been redelivered this
+/// often. It then waits first, because perhaps no consumer wants it.
+const MAX_IMMEDIATE_RETURNS: u32 = 16;
+
+/// The memory that a paused consumer may use however short memory is.
+const RESERVED_BYTES: usize = 16 << 10;
+
+/// How the broker dispatches a subscription's entries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Dispatch {
+    /// To one consumer: Exclusive and Failover.
+    Single,
+    ByKey,
+    /// In any order, so entries may overtake a waiting one.
+    Shared,
+}
+
+/// The settings of a queue.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Rules {
+    pub(crate) consumer_id: u64,
+    pub(crate) dispatch: Dispatch,
+    pub(crate) is_persistent: bool,
+    /// Without a quarantine, the queue gives up only on failures of filters that work.
+    pub(crate) has_quarantine: bool,
+    pub(crate) retries_final_failures: bool,
+    pub(crate) retry: RetryPolicy<'static>,
+    /// The number of waiting messages at which no more are requested.
+    pub(crate) max_waiting: usize,
+    /// The memory beyond which a stalled consumer discards further entries.
+    pub(crate) max_bytes: usize,
+}
+
+/// Tasks to evaluate together.
+pub(crate) struct Work {
+    pub(crate) purpose: EvaluationPurpose,
+    pub(crate) tasks: Vec<EntryTask<RemoteTag>>,
+    /// A later entry, on which to test whether a filter fails on everything.
+    pub(crate) probe: Option<EntryTask<RemoteTag>>,
+}
+
+/// The result of some [`Work`]. Tasks without a result are repeated.
+#[derive(Default)]
+pub(crate) struct Evaluated {
+    pub(crate) results: Vec<TaskResult<RemoteTag>>,
+    pub(crate) pause: Option<Pause>,
+    /// `None` if the work ended before it had a chain.
+    pub(crate) traits: Option<ChainTraits>,
+    pub(crate) probe_has_verdict: bool,
+}
+
+/// The reason why the filters cannot be called.
+pub(crate) struct Pause {
+    pub(crate) reason: String,
+    /// The delay before trying again.
+    pub(crate) delay: Duration,
+    /// Whether a filter has failed on all recent messages.
+    pub(crate) is_failing: bool,
+}
+
+/// What the queue needs to know about the filters.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ChainTraits {
+    /// Whether the verdicts may be different at another delivery.
+    pub(crate) is_per_attempt: bool,
+    /// Whether they depend on the consumer, so that a rescheduled message may be meant for another.
+    pub(crate) routes: bool,
+    /// Whether the failure policy is `pause`.
+    pub(crate) pauses: bool,
+    /// See [`weir_filter::Pinned::gives_verdicts`].
+    pub(crate) gives_verdicts: bool,
+}
+
+/// What to send to the broker.
+#[derive(Debug, Default)]
+pub(crate) struct Output {
+    /// Entries to acknowledge individually.
+    pub(crate) rejected: Vec<MessageIdData>,
+    /// Entries to redeliver to another consumer.
+    pub(crate) returned: Vec<Position>,
+    /// Whether to ask for all unacknowledged entries again.
+    pub(crate) rewinds: bool,
+    pub(crate) permits: u32,
+}
+
+/// The entries of one consumer. Their ids count up in the order of arrival.
+pub(crate) struct Queue {
+    rules: Rules,
+    permits: Permits,
+    next_id: u64,
+    held: BTreeMap<u64, Held>,
+    ready: BTreeMap<u64, Delivery>,
+    open_messages: OpenMessages,
+    /// Held entries that can be evaluated now, and are not retries.
+    fresh: VecDeque<u64>,
+    /// Held entries by their [`Held::due`].
+    timers: BTreeSet<(Instant, u64)>,
+    /// Held entries with waiting messages.
+    waiting: BTreeSet<u64>,
+    evaluating: Vec<u64>,
+    was_retry: bool,
+    pause: Option<Pause>,
+    /// The end of the pause.
+    resume_at: Instant,
+    traits: ChainTraits,
+    failures: Failures,
+    rewinds: Rewinds,
+    shortage: Shortage,
+    /// The permits of the entries that will use up the client's.
+    queued: i64,
+    bytes: usize,
+    has_discarded: bool,
+    output: Output,
+}
+
+impl Queue {
+    /// Creates the queue of a consumer whose client has already granted `permits` to the broker.
+    pub(crate) fn new(rules: Rules, permits: i64) -> Self {
+        Self {
+            rules,
+            permits: Permits::new(permits),
+            next_id: 0,
+            held: BTreeMap::new(),
+            ready: BTreeMap::new(),
+            open_messages: OpenMessages::default(),
+            fresh: VecDeque::new(),
+            timers: BTreeSet::new(),
+            waiting: BTreeSet::new(),
+            evaluating: Vec::new(),
+            was_retry: false,
+            pause: None,
+            resume_at: Instant::now(),
+            traits: ChainTraits::default(),
+            failures: Failures::default(),
+            rewinds: Rewinds::default(),
+            shortage: Shortage::None,
+            queued: 0,
+            bytes: 0,
+            has_discarded: false,
+            output: Output::default(),
+        }
+    }
+
+    /// Adds permits from the client.
+    pub(crate) fn grant(&mut self, permits: u32) {
+        self.permits.grant(permits);
+    }
+
+    /// Adds an entry from the broker.
+    pub(crate) fn receive(&mut self, mut entry: Received, chunk: Option<Chunk>, form: Form, now: Instant) {
+        let position = entry.position();
+        self.permits.received(entry.charged(), entry.memory());
+        if !self.is_current(position, now) {
+            return;
+        }
+        if let Some(sample) = self.failures.sample.take().filter(|_| self.is_sampling()) {
+            self.remove(sample);
+            self.fresh.pop_back_if(|id| *id == sample);
+        }
+        let is_at_limit = self.bytes > self.max_stalled_bytes() || !self.permits.exceed(self.queued);
+        if self.is_sampling() && is_at_limit && chunk.is_none() {
+            let id = self.hold(Held::new(entry, form));
+            self.failures.sample = Some(id);
+            return self.fresh.push_back(id);
+        }
+        // Permits bound the number of messages, but they may be far larger than the earlier ones.
+        self.has_discarded |= self.bytes > self.max_stalled_bytes() && self.is_stalled();
+        let is_same = |id| {
+            let held: &Held = &self.held[id];
+            held.entry.position() == position && held.entry.bytes == entry.bytes
+        };
+        // An entry can come twice if it was on its way when the client asked for a redelivery.
+        if self.has_discarded || (!self.is_ordered() && chunk.is_none() && self.waiting.iter().any(is_same)) {
+            return;
+        }
+        if self.is_waiting() {
+            entry.detach();
+        }
+        let id = self.hold(Held::new(entry, form));
+        let Some(chunk) = chunk else { return self.fresh.push_back(id) };
+        match (self.open_messages.receive(id, chunk, now), chunk.is_first) {
+            // The producer has started the message again.
+            (Some(Follow::First(old)), true) if self.held[&old].entry.position() < position => {
+                self.reject(old);
+                self.fresh.push_back(id);
+            }
+            // The broker has rewound. The old chunks can neither be completed, nor dropped without letting
+            // later entries overtake them.
+            (Some(Follow::First(_)), true) => {
+                // An evaluation in progress must not be taken for that of a later entry.
+                let (next_id, evaluating) = (self.next_id, std::mem::take(&mut self.evaluating));
+                *self = Self { has_discarded: true, next_id, evaluating, ..Self::new(self.rules, 0) };
+            }
+            (Some(Follow::Quarantine), false) => {
+                self.held.entry(id).and_modify(|held| held.follows_quarantined = true);
+                self.fresh.push_back(id);
+            }
+            (None, _) | (_, true) => self.fresh.push_back(id),
+            (Some(Follow::Accept), false) => self.accept(id, None),
+            (Some(Follow::Reject), false) => self.reject(id),
+            (Some(Follow::First(first)), false) => {
+                let held = self.held.get_mut(&first).expect("an undecided first chunk is held");
+                held.chunks.push(id);
+                if chunk.is_last && held.due.is_some() && held.waiting.is_empty() {
+                    self.schedule(first, now);
+                }
+            }
+        }
+    }
+
+    /// Delivers the messages of an earlier delivery once more, in a rewritten batch.
+    pub(crate) fn repeat(&mut self, delivery: Delivery) {
+        let accepted = delivery.shown().iter(delivery.entry.messages).collect();
+        let id =
+            self.hold(Held { accepted, ..Held::new(delivery.entry, Form::Rewritten { unbatches: false }) });
+        self.fresh.push_back(id);
+    }
+
+    /// Tells the queue how much memory the connection and the instance have left.
+    pub(crate) fn set_shortage(&mut self, shortage: Shortage) {
+        if std::mem::replace(&mut self.shortage, shortage) != shortage {
+            self.give_up();
+        }
+    }
+
+    /// Returns the next tasks, unless an evaluation is in progress or the filters are paused.
+    pub(crate) fn work(&mut self, now: Instant) -> Option<Work> {
+        if self.is_evaluating() || (self.pause.is_some() && now < self.resume_at) {
+            return None;
+        }
+        while self.fresh.pop_front_if(|id| !self.held.contains_key(id)).is_some() {}
+        // Retries and new entries take turns.
+        let mut ids = if self.was_retry && !self.fresh.is_empty() { Vec::new() } else { self.take_due(now) };
+        self.was_retry = !ids.is_empty();
+        if ids.is_empty() {
+            ids.extend(self.fresh.drain(..self.fresh.len().min(MAX_TASKS)));
+            ids.retain(|id| self.held.contains_key(id));
+        }
+        // Entries behind the stop stay undecided, so that a corrected filter evaluates them.
+        if let Some(stop) = self.stop() {
+            let behind: Vec<_> = ids.extract_if(.., |id| *id > stop).collect();
+            behind.into_iter().rev().for_each(|id| self.fresh.push_front(id));
+        }
+        if ids.is_empty() {
+            self.pause = None;
+            return None;
+        }
+        let is_retry = ids.iter().all(|id| self.waiting.contains(id));
+        let newest =
+            self.fresh.back().or(ids.last()).filter(|id| self.pause.is_some() && self.held.contains_key(id));
+        let work = Work {
+            purpose: if is_retry { EvaluationPurpose::Retry } else { EvaluationPurpose::Delivery },
+            tasks: ids.iter().map(|id| self.task(*id)).collect(),
+            probe: self.witness_after(ids[0]).map(Witness::task).or_else(|| newest.map(|id| self.task(*id))),
+        };
+        self.evaluating = ids;
+        Some(work)
+    }
+
+    /// Applies the result of the last [`work`](Self::work).
+    pub(crate) fn evaluated(&mut self, mut evaluated: Evaluated, now: Instant) {
+        self.pause = evaluated.pause.inspect(|pause| self.resume_at = now + pause.delay);
+        self.traits = evaluated.traits.unwrap_or(self.traits);
+        let mut unfinished: BTreeSet<u64> = self.evaluating.drain(..).collect();
+        if self.traits.pauses {
+            evaluated.results.sort_by_key(|result| result.tag.id);
+        }
+        for result in evaluated.results {
+            if self.traits.pauses && self.stop().is_some_and(|stop| stop < result.tag.id) {
+                break;
+            }
+            unfinished.remove(&result.tag.id);
+            self.apply(result, now);
+        }
+        for id in unfinished.into_iter().rev() {
+            match self.waiting.contains(&id) {
+                true => self.schedule(id, now),
+                false => self.fresh.push_front(id),
+            }
+        }
+        self.give_up();
+    }
+
+    /// Ends the pause and all backoffs, because the filters have changed.
+    pub(crate) fn retry_now(&mut self, now: Instant) {
+        (self.resume_at, self.failures.latest_verdict, self.failures.witness) = (now, None, None);
+        for id in self.timers.iter().map(|(_, id)| *id).collect::<Vec<_>>() {
+            self.held.entry(id).and_modify(|held| held.needs_retry = true);
+            self.schedule(id, now);
+        }
+    }
+
+    /// Passes on the entries that may be delivered now. `send` returns the permits that one has used, or `None`
+    /// if it has to wait.
+    pub(crate) fn deliver(&mut self, mut send: impl FnMut(&Delivery) -> Option<u32>) {
+        let barrier = if self.is_ordered() { self.held.keys().next().copied() } else { self.stop() };
+        while self.permits.may_deliver()
+            && let Some(first) = self.ready.first_entry()
+            && barrier.is_none_or(|barrier| *first.key() < barrier)
+            && let Some(permits) = send(first.get())
+        {
+            let delivery = first.remove();
+            self.permits.delivered(permits);
+            (self.queued, self.bytes) = (self.queued - delivery.permits(), self.bytes - delivery.memory());
+        }
+    }
+
+    /// Returns what to send to the broker now. While memory is short, the consumer asks for one message at a time.
+    pub(crate) fn output(&mut self, now: Instant) -> Output {
+        let window = self.rules.max_bytes / WINDOW_DIVISOR;
+        let (active, is_stalled) = (self.bytes - self.waiting_bytes(), self.is_stalled());
+        let (queued, free_bytes) = match self.shortage {
+            _ if self.is_sampling() => (i64::MIN, 1),
+            _ if self.has_discarded || (is_stalled && self.bytes >= self.max_stalled_bytes()) => (0, 0),
+            Shortage::Total => (self.queued, usize::from(active == 0 && !self.is_full())),
+            // The remaining chunks may be behind more entries than the client has permits for.
+            _ if self.is_assembling() && (!is_stalled || active < window) => (i64::MIN, window),
+            _ if self.failures.reads_ahead && self.needs_witness().is_some() => {
+                // The other half is left to the connection's other consumers.
+                (i64::MIN, (self.max_stalled_bytes() / 2).saturating_sub(self.bytes).min(window))
+            }
+            _ if self.is_full() => (0, 0),
+            Shortage::Connection => (self.queued, usize::from(active == 0)),
+            _ => (self.queued, window.saturating_sub(active).max(usize::from(active == 0))),
+        };
+        self.output.permits = if free_bytes > 0 { self.permits.request(queued, free_bytes) } else { 0 };
+        self.open_messages.tick(now, self.permits.may_receive() && !self.has_discarded);
+        self.output.rewinds = self.rewinds.deadline.take_if(|deadline| *deadline <= now).is_some();
+        std::mem::take(&mut self.output)
+    }
+
+    /// Returns when the queue next has something to do, if that depends on a timer.
+    pub(crate) fn next_timer(&self) -> Option<Instant> {
+        let work = self.pause.as_ref().map(|_| self.resume_at).or(self.timers.first().map(|(due, _)| *due));
+        work.filter(|_| !self.is_evaluating()).into_iter().chain(self.rewinds.deadline).min()
+    }
+
+    /// Returns whether a job is running that will soon free memory.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.is_evaluating() || self.failures.is_publishing()
+    }
+
+    /// Returns whether some entries wait for a retry.
+    pub(crate) fn is_waiting(&self) -> bool {
+        self.pause.is_some() || !self.waiting.is_empty()
+    }
+
+    /// Returns whether delivery can go on once further chunks have arrived.
+    pub(crate) fn needs_chunks(&self) -> bool {
+        self.is_assembling() && !self.is_stalled()
+    }
+
+    /// Returns the memory that the entries use.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Returns whether entries were discarded, and the consumer needs them now. The broker sends them again when
+    /// it reconnects.
+    pub(crate) fn must_reconnect(&self) -> bool {
+        self.has_discarded
+            && !self.is_stalled()
+            && !self.is_busy()
+            && (self.bytes == self.waiting_bytes() || self.is_assembling())
+    }
+
+    fn is_evaluating(&self) -> bool {
+        !self.evaluating.is_empty()
+    }
+
+    fn max_stalled_bytes(&self) -> usize {
+        if self.shortage == Shortage::None { self.rules.max_bytes } else { RESERVED_BYTES }
+    }
+
+    fn is_assembling(&self) -> bool {
+        self.bytes < MAX_UNCOMPRESSED_SIZE && self.open_messages.expecting().next().is_some()
+    }
+
+    fn hold(&mut self, held: Held) -> u64 {
+        let id = self.next_id;
+        self.next_id += 1;
+        (self.queued, self.bytes) = (self.queued + i64::from(held.queued), self.bytes + held.entry.memory());
+        self.held.insert(id, held);
+        id
+    }
+
+    /// Removes and returns the entries that are due for an evaluation. Hands back those for other consumers.
+    fn take_due(&mut self, now: Instant) -> Vec<u64> {
+        let mut ids = Vec::new();
+        while let Some(&(due, id)) =
+            self.timers.first().filter(|(due, _)| *due <= now && ids.len() < MAX_TASKS)
+        {
+            self.timers.remove(&(due, id));
+            let held = self.held.get_mut(&id).expect("an entry with a timer is held");
+            (held.due, held.needs_retry) = (None, true);
+            if held.is_returned {
+                self.open_messages.decide(id, None);
+                let returned = self.remove(id).into_iter().map(|(_, entry)| entry.position());
+                self.output.returned.extend(returned);
+            } else {
+                ids.push(id);
+            }
+        }
+        ids.sort_unstable();
+        ids
+    }
+
+    fn task(&self, id: u64) -> EntryTask<RemoteTag> {
+        let Held { entry, form, chunks, accepted, waiting, follows_quarantined, .. } = &self.held[&id];
+        let action = match (waiting.is_empty(), accepted.is_empty()) {
+            (false, _) => TaskAction::Evaluate(Indexes::Only(waiting.keys().copied().collect())),
+            (true, false) => TaskAction::Deliver(Indexes::Only(accepted.as_slice().into())),
+            (true, true) => TaskAction::Evaluate(self.undecided(entry)),
+        };
+        let tag =
+            RemoteTag { id, position: entry.position(), failed_before: waiting.keys().copied().collect() };
+        let mut task = EntryTask::new(tag, entry.bytes.clone(), entry.messages, action);
+        form.request(&mut task);
+        task.target.redelivery_count = entry.command.redelivery_count();
+        if self.bytes < MAX_UNCOMPRESSED_SIZE && self.open_messages.expecting().any(|first| first == id) {
+            task.chunks = FollowingChunks::Incomplete;
+        } else if *follows_quarantined {
+            task.chunks = FollowingChunks::Missing("the first chunk of the message was quarantined");
+        } else if !chunks.is_empty() {
+            task.chunks = FollowingChunks::Complete(
+                chunks.iter().map(|id| self.held[id].entry.bytes.clone()).collect(),
+            );
+        }
+        task
+    }
+
+    /// Returns the messages for the first evaluation of an entry. Those that are acknowledged count too, so that a
+    /// redelivery has the same numbering and content.
+    fn undecided(&self, entry: &Received) -> Indexes {
+        let history = self.failures.histories.get(&entry.position());
+        let rest = history.filter(|history| !history.quarantined.is_empty()).map(|history| {
+            let is_left = |index: &u32| history.quarantined.binary_search(index).is_err();
+            Indexes::Only((0..entry.messages).filter(is_left).collect())
+        });
+        rest.filter(|rest| !rest.is_empty()).unwrap_or(Indexes::All)
+    }
+
+    fn apply(&mut self, mut result: TaskResult<RemoteTag>, now: Instant) {
+        let id = result.tag.id;
+        let Some(held) = self.held.get_mut(&id) else { return };
+        if let [(_, WaitReason::NotEvaluated(delay))] = result.waits[..] {
+            return self.schedule(id, now + delay);
+        }
+        if let TaskAction::Evaluate(evaluated) = &result.action {
+            // A reject may come from a filter before the one that fails.
+            let has_reject = result.waits.len() < evaluated.count(result.messages) as usize;
+            if result.outbound.is_some() || (has_reject && self.traits.gives_verdicts) {
+                self.failures.latest_verdict =
+                    self.failures.latest_verdict.max(Some(*held.chunks.last().unwrap_or(&id)));
+            }
+        }
+        if !result.waits.is_empty() && result.messages == held.entry.messages {
+            // The others were evaluated only for the numbering.
+            let unacked = held.entry.unacked();
+            result.waits.retain(|(index, _)| unacked.contains(*index));
+        }
+        let waits = &result.waits;
+        let stops = self.traits.pauses && !self.failures.is_prediction;
+        if held.is_stop {
+            let delay = held.wait(waits, &self.rules.retry);
+            held.is_stop = stops && held.waiting.values().any(Waiting::has_failed);
+            if held.is_stop {
+                return self.schedule(id, now + delay);
+            }
+            // The whole entry starts again.
+            held.waiting.clear();
+            self.waiting.remove(&id);
+            return self.fresh.push_front(id);
+        }
+        // Under required bindings, the accepted messages have been evaluated again to assemble them.
+        let was_assembled = matches!(result.action, TaskAction::Deliver(_));
+        if was_assembled {
+            held.accepted.clear();
+        }
+        if waits.is_empty() && held.accepted.is_empty() {
+            return self.finish(id, result.outbound);
+        }
+        held.accepted
+            .extend(result.outbound.iter().flat_map(|outbound| outbound.accepted.iter(result.messages)));
+        held.accepted.sort_unstable();
+        if let Some(history) = self.failures.histories.get_mut(&held.entry.position()) {
+            held.waiting.append(&mut history.waiting);
+        }
+        let mut delay = held.wait(waits, &self.rules.retry);
+        // A message that fails only together with the others would otherwise pass each retry, forever.
+        held.waiting.values_mut().for_each(|it| it.is_exhausted |= was_assembled && it.cause.is_final());
+        if waits.is_empty() {
+            return self.finish(id, None);
+        }
+        if stops && held.waiting.values().any(Waiting::has_failed) {
+            (held.is_stop, held.accepted) = (true, Vec::new());
+        }
+        if self.waiting.insert(id) {
+            held.entry.detach();
+        }
+        held.is_returned = self.rules.dispatch == Dispatch::Shared
+            && self.traits.is_per_attempt
+            && held.is_rescheduled()
+            && held.accepted.is_empty();
+        if held.is_returned && held.entry.command.redelivery_count() < MAX_IMMEDIATE_RETURNS {
+            delay = Duration::ZERO;
+        }
+        // Other entries take its place. Even where they cannot overtake, they show whether the filters work.
+        for id in std::iter::once(id).chain(held.chunks.clone()) {
+            let held = self.held.get_mut(&id).expect("the chunks of a held entry are held");
+            self.queued -= i64::from(std::mem::take(&mut held.queued));
+        }
+        self.schedule(id, now + delay);
+    }
+
+    /// Completes an entry that has no waiting messages. If earlier evaluations accepted some of its messages,
+    /// one more task has to assemble the batch.
+    fn finish(&mut self, id: u64, outbound: Option<OutboundEntry>) {
+        self.waiting.remove(&id);
+        let held = &self.held[&id];
+        match outbound.filter(|outbound| !held.entry.unacked_among(&outbound.accepted).is_empty()) {
+            _ if !held.accepted.is_empty() => self.fresh.push_front(id),
+            Some(outbound) => self.accept(id, Some(outbound)),
+            None => self.reject(id),
+        }
+    }
+
+    fn accept(&mut self, first: u64, mut outbound: Option<OutboundEntry>) {
+        self.open_messages.decide(first, Some(Follow::Accept));
+        let form = self.held[&first].form;
+        for (id, entry) in self.remove(first) {
+            // Further chunks share the verdict on the first.
+            let chunk =
+                || EntryTask::new((), entry.bytes.clone(), entry.messages, TaskAction::Deliver(Indexes::All));
+            let outbound =
+                outbound.take().or_else(|| chunk().accept().outbound).expect("it has been accepted");
+            let delivery = Delivery::new(entry, &outbound, self.rules.consumer_id, form);
+            (self.queued, self.bytes) = (self.queued + delivery.permits(), self.bytes + delivery.memory());
+            self.ready.insert(id, delivery);
+        }
+    }
+
+    fn reject(&mut self, first: u64) {
+        self.open_messages.decide(first, Some(Follow::Reject));
+        let rejected = self.remove(first).into_iter().map(|(_, entry)| entry.rejection());
+        self.output.rejected.extend(rejected);
+    }
+
+    /// Removes a held entry and its further chunks.
+    fn remove(&mut self, first: u64) -> Vec<(u64, Received)> {
+        let chunks =
+            self.held.get_mut(&first).map(|held| std::mem::take(&mut held.chunks)).unwrap_or_default();
+        self.waiting.remove(&first);
+        let remove = |id| {
+            let held = self.held.remove(&id)?;
+            if let Some(due) = held.due {
+                self.timers.remove(&(due, id));
+            }
+            (self.queued, self.bytes) =
+                (self.queued - i64::from(held.queued), self.bytes - held.entry.memory());
+            Some((id, held.entry))
+        };
+        std::iter::once(first).chain(chunks).filter_map(remove).collect()
+    }
+
+    fn schedule(&mut self, id: u64, due: Instant) {
+        let Some(held) = self.held.get_mut(&id) else { return };
+        if let Some(before) = held.due.replace(due) {
+            self.timers.remove(&(before, id));
+        }
+        self.timers.insert((due, id));
+    }
+}

@@ -1,0 +1,311 @@
+//! Messages without a verdict: when the queue gives up on them, and why a consumer is paused.
+//!
+//! A failure that the message's bytes determine is final once the filters have shown that they work, by a verdict
+//! on a later message or on one just before. Without that evidence the fault may be the filter's, and the backlog
+//! is kept.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use weir_inspect::RemoteTag;
+use weir_pipeline::{EntryTask, FollowingChunks, Indexes, TaskAction};
+use weir_types::Position;
+
+use super::chunks::Follow;
+use super::held::{Held, Received, Waiting};
+use super::{Dispatch, Queue, RESERVED_BYTES};
+use crate::delivery::memory::Shortage;
+
+/// Number of entries after the latest verdict for which that verdict is evidence.
+const MAX_ENTRIES_SINCE_VERDICT: u64 = 8;
+
+/// Number of entries whose failures are remembered for a redelivery.
+const MAX_HISTORIES: usize = 1024;
+
+/// Longest delay after a failure to publish dead letters.
+const MAX_PUBLISH_DELAY: Duration = Duration::from_secs(5);
+
+/// The messages of one entry on which the queue has given up.
+#[derive(Clone, Debug)]
+pub(crate) struct DeadLetters {
+    pub(crate) entry: Received,
+    pub(crate) chunks: Vec<Received>,
+    pub(crate) messages: BTreeMap<u32, Waiting>,
+}
+
+/// A message from further on in the topic, on which to test the filters.
+#[derive(Debug)]
+pub(crate) struct Witness {
+    pub(crate) entry: Received,
+    pub(crate) chunks: FollowingChunks,
+}
+
+/// What happened to the messages of an entry when the broker last sent it.
+#[derive(Debug, Default)]
+pub(super) struct History {
+    pub(super) waiting: BTreeMap<u32, Waiting>,
+    /// Ascending.
+    pub(super) quarantined: Vec<u32>,
+}
+
+/// The state of a queue's failure handling.
+#[derive(Debug, Default)]
+pub(super) struct Failures {
+    /// The id of the latest entry for which the current filters gave a verdict.
+    pub(super) latest_verdict: Option<u64>,
+    /// An entry further on in the topic for which they gave one.
+    pub(super) witness: Option<Witness>,
+    /// Whether the queue only predicts deliveries, and so must look past a failure under any policy.
+    pub(super) is_prediction: bool,
+    /// Whether the broker has refused a reader, so that the consumer itself must read ahead for a witness.
+    pub(super) reads_ahead: bool,
+    /// The entry that was received beyond the usual limits, to test the filters.
+    pub(super) sample: Option<u64>,
+    pub(super) histories: BTreeMap<Position, History>,
+    /// Held entries whose waiting messages are to be dead-lettered.
+    pub(super) exhausted: Vec<u64>,
+    pub(super) publishing: Vec<u64>,
+    publish_error: Option<String>,
+}
+
+impl Witness {
+    pub(crate) fn task(&self) -> EntryTask<RemoteTag> {
+        let Self { entry, chunks } = self;
+        let tag = RemoteTag { id: u64::MAX, position: entry.position(), failed_before: Vec::new() };
+        let task =
+            EntryTask::new(tag, entry.bytes.clone(), entry.messages, TaskAction::Evaluate(Indexes::All));
+        EntryTask { chunks: chunks.clone(), ..task }
+    }
+}
+
+impl Failures {
+    pub(super) fn history(&mut self, position: Position) -> &mut History {
+        if self.histories.len() >= MAX_HISTORIES {
+            self.histories.pop_first();
+        }
+        self.histories.entry(position).or_default()
+    }
+
+    /// Returns whether dead letters are being published, and will probably be soon.
+    pub(super) fn is_publishing(&self) -> bool {
+        !self.publishing.is_empty() && self.publish_error.is_none()
+    }
+}
+
+impl Queue {
+    /// Returns the messages to quarantine, or for a reader to skip, unless a publish is in progress.
+    pub(crate) fn dead_letters(&mut self) -> Option<Vec<DeadLetters>> {
+        let Failures { exhausted, publishing, .. } = &mut self.failures;
+        exhausted.retain(|id| self.held.contains_key(id));
+        if exhausted.is_empty() || !publishing.is_empty() {
+            return None;
+        }
+        *publishing = std::mem::take(exhausted);
+        let letters = |held: &Held| DeadLetters {
+            entry: held.entry.clone(),
+            chunks: held.chunks.iter().map(|id| self.held[id].entry.clone()).collect(),
+            messages: held.waiting.clone(),
+        };
+        let letters = publishing.iter().map(|id| letters(&self.held[id])).collect();
+        // Chunks that arrive from now on are not part of this publish.
+        publishing.iter().for_each(|id| self.open_messages.decide(*id, Some(Follow::Quarantine)));
+        Some(letters)
+    }
+
+    /// Applies the result of publishing the last [`dead_letters`](Self::dead_letters).
+    pub(crate) fn published(&mut self, result: Result<(), String>, now: Instant) {
+        self.failures.publish_error = result.err();
+        for id in std::mem::take(&mut self.failures.publishing) {
+            let Some(held) = self.held.get_mut(&id) else { continue };
+            if self.failures.publish_error.is_some() {
+                held.needs_retry = true;
+                self.schedule(id, now + self.rules.retry.max_delay().min(MAX_PUBLISH_DELAY));
+                continue;
+            }
+            let messages = std::mem::take(&mut held.waiting).into_keys();
+            if self.rules.is_persistent && !held.accepted.is_empty() {
+                let quarantined = &mut self.failures.history(held.entry.position()).quarantined;
+                quarantined.extend(messages);
+                quarantined.sort_unstable();
+            }
+            self.finish(id, None);
+        }
+    }
+
+    /// Returns the position of the oldest entry, if only a verdict on a later one can end a pause.
+    pub(crate) fn needs_witness(&self) -> Option<Position> {
+        let is_unproven = |id: &u64| self.is_final(&self.held[id]) && !self.has_evidence(*id);
+        let is_needed = self.is_failing() || self.waiting.iter().any(is_unproven);
+        self.held
+            .values()
+            .next()
+            .filter(|_| is_needed && !self.traits.pauses)
+            .map(|held| held.entry.position())
+    }
+
+    /// Sets whether to ask for entries beyond the client's permits while a witness is needed, as far as memory allows.
+    pub(crate) fn read_ahead(&mut self, is_on: bool) {
+        self.failures.reads_ahead = is_on;
+    }
+
+    /// Returns the entries from `start` on that have been [read ahead](Self::read_ahead).
+    pub(crate) fn candidates(&self, start: Position) -> Vec<Received> {
+        let entries = self.held.values().map(|held| &held.entry).filter(|_| self.failures.reads_ahead);
+        entries.filter(|entry| entry.position() >= start).cloned().collect()
+    }
+
+    /// Returns whether arriving entries serve only to test the filters. A non-persistent topic cannot be searched
+    /// for a witness, and its broker would drop these entries for lack of permits.
+    pub(super) fn is_sampling(&self) -> bool {
+        !self.rules.is_persistent && self.is_failing()
+    }
+
+    fn is_failing(&self) -> bool {
+        self.pause.as_ref().is_some_and(|pause| pause.is_failing)
+    }
+
+    /// Records a newer entry of the topic for which the filters gave a verdict.
+    pub(crate) fn witnessed(&mut self, witness: Witness, now: Instant) {
+        self.failures.witness = Some(witness);
+        self.resume_at = now;
+        self.give_up();
+    }
+
+    /// Returns the reason why the consumer does not receive some or all of its messages.
+    pub(crate) fn pause_reason(&self) -> Option<String> {
+        if let Some(pause) = &self.pause {
+            return Some(pause.reason.clone());
+        }
+        let publish_error = self.failures.publish_error.as_ref();
+        let mut lasting = self.waiting.iter().map(|id| &self.held[id]).filter(|held| self.is_lasting(held));
+        let is_mixed =
+            |held: &&Held| self.traits.routes && held.is_rescheduled() && !held.accepted.is_empty();
+        let (reason, held) = if let Some(id) = self.stop() {
+            ("the failure policy is pause".to_owned(), &self.held[&id])
+        } else if let Some(held) = lasting.clone().find(is_mixed) {
+            let reason = "a batch also has messages for other consumers, and the gateway cannot split it; use one \
+                          subscription for each audience";
+            (reason.to_owned(), held)
+        } else {
+            match lasting.next() {
+                Some(held) if self.is_ordered() => {
+                    ("later messages cannot overtake on this subscription type".to_owned(), held)
+                }
+                Some(held) if self.is_full() || publish_error.is_some() => {
+                    (format!("{} entries are withheld", self.waiting.len()), held)
+                }
+                _ => return self.chunk_pause_reason(),
+            }
+        };
+        let publish_error = publish_error.map(|error| format!("; cannot quarantine: {error}"));
+        Some(format!("{reason}; {}{}", held.describe_wait()?, publish_error.unwrap_or_default()))
+    }
+
+    fn chunk_pause_reason(&self) -> Option<String> {
+        let Position { ledger, entry } = self.held.get(&self.open_messages.overdue()?)?.entry.position();
+        let cause = match self.shortage {
+            Shortage::Total => "limits.total-pending-deliveries leaves no room for the rest of",
+            _ if self.is_ordered() => "waiting up to a minute for the rest of",
+            _ => return None,
+        };
+        Some(format!("{cause} the chunked message {ledger}:{entry}"))
+    }
+
+    pub(crate) fn waiting_messages(&self) -> usize {
+        self.waiting.iter().map(|id| self.held[id].waiting.len()).sum()
+    }
+
+    /// Returns the entries that have waiting messages.
+    pub(crate) fn waiting(&self) -> impl DoubleEndedIterator<Item = &Received> {
+        self.waiting.iter().map(|id| &self.held[id].entry)
+    }
+
+    /// Makes failures final without evidence, for a queue that only predicts deliveries.
+    pub(crate) fn assume_filters_work(&mut self) {
+        self.failures.is_prediction = true;
+        self.failures.latest_verdict = Some(u64::MAX - MAX_ENTRIES_SINCE_VERDICT);
+    }
+
+    /// Gives up on the entries that have used their attempts, and on final failures. Even on a Shared subscription
+    /// those hold back the cursor, and each reconnect would restart their attempts.
+    pub(super) fn give_up(&mut self) {
+        if let Some(oldest) = self.held.values().next() {
+            self.failures.witness.take_if(|witness| witness.entry.position() < oldest.entry.position());
+        }
+        let is_hopeless = |id: &u64| {
+            let held = &self.held[id];
+            held.due.is_some()
+                && !held.needs_retry
+                && !held.is_returned
+                && !held.is_stop
+                && (self.is_exhausted(held) || (self.is_final(held) && self.has_evidence(*id)))
+        };
+        for id in self.waiting.iter().copied().filter(is_hopeless).collect::<Vec<_>>() {
+            if let Some(due) = self.held.get_mut(&id).and_then(|held| held.due.take()) {
+                self.timers.remove(&(due, id));
+            }
+            self.failures.exhausted.push(id);
+        }
+    }
+
+    /// Returns the first entry at which the failure policy stops delivery.
+    pub(super) fn stop(&self) -> Option<u64> {
+        self.waiting.iter().copied().find(|id| self.held[id].is_stop)
+    }
+
+    /// Returns whether further entries would only pile up.
+    pub(super) fn is_stalled(&self) -> bool {
+        self.pause.is_some()
+            || (self.waiting.iter().any(|id| self.is_lasting(&self.held[id]))
+                && (self.is_ordered() || self.is_full() || self.stop().is_some()))
+    }
+
+    /// Returns whether so much is waiting that no more is requested.
+    pub(super) fn is_full(&self) -> bool {
+        let max_bytes =
+            if self.shortage == Shortage::None { self.rules.max_bytes / 2 } else { RESERVED_BYTES };
+        self.waiting_messages() >= self.rules.max_waiting || self.waiting_bytes() >= max_bytes
+    }
+
+    pub(super) fn waiting_bytes(&self) -> usize {
+        let with_chunks = |id| std::iter::once(id).chain(&self.held[id].chunks);
+        self.waiting.iter().flat_map(with_chunks).map(|id| self.held[id].entry.memory()).sum()
+    }
+
+    pub(super) fn is_ordered(&self) -> bool {
+        self.rules.dispatch != Dispatch::Shared
+    }
+
+    /// Returns whether a waiting entry is not about to be quarantined.
+    fn is_lasting(&self, held: &Held) -> bool {
+        held.due.is_some() || held.needs_retry || self.failures.publish_error.is_some()
+    }
+
+    fn is_exhausted(&self, held: &Held) -> bool {
+        let is_kept =
+            |message: &Waiting| if message.has_failed() { self.traits.pauses } else { self.traits.routes };
+        self.rules.has_quarantine
+            && held.waiting.values().all(|message| message.is_exhausted && !is_kept(message))
+    }
+
+    fn is_final(&self, held: &Held) -> bool {
+        let is_final = |message: &Waiting| {
+            (message.cause.is_final() && !self.rules.retries_final_failures)
+                || (message.has_failed() && message.is_exhausted)
+        };
+        !self.traits.pauses && held.waiting.values().all(is_final)
+    }
+
+    fn has_evidence(&self, id: u64) -> bool {
+        let reach = if self.traits.gives_verdicts { MAX_ENTRIES_SINCE_VERDICT } else { 0 };
+        self.failures.latest_verdict.is_some_and(|latest| id <= latest + reach)
+            || self.witness_after(id).is_some()
+    }
+
+    pub(super) fn witness_after(&self, id: u64) -> Option<&Witness> {
+        self.failures
+            .witness
+            .as_ref()
+            .filter(|witness| witness.entry.position() >= self.held[&id].entry.position())
+    }
+}

@@ -1,0 +1,194 @@
+//! An entry that the gateway holds until all its messages have a final outcome.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant, SystemTime};
+
+use bytes::Bytes;
+use weir_filter::RetryPolicy;
+use weir_filter::retry::{Attempts, RetryCause};
+use weir_pipeline::{Indexes, WaitReason, WithholdCause};
+use weir_types::Position;
+use weir_wire::pulsar::command::{CommandMessage, MessageIdData};
+use weir_wire::pulsar::{ack_set, entry};
+
+use super::delivery::Form;
+use crate::delivery::acks::{only, position, whole};
+
+/// Memory that a held entry uses in addition to its bytes.
+const OVERHEAD_BYTES: usize = 384;
+
+/// An entry as the broker sent it.
+#[derive(Clone, Debug)]
+pub(crate) struct Received {
+    pub(crate) command: CommandMessage,
+    pub(crate) bytes: Bytes,
+    /// The number of messages that the entry declares.
+    pub(crate) messages: u32,
+}
+
+/// A message without a final outcome.
+#[derive(Clone, Debug)]
+pub(crate) struct Waiting {
+    pub(crate) cause: WithholdCause,
+    pub(crate) attempts: Attempts,
+    pub(crate) since: SystemTime,
+    /// Whether it has used all its attempts.
+    pub(super) is_exhausted: bool,
+}
+
+/// An entry that is not yet decided.
+#[derive(Debug)]
+pub(super) struct Held {
+    pub(super) entry: Received,
+    pub(super) form: Form,
+    /// The ids of the further chunks, if this is the first chunk of a message. They share its outcome.
+    pub(super) chunks: Vec<u64>,
+    /// The permits by which the entry reduces what the gateway requests from the broker.
+    pub(super) queued: u32,
+    /// The messages that earlier evaluations accepted, ascending.
+    pub(super) accepted: Vec<u32>,
+    pub(super) waiting: BTreeMap<u32, Waiting>,
+    /// Set while the entry waits for a timer.
+    pub(super) due: Option<Instant>,
+    /// Whether it must be evaluated again before the queue may give up on it.
+    pub(super) needs_retry: bool,
+    /// Whether it goes back to the broker when it is due, for another consumer.
+    pub(super) is_returned: bool,
+    /// Whether the failure policy `pause` has stopped delivery here. None of its verdicts are kept.
+    pub(super) is_stop: bool,
+    /// Whether it is a chunk whose first chunk has been quarantined.
+    pub(super) follows_quarantined: bool,
+}
+
+/// Returns the permits that the broker charges for an entry: one for each bit of its ack set, if it has one.
+pub(crate) fn charged(command: &CommandMessage, messages: u32) -> u32 {
+    match command.ack_set.iter().map(|word| word.count_ones()).sum() {
+        0 => messages,
+        bits => bits,
+    }
+}
+
+impl Waiting {
+    pub(super) fn has_failed(&self) -> bool {
+        matches!(self.cause, WithholdCause::FilterFailed(_) | WithholdCause::Unreadable(_))
+    }
+}
+
+impl Received {
+    pub(crate) fn new(command: CommandMessage, bytes: Bytes) -> Self {
+        Self { command, messages: entry::declared_messages(&bytes).unwrap_or(1), bytes }
+    }
+
+    pub(crate) fn position(&self) -> Position {
+        position(&self.command.message_id)
+    }
+
+    pub(super) fn is_chunk(&self) -> bool {
+        entry::dispatch_metadata(&self.bytes).chunk.is_some()
+    }
+
+    /// Returns the messages that are not acknowledged.
+    pub(crate) fn unacked(&self) -> Indexes {
+        // The count comes from a producer, so do not iterate up to it.
+        let covered = u32::try_from(self.command.ack_set.len() * 64).unwrap_or(u32::MAX);
+        match ack_set::unacked(&self.command.ack_set, self.messages.min(covered)) {
+            indexes if indexes.is_empty() => Indexes::All,
+            indexes => Indexes::Only(indexes.into()),
+        }
+    }
+
+    pub(super) fn unacked_among(&self, messages: &Indexes) -> Indexes {
+        match self.unacked() {
+            Indexes::All => messages.clone(),
+            Indexes::Only(all) => {
+                Indexes::Only(all.iter().copied().filter(|index| messages.contains(*index)).collect())
+            }
+        }
+    }
+
+    /// Returns the permits that the broker has charged for the entry.
+    pub(crate) fn charged(&self) -> u32 {
+        charged(&self.command, self.messages)
+    }
+
+    pub(super) fn memory(&self) -> usize {
+        self.bytes.len() + OVERHEAD_BYTES
+    }
+
+    /// Copies the bytes, so that an entry that stays for long does not retain the buffer that it arrived in.
+    pub(crate) fn detach(&mut self) {
+        self.bytes = Bytes::copy_from_slice(&self.bytes);
+    }
+
+    /// Returns the id that acknowledges the messages which the broker offered. The others may be acknowledged only
+    /// in a transaction that is still open.
+    pub(super) fn rejection(&self) -> MessageIdData {
+        match self.unacked() {
+            Indexes::All => whole(self.position()),
+            offered @ Indexes::Only(_) => {
+                only(self.position(), self.messages, |index| offered.contains(index))
+            }
+        }
+    }
+}
+
+impl Held {
+    pub(super) fn new(entry: Received, form: Form) -> Self {
+        let (queued, waiting) = (entry.charged(), BTreeMap::new());
+        Self {
+            entry,
+            form,
+            needs_retry: false,
+            chunks: Vec::new(),
+            queued,
+            accepted: Vec::new(),
+            waiting,
+            due: None,
+            is_returned: false,
+            is_stop: false,
+            follows_quarantined: false,
+        }
+    }
+
+    /// Replaces the waiting messages after an evaluation, and returns the delay before the next one.
+    pub(super) fn wait(&mut self, waits: &[(u32, WaitReason)], policy: &RetryPolicy<'_>) -> Duration {
+        let (before, mut longest) = (std::mem::take(&mut self.waiting), Duration::ZERO);
+        self.needs_retry = false;
+        for (index, reason) in waits {
+            let cause = WithholdCause::for_quarantine(reason).unwrap_or(WithholdCause::NotEvaluated);
+            let retry_cause = match reason {
+                WaitReason::Reschedule(delay, _) => RetryCause::Rescheduled(*delay),
+                _ if cause.counts_as_attempt() => RetryCause::Failed,
+                _ => RetryCause::NotEvaluated,
+            };
+            let previous = before.get(index);
+            let decision = policy.decide(previous.map(|waiting| waiting.attempts), retry_cause);
+            let since = previous.map_or_else(SystemTime::now, |waiting| waiting.since);
+            let is_exhausted = decision.quarantine && cause.counts_as_attempt();
+            self.waiting.insert(*index, Waiting { cause, attempts: decision.attempts, since, is_exhausted });
+            longest = longest.max(decision.delay);
+        }
+        longest
+    }
+
+    /// Returns whether a filter has rescheduled all waiting messages.
+    pub(super) fn is_rescheduled(&self) -> bool {
+        self.waiting.values().all(|waiting| matches!(waiting.cause, WithholdCause::Rescheduled(_)))
+    }
+
+    /// Describes the first waiting message, if there is one.
+    pub(super) fn describe_wait(&self) -> Option<String> {
+        let (index, Waiting { cause, attempts, .. }) = self.waiting.first_key_value()?;
+        let Position { ledger, entry } = self.entry.position();
+        let cause = match cause {
+            WithholdCause::FilterFailed(failure) => failure.to_string(),
+            WithholdCause::Unreadable(reason) => reason.to_string(),
+            WithholdCause::Rescheduled(filter) => format!("{} rescheduled it", filter.class),
+            WithholdCause::NotEvaluated => "it could not be evaluated in time".to_owned(),
+        };
+        Some(format!(
+            "message {index} of entry {ledger}:{entry} waits for a retry (attempts: {}): {cause}",
+            attempts.counted
+        ))
+    }
+}

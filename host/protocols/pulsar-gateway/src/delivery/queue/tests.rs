@@ -1,0 +1,324 @@
+//! Tests of the queue with the real pipeline.
+
+mod model;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use weir_filter::retry::Backoff;
+use weir_filter::{Binding, Bindings, Chain, FilterRef, OnFailure, Origin, Target, Worker};
+use weir_pipeline::{EntryDecoder as _, Hooks, Job, SubscriptionContext};
+use weir_pulsar_common::PulsarEntryDecoder;
+use weir_registry::{Builtin, Registry};
+use weir_types::{CallFailure, Cell, ClassName, Delay, Field, MessageFilter, Messages, TopicName, Verdict};
+use weir_wire::pulsar::command::{CommandMessage, CompressionType};
+use weir_wire::pulsar::entry::{self, BatchBuilder, Entry};
+use weir_wire::pulsar::{MessageMetadata, SingleMessageMetadata};
+
+use super::*;
+use crate::delivery::acks::{position, whole};
+
+const REWRITTEN: Form = Form::Rewritten { unbatches: false };
+
+/// What the filter does with a message. Its sequence id says which.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fate {
+    Accept,
+    Reject,
+    /// Rescheduled every other time that the filter sees such a message.
+    Late,
+    /// Always rescheduled, and thus dead-lettered.
+    Never,
+    /// Accepted by every other version of the filter.
+    Disputed,
+}
+
+struct ByFate(bool);
+
+impl MessageFilter for ByFate {
+    fn evaluate(
+        &mut self,
+        messages: &Messages<'_>,
+        rows: &[u32],
+        verdicts: &mut Vec<Verdict>,
+    ) -> Result<(), CallFailure> {
+        for row in rows {
+            let Cell::Number(fate) = messages.cell(*row, 0) else { panic!("no sequence id") };
+            self.0 ^= fate == Fate::Late as i64;
+            verdicts.push(match fate {
+                _ if fate == Fate::Reject as i64 => Verdict::Reject,
+                _ if fate == Fate::Never as i64 || (fate == Fate::Late as i64 && self.0) => {
+                    Verdict::Reschedule(Delay::from_millis(1))
+                }
+                _ => Verdict::Accept,
+            });
+        }
+        Ok(())
+    }
+}
+
+struct NoHooks;
+
+impl Hooks for NoHooks {
+    type Tag = RemoteTag;
+}
+
+/// The real pipeline with a [`ByFate`] filter.
+struct Pipeline {
+    chain: Arc<Chain>,
+    worker: Worker,
+    context: SubscriptionContext,
+    _bindings: Bindings,
+}
+
+impl Pipeline {
+    fn new() -> Self {
+        let (class, topic) = (ClassName::new("test.ByFate").unwrap(), TopicName::new("t").unwrap());
+        let filter = Builtin::filter(class.clone(), vec![Field::SequenceId], |_| Ok(Box::new(ByFate(false))));
+        let bindings = Bindings::new(Registry::with_builtins(vec![filter]));
+        let (target, filters) = (Target::Topic(topic.clone()), vec![FilterRef { class, config: None }]);
+        let binding = Binding {
+            target,
+            subscription: None,
+            filters,
+            on_failure: OnFailure::Withhold,
+            all_consumers: false,
+            required: None,
+            except_roles: Vec::new(),
+            origin: Origin::Rest,
+        };
+        bindings.put(binding, []).unwrap();
+        let chain = bindings.chain(&topic, "s").unwrap();
+        let context = SubscriptionContext {
+            topic,
+            subscription: Some("s".into()),
+            properties: Arc::default(),
+            schemas: Arc::new(weir_pipeline::Schemas::default()),
+        };
+        Self { chain, worker: Worker::default(), context, _bindings: bindings }
+    }
+
+    fn run(&mut self, work: Work) -> Evaluated {
+        let (decoder, mut hooks) = (PulsarEntryDecoder::new(1 << 20), NoHooks);
+        // A dry run has no time slices, so the test does not depend on the machine's speed.
+        let job = Job::new(&mut self.worker, &decoder, &self.context, EvaluationPurpose::DryRun, &mut hooks);
+        Evaluated { results: job.run(Some(&self.chain.pin()), work.tasks).evaluated, ..Evaluated::default() }
+    }
+}
+
+fn metadata() -> MessageMetadata {
+    MessageMetadata { producer_name: "p".to_owned(), ..MessageMetadata::default() }
+}
+
+/// Builds a batch in which each payload is the message's stored index.
+fn batch(fates: &[Fate]) -> Bytes {
+    let mut batch = BatchBuilder::new();
+    for (index, fate) in (0..).zip(fates) {
+        batch.push(SingleMessageMetadata { sequence_id: Some(*fate as u64), ..Default::default() }, &[index]);
+    }
+    batch.finish(metadata(), CompressionType::Lz4).unwrap()
+}
+
+fn at(entry: usize) -> Position {
+    Position { ledger: 1, entry: entry as u64 }
+}
+
+fn received(entry: usize, bytes: Bytes, ack_set: Vec<i64>) -> Received {
+    Received::new(
+        CommandMessage { message_id: whole(at(entry)), ack_set, ..CommandMessage::default() },
+        bytes,
+    )
+}
+
+fn rules(dispatch: Dispatch) -> Rules {
+    let backoff = Backoff::Exponential { initial: Duration::from_secs(1), max: Duration::from_secs(1) };
+    Rules {
+        consumer_id: 0,
+        dispatch,
+        is_persistent: true,
+        has_quarantine: true,
+        retries_final_failures: false,
+        retry: RetryPolicy::new(2, backoff),
+        max_waiting: 4,
+        max_bytes: 16 << 20,
+    }
+}
+
+/// Returns the entries that the queue delivers.
+fn delivered(queue: &mut Queue) -> Vec<u64> {
+    let mut entries = Vec::new();
+    queue.deliver(|delivery| {
+        entries.push(delivery.entry.position().entry);
+        Some(1)
+    });
+    entries
+}
+
+fn receive(queue: &mut Queue, entries: impl IntoIterator<Item = usize>, now: Instant) {
+    for entry in entries {
+        queue.receive(received(entry, batch(&[Fate::Accept]), Vec::new()), None, REWRITTEN, now);
+    }
+}
+
+fn receive_unreadable(queue: &mut Queue, entry: usize, now: Instant) {
+    queue.receive(received(entry, Bytes::from_static(b"corrupt"), Vec::new()), None, REWRITTEN, now);
+}
+
+fn evaluate(queue: &mut Queue, now: Instant) {
+    while let Some(work) = queue.work(now) {
+        queue.evaluated(Pipeline::new().run(work), now);
+    }
+}
+
+/// Adds chunk `index` of three as the entry of that number.
+fn receive_chunk(queue: &mut Queue, index: i32, fate: Fate, now: Instant) {
+    let (uuid, sequence_id) = (Some("u".to_owned()), fate as u64);
+    let bytes = entry::write(
+        &MessageMetadata {
+            uuid,
+            sequence_id,
+            num_chunks_from_msg: Some(3),
+            chunk_id: Some(index),
+            ..metadata()
+        },
+        b"x",
+    );
+    let chunk = PulsarEntryDecoder::new(100).delivery_metadata(&bytes).chunk;
+    queue.receive(received(index as usize, bytes, Vec::new()), chunk, REWRITTEN, now);
+}
+
+#[test]
+fn chunks_share_the_outcome_of_the_first() {
+    for (fate, opposite) in [(Fate::Accept, Fate::Reject), (Fate::Reject, Fate::Accept)] {
+        let (mut queue, now) = (Queue::new(rules(Dispatch::Single), 10), Instant::now());
+        receive_chunk(&mut queue, 0, fate, now);
+        let mut work = queue.work(now).unwrap();
+        assert!(matches!(std::mem::take(&mut work.tasks[0].chunks), FollowingChunks::Incomplete));
+        receive_chunk(&mut queue, 1, opposite, now);
+        queue.evaluated(Pipeline::new().run(work), now);
+        receive_chunk(&mut queue, 2, opposite, now);
+        assert!(queue.work(now).is_none());
+        let delivered = delivered(&mut queue);
+        let rejected: Vec<u64> = queue.output(now).rejected.iter().map(|id| position(id).entry).collect();
+        let all = vec![0, 1, 2];
+        assert_eq!((delivered, rejected), if fate == Fate::Accept { (all, vec![]) } else { (vec![], all) });
+    }
+}
+
+#[test]
+fn paused_consumer_discards_what_exceeds_its_memory_and_then_reconnects() {
+    let rules = Rules { max_bytes: 2000, ..rules(Dispatch::Single) };
+    let (mut queue, now) = (Queue::new(rules, 1000), Instant::now());
+    receive(&mut queue, [0], now);
+    queue.work(now).unwrap();
+    let pause = Pause { reason: "no such filter".to_owned(), delay: Duration::ZERO, is_failing: false };
+    queue.evaluated(Evaluated { pause: Some(pause), ..Evaluated::default() }, now);
+    receive(&mut queue, 1..100, now);
+    assert!(queue.bytes() < 2500 && !queue.must_reconnect());
+    assert_eq!(queue.pause_reason().as_deref(), Some("no such filter"));
+
+    evaluate(&mut queue, now);
+    let (entries, output) = (delivered(&mut queue), queue.output(now));
+    assert_eq!((entries.len(), output.rejected.len(), output.permits), (5, 0, 0));
+    assert!(queue.must_reconnect());
+}
+
+#[test]
+fn minute_of_an_incomplete_message_runs_only_while_the_broker_has_permits() {
+    let (mut queue, now) = (Queue::new(rules(Dispatch::Single), 1), Instant::now());
+    let minutes = |minutes: u64| now + Duration::from_secs(60 * minutes);
+    receive_chunk(&mut queue, 0, Fate::Accept, now);
+    queue.set_shortage(Shortage::Total);
+    assert_eq!([0, 5].map(|at| queue.output(minutes(at)).permits), [0, 0]);
+    assert!(queue.pause_reason().unwrap().contains("limits.total-pending-deliveries"));
+    queue.set_shortage(Shortage::Connection);
+    assert!(queue.output(minutes(5)).permits > 0 && queue.needs_chunks());
+    queue.output(minutes(6));
+    assert!(!queue.needs_chunks());
+}
+
+#[test]
+fn rewind_inside_a_chunked_message_acknowledges_and_delivers_nothing() {
+    for dispatch in [Dispatch::Single, Dispatch::Shared] {
+        let (mut queue, now) = (Queue::new(rules(dispatch), 10), Instant::now());
+        [0, 1, 0].into_iter().for_each(|index| receive_chunk(&mut queue, index, Fate::Accept, now));
+        assert!(delivered(&mut queue).is_empty() && queue.output(now).rejected.is_empty());
+        assert_eq!(queue.must_reconnect(), dispatch == Dispatch::Shared);
+    }
+}
+
+#[test]
+fn entries_before_a_rewind_are_dropped_and_an_unnoticed_rewind_is_repeated() {
+    let (mut queue, now) = (Queue::new(rules(Dispatch::Single), 10), Instant::now());
+    receive(&mut queue, 0..2, now);
+    queue.redeliver(&[]);
+    receive(&mut queue, [2], now);
+    evaluate(&mut queue, now);
+    assert!(delivered(&mut queue).is_empty() && !queue.output(now).rewinds);
+    assert!(queue.output(queue.next_timer().unwrap()).rewinds);
+    receive(&mut queue, 2..4, now);
+    evaluate(&mut queue, now);
+    assert_eq!(delivered(&mut queue), [2, 3]);
+}
+
+#[test]
+fn failure_is_final_once_a_later_message_gets_a_verdict() {
+    for (retries_final_failures, pauses) in [(false, false), (true, false), (false, true)] {
+        let (mut queue, now) =
+            (Queue::new(Rules { retries_final_failures, ..rules(Dispatch::ByKey) }, 1), Instant::now());
+        queue.traits.pauses = pauses;
+        receive_unreadable(&mut queue, 0, now);
+        evaluate(&mut queue, now);
+        assert!(queue.dead_letters().is_none() && queue.output(now).permits == 1);
+        receive(&mut queue, [1], now);
+        evaluate(&mut queue, now);
+        assert_eq!(queue.dead_letters().is_some(), !retries_final_failures && !pauses);
+        assert!(delivered(&mut queue).is_empty());
+    }
+}
+
+#[test]
+fn nothing_behind_a_stop_is_decided_until_it_ends() {
+    for dispatch in [Dispatch::Single, Dispatch::Shared] {
+        let (mut queue, now) = (Queue::new(rules(dispatch), 10), Instant::now());
+        queue.traits.pauses = true;
+        receive(&mut queue, [0], now);
+        receive_unreadable(&mut queue, 1, now);
+        for entry in 2..4 {
+            queue.receive(received(entry, batch(&[Fate::Reject]), Vec::new()), None, REWRITTEN, now);
+            evaluate(&mut queue, now);
+            assert_eq!(queue.output(now).rejected, []);
+        }
+        receive(&mut queue, [4], now);
+        evaluate(&mut queue, now);
+        assert_eq!(delivered(&mut queue), [0]);
+        queue.skip_to(at(1));
+        evaluate(&mut queue, now);
+        assert_eq!((delivered(&mut queue), queue.output(now).rejected.len()), (vec![4], 2));
+    }
+}
+
+#[test]
+fn attempts_survive_a_redelivery() {
+    let (mut queue, now) = (Queue::new(rules(Dispatch::Single), 1), Instant::now());
+    for is_exhausted in [false, true] {
+        queue.redeliver(&[]);
+        receive_unreadable(&mut queue, 0, now);
+        evaluate(&mut queue, now);
+        assert_eq!(queue.dead_letters().is_some(), is_exhausted);
+    }
+}
+
+#[test]
+fn rewind_inside_a_chunked_message_waits_for_the_running_evaluation() {
+    let (mut queue, now) = (Queue::new(rules(Dispatch::Shared), 10), Instant::now());
+    let first = Some(Chunk { message: 1, is_first: true, is_last: false });
+    let entry = || received(0, batch(&[Fate::Reject]), Vec::new());
+    queue.receive(entry(), first, REWRITTEN, now);
+    let work = queue.work(now).unwrap();
+    queue.receive(entry(), first, REWRITTEN, now);
+    assert!(queue.is_busy() && !queue.must_reconnect());
+    let results = work.tasks.into_iter().map(EntryTask::reject).collect();
+    queue.evaluated(Evaluated { results, ..Evaluated::default() }, now);
+    assert!(queue.work(now).is_none() && queue.output(now).rejected.is_empty() && queue.must_reconnect());
+}

@@ -1,0 +1,139 @@
+//! The filtered subscriptions that this instance has served: what their consumers share, and their status.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+use tracing::warn;
+use weir_filter::Chain;
+use weir_filter::consumer_filter::ConsumerFilter;
+use weir_inspect::RemoteEvaluator;
+use weir_model::{GatewaySubscription, GatewaySubscriptionDetails};
+use weir_pipeline::{FilterStats, SubscriptionFilterStats};
+use weir_types::TopicName;
+
+/// Number of subscriptions at which those without consumers are forgotten.
+const MAX_IDLE_SUBSCRIPTIONS: usize = 10_000;
+
+type Key = (TopicName, Arc<str>);
+
+/// The subscriptions by topic and name.
+#[derive(Default)]
+pub(crate) struct Subscriptions(Mutex<BTreeMap<Key, Arc<Subscription>>>);
+
+/// A subscription of one topic or partition.
+pub(crate) struct Subscription {
+    pub(crate) topic: TopicName,
+    pub(crate) name: Arc<str>,
+    pub(crate) evaluator: RemoteEvaluator,
+    pub(crate) stats: Mutex<FilterStats>,
+    /// The status of each connected consumer, by its serial number.
+    pub(crate) consumers: Mutex<HashMap<u64, ConsumerStatus>>,
+    /// The number of failed messages that a reader has skipped.
+    pub(crate) skipped: AtomicU64,
+    warning: Mutex<Option<String>>,
+    chain: Mutex<Option<Arc<Chain>>>,
+}
+
+/// The part of a consumer's state that operators can see.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ConsumerStatus {
+    pub(crate) paused: Option<String>,
+    pub(crate) withheld: usize,
+}
+
+impl Subscriptions {
+    pub(crate) fn get(&self, topic: &TopicName, name: &str) -> Option<Arc<Subscription>> {
+        self.0.lock().get(&(topic.clone(), name.into())).cloned()
+    }
+
+    pub(crate) fn get_or_create(
+        &self,
+        topic: &TopicName,
+        name: &str,
+        evaluator: impl FnOnce() -> RemoteEvaluator,
+    ) -> Arc<Subscription> {
+        let mut all = self.0.lock();
+        if all.len().is_multiple_of(MAX_IDLE_SUBSCRIPTIONS) {
+            all.retain(|_, subscription| Arc::strong_count(subscription) > 1);
+        }
+        let create = |(topic, name): &Key| Subscription {
+            topic: topic.clone(),
+            name: Arc::clone(name),
+            evaluator: evaluator(),
+            stats: Mutex::default(),
+            consumers: Mutex::default(),
+            skipped: AtomicU64::new(0),
+            warning: Mutex::default(),
+            chain: Mutex::default(),
+        };
+        let key = (topic.clone(), name.into());
+        Arc::clone(all.entry(key.clone()).or_insert_with(|| Arc::new(create(&key))))
+    }
+
+    /// Returns all subscriptions, sorted by topic and name.
+    pub(crate) fn all(&self) -> Vec<Arc<Subscription>> {
+        self.0.lock().values().cloned().collect()
+    }
+}
+
+impl Subscription {
+    /// Returns the chain that other consumers use if it is the same as `found`, so that they share its circuit
+    /// breakers.
+    pub(crate) fn share(&self, found: Arc<Chain>) -> Arc<Chain> {
+        let mut chain = self.chain.lock();
+        chain.take_if(|chain| !chain.is_same(&found));
+        Arc::clone(chain.get_or_insert(found))
+    }
+
+    /// Returns the consumer filter that the connected consumers have.
+    pub(crate) fn consumer_filter(&self) -> Option<Arc<ConsumerFilter>> {
+        self.chain.lock().as_ref()?.consumer_filter().cloned()
+    }
+
+    /// Removes a consumer. A consumer filter is released with the last one.
+    pub(crate) fn remove_consumer(&self, serial: u64) {
+        let mut consumers = self.consumers.lock();
+        consumers.remove(&serial);
+        self.chain.lock().take_if(|chain| consumers.is_empty() && chain.consumer_filter().is_some());
+    }
+
+    /// Shows a warning in the status, and logs it if it is new.
+    pub(crate) fn warn(&self, warning: &str) {
+        if self.warning.lock().replace(warning.to_owned()).as_deref() != Some(warning) {
+            warn!(topic = %self.topic, subscription = &*self.name, "{warning}");
+        }
+    }
+
+    pub(crate) fn filter_stats(&self) -> SubscriptionFilterStats {
+        let GatewaySubscription { subscription, withheld, paused, .. } = self.status().summary;
+        let stats = FilterStats { withheld_now: withheld, ..self.stats.lock().clone() };
+        SubscriptionFilterStats {
+            topic: self.topic.clone(),
+            subscription,
+            stats,
+            is_paused: paused.is_some(),
+        }
+    }
+
+    pub(crate) fn status(&self) -> GatewaySubscriptionDetails {
+        let (stats, consumers) = (self.stats.lock().clone(), self.consumers.lock());
+        let summary = GatewaySubscription {
+            topic: self.topic.to_string(),
+            subscription: self.name.to_string(),
+            consumers: consumers.len() as u64,
+            accepted: stats.accepted + stats.failed_delivered,
+            rejected: stats.rejected + stats.failed_discarded,
+            quarantined: stats.quarantined,
+            withheld: consumers.values().map(|status| status.withheld as u64).sum(),
+            paused: consumers.values().find_map(|status| status.paused.clone()),
+            last_failure: stats.last_failure,
+        };
+        GatewaySubscriptionDetails {
+            summary,
+            skipped: self.skipped.load(Ordering::Relaxed),
+            warning: self.warning.lock().clone(),
+        }
+    }
+}

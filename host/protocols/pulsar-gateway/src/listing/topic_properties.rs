@@ -1,0 +1,98 @@
+//! The properties of a topic, from the cluster's admin API.
+//!
+//! `…/properties` is not used, because it loads the topic. The resources below only read the metadata store.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::Deserialize;
+use weir_listing::Properties;
+use weir_pulsar_common::RequestError;
+use weir_types::{Domain, TopicName};
+
+use super::topic_cache::Fetcher;
+use crate::cluster::rest::Rest;
+use crate::cluster::unavailable;
+
+/// The keys that a broker stores among a topic's properties.
+///
+/// Source: Pulsar `ManagedLedgerInterceptorImpl`, `ManagedLedgerImpl`, `PersistentTopic`, `ManagedLedgerConfig`.
+const BROKER_KEYS: [&str; 4] = ["index", "migrated", "pulsar.topic.epoch", "PULSAR.SHADOW_SOURCE"];
+
+/// Maximum size of the keys and values of one topic, as in the embedded broker.
+const MAX_PROPERTIES_BYTES: usize = 64 << 10;
+
+/// The part of a response that has the properties.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Metadata {
+    /// The count of `…/partitions`. `…/internal-info` has an object here for a partitioned topic, which is refused.
+    partitions: u32,
+    properties: Option<BTreeMap<String, Option<String>>>,
+}
+
+pub(crate) fn fetcher(rest: Arc<Rest>) -> Fetcher {
+    Box::new(move |name| {
+        let rest = Arc::clone(&rest);
+        Box::pin(async move { visible(fetch(&rest, &name).await?) })
+    })
+}
+
+async fn fetch(rest: &Rest, name: &TopicName) -> Result<Metadata, RequestError> {
+    // Partitions do not have the properties of their topic. A partition may outlive that topic, though.
+    if name.partition().is_some()
+        && let Some(metadata) = rest.get::<Metadata>(&name.base(), &["partitions"]).await?
+        && metadata.partitions > 0
+    {
+        return Ok(metadata);
+    }
+    let metadata = match name.domain() {
+        Domain::Persistent => rest.get(name, &["internal-info"]).await?,
+        Domain::NonPersistent if name.partition().is_some() => rest.get(name, &["partitions"]).await?,
+        // Nothing is stored for such a topic.
+        Domain::NonPersistent => Some(Metadata::default()),
+    };
+    // Skipping the topic would let a wrong URL shorten the list.
+    metadata.ok_or_else(|| {
+        unavailable(format!(
+            "the admin API does not know {name}; either it has just been deleted, or gateway.pulsar-admin-url is \
+             not that of this cluster"
+        ))
+    })
+}
+
+/// Returns the properties that listers see.
+fn visible(metadata: Metadata) -> Result<Properties, RequestError> {
+    let properties = metadata.properties.into_iter().flatten();
+    let properties = properties.filter(|(key, _)| !BROKER_KEYS.contains(&key.as_str()));
+    let properties: BTreeMap<_, _> = properties.filter_map(|(key, value)| Some((key, value?))).collect();
+    let bytes: usize = properties.iter().map(|(key, value)| key.len() + value.len()).sum();
+    if bytes > MAX_PROPERTIES_BYTES {
+        return Err(unavailable(format!("they have {bytes} bytes; the limit is {MAX_PROPERTIES_BYTES}")));
+    }
+    Ok(properties.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn parse(response: Value) -> Result<Value, RequestError> {
+        visible(serde_json::from_value(response).unwrap()).map(|properties| json!(properties))
+    }
+
+    #[test]
+    fn hides_the_brokers_keys() {
+        let properties = json!({ "env": "prod", "index": "41", "pulsar.topic.epoch": "2", "unset": null });
+        assert_eq!(parse(json!({ "ledgers": [], "properties": properties })), Ok(json!({ "env": "prod" })));
+        assert_eq!(parse(json!({ "partitions": 2, "properties": null })), Ok(json!({})));
+    }
+
+    #[test]
+    fn oversized_properties_are_an_error() {
+        let error = parse(json!({ "properties": { "k": "x".repeat(MAX_PROPERTIES_BYTES) } })).unwrap_err();
+        assert_eq!(error.text, "they have 65537 bytes; the limit is 65536");
+    }
+}

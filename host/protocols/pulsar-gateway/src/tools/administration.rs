@@ -1,0 +1,122 @@
+//! The cluster's topics and subscriptions for the operator's tools, through its admin API.
+
+use reqwest::Method;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use weir_inspect::ToolError;
+use weir_types::{MessagePosition, NamespaceName, Position, SeekTo, TopicName};
+
+use super::cursor::Cursor;
+use crate::Gateway;
+use crate::cluster::rest::encode;
+
+impl Gateway {
+    /// Returns the names of the tenants.
+    pub async fn tenants(&self) -> Result<Vec<String>, ToolError> {
+        Ok(self.rest.get_path("tenants", None).await?.unwrap_or_default())
+    }
+
+    /// Returns the namespaces of a tenant, or of all tenants.
+    pub async fn namespaces(&self, tenant: Option<&str>) -> Result<Vec<NamespaceName>, ToolError> {
+        let tenants: Vec<String> = match tenant {
+            Some(tenant) => vec![tenant.to_owned()],
+            None => self.tenants().await?,
+        };
+        let mut namespaces = Vec::new();
+        for tenant in tenants {
+            let names: Option<Vec<String>> =
+                self.rest.get_path(&format!("namespaces/{}", encode(&tenant)), None).await?;
+            // Names in Pulsar's old format, which includes the cluster, cannot be bound.
+            namespaces.extend(names.iter().flatten().filter_map(|name| NamespaceName::new(name).ok()));
+        }
+        Ok(namespaces)
+    }
+
+    /// Returns the number of partitions, or `None` if the name is not that of a partitioned topic.
+    pub async fn partitions(&self, topic: &TopicName) -> Result<Option<u32>, ToolError> {
+        #[derive(Deserialize)]
+        struct Metadata {
+            partitions: u32,
+        }
+        let metadata: Option<Metadata> = self.rest.get(topic, &["partitions"]).await?;
+        Ok(metadata.map(|metadata| metadata.partitions).filter(|partitions| *partitions > 0))
+    }
+
+    /// Returns Pulsar's statistics of a non-partitioned topic or a partition.
+    pub async fn stats(&self, topic: &TopicName) -> Result<Value, ToolError> {
+        self.topic_resource(topic, "stats").await
+    }
+
+    /// Returns the position after the last entry of each ledger, oldest first.
+    pub async fn ledger_ends(&self, topic: &TopicName) -> Result<Vec<Position>, ToolError> {
+        #[derive(Deserialize)]
+        #[serde(rename_all = "camelCase")]
+        struct Stats {
+            ledgers: Vec<Ledger>,
+            last_confirmed_entry: String,
+        }
+        #[derive(Deserialize)]
+        #[serde(rename_all = "camelCase")]
+        struct Ledger {
+            ledger_id: u64,
+            entries: u64,
+        }
+        let Stats { ledgers, last_confirmed_entry } = self.topic_resource(topic, "internalStats").await?;
+        let end = |Ledger { ledger_id, entries }| {
+            // The open ledger is listed as empty.
+            let last = last_confirmed_entry.strip_prefix(&format!("{ledger_id}:"));
+            let last = last.and_then(|entry| entry.parse::<u64>().ok());
+            Position { ledger: ledger_id, entry: last.map_or(entries, |last| last.saturating_add(1)) }
+        };
+        Ok(ledgers.into_iter().map(end).collect())
+    }
+
+    /// Returns the position after a subscription's mark-delete position, or `None` if it does not exist.
+    pub async fn backlog_start(
+        &self,
+        topic: &TopicName,
+        subscription: &str,
+    ) -> Result<Option<Position>, ToolError> {
+        Ok(Cursor::fetch(&self.rest, topic, subscription).await?.map(|cursor| cursor.start()))
+    }
+
+    /// Moves a subscription of a non-partitioned topic or a partition.
+    pub async fn seek(&self, topic: &TopicName, subscription: &str, to: SeekTo) -> Result<(), ToolError> {
+        let id = |Position { ledger, entry }, index: i64| json!({ "ledgerId": ledger, "entryId": entry, "batchIndex": index });
+        let (time, body) = match to {
+            SeekTo::PublishTime(time) => (Some(time.to_string()), None),
+            SeekTo::Earliest => (None, Some(json!({ "ledgerId": -1, "entryId": -1 }))),
+            SeekTo::Latest => (None, Some(json!({ "ledgerId": i64::MAX, "entryId": i64::MAX }))),
+            SeekTo::Position(position) => (None, Some(id(position, -1))),
+            SeekTo::Message(MessagePosition { position, index }) => (None, Some(id(position, index.into()))),
+        };
+        let mut path = vec!["subscription", subscription, "resetcursor"];
+        path.extend(time.as_deref());
+        let exists = self.rest.change(Method::POST, topic, &path, None, body.as_ref()).await?;
+        exists.then_some(()).ok_or_else(|| ToolError::SubscriptionNotFound(subscription.to_owned()))
+    }
+
+    /// Deletes a subscription of a non-partitioned topic or a partition. `force` disconnects its consumers.
+    pub async fn delete_subscription(
+        &self,
+        topic: &TopicName,
+        subscription: &str,
+        force: bool,
+    ) -> Result<(), ToolError> {
+        let (path, query) = (["subscription", subscription], force.then_some("force=true"));
+        if !self.rest.change(Method::DELETE, topic, &path, query, None).await? {
+            return Err(ToolError::SubscriptionNotFound(subscription.to_owned()));
+        }
+        self.forget_role(topic, subscription).await;
+        Ok(())
+    }
+
+    async fn topic_resource<T: DeserializeOwned>(
+        &self,
+        topic: &TopicName,
+        name: &str,
+    ) -> Result<T, ToolError> {
+        self.rest.get(topic, &[name]).await?.ok_or_else(|| ToolError::TopicNotFound(topic.to_string()))
+    }
+}

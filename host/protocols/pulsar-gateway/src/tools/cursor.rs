@@ -1,0 +1,118 @@
+//! The entries that a subscription of the cluster has acknowledged, according to the admin API. Unlike a consumer,
+//! this disturbs nobody and creates nothing.
+
+use std::collections::HashMap;
+
+use serde::Deserialize;
+use weir_pulsar_common::RequestError;
+use weir_types::{Position, TopicName};
+
+use crate::cluster::rest::{Rest, encode};
+use crate::cluster::unavailable;
+
+/// A ledger and an entry. Entry -1 precedes a ledger's first.
+type SignedPosition = (i64, i64);
+
+/// A snapshot of a subscription's cursor.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Cursor {
+    /// All entries up to this one are acknowledged.
+    mark_delete: SignedPosition,
+    /// Further acknowledged ranges, ascending. Each excludes its start and includes its end.
+    ranges: Vec<(SignedPosition, SignedPosition)>,
+}
+
+#[derive(Deserialize)]
+struct InternalStats {
+    cursors: HashMap<String, CursorStats>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct CursorStats {
+    mark_delete_position: String,
+    individually_deleted_messages: String,
+}
+
+impl Cursor {
+    /// Returns `None` if the topic or the subscription does not exist.
+    pub(crate) async fn fetch(
+        rest: &Rest,
+        topic: &TopicName,
+        subscription: &str,
+    ) -> Result<Option<Self>, RequestError> {
+        // A cursor's name is encoded by Java's `URLEncoder`.
+        let name = encode(subscription).replace("%20", "+").replace("%2A", "*");
+        let stats: Option<InternalStats> = rest.get(topic, &["internalStats"]).await?;
+        let Some(stats) = stats.and_then(|mut stats| stats.cursors.remove(&name)) else { return Ok(None) };
+        let cursor = Self::parse(&stats.mark_delete_position, &stats.individually_deleted_messages);
+        cursor.map(Some).ok_or_else(|| {
+            unavailable(format!("the cursor {name} in the internalStats of {topic} has an unknown format"))
+        })
+    }
+
+    /// Parses a position such as `3:0`, and ranges such as `[(3:1..3:4],(5:-1..5:0]]`.
+    fn parse(mark_delete: &str, ranges: &str) -> Option<Self> {
+        let position = |text: &str| {
+            let (ledger, entry) = text.split_once(':')?;
+            Some((ledger.parse().ok()?, entry.parse().ok()?))
+        };
+        let range = |text: &str| {
+            let (start, end) = text.trim().strip_prefix('(')?.strip_suffix(']')?.split_once("..")?;
+            Some((position(start)?, position(end)?))
+        };
+        let ranges = ranges.strip_prefix('[')?.strip_suffix(']')?.split_terminator(',');
+        let mut ranges: Vec<_> = ranges.map(range).collect::<Option<_>>()?;
+        ranges.sort_unstable();
+        Some(Self { mark_delete: position(mark_delete)?, ranges })
+    }
+
+    /// Returns a position at or before the first entry of the backlog.
+    pub(crate) fn start(&self) -> Position {
+        let (ledger, entry) = self.mark_delete;
+        let [ledger, entry] = [ledger, entry.saturating_add(1)].map(|id| id.max(0).cast_unsigned());
+        Position { ledger, entry }
+    }
+
+    pub(crate) fn is_acknowledged(&self, position: Position) -> bool {
+        let at = (position.ledger.cast_signed(), position.entry.cast_signed());
+        let earlier = &self.ranges[..self.ranges.partition_point(|(start, _)| *start < at)];
+        at <= self.mark_delete || earlier.last().is_some_and(|(_, end)| at <= *end)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const RANGES: &str = "[(3:1..3:3],(3:4..3:5], (5:-1..5:0]]";
+
+    #[test]
+    fn backlog_excludes_the_acknowledged_ranges() {
+        let cursor = Cursor::parse("3:0", RANGES).unwrap();
+        let entries = (0..7).map(|entry| (3, entry)).chain([(2, 9), (5, 0), (5, 1)]);
+        let backlog = entries.filter(|&(ledger, entry)| !cursor.is_acknowledged(Position { ledger, entry }));
+        assert_eq!(backlog.collect::<Vec<_>>(), [(3, 1), (3, 4), (3, 6), (5, 1)]);
+        assert_eq!(cursor.start(), Position { ledger: 3, entry: 1 });
+        assert_eq!(Cursor::parse("7:-1", "[]").unwrap().start(), Position { ledger: 7, entry: 0 });
+    }
+
+    #[test]
+    fn unknown_formats_are_refused() {
+        for (mark_delete, ranges) in [("3", "[]"), ("3:0", ""), ("3:0", "[[3:1..3:2]]"), ("3:0", "[(3:1]]")] {
+            assert_eq!(Cursor::parse(mark_delete, ranges), None, "{mark_delete} {ranges}");
+        }
+    }
+
+    #[test]
+    fn fuzz_cursor() {
+        weir_fuzz::fuzz(&[format!("3:0|{RANGES}").into_bytes()], |bytes, _| {
+            let text = String::from_utf8_lossy(bytes);
+            let cursor = text.split_once('|').and_then(|(mark, ranges)| Cursor::parse(mark, ranges));
+            if let Some(cursor @ Cursor { mark_delete: (0.., 0..), .. }) = cursor {
+                let start = cursor.start();
+                assert!(cursor.is_acknowledged(Position { entry: start.entry - 1, ..start }), "{text}");
+            }
+        });
+    }
+}

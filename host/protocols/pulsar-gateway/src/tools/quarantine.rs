@@ -1,0 +1,295 @@
+//! Listing, showing, releasing and dropping quarantined messages, which are the backlog of a dead-letter topic.
+
+mod release;
+mod target;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use weir_inspect::ToolError;
+use weir_model::{Quarantined, QuarantinedMessage};
+use weir_pulsar_common::RequestError;
+use weir_types::{Position, TopicName};
+use weir_wire::pulsar::ServerError;
+use weir_wire::pulsar::command::{
+    Command, CommandAck, CommandCloseConsumer, CommandGetTopicsOfNamespace, CommandSubscribe,
+};
+
+pub use self::release::Destination;
+use super::backlog::{Backlog, Origin, format_origin};
+use super::stored::EARLIEST;
+use crate::Gateway;
+use crate::cluster::Cluster;
+use crate::cluster::side_connection::{SideConnection, unexpected};
+use crate::delivery::acks::{individual, whole};
+use crate::delivery::dead_letter::{SUBSCRIPTION, SUFFIX, topic_of};
+
+/// Maximum number of dead-letter topics that are read for one page.
+const MAX_TOPICS_PER_PAGE: usize = 16;
+
+/// A page ends when its reasons have this size. Anyone who may publish to a dead-letter topic can choose them.
+const MAX_PAGE_BYTES: usize = 4 << 20;
+
+/// Maximum number of ids in one acknowledgement, and in an error message.
+const MAX_ACKNOWLEDGED_IDS: usize = 1000;
+const MAX_SUGGESTED_IDS: usize = 100;
+
+/// A gateway that is publishing dead letters occupies their subscription briefly, so subscribing retries.
+const SUBSCRIBE_RETRIES: u32 = 10;
+const SUBSCRIBE_RETRY_DELAY: Duration = Duration::from_millis(200);
+
+/// The start of a page: a subscription, and a position in its dead-letter topic.
+pub type PageStart = (String, Position);
+
+impl Gateway {
+    /// Returns up to `limit` quarantined messages of a topic and its partitions, by subscription and then in the
+    /// order of their quarantine, and the start of the next page if there may be more.
+    ///
+    /// # Errors
+    /// Fails if the cluster cannot be read, or has neither dead letters for the request nor its topic and
+    /// subscription.
+    pub async fn quarantined(
+        &self,
+        topic: &TopicName,
+        subscription: Option<&str>,
+        start: Option<PageStart>,
+        limit: usize,
+    ) -> Result<(Vec<Quarantined>, Option<PageStart>), ToolError> {
+        self.run_tool(async {
+            let subscriptions = match subscription {
+                Some(subscription) => BTreeSet::from([subscription.to_owned()]),
+                None => self.subscriptions_with_dead_letters(topic).await?,
+            };
+            let mut exists = start.is_some();
+            let (first, from) = start.unwrap_or((String::new(), EARLIEST));
+            let (mut page, mut bytes) = (Vec::new(), 0);
+            for (topics, name) in subscriptions.iter().filter(|name| **name >= first).enumerate() {
+                if topics == MAX_TOPICS_PER_PAGE {
+                    return Ok((page, Some((name.clone(), EARLIEST))));
+                }
+                // Earlier pages are read again, to recognize their duplicates.
+                let mut backlog = Backlog::open(self, topic, name).await?;
+                exists |= backlog.exists();
+                while let Some(letter) = backlog.next().await? {
+                    if !letter.is_first || (*name == first && letter.entry.position < from) {
+                        continue;
+                    }
+                    if page.len() == limit || bytes >= MAX_PAGE_BYTES {
+                        return Ok((page, Some((name.clone(), letter.entry.position))));
+                    }
+                    let Quarantined { kind, class, version, sha256, reason, .. } = &letter.record;
+                    bytes += kind.len() + class.len() + version.len() + sha256.len() + reason.len();
+                    page.push(letter.record);
+                }
+                backlog.ensure_complete()?;
+            }
+            if !exists {
+                self.ensure_exists(topic, subscription).await?;
+            }
+            Ok((page, None))
+        })
+        .await
+    }
+
+    /// Returns a quarantined message with the content of its first dead letter.
+    ///
+    /// # Errors
+    /// Fails if the cluster cannot be read, or unless exactly one quarantined message matches.
+    pub async fn quarantined_message(
+        &self,
+        topic: &TopicName,
+        subscription: &str,
+        message: Origin,
+    ) -> Result<QuarantinedMessage, ToolError> {
+        self.run_tool(async {
+            let mut backlog = Backlog::open(self, topic, subscription).await?;
+            let (mut found, mut ids) = (None, BTreeMap::new());
+            while let Some(letter) = backlog.next().await? {
+                if letter.is_first && letter.has(message) {
+                    let is_exact = message.1.is_some() || letter.origin.1.is_none();
+                    ids.insert(letter.origin, letter.record.id.clone());
+                    found = Some(letter);
+                    if is_exact || ids.len() == MAX_SUGGESTED_IDS {
+                        break;
+                    }
+                }
+            }
+            if ids.len() > 1 {
+                return Err(ToolError::Invalid(format!(
+                    "several messages of that entry are quarantined; specify one of: {}",
+                    Vec::from_iter(ids.into_values()).join(", ")
+                )));
+            }
+            let Some(letter) = found else {
+                backlog.ensure_complete()?;
+                return Err(not_quarantined(topic, subscription, message));
+            };
+            let view = weir_pulsar_common::view_message(
+                &letter.entry.bytes,
+                0,
+                self.limits.max_message_size.bytes(),
+            );
+            let (message, missing) = match view {
+                Ok(view) => (Some(weir_model::MessageView { properties: letter.properties, ..view }), None),
+                Err(reason) => (None, Some(reason)),
+            };
+            Ok(QuarantinedMessage { quarantined: letter.record, message, missing })
+        })
+        .await
+    }
+
+    /// Acknowledges all dead letters of a message, or of all messages, and returns the number of messages.
+    ///
+    /// # Errors
+    /// Fails if the cluster cannot be read, the message is not quarantined, or the dead letters have a consumer.
+    /// If the backlog is too long for one request, it drops what it has found and then fails.
+    pub async fn drop_quarantined(
+        &self,
+        topic: &TopicName,
+        subscription: &str,
+        message: Option<Origin>,
+    ) -> Result<u64, ToolError> {
+        self.run_tool(async {
+            let mut backlog = Backlog::open(self, topic, subscription).await?;
+            let (mut positions, mut messages) = (Vec::new(), 0);
+            while let Some(letter) = backlog.next().await? {
+                if message.is_none_or(|message| letter.has(message)) {
+                    positions.push(letter.entry.position);
+                    messages += u64::from(letter.is_first);
+                }
+            }
+            let (exists, complete) = (backlog.exists(), backlog.ensure_complete());
+            if let Some(letters) = backlog.into_topic().filter(|_| messages > 0) {
+                Acknowledger::open(&self.cluster, letters).await?.acknowledge(&positions).await?;
+            }
+            match (complete, message) {
+                (Err(error), _) => {
+                    Err(ToolError::TooMany(format!("dropped {messages} messages, but {error}")))
+                }
+                (_, Some(message)) if messages == 0 => Err(not_quarantined(topic, subscription, message)),
+                _ if exists => Ok(messages),
+                _ => self.ensure_exists(topic, Some(subscription)).await.map(|()| 0),
+            }
+        })
+        .await
+    }
+
+    /// Returns the error that explains why quarantined messages cannot be released in place.
+    pub fn release_error(topic: &TopicName, subscription: &str) -> ToolError {
+        topic_of(topic, subscription).map_or_else(ToolError::from, |letters| {
+            ToolError::NotAllowed(format!(
+                "a gateway cannot release messages in place: it acknowledges them in the cluster, and an \
+                 acknowledgement cannot be undone; instead, consume the topic {letters} with the subscription \
+                 {SUBSCRIPTION}, or publish them to a topic with --to TOPIC (to=TOPIC)"
+            ))
+        })
+    }
+
+    /// Returns the subscriptions that the topic's dead-letter topics are named after.
+    async fn subscriptions_with_dead_letters(
+        &self,
+        topic: &TopicName,
+    ) -> Result<BTreeSet<String>, RequestError> {
+        let credentials = self.cluster.own_credentials().await?;
+        let mut connection = SideConnection::to_any(&self.cluster, &credentials).await?;
+        let namespace = topic.namespace().to_string();
+        let request = CommandGetTopicsOfNamespace { namespace, ..CommandGetTopicsOfNamespace::default() };
+        match connection.request(request).await? {
+            Command::GetTopicsOfNamespaceResponse(response) => {
+                Ok(response.topics.iter().filter_map(|name| subscription_of(topic, name)).collect())
+            }
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Distinguishes an empty quarantine from a mistyped name.
+    async fn ensure_exists(&self, topic: &TopicName, subscription: Option<&str>) -> Result<(), ToolError> {
+        let all: Option<Vec<String>> = self.rest.get(topic, &["subscriptions"]).await?;
+        let all = all.ok_or_else(|| ToolError::TopicNotFound(topic.to_string()))?;
+        match subscription.filter(|name| all.iter().all(|other| other != name)) {
+            Some(name) => Err(ToolError::SubscriptionNotFound(name.to_owned())),
+            None => Ok(()),
+        }
+    }
+}
+
+/// A consumer of a quarantine's subscription, which receives nothing.
+struct Acknowledger {
+    connection: SideConnection,
+    consumer_id: u64,
+    letters: TopicName,
+}
+
+impl Acknowledger {
+    async fn open(cluster: &Cluster, letters: TopicName) -> Result<Self, ToolError> {
+        let credentials = cluster.own_credentials().await?;
+        let request = CommandSubscribe {
+            topic: letters.to_string(),
+            subscription: SUBSCRIPTION.to_owned(),
+            force_topic_creation: Some(false),
+            ..CommandSubscribe::default()
+        };
+        for _ in 0..=SUBSCRIBE_RETRIES {
+            let mut connection = SideConnection::to_owner(cluster, &credentials, &letters).await?;
+            match connection.subscribe(request.clone()).await {
+                Ok(consumer_id) => return Ok(Self { connection, consumer_id, letters }),
+                Err(error) if error.code == ServerError::ConsumerBusy => {
+                    tokio::time::sleep(SUBSCRIBE_RETRY_DELAY).await;
+                }
+                Err(error) => {
+                    return Err(ToolError::Cluster(format!("cannot subscribe to {letters}: {}", error.text)));
+                }
+            }
+        }
+        Err(ToolError::ConsumerBusy(format!(
+            "the subscription {SUBSCRIPTION} of {letters} has a consumer; close it before releasing or dropping messages"
+        )))
+    }
+
+    /// Acknowledges dead letters individually, because those of other subscriptions may lie between them.
+    async fn acknowledge(self, positions: &[Position]) -> Result<(), ToolError> {
+        let Self { mut connection, consumer_id, letters } = self;
+        for positions in positions.chunks(MAX_ACKNOWLEDGED_IDS) {
+            let ack = individual(consumer_id, positions.iter().copied().map(whole).collect());
+            match connection.request(CommandAck { request_id: Some(0), ..ack }).await? {
+                Command::AckResponse(response) if response.error.is_none() => {}
+                Command::AckResponse(response) => {
+                    let reason = format!("cannot acknowledge in {letters}: {}", response.message());
+                    return Err(ToolError::Cluster(reason));
+                }
+                other => return Err(unexpected(&other).into()),
+            }
+        }
+        connection.request(CommandCloseConsumer { consumer_id, ..CommandCloseConsumer::default() }).await?;
+        Ok(())
+    }
+}
+
+/// The inverse of [`topic_of`].
+fn subscription_of(topic: &TopicName, letters: &str) -> Option<String> {
+    let letters = letters.strip_suffix("-partition-0").unwrap_or(letters);
+    let name = letters.strip_prefix("persistent://")?.strip_prefix(topic.base().without_domain())?;
+    Some(name.strip_prefix('-')?.strip_suffix(SUFFIX)?.replace("%2F", "/").replace("%25", "%"))
+}
+
+fn not_quarantined(topic: &TopicName, subscription: &str, message: Origin) -> ToolError {
+    let id = format_origin(topic, message);
+    ToolError::NotQuarantined(format!("message {id} is not quarantined for subscription {subscription}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dead_letter_topic_names_its_subscription() {
+        let topic = TopicName::new("orders-partition-1").unwrap();
+        for subscription in ["s", "a-b", "a/b", "100%", "%2F", "%252F"] {
+            let letters = topic_of(&topic, subscription).unwrap();
+            assert_eq!(subscription_of(&topic, letters.as_str()).as_deref(), Some(subscription));
+        }
+        for other in ["orders", "orders-s-DLQ", "orders2-s-WEIR-DLQ", "orders-WEIR-DLQ"] {
+            assert_eq!(subscription_of(&topic, TopicName::new(other).unwrap().as_str()), None, "{other}");
+        }
+    }
+}
