@@ -86,7 +86,7 @@ TEST := cargo test --locked --workspace --no-fail-fast $(WITHOUT_GUESTS) $(FOR_T
 # Tests that repeat, for another language, version or mode, what `make test` checks. They run in `make test-full`.
 SDK_REPETITIONS := $(addprefix projects::,python_ typescript_ java_ go_ rust_) cel::rust_component \
 	$(addprefix sdk_conformance::,python_lister typescript_lister java_lister java::class_library java::uploaded_source)
-SERVER_REPETITIONS := gateway::weir_filters_for_two_brokers java_source::consumer_receives_the_same \
+SERVER_REPETITIONS := rocketmq::gateway::weir_filters_for_two_brokers java_source::consumer_receives_the_same \
 	console::an_operator_runs_the_embedded_broker
 
 .PHONY: test

@@ -18,7 +18,7 @@
 
 #![expect(clippy::unwrap_used, reason = "shares the load generator with a test")]
 
-#[path = "../tests/it/scale/crowd.rs"]
+#[path = "../tests/it/embedded/scale/crowd.rs"]
 mod crowd;
 
 use std::process::ExitCode;

@@ -1,4 +1,4 @@
-// An OpenID provider on the listening socket that `it/console.rs` passes as standard input. It requires PKCE.
+// An OpenID provider on the listening socket that `it/admin/console.rs` passes as standard input. It requires PKCE.
 
 import { Buffer } from "node:buffer";
 import { generateKeyPairSync, randomUUID, sign } from "node:crypto";

@@ -1,4 +1,4 @@
-// The weir under test, as `it/console.rs` describes it, and the stock clients that give it traffic.
+// The weir under test, as `it/admin/console.rs` describes it, and the stock clients that give it traffic.
 
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";

@@ -9,11 +9,15 @@ mod entry_filters;
 mod filtering;
 mod index_acks;
 mod lifecycle;
+mod listing;
 mod proxy_duties;
+mod quarantine;
 mod reading;
 mod routing;
 mod soak;
 mod state;
+mod tools;
+mod watch;
 mod withholding;
 
 use std::net::SocketAddr;

@@ -14,7 +14,7 @@ use weir_tests::weir::Weir;
 use weir_tests::{http, wait};
 
 use crate::driver::Driver;
-use crate::instances::{run, wait_for_readiness};
+use crate::extensions::instances::{run, wait_for_readiness};
 
 const RELAY: &str = "gateway.pulsar-admin-relay=true";
 

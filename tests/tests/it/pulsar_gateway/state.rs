@@ -10,7 +10,7 @@ use weir_tests::stock::Client;
 use weir_tests::wait;
 
 use super::{Gateway, LATE, connect_through, letters};
-use crate::instances::{READY, name, run, wait_for_readiness};
+use crate::extensions::instances::{READY, name, run, wait_for_readiness};
 
 #[test]
 fn no_message_is_rejected_under_a_filter_that_another_instance_has_removed() {

@@ -13,7 +13,7 @@ use weir_tests::security::{Secrets, setting};
 use weir_tests::wait::until;
 use weir_tests::weir::{Home, Weir, binary, isolated};
 
-use crate::gateway_check::Report;
+use crate::cli::gateway_check::Report;
 
 const NO_PERMISSION: i64 = 16;
 

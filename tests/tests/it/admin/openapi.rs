@@ -1,0 +1,422 @@
+//! Checks real requests and responses against the OpenAPI document that weir serves.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{BufRead as _, BufReader};
+
+use serde_json::{Value, json};
+use weir_tests::artifacts::{self, Form};
+use weir_tests::http::{self, HttpResponse};
+use weir_tests::pulsar_cluster::PulsarCluster;
+use weir_tests::rocketmq::{Remoting, pull_header, send_header, with};
+use weir_tests::security::Secrets;
+use weir_tests::stock::Client;
+use weir_tests::wait;
+use weir_tests::weir::{Home, Weir};
+
+use crate::driver::Driver;
+use crate::issuer::Issuer;
+
+const CLASS: &str = "demo.Misbehaving";
+const NAMESPACE: &str = "/admin/v2/namespaces/{tenant}/{namespace}";
+const TOPIC: &str = "/admin/v2/persistent/{tenant}/{namespace}/{topic}";
+const SCHEMAS: &str = "/admin/v2/schemas/{tenant}/{namespace}/{topic}";
+const TRACE: &str = "/weir/v1/filter/trace";
+
+/// A client that knows only the document, and checks each exchange against it.
+struct Checker {
+    weir: Weir,
+    document: Value,
+    /// Values of the required parameters, by name.
+    values: BTreeMap<&'static str, String>,
+    /// The method, path template and status of each checked response. An empty list does not count.
+    seen: BTreeSet<String>,
+}
+
+impl Checker {
+    fn new(weir: Weir) -> Self {
+        let mut document = weir.get("/openapi.json");
+        // The document allows fields that later versions add, but must describe all of this version's.
+        for schema in document["components"]["schemas"].as_object_mut().unwrap().values_mut() {
+            jsonschema::meta::validate(schema).unwrap();
+            if schema.get("properties").is_some() {
+                schema["additionalProperties"] = json!(false);
+            }
+        }
+        let values = [
+            ("class", CLASS),
+            ("cluster", "standalone"),
+            ("domain", "persistent"),
+            ("tenant", "public"),
+            ("namespace", "default"),
+            ("topic", "t"),
+            ("subscription", "s"),
+            ("role", "r"),
+            ("position", "earliest"),
+        ];
+        Self {
+            weir,
+            document,
+            values: values.map(|(name, value)| (name, value.to_owned())).into(),
+            seen: BTreeSet::new(),
+        }
+    }
+
+    /// Returns the method and path template of each operation.
+    fn operations(&self) -> Vec<(String, String)> {
+        let mut operations = Vec::new();
+        for (path, item) in self.document["paths"].as_object().unwrap() {
+            operations
+                .extend(item.as_object().unwrap().keys().map(|method| (method.to_uppercase(), path.clone())));
+        }
+        operations
+    }
+
+    fn operation(&self, method: &str, path: &str) -> &Value {
+        self.document["paths"][path]
+            .get(method.to_lowercase())
+            .unwrap_or_else(|| panic!("no {method} {path}"))
+    }
+
+    /// Fills in the required parameters, except for `omitted`. An integer defaults to 0.
+    fn url(&self, method: &str, path: &str, omitted: &str) -> String {
+        let mut url = format!("{path}?");
+        for parameter in self.operation(method, path)["parameters"].as_array().unwrap() {
+            let name = parameter["name"].as_str().unwrap();
+            let default = if parameter["schema"]["type"] == "integer" { "0" } else { "x" };
+            let value = self.values.get(name).map_or(default, String::as_str);
+            if parameter["in"] == "path" {
+                url = url.replace(&format!("{{{name}}}"), value);
+            } else if parameter["required"] == true && name != omitted {
+                let parents = match name {
+                    "topic" => &["tenant", "namespace"][..],
+                    "namespace" => &["tenant"],
+                    _ => &[],
+                };
+                let parts: Vec<&str> =
+                    parents.iter().map(|name| &*self.values[name]).chain([value]).collect();
+                url += &format!("{name}={}&", parts.join("/"));
+            }
+        }
+        url
+    }
+
+    fn validate(&self, context: &str, schema: &Value, json: &[u8]) {
+        let schema = json!({ "allOf": [schema], "components": self.document["components"] });
+        let validator =
+            jsonschema::validator_for(&schema).unwrap_or_else(|error| panic!("{context}: {error}"));
+        if let Err(error) = validator.validate(&serde_json::from_slice(json).unwrap()) {
+            panic!("{context}: {error} at {}", error.instance_path());
+        }
+    }
+
+    fn check(&mut self, method: &str, path: &str, response: &HttpResponse) {
+        let context = format!("{method} {path} {}", response.status);
+        let responses = &self.operation(method, path)["responses"];
+        let fallback = responses.get("default").filter(|_| response.status >= 400);
+        let declared = responses.get(response.status.to_string()).or(fallback);
+        let declared = declared.unwrap_or_else(|| panic!("{context}: undeclared status"));
+        let declared =
+            declared["$ref"].as_str().map_or(declared, |to| self.document.pointer(&to[1..]).unwrap());
+        let media_type = response.content_type.split(';').next().unwrap();
+        let schema = &declared["content"][media_type]["schema"];
+        match media_type {
+            "" => {
+                assert!(
+                    declared["content"].is_null() && response.body.is_empty(),
+                    "{context}: no media type"
+                );
+            }
+            "application/json" => self.validate(&context, schema, &response.body),
+            "application/x-ndjson" => {
+                for line in response.body.trim_ascii().split(|byte| *byte == b'\n') {
+                    self.validate(&context, schema, line);
+                }
+            }
+            _ => assert_eq!(schema["type"], "string", "{context}: {media_type}"),
+        }
+        if response.body != b"[]" || path == "/admin/v2/brokers/configuration" {
+            self.seen.insert(context);
+        }
+    }
+
+    /// `target` is a path template, and may end with optional query parameters.
+    fn call(&mut self, method: &str, target: &str, body: &[u8]) -> HttpResponse {
+        let (path, query) = target.split_once('?').unwrap_or((target, ""));
+        let declared = &self.operation(method, path)["requestBody"];
+        if body.is_empty() {
+            assert_ne!(declared["required"], true, "{method} {path}");
+        } else if declared["content"]["application/octet-stream"].is_null() {
+            self.validate(
+                &format!("{method} {path}"),
+                &declared["content"]["application/json"]["schema"],
+                body,
+            );
+        }
+        let response = self.weir.call(method, &(self.url(method, path, "") + query), body);
+        self.check(method, path, &response);
+        response
+    }
+
+    /// Sends requests of the form `METHOD TARGET [BODY]`, which must succeed.
+    fn run(&mut self, prefix: &str, requests: &[&str]) {
+        for request in requests {
+            let parts: Vec<&str> = request.splitn(3, ' ').chain(["", ""]).collect();
+            let response = self.call(parts[0], &format!("{prefix}{}", parts[1]), parts[2].as_bytes());
+            assert!(response.status < 300, "{prefix}: {request}: {response}");
+        }
+    }
+
+    /// Calls each GET operation below a prefix, except for the endless trace.
+    fn get_all(&mut self, prefix: &str) {
+        for (method, path) in self.operations() {
+            if method == "GET" && path.starts_with(prefix) && path != TRACE {
+                self.call("GET", &path, b"");
+            }
+        }
+    }
+
+    /// Returns the successful responses that are due but were not seen: all of weir's own, and those of Pulsar's
+    /// that have a body. Non-persistent topics share their operations with persistent ones.
+    fn unseen(&self) -> Vec<String> {
+        let mut due = Vec::new();
+        for (method, path) in self.operations().iter().filter(|(_, path)| !path.contains("/non-persistent/"))
+        {
+            for (status, response) in self.operation(method, path)["responses"].as_object().unwrap() {
+                if status.starts_with('2') && (path.starts_with("/weir/") || response["content"].is_object())
+                {
+                    due.push(format!("{method} {path} {status}"));
+                }
+            }
+        }
+        due.retain(|response| !self.seen.contains(response));
+        due
+    }
+}
+
+/// Leaves previous, rolled back and candidate versions, and a binding to a missing class.
+fn install(api: &mut Checker, filter: &[u8]) {
+    for (class, method, path) in
+        [("a.Posted", "POST", "/weir/v1/extensions"), ("a.Put", "PUT", "/weir/v1/extensions/{class}")]
+    {
+        api.values.insert("class", class.to_owned());
+        for salt in 0..3 {
+            let _ = api.call(method, path, &artifacts::salted(&artifacts::accepting(class), salt)).ok();
+        }
+    }
+    api.run("/weir/v1", &["POST /extensions/{class}/rollback"]);
+    api.values.insert("class", CLASS.to_owned());
+    let _ = api.call("PUT", "/weir/v1/extensions/{class}", filter).ok();
+    let _ = api.call("PUT", "/weir/v1/extensions/{class}?shadow=true", &artifacts::accepting(CLASS)).ok();
+    api.run(
+        "/weir/v1",
+        &["PUT /extensions/{class}/config {}", r#"PUT /bindings {"group":"T@Idle","filters":["a.Absent"]}"#],
+    );
+}
+
+/// Publishes a message for each outcome while tracing, and selects the one that is quarantined.
+fn publish(api: &mut Checker, client: &mut Driver, topic: &str) {
+    let cel = json!({ "class": "weir.Cel", "config": { "expression": "!('absent' in properties)" } });
+    let binding = json!({ "topic": topic, "filters": [cel, CLASS], "on-failure": "withhold" });
+    api.run("/weir/v1", &[&format!("POST /bindings/check {binding}"), &format!("PUT /bindings {binding}")]);
+    client.subscribe(topic, "s", "");
+    let mut trace = BufReader::new(http::send_head(api.weir.admin, "GET", TRACE, &[]).unwrap())
+        .lines()
+        .map(Result::unwrap);
+    let status = trace.next().unwrap().split(' ').nth(1).unwrap().parse().unwrap();
+    let content_type = trace.find_map(|line| Some(line.strip_prefix("content-type: ")?.to_owned())).unwrap();
+    client.publish(topic, "", &["a\tkey=k\t.do=log", "\u{1}\t.do=reject", "c\t.do=error"]);
+    let lines: Vec<_> = trace.filter(|line| line.starts_with('{')).take(3).collect();
+    api.check(
+        "GET",
+        TRACE,
+        &HttpResponse { status, content_type, location: None, body: lines.join("\n").into() },
+    );
+
+    let id = wait::until("a message is quarantined", || {
+        let page = api.call("GET", "/weir/v1/quarantine", b"").json();
+        page["messages"][0]["id"].as_str().map(str::to_owned).ok_or(page)
+    });
+    api.values.extend([("ledger", id.split(':').next().unwrap().to_owned()), ("message", id)]);
+    api.run(
+        "/weir/v1",
+        &[
+            &format!("POST /bindings/preview {binding}"),
+            "POST /extensions/{class}/replay",
+            "GET /message/why?again=true",
+        ],
+    );
+}
+
+fn set_policies(api: &mut Checker) {
+    for scope in [NAMESPACE, TOPIC] {
+        api.run(
+            scope,
+            &[
+                r#"POST /permissions/{role} ["consume"]"#,
+                r#"POST /retention {"retentionTimeInMinutes":60,"retentionSizeInMB":-1}"#,
+                r#"POST /offloadPolicies {"managedLedgerOffloadThresholdInBytes":-1}"#,
+                r#"POST /entryFilters {"entryFilterNames":"a.Put"}"#,
+            ],
+        );
+    }
+    api.run(
+        NAMESPACE,
+        &[
+            "POST /deduplication true",
+            "POST /messageTTL 3600",
+            "PUT /offloadDeletionLagMs 1000",
+            "PUT /offloadThresholdInSeconds -1",
+            r#"PUT /schemaCompatibilityStrategy "FULL""#,
+            r#"POST /permissions/subscription/{subscription} ["r"]"#,
+        ],
+    );
+    api.run(TOPIC, &["POST /deduplicationEnabled true", "POST /messageTTL", r#"PUT /properties {"a":"b"}"#]);
+    for path in ["schema", "compatibility", "version"] {
+        api.run(SCHEMAS, &[&format!(r#"POST /{path} {{"type":"STRING"}}"#)]);
+    }
+}
+
+fn with_quarantine(home: Home) -> Home {
+    home.with_long_deadline(CLASS).set("broker.quarantine-after=1")
+}
+
+#[test]
+fn responses_of_the_embedded_broker_match() {
+    let filter = artifacts::read("misbehaving", Form::Component);
+    let home = with_quarantine(Home::new());
+    home.install_plugin("broken.wasm", b"not a component");
+    let api = &mut Checker::new(home.start());
+    let mut client = Driver::start(Client::Python, &api.weir.service_url());
+    api.get_all("/weir/");
+    install(api, &filter);
+    publish(api, &mut client, "t");
+    let mut rocketmq = Remoting::connect(api.weir.rocketmq.unwrap());
+    assert_eq!(rocketmq.request(310, &send_header("T", "a", "x"), b"x").code, 0);
+    rocketmq.request(
+        11,
+        &with(pull_header("T", 0), &json!({ "sysFlag": 5, "subscription": "*", "commitOffset": 1 })),
+        b"",
+    );
+    let non_persistent = TOPIC.replace("persistent", "non-persistent");
+    api.run(&non_persistent, &["PUT"]);
+    api.get_all("/");
+    api.run(
+        TOPIC,
+        &[
+            r#"PUT /backlogSize {"ledgerId":-1,"entryId":-1}"#,
+            "POST /subscription/{subscription}/analyzeBacklog",
+            "POST /trim",
+        ],
+    );
+    api.run(
+        "/weir/v1",
+        &[
+            "GET /rocketmq/topics?topic=T",
+            "POST /quarantine/drop?all=true",
+            "POST /quarantine/release?all=true",
+            "POST /extensions/{class}/promote?force=true",
+            "DELETE /extensions/{class}/config",
+            r#"POST /bindings {"topic":"t","filters":["a.Put"]}"#,
+            "GET /bindings/history?topic=t",
+            "POST /bindings/rollback?topic=t",
+            r#"POST /manifest/diff {"bindings":[{"topic":"t","filters":["a.Put"]}]}"#,
+            r#"POST /manifest/apply {"bindings":[{"topic":"t","filters":["a.Put"]}]}"#,
+            "DELETE /bindings?topic=t",
+            "DELETE /extensions/{class}",
+        ],
+    );
+    let lister = json!({ "class": api.weir.get("/weir/v1/listing/lister")["class"] });
+    api.run("/weir/v1", &[&format!("PUT /listing/lister {lister}"), "DELETE /listing/lister"]);
+
+    // With this name, a GET of the topic itself lists the partitioned topics.
+    api.values.insert("topic", "partitioned".to_owned());
+    api.run(&non_persistent, &["PUT /partitions 2"]);
+    api.run(
+        TOPIC,
+        &[r#"PUT /partitions {"partitions":2}"#, r#"PUT /subscription/{subscription} "earliest""#],
+    );
+    set_policies(api);
+    api.get_all("/admin/");
+    api.run(
+        "/weir/v1",
+        &["POST /subscriptions/assign", "POST /subscriptions/rewind", "DELETE /subscriptions"],
+    );
+    api.run(SCHEMAS, &["DELETE /schema"]);
+    api.seen.append(&mut sign_in());
+    let mut unseen = api.unseen();
+    unseen.sort();
+    assert_eq!(unseen, GATEWAY_ONLY, "only the gateway's test covers these");
+}
+
+/// Checks the routes that need an issuer, and returns the responses seen.
+fn sign_in() -> BTreeSet<String> {
+    let issuer = Issuer::start();
+    let token =
+        issuer.rotate("key")(&json!({ "iss": issuer.url, "sub": "user", "aud": "weir", "exp": u32::MAX }));
+    let home =
+        Home::new().set(&format!("auth.oidc-issuers=['{}']", issuer.url)).set("auth.audiences=['weir']");
+    let mut api = Checker::new(home.set("auth.console-client-id=console").acting_with(&token).start());
+    issuer.state.lock().granted = token;
+    api.run(
+        "/weir/v1/sign-in",
+        &["GET", r#"POST  {"code":"c","code-verifier":"v","redirect-uri":"http://localhost/"}"#],
+    );
+    api.seen
+}
+
+const GATEWAY_ONLY: [&str; 3] =
+    ["DELETE /weir/v1/gateway/instances 204", "GET /weir/v1/gateway 200", "POST /weir/v1/gateway/init 200"];
+
+#[test]
+fn responses_of_a_gateway_match() {
+    let filter = artifacts::read("misbehaving", Form::Component);
+    let cluster = PulsarCluster::shared();
+    let state = tempfile::tempdir().unwrap();
+    let home = with_quarantine(cluster.gateway()).set(&format!("gateway.state={}", state.path().display()));
+    let api = &mut Checker::new(home.start());
+    let mut client = Driver::start(Client::Python, &api.weir.service_url());
+    let namespace = cluster.create_namespace("openapi");
+    api.values.extend(["tenant", "namespace"].into_iter().zip(namespace.split('/').map(str::to_owned)));
+    install(api, &filter);
+    publish(api, &mut client, &format!("persistent://{namespace}/t"));
+    api.get_all("/");
+    let other = Home::new().set(&format!("gateway.state={}", state.path().display())).start();
+    api.values.insert("instance", crate::extensions::instances::name(&other));
+    drop(other.kill());
+    api.run("/weir/v1/gateway", &["POST /init", "DELETE /instances"]);
+    assert!(GATEWAY_ONLY.iter().all(|operation| api.seen.contains(*operation)));
+}
+
+#[test]
+fn errors_match_the_declared_security_and_parameters() {
+    let secrets = Secrets::new();
+    let api = &mut Checker::new(secrets.secure(Home::new()).start());
+    api.values.insert("message", "1:1".to_owned());
+    assert_eq!(api.document["components"]["securitySchemes"]["bearer"]["scheme"], "bearer");
+    let stranger = secrets.token("stranger");
+    for (method, path) in api.operations() {
+        let (operation, url) = (api.operation(&method, &path).clone(), api.url(&method, &path, ""));
+        let security = operation.get("security").unwrap_or(&api.document["security"]);
+        let anonymous = http::call(api.weir.admin, &method, &url, &[], b"").unwrap();
+        assert_eq!(anonymous.status == 401, security[0]["bearer"].is_array(), "{method} {url}");
+        api.check(&method, &path, &anonymous);
+        api.check(&method, &path, &api.weir.call_as(&stranger, &method, &url, b""));
+
+        for parameter in operation["parameters"].as_array().unwrap().iter().filter(|it| it["in"] == "query") {
+            let name = parameter["name"].as_str().unwrap();
+            let omitted = api.url(&method, &path, name);
+            let mistyped = (parameter["schema"]["type"] != "string").then(|| format!("{omitted}{name}=text"));
+            for url in mistyped.into_iter().chain((parameter["required"] == true).then_some(omitted)) {
+                let response = api.weir.call(&method, &url, b"");
+                assert!(
+                    response.status == 400 && response.reason().contains(name),
+                    "{method} {url}: {response}"
+                );
+                api.check(&method, &path, &response);
+            }
+        }
+    }
+    for seen in ["GET /weir/v1/messages 400", "GET /weir/v1/messages 403", "GET /weir/v1/extensions 200"] {
+        assert!(api.seen.contains(seen), "{seen}");
+    }
+}
