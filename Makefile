@@ -121,7 +121,7 @@ full-sdks: test-dependencies ## build the templates and conformance guests that 
 
 .PHONY: full-servers
 full-servers: test-dependencies pulsar-proxy ## run the slow cases with servers, all flights and Pulsar's whole differential test
-	WEIR_TESTS_FULL=1 $(TEST) --test it -- pulsar_gateway $(SERVER_REPETITIONS)
+	WEIR_TESTS_FULL=1 $(TEST) --test it -- pulsar_gateway extensions::changes $(SERVER_REPETITIONS)
 
 .PHONY: full-embed
 full-embed: guests ## build and run the README's embedding example as an outside project, from the last commit
@@ -134,6 +134,10 @@ full-models: guests ## run the subscription model tests with many new cases (CAS
 .PHONY: differential
 differential: guests pulsar-clients pulsar-broker build-for-tests ## compare what consumers observe on weir and on Pulsar (ARGS="--only REGEX --seed N")
 	$(TARGET)/python/bin/python tests/python/gateway_differential.py --weir $(TARGET)/debug/weir --full $(ARGS)
+
+.PHONY: changes
+changes: guests python pulsar-broker build-for-tests ## move between random states under traffic (ARGS="--only REGEX --seeds N --previous BINARY")
+	$(TARGET)/python/bin/python tests/python/gateway_changes.py --weir $(TARGET)/debug/weir $(ARGS)
 
 .PHONY: full-rocketmq
 full-rocketmq: guests python rocketmq-matrix build-for-tests ## compare what consumers observe on weir and on RocketMQ (ARGS="--broker 4.9 --only REGEX")

@@ -141,6 +141,8 @@ class Weir(Server):
         super().__init__(free_address(), free_address())
         self.home = tempfile.TemporaryDirectory(prefix="weir-")
         self.log = pathlib.Path(self.home.name, "log")
+        self.config = self.log.with_name("weir.toml")
+        self.config.touch()
         self.log.with_name("plugins").mkdir()
         for plugin in plugins:
             shutil.copy(plugin, self.log.with_name("plugins"))
@@ -150,12 +152,14 @@ class Weir(Server):
 
     def start(self, binary):
         """Starts the process. It is killed when the calling thread ends, so it never outlives the test."""
+        self.binary = os.path.abspath(binary)
         command = [
             "setpriv",
             "--pdeathsig",
             "KILL",
-            os.path.abspath(binary),
+            self.binary,
             "serve",
+            "--config=weir.toml",
             "--data=data",
             "--plugins=plugins",
         ]

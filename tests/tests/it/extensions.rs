@@ -2,6 +2,7 @@
 
 mod binding_scope;
 mod cel;
+mod changes;
 mod configuration;
 mod consumer_filters;
 mod end_to_end;

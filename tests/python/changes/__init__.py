@@ -1,0 +1,1 @@
+"""The model test of changes under traffic. `gateway_changes.py` runs it."""

@@ -1,0 +1,133 @@
+"""One scenario for each route by which a state changes."""
+
+import concurrent.futures
+import itertools
+import signal
+
+from servers import StepError, Weir
+
+from .model import KINDS, SELECT, SWAP, Late, Select
+from .stage import Stage
+
+
+def commands(stage: Stage) -> None:
+    """Every command leads to a state of its own."""
+    [weir] = stage.start(1)
+    stage.operator.apply(weir, stage.state)
+    stage.connect(weir)
+    for _ in range(2):
+        command_by_command(stage, [weir], is_previewed=True)
+
+
+def command_by_command(stage: Stage, weirs: list[Weir], is_previewed: bool) -> None:
+    goal = next(stage.states)
+    keys = [key for key in goal if goal[key] != stage.state[key]]
+    for key, weir in zip(stage.rng.sample(keys, len(keys)), itertools.cycle(weirs)):
+        new = stage.state | {key: goal[key]}
+        if is_previewed:
+            stage.preview(new, key)
+        with stage.moving_to(new):
+            stage.operator.command(weir, new, key)
+
+
+def apply(stage: Stage) -> None:
+    applies(stage, instances=1, count=10)
+
+
+def follow(stage: Stage) -> None:
+    """The consumers are at an instance that only follows the shared state."""
+    applies(stage, instances=2, count=6)
+
+
+def applies(stage: Stage, instances: int, count: int) -> None:
+    weirs = stage.start(instances)
+    stage.operator.apply(weirs[0], stage.state)
+    stage.connect(weirs[-1])
+    for new in itertools.islice(stage.states, count):
+        stage.preview(new)
+        with stage.moving_to(new):
+            # The option is still accepted, and must make no difference.
+            stage.operator.apply(weirs[0], new, *stage.rng.choice([[], ["--allow-mixed-state"]]))
+
+
+def reload(stage: Stage) -> None:
+    """The configuration file has no versions, and no preview."""
+    [weir] = stage.start(1)
+    stage.operator.command(weir, stage.state, SWAP)
+    stage.operator.reload(weir, stage.state)
+    stage.connect(weir)
+    for drawn in itertools.islice(stage.states, 10):
+        new = drawn | {SWAP: stage.state[SWAP]}
+        with stage.moving_to(new):
+            stage.operator.reload(weir, new)
+
+
+def two_gateways(stage: Stage, binary: str | None = None) -> list[Weir]:
+    weirs = stage.start(2, binary)
+    stage.operator.apply(weirs[0], stage.state)
+    stage.connect(*weirs)
+    return weirs
+
+
+def kill(stage: Stage) -> None:
+    """Kills the gateway that applies, or the other, as soon as the apply has written to the store."""
+    applying, following = two_gateways(stage)
+    for victim, written in [(applying, "generations/*.json"), (following, "generations/*.json"), (applying, "a*/**/*")]:
+        new = next(stage.states)
+        stage.preview(new)
+        before = set(stage.store.glob(written))
+        with stage.flowing(new), concurrent.futures.ThreadPoolExecutor() as pool:
+            running = pool.submit(stage.operator.apply, applying, new)
+            while not running.done() and set(stage.store.glob(written)) <= before:
+                concurrent.futures.wait([running], timeout=0.001)
+            victim.stop(signal.SIGKILL)
+            victim.start(victim.binary)
+            if victim is following:
+                running.result()
+            is_committed = written.startswith("generations") or not running.exception()
+            result = stage.agreed([new] if is_committed else [new, stage.state])
+        stage.settle(result)
+
+
+def race(stage: Stage) -> None:
+    """Concurrent applies take effect one after the other, or one is refused."""
+    weirs = two_gateways(stage)
+    for receivers in [weirs, weirs[:1] * 2, weirs]:
+        rivals = list(itertools.islice(stage.states, 2))
+        with stage.flowing(*rivals), concurrent.futures.ThreadPoolExecutor() as pool:
+            running = [pool.submit(stage.operator.apply, *it) for it in zip(receivers, rivals, strict=True)]
+            applied = [state for state, it in zip(rivals, running, strict=True) if not it.exception()]
+            if not applied:
+                raise StepError(f"both applies failed: {[it.exception() for it in running]}")
+            result = stage.agreed(applied)
+        stage.settle(result)
+
+
+def roll(stage: Stage) -> None:
+    """Restarts one gateway after the other. With `--previous`, that is an upgrade."""
+    weirs = two_gateways(stage, stage.arguments.previous)
+    for weir in weirs:
+        with stage.moving_to(stage.state):
+            weir.stop(signal.SIGTERM)
+            weir.start(stage.arguments.weir)
+        if stage.arguments.previous and weir is weirs[0]:
+            command_by_command(stage, weirs, is_previewed=False)
+            refusal_beside_an_older_instance(stage, weir)
+    new = next(stage.states)
+    with stage.moving_to(new):
+        stage.operator.apply(weirs[0], new)
+
+
+def refusal_beside_an_older_instance(stage: Stage, upgraded: Weir) -> None:
+    """Releases up to 5917f951 adopt classes first, and bindings afterwards."""
+    new = stage.state | {SELECT: Select(stage.state[SELECT].label, KINDS + 1), "topic": (SELECT, Late(5))}
+    with stage.moving_to(stage.state):
+        done = stage.operator.with_manifest(upgraded, "apply", new)
+        if not done.returncode or "--allow-mixed-state" not in done.stderr:
+            raise StepError(f"an apply that an older instance would split was not refused: {done.stderr}")
+    stage.operator.apply(upgraded, new, "--allow-mixed-state")
+    stage.settle(new)
+
+
+EMBEDDED = [commands, apply, reload, follow]
+GATEWAY = [kill, race, roll]
