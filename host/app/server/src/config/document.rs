@@ -22,8 +22,8 @@ pub struct KeyLines(BTreeMap<String, usize>);
 /// # Errors
 /// Returns every syntax error that the parser finds, with its line.
 pub fn parse_toml(text: &str) -> Result<(Table, KeyLines), Vec<(usize, String)>> {
-    let line_at =
-        |offset: usize| 1 + text.as_bytes()[..offset.min(text.len())].iter().filter(|b| **b == b'\n').count();
+    let line_ends = Vec::from_iter(text.match_indices('\n').map(|(offset, _)| offset));
+    let line_at = |offset: usize| 1 + line_ends.partition_point(|end| *end < offset);
     let describe = |error: &Error| {
         let span = error.span().unwrap_or_default();
         let mut reason = one_line(error.message());
