@@ -13,6 +13,7 @@ mod manifest;
 mod messages;
 pub mod model;
 mod offload;
+mod progress;
 mod pulsar;
 mod quarantine;
 mod required;
@@ -145,6 +146,7 @@ pub struct Admin {
     token: Option<TokenSource>,
     http: reqwest::Client,
     on_warning: Option<WarningHandler>,
+    on_progress: Option<progress::ProgressHandler>,
 }
 
 impl std::fmt::Debug for Admin {
@@ -200,7 +202,7 @@ impl Admin {
             _ => return Err(invalid("only HTTP and HTTPS are supported".to_owned())),
         };
         let http = http.build().map_err(|error| invalid(error.to_string()))?;
-        Ok(Self { base, token: security.token, http, on_warning: None })
+        Ok(Self { base, token: security.token, http, on_warning: None, on_progress: None })
     }
 
     /// Sets a function that receives the warning of a change that is stored, but may not be in effect on all instances.
@@ -251,8 +253,15 @@ impl Admin {
     }
 
     async fn send(&self, call: Call) -> Result<Vec<u8>, AdminError> {
+        if let Some(handler) = self.on_progress.as_ref().filter(|_| call.may_take_long()) {
+            return Box::pin(self.send_with_progress(call, handler)).await;
+        }
         let (method, path) = (call.method.clone(), call.url.path().to_owned());
         let response = self.start_request(call).await?;
+        self.receive(method, path, response).await
+    }
+
+    async fn receive(&self, method: Method, path: String, response: Response) -> Result<Vec<u8>, AdminError> {
         if let (Some(handler), Some(warning)) =
             (&self.on_warning, response.headers().get(model::WARNING_HEADER))
         {

@@ -11,6 +11,7 @@ pub(crate) mod ndjson;
 pub(crate) mod openapi;
 pub(crate) mod paths;
 pub(crate) mod permissions;
+pub(crate) mod progress;
 pub(crate) mod properties;
 pub(crate) mod query_validation;
 pub(crate) mod responses;

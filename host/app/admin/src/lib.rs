@@ -219,6 +219,7 @@ pub async fn serve(
     let service = Router::new()
         .fallback(startup_gate::handle)
         .layer(middleware::from_fn(log))
+        .layer(middleware::from_fn(http::progress::track))
         .layer(middleware::from_fn(drain_body::drain_unread_body))
         .with_state(start);
     let service = service.into_make_service_with_connect_info::<Peer>();

@@ -27,6 +27,7 @@ mod offload;
 mod offload_object;
 mod output;
 mod produce;
+mod progress;
 mod project;
 mod quarantine;
 #[cfg(test)]
@@ -40,6 +41,7 @@ mod trace;
 mod try_extension;
 
 use std::ffi::OsString;
+use std::io::IsTerminal as _;
 use std::process::ExitCode;
 
 use anyhow::anyhow;
@@ -280,8 +282,13 @@ impl GlobalOptions {
     }
 
     fn admin(&self) -> anyhow::Result<Admin> {
+        self.admin_showing_progress(std::io::stderr().is_terminal())
+    }
+
+    fn admin_showing_progress(&self, is_shown: bool) -> anyhow::Result<Admin> {
         let url = option_or_env(self.url.as_ref(), "WEIR_URL")?.unwrap_or_else(|| DEFAULT_URL.to_owned());
         let admin = Admin::with_security(&url, self.credentials.load()?)?;
+        let admin = admin.on_progress(progress::handler(is_shown && self.output == Format::Table));
         Ok(admin.on_warning(|warning| output::note(&format!("warning: {warning}"))))
     }
 

@@ -60,7 +60,7 @@ pub(super) struct Diff {
 
 impl Export {
     pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
-        let (admin, Location { directory, tenant }) = (global.admin()?, self.location);
+        let (admin, Location { directory, tenant }) = (global.admin_showing_progress(true)?, self.location);
         let manifest = admin.manifest(tenant.as_deref()).await?;
         let file = write::write(&directory, &manifest, &admin).await?;
         output::result(global.output, &manifest, |manifest| {
@@ -85,13 +85,12 @@ impl Apply {
 
     /// Compares on `count` messages, or else applies.
     async fn send(self, global: &GlobalOptions, count: Option<u64>) -> anyhow::Result<Plan> {
-        let (admin, mut options) = (global.admin()?, ManifestOptions::default());
+        let (admin, mut options) = (global.admin_showing_progress(true)?, ManifestOptions::default());
         let mut files = read::Files::read(&self.location.directory)?;
         (options.tenant, options.prune, options.force, options.count) =
             (self.location.tenant, self.prune, self.force, count);
         options.allow_mixed_state = self.allow_mixed_state;
-        let artifacts =
-            files.load_artifacts(&admin.manifest(options.tenant.as_deref()).await?, global.output).await?;
+        let artifacts = files.load_artifacts(&admin, options.tenant.as_deref(), global.output).await?;
         let sent = match count {
             Some(_) => admin.diff_manifest(&files.manifest, &artifacts, &options).await,
             None => admin.apply_manifest(&files.manifest, &artifacts, &options).await,

@@ -3,16 +3,17 @@
 use std::marker::PhantomData;
 use std::time::Duration;
 
+use bytes::Bytes;
 use reqwest::{Method, Response};
 use serde::de::DeserializeOwned;
 
-use super::{Admin, AdminError, Call, read, reason};
+use super::{Admin, AdminError, Call, MAX_RESPONSE_BYTES, read, reason};
 
 /// Maximum time without data from the server, which sends a blank keep-alive line every 15 seconds.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Total timeout of a streaming request: effectively unlimited.
-const STREAM_TIMEOUT: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
+pub(super) const STREAM_TIMEOUT: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
 /// Maximum length of a line, in bytes.
 const MAX_LINE_BYTES: usize = 1 << 20;
@@ -45,7 +46,7 @@ impl Admin {
         let response = started.map_err(|_elapsed| idle_error(&method, &path, response_timeout))??;
         let status = response.status();
         if status.is_success() {
-            return Ok(Lines { method, path, response, buffer: Vec::new(), item: PhantomData });
+            return Ok(Lines::new(method, path, response));
         }
         let body = tokio::time::timeout(IDLE_TIMEOUT, read(response)).await;
         let body = body.map_err(|_elapsed| idle_error(&method, &path, IDLE_TIMEOUT))?;
@@ -56,6 +57,10 @@ impl Admin {
 }
 
 impl<T: DeserializeOwned> Lines<T> {
+    pub(super) fn new(method: Method, path: String, response: Response) -> Self {
+        Self { method, path, response, buffer: Vec::new(), item: PhantomData }
+    }
+
     /// Returns the next value, or `None` when the server has ended the stream. Waits for as long as the
     /// server sends keep-alive lines.
     ///
@@ -75,9 +80,7 @@ impl<T: DeserializeOwned> Lines<T> {
             if self.buffer.len() > MAX_LINE_BYTES {
                 return Err(self.invalid_response(format!("a line exceeds {MAX_LINE_BYTES} bytes")));
             }
-            let chunk = tokio::time::timeout(IDLE_TIMEOUT, self.response.chunk()).await;
-            let chunk = chunk.map_err(|_elapsed| idle_error(&self.method, &self.path, IDLE_TIMEOUT))?;
-            match chunk.map_err(|error| AdminError::transport(&self.method, &self.path, error))? {
+            match self.chunk().await? {
                 Some(bytes) => self.buffer.extend_from_slice(&bytes),
                 None if self.buffer.iter().all(u8::is_ascii_whitespace) => return Ok(None),
                 None => {
@@ -87,12 +90,29 @@ impl<T: DeserializeOwned> Lines<T> {
         }
     }
 
-    fn invalid_response(&self, reason: String) -> AdminError {
+    /// Returns all that follows the last line that was read.
+    pub(super) async fn rest(mut self) -> Result<Vec<u8>, AdminError> {
+        while let Some(bytes) = self.chunk().await? {
+            if self.buffer.len() + bytes.len() > MAX_RESPONSE_BYTES {
+                return Err(self.invalid_response(format!("the body exceeds {MAX_RESPONSE_BYTES} bytes")));
+            }
+            self.buffer.extend_from_slice(&bytes);
+        }
+        Ok(self.buffer)
+    }
+
+    async fn chunk(&mut self) -> Result<Option<Bytes>, AdminError> {
+        let chunk = tokio::time::timeout(IDLE_TIMEOUT, self.response.chunk()).await;
+        let chunk = chunk.map_err(|_elapsed| idle_error(&self.method, &self.path, IDLE_TIMEOUT))?;
+        chunk.map_err(|error| AdminError::transport(&self.method, &self.path, error))
+    }
+
+    pub(super) fn invalid_response(&self, reason: String) -> AdminError {
         AdminError::Answer { method: self.method.clone(), path: self.path.clone(), reason }
     }
 }
 
-fn idle_error(method: &Method, path: &str, waited: Duration) -> AdminError {
+pub(super) fn idle_error(method: &Method, path: &str, waited: Duration) -> AdminError {
     let reason = format!("the server sent nothing for {} s", waited.as_secs());
     AdminError::Answer { method: method.clone(), path: path.to_owned(), reason }
 }

@@ -19,6 +19,7 @@ mod listing;
 mod manifest;
 mod message;
 mod preview;
+mod progress;
 mod quarantine;
 mod rocketmq;
 mod subscription;
@@ -47,6 +48,7 @@ pub use manifest::{
 };
 pub use message::{MessageSchema, StoredMessage, StoredMessages};
 pub use preview::{BindingPreview, FilterPreview, PreviewFailure, VerdictCounts};
+pub use progress::{PROGRESS_HEADER, RequestProgress};
 pub use quarantine::{
     MessageView, QuarantineChanged, QuarantinePage, QuarantineReleased, Quarantined, QuarantinedMessage,
 };

@@ -87,7 +87,9 @@ fn staging_is_promoted_to_two_gateways_under_traffic() {
         scope.spawn(|| {
             let output = gateways[0].command(&["apply", directory.to_str().unwrap()]);
             is_applied.store(true, Ordering::Relaxed);
-            assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
+            let is_only_progress =
+                String::from_utf8_lossy(&output.stderr).lines().all(|it| it.contains(" s, the server is "));
+            assert!(output.status.success() && is_only_progress, "{output:?}");
         });
         for number in
             (10..).step_by(2).take_while(|number| *number < 20 || !is_applied.load(Ordering::Relaxed))

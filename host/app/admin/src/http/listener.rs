@@ -1,7 +1,7 @@
 //! Admin listener with TLS, a connection limit and an idle timeout.
 //!
 //! The HTTP layer limits the size of headers and bodies. This module limits the number of connections and
-//! closes those that transfer almost no data.
+//! closes those that transfer almost no data, unless they wait for weir.
 
 use std::io;
 use std::net::SocketAddr;
@@ -21,6 +21,8 @@ use tracing::{debug, info, warn};
 use weir_net::eviction::{BlocksOthers, EvictingSocket};
 use weir_net::{Listener, Socket};
 
+use super::progress::Activity;
+
 /// Minimum bytes that a peer must send and receive, in total, per `limits.admin-idle` interval. This is about
 /// one small request and its response, and more than one byte per second.
 const MIN_PROGRESS_BYTES: u64 = 256;
@@ -37,6 +39,7 @@ pub(crate) struct Peer {
     pub(crate) is_tls: bool,
     /// Its verified certificate.
     pub(crate) certificate: Option<Arc<[u8]>>,
+    pub(crate) activity: Arc<Activity>,
 }
 
 impl std::fmt::Display for Peer {
@@ -98,7 +101,7 @@ async fn accept_any(
         };
         let socket = encryption.accept(tcp).await.inspect_err(log).ok()?;
         let (listener, certificate) = (listener.ok()?, socket.peer_certificate().map(Arc::from));
-        let peer = Peer { address, listener, is_tls: socket.is_tls(), certificate };
+        let peer = Peer { address, listener, is_tls: socket.is_tls(), certificate, activity: Arc::default() };
         Some((socket, peer, permit))
     }
 }
@@ -118,7 +121,18 @@ impl axum::serve::Listener for LimitedListener {
         };
         let socket = EvictingSocket::new(socket, Arc::clone(&self.blocks_others));
         let idle_timer = Box::pin(tokio::time::sleep(self.idle));
-        (AdminConnection { socket, idle: self.idle, idle_timer, transferred: 0, _permit: permit }, peer)
+        let activity = Arc::clone(&peer.activity);
+        (
+            AdminConnection {
+                socket,
+                activity,
+                idle: self.idle,
+                idle_timer,
+                transferred: 0,
+                _permit: permit,
+            },
+            peer,
+        )
     }
 
     fn local_addr(&self) -> io::Result<Peer> {
@@ -129,6 +143,7 @@ impl axum::serve::Listener for LimitedListener {
 /// A connection that times out unless it makes progress.
 pub(crate) struct AdminConnection {
     socket: EvictingSocket<Socket>,
+    activity: Arc<Activity>,
     idle: Duration,
     /// Fires when the peer must have transferred [`MIN_PROGRESS_BYTES`].
     idle_timer: Pin<Box<Sleep>>,
@@ -141,7 +156,7 @@ impl AdminConnection {
     /// Returns `Pending`, or a timeout error if the peer made too little progress in the last interval.
     fn pending_or_timeout<T>(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<T>> {
         while self.idle_timer.as_mut().poll(cx).is_ready() {
-            if self.transferred < MIN_PROGRESS_BYTES {
+            if self.transferred < MIN_PROGRESS_BYTES && !self.activity.is_busy() {
                 return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
             }
             self.transferred = 0;

@@ -94,7 +94,9 @@ fn changes_shared_state(route: &str) -> bool {
 pub(crate) async fn confirm_changes(admin: Shared, request: Request, next: Next) -> Response {
     let route = request.extensions().get::<MatchedPath>().map(MatchedPath::as_str);
     let is_change = !request.method().is_safe() && route.is_some_and(changes_shared_state);
+    let access = request.extensions().get::<Access>().filter(|_| is_change).cloned();
     let mut response = next.run(request).await;
+    access.iter().for_each(|access| access.peer.activity.enter("waiting for the other instances"));
     if let Some(state) = admin.shared_state.as_ref().filter(|_| is_change && response.status().is_success())
         && let Some(warning) = state.confirm(CONFIRM_TIMEOUT).await
     {

@@ -8,10 +8,10 @@ use anyhow::{Context as _, bail};
 use bytes::Bytes;
 use serde_json::Value as Json;
 use toml::{Table, Value};
-use weir_client::AdminError;
 use weir_client::admin::model::{
     Binding, BindingDetails, Filter, Manifest, ManifestExtension, ManifestLister,
 };
+use weir_client::{Admin, AdminError};
 use weir_oci::Reference;
 use weir_server::config::{ConfigError, ConfigIssue, KeyLines, parse_toml};
 
@@ -183,10 +183,15 @@ impl Files {
     /// Adds the digests of the artifacts, and returns those that the server lacks.
     pub(super) async fn load_artifacts(
         &mut self,
-        server: &Manifest,
+        admin: &Admin,
+        tenant: Option<&str>,
         format: Format,
     ) -> anyhow::Result<Vec<Bytes>> {
         let mut artifacts = Vec::new();
+        if self.sources.iter().all(|(source, _)| source.is_none()) {
+            return Ok(artifacts);
+        }
+        let server = admin.manifest(tenant).await?;
         for (i, (extension, (source, signature))) in
             self.manifest.extensions.iter_mut().zip(&self.sources).enumerate()
         {

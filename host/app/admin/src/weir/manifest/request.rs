@@ -25,6 +25,9 @@ use crate::weir::bindings::BindingRequest;
 /// Maximum number of problems in one response.
 const MAX_PROBLEMS: usize = 20;
 
+/// A manifest can be this many times as large as other requests, because it holds all bindings.
+const MANIFEST_BODY_FACTOR: u64 = 16;
+
 /// What is wrong with a manifest. Each line starts with the item that it is about.
 #[derive(Default)]
 pub(super) struct Problems(Vec<String>);
@@ -85,6 +88,7 @@ pub(super) async fn read<'a>(
     body: Body,
 ) -> ApiResult<(Wanted, SemaphorePermit<'a>)> {
     let (json, mut artifacts, permit) = read_body(access, headers, body).await?;
+    access.peer.activity.enter("validating the manifest");
     let document: Document = from_json(&json, "a manifest with extensions, bindings and a lister")?;
     let (mut problems, mut classes, mut bindings) = (Problems::default(), Vec::new(), Vec::new());
     for (i, item) in document.extensions.into_iter().enumerate() {
@@ -154,10 +158,16 @@ async fn read_body<'a>(
             .transpose()
     };
     let (json_len, body_len) = (number(MANIFEST_BYTES_HEADER)?, number(header::CONTENT_LENGTH.as_str())?);
-    let (max_json, max_artifact) =
+    let (max_body, max_artifact) =
         (access.admin.options.limits.admin_body.0, access.admin.options.max_artifact_size.0);
+    let max_json = max_body.saturating_mul(MANIFEST_BODY_FACTOR);
     if let Some(len) = json_len.or(body_len).filter(|len| *len > max_json) {
-        return Err(ApiError::too_large("the manifest", len, max_json, "limits.admin-body"));
+        return Err(ApiError::too_large(
+            "the manifest",
+            len,
+            max_json,
+            &format!("{MANIFEST_BODY_FACTOR} times limits.admin-body"),
+        ));
     }
     let max_uploads = MAX_UPLOADS as u64;
     let uploads = json_len.map_or(0, |json| {
@@ -172,9 +182,11 @@ async fn read_body<'a>(
     if uploads > 0 {
         access.admit_upload()?;
     }
-    let permit = access.admin.permits.uploads.acquire_many(u32::try_from(uploads).unwrap_or(u32::MAX)).await;
+    // A large manifest needs as much memory as an upload.
+    let permits = uploads.max(u64::from(json_len.or(body_len).is_none_or(|len| len > max_body)));
+    let permit = access.admin.permits.uploads.acquire_many(u32::try_from(permits).unwrap_or(u32::MAX)).await;
     let permit = permit.map_err(|_never_closed| ApiError::unavailable())?;
-    let limit = usize::try_from(max_json + uploads * max_artifact).unwrap_or(usize::MAX);
+    let limit = usize::try_from(max_json.saturating_add(uploads * max_artifact)).unwrap_or(usize::MAX);
     let mut bytes = to_bytes(body, limit)
         .await
         .map_err(|error| ApiError::bad_request(format!("cannot read the manifest: {error}")))?;
