@@ -482,7 +482,7 @@ bench-rocketmq: guests rocketmq ## compare weir with RocketMQ's own filter serve
 
 # Uses the same package selection as `make test`, so that wasmtime is built only once. A missed target fails
 # the run after all results have been printed.
-BENCHES := register append archive object listing languages loopback many neighbour siblings start swaps tenants tls
+BENCHES := register append apply archive object listing languages loopback many neighbour siblings start swaps tenants tls
 
 .PHONY: bench
 bench: bench-guests python s3 ## run the benchmarks, which report ratios measured within one run

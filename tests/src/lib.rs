@@ -45,6 +45,7 @@ pub mod s3;
 pub mod security;
 pub mod standalone;
 pub mod stock;
+pub mod store_proxy;
 pub mod wait;
 pub mod weir;
 

@@ -1,6 +1,7 @@
 //! The admin API, the metrics and the web console.
 
 mod binding_history;
+mod change_records;
 mod console;
 mod console_api;
 mod errors;

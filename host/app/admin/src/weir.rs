@@ -15,6 +15,7 @@ pub(crate) mod message_search;
 pub(crate) mod ownership;
 pub(crate) mod quarantine;
 pub(crate) mod recent;
+pub(crate) mod recorder;
 pub(crate) mod replay;
 pub(crate) mod required;
 pub(crate) mod rocketmq;

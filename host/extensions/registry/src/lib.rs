@@ -25,6 +25,7 @@ mod errors;
 #[cfg(test)]
 mod fixture;
 mod info;
+mod intent;
 mod load_permits;
 mod loader;
 mod opener;
@@ -61,6 +62,7 @@ pub use info::{
     CandidateInfo, ClassConfig, ExtensionInfo, GroupRegistration, Inspection, PreviousVersion, RejectedFile,
     RolledBackVersion, TrialInfo,
 };
+pub use intent::{Intent, announce_generation, announcing};
 pub use operations::adopt::FetchArtifact;
 pub use operations::config_check::ConfigCheck;
 pub use operations::draft::Draft;

@@ -149,6 +149,7 @@ impl Generations {
             }
             let id = getrandom::u64()?;
             next.advance(id, SystemTime::now());
+            weir_registry::announce_generation(next.generation, id)?;
             if let Some(confirmed) = self.write(&next)? {
                 return Ok(confirmed);
             }

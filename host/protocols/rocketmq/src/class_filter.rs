@@ -7,7 +7,9 @@ use bytes::Bytes;
 use tokio::sync::Semaphore;
 use tokio::task::JoinError;
 use tracing::info;
+use weir_auth::{Announcer, AuditLog};
 use weir_model::AuditRecord;
+use weir_registry::{Intent, announcing};
 use weir_wire::rocketmq::crc31;
 use weir_wire::rocketmq::header::RegisterFilterClass;
 
@@ -98,15 +100,16 @@ pub(crate) fn register(
     };
     // Source: RocketMQ 4.2 `FilterClassManager.registerFilterClass`.
     let may_replace = declared != 0;
-    let UploadOutcome::Active(registered) = filters.register_with(upload, may_replace, admit)? else {
+    let register = || filters.register_with(upload, may_replace, admit);
+    let UploadOutcome::Active(registered) =
+        audited(&security.audit, requester, "extension.register", register)?
+    else {
         return Ok(false);
     };
     if registered.unchanged {
         return Ok(true);
     }
     let Upload { topic, group, .. } = upload;
-    let record = audit_record(requester, "extension.register", registered.class, &format!("{topic}@{group}"));
-    security.audit.record_blocking(AuditRecord { sha256: Some(registered.sha256), ..record });
     // The client declares a 31-bit CRC of the upload, or 0 if it could not compute one. A mismatch is only
     // logged, because RocketMQ does not verify it either: it only compares it with the previous upload's.
     let (declared, actual) = (declared.cast_unsigned(), crc31(&upload.body));
@@ -116,16 +119,31 @@ pub(crate) fn register(
     Ok(true)
 }
 
-/// Returns the record of a change to the class of `scope`, which is `TOPIC@GROUP`.
-pub(crate) fn audit_record(requester: &Requester, action: &str, class: String, scope: &str) -> AuditRecord {
-    AuditRecord {
-        role: requester.access_key().map(str::to_owned),
-        source: requester.address.to_string(),
-        action: action.to_owned(),
-        target: class,
-        detail: Some(format!("RocketMQ group {scope}")),
-        ..AuditRecord::default()
-    }
+/// Runs an operation on the class of one group, whose audit record is stored before its change. Blocks.
+pub(crate) fn audited<T, E>(
+    log: &AuditLog,
+    requester: &Requester,
+    action: &'static str,
+    operation: impl FnOnce() -> Result<T, E>,
+) -> Result<T, E> {
+    let announcer = Announcer::new(log);
+    let (attempts, role, address) =
+        (announcer.clone(), requester.access_key().map(str::to_owned), requester.address);
+    let announce = move |intent: &Intent| {
+        let record = AuditRecord {
+            role: role.clone(),
+            source: address.to_string(),
+            action: action.to_owned(),
+            target: intent.key.class.to_string(),
+            sha256: intent.after.clone(),
+            detail: intent.key.scope.group().map(|scope| format!("RocketMQ group {scope}")),
+            ..AuditRecord::default()
+        };
+        attempts.announce_one(intent.generation, intent.key.to_string(), intent.fingerprint.clone(), record)
+    };
+    let result = announcing(announce, operation);
+    announcer.finish(result.is_ok());
+    result
 }
 
 /// Returns the response remark for a registration, or `None` if the uploaded filter is active.

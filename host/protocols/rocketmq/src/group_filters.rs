@@ -436,21 +436,22 @@ impl GroupFilters {
         }
     }
 
-    /// Removes the group's own registrations on all topics. Calls `removed` with the class and `topic@group` of each.
+    /// Removes the group's own registrations on all topics. `run` is given each removal to run.
     ///
     /// # Errors
     /// If a registration cannot be removed from disk. Others may already have been removed.
     pub fn unregister_group(
         &self,
         group: &str,
-        removed: impl Fn(&ClassName, &str),
+        run: impl Fn(
+            &dyn Fn() -> Result<(), weir_registry::RemoveError>,
+        ) -> Result<(), weir_registry::RemoveError>,
     ) -> Result<(), weir_registry::RemoveError> {
         let suffix = format!("@{group}");
         self.rejections.lock().retain(|name, _| !name.ends_with(&suffix));
         for key in self.extensions().list().into_iter().map(|info| info.key) {
-            if let Some(scope) = key.scope.group().filter(|scope| scope.ends_with(&suffix)) {
-                self.extensions().remove_from_group(&key.scope, &key.class)?;
-                removed(&key.class, scope);
+            if key.scope.group().is_some_and(|scope| scope.ends_with(&suffix)) {
+                run(&|| self.extensions().remove_from_group(&key.scope, &key.class))?;
             }
         }
         Ok(())

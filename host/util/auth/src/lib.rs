@@ -10,7 +10,7 @@
 //! | `token`, `oidc`, `certificate` | Roles from JWTs, the keys of OpenID Connect issuers, and roles from certificates |
 //! | `sign_in` | The console's sign-in at an issuer |
 //! | `rate_limit` | Limits on failed authentication and on uploads |
-//! | `audit` | The audit log |
+//! | `audit` | The audit log and the histories of bindings |
 
 pub mod admin_token;
 mod audit;
@@ -25,6 +25,9 @@ mod sign_in;
 mod token;
 
 pub use audit::AuditLog;
+pub use audit::announcer::Announcer;
+pub use audit::history::Revisions;
+pub use audit::pending::Outcome;
 pub use authenticator::{AuthError, Authenticator, Caller, Credentials};
 pub use config::Config;
 pub use oidc::check_issuer_url;

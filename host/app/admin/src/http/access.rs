@@ -83,10 +83,14 @@ impl Access {
         }
     }
 
-    /// Records a change that the caller has made.
+    /// Records a change that the caller has made outside the plugin host, such as a grant.
     pub(crate) async fn audit(&self, action: &str, record: AuditRecord) {
+        self.admin.audit.record(self.attribute(action, record)).await;
+    }
+
+    /// Returns a record as that of an action by the caller.
+    pub(crate) fn attribute(&self, action: &str, record: AuditRecord) -> AuditRecord {
         let role = self.caller.role.as_deref().map(str::to_owned);
-        let record = AuditRecord { role, source: self.peer.to_string(), action: action.to_owned(), ..record };
-        self.admin.audit.record(record).await;
+        AuditRecord { role, source: self.peer.to_string(), action: action.to_owned(), ..record }
     }
 }

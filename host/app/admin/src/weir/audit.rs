@@ -10,10 +10,13 @@ use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
+use weir_auth::Announcer;
 use weir_model::AuditRecord;
+use weir_registry::{Intent, Registry, announcing};
 use weir_types::access::Permission;
 use weir_types::{ClassName, TopicName};
 
+use super::extensions::blocking;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult, check_limit};
 use crate::http::extractors::QueryParams;
@@ -75,6 +78,29 @@ async fn list(
         failure.into_inner().map_or(records, Err)
     });
     read.await.map_err(|_cancelled| ApiError::unavailable())?.map(Json)
+}
+
+/// Runs a registry operation on one class, whose audit record is stored before its change. `describe` returns the
+/// record's digest and detail.
+pub(crate) async fn change_class<T: Send + 'static, E: Into<ApiError>>(
+    access: &Access,
+    action: &'static str,
+    describe: impl Fn(&Intent) -> (Option<String>, Option<String>) + Send + 'static,
+    operation: impl FnOnce(&Registry) -> Result<T, E> + Send + 'static,
+) -> ApiResult<T> {
+    let announcer = Announcer::new(&access.admin.audit);
+    let (caller, attempts) = (access.clone(), announcer.clone());
+    let announce = move |intent: &Intent| {
+        let (sha256, detail) = describe(intent);
+        let record = caller.attribute(action, AuditRecord { sha256, detail, ..of_class(&intent.key.class) });
+        attempts.announce_one(intent.generation, intent.key.to_string(), intent.fingerprint.clone(), record)
+    };
+    let run = move |extensions: &Registry| {
+        let result = announcing(announce, || operation(extensions));
+        announcer.finish(result.is_ok());
+        result.map_err(Into::into)
+    };
+    blocking(&access.admin, run).await?
 }
 
 /// Returns the start of a record about a class.

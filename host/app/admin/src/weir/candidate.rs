@@ -3,10 +3,10 @@
 //! Candidates are registered and removed through the extension routes with `?shadow=true`.
 
 use axum::Json;
-use weir_model::{AuditRecord, Diff, Registered, ReplayEvent};
+use weir_model::{Diff, Registered, ReplayEvent};
+use weir_registry::Registry;
 use weir_types::ClassName;
 
-use super::extensions::blocking;
 use super::{audit, replay};
 use crate::Shared;
 use crate::http::access::Access;
@@ -34,15 +34,12 @@ async fn diff(admin: Shared, class: ClassName) -> ApiResult<Json<Diff>> {
 
 /// Activates the candidate, like a PUT of its artifact. Returns 404 if there is no candidate.
 async fn promote(
-    admin: Shared,
     class: ClassName,
     access: Access,
     QueryParams(ForceParams { force }): QueryParams<ForceParams>,
     _: NoBody,
 ) -> ApiResult<Json<Registered>> {
-    let (requester, record) = (format!("a request from {}", access.peer), audit::of_class(&class));
-    let promoted =
-        blocking(&admin, move |extensions| extensions.promote(&class, &requester, force)).await??;
-    access.audit("candidate.promote", AuditRecord { sha256: Some(promoted.sha256.clone()), ..record }).await;
-    Ok(Json(promoted))
+    let requester = format!("a request from {}", access.peer);
+    let promote = move |extensions: &Registry| extensions.promote(&class, &requester, force);
+    audit::change_class(&access, "candidate.promote", |it| (it.after.clone(), None), promote).await.map(Json)
 }

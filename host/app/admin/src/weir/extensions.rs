@@ -10,8 +10,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use tracing::warn;
-use weir_model::{AuditRecord, Extension, ExtensionStatus, MissingClass, Registered, RolledBack};
-use weir_registry::{ExtensionInfo, Registry, RejectedFile, Upload};
+use weir_model::{Extension, ExtensionStatus, MissingClass, Registered, RolledBack};
+use weir_registry::{ExtensionInfo, Intent, Registry, RejectedFile, Upload};
 use weir_types::{ClassName, Scope};
 
 use super::upload::read_upload;
@@ -247,42 +247,36 @@ pub(crate) async fn activate(
     upload: Upload,
     shadow: bool,
 ) -> ApiResult<Registered> {
-    let (record, source) = (audit::of_class(&class), upload.into_source(class));
-    let registered = blocking(&access.admin, move |extensions| match shadow {
-        false => extensions.register(source),
-        true => extensions.put_candidate(source),
-    });
-    let registered = registered.await??;
-    if !registered.unchanged || registered.configured {
-        let detail = registered.configured.then(|| "with a configuration".to_owned());
-        let action = if shadow { "candidate.register" } else { "extension.register" };
-        access.audit(action, AuditRecord { sha256: Some(registered.sha256.clone()), detail, ..record }).await;
-    }
-    Ok(registered)
+    access.peer.activity.enter("compiling and registering the component");
+    let action = if shadow { "candidate.register" } else { "extension.register" };
+    let detail = upload.config.is_some().then(|| "with a configuration".to_owned());
+    let describe =
+        move |it: &Intent| (if shadow { &it.candidate } else { &it.after }.clone(), detail.clone());
+    let register = move |extensions: &Registry| match shadow {
+        false => extensions.register(upload.into_source(class)),
+        true => extensions.put_candidate(upload.into_source(class)),
+    };
+    audit::change_class(access, action, describe, register).await
 }
 
 /// Rolls back to the previous version. Returns 409 if none is retained. `?force=true` rolls back even if that
 /// version rejects a binding's configuration.
 async fn rollback(
-    admin: Shared,
     class: ClassName,
     QueryParams(ForceParams { force }): QueryParams<ForceParams>,
     access: Access,
     _: NoBody,
 ) -> ApiResult<Json<RolledBack>> {
-    let (requester, record) = (format!("a request from {}", access.peer), audit::of_class(&class));
-    let rolled_back =
-        blocking(&admin, move |extensions| extensions.rollback(&class, &requester, force)).await??;
-    let (sha256, detail) =
-        (Some(rolled_back.sha256.clone()), Some(format!("from {}", rolled_back.from_sha256)));
-    access.audit("extension.rollback", AuditRecord { sha256, detail, ..record }).await;
-    Ok(Json(rolled_back))
+    let requester = format!("a request from {}", access.peer);
+    let describe =
+        |it: &Intent| (it.after.clone(), it.before.as_ref().map(|sha256| format!("from {sha256}")));
+    let roll_back = move |extensions: &Registry| extensions.rollback(&class, &requester, force);
+    audit::change_class(&access, "extension.rollback", describe, roll_back).await.map(Json)
 }
 
 /// Removes an extension. `?shadow=true` removes only its candidate, and `?scope=TOPIC@GROUP` removes that
 /// group's registration.
 async fn remove(
-    admin: Shared,
     access: Access,
     class: ClassName,
     QueryParams(ExtensionParams { force, shadow, scope, .. }): QueryParams<ExtensionParams>,
@@ -293,18 +287,17 @@ async fn remove(
             "shadow and scope are mutually exclusive: a RocketMQ group cannot have a candidate",
         ));
     }
-    let record = audit::of_class(&class);
     match scope {
         Some(group) => {
             access.require_owner(None).await?;
             let detail = Some(format!("of {group}"));
-            blocking(&admin, move |extensions| extensions.remove_from_group(&Scope::Group(group), &class))
-                .await??;
-            access.audit("extension.remove", AuditRecord { detail, ..record }).await;
+            let remove =
+                move |extensions: &Registry| extensions.remove_from_group(&Scope::Group(group), &class);
+            audit::change_class(&access, "extension.remove", move |_| (None, detail.clone()), remove).await?;
         }
         None if shadow => {
-            blocking(&admin, move |extensions| extensions.remove_candidate(&class)).await??;
-            access.audit("candidate.remove", record).await;
+            let remove = move |extensions: &Registry| extensions.remove_candidate(&class);
+            audit::change_class(&access, "candidate.remove", |_| (None, None), remove).await?;
         }
         None => remove_installed(&access, class, force).await?,
     }
@@ -312,11 +305,8 @@ async fn remove(
 }
 
 pub(crate) async fn remove_installed(access: &Access, class: ClassName, force: bool) -> ApiResult<()> {
-    let sha256 = access.admin.extensions.info(&class).map(|info| info.summary.sha256);
-    let record = AuditRecord { sha256, ..audit::of_class(&class) };
-    blocking(&access.admin, move |extensions| extensions.remove(&class, force)).await??;
-    access.audit("extension.remove", record).await;
-    Ok(())
+    let remove = move |extensions: &Registry| extensions.remove(&class, force);
+    audit::change_class(access, "extension.remove", |it| (it.before.clone(), None), remove).await
 }
 
 async fn config(admin: Shared, class: ClassName) -> ApiResult<Json<Value>> {
@@ -348,15 +338,13 @@ pub(crate) async fn configure(
     config: Option<Value>,
     request: Option<&[u8]>,
 ) -> ApiResult<()> {
-    let record = AuditRecord { sha256: audit::digest(config.as_ref(), request), ..audit::of_class(&class) };
+    let sha256 = audit::digest(config.as_ref(), request);
     let action = if config.is_some() { "config.set" } else { "config.remove" };
     let change = move |extensions: &Registry| match config {
         Some(config) => extensions.set_config(&class, config),
         None => extensions.clear_config(&class),
     };
-    blocking(&access.admin, change).await??;
-    access.audit(action, record).await;
-    Ok(())
+    audit::change_class(access, action, move |_| (sha256.clone(), None), change).await
 }
 
 /// Runs a registry operation that compiles, loads or accesses the disk on a blocking thread.

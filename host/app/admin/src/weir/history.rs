@@ -1,16 +1,14 @@
 //! The history of each binding, and rollbacks. The entries are stored beside the audit log.
 
 use std::collections::BTreeSet;
-use std::io;
-use std::time::SystemTime;
 
 use axum::Json;
 use axum::http::StatusCode;
-use tracing::error;
+use weir_auth::Revisions;
 use weir_broker::BrokerError;
 use weir_filter::{Binding, BindingId, Bindings, Change, Target, revision};
 use weir_inspect::Start;
-use weir_model::{BindingRevision, BindingRollback, Rewind, timestamp};
+use weir_model::{BindingRevision, BindingRollback, Rewind};
 use weir_types::{Domain, Position, TopicName};
 
 use super::binding_preview::{MAX_PATTERN_TOPICS, matching_topics};
@@ -32,46 +30,24 @@ pub(crate) fn routes() -> Api {
     Api::new().route("/bindings/history", history).route("/bindings/rollback", rollback)
 }
 
-fn journal(change: &Change) -> String {
-    let key = choices::key(&change.id);
-    format!("binding-history/{}", weir_registry::digest_of(key.as_bytes()))
-}
-
 /// Returns a function that appends changes by the caller, given the bindings before them. It blocks.
 pub(crate) fn recorder(access: &Access) -> impl FnOnce(&[Change], &[Option<Binding>]) + use<> {
-    let (access, requested) = (access.clone(), timestamp(SystemTime::now()));
+    let access = access.clone();
     move |changes, before| {
-        for (change, before) in
-            changes.iter().zip(before).filter(|(change, before)| change.binding != **before)
-        {
-            let entry = |number| {
-                let mut entry = BindingRevision::default();
-                (entry.number, entry.time, entry.source) = (number, requested, access.peer.to_string());
-                entry.role = access.caller.role.as_deref().map(str::to_owned);
-                (entry.before, entry.after) =
-                    (before.as_ref().map(details), change.binding.as_ref().map(details));
-                serde_json::json!(entry).to_string().into_bytes()
-            };
-            if let Err(error) = access.admin.audit.append(&journal(change), entry) {
-                error!(%error, target = %change.id, "a binding has changed, but its history could not be written");
-            }
-        }
+        let changed = changes.iter().zip(before).filter(|(change, before)| change.binding != **before);
+        let revisions = changed.map(|(change, before)| {
+            let (role, source) = (access.caller.role.as_deref(), access.peer.to_string());
+            let revision = serde_json::json!({ "role": role, "source": source, "before": before, "after": change.binding });
+            (choices::key(&change.id), revision.to_string())
+        });
+        let announcer = weir_auth::Announcer::new(&access.admin.audit);
+        announcer.finish(announcer.announce(0, 0, Vec::new(), revisions.collect()).is_ok());
     }
 }
 
-/// Reads the entries whose numbers `select` takes from all.
-async fn read(
-    admin: &Shared,
-    change: &Change,
-    select: impl FnOnce(Vec<u64>) -> Vec<u64> + Send + 'static,
-) -> ApiResult<Vec<BindingRevision>> {
-    let (log, journal) = (admin.audit.clone(), journal(change));
-    let entries = blocking(admin, move |_| -> io::Result<_> {
-        let found = select(log.numbers(&journal)?)
-            .into_iter()
-            .filter_map(|number| log.entry(&journal, number).transpose());
-        found.map(|json| Ok(serde_json::from_slice(&json?)?)).collect()
-    });
+async fn read(admin: &Shared, change: &Change, wanted: Revisions) -> ApiResult<Vec<BindingRevision>> {
+    let (log, key) = (admin.audit.clone(), choices::key(&change.id));
+    let entries = blocking(admin, move |_| log.history(&key, wanted));
     entries.await?.map_err(|error| {
         ApiError::new(StatusCode::SERVICE_UNAVAILABLE, format!("cannot read the history: {error}"))
     })
@@ -81,7 +57,7 @@ async fn list(
     access: Access,
     QueryParams(selector): QueryParams<BindingSelector>,
 ) -> ApiResult<Json<Vec<BindingRevision>>> {
-    let newest = |mut all: Vec<u64>| all.split_off(all.len().saturating_sub(MAX_LISTED_CHANGES));
+    let newest = Revisions::Last(MAX_LISTED_CHANGES);
     read(&access.admin, &selector.removal(&access).await?, newest).await.map(Json)
 }
 
@@ -130,10 +106,8 @@ async fn first_to_undo(
     to: Option<u64>,
     current: Option<&Binding>,
 ) -> ApiResult<BindingRevision> {
-    let select = move |all: Vec<u64>| {
-        Vec::from_iter(to.map_or(all.last().copied(), |to| all.into_iter().find(|it| *it > to)))
-    };
-    match (read(admin, change, select).await?.pop(), to) {
+    let wanted = to.map_or(Revisions::Last(1), Revisions::After);
+    match (read(admin, change, wanted).await?.into_iter().next(), to) {
         (None, None) => Err(ApiError::conflict("the binding has no recorded change to undo")),
         (None, Some(to)) => {
             Err(ApiError::conflict(format!("the binding has no recorded change after number {to}")))

@@ -17,6 +17,7 @@ use weir_model::timestamp;
 use weir_types::Key;
 
 use super::MAX_ATTEMPTS;
+use crate::intent::Intent;
 use crate::records::{Origin, Registration};
 use crate::shared::{Local, SharedExtension, SharedExtensions, SharedName, TrialOutcomes, shared_name};
 use crate::source::IncomingArtifact;
@@ -128,6 +129,20 @@ pub(crate) fn publish(
     config: Option<&Value>,
     when: When,
 ) -> io::Result<()> {
+    if when == When::Later {
+        return share(state, writer, registration, config, when);
+    }
+    Intent::new(state, &registration.key, Some(registration), config)
+        .announce(|| share(state, writer, registration, config, when))
+}
+
+fn share(
+    state: &State,
+    writer: &Writer<'_>,
+    registration: &mut Registration,
+    config: Option<&Value>,
+    when: When,
+) -> io::Result<()> {
     let Some(sharing) = state.sharing.get() else { return Ok(()) };
     round_times(registration);
     let local = local(state, writer, &registration.key);
@@ -144,6 +159,10 @@ pub(crate) fn publish(
 
 /// Publishes the removal of a registration. A class from the plugin directory is removed only on this instance.
 pub(crate) fn publish_removal(state: &State, writer: &Writer<'_>, removed: &Registration) -> io::Result<()> {
+    Intent::new(state, &removed.key, None, None).announce(|| share_removal(state, writer, removed))
+}
+
+fn share_removal(state: &State, writer: &Writer<'_>, removed: &Registration) -> io::Result<()> {
     match state.sharing.get().filter(|_| removed.active.is_upload()) {
         Some(sharing) => sharing.replace(writer, &local(state, writer, &removed.key), None),
         None => Ok(()),

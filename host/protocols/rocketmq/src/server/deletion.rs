@@ -13,7 +13,7 @@ use super::errors::{ErrorKind, RequestError};
 use super::peer::{Peer, Response};
 use super::storage::blocking;
 use crate::acl::Requester;
-use crate::class_filter::audit_record;
+use crate::class_filter::audited;
 use crate::retry_properties::{DLQ_PREFIX, RETRY_PREFIX};
 
 impl Peer {
@@ -57,9 +57,8 @@ impl Peer {
             if with_offsets {
                 service.queues.delete_offsets(&name)?;
             }
-            Ok(service.filters.unregister_group(&name, |class, scope| {
-                let record = audit_record(&requester, "extension.remove", class.to_string(), scope);
-                service.options.security.audit.record_blocking(record);
+            Ok(service.filters.unregister_group(&name, |remove| {
+                audited(&service.options.security.audit, &requester, "extension.remove", remove)
             }))
         };
         let failed = |error| format!("cannot remove a class filter of {group}: {error}");

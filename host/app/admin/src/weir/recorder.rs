@@ -1,0 +1,92 @@
+//! The audit records and the history of a commit.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use serde::Serialize;
+use weir_auth::Announcer;
+use weir_filter::{Binding, BindingId, Change, Target};
+use weir_model::AuditRecord;
+
+use super::audit;
+use super::ownership::owner_of;
+use crate::choices::key;
+use crate::http::access::Access;
+
+/// What one commit leaves in the audit log and in the histories of its bindings.
+pub(crate) struct Recorder {
+    announcer: Announcer,
+    records: Vec<AuditRecord>,
+    revisions: BTreeMap<String, String>,
+}
+
+/// A `BindingRevision` that has no number and time yet.
+#[derive(Serialize)]
+struct Revision<'a> {
+    role: Option<&'a str>,
+    source: &'a str,
+    before: Option<&'a Binding>,
+    after: Option<&'a Binding>,
+}
+
+impl Recorder {
+    /// `others` are the records of classes and the lister, with their actions. `before` has the binding that each
+    /// change replaces, and `request` is the body that asked for the changes, if there is one.
+    pub(crate) fn new(
+        access: &Access,
+        others: Vec<AuditRecord>,
+        changes: &[Change],
+        before: &[Option<Binding>],
+        request: Option<&[u8]>,
+    ) -> Self {
+        let (role, source) = (access.caller.role.as_deref(), access.peer.to_string());
+        let (mut records, mut revisions) = (others, BTreeMap::new());
+        for (change, before) in
+            changes.iter().zip(before).filter(|(change, before)| change.binding != **before)
+        {
+            let after = change.binding.as_ref();
+            let action = if after.is_some() { "binding.set" } else { "binding.remove" }.to_owned();
+            records.push(AuditRecord { action, sha256: audit::digest(after, request), ..record(change) });
+            let revision = Revision { role, source: &source, before: before.as_ref(), after };
+            revisions.insert(
+                key(&change.id),
+                serde_json::to_string(&revision).expect("a binding has only string keys"),
+            );
+        }
+        for record in &mut records {
+            (record.role, record.source) = (role.map(str::to_owned), source.clone());
+        }
+        Self { announcer: Announcer::new(&access.admin.audit), records, revisions }
+    }
+
+    /// Stores the records before an attempt to store the commit, which must not be made if this fails. Blocks.
+    pub(crate) fn announce(&self, number: u64, nonce: u64) -> io::Result<()> {
+        if self.records.is_empty() {
+            return Ok(());
+        }
+        self.announcer.announce(number, nonce, self.records.clone(), self.revisions.clone())
+    }
+
+    /// Reports the attempt that has taken effect. Blocks, and may look up other commits.
+    pub(crate) fn confirm(&self, number: u64, nonce: u64) {
+        self.announcer.confirm(number, nonce);
+    }
+}
+
+fn record(Change { id, binding, .. }: &Change) -> AuditRecord {
+    let name_of = |target: &Target| match target {
+        Target::Topic(topic) => topic.to_string(),
+        Target::Pattern(text) | Target::Group(text) => text.clone(),
+    };
+    let (target, scope) = match (id, binding) {
+        (BindingId::Ordinary(target, None), _) => (name_of(target), "all subscriptions".to_owned()),
+        (BindingId::Ordinary(target, Some(name)), _) => (name_of(target), format!("subscription {name:?}")),
+        (BindingId::Required(name), None) => (name.to_string(), "required".to_owned()),
+        (BindingId::Required(name), Some(Binding { target, except_roles, .. })) => {
+            (name.to_string(), format!("required for {}, except the roles {except_roles:?}", name_of(target)))
+        }
+    };
+    let classes = binding.iter().flat_map(|binding| &binding.filters).map(|filter| filter.class.to_string());
+    let detail = Some(Vec::from_iter([scope].into_iter().chain(classes)).join(", "));
+    AuditRecord { target, tenant: owner_of(id), detail, ..AuditRecord::default() }
+}
