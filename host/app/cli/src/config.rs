@@ -110,6 +110,7 @@ fn check(file: &Path, settings: Vec<String>, file_only: bool, format: Format) ->
         }
         return Err(ConfigError::Invalid(issues).into());
     }
+    config::truncation::check_not_empty(&origins)?;
     let display_path = file.display().to_string();
     let warnings = config.exposure_warnings();
     match format {

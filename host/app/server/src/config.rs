@@ -14,6 +14,7 @@ mod payloads;
 mod registry;
 mod renamed;
 mod security;
+pub mod truncation;
 mod validate;
 
 #[cfg(test)]

@@ -43,7 +43,7 @@ use weir_auth::admin_token::{self, Token};
 use weir_net::{AdvertisedAddress, ServiceUrls};
 use weir_pulsar::Service;
 
-use crate::config::{self, Config};
+use crate::config::{self, Config, truncation};
 use endpoint::Endpoint;
 use security::Security;
 use server::{PulsarMode, Server};
@@ -109,6 +109,7 @@ pub async fn run(
     let loopback = admin_endpoint.is_loopback() || config.authenticates() && !has_generated_token;
     // Report an invalid token file before creating anything.
     Token::find(config.listen.token_source(), &config.storage.data, loopback)?;
+    truncation::check_start(&config, &origins)?;
     let has_used_directory = config.storage.data.join(server::STORE_DIR).exists();
     let mut data = StartupDir::create(&config.storage.data)
         .with_context(|| format!("cannot create data directory {}", config.storage.data.display()))?;
@@ -125,6 +126,7 @@ pub async fn run(
         tokio::task::spawn_blocking(move || {
             let opened = Server::open(&config, &origins, security, loopback, &mut data, &gate)?;
             data.keep();
+            truncation::remember(&config, !config.bindings.is_empty());
             anyhow::Ok(opened)
         })
     };
@@ -139,6 +141,9 @@ pub async fn run(
     };
 
     let state = server.shared_state.as_ref();
+    server
+        .audit
+        .resume(state.map(|it| it.instance().name).unwrap_or_default(), server.extensions.fingerprints());
     let advertised = AdvertisedAddress::new(&config.listen.advertised, pulsar.first().port());
     let urls = ServiceUrls {
         plain: pulsar.plain.map(|_| advertised.clone()),

@@ -46,6 +46,9 @@ fn bindings_and_extension_sections_change_under_a_consumer() {
         "[[bindings]]\ntopic = 'u'\nfilters = [{ class = 'weir.Cel', config = { expression = '(' } }]";
     for (text, reason) in [
         ("[[bindings".to_owned(), "line 1 is not valid TOML"),
+        (String::new(), "write `bindings = []`"),
+        ("# A comment\n[limits]\n".to_owned(), "is empty"),
+        (file("5", "").split("[[bindings]]").next().unwrap().to_owned(), "has lost all its bindings"),
         (file("'many'", ""), "rejects its configuration"),
         (file("5", bad_binding), "line 7: bindings[1]"),
         (file("5", "[limit]"), "did you mean"),
@@ -66,16 +69,39 @@ fn bindings_and_extension_sections_change_under_a_consumer() {
     check(&["45", "90"]);
 
     // A binding from the API applies again once the file no longer overrides it.
-    assert!(reload(&weir, "").ends_with("configuration reloaded"));
+    assert!(reload(&weir, "bindings = []").ends_with("configuration reloaded"));
     check(&["10", "45", "90"]);
     let filter = json!({ "class": "weir.Sql92", "config": { "expression": "delay <> 45" } });
     let _ = weir.put("/weir/v1/bindings", &json!({ "topic": "t", "filters": [filter] })).ok();
     reload(&weir, &file("60", ""));
     check(&["90"]);
-    reload(&weir, "");
+    reload(&weir, "bindings = []");
     check(&["10", "90"]);
     weir.wait_for_log("a stored binding, which applies again");
     assert_eq!(weir.metric("weir_config_reload_failing"), 0);
+}
+
+#[test]
+fn truncated_file_passes_neither_a_reload_nor_a_check_nor_a_restart() {
+    let binding = |topic| {
+        format!(
+            "# Only a\n[[bindings]]\ntopic = '{topic}'\nfilters = [{{ class = 'weir.Tag', config.expression = 'a' }}]\n"
+        )
+    };
+    let weir = Home::new().config(&(binding("t") + &binding("u"))).start();
+    assert!(reload(&weir, &(binding("t") + "# On")).contains("ends within a comment"));
+    assert!(reload(&weir, "").contains("is empty"));
+    assert_eq!(weir.get("/weir/v1/bindings").as_array().unwrap().len(), 2);
+    let checked = weir.command(&[
+        "config",
+        "check",
+        "--file-only",
+        weir.home().directory().join("host.toml").to_str().unwrap(),
+    ]);
+    assert!(!checked.status.success() && String::from_utf8_lossy(&checked.stderr).contains("is empty"));
+    let failure = weir.kill().try_start().err().expect("weir does not start");
+    assert!(failure.log.contains("`bindings = []`"), "{}", failure.log);
+    assert_eq!(failure.home.config("bindings = []").start().get("/weir/v1/bindings"), json!([]));
 }
 
 #[test]

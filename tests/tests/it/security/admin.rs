@@ -90,7 +90,7 @@ fn web_page_cannot_use_a_loopback_address() {
 #[test]
 fn open_listeners_are_reported_at_startup_and_by_config_check() {
     const OPEN: &str = "listen.pulsar (0.0.0.0:0) is open to the network without authentication";
-    let weir = Home::new().config("").set("listen.pulsar=0.0.0.0:0").start();
+    let weir = Home::new().config("bindings = []").set("listen.pulsar=0.0.0.0:0").start();
     weir.wait_for_log(OPEN);
     let (secrets, file) = (Secrets::new(), weir.home().directory().join("host.toml"));
     let check = |settings: &[&str]| {

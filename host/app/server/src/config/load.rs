@@ -11,6 +11,7 @@ use toml::{Table, Value};
 use super::document::{KeyLines, defaults, describe_error, dotted, parse, parse_toml, remove_invalid};
 use super::env::{self, VariableKind};
 use super::renamed;
+use super::truncation::Signs;
 use super::validate::problems;
 use super::{Broker, Config};
 
@@ -69,6 +70,7 @@ pub struct KeyOrigins {
     file: Option<(String, KeyLines)>,
     /// Keys set outside the file, with their origin. Later entries take precedence.
     overrides: Vec<(String, String)>,
+    pub(super) signs: Signs,
 }
 
 impl LoadedConfig {
@@ -105,6 +107,7 @@ pub fn read(sources: &Sources) -> Result<LoadedConfig, ConfigError> {
             };
             ConfigError::Invalid(errors.into_iter().map(issues).collect())
         })?;
+        origins.signs = Signs::of(&origin, &text, &read);
         table = read;
         origins.file = Some((origin, lines));
     }

@@ -69,6 +69,7 @@ impl Reloader {
     fn reload(&self) -> anyhow::Result<Vec<String>> {
         let (read, origins) =
             config::read(&self.sources).map_err(|error| anyhow!("{error}"))?.into_result()?;
+        config::truncation::check_reload(&self.started, &self.bindings, &read, &origins)?;
         let mut config = Config {
             extensions: read.extensions.clone(),
             bindings: read.bindings.clone(),
