@@ -33,7 +33,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use weir_filter::consumer_filter::ConsumerFilter;
-use weir_filter::retry::{Backoff, RetryPolicy};
+use weir_filter::retry::{Backoff, FinalFailureRule, RetryPolicy};
 use weir_inspect::{BatchRecord, DecisionLog};
 use weir_pipeline::{EvaluationPurpose, SubscriptionContext};
 use weir_store::{CursorState, Search, row_key_bytes};
@@ -107,20 +107,15 @@ impl Subscription {
         /// store holds its keys in memory.
         const MAX_ROW_KEY_BYTES: usize = 64 << 20;
         let options = &topic.context.options;
+        let backoff = Backoff::Exponential {
+            initial: options.withhold_initial_backoff,
+            max: options.withhold_max_backoff,
+        };
+        let retry = RetryPolicy::new(options.quarantine_after, backoff);
         let limits = DispatchLimits {
-            retry: RetryPolicy::new(
-                // A non-durable subscription cannot persist quarantine rows.
-                if durable { options.quarantine_after } else { 0 },
-                Backoff::Exponential {
-                    initial: options.withhold_initial_backoff,
-                    max: options.withhold_max_backoff,
-                },
-            ),
-            final_attempts: match options.quarantine_after {
-                0 => None,
-                _ if !options.retries_final_failures => Some(1),
-                attempts => (!durable).then_some(attempts),
-            },
+            // A non-durable subscription cannot persist quarantine rows.
+            retry: if durable { retry } else { RetryPolicy::new(0, backoff) },
+            final_failures: FinalFailureRule::new(&retry, options.retries_final_failures, durable),
             is_durable: durable,
             max_withheld: options.max_withheld,
             max_quarantined: options.max_quarantined.min(MAX_ROW_KEY_BYTES / row_key_bytes(name)),

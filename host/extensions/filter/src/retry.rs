@@ -12,11 +12,15 @@
 //! | rescheduled | counts from the second time; the requested delay or a longer backoff | the requested delay, rounded up |
 //!
 //! A message is quarantined when the attempts that count reach the limit. RocketMQ's quarantine is the group's
-//! dead-letter queue.
+//! dead-letter queue. On a Pulsar subscription, the [`FinalFailureRule`] can end the retries sooner.
+
+mod final_failure;
 
 use std::time::Duration;
 
 use weir_types::{CallFailure, CallFailureKind};
+
+pub use final_failure::{Disposition, Evidence, FinalFailureRule, LatestVerdict};
 
 /// Maximum delay by which a filter can reschedule a message under exponential backoff.
 pub const MAX_RESCHEDULE_DELAY: Duration = Duration::from_secs(24 * 60 * 60);

@@ -75,7 +75,7 @@ mod stats;
 mod unread;
 
 use tokio::time::Instant;
-use weir_filter::retry::RetryPolicy;
+use weir_filter::retry::{FinalFailureRule, RetryPolicy};
 use weir_pipeline::FilterStats;
 use weir_store::CursorState;
 use weir_types::{MessagePosition, Position};
@@ -117,8 +117,7 @@ pub(crate) enum NextAction {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DispatchLimits {
     pub retry: RetryPolicy<'static>,
-    /// The attempts after which a final failure no longer blocks other messages, if that differs from `retry`.
-    pub final_attempts: Option<u32>,
+    pub final_failures: FinalFailureRule,
     /// Whether there is a quarantine.
     pub is_durable: bool,
     pub max_withheld: usize,

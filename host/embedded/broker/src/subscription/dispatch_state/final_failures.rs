@@ -1,12 +1,13 @@
-//! Final failures: those that a message's bytes determine, so that waiting for its retries is futile.
+//! Final failures: the evidence for the [rule](weir_filter::retry::FinalFailureRule), and the probes that look for a
+//! witness.
 //!
-//! Where such a message would block others, it is quarantined at once, or skipped if there is no quarantine. That
-//! needs evidence that the filters work: a recent verdict, or one on a later entry. Without it the failure is *in
-//! doubt*, and is retried like any other until evidence arrives.
+//! The rule applies only to a message that would block others. One that awaits a witness is retried as soon as there
+//! is one.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
+use weir_filter::retry::{Disposition, Evidence, LatestVerdict};
 use weir_filter::{OnFailure, Pinned};
 use weir_pipeline::{TaskAction, WaitReason};
 use weir_types::Position;
@@ -16,7 +17,7 @@ use super::DispatchState;
 use super::open_part::{PartState, WaitingMessage};
 use crate::subscription::task::{Probed, TaskResult};
 
-/// Minimum time between probes of newly published entries while failures in doubt prevent reading them.
+/// Minimum time between probes of newly published entries while messages that await a witness prevent reading them.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What the latest evaluations have shown about the chain.
@@ -27,11 +28,11 @@ pub(super) struct ChainEvidence {
     /// See [`Pinned::gives_verdicts`].
     gives_verdicts: bool,
     /// The last entry that got a verdict.
-    proven_up_to: Option<Position>,
+    latest_verdict: Option<Position>,
     /// The last of the unread entries that have failed as probes.
     tried_up_to: Option<Position>,
-    /// The first entry with a failure in doubt.
-    first_doubt: Option<Position>,
+    /// The first entry with a message that awaits a witness.
+    first_awaiting: Option<Position>,
     /// The topic's last entry at the latest probe that was brought forward, and its time.
     probed: Option<(Option<Position>, Instant)>,
 }
@@ -53,18 +54,19 @@ impl DispatchState {
         (evidence.pauses, evidence.gives_verdicts) =
             (chain.on_failure() == OnFailure::Pause, chain.gives_verdicts());
         let last = results.iter().rfind(has_verdict).filter(|_| evidence.gives_verdicts);
-        let proven =
-            evidence.proven_up_to.max(probe.verdict_at).max(last.map(|result| result.tag.part.position));
-        evidence.proven_up_to = proven;
+        let latest =
+            evidence.latest_verdict.max(probe.verdict_at).max(last.map(|result| result.tag.part.position));
+        evidence.latest_verdict = latest;
         evidence.tried_up_to = evidence.tried_up_to.max(probe.failed_up_to);
-        if evidence.first_doubt.take_if(|first| Some(*first) <= proven).is_some() {
-            self.retry_doubts(usize::MAX, now);
+        if evidence.first_awaiting.take_if(|first| Some(*first) <= latest).is_some() {
+            self.retry_awaiting(usize::MAX, now);
         }
     }
 
     /// Discards the evidence, because the filters may have changed.
     pub(crate) fn forget_evidence(&mut self) {
-        self.evidence = ChainEvidence { first_doubt: self.evidence.first_doubt, ..ChainEvidence::default() };
+        self.evidence =
+            ChainEvidence { first_awaiting: self.evidence.first_awaiting, ..ChainEvidence::default() };
     }
 
     /// Returns the first unread entry that has not failed as a probe.
@@ -76,11 +78,12 @@ impl DispatchState {
     /// Returns whether a probe could keep failures at this entry from blocking later ones.
     pub(crate) fn wants_probe(&self, position: Position) -> bool {
         // In a long run of bad messages, probes keep the circuit breaker closed.
-        let is_in_run = self.limits.final_attempts.is_some() && Some(position) < self.evidence.proven_up_to;
-        !self.evidence.gives_verdicts && (self.evidence.first_doubt.is_some() || is_in_run)
+        let is_in_run =
+            self.limits.final_failures.is_enabled() && Some(position) < self.evidence.latest_verdict;
+        !self.evidence.gives_verdicts && (self.evidence.first_awaiting.is_some() || is_in_run)
     }
 
-    /// Returns whether to end the retries of a message with a final failure, and marks it if that is in doubt.
+    /// Returns whether to end the retries of a message with a final failure, and marks it if it awaits a witness.
     /// `withheld` is the number of other withheld messages.
     pub(super) fn gives_up_on(
         &mut self,
@@ -91,39 +94,44 @@ impl DispatchState {
         // Half of the limit stays free for failures that a retry can cure.
         let blocks =
             !self.limits.is_durable || self.is_key_shared() || withheld >= self.limits.max_withheld / 2;
-        if !blocks || self.limits.final_attempts.is_none_or(|attempts| message.attempts < attempts) {
+        if !blocks {
             return false;
         }
-        // A later chunk is evaluated only if its first is missing, and then no client can assemble it.
-        let is_stray = self.chunks.is_later_chunk(position);
-        let evidence = &mut self.evidence;
-        message.is_in_doubt = !is_stray && !evidence.gives_verdicts && Some(position) > evidence.proven_up_to;
-        if message.is_in_doubt {
-            evidence.first_doubt = Some(evidence.first_doubt.map_or(position, |first| first.min(position)));
+        // A later chunk is evaluated only if its first is missing. No client can assemble it, so it needs no witness.
+        let is_at_fault =
+            Some(position) <= self.evidence.latest_verdict || self.chunks.is_later_chunk(position);
+        let latest = if is_at_fault { LatestVerdict::Witness } else { LatestVerdict::Earlier };
+        let evidence = Evidence { gives_verdicts: self.evidence.gives_verdicts, latest };
+        let disposition = self.limits.final_failures.decide(message.attempts, evidence);
+        message.awaits_witness = disposition == Disposition::AwaitWitness;
+        if message.awaits_witness {
+            let first = self.evidence.first_awaiting.get_or_insert(position);
+            *first = position.min(*first);
         }
-        !message.is_in_doubt
+        disposition == Disposition::GiveUp
     }
 
-    /// Retries one failure in doubt, and so causes a probe, if the topic has grown to `last` since the previous time.
+    /// Retries one message that awaits a witness, and so causes a probe, if the topic has grown to `last` since
+    /// the previous time.
     pub(super) fn probe_unread(&mut self, last: Option<Position>, now: Instant) {
         let is_due = self.evidence.probed.is_none_or(|(seen, at)| seen < last && at + PROBE_INTERVAL <= now);
-        if is_due && self.evidence.first_doubt.is_some() {
+        if is_due && self.evidence.first_awaiting.is_some() {
             self.evidence.probed = Some((last, now));
-            self.retry_doubts(1, now);
+            self.retry_awaiting(1, now);
         }
     }
 
-    fn retry_doubts(&mut self, max_parts: usize, now: Instant) {
-        let doubted = self.parts.iter().filter(|(_, open)| {
-            matches!(open.state, PartState::Waiting(_)) && open.waiting.iter().any(|it| it.is_in_doubt)
+    fn retry_awaiting(&mut self, max_parts: usize, now: Instant) {
+        let awaiting = self.parts.iter().filter(|(_, open)| {
+            matches!(open.state, PartState::Waiting(_)) && open.waiting.iter().any(|it| it.awaits_witness)
         });
         let is_ordered = self.is_key_shared();
-        for part in doubted.map(|(part, _)| part).take(max_parts).collect::<Vec<_>>() {
+        for part in awaiting.map(|(part, _)| part).take(max_parts).collect::<Vec<_>>() {
             let Some(open) = self.parts.get_mut(part) else { continue };
             self.waiting.remove(&open.waiting, &self.limits.retry);
             open.waiting
                 .iter_mut()
-                .filter(|it| it.is_in_doubt || is_ordered)
+                .filter(|it| it.awaits_witness || is_ordered)
                 .for_each(|it| it.retry_early(now));
             self.waiting.add(&open.waiting, &self.limits.retry);
             self.set_state(part, PartState::Ready);

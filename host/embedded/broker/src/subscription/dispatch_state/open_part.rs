@@ -80,8 +80,8 @@ pub(super) struct WaitingMessage {
     pub was_evaluated: bool,
     /// Whether the message is waiting for its delivery time.
     pub is_delayed: bool,
-    /// Whether its failure is final as soon as the filters are known to work.
-    pub is_in_doubt: bool,
+    /// Whether its retries end as soon as the filters are known to work.
+    pub awaits_witness: bool,
 }
 
 impl WaitingMessage {
@@ -96,7 +96,7 @@ impl WaitingMessage {
             was_withheld: false,
             was_evaluated: false,
             is_delayed: false,
-            is_in_doubt: false,
+            awaits_witness: false,
         }
     }
 

@@ -1,23 +1,19 @@
 //! Messages without a verdict: when the queue gives up on them, and why a consumer is paused.
 //!
-//! A failure that the message's bytes determine is final once the filters have shown that they work, by a verdict
-//! on a later message or on one just before. Without that evidence the fault may be the filter's, and the backlog
-//! is kept.
+//! The queue collects the evidence for the [`FinalFailureRule`], and gives up on an entry's waiting messages together.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use weir_filter::retry::{Disposition, Evidence, FinalFailureRule, LatestVerdict};
 use weir_inspect::RemoteTag;
 use weir_pipeline::{EntryTask, FollowingChunks, Indexes, TaskAction};
 use weir_types::Position;
 
 use super::chunks::Follow;
 use super::held::{Held, Received, Waiting};
-use super::{Dispatch, Queue, RESERVED_BYTES};
+use super::{Dispatch, Queue, RESERVED_BYTES, Rules};
 use crate::delivery::memory::Shortage;
-
-/// Number of entries after the latest verdict for which that verdict is evidence.
-const MAX_ENTRIES_SINCE_VERDICT: u64 = 8;
 
 /// Number of entries whose failures are remembered for a redelivery.
 const MAX_HISTORIES: usize = 1024;
@@ -134,8 +130,8 @@ impl Queue {
 
     /// Returns the position of the oldest entry, if only a verdict on a later one can end a pause.
     pub(crate) fn needs_witness(&self) -> Option<Position> {
-        let is_unproven = |id: &u64| self.is_final(&self.held[id]) && !self.has_evidence(*id);
-        let is_needed = self.is_failing() || self.waiting.iter().any(is_unproven);
+        let awaits_witness = |id: &u64| self.disposition(*id) == Disposition::AwaitWitness;
+        let is_needed = self.is_failing() || self.waiting.iter().any(awaits_witness);
         self.held
             .values()
             .next()
@@ -223,11 +219,10 @@ impl Queue {
     /// Makes failures final without evidence, for a queue that only predicts deliveries.
     pub(crate) fn assume_filters_work(&mut self) {
         self.failures.is_prediction = true;
-        self.failures.latest_verdict = Some(u64::MAX - MAX_ENTRIES_SINCE_VERDICT);
+        self.failures.latest_verdict = Some(u64::MAX);
     }
 
-    /// Gives up on the entries that have used their attempts, and on final failures. Even on a Shared subscription
-    /// those hold back the cursor, and each reconnect would restart their attempts.
+    /// Gives up on the entries that have used their attempts, and on final failures.
     pub(super) fn give_up(&mut self) {
         if let Some(oldest) = self.held.values().next() {
             self.failures.witness.take_if(|witness| witness.entry.position() < oldest.entry.position());
@@ -238,7 +233,7 @@ impl Queue {
                 && !held.needs_retry
                 && !held.is_returned
                 && !held.is_stop
-                && (self.is_exhausted(held) || (self.is_final(held) && self.has_evidence(*id)))
+                && (self.is_exhausted(held) || self.disposition(*id) == Disposition::GiveUp)
         };
         for id in self.waiting.iter().copied().filter(is_hopeless).collect::<Vec<_>>() {
             if let Some(due) = self.held.get_mut(&id).and_then(|held| held.due.take()) {
@@ -288,18 +283,34 @@ impl Queue {
             && held.waiting.values().all(|message| message.is_exhausted && !is_kept(message))
     }
 
-    fn is_final(&self, held: &Held) -> bool {
-        let is_final = |message: &Waiting| {
-            (message.cause.is_final() && !self.rules.retries_final_failures)
-                || (message.has_failed() && message.is_exhausted)
+    /// Returns the most patient disposition among the waiting messages of an entry.
+    fn disposition(&self, id: u64) -> Disposition {
+        if self.traits.pauses {
+            return Disposition::Retry;
+        }
+        let Rules { retry, retries_final_failures, has_quarantine, .. } = self.rules;
+        let rule = FinalFailureRule::new(&retry, retries_final_failures, has_quarantine);
+        let evidence = self.evidence(id);
+        let decide = |message: &Waiting| {
+            if message.has_failed() && message.is_exhausted {
+                evidence.disposition()
+            } else if message.cause.is_final() {
+                rule.decide(message.attempts.counted, evidence)
+            } else {
+                Disposition::Retry
+            }
         };
-        !self.traits.pauses && held.waiting.values().all(is_final)
+        self.held[&id].waiting.values().map(decide).min().unwrap_or(Disposition::Retry)
     }
 
-    fn has_evidence(&self, id: u64) -> bool {
-        let reach = if self.traits.gives_verdicts { MAX_ENTRIES_SINCE_VERDICT } else { 0 };
-        self.failures.latest_verdict.is_some_and(|latest| id <= latest + reach)
-            || self.witness_after(id).is_some()
+    fn evidence(&self, id: u64) -> Evidence {
+        let latest = match self.failures.latest_verdict {
+            _ if self.witness_after(id).is_some() => LatestVerdict::Witness,
+            Some(latest) if latest >= id => LatestVerdict::Witness,
+            Some(latest) => LatestVerdict::EntriesAgo(id - latest),
+            None => LatestVerdict::None,
+        };
+        Evidence { gives_verdicts: self.traits.gives_verdicts, latest }
     }
 
     pub(super) fn witness_after(&self, id: u64) -> Option<&Witness> {
