@@ -209,7 +209,9 @@ pub(crate) struct Broker {
     pub(crate) max_withheld: usize,
     /// Attempts after which a withheld message is quarantined. 0 disables quarantine.
     pub(crate) quarantine_after: u32,
-    /// Whether the operator has chosen the retry schedule. This is not a key: loading derives it.
+    /// Whether a final failure gets its retries.
+    pub(crate) final_failures: FinalFailures,
+    /// `final_failures`, with `auto` resolved. This is not a key: loading derives it.
     #[serde(skip)]
     pub(crate) retries_final_failures: bool,
     /// Maximum quarantined messages per subscription. Delivery pauses if another message needs to be
@@ -495,6 +497,18 @@ impl Default for Offload {
     }
 }
 
+/// The values of `broker.final-failures`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum FinalFailures {
+    /// `Retry` if the operator has set a key of the retry schedule, and otherwise `GiveUp`.
+    Auto,
+    /// The message gets all its attempts, even if others must wait.
+    Retry,
+    /// A message that would block others gets no retries.
+    GiveUp,
+}
+
 impl Default for Broker {
     fn default() -> Self {
         let broker = BrokerOptions::default();
@@ -506,6 +520,7 @@ impl Default for Broker {
             withhold_max_backoff: broker.withhold_max_backoff,
             max_withheld: broker.max_withheld,
             quarantine_after: broker.quarantine_after,
+            final_failures: FinalFailures::Auto,
             retries_final_failures: broker.retries_final_failures,
             consumer_filters: broker.consumer_filters,
             max_quarantined: broker.max_quarantined,

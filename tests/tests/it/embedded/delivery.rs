@@ -76,6 +76,17 @@ fn wait_for_log(weir: &Weir, text: &str) {
 }
 
 #[test]
+fn give_up_overrides_a_chosen_retry_schedule() {
+    let weir = Home::new().set("broker.quarantine-after=1000").set("broker.final-failures=give-up").start();
+    let mut client = Driver::start(Client::Python, &weir.service_url());
+    bind(&weir, "t", POSITIVE, "withhold");
+    client.subscribe("t", "s", "\ttype=key-shared");
+    publish(&weir, "t", &["1", BAD, "2"].map(single));
+    client.consume("s", &["1", "2"]);
+    wait_for_all(&weir, "t", |it| it["msgBacklog"] == 0);
+}
+
+#[test]
 fn late_message_is_reported_with_a_remedy_that_works() {
     const REMEDY: &str = "close the consumer and subscribe again";
     let weir = Home::new().start();

@@ -13,7 +13,7 @@ use super::env::{self, VariableKind};
 use super::renamed;
 use super::truncation::Signs;
 use super::validate::problems;
-use super::{Broker, Config};
+use super::{Broker, Config, FinalFailures};
 
 /// Configuration sources, in increasing order of precedence.
 #[derive(Clone, Debug, Default)]
@@ -165,7 +165,11 @@ pub fn read(sources: &Sources) -> Result<LoadedConfig, ConfigError> {
     issues.extend(origin_issues);
 
     let mut config = parse(&table).expect("each value parsed separately, and values are independent");
-    config.broker.retries_final_failures = has_chosen_retries(&config.broker, &table, &origins);
+    config.broker.retries_final_failures = match config.broker.final_failures {
+        FinalFailures::Auto => has_chosen_retries(&config.broker, &table, &origins),
+        FinalFailures::Retry => true,
+        FinalFailures::GiveUp => false,
+    };
     // A value that failed to parse has its default, so conflicts with it would be spurious.
     let is_unparsed = |key: &str| unparsed_keys.iter().any(|unparsed| is_at_or_below(key, unparsed));
     let rest = problems(&config)

@@ -49,7 +49,7 @@ fn broker_and_listeners_agree_on_their_default_limits() {
 }
 
 #[test]
-fn final_failures_are_retried_only_on_a_chosen_schedule() {
+fn final_failures_are_retried_on_request_or_on_a_chosen_schedule() {
     let (printed, edited) = (
         super::to_toml(&Config::default()).unwrap(),
         SAMPLE_FILE.replace("quarantine-after = 10", "quarantine-after = 3"),
@@ -62,10 +62,13 @@ fn final_failures_are_retried_only_on_a_chosen_schedule() {
         ("[broker]\nquarantine-after = 10", &[], &[], true),
         (SAMPLE_FILE, &[("WEIR_BROKER_QUARANTINE_AFTER", "10")], &[], true),
         (SAMPLE_FILE, &[], &["broker.withhold-first-pause=1s"], true),
+        (SAMPLE_FILE, &[("WEIR_BROKER_FINAL_FAILURES", "retry")], &[], true),
+        (&edited, &[], &["broker.final-failures=give-up"], false),
     ] {
         let broker = load(file, environment, settings).unwrap().broker;
         assert_eq!(broker.retries_final_failures, expected, "{file:.40} {environment:?} {settings:?}");
     }
+    assert_rejected("", &["broker.final-failures=never"], &["broker.final-failures", "give-up"]);
 }
 
 #[test]
