@@ -36,16 +36,13 @@ use chunks::{Follow, OpenMessages};
 pub(crate) use delivery::{Delivery, Form, Layout};
 use failures::Failures;
 pub(crate) use failures::{DeadLetters, Witness};
-use held::Held;
+use held::{Held, Stage, Treatment};
 pub(crate) use held::{Received, Waiting, charged};
 use permits::Permits;
 use rewind::Rewinds;
 
 /// Maximum number of entries in one evaluation.
 const MAX_TASKS: usize = 2048;
-
-/// A consumer asks for entries until it holds this fraction of [`Rules::max_bytes`].
-const WINDOW_DIVISOR: usize = 8;
 
 /// An entry that is not for this consumer goes back to the broker at once, unless it has been redelivered this
 /// often. It then waits first, because perhaps no consumer wants it.
@@ -133,6 +130,8 @@ pub(crate) struct Output {
 }
 
 /// The entries of one consumer. Their ids count up in the order of arrival.
+///
+/// An entry is either `held`, in some [`Stage`], or `ready`. The other collections are indexes of `held`.
 pub(crate) struct Queue {
     rules: Rules,
     permits: Permits,
@@ -142,7 +141,7 @@ pub(crate) struct Queue {
     open_messages: OpenMessages,
     /// Held entries that can be evaluated now, and are not retries.
     fresh: VecDeque<u64>,
-    /// Held entries by their [`Held::due`].
+    /// Held entries by their [`Stage::due`].
     timers: BTreeSet<(Instant, u64)>,
     /// Held entries with waiting messages.
     waiting: BTreeSet<u64>,
@@ -235,11 +234,7 @@ impl Queue {
             }
             // The broker has rewound. The old chunks can neither be completed, nor dropped without letting
             // later entries overtake them.
-            (Some(Follow::First(_)), true) => {
-                // An evaluation in progress must not be taken for that of a later entry.
-                let (next_id, evaluating) = (self.next_id, std::mem::take(&mut self.evaluating));
-                *self = Self { has_discarded: true, next_id, evaluating, ..Self::new(self.rules, 0) };
-            }
+            (Some(Follow::First(_)), true) => self.discard_all(),
             (Some(Follow::Quarantine), false) => {
                 self.held.entry(id).and_modify(|held| held.follows_quarantined = true);
                 self.fresh.push_back(id);
@@ -248,10 +243,11 @@ impl Queue {
             (Some(Follow::Accept), false) => self.accept(id, None),
             (Some(Follow::Reject), false) => self.reject(id),
             (Some(Follow::First(first)), false) => {
+                self.set_stage(id, Stage::FirstChunk);
                 let held = self.held.get_mut(&first).expect("an undecided first chunk is held");
                 held.chunks.push(id);
-                if chunk.is_last && held.due.is_some() && held.waiting.is_empty() {
-                    self.schedule(first, now);
+                if chunk.is_last && held.stage.due().is_some() && held.waiting.is_empty() {
+                    self.set_stage(first, Stage::Recheck(now));
                 }
             }
         }
@@ -323,7 +319,7 @@ impl Queue {
         }
         for id in unfinished.into_iter().rev() {
             match self.waiting.contains(&id) {
-                true => self.schedule(id, now),
+                true => self.set_stage(id, Stage::Recheck(now)),
                 false => self.fresh.push_front(id),
             }
         }
@@ -334,8 +330,7 @@ impl Queue {
     pub(crate) fn retry_now(&mut self, now: Instant) {
         (self.resume_at, self.failures.latest_verdict, self.failures.witness) = (now, None, None);
         for id in self.timers.iter().map(|(_, id)| *id).collect::<Vec<_>>() {
-            self.held.entry(id).and_modify(|held| held.needs_retry = true);
-            self.schedule(id, now);
+            self.set_stage(id, Stage::Recheck(now));
         }
     }
 
@@ -354,25 +349,9 @@ impl Queue {
         }
     }
 
-    /// Returns what to send to the broker now. While memory is short, the consumer asks for one message at a time.
+    /// Returns what to send to the broker now.
     pub(crate) fn output(&mut self, now: Instant) -> Output {
-        let window = self.rules.max_bytes / WINDOW_DIVISOR;
-        let (active, is_stalled) = (self.bytes - self.waiting_bytes(), self.is_stalled());
-        let (queued, free_bytes) = match self.shortage {
-            _ if self.is_sampling() => (i64::MIN, 1),
-            _ if self.has_discarded || (is_stalled && self.bytes >= self.max_stalled_bytes()) => (0, 0),
-            Shortage::Total => (self.queued, usize::from(active == 0 && !self.is_full())),
-            // The remaining chunks may be behind more entries than the client has permits for.
-            _ if self.is_assembling() && (!is_stalled || active < window) => (i64::MIN, window),
-            _ if self.failures.reads_ahead && self.needs_witness().is_some() => {
-                // The other half is left to the connection's other consumers.
-                (i64::MIN, (self.max_stalled_bytes() / 2).saturating_sub(self.bytes).min(window))
-            }
-            _ if self.is_full() => (0, 0),
-            Shortage::Connection => (self.queued, usize::from(active == 0)),
-            _ => (self.queued, window.saturating_sub(active).max(usize::from(active == 0))),
-        };
-        self.output.permits = if free_bytes > 0 { self.permits.request(queued, free_bytes) } else { 0 };
+        self.output.permits = self.permits.request(self.demand());
         self.open_messages.tick(now, self.permits.may_receive() && !self.has_discarded);
         self.output.rewinds = self.rewinds.deadline.take_if(|deadline| *deadline <= now).is_some();
         std::mem::take(&mut self.output)
@@ -436,13 +415,10 @@ impl Queue {
     /// Removes and returns the entries that are due for an evaluation. Hands back those for other consumers.
     fn take_due(&mut self, now: Instant) -> Vec<u64> {
         let mut ids = Vec::new();
-        while let Some(&(due, id)) =
-            self.timers.first().filter(|(due, _)| *due <= now && ids.len() < MAX_TASKS)
+        while let Some(&(_, id)) = self.timers.first().filter(|(due, _)| *due <= now && ids.len() < MAX_TASKS)
         {
-            self.timers.remove(&(due, id));
-            let held = self.held.get_mut(&id).expect("an entry with a timer is held");
-            (held.due, held.needs_retry) = (None, true);
-            if held.is_returned {
+            self.set_stage(id, Stage::Evaluation);
+            if self.held[&id].treatment == Treatment::Return {
                 self.open_messages.decide(id, None);
                 let returned = self.remove(id).into_iter().map(|(_, entry)| entry.position());
                 self.output.returned.extend(returned);
@@ -493,7 +469,7 @@ impl Queue {
         let id = result.tag.id;
         let Some(held) = self.held.get_mut(&id) else { return };
         if let [(_, WaitReason::NotEvaluated(delay))] = result.waits[..] {
-            return self.schedule(id, now + delay);
+            return self.set_stage(id, Stage::Recheck(now + delay));
         }
         if let TaskAction::Evaluate(evaluated) = &result.action {
             // A reject may come from a filter before the one that fails.
@@ -510,13 +486,13 @@ impl Queue {
         }
         let waits = &result.waits;
         let stops = self.traits.pauses && !self.failures.is_prediction;
-        if held.is_stop {
+        if held.treatment == Treatment::Stop {
             let delay = held.wait(waits, &self.rules.retry);
-            held.is_stop = stops && held.waiting.values().any(Waiting::has_failed);
-            if held.is_stop {
-                return self.schedule(id, now + delay);
+            if stops && held.waiting.values().any(Waiting::has_failed) {
+                return self.set_stage(id, Stage::Backoff(now + delay));
             }
             // The whole entry starts again.
+            held.treatment = Treatment::Retry;
             held.waiting.clear();
             self.waiting.remove(&id);
             return self.fresh.push_front(id);
@@ -542,24 +518,26 @@ impl Queue {
             return self.finish(id, None);
         }
         if stops && held.waiting.values().any(Waiting::has_failed) {
-            (held.is_stop, held.accepted) = (true, Vec::new());
+            (held.treatment, held.accepted) = (Treatment::Stop, Vec::new());
+        } else if self.rules.dispatch == Dispatch::Shared
+            && self.traits.is_per_attempt
+            && held.is_rescheduled()
+            && held.accepted.is_empty()
+        {
+            held.treatment = Treatment::Return;
+            if held.entry.command.redelivery_count() < MAX_IMMEDIATE_RETURNS {
+                delay = Duration::ZERO;
+            }
         }
         if self.waiting.insert(id) {
             held.entry.detach();
-        }
-        held.is_returned = self.rules.dispatch == Dispatch::Shared
-            && self.traits.is_per_attempt
-            && held.is_rescheduled()
-            && held.accepted.is_empty();
-        if held.is_returned && held.entry.command.redelivery_count() < MAX_IMMEDIATE_RETURNS {
-            delay = Duration::ZERO;
         }
         // Other entries take its place. Even where they cannot overtake, they show whether the filters work.
         for id in std::iter::once(id).chain(held.chunks.clone()) {
             let held = self.held.get_mut(&id).expect("the chunks of a held entry are held");
             self.queued -= i64::from(std::mem::take(&mut held.queued));
         }
-        self.schedule(id, now + delay);
+        self.set_stage(id, Stage::Backoff(now + delay));
     }
 
     /// Completes an entry that has no waiting messages. If earlier evaluations accepted some of its messages,
@@ -602,7 +580,7 @@ impl Queue {
         self.waiting.remove(&first);
         let remove = |id| {
             let held = self.held.remove(&id)?;
-            if let Some(due) = held.due {
+            if let Some(due) = held.stage.due() {
                 self.timers.remove(&(due, id));
             }
             (self.queued, self.bytes) =
@@ -612,11 +590,12 @@ impl Queue {
         std::iter::once(first).chain(chunks).filter_map(remove).collect()
     }
 
-    fn schedule(&mut self, id: u64, due: Instant) {
+    /// Moves an entry to another stage, if it is still held.
+    fn set_stage(&mut self, id: u64, stage: Stage) {
         let Some(held) = self.held.get_mut(&id) else { return };
-        if let Some(before) = held.due.replace(due) {
-            self.timers.remove(&(before, id));
+        if let Some(due) = std::mem::replace(&mut held.stage, stage).due() {
+            self.timers.remove(&(due, id));
         }
-        self.timers.insert((due, id));
+        self.timers.extend(stage.due().map(|due| (due, id)));
     }
 }

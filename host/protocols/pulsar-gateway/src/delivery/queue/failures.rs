@@ -11,7 +11,7 @@ use weir_pipeline::{EntryTask, FollowingChunks, Indexes, TaskAction};
 use weir_types::Position;
 
 use super::chunks::Follow;
-use super::held::{Held, Received, Waiting};
+use super::held::{Held, Received, Stage, Treatment, Waiting};
 use super::{Dispatch, Queue, RESERVED_BYTES, Rules};
 use crate::delivery::memory::Shortage;
 
@@ -58,9 +58,8 @@ pub(super) struct Failures {
     /// The entry that was received beyond the usual limits, to test the filters.
     pub(super) sample: Option<u64>,
     pub(super) histories: BTreeMap<Position, History>,
-    /// Held entries whose waiting messages are to be dead-lettered.
-    pub(super) exhausted: Vec<u64>,
-    pub(super) publishing: Vec<u64>,
+    /// Whether a publish of dead letters is in progress. Its entries may have been dropped since.
+    awaits_publish: bool,
     publish_error: Option<String>,
 }
 
@@ -84,40 +83,45 @@ impl Failures {
 
     /// Returns whether dead letters are being published, and will probably be soon.
     pub(super) fn is_publishing(&self) -> bool {
-        !self.publishing.is_empty() && self.publish_error.is_none()
+        self.awaits_publish && self.publish_error.is_none()
     }
 }
 
 impl Queue {
     /// Returns the messages to quarantine, or for a reader to skip, unless a publish is in progress.
     pub(crate) fn dead_letters(&mut self) -> Option<Vec<DeadLetters>> {
-        let Failures { exhausted, publishing, .. } = &mut self.failures;
-        exhausted.retain(|id| self.held.contains_key(id));
-        if exhausted.is_empty() || !publishing.is_empty() {
+        if self.failures.awaits_publish {
             return None;
         }
-        *publishing = std::mem::take(exhausted);
+        let ids = self.waiting_in(Stage::GivenUp);
+        for id in &ids {
+            self.set_stage(*id, Stage::Publishing);
+            // Chunks that arrive from now on are not part of this publish.
+            self.open_messages.decide(*id, Some(Follow::Quarantine));
+        }
+        self.failures.awaits_publish = !ids.is_empty();
         let letters = |held: &Held| DeadLetters {
             entry: held.entry.clone(),
             chunks: held.chunks.iter().map(|id| self.held[id].entry.clone()).collect(),
             messages: held.waiting.clone(),
         };
-        let letters = publishing.iter().map(|id| letters(&self.held[id])).collect();
-        // Chunks that arrive from now on are not part of this publish.
-        publishing.iter().for_each(|id| self.open_messages.decide(*id, Some(Follow::Quarantine)));
-        Some(letters)
+        self.failures.awaits_publish.then(|| ids.iter().map(|id| letters(&self.held[id])).collect())
+    }
+
+    fn waiting_in(&self, stage: Stage) -> Vec<u64> {
+        self.waiting.iter().copied().filter(|id| self.held[id].stage == stage).collect()
     }
 
     /// Applies the result of publishing the last [`dead_letters`](Self::dead_letters).
     pub(crate) fn published(&mut self, result: Result<(), String>, now: Instant) {
-        self.failures.publish_error = result.err();
-        for id in std::mem::take(&mut self.failures.publishing) {
-            let Some(held) = self.held.get_mut(&id) else { continue };
+        (self.failures.awaits_publish, self.failures.publish_error) = (false, result.err());
+        for id in self.waiting_in(Stage::Publishing) {
             if self.failures.publish_error.is_some() {
-                held.needs_retry = true;
-                self.schedule(id, now + self.rules.retry.max_delay().min(MAX_PUBLISH_DELAY));
+                self.set_stage(id, Stage::Recheck(now + self.rules.retry.max_delay().min(MAX_PUBLISH_DELAY)));
                 continue;
             }
+            self.set_stage(id, Stage::Evaluation);
+            let held = self.held.get_mut(&id).expect("a waiting entry is held");
             let messages = std::mem::take(&mut held.waiting).into_keys();
             if self.rules.is_persistent && !held.accepted.is_empty() {
                 let quarantined = &mut self.failures.history(held.entry.position()).quarantined;
@@ -229,23 +233,17 @@ impl Queue {
         }
         let is_hopeless = |id: &u64| {
             let held = &self.held[id];
-            held.due.is_some()
-                && !held.needs_retry
-                && !held.is_returned
-                && !held.is_stop
+            matches!((held.stage, held.treatment), (Stage::Backoff(_), Treatment::Retry))
                 && (self.is_exhausted(held) || self.disposition(*id) == Disposition::GiveUp)
         };
         for id in self.waiting.iter().copied().filter(is_hopeless).collect::<Vec<_>>() {
-            if let Some(due) = self.held.get_mut(&id).and_then(|held| held.due.take()) {
-                self.timers.remove(&(due, id));
-            }
-            self.failures.exhausted.push(id);
+            self.set_stage(id, Stage::GivenUp);
         }
     }
 
     /// Returns the first entry at which the failure policy stops delivery.
     pub(super) fn stop(&self) -> Option<u64> {
-        self.waiting.iter().copied().find(|id| self.held[id].is_stop)
+        self.waiting.iter().copied().find(|id| self.held[id].treatment == Treatment::Stop)
     }
 
     /// Returns whether further entries would only pile up.
@@ -273,7 +271,7 @@ impl Queue {
 
     /// Returns whether a waiting entry is not about to be quarantined.
     fn is_lasting(&self, held: &Held) -> bool {
-        held.due.is_some() || held.needs_retry || self.failures.publish_error.is_some()
+        !matches!(held.stage, Stage::GivenUp | Stage::Publishing) || self.failures.publish_error.is_some()
     }
 
     fn is_exhausted(&self, held: &Held) -> bool {

@@ -36,6 +36,34 @@ pub(crate) struct Waiting {
     pub(super) is_exhausted: bool,
 }
 
+/// What a held entry waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stage {
+    /// An evaluation, which is queued or in progress.
+    Evaluation,
+    /// The outcome of its message's first chunk.
+    FirstChunk,
+    /// The end of the delay after an evaluation. Only in this stage may the queue give up on it.
+    Backoff(Instant),
+    /// The time of an evaluation that it needs in any case, because its last result is missing or outdated.
+    Recheck(Instant),
+    /// The next publish of dead letters.
+    GivenUp,
+    /// The result of that publish.
+    Publishing,
+}
+
+/// How the queue treats an entry that has waiting messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Treatment {
+    /// They are evaluated again, until the queue gives up.
+    Retry,
+    /// The entry goes back to the broker when it is due, for another consumer.
+    Return,
+    /// The failure policy `pause` has stopped delivery here. None of the entry's verdicts are kept.
+    Stop,
+}
+
 /// An entry that is not yet decided.
 #[derive(Debug)]
 pub(super) struct Held {
@@ -48,14 +76,9 @@ pub(super) struct Held {
     /// The messages that earlier evaluations accepted, ascending.
     pub(super) accepted: Vec<u32>,
     pub(super) waiting: BTreeMap<u32, Waiting>,
-    /// Set while the entry waits for a timer.
-    pub(super) due: Option<Instant>,
-    /// Whether it must be evaluated again before the queue may give up on it.
-    pub(super) needs_retry: bool,
-    /// Whether it goes back to the broker when it is due, for another consumer.
-    pub(super) is_returned: bool,
-    /// Whether the failure policy `pause` has stopped delivery here. None of its verdicts are kept.
-    pub(super) is_stop: bool,
+    /// Only `Queue::set_stage` changes it.
+    pub(super) stage: Stage,
+    pub(super) treatment: Treatment,
     /// Whether it is a chunk whose first chunk has been quarantined.
     pub(super) follows_quarantined: bool,
 }
@@ -65,6 +88,15 @@ pub(crate) fn charged(command: &CommandMessage, messages: u32) -> u32 {
     match command.ack_set.iter().map(|word| word.count_ones()).sum() {
         0 => messages,
         bits => bits,
+    }
+}
+
+impl Stage {
+    pub(super) fn due(self) -> Option<Instant> {
+        match self {
+            Self::Backoff(due) | Self::Recheck(due) => Some(due),
+            Self::Evaluation | Self::FirstChunk | Self::GivenUp | Self::Publishing => None,
+        }
     }
 }
 
@@ -138,14 +170,12 @@ impl Held {
         Self {
             entry,
             form,
-            needs_retry: false,
             chunks: Vec::new(),
             queued,
             accepted: Vec::new(),
             waiting,
-            due: None,
-            is_returned: false,
-            is_stop: false,
+            stage: Stage::Evaluation,
+            treatment: Treatment::Retry,
             follows_quarantined: false,
         }
     }
@@ -153,7 +183,6 @@ impl Held {
     /// Replaces the waiting messages after an evaluation, and returns the delay before the next one.
     pub(super) fn wait(&mut self, waits: &[(u32, WaitReason)], policy: &RetryPolicy<'_>) -> Duration {
         let (before, mut longest) = (std::mem::take(&mut self.waiting), Duration::ZERO);
-        self.needs_retry = false;
         for (index, reason) in waits {
             let cause = WithholdCause::for_quarantine(reason).unwrap_or(WithholdCause::NotEvaluated);
             let retry_cause = match reason {

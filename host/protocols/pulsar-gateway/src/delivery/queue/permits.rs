@@ -4,8 +4,32 @@
 //! still take, less those on their way. This refunds the permits of rejected messages, and bounds memory
 //! without leaving the socket unread.
 
+use super::Queue;
+use crate::delivery::memory::Shortage;
+
+/// A consumer asks for entries until it holds this fraction of [`max_bytes`](super::Rules::max_bytes).
+const WINDOW_DIVISOR: usize = 8;
+
+/// The `bytes` of a [`Demand`] for a single message.
+const ONE_MESSAGE: usize = 1;
+
 /// The message size that is assumed until an entry has arrived.
 const INITIAL_MESSAGE_BYTES: usize = 16 << 10;
+
+/// The messages that a queue wants from the broker. `bytes` is the memory for them, rounded up to whole messages.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Demand {
+    Nothing,
+    /// Those that the client can take, beyond the `queued` ones that are held for it.
+    ForClient {
+        queued: i64,
+        bytes: usize,
+    },
+    /// Those that fit, even if the client has no permits for them.
+    Ahead {
+        bytes: usize,
+    },
+}
 
 /// The permits on both sides of the gateway. A batch can make either negative.
 #[derive(Debug)]
@@ -17,6 +41,33 @@ pub(super) struct Permits {
     /// An estimate of the size of a message, which rises quickly and falls slowly.
     message_bytes: usize,
     is_measured: bool,
+}
+
+impl Queue {
+    /// Returns what to ask the broker for. While memory is short, that is one message at a time.
+    pub(super) fn demand(&self) -> Demand {
+        let window = self.rules.max_bytes / WINDOW_DIVISOR;
+        let (active, is_stalled) = (self.bytes - self.waiting_bytes(), self.is_stalled());
+        let for_client = |bytes| Demand::ForClient { queued: self.queued, bytes };
+        let least = if active == 0 { ONE_MESSAGE } else { 0 };
+        match self.shortage {
+            _ if self.is_sampling() => Demand::Ahead { bytes: ONE_MESSAGE },
+            _ if self.has_discarded || (is_stalled && self.bytes >= self.max_stalled_bytes()) => {
+                Demand::Nothing
+            }
+            Shortage::Total if self.is_full() => Demand::Nothing,
+            Shortage::Total => for_client(least),
+            // The remaining chunks may be behind more entries than the client has permits for.
+            _ if self.is_assembling() && (!is_stalled || active < window) => Demand::Ahead { bytes: window },
+            _ if self.failures.reads_ahead && self.needs_witness().is_some() => {
+                // The other half is left to the connection's other consumers.
+                Demand::Ahead { bytes: (self.max_stalled_bytes() / 2).saturating_sub(self.bytes).min(window) }
+            }
+            _ if self.is_full() => Demand::Nothing,
+            Shortage::Connection => for_client(least),
+            _ => for_client(window.saturating_sub(active).max(least)),
+        }
+    }
 }
 
 impl Permits {
@@ -56,11 +107,15 @@ impl Permits {
         self.client -= i64::from(permits);
     }
 
-    /// Returns the permits to grant to the broker now. `queued` is the number of messages that are held for the
-    /// client, and `free_bytes` the memory for further ones. At least one message is taken to fit.
-    pub(super) fn request(&mut self, queued: i64, free_bytes: usize) -> u32 {
-        let fitting = i64::try_from(free_bytes.div_ceil(self.message_bytes.max(1))).unwrap_or(i64::MAX);
-        let wanted = self.client.saturating_sub(queued).min(fitting);
+    /// Returns the permits to grant to the broker now.
+    pub(super) fn request(&mut self, demand: Demand) -> u32 {
+        let fitting =
+            |bytes: usize| i64::try_from(bytes.div_ceil(self.message_bytes.max(1))).unwrap_or(i64::MAX);
+        let wanted = match demand {
+            Demand::Nothing | Demand::ForClient { bytes: 0, .. } | Demand::Ahead { bytes: 0 } => return 0,
+            Demand::ForClient { queued, bytes } => self.client.saturating_sub(queued).min(fitting(bytes)),
+            Demand::Ahead { bytes } => fitting(bytes),
+        };
         // Pulsar reads the number as a signed integer.
         let permits = (wanted - self.broker).clamp(0, i32::MAX.into());
         self.broker += permits;

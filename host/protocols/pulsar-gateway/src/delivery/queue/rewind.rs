@@ -68,6 +68,12 @@ impl Queue {
         !self.rewinds.is_awaited
     }
 
+    /// Drops all entries, and those that still arrive, so that the consumer [must reconnect](Self::must_reconnect).
+    pub(super) fn discard_all(&mut self) {
+        self.drop_all();
+        (self.has_discarded, self.pause) = (true, None);
+    }
+
     fn drop_all(&mut self) {
         self.drop_entries(|_, _| true);
         self.open_messages.clear();

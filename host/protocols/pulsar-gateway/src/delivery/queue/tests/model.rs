@@ -230,6 +230,7 @@ impl World {
             sent.push(Received::new(command, Bytes::clone(&delivery.bytes)));
             Some(permits)
         });
+        check_indexes(&self.queue);
         let output = self.queue.output(self.now);
         self.broker_permits += i64::from(output.permits);
         self.broker_ack(&individual(0, output.rejected));
