@@ -19,12 +19,14 @@
 //! | `indexes` | Sets of messages within a batch |
 //! | `schemas`, `context` | The schemas, subscription and consumer that filters can read |
 //! | `outbound` | Masking and rewriting, and the release of an entry to a consumer |
+//! | `clearance` | Proof that an entry may be sent without an evaluation |
 //! | `stats` | Counts of outcomes |
 //! | `task` | Input and output for one entry |
 //! | `selection`, `hooks` | The messages under evaluation, and the caller's access to them |
 //! | `restriction` | The entry as required bindings leave it |
 //! | `job` | Grouping, time slices, ordering, and the failure policy for unreadable entries |
 
+mod clearance;
 mod context;
 mod decoded;
 mod decoder;
@@ -38,6 +40,7 @@ mod selection;
 mod stats;
 mod task;
 
+pub use clearance::Clearance;
 pub use context::{ConsumerIdentity, DeliveryTarget, SubscriptionContext};
 pub use decoded::{EntryHandle, FollowingChunks, SharedBatch};
 pub use decoder::{

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use weir_filter::{Failure, FilterVersion};
 
+use crate::clearance::Clearance;
 use crate::context::DeliveryTarget;
 use crate::decoded::{EntryHandle, FollowingChunks};
 use crate::indexes::Indexes;
@@ -134,7 +135,7 @@ impl<T> EntryTask<T> {
     }
 
     /// Accepts the task's messages without decoding them, which needs no filter worker.
-    pub fn accept(self) -> TaskResult<T> {
+    pub fn accept(self, _proof: Clearance) -> TaskResult<T> {
         let outbound =
             OutboundEntry::unchanged(&self, self.bytes.clone(), self.action.indexes().clone(), true);
         self.finish(Some(outbound), Vec::new())

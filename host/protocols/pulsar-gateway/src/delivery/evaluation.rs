@@ -10,7 +10,7 @@ use weir_filter::{
 };
 use weir_inspect::RemoteTag;
 use weir_pipeline::{
-    BatchResult, ConsumerIdentity, EntryTask, EvaluationPurpose, FollowingChunks, Indexes,
+    BatchResult, Clearance, ConsumerIdentity, EntryTask, EvaluationPurpose, FollowingChunks, Indexes,
     SubscriptionContext, TaskAction, TaskResult, WaitReason,
 };
 use weir_pulsar_common::RequestError;
@@ -268,18 +268,18 @@ impl Evaluator {
         if !chain.reads().contains(&Field::Payload) {
             task.chunks = FollowingChunks::None;
         } else if let Some(chunk) = entry::dispatch_metadata(&task.bytes).chunk {
-            match task.chunks {
-                FollowingChunks::Missing(_) => {}
+            match (&task.chunks, Clearance::unrestricted(Some(chain))) {
+                (FollowingChunks::Missing(_), _) => {}
                 // Its first chunk went elsewhere. The client cannot assemble it either, and discards it.
-                _ if chunk.index > 0 && !chain.has_consumer_filter() && !chain.is_required() => {
-                    return Err(Box::new(task.accept()));
+                (_, Some(clearance)) if chunk.index > 0 && !chain.has_consumer_filter() => {
+                    return Err(Box::new(task.accept(clearance)));
                 }
                 // A reader has no quarantine, and loses nothing by skipping it.
                 _ if chunk.index > 0 && self.own_properties.is_some() => return Err(Box::new(task.reject())),
-                FollowingChunks::Incomplete => {
+                (FollowingChunks::Incomplete, _) => {
                     return Err(Box::new(task.wait(&WaitReason::NotEvaluated(CHUNK_POLL_INTERVAL))));
                 }
-                FollowingChunks::None => {
+                (FollowingChunks::None, _) => {
                     task.chunks =
                         FollowingChunks::Missing("the other chunks of the message have not arrived");
                 }

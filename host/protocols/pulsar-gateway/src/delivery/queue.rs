@@ -24,8 +24,8 @@ use std::time::{Duration, Instant};
 use weir_filter::RetryPolicy;
 use weir_inspect::RemoteTag;
 use weir_pipeline::{
-    Chunk, EntryTask, EvaluationPurpose, FollowingChunks, Indexes, OutboundEntry, TaskAction, TaskResult,
-    WaitReason,
+    Chunk, Clearance, EntryTask, EvaluationPurpose, FollowingChunks, Indexes, OutboundEntry, TaskAction,
+    TaskResult, WaitReason,
 };
 use weir_types::Position;
 use weir_wire::pulsar::codec::MAX_UNCOMPRESSED_SIZE;
@@ -240,7 +240,7 @@ impl Queue {
                 self.fresh.push_back(id);
             }
             (None, _) | (_, true) => self.fresh.push_back(id),
-            (Some(Follow::Accept), false) => self.accept(id, None),
+            (Some(Follow::Accept(clearance)), false) => self.accept(id, clearance, None),
             (Some(Follow::Reject), false) => self.reject(id),
             (Some(Follow::First(first)), false) => {
                 self.set_stage(id, Stage::FirstChunk);
@@ -547,20 +547,20 @@ impl Queue {
         let held = &self.held[&id];
         match outbound.filter(|outbound| !held.entry.unacked_among(&outbound.accepted).is_empty()) {
             _ if !held.accepted.is_empty() => self.fresh.push_front(id),
-            Some(outbound) => self.accept(id, Some(outbound)),
+            Some(outbound) => self.accept(id, Clearance::after_first_chunk(&outbound), Some(outbound)),
             None => self.reject(id),
         }
     }
 
-    fn accept(&mut self, first: u64, mut outbound: Option<OutboundEntry>) {
-        self.open_messages.decide(first, Some(Follow::Accept));
+    fn accept(&mut self, first: u64, clearance: Clearance, mut outbound: Option<OutboundEntry>) {
+        self.open_messages.decide(first, Some(Follow::Accept(clearance)));
         let form = self.held[&first].form;
         for (id, entry) in self.remove(first) {
             // Further chunks share the verdict on the first.
             let chunk =
                 || EntryTask::new((), entry.bytes.clone(), entry.messages, TaskAction::Deliver(Indexes::All));
             let outbound =
-                outbound.take().or_else(|| chunk().accept().outbound).expect("it has been accepted");
+                outbound.take().or_else(|| chunk().accept(clearance).outbound).expect("it has been accepted");
             let delivery = Delivery::new(entry, &outbound, self.rules.consumer_id, form);
             (self.queued, self.bytes) = (self.queued + delivery.permits(), self.bytes + delivery.memory());
             self.ready.insert(id, delivery);

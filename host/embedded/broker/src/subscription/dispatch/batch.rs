@@ -8,7 +8,8 @@ use tokio::time::Instant;
 use weir_filter::{Chain, OnFailure, Panicked, PauseReason, Paused, Pinned, Worker};
 use weir_inspect::log_skipped;
 use weir_pipeline::{
-    BatchResult, DecodedMessages, EntryHandle, EvaluationPurpose, FollowingChunks, TaskAction, WaitReason,
+    BatchResult, Clearance, DecodedMessages, EntryHandle, EvaluationPurpose, FollowingChunks, TaskAction,
+    WaitReason,
 };
 use weir_types::{Field, Position, StoredEntry};
 
@@ -92,10 +93,9 @@ pub(super) async fn dispatch_batch(
         };
         state.mark_halted_task(&mut tasks);
         let parts: Vec<Part> = tasks.iter().map(|task| task.tag.part).collect();
-        let mut precomputed = if chain.is_some() {
-            state.apply_chunk_verdicts(&mut tasks, now, reads(|field| *field == Field::Payload))
-        } else {
-            Vec::new()
+        let mut precomputed = match &chain {
+            Some(chain) => state.apply_chunk_verdicts(&mut tasks, now, chain),
+            None => Vec::new(),
         };
         if reads(Field::is_consumer_field) {
             precomputed.extend(state.assign_consumers(&mut tasks, reservation.connection()));
@@ -110,8 +110,10 @@ pub(super) async fn dispatch_batch(
     subscription.stop.run_until_cancelled(dispatcher.schedule.before_evaluation(chain.as_ref())).await;
     precomputed.extend(attach_read_data(&mut tasks, decoded, following_chunks, &delays));
     let nothing_to_decode = chain.is_none() && tasks.iter().all(EntryTask::is_sendable_as_stored);
-    let batch = if tasks.is_empty() || nothing_to_decode {
-        EvaluatedBatch::of(tasks.into_iter().map(EntryTask::accept).collect())
+    let batch = if tasks.is_empty() {
+        EvaluatedBatch::of(Vec::new())
+    } else if nothing_to_decode && let Some(clearance) = Clearance::unrestricted(chain.as_ref()) {
+        EvaluatedBatch::of(tasks.into_iter().map(|task| task.accept(clearance)).collect())
     } else {
         let purpose = if tasks.iter().all(|task| task.tag.was_evaluated) {
             EvaluationPurpose::Retry

@@ -8,10 +8,12 @@
 //! Memory: about 100 bytes per open chunk, and nothing for other entries.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::time::Duration;
 
 use tokio::time::Instant;
-use weir_pipeline::{Chunk, MessageHash, TaskAction, WaitReason, WithholdCause};
-use weir_types::Position;
+use weir_filter::Pinned;
+use weir_pipeline::{Chunk, Clearance, MessageHash, TaskAction, WaitReason, WithholdCause};
+use weir_types::{Field, Position};
 
 use super::open_part::PartState;
 use super::open_parts::OpenParts;
@@ -21,6 +23,9 @@ use crate::subscription::task::{EntryTask, TaskResult};
 /// Maximum number of verdicts retained for messages whose last chunk has not arrived. The oldest is evicted
 /// first. A producer that stops mid-message never sends the last chunk.
 const MAX_CHUNK_VERDICTS: usize = 1000;
+
+/// Delay of a chunk whose first chunk is about to be evaluated again.
+const FIRST_CHUNK_DELAY: Duration = Duration::from_millis(100);
 
 /// Tracks the chunked messages of a subscription. See the module documentation.
 #[derive(Default)]
@@ -37,12 +42,14 @@ pub(super) struct ChunkTracker {
 struct OpenChunks {
     first: Option<Position>,
     all: BTreeSet<Position>,
+    /// Set if the first chunk has been accepted under the current required bindings.
+    clearance: Option<Clearance>,
 }
 
 /// The verdict on a first chunk, which the later chunks follow.
 #[derive(Clone, Debug)]
 pub(super) enum ChunkVerdict {
-    Accepted,
+    Accepted(Clearance),
     Rejected,
     Quarantined(WithholdCause),
     /// The first chunk will be evaluated again at this time.
@@ -65,7 +72,7 @@ impl ChunkTracker {
         let Some(chunk) = self.read.remove(&position) else { return };
         let chunks = self.messages.entry(chunk.message).or_default();
         if chunks.all.insert(position) && chunk.is_first {
-            chunks.first = Some(position);
+            (chunks.first, chunks.clearance) = (Some(position), None);
             // A restarted producer may have reused the identifier for a different message.
             self.verdicts.retain(|(message, _)| *message != chunk.message);
         }
@@ -74,6 +81,7 @@ impl ChunkTracker {
 
     pub(super) fn forget_verdicts(&mut self) {
         self.verdicts.clear();
+        self.messages.values_mut().for_each(|chunks| chunks.clearance = None);
     }
 
     pub(super) fn finish(&mut self, position: Position) {
@@ -109,6 +117,11 @@ impl ChunkTracker {
             self.verdicts.retain(|(message, _)| *message != chunk.message);
         }
         if chunk.is_first && !chunk.is_last {
+            if let (Some(chunks), ChunkVerdict::Accepted(clearance)) =
+                (self.messages.get_mut(&chunk.message), &verdict)
+            {
+                chunks.clearance = Some(*clearance);
+            }
             self.verdicts.push_back((chunk.message, verdict));
             if self.verdicts.len() > MAX_CHUNK_VERDICTS {
                 self.verdicts.pop_front();
@@ -141,15 +154,16 @@ impl ChunkTracker {
     }
 
     /// Removes later chunks from `tasks` and returns their results, which follow the verdict on the first
-    /// chunk. If the first chunk is among `tasks`, truncates them before its next chunk. `is_assembled` means
-    /// that a first chunk is evaluated with the whole message.
+    /// chunk. If the first chunk is among `tasks`, truncates them before its next chunk.
     pub(super) fn apply_verdicts(
         &self,
         parts: &OpenParts,
         tasks: &mut Vec<EntryTask>,
         now: Instant,
-        is_assembled: bool,
+        chain: &Pinned,
     ) -> Vec<TaskResult> {
+        // Such a chain evaluates a first chunk with the whole message.
+        let is_assembled = chain.reads().contains(&Field::Payload);
         let mut results = Vec::new();
         let mut evaluating = BTreeSet::new();
         let mut remaining = Vec::with_capacity(tasks.len());
@@ -175,9 +189,9 @@ impl ChunkTracker {
                 results.push(task.reject());
                 continue;
             }
-            match self.first_chunk_verdict(parts, chunk.message) {
+            match self.first_chunk_verdict(parts, chunk.message, chain, now) {
                 None => remaining.push(task),
-                Some(ChunkVerdict::Accepted) => results.push(task.accept()),
+                Some(ChunkVerdict::Accepted(clearance)) => results.push(task.accept(clearance)),
                 Some(ChunkVerdict::Rejected) => results.push(task.reject()),
                 Some(ChunkVerdict::Quarantined(cause)) => {
                     results.push(task.wait(&WaitReason::Quarantine(cause)));
@@ -192,13 +206,24 @@ impl ChunkTracker {
         results
     }
 
-    fn first_chunk_verdict(&self, parts: &OpenParts, message: MessageHash) -> Option<ChunkVerdict> {
+    fn first_chunk_verdict(
+        &self,
+        parts: &OpenParts,
+        message: MessageHash,
+        chain: &Pinned,
+        now: Instant,
+    ) -> Option<ChunkVerdict> {
         if let Some((_, verdict)) = self.verdicts.iter().find(|(other, _)| *other == message) {
             return Some(verdict.clone());
         }
-        let open = parts.get(Part::of(self.messages.get(&message)?.first?))?;
+        let chunks = self.messages.get(&message)?;
+        let open = parts.get(Part::of(chunks.first?))?;
         if !open.unacked.is_empty() {
-            return Some(ChunkVerdict::Accepted);
+            // A first chunk that was accepted before the current required bindings has to pass them first.
+            let clearance = chunks.clearance.or(Clearance::unrestricted(Some(chain)));
+            return Some(
+                clearance.map_or(ChunkVerdict::Waiting(now + FIRST_CHUNK_DELAY), ChunkVerdict::Accepted),
+            );
         }
         open.next_due().map(ChunkVerdict::Waiting)
     }

@@ -2,7 +2,7 @@
 
 use tokio::time::Instant;
 use weir_inspect::quarantine_row;
-use weir_pipeline::{FilterStats, Indexes, TaskAction, WaitReason, WithholdCause};
+use weir_pipeline::{Clearance, FilterStats, Indexes, TaskAction, WaitReason, WithholdCause};
 use weir_types::{MessagePosition, Position, QuarantineRow};
 
 use super::chunks::ChunkVerdict;
@@ -180,7 +180,10 @@ impl DispatchState {
         open.unacked =
             result.outbound.as_ref().map_or(Indexes::Only([].into()), |outbound| outbound.accepted.clone());
         match &result.outbound {
-            Some(_) => self.chunks.record_verdict(position, ChunkVerdict::Accepted),
+            Some(outbound) => {
+                let clearance = Clearance::after_first_chunk(outbound);
+                self.chunks.record_verdict(position, ChunkVerdict::Accepted(clearance));
+            }
             None if result.waits.is_empty() => self.chunks.record_verdict(position, ChunkVerdict::Rejected),
             None => open.deferred = Some(Deferral::default()),
         }

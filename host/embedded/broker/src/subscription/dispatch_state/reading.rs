@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tokio::time::Instant;
+use weir_filter::Pinned;
 use weir_pipeline::{BatchExtent, BatchForms, Chunk, DeliveryTarget, Indexes, KeyHash, TaskAction};
 use weir_types::{Position, StoredEntry};
 
@@ -306,9 +307,9 @@ impl DispatchState {
         &self,
         tasks: &mut Vec<EntryTask>,
         now: Instant,
-        is_assembled: bool,
+        chain: &Pinned,
     ) -> Vec<TaskResult> {
-        self.chunks.apply_verdicts(&self.parts, tasks, now, is_assembled)
+        self.chunks.apply_verdicts(&self.parts, tasks, now, chain)
     }
 }
 

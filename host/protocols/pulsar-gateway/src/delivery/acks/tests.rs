@@ -1,5 +1,5 @@
 use bytes::Bytes;
-use weir_pipeline::{EntryTask, PartialBatches, Recipient, TaskAction};
+use weir_pipeline::{Clearance, EntryTask, PartialBatches, Recipient, TaskAction};
 use weir_pulsar_common::{BatchSupport, Masking};
 use weir_state::Mark;
 
@@ -22,7 +22,9 @@ fn delivery(layout: Layout, accepted: &[u32], ack_set: &[i64]) -> Delivery {
     let command =
         CommandMessage { message_id: whole(AT), ack_set: ack_set.into(), ..CommandMessage::default() };
     let entry = Received { command, bytes: Bytes::new(), messages: 6 };
-    let outbound = EntryTask::new((), Bytes::new(), 6, TaskAction::Deliver(Indexes::All)).accept().outbound;
+    let clearance = Clearance::unrestricted(None).unwrap();
+    let outbound =
+        EntryTask::new((), Bytes::new(), 6, TaskAction::Deliver(Indexes::All)).accept(clearance).outbound;
     let recipient = Recipient { id: 1, batches: PartialBatches::Rewritten, needs_producers_indexes: true };
     let bytes = outbound.unwrap().render(recipient).unwrap().bytes;
     Delivery { entry, bytes, layout, accepted: Indexes::Only(accepted.into()) }

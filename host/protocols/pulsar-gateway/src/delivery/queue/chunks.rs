@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use weir_pipeline::{Chunk, MessageHash};
+use weir_pipeline::{Chunk, Clearance, MessageHash};
 
 /// Time after which the gateway stops waiting for the remaining chunks. Clients wait as long by default.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -19,7 +19,7 @@ const MAX_OPEN: usize = 256;
 pub(super) enum Follow {
     /// Hold it until the entry with this id is decided.
     First(u64),
-    Accept,
+    Accept(Clearance),
     Reject,
     /// Withhold it, so that it is quarantined too.
     Quarantine,
