@@ -2,7 +2,7 @@
 //!
 //! Most clients complete a masked batch only with batch index acknowledgement, and SUBSCRIBE does not reveal that
 //! option. If it is off, they stay silent about the batch, exactly like a slow application. So a silent consumer
-//! gets a *trial*: its latest masked batch once more, rewritten. If it acknowledges that, and nothing by index,
+//! gets a *resend*: its latest masked batch once more, rewritten. If it acknowledges that, and nothing by index,
 //! the gateway falls back to rewriting. What one consumer has shown is marked in the subscription's record.
 
 use std::time::{Duration, Instant};
@@ -16,12 +16,12 @@ use super::acks::position;
 use super::numbering::Numberings;
 use super::queue::{Delivery, Form, Layout, Received};
 
-/// The silence after which a consumer gets a trial. It doubles with each trial.
-const TRIAL_DELAY: Duration = Duration::from_secs(30);
+/// The silence after which a consumer gets a resend. It doubles with each resend.
+const RESEND_DELAY: Duration = Duration::from_secs(30);
 
 /// The same, if the application is probably just slow: it has left other entries unacknowledged too, or earlier
 /// consumers of the subscription have acknowledged by index.
-const LONG_TRIAL_DELAY: Duration = Duration::from_secs(300);
+const LONG_RESEND_DELAY: Duration = Duration::from_secs(300);
 
 /// Chooses the form of a consumer's batches.
 #[derive(Default)]
@@ -43,10 +43,10 @@ pub(crate) struct FormChooser {
     /// Whether it has received an entry that is not masked, and whether it has acknowledged anything.
     has_unmasked: bool,
     has_acks: bool,
-    trial_delay: Duration,
+    resend_delay: Duration,
     /// The latest batch that was masked on that assumption, and the start of the silence.
     unanswered: Option<(Delivery, Instant)>,
-    trial: Option<Position>,
+    resend: Option<Position>,
     has_fallen_back: bool,
 }
 
@@ -64,14 +64,14 @@ impl FormChooser {
             Masking::Always | Masking::Never => false,
         };
         let is_likely = has(Mark::IndexAcks) && !has(Mark::NoIndexAcks);
-        let trial_delay = if is_likely { LONG_TRIAL_DELAY } else { TRIAL_DELAY };
+        let resend_delay = if is_likely { LONG_RESEND_DELAY } else { RESEND_DELAY };
         Self {
             client,
             shares_subscription,
             max_padded_bytes,
             marks,
             is_assumed,
-            trial_delay,
+            resend_delay,
             ..Self::default()
         }
     }
@@ -129,14 +129,14 @@ impl FormChooser {
         if ack.message_id.iter().any(|id| !id.ack_set.is_empty()) {
             let is_transactional = ack.txnid_most_bits.is_some();
             *(if is_transactional { &mut self.has_transactions } else { &mut self.has_index_acks }) = true;
-            (self.unanswered, self.trial) = (None, None);
+            (self.unanswered, self.resend) = (None, None);
             match self.client.masking {
                 Masking::ByDefault => self.mark(Mark::IndexAcks),
                 Masking::WithIndexAcks if is_transactional => self.mark(Mark::Transactions),
                 _ => {}
             }
-        } else if self.trial.is_some_and(names) {
-            (self.unanswered, self.trial, self.is_assumed, self.has_fallen_back) = (None, None, false, true);
+        } else if self.resend.is_some_and(names) {
+            (self.unanswered, self.resend, self.is_assumed, self.has_fallen_back) = (None, None, false, true);
             self.mark(Mark::NoIndexAcks);
         } else if let (AckType::Cumulative, [id]) = (ack.ack_type(), &ack.message_id[..]) {
             // It completes the earlier masked batches.
@@ -147,21 +147,21 @@ impl FormChooser {
         }
     }
 
-    /// Returns when the next trial is due.
-    pub(crate) fn trial_due(&self) -> Option<Instant> {
-        let least = if self.is_slow() { LONG_TRIAL_DELAY } else { TRIAL_DELAY };
-        self.unanswered.as_ref().map(|(_, since)| *since + self.trial_delay.max(least))
+    /// Returns when the next resend is due.
+    pub(crate) fn resend_due(&self) -> Option<Instant> {
+        let least = if self.is_slow() { LONG_RESEND_DELAY } else { RESEND_DELAY };
+        self.unanswered.as_ref().map(|(_, since)| *since + self.resend_delay.max(least))
     }
 
-    /// Returns the delivery to repeat in rewritten form, if a trial is due.
-    pub(crate) fn start_trial(&mut self, now: Instant) -> Option<Delivery> {
-        self.trial_due().filter(|due| *due <= now)?;
+    /// Returns the delivery to repeat in rewritten form, if a resend is due.
+    pub(crate) fn start_resend(&mut self, now: Instant) -> Option<Delivery> {
+        self.resend_due().filter(|due| *due <= now)?;
         let (delivery, _) = self.unanswered.take()?;
-        (self.trial, self.trial_delay) = (Some(delivery.entry.position()), self.trial_delay * 2);
+        (self.resend, self.resend_delay) = (Some(delivery.entry.position()), self.resend_delay * 2);
         Some(delivery)
     }
 
-    /// Forgets the batch for a trial if the broker takes it back. Without positions, it takes back all entries.
+    /// Forgets the batch for a resend if the broker takes it back. Without positions, it takes back all entries.
     pub(crate) fn rewound(&mut self, positions: &[Position]) {
         self.unanswered.take_if(|(latest, _)| {
             positions.is_empty() || !self.shares_subscription || positions.contains(&latest.entry.position())
@@ -177,7 +177,7 @@ impl FormChooser {
     pub(crate) fn is_silent(&self) -> bool {
         self.client.masking == Masking::ByDefault
             && !self.is_slow()
-            && (self.unanswered.is_some() || self.trial.is_some())
+            && (self.unanswered.is_some() || self.resend.is_some())
     }
 
     /// Returns the next mark to record.

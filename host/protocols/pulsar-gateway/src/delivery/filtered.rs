@@ -312,7 +312,7 @@ impl Filtered {
                 event(ConsumerEvent::Recorded(mark))
             });
         }
-        let timers = [self.queue.next_timer(), self.acks.forms.trial_due(), self.acks.grouping.next_timer()];
+        let timers = [self.queue.next_timer(), self.acks.forms.resend_due(), self.acks.grouping.next_timer()];
         if let Some(due) = timers.into_iter().flatten().min().filter(|_| !self.running.timer) {
             self.running.timer = true;
             jobs.spawn(async move {
@@ -350,7 +350,7 @@ impl Filtered {
 
     /// Arranges that the client gets again what it cannot acknowledge in the form that it has.
     fn request_redeliveries(&mut self, to_broker: &mut Outbound, now: Instant) {
-        if let Some(delivery) = self.acks.forms.start_trial(now) {
+        if let Some(delivery) = self.acks.forms.start_resend(now) {
             self.queue.repeat(delivery);
         }
         if self.acks.forms.take_fallback() {

@@ -60,7 +60,7 @@ impl Relay {
         self.to_broker.send(seek);
     }
 
-    /// Prepares for a client's CLOSE_CONSUMER. A consumer that lives too briefly for a trial would otherwise leave
+    /// Prepares for a client's CLOSE_CONSUMER. A consumer that lives too briefly for a resend would otherwise leave
     /// the same masked batches unacknowledged each time.
     pub(super) fn before_close(&mut self, id: u64) {
         if let Some(filtered) = self.filtered(id).filter(|filtered| filtered.acks.forms.is_silent()) {

@@ -216,7 +216,7 @@ impl World {
             self.marks.push(mark);
             self.acks.forms.recorded(mark);
         }
-        if let Some(delivery) = self.acks.forms.start_trial(self.now) {
+        if let Some(delivery) = self.acks.forms.start_resend(self.now) {
             self.queue.repeat(delivery);
         }
         if self.acks.forms.take_fallback() {
