@@ -38,6 +38,7 @@ use weir_wire::pulsar::ServerError;
 
 use self::allow_list::{AddressError, AllowList, is_name, split_port};
 use self::credentials::{Credentials, OwnIdentity, Presenter};
+use self::rest::{AdminUrl, Rest};
 
 /// Time allowed for a TCP connection to one address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -50,6 +51,22 @@ const TLS_SCHEME: &str = "pulsar+ssl://";
 
 /// Number of brokers in the status at which those without a connection are forgotten.
 const MAX_KNOWN_BROKERS: usize = 1000;
+
+/// How a gateway reaches its cluster.
+pub struct ClusterAccess {
+    /// `gateway.pulsar-service-url`.
+    pub service_url: ServiceUrl,
+    /// `gateway.pulsar-admin-url`.
+    pub admin_url: Option<AdminUrl>,
+    /// `gateway.pulsar-allowed-brokers`.
+    pub allowed_brokers: AllowList,
+    /// `gateway.pulsar-listener-name`.
+    pub listener_name: Option<String>,
+    /// The gateway's own credentials.
+    pub identity: OwnIdentity,
+    /// `gateway.tls-*`.
+    pub tls: ClusterTls,
+}
 
 /// A service URL: `pulsar://host:port` or `pulsar+ssl://host:port`, with further addresses after commas.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -139,26 +156,24 @@ pub(super) struct BrokerSocket {
     _counted: Arc<()>,
 }
 
-impl Cluster {
-    pub(super) fn new(
-        url: ServiceUrl,
-        allowed: AllowList,
-        identity: OwnIdentity,
-        tls: ClusterTls,
-        listener_name: Option<String>,
-    ) -> Self {
-        Self {
-            url,
+impl ClusterAccess {
+    /// Creates the clients for the brokers and for the admin API. Neither connects until it is used.
+    pub(crate) fn into_clients(self) -> (Arc<Cluster>, Rest) {
+        let cluster = Arc::new(Cluster {
+            url: self.service_url,
             next_seed: AtomicUsize::new(0),
-            allowed,
-            identity,
-            tls,
-            listener_name,
+            allowed: self.allowed_brokers,
+            identity: self.identity,
+            tls: self.tls,
+            listener_name: self.listener_name,
             is_direct: AtomicBool::new(false),
             brokers: Mutex::default(),
-        }
+        });
+        (Arc::clone(&cluster), Rest::new(cluster, self.admin_url))
     }
+}
 
+impl Cluster {
     /// Connects to a broker that a client or a lookup has named, as `host:port` or as a URL, if it is allowed.
     pub(super) async fn connect_to(
         &self,

@@ -50,13 +50,13 @@ use weir_types::TopicName;
 use weir_wire::pulsar::FRAME_PADDING;
 
 pub use check::Assumptions;
-pub use check::survey::{ClusterAccess, Survey};
+pub use check::survey::Survey;
 use cluster::Cluster;
 pub use cluster::allow_list::{AllowList, AllowedBroker};
 pub use cluster::credentials::OwnIdentity;
 pub use cluster::rest::AdminUrl;
 use cluster::rest::Rest;
-pub use cluster::{ClusterTls, ServiceUrl};
+pub use cluster::{ClusterAccess, ClusterTls, ServiceUrl};
 use delivery::subscriptions::Subscriptions;
 pub use listing::admin_listing::AdminListError;
 use listing::topic_cache::TopicCache;
@@ -70,18 +70,8 @@ const MAX_LARGE_COMMAND_BYTES: usize = 64 << 20;
 
 /// The settings and components of a [`Gateway`].
 pub struct Options {
-    /// `gateway.pulsar-service-url`.
-    pub service_url: ServiceUrl,
-    /// `gateway.pulsar-admin-url`.
-    pub admin_url: Option<AdminUrl>,
-    /// `gateway.pulsar-allowed-brokers`.
-    pub allowed_brokers: AllowList,
-    /// `gateway.pulsar-listener-name`.
-    pub listener_name: Option<String>,
-    /// The gateway's own credentials.
-    pub identity: OwnIdentity,
-    /// `gateway.tls-*`.
-    pub tls: ClusterTls,
+    /// How to reach the cluster.
+    pub cluster: ClusterAccess,
     /// Authenticates clients, if it is on.
     pub authenticator: Arc<Authenticator>,
     /// `gateway.pulsar-verifies-tokens`.
@@ -161,15 +151,9 @@ pub struct Gateway {
 impl Gateway {
     /// Creates a gateway. It does not contact the cluster until it is used.
     pub fn new(options: Options) -> Arc<Self> {
-        let cluster = Arc::new(Cluster::new(
-            options.service_url,
-            options.allowed_brokers,
-            options.identity,
-            options.tls,
-            options.listener_name,
-        ));
-        let has_admin_url = options.admin_url.is_some();
-        let rest = Arc::new(Rest::new(Arc::clone(&cluster), options.admin_url));
+        let has_admin_url = options.cluster.admin_url.is_some();
+        let (cluster, rest) = options.cluster.into_clients();
+        let rest = Arc::new(rest);
         Arc::new(Self {
             topics: TopicCache::new(
                 options.properties_refresh,

@@ -32,15 +32,8 @@ pub(super) fn create(config: &Config, security: &Security, core: Core) -> anyhow
     let backoff =
         Backoff::Exponential { initial: broker.withhold_initial_backoff, max: broker.withhold_max_backoff };
     let section = &config.gateway;
-    let ClusterAccess { service_url, admin_url, allowed_brokers, listener_name, identity, tls } =
-        access(config, security)?;
     Ok(Gateway::new(Options {
-        service_url,
-        admin_url,
-        allowed_brokers,
-        listener_name,
-        identity,
-        tls,
+        cluster: access(config, security)?,
         authenticator: Arc::clone(&security.authenticator),
         brokers_verify_tokens: section.pulsar_verifies_tokens,
         properties_refresh: section.pulsar_properties_refresh.0,

@@ -14,34 +14,18 @@ use weir_pulsar_common::RequestError;
 use weir_wire::pulsar::ServerError;
 use weir_wire::pulsar::command::{Command, CommandLookupTopic, LookupType};
 
-use crate::cluster::allow_list::{AddressError, AllowList};
-use crate::cluster::credentials::{OwnIdentity, Presenter};
+use crate::cluster::allow_list::AddressError;
+use crate::cluster::credentials::Presenter;
 use crate::cluster::probe;
-use crate::cluster::rest::{AdminUrl, Rest};
+use crate::cluster::rest::Rest;
 use crate::cluster::side_connection::{SideConnection, named_broker, unexpected};
-use crate::cluster::{Cluster, ClusterTls, ServiceUrl, unavailable, until};
+use crate::cluster::{Cluster, ClusterAccess, unavailable, until};
 
 /// Time allowed for one question.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) const CHECK_CREDENTIALS: &str = "give the gateway a valid token in gateway.pulsar-token-file, or a certificate \
     in gateway.tls-cert-file; with gateway.pulsar-proxy-role, its role must be in the brokers' proxyRoles";
-
-/// How a gateway reaches its cluster.
-pub struct ClusterAccess {
-    /// `gateway.pulsar-service-url`.
-    pub service_url: ServiceUrl,
-    /// `gateway.pulsar-admin-url`.
-    pub admin_url: Option<AdminUrl>,
-    /// `gateway.pulsar-allowed-brokers`.
-    pub allowed_brokers: AllowList,
-    /// `gateway.pulsar-listener-name`.
-    pub listener_name: Option<String>,
-    /// The gateway's own credentials.
-    pub identity: OwnIdentity,
-    /// `gateway.tls-*`.
-    pub tls: ClusterTls,
-}
 
 /// Questions to a cluster with a gateway's settings. Its connections do not appear in a gateway's status.
 pub struct Survey {
@@ -74,9 +58,8 @@ pub(crate) enum Setback {
 impl Survey {
     /// Creates a survey. It does not contact the cluster until it is used.
     pub fn new(access: ClusterAccess) -> Self {
-        let ClusterAccess { service_url, admin_url, allowed_brokers, listener_name, identity, tls } = access;
-        let cluster = Arc::new(Cluster::new(service_url, allowed_brokers, identity, tls, listener_name));
-        Self { rest: Rest::new(Arc::clone(&cluster), admin_url), cluster }
+        let (cluster, rest) = access.into_clients();
+        Self { cluster, rest }
     }
 
     pub(crate) fn admin_url(&self) -> Option<String> {

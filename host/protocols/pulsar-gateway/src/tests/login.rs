@@ -27,7 +27,8 @@ impl Secured {
         let config = weir_auth::Config { token_secret_key: secret, ..Default::default() };
         let script = Script::with(|options| {
             options.authenticator = Arc::new(Authenticator::open(config, false).unwrap());
-            options.identity = OwnIdentity { token_file: Some(token), has_certificate: false, is_proxy };
+            options.cluster.identity =
+                OwnIdentity { token_file: Some(token), has_certificate: false, is_proxy };
         });
         Self { script: script.await, key, _files: files }
     }

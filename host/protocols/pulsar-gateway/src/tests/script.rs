@@ -28,7 +28,7 @@ use weir_wire::pulsar::entry::{BatchBuilder, Entry};
 use weir_wire::pulsar::{Decoder, Frame, MessageMetadata, PROTOCOL_VERSION, SingleMessageMetadata, frame};
 
 use crate::delivery::acks::whole;
-use crate::{ClusterTls, FailureOptions, Gateway, Options, OwnIdentity};
+use crate::{ClusterAccess, ClusterTls, FailureOptions, Gateway, Options, OwnIdentity};
 
 pub(super) const TOPIC: &str = "persistent://public/default/t";
 
@@ -218,7 +218,7 @@ pub(super) struct Script {
 impl Script {
     /// Starts a gateway without an admin URL.
     pub(super) async fn new() -> Self {
-        Self::with(|options| options.admin_url = None).await
+        Self::with(|options| options.cluster.admin_url = None).await
     }
 
     pub(super) async fn with(change: impl FnOnce(&mut Options)) -> Self {
@@ -235,17 +235,19 @@ impl Script {
         let backoff =
             Backoff::Exponential { initial: Duration::from_millis(1), max: Duration::from_millis(20) };
         let mut options = Options {
-            service_url: format!("pulsar://{broker_address}").parse().unwrap(),
-            admin_url: Some(format!("http://{admin_address}").parse().unwrap()),
-            allowed_brokers: [broker_address.to_string().parse().unwrap()].into_iter().collect(),
-            identity: OwnIdentity::default(),
-            tls: ClusterTls { own: tls.clone(), anonymous: tls },
+            cluster: ClusterAccess {
+                service_url: format!("pulsar://{broker_address}").parse().unwrap(),
+                admin_url: Some(format!("http://{admin_address}").parse().unwrap()),
+                allowed_brokers: [broker_address.to_string().parse().unwrap()].into_iter().collect(),
+                identity: OwnIdentity::default(),
+                tls: ClusterTls { own: tls.clone(), anonymous: tls },
+                listener_name: None,
+            },
             authenticator: Arc::default(),
             brokers_verify_tokens: false,
             properties_refresh: PATIENCE,
             limits: weir_net::Limits::default(),
             metrics: weir_net::Metrics::default(),
-            listener_name: None,
             failures: FailureOptions {
                 retry: RetryPolicy::new(2, backoff),
                 retries_final_failures: false,
