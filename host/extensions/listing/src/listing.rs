@@ -86,7 +86,7 @@ impl AcceptedQuery {
 /// | --- | --- | --- | --- |
 /// | no pattern | all | no | yes |
 /// | a pattern that can be applied exactly | matches | yes | yes |
-/// | one topic requested by name ([`Listing::list_for`]) | its partitions, or itself | yes | yes |
+/// | one topic requested by name ([`Listing::prepare_for`]) | its partitions, or itself | yes | yes |
 /// | the pattern is too long, too slow or not exactly translatable, or patterns are disabled | all | no | yes |
 /// | the client's hash equals the computed one | none | as above | no |
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -225,7 +225,7 @@ impl Listing {
     }
 
     /// Checks a query against the limits. With a client, also takes its role, applies the rules and records
-    /// the query, as [`list_for`](Self::list_for) describes. Without one, only the rules for the request's role
+    /// the query, as [`prepare_for`](Self::prepare_for) describes. Without one, only the rules for the request's role
     /// apply.
     ///
     /// # Errors
@@ -297,23 +297,14 @@ impl Listing {
         self.inner.build_response(lister_result, None, None, &self.inner.memory).await
     }
 
-    /// Like [`list`](Self::list), for a specific client. The properties of a matching rule
-    /// apply. Its properties are recorded for its watches before this function returns, and thus before its
-    /// next request or disconnection.
+    /// Runs the first stage of a listing for a specific client, so that the caller controls when the response may
+    /// allocate memory.
+    ///
+    /// The properties of a matching rule apply. The client's properties are recorded for its watches before this
+    /// function returns, and thus before its next request or disconnection.
     ///
     /// A request for one quoted topic name without properties returns that topic's partitions and bypasses
     /// the lister. Java clients use such requests to find the partitions of a topic that a listing returned.
-    pub fn list_for(
-        &self,
-        client: &Client,
-        query: Query,
-    ) -> impl Future<Output = Result<ListResponse, ListError>> + Send + use<> {
-        let prepared = self.prepare_for(client, query);
-        async move { prepared.await?.finish().await }
-    }
-
-    /// Runs the first stage of [`list_for`](Self::list_for), for callers that control when the response may
-    /// allocate memory.
     pub fn prepare_for(
         &self,
         client: &Client,

@@ -22,7 +22,7 @@ async fn listing_by_name_bypasses_lister() {
     let list = async |mode, topic: &str, hash: Option<&str>| {
         let pattern = Some(format!("^{topic}$"));
         let query = Query { pattern, hash: hash.map(str::to_owned), ..query(mode, &[]) };
-        listing.list_for(&java(), query).await.unwrap()
+        listing.prepare_for(&java(), query).await.unwrap().finish().await.unwrap()
     };
     let topic = format!("persistent://public/default/{name}");
     let partitions = [0, 1].map(|n| format!("{topic}-partition-{n}"));
@@ -45,12 +45,12 @@ async fn client_properties_are_recorded_immediately_and_dropped_on_disconnect() 
     let pattern = "public/default/.*".to_owned();
     let prod = Query { pattern: Some(pattern.clone()), ..query(Mode::Persistent, &[("env", "prod")]) };
     let namespace = prod.request.namespace.clone();
-    let answer = listing.list_for(&java(), prod);
+    let answer = listing.prepare_for(&java(), prod);
     let watch = listing.watch_for(&java(), namespace.clone(), pattern.clone()).await.unwrap();
     assert_eq!(watch.topics().len(), 1);
     // The connection closes before the pending listing completes.
     listing.remove_connection(java().connection);
-    assert_eq!(answer.await.unwrap().topics.len(), 1);
+    assert_eq!(answer.await.unwrap().finish().await.unwrap().topics.len(), 1);
     let error = listing.watch_for(&java(), namespace, pattern).await.unwrap_err();
     assert!(matches!(error, ListError::UnlistedWatch { .. }), "{error}");
 }
@@ -104,7 +104,7 @@ async fn watch_does_not_inherit_the_properties_of_another_role() {
     let pattern = "public/default/.*".to_owned();
     let prod = Query { pattern: Some(pattern.clone()), ..query(Mode::Persistent, &[("env", "prod")]) };
     let namespace = prod.request.namespace.clone();
-    listing.list_for(&java_as(1, "red"), prod).await.unwrap();
+    listing.prepare_for(&java_as(1, "red"), prod).await.unwrap().finish().await.unwrap();
     listing.watch_for(&java_as(2, "red"), namespace.clone(), pattern.clone()).await.unwrap();
     let error = listing.watch_for(&java_as(3, "blue"), namespace, pattern).await.unwrap_err();
     assert!(matches!(error, ListError::UnlistedWatch { .. }), "{error}");

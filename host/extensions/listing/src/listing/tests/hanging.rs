@@ -59,7 +59,13 @@ async fn hung_lister_blocks_neither_other_versions_nor_listing_by_name() {
     // A listing by name needs no lister and still works, even with too many partitions to process inline.
     put(listing.index(), "P", Some(10_000), &[]);
     let java = Client { connection: 1, peer: String::new(), version: String::new(), role: None };
-    let partitions = listing.list_for(&java, with_pattern(r"^\Qpublic/default/P\E$")).await.unwrap();
+    let partitions = listing
+        .prepare_for(&java, with_pattern(r"^\Qpublic/default/P\E$"))
+        .await
+        .unwrap()
+        .finish()
+        .await
+        .unwrap();
     assert_eq!(partitions.topics.len(), 10_000);
 
     extensions.put_builtin(scripted(|_, topics| Ok(topics.matching("public/default/x").unwrap())));
