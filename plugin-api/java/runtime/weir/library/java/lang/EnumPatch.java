@@ -20,7 +20,7 @@ final class EnumPatch {
 
     public int compareTo(Enum<?> other) {
         var self = (Enum<?>) (Object) this;
-        if (self.getClass() != other.getClass() && self.getDeclaringClass() != other.getDeclaringClass()) {
+        if (self.getDeclaringClass() != other.getDeclaringClass()) {
             throw new ClassCastException();
         }
         return self.ordinal() - other.ordinal();
