@@ -67,8 +67,39 @@ pub fn to_json(config: &impl Serialize) -> serde_json::Result<serde_json::Value>
     Ok(json)
 }
 
-/// Returns the log targets that replaced a former one.
-pub(super) fn log_targets(former: &str) -> &'static [&'static str] {
+/// Former parent, current parent and names of the modules that log and have moved.
+const MOVED_MODULES: [(&str, &str, &[&str]); 8] = [
+    ("weir_admin", "weir_admin::http", &["access", "listener"]),
+    ("weir_admin", "weir_admin::weir", &["extensions", "history", "logs", "replay"]),
+    ("weir_filter", "weir_rocketmq", &["group_filters"]),
+    ("weir_pulsar_gateway", "weir_pulsar_gateway::check", &["verification"]),
+    ("weir_pulsar_gateway", "weir_pulsar_gateway::cluster", &["index_acks"]),
+    (
+        "weir_pulsar_gateway",
+        "weir_pulsar_gateway::delivery",
+        &["admission", "advice", "dead_letter", "filtered", "subscriptions"],
+    ),
+    ("weir_pulsar_gateway", "weir_pulsar_gateway::listing", &["topic_cache", "topic_watch"]),
+    ("weir_pulsar_gateway", "weir_pulsar_gateway::tools", &["grants", "roles"]),
+];
+
+/// Returns the log targets that `former` once selected, and no longer does. A target selects all that begin with it.
+pub(super) fn log_targets(former: &str) -> Vec<String> {
+    let mut targets = Vec::from_iter(replacing_crates(former).iter().copied().map(str::to_owned));
+    for (old_parent, new_parent, modules) in MOVED_MODULES {
+        for module in modules {
+            let (old, new) = (format!("{old_parent}::{module}"), format!("{new_parent}::{module}"));
+            if let Some(rest) = former.strip_prefix(&old) {
+                targets.push(new + rest);
+            } else if old.starts_with(former) && !new.starts_with(former) {
+                targets.push(new);
+            }
+        }
+    }
+    targets
+}
+
+fn replacing_crates(former: &str) -> &'static [&'static str] {
     match former {
         "weir_extension" => &["weir_registry", "weir_runtime"],
         "weir_gateway" | "weir::rocketmq" => &["weir_rocketmq"],

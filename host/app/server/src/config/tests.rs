@@ -109,6 +109,21 @@ fn former_log_target_selects_the_crates_that_replaced_it() {
 }
 
 #[test]
+fn former_log_target_selects_a_moved_module() {
+    for (text, expected) in [
+        ("weir_filter=debug", "weir_rocketmq::group_filters=debug"),
+        ("weir_filter::group_filters::builds=off", "weir_rocketmq::group_filters::builds=off"),
+        ("weir_filter::group_filters=off,weir_filter=debug", "weir_rocketmq::group_filters=off"),
+        ("weir_rocketmq::group_filters=off,weir_filter=debug", "weir_rocketmq::group_filters=off"),
+        ("weir_pulsar_gateway::advice[pulsar]=off", "weir_pulsar_gateway::delivery::advice[pulsar]=off"),
+        ("warn,weir_admin::access=debug", "weir_admin::http::access=debug"),
+    ] {
+        let filter = super::log_filter(text).unwrap().to_string();
+        assert!(filter.split(',').any(|directive| directive == expected), "{text}: {filter}");
+    }
+}
+
+#[test]
 fn errors_name_a_renamed_key_as_it_was_written() {
     assert_rejected("[plugins]\n\nreplay-longest = 'x'", &[], &["line 3: plugins.replay-longest is invalid"]);
     assert_rejected("", &["plugins.replay-longest=0s"], &["replay-longest=0s: plugins.replay-longest is 0s"]);
