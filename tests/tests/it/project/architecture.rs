@@ -189,6 +189,27 @@ fn internal_crates_do_not_re_export_each_other() {
 }
 
 #[test]
+fn rocketmq_modes_are_independent() {
+    let sources = sources();
+    let files = sources
+        .iter()
+        .filter_map(|(name, text)| Some((name.strip_prefix("host/protocols/rocketmq/src/")?, text)));
+    // Shared modules count too, because one mode could reach the other through them.
+    for mode in ["server", "gateway"] {
+        let is_named_in = |line: &str| {
+            let code = line.split("//").next().unwrap_or_default();
+            let mut words = code.split(|c: char| !c.is_alphanumeric() && !matches!(c, '_' | ':'));
+            words.any(|word| word.contains("::") && word.split("::").any(|segment| segment == mode))
+        };
+        let users = Vec::from_iter(
+            files.clone().filter(|(_, text)| text.lines().any(is_named_in)).map(|(name, _)| name),
+        );
+        assert!(!users.is_empty(), "no use of `{mode}` was recognized");
+        assert!(users.iter().all(|name| name.starts_with(mode)), "`{mode}` is used from outside: {users:?}");
+    }
+}
+
+#[test]
 fn unsafe_code_is_confined_to_allowed_modules() {
     let allowed = [
         "plugin-api/",
