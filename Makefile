@@ -88,6 +88,9 @@ SDK_REPETITIONS := $(addprefix projects::,python_ typescript_ java_ go_ rust_) c
 	$(addprefix sdk_conformance::,python_lister typescript_lister java_lister java::class_library java::uploaded_source)
 SERVER_REPETITIONS := rocketmq::gateway::weir_filters_for_two_brokers java_source::consumer_receives_the_same \
 	console::an_operator_runs_the_embedded_broker
+# Tests that start a Pulsar of their own. They run in `make full-servers` and `make full-gateway-check`.
+WITH_OWN_PULSAR := proxy_duties::gateway_uses_an_external_listener gateway_check::pulsar::other_cluster
+SKIPPED_TESTS := $(SDK_REPETITIONS) $(SERVER_REPETITIONS) $(WITH_OWN_PULSAR)
 
 .PHONY: test
 test: ## install the test dependencies, then run the linters and tests, and print the time of each step
@@ -107,7 +110,8 @@ test-dependencies: downloads guests go s3 pulsar-clients build-for-tests
 
 .PHONY: run-tests
 run-tests:
-	$(TEST) -- $(addprefix --skip ,$(SDK_REPETITIONS) $(SERVER_REPETITIONS))
+	@printf 'skipped, runs in make test-full: %s\n' $(SKIPPED_TESTS)
+	$(TEST) -- $(addprefix --skip ,$(SKIPPED_TESTS))
 
 FULL_PARTS := doc full-sdks full-servers full-models full-pulsar-versions full-rocketmq full-gateway-check full-embed full-chart
 

@@ -3,7 +3,6 @@
 use std::net::{SocketAddr, TcpListener};
 
 use serde_json::{Value, json};
-use weir_tests::projects::is_full_run;
 use weir_tests::proxies::Proxy;
 use weir_tests::pulsar_cluster::{self, PulsarCluster, TOKEN_KEY, sign, topic_path};
 use weir_tests::reference::BrokerAddresses;
@@ -180,9 +179,6 @@ fn python_consumers_share_a_filter_that_nobody_inherits() {
 /// Each needs a server of its own, so only `make test-full` has them.
 #[test]
 fn gateway_uses_an_external_listener_and_refuses_a_pulsar_proxy() {
-    if !is_full_run() {
-        return;
-    }
     let free = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
     let [internal, external] = free.map(|listener| listener.local_addr().unwrap());
     let broker = Standalone::start(&[

@@ -6,8 +6,8 @@ use weir_tests::pulsar::{self, Connection, Fields, kind};
 use weir_tests::pulsar_cluster::{PulsarCluster, TOKEN_KEY, sign, topic_path};
 use weir_tests::security::{Login, SUPERUSER, Secrets, setting};
 use weir_tests::stock::{self, Client};
+use weir_tests::wait;
 use weir_tests::weir::{Home, Weir};
-use weir_tests::{projects, wait};
 
 use crate::driver::Driver;
 use crate::extensions::shadow::command;
@@ -305,9 +305,6 @@ fn binding_warns_of_routing_and_of_a_full_namespace_only_in_a_gateway() {
 
 #[test]
 fn encrypted_batch_is_quarantined_and_released_where_encryption_is_required() {
-    if !projects::is_full_run() {
-        return;
-    }
     let fixture = Fixture::start("letters-encrypted", without_retries);
     let (mut client, topic) = (fixture.client(Client::Java("4.2.4")), fixture.topic("t"));
     fixture.set_policies(&json!({ "encryptionRequired": true }));
@@ -323,9 +320,6 @@ fn encrypted_batch_is_quarantined_and_released_where_encryption_is_required() {
 
 #[test]
 fn quarantine_of_a_consumers_own_filter_is_created_only_with_its_rights() {
-    if !projects::is_full_run() {
-        return;
-    }
     let fixture = Fixture::start("letters-own", |home| home);
     fixture.set_policies(&json!({
         "permissions/alice": ["produce", "consume"],

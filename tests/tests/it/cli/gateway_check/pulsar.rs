@@ -3,7 +3,6 @@
 use std::net::TcpListener;
 
 use serde_json::{Value, json};
-use weir_tests::projects::is_full_run;
 use weir_tests::proxies::Proxy;
 use weir_tests::pulsar_cluster::{self, PulsarCluster, TOKEN_KEY, sign};
 use weir_tests::reference::BrokerAddresses;
@@ -151,9 +150,6 @@ fn outage_of_an_admin_url_that_has_answered_leaves_old_and_new_instances_ready()
 /// It needs a server of its own, so only `make test-full` has it.
 #[test]
 fn other_cluster_and_unreachable_listener_are_found() {
-    if !is_full_run() {
-        return;
-    }
     let [free, silent] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
     let [inside, outside] = [&free, &silent].map(|listener| listener.local_addr().unwrap());
     drop(free);
