@@ -4,7 +4,7 @@ use weir_tests::security::Login;
 use weir_tests::stock::{Client, Fields, Session};
 use weir_tests::wait::TEST_TIMEOUT;
 
-/// Time for which a message that must not arrive is awaited, in milliseconds.
+/// Time for a client to pass on a message that it has already read from its socket, in milliseconds.
 const SILENCE_MILLIS: u32 = 300;
 
 pub(super) struct Driver {
@@ -78,8 +78,14 @@ impl Driver {
         }
     }
 
+    /// Expects that a paused consumer has received nothing. If delivery is not paused, expect a marker message instead.
+    ///
+    /// No marker can pass a pause. A new producer shares the consumer's connection, so its responses arrive after
+    /// whatever weir has sent so far, however slow the machine is.
     #[track_caller]
-    pub(super) fn expect_nothing(&mut self, source: &str) {
+    pub(super) fn expect_paused(&mut self, source: &str, topic: &str) {
+        self.run(&format!("produce\tas=barrier\ttopic={topic}"));
+        self.run("close\tas=barrier");
         let reply = self.session.request(&format!("receive\tas={source}\twithin={SILENCE_MILLIS}"));
         assert_eq!(reply, Ok(None), "{}, {source}", self.name);
     }

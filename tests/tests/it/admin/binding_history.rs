@@ -37,7 +37,8 @@ fn check_recovery(site: &Site) {
         wait::until("the rewind", || run(&site.weir, &commands[0].replace('\'', "")));
         client.subscribe(&topic, "s", "");
         client.consume("s", &[missed]);
-        client.expect_nothing("s");
+        publish(client, ["us-marker", "eu-marker"]);
+        client.consume("s", &["eu-marker"]);
     };
     recover(&mut client, "eu3");
 

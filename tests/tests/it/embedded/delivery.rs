@@ -100,7 +100,8 @@ fn late_message_is_reported_with_a_remedy_that_works() {
     run(&weir, &["filter", "unbind", "--topic", "t"]);
     wait_for_log(&weir, REMEDY);
     assert!(run(&weir, &["topic", "stats", "t"]).contains(REMEDY));
-    client.expect_nothing("s");
+    publish(&weir, "t", &["marker"].map(single));
+    client.consume("s", &["marker"]);
     client.run("close\tas=s");
     client.subscribe("t", "s", "");
     client.consume("s", &[BAD]);

@@ -325,7 +325,7 @@ fn gateway_without_the_admin_api_uses_the_last_known_filter_or_pauses() {
         status if status["subscriptions"][0]["paused"].to_string().contains("properties") => Ok(()),
         status => Err(status),
     });
-    client.expect_nothing("new");
+    client.expect_paused("new", &topic);
 
     let _weir = restart(weir, cluster.brokers[0].admin);
     client.consume("new", &["us1", "eu2"]);

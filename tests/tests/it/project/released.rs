@@ -130,7 +130,9 @@ fn gateway_filters_and_rolls_back_with_the_released_shared_state() {
         python.subscribe(&topic, name, "");
         python.publish(&topic, "", &[6, 7, 8, 9].map(|n| format!("{{\"n\": {n}}}\t.n={n}")));
         python.consume(name, &expected.map(|n| format!("{{\"n\": {n}}}")));
-        python.expect_nothing(name);
+        let marker = format!("{{\"n\": {}, \"marker\": true}}", expected[0]);
+        python.publish(&topic, "", &[format!("{marker}\t.n={}", expected[0])]);
+        python.consume(name, &[marker]);
     };
     check("large", [8, 9]);
     check("even-before", [6, 8]);

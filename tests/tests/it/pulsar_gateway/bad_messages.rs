@@ -91,7 +91,7 @@ fn pause_policy_stops_until_the_operator_skips_the_message() {
     for kind in kinds {
         python.consume(kind, &["1"]);
         gateway.wait_for_status(&topic, kind, "paused", "the failure policy is pause");
-        python.expect_nothing(kind);
+        python.expect_paused(kind, &topic);
         gateway.cluster.wait_for_backlog(&topic, kind, 2);
         let skip = format!("{}/subscription/{kind}/skip/1", topic_path(&topic));
         let _ = gateway.cluster.call("POST", &skip, &Value::Null).ok();
@@ -112,7 +112,7 @@ fn corrected_filter_decides_everything_from_the_paused_batch_on() {
     python.publish(&topic, "", &["2", "-2"]);
     for kind in kinds {
         gateway.wait_for_status(&topic, kind, "paused", "the failure policy is pause");
-        python.expect_nothing(kind);
+        python.expect_paused(kind, &topic);
     }
     gateway.bind_expression(&topic, "payload == true || payload < 0", "pause");
     for kind in kinds {
@@ -202,7 +202,8 @@ fn batch_for_two_consumers_stays_in_the_backlog() {
     python.publish(&topic, "\tbatch=2", &["a\t.region=eu", "b\t.region=us", "c\t.region=eu"]);
     python.consume("s", &["c"]);
     gateway.wait_for_status(&topic, "s", "paused", "one subscription for each audience");
-    python.expect_nothing("s");
+    python.publish(&topic, "", &["marker\t.region=eu"]);
+    python.consume("s", &["marker"]);
     gateway.cluster.wait_for_backlog(&topic, "s", 1);
     assert_eq!(gateway.subscription_status(&topic, "s")["quarantined"], json!(0));
 }

@@ -44,7 +44,7 @@ fn no_message_is_rejected_under_a_filter_that_another_instance_has_removed() {
             reason => Err(reason),
         }
     });
-    python.expect_nothing("s");
+    python.expect_paused("s", &topic);
     symlink(&state, &mount).unwrap();
     python.consume("s", &["e", "F"]);
     wait_for_readiness(&gateway.weir, READY);

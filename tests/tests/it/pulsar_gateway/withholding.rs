@@ -37,7 +37,7 @@ fn withheld_message_blocks_an_exclusive_subscription() {
             status if status["paused"].as_str().is_some_and(|reason| reason.contains(FAILURE)) => Ok(()),
             status => Err(status),
         });
-        client.expect_nothing("s");
+        client.expect_paused("s", &topic);
         client.run("acknowledge-up-to\tas=s\tpayload=a");
         gateway.cluster.wait_for_backlog(&topic, "s", 2);
 

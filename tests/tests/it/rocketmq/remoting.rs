@@ -182,11 +182,11 @@ fn tags_with_colliding_hashes_are_distinguished() {
     assert_eq!(received, ["last"]);
 }
 
-/// Waits until one pull is suspended. A pull that finds messages on its first scan returns immediately, even
+/// Waits until this many pulls are suspended. A pull that finds messages on its first scan returns immediately, even
 /// if none matches.
-fn until_one_pull_is_suspended(weir: &Weir) {
-    until("a pull to be suspended", || match weir.metric("weir_rocketmq_waiting_pulls") {
-        1 => Ok(()),
+fn until_suspended(weir: &Weir, pulls: u64) {
+    until("the pulls to be suspended", || match weir.metric("weir_rocketmq_waiting_pulls") {
+        n if n == pulls => Ok(()),
         n => Err(format!("{n} are suspended")),
     });
 }
@@ -197,7 +197,7 @@ fn suspended_pull_wakes_on_match_without_blocking_connection() {
     let mut connection = connect(&weir);
     send(&mut connection, "T", "a", "0");
     let waiting = connection.send(PULL, &pull(1, 30_000, "SQL92", "n > 99"), b"");
-    until_one_pull_is_suspended(&weir);
+    until_suspended(&weir, 1);
     // Send 60 non-matching messages on the same connection.
     let others: Vec<u8> = (1..=60).flat_map(|n| record(b"0", &format!("n\u{1}{n}\u{2}"))).collect();
     let mut fields = send_header("T", "a", "0");
@@ -207,10 +207,8 @@ fn suspended_pull_wakes_on_match_without_blocking_connection() {
         connection.is_silent(waiting, Duration::from_millis(300)),
         "non-matching messages should not wake the pull"
     );
-    let start = Instant::now();
     send(&mut connection, "T", "a", "100");
     let mut woken = connection.wait_for_response(waiting);
-    assert!(start.elapsed() < Duration::from_secs(3), "{:?}", start.elapsed());
     if woken.code == 20 {
         // On a slow machine, the pull may first return to report the messages that it skipped.
         woken = connection.request(PULL, &pull(61, 30_000, "SQL92", "n > 99"), b"");
@@ -219,16 +217,27 @@ fn suspended_pull_wakes_on_match_without_blocking_connection() {
         (woken.code, woken.number("nextBeginOffset"), bodies(&woken)),
         (0, 62, vec!["100".to_owned()])
     );
+    // The marker, on an idle queue, would time out before any of the following pulls.
+    let mut marker = pull(0, 55_000, "TAG", "*");
+    marker["queueId"] = json!("1");
+    connection.send(PULL, &marker, b"");
+    until_suspended(&weir, 1);
     // A pull reports its scan progress long before its timeout, so that the client can commit it.
     let waiting = connection.send(PULL, &pull(62, 60_000, "SQL92", "n > 999"), b"");
     send(&mut connection, "T", "a", "5");
     let ended = connection.wait_for_response(waiting);
     assert_eq!((ended.code, ended.number("nextBeginOffset")), (20, 63));
-    assert!(start.elapsed() < Duration::from_secs(40), "{:?}", start.elapsed());
     let start = Instant::now();
     let ended = connection.request(PULL, &pull(63, 300, "TAG", "*"), b"");
     assert_eq!((ended.code, ended.number("nextBeginOffset")), (19, 63));
     assert!(start.elapsed() >= Duration::from_millis(300));
+    // This pull has no progress to report, so only the match can end it early.
+    let waiting = connection.send(PULL, &pull(63, 60_000, "SQL92", "n > 99"), b"");
+    until_suspended(&weir, 2);
+    send(&mut connection, "T", "a", "101");
+    assert_eq!(bodies(&connection.wait_for_response(waiting)), ["101"]);
+    // The marker is still waiting, so no pull has run into its timeout.
+    until_suspended(&weir, 1);
 }
 
 fn heartbeat(kind: &str, expression: &str, version: i64) -> Vec<u8> {
@@ -275,7 +284,6 @@ fn invalid_expression_is_rejected_and_keeps_previous_one() {
         &"(".repeat(10_000),
     ];
     for (i, expression) in bad.into_iter().enumerate() {
-        let start = Instant::now();
         let version = 20 + i as i64;
         let checked = json!({
             "clientId": "client", "group": "G",
@@ -304,7 +312,6 @@ fn invalid_expression_is_rejected_and_keeps_previous_one() {
             ["3", "4"],
             "the valid expression should still apply"
         );
-        assert!(start.elapsed() < Duration::from_secs(5), "{:?}", start.elapsed());
     }
     assert_eq!(connection.request(HEARTBEAT, &json!({}), &heartbeat("SQL92", "n = 1", 90)).code, 0);
     assert_eq!(bodies(&connection.request(PULL, &pull_of_group(90), b"")), ["1"]);

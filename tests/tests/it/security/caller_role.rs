@@ -104,5 +104,6 @@ fn filter_routes_by_role_whatever_a_consumer_claims() {
     blue.consume("s", &["b2"]);
     red.subscribe(&routed, "s", "\ttype=shared");
     red.consume("s", &["r2"]);
-    blue.expect_nothing("s");
+    producer.publish(&routed, "", &["marker\t.region=blue"]);
+    blue.consume("s", &["marker"]);
 }

@@ -39,7 +39,8 @@ fn subscription_serves_one_kind_of_role(mode: Mode) {
     assert_refused(&mut billing, &topic, "some");
     analyst.run(&format!("read\tas=reader\ttopic={topic}"));
     analyst.expect("reader", &["eu-1"]);
-    analyst.expect_nothing("reader");
+    billing.publish(&topic, "", &["marker\t.region=eu"]);
+    analyst.expect("reader", &["marker"]);
     let assign = |shop: &Shop, name, code| {
         command(&shop.weir, &["subscription", "assign", &topic, "-s", name, "--role", ANALYST], code)
     };
