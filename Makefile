@@ -156,24 +156,25 @@ soak: soak-rocketmq
 soak: guests python $(TARGET)/pulsar/java-4.1.1/.ready pulsar-broker build-for-tests ## kill gateways and brokers and swap filters under load
 	WEIR_SOAK=1 timeout 1h cargo test --locked --workspace $(WITHOUT_GUESTS) $(FOR_TESTS) --test it -- --nocapture pulsar_gateway::soak
 
-# The other test drivers in Python, Go and Java are not linted.
-LINTED_PYTHON := tests/python/rocketmq_client.py tests/python/packaged.py $(wildcard tests/python/gateway_*.py) \
-	tests/python/servers.py tests/python/differential $(wildcard tests/python/payload_*.py) tests/sdk/java/differential/run
-LINTED_PYTHON += tests/python/chart_lifecycle.py
-LINTED_JAVA := $(addprefix tests/java/,Secured.java Traced.java Popping.java grpc/Receiving.java)
-LINTED_PYTHON += tests/python/rocketmq_cases
-LINTED_JAVA += $(wildcard tests/java/differential/*.java)
-LINTED_PULSAR_JAVA := tests/pulsar/broker/Storage.java tests/pulsar/broker/Routing.java
-LINTED_PAYLOADS_JAVA := $(wildcard tests/pulsar/java/payloads/*.java)
+# Drivers are found by wildcards, so that a new one is linted. These are exempt, as are tests/go and
+# tests/pulsar/go/main.go.
+UNLINTED := $(patsubst %,tests/python/%.py,common consume flights metrics produce read sizes stock throughput) \
+	tests/java/Client.java tests/pulsar/tools/Tool.java $(patsubst %,tests/pulsar/java/%.java,Admin Client Schemas) \
+	$(patsubst %,tests/pulsar/broker/%.java,ByProperties UrgentWest)
+linted = $(filter-out $(UNLINTED),$(wildcard $(1)))
+# The scripts whose first line names this interpreter.
+scripts = $(shell find tests packaging -type f -exec awk '/^.!\/.*$(1)$$/ { print FILENAME } { nextfile }' {} +)
+LINTED_PYTHON = $(call linted,tests/python/*.py tests/python/*/*.py) $(call scripts,python3)
+# The class filters are compiled apart, against the last RocketMQ that has their interface.
+LINTED_JAVA := $(filter-out tests/java/filters/%,$(call linted,tests/java/*.java tests/java/*/*.java))
+LINTED_PULSAR_JAVA := $(call linted,tests/pulsar/broker/*.java)
+LINTED_CLIENT_JAVA := $(call linted,tests/pulsar/java/*.java tests/pulsar/java/*/*.java tests/pulsar/tools/*.java)
 # What the payload test's drivers are built into, and what its Java driver is compiled against.
 PAYLOADS := $(TARGET)/pulsar/payloads
 PAYLOADS_CLASS_PATH := $(PAYLOADS)/protobuf/classes:$(PAYLOADS)/protobuf/*:$(TARGET)/pulsar/java-4.2.4/*
 SDK_LINTS := $(wildcard tests/sdk/*/lint)
 SDK_INSTALLS := $(wildcard tests/sdk/*/install)
-LINTED_SHELL := $(SDK_LINTS) $(SDK_INSTALLS) tests/install-haproxy tests/console/install tests/console/lint tests/sdk/java/fetch-jars tests/sdk/java/fuzz \
-	$(addprefix packaging/,common.sh dist image debian/postinst debian/postrm debian/prerm) \
-	tests/install-tool tests/embed tests/steps tests/pulsar/proxy/start $(addprefix tests/pulsar/broker/,common.sh start start-cluster) \
-	$(addprefix tests/pulsar/versions/,install-jdk start)
+LINTED_SHELL = $(call scripts,sh) $(shell find tests packaging -name '*.sh')
 
 .PHONY: lint
 lint: $(PAYLOADS)/protobuf/.ready $(TARGET)/pulsar/java-4.2.4/.ready
@@ -187,7 +188,7 @@ lint: lint-sdks lint-console $(TOOLS)/linters/.ready java pulsar-broker ## lint 
 	javac -Xlint:all,-path,-classfile -Werror -proc:none -cp "$$(cat $(TARGET)/pulsar/broker/classpath)" \
 		-d $(TOOLS)/linters/classes $(LINTED_PULSAR_JAVA)
 	javac -Xlint:all,-path,-classfile -Werror -proc:none -encoding UTF-8 -cp '$(PAYLOADS_CLASS_PATH)' \
-		-d $(TOOLS)/linters/classes $(LINTED_PAYLOADS_JAVA)
+		-d $(TOOLS)/linters/classes $(LINTED_CLIENT_JAVA)
 
 .PHONY: lint-sdks
 lint-sdks: guest-target compilers $(TOOLS)/linters/.ready ## lint and type-check the SDKs, templates and guests in other languages
@@ -434,7 +435,7 @@ PULSAR ?= $(PULSAR_LINES)
 $(PULSAR_LINES:%=pulsar-%): pulsar-%: $(TARGET)/pulsar/versions/%/classpath
 pulsar-5.0: $(TARGET)/pulsar/versions/5.0/jdk
 	javac -Xlint:all,-path,-classfile -Werror -proc:none -cp "$$(cat $(TARGET)/pulsar/versions/5.0/classpath)" \
-		-d $(TARGET)/pulsar/versions/5.0/classes tests/pulsar/versions/Scalable.java
+		-d $(TARGET)/pulsar/versions/5.0/classes tests/pulsar/versions/*.java
 
 $(TARGET)/pulsar/versions/%/classpath: tests/pulsar/versions/pom.xml
 	mkdir -p $(@D)
