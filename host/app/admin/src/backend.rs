@@ -12,9 +12,9 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::Value;
 use weir_broker::usage::BrokerUsage;
-use weir_broker::{Broker, BrokerError, BrokerMetrics, Measured};
+use weir_broker::{Broker, BrokerMetrics, Measured};
 use weir_filter::Binding;
-use weir_inspect::{BacklogAnalysis, Diagnosis, Inspector, Replay, Start};
+use weir_inspect::{BacklogAnalysis, Diagnosis, Inspector, Replay, Start, ToolError};
 use weir_listing::{AcceptedQuery, ListResponse, Listing};
 use weir_model::GatewayDetails;
 use weir_pipeline::{SchemaSource, SubscriptionFilterStats};
@@ -67,15 +67,15 @@ pub(crate) trait Backend: Send + Sync {
         &'a self,
         role: &'a str,
         permission: &'a Permission,
-    ) -> BoxFuture<'a, Result<bool, BrokerError>>;
+    ) -> BoxFuture<'a, Result<bool, ToolError>>;
 
-    fn tenants(&self) -> BoxFuture<'_, Result<Vec<String>, BrokerError>>;
+    fn tenants(&self) -> BoxFuture<'_, Result<Vec<String>, ToolError>>;
 
     /// Returns the namespaces of a tenant, or of all tenants.
     fn namespaces<'a>(
         &'a self,
         tenant: Option<&'a str>,
-    ) -> BoxFuture<'a, Result<Vec<NamespaceName>, BrokerError>>;
+    ) -> BoxFuture<'a, Result<Vec<NamespaceName>, ToolError>>;
 
     /// Returns whether a namespace is known not to exist. Otherwise its listing may still find that out.
     fn lacks_namespace(&self, namespace: &NamespaceName) -> bool;
@@ -96,14 +96,13 @@ pub(crate) trait Backend: Send + Sync {
     fn topic_details<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Option<TopicDetails>>;
 
     /// Returns the number of partitions, or `None` if the name is not that of a partitioned topic.
-    fn partition_count<'a>(&'a self, topic: &'a TopicName)
-    -> BoxFuture<'a, Result<Option<u32>, BrokerError>>;
+    fn partition_count<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<Option<u32>, ToolError>>;
 
     /// Returns the statistics in Pulsar's format, with the reasons for paused subscriptions.
-    fn stats<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<Value, BrokerError>>;
+    fn stats<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<Value, ToolError>>;
 
     /// Returns the position after the last entry of each ledger, oldest first.
-    fn ledger_ends<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<Vec<Position>, BrokerError>>;
+    fn ledger_ends<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<Vec<Position>, ToolError>>;
 
     /// Opens the stored messages. Filters see `subscription` and its properties.
     fn replay<'a>(
@@ -111,7 +110,7 @@ pub(crate) trait Backend: Send + Sync {
         topic: &'a TopicName,
         subscription: Option<&'a str>,
         start: Start,
-    ) -> BoxFuture<'a, Result<Replay, BrokerError>>;
+    ) -> BoxFuture<'a, Result<Replay, ToolError>>;
 
     /// Returns the schemas of one topic, as filters see them.
     fn schema_source(&self) -> Arc<dyn SchemaSource>;
@@ -121,7 +120,7 @@ pub(crate) trait Backend: Send + Sync {
         &'a self,
         topic: &'a TopicName,
         subscription: &'a str,
-    ) -> BoxFuture<'a, Result<Option<Position>, BrokerError>>;
+    ) -> BoxFuture<'a, Result<Option<Position>, ToolError>>;
 
     /// Evaluates the backlog of a subscription as a dry run.
     fn analyze_backlog<'a>(
@@ -129,21 +128,21 @@ pub(crate) trait Backend: Send + Sync {
         topic: &'a TopicName,
         subscription: &'a str,
         from: Option<Position>,
-    ) -> BoxFuture<'a, Result<BacklogAnalysis, BrokerError>>;
+    ) -> BoxFuture<'a, Result<BacklogAnalysis, ToolError>>;
 
     fn seek<'a>(
         &'a self,
         topic: &'a TopicName,
         subscription: &'a str,
         to: SeekTo,
-    ) -> BoxFuture<'a, Result<(), BrokerError>>;
+    ) -> BoxFuture<'a, Result<(), ToolError>>;
 
     fn delete_subscription<'a>(
         &'a self,
         topic: &'a TopicName,
         subscription: &'a str,
         force: bool,
-    ) -> BoxFuture<'a, Result<(), BrokerError>>;
+    ) -> BoxFuture<'a, Result<(), ToolError>>;
 
     /// Records the role that a subscription serves.
     fn assign_role<'a>(
@@ -151,7 +150,7 @@ pub(crate) trait Backend: Send + Sync {
         topic: &'a TopicName,
         subscription: &'a str,
         role: &'a str,
-    ) -> BoxFuture<'a, Result<(), BrokerError>>;
+    ) -> BoxFuture<'a, Result<(), ToolError>>;
 
     /// Returns the warnings about a binding that apply only in this mode.
     fn binding_warnings<'a>(
@@ -184,7 +183,7 @@ pub(crate) trait Backend: Send + Sync {
     fn filter_stats(&self) -> Vec<SubscriptionFilterStats>;
 
     /// Returns the partitions of a partitioned topic, or else the name itself, which need not exist.
-    fn partitions<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<Vec<TopicName>, BrokerError>> {
+    fn partitions<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<Vec<TopicName>, ToolError>> {
         Box::pin(async move { Ok(partition_names(topic, self.partition_count(topic).await?)) })
     }
 }

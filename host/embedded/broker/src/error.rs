@@ -1,5 +1,7 @@
 //! Broker errors, with one variant per distinct response to a client.
 
+use std::sync::Arc;
+
 use weir_filter::consumer_filter::Refusal;
 use weir_inspect::ToolError;
 use weir_schema::SchemaError;
@@ -74,9 +76,6 @@ pub enum BrokerError {
     /// The broker is draining, or the topic, producer or consumer was closed during the call.
     #[error("{0}")]
     Closing(String),
-    /// The cluster behind the Pulsar gateway cannot be reached, or has refused a request.
-    #[error("{0}")]
-    Cluster(String),
     /// The store could not read or write.
     #[error(transparent)]
     Storage(#[from] StoreError),
@@ -103,12 +102,22 @@ impl From<ToolError> for BrokerError {
             ToolError::Invalid(text) => Self::Invalid(text),
             ToolError::TooMany(text) => Self::TooMany(text),
             ToolError::TooSlow(text) => Self::TooSlow(text),
-            ToolError::Cluster(text) => Self::Cluster(text),
-            ToolError::Aborted(text) => Self::Closing(text),
+            ToolError::Cluster(text) | ToolError::Aborted(text) => Self::Closing(text),
             ToolError::InvalidName(error) => error.into(),
-            ToolError::Storage(error) => {
-                Self::Storage(error.downcast_ref().cloned().unwrap_or(StoreError::Engine(error)))
+            ToolError::Embedded(error) => {
+                error.downcast_ref().cloned().unwrap_or(Self::Storage(StoreError::Engine(error)))
             }
+        }
+    }
+}
+
+impl From<BrokerError> for ToolError {
+    fn from(error: BrokerError) -> Self {
+        match error {
+            BrokerError::TopicNotFound(text) => Self::TopicNotFound(text),
+            BrokerError::SubscriptionNotFound(text) => Self::SubscriptionNotFound(text),
+            BrokerError::MessageNotFound(text) => Self::MessageNotFound(text),
+            other => Self::Embedded(Arc::new(other)),
         }
     }
 }

@@ -214,6 +214,6 @@ struct TopicEntries(Arc<TopicCore>);
 impl EntrySource for TopicEntries {
     fn read(&mut self, from: Position, entries: usize, bytes: usize) -> Result<Vec<StoredEntry>, ToolError> {
         let read = self.0.log.read_shared(self.0.id, from, entries, bytes);
-        read.map_err(|error| ToolError::Storage(Arc::new(error)))
+        read.map_err(|error| BrokerError::from(error).into())
     }
 }

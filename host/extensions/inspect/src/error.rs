@@ -43,7 +43,7 @@ pub enum ToolError {
     /// The cluster cannot be reached, or has refused a request.
     #[error("{0}")]
     Cluster(String),
-    /// The embedded broker's store could not be read.
+    /// Any other error of the embedded broker, such as one of its store.
     #[error(transparent)]
-    Storage(Arc<dyn std::error::Error + Send + Sync>),
+    Embedded(Arc<dyn std::error::Error + Send + Sync>),
 }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use weir_broker::usage::BrokerUsage;
 use weir_broker::{Broker, BrokerError, Measured};
 use weir_filter::Binding;
-use weir_inspect::{BacklogAnalysis, Diagnosis, Inspector, Replay, Start};
+use weir_inspect::{BacklogAnalysis, Diagnosis, Inspector, Replay, Start, ToolError};
 use weir_listing::{AcceptedQuery, ListResponse, Listing};
 use weir_model::GatewayDetails;
 use weir_pipeline::{SchemaSource, SubscriptionFilterStats};
@@ -55,18 +55,18 @@ impl Backend for EmbeddedBackend {
         &'a self,
         role: &'a str,
         permission: &'a Permission,
-    ) -> BoxFuture<'a, Result<bool, BrokerError>> {
+    ) -> BoxFuture<'a, Result<bool, ToolError>> {
         Box::pin(async move { Ok(self.broker.is_granted(role, permission)) })
     }
 
-    fn tenants(&self) -> BoxFuture<'_, Result<Vec<String>, BrokerError>> {
+    fn tenants(&self) -> BoxFuture<'_, Result<Vec<String>, ToolError>> {
         Box::pin(async move { Ok(self.broker.tenants()) })
     }
 
     fn namespaces<'a>(
         &'a self,
         tenant: Option<&'a str>,
-    ) -> BoxFuture<'a, Result<Vec<NamespaceName>, BrokerError>> {
+    ) -> BoxFuture<'a, Result<Vec<NamespaceName>, ToolError>> {
         Box::pin(async move {
             let mut namespaces = Vec::new();
             for name in
@@ -110,19 +110,16 @@ impl Backend for EmbeddedBackend {
         })
     }
 
-    fn partition_count<'a>(
-        &'a self,
-        topic: &'a TopicName,
-    ) -> BoxFuture<'a, Result<Option<u32>, BrokerError>> {
-        Box::pin(async move { self.broker.partitions(topic, false) })
+    fn partition_count<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<Option<u32>, ToolError>> {
+        Box::pin(async move { Ok(self.broker.partitions(topic, false)?) })
     }
 
-    fn stats<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<Value, BrokerError>> {
+    fn stats<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<Value, ToolError>> {
         Box::pin(async move { Ok(json!(self.broker.topic(topic, false).await?.stats().await?)) })
     }
 
-    fn ledger_ends<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<Vec<Position>, BrokerError>> {
-        Box::pin(async move { self.broker.topic(topic, false).await?.ledger_ends().await })
+    fn ledger_ends<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<Vec<Position>, ToolError>> {
+        Box::pin(async move { Ok(self.broker.topic(topic, false).await?.ledger_ends().await?) })
     }
 
     fn replay<'a>(
@@ -130,13 +127,13 @@ impl Backend for EmbeddedBackend {
         topic: &'a TopicName,
         subscription: Option<&'a str>,
         start: Start,
-    ) -> BoxFuture<'a, Result<Replay, BrokerError>> {
+    ) -> BoxFuture<'a, Result<Replay, ToolError>> {
         Box::pin(async move {
             let from = match start {
                 Start::At(position) => SeekTo::Position(position),
                 Start::Since(millis) => SeekTo::PublishTime(millis),
             };
-            self.broker.topic(topic, false).await?.replay(subscription.map(str::to_owned), from).await
+            Ok(self.broker.topic(topic, false).await?.replay(subscription.map(str::to_owned), from).await?)
         })
     }
 
@@ -148,7 +145,7 @@ impl Backend for EmbeddedBackend {
         &'a self,
         topic: &'a TopicName,
         subscription: &'a str,
-    ) -> BoxFuture<'a, Result<Option<Position>, BrokerError>> {
+    ) -> BoxFuture<'a, Result<Option<Position>, ToolError>> {
         Box::pin(async move {
             match self.broker.topic(topic, false).await?.peek(subscription, 1).await {
                 Err(BrokerError::MessageNotFound(_) | BrokerError::SubscriptionNotFound(_)) => Ok(None),
@@ -162,10 +159,10 @@ impl Backend for EmbeddedBackend {
         topic: &'a TopicName,
         subscription: &'a str,
         from: Option<Position>,
-    ) -> BoxFuture<'a, Result<BacklogAnalysis, BrokerError>> {
-        Box::pin(
-            async move { self.broker.topic(topic, false).await?.analyze_backlog(subscription, from).await },
-        )
+    ) -> BoxFuture<'a, Result<BacklogAnalysis, ToolError>> {
+        Box::pin(async move {
+            Ok(self.broker.topic(topic, false).await?.analyze_backlog(subscription, from).await?)
+        })
     }
 
     fn seek<'a>(
@@ -173,8 +170,8 @@ impl Backend for EmbeddedBackend {
         topic: &'a TopicName,
         subscription: &'a str,
         to: SeekTo,
-    ) -> BoxFuture<'a, Result<(), BrokerError>> {
-        Box::pin(async move { self.broker.topic(topic, false).await?.seek(subscription, to).await })
+    ) -> BoxFuture<'a, Result<(), ToolError>> {
+        Box::pin(async move { Ok(self.broker.topic(topic, false).await?.seek(subscription, to).await?) })
     }
 
     fn delete_subscription<'a>(
@@ -182,9 +179,9 @@ impl Backend for EmbeddedBackend {
         topic: &'a TopicName,
         subscription: &'a str,
         force: bool,
-    ) -> BoxFuture<'a, Result<(), BrokerError>> {
+    ) -> BoxFuture<'a, Result<(), ToolError>> {
         Box::pin(async move {
-            self.broker.topic(topic, false).await?.delete_subscription(subscription, force).await
+            Ok(self.broker.topic(topic, false).await?.delete_subscription(subscription, force).await?)
         })
     }
 
@@ -193,8 +190,10 @@ impl Backend for EmbeddedBackend {
         topic: &'a TopicName,
         subscription: &'a str,
         role: &'a str,
-    ) -> BoxFuture<'a, Result<(), BrokerError>> {
-        Box::pin(async move { self.broker.topic(topic, false).await?.assign_role(subscription, role).await })
+    ) -> BoxFuture<'a, Result<(), ToolError>> {
+        Box::pin(
+            async move { Ok(self.broker.topic(topic, false).await?.assign_role(subscription, role).await?) },
+        )
     }
 
     fn binding_warnings<'a>(

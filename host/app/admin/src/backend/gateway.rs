@@ -5,9 +5,9 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use serde_json::{Value, json};
 use weir_broker::usage::BrokerUsage;
-use weir_broker::{Broker, BrokerError, BrokerMetrics, Measured};
+use weir_broker::{Broker, BrokerMetrics, Measured};
 use weir_filter::Binding;
-use weir_inspect::{BacklogAnalysis, Diagnosis, Inspector, Replay, Start};
+use weir_inspect::{BacklogAnalysis, Diagnosis, Inspector, Replay, Start, ToolError};
 use weir_listing::{AcceptedQuery, ListResponse};
 use weir_model::{GatewayDetails, GatewaySubscription};
 use weir_pipeline::{SchemaSource, SubscriptionFilterStats};
@@ -51,7 +51,7 @@ impl Backend for GatewayBackend {
         &'a self,
         role: &'a str,
         permission: &'a Permission,
-    ) -> BoxFuture<'a, Result<bool, BrokerError>> {
+    ) -> BoxFuture<'a, Result<bool, ToolError>> {
         Box::pin(async move {
             let mut grants = Vec::new();
             for scope in permission.scopes() {
@@ -61,15 +61,15 @@ impl Backend for GatewayBackend {
         })
     }
 
-    fn tenants(&self) -> BoxFuture<'_, Result<Vec<String>, BrokerError>> {
-        Box::pin(async move { Ok(self.0.tenants().await?) })
+    fn tenants(&self) -> BoxFuture<'_, Result<Vec<String>, ToolError>> {
+        Box::pin(async move { self.0.tenants().await })
     }
 
     fn namespaces<'a>(
         &'a self,
         tenant: Option<&'a str>,
-    ) -> BoxFuture<'a, Result<Vec<NamespaceName>, BrokerError>> {
-        Box::pin(async move { Ok(self.0.namespaces(tenant).await?) })
+    ) -> BoxFuture<'a, Result<Vec<NamespaceName>, ToolError>> {
+        Box::pin(async move { self.0.namespaces(tenant).await })
     }
 
     fn lacks_namespace(&self, _: &NamespaceName) -> bool {
@@ -96,14 +96,11 @@ impl Backend for GatewayBackend {
         Box::pin(async move { None })
     }
 
-    fn partition_count<'a>(
-        &'a self,
-        topic: &'a TopicName,
-    ) -> BoxFuture<'a, Result<Option<u32>, BrokerError>> {
-        Box::pin(async move { Ok(self.0.partitions(topic).await?) })
+    fn partition_count<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<Option<u32>, ToolError>> {
+        Box::pin(async move { self.0.partitions(topic).await })
     }
 
-    fn stats<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<Value, BrokerError>> {
+    fn stats<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<Value, ToolError>> {
         Box::pin(async move {
             let mut stats = self.0.stats(topic).await?;
             for (name, reason) in self.0.pauses(topic) {
@@ -117,8 +114,8 @@ impl Backend for GatewayBackend {
         })
     }
 
-    fn ledger_ends<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<Vec<Position>, BrokerError>> {
-        Box::pin(async move { Ok(self.0.ledger_ends(topic).await?) })
+    fn ledger_ends<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<Vec<Position>, ToolError>> {
+        Box::pin(async move { self.0.ledger_ends(topic).await })
     }
 
     fn replay<'a>(
@@ -126,8 +123,8 @@ impl Backend for GatewayBackend {
         topic: &'a TopicName,
         subscription: Option<&'a str>,
         start: Start,
-    ) -> BoxFuture<'a, Result<Replay, BrokerError>> {
-        Box::pin(async move { Ok(self.0.replay(topic, subscription, start).await?) })
+    ) -> BoxFuture<'a, Result<Replay, ToolError>> {
+        Box::pin(async move { self.0.replay(topic, subscription, start).await })
     }
 
     fn schema_source(&self) -> Arc<dyn SchemaSource> {
@@ -138,7 +135,7 @@ impl Backend for GatewayBackend {
         &'a self,
         topic: &'a TopicName,
         subscription: &'a str,
-    ) -> BoxFuture<'a, Result<Option<Position>, BrokerError>> {
+    ) -> BoxFuture<'a, Result<Option<Position>, ToolError>> {
         Box::pin(async move {
             let Some(start) = self.0.backlog_start(topic, subscription).await? else { return Ok(None) };
             let end = self.0.ledger_ends(topic).await?.into_iter().find(|end| end.entry > 0 && *end > start);
@@ -151,8 +148,8 @@ impl Backend for GatewayBackend {
         topic: &'a TopicName,
         subscription: &'a str,
         from: Option<Position>,
-    ) -> BoxFuture<'a, Result<BacklogAnalysis, BrokerError>> {
-        Box::pin(async move { Ok(self.0.analyze_backlog(topic, subscription, from).await?) })
+    ) -> BoxFuture<'a, Result<BacklogAnalysis, ToolError>> {
+        Box::pin(async move { self.0.analyze_backlog(topic, subscription, from).await })
     }
 
     fn seek<'a>(
@@ -160,8 +157,8 @@ impl Backend for GatewayBackend {
         topic: &'a TopicName,
         subscription: &'a str,
         to: SeekTo,
-    ) -> BoxFuture<'a, Result<(), BrokerError>> {
-        Box::pin(async move { Ok(self.0.seek(topic, subscription, to).await?) })
+    ) -> BoxFuture<'a, Result<(), ToolError>> {
+        Box::pin(async move { self.0.seek(topic, subscription, to).await })
     }
 
     fn delete_subscription<'a>(
@@ -169,8 +166,8 @@ impl Backend for GatewayBackend {
         topic: &'a TopicName,
         subscription: &'a str,
         force: bool,
-    ) -> BoxFuture<'a, Result<(), BrokerError>> {
-        Box::pin(async move { Ok(self.0.delete_subscription(topic, subscription, force).await?) })
+    ) -> BoxFuture<'a, Result<(), ToolError>> {
+        Box::pin(async move { self.0.delete_subscription(topic, subscription, force).await })
     }
 
     fn assign_role<'a>(
@@ -178,8 +175,8 @@ impl Backend for GatewayBackend {
         topic: &'a TopicName,
         subscription: &'a str,
         role: &'a str,
-    ) -> BoxFuture<'a, Result<(), BrokerError>> {
-        Box::pin(async move { Ok(self.0.assign_role(topic, subscription, role).await?) })
+    ) -> BoxFuture<'a, Result<(), ToolError>> {
+        Box::pin(async move { self.0.assign_role(topic, subscription, role).await })
     }
 
     fn binding_warnings<'a>(

@@ -168,7 +168,6 @@ impl From<BrokerError> for ApiError {
             BrokerError::Invalid(_) | BrokerError::TooMany(_) => StatusCode::UNPROCESSABLE_ENTITY,
             BrokerError::TooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
             BrokerError::Closing(_)
-            | BrokerError::Cluster(_)
             | BrokerError::Storage(StoreError::Paused(_) | StoreError::DirectoryMissing { .. }) => {
                 StatusCode::SERVICE_UNAVAILABLE
             }
@@ -180,7 +179,19 @@ impl From<BrokerError> for ApiError {
 
 impl From<ToolError> for ApiError {
     fn from(error: ToolError) -> Self {
-        BrokerError::from(error).into()
+        let status = match &error {
+            ToolError::TopicNotFound(_)
+            | ToolError::SubscriptionNotFound(_)
+            | ToolError::MessageNotFound(_)
+            | ToolError::NotQuarantined(_) => StatusCode::NOT_FOUND,
+            ToolError::ConsumerBusy(_) | ToolError::NotAllowed(_) => StatusCode::CONFLICT,
+            ToolError::Invalid(_) | ToolError::TooMany(_) => StatusCode::UNPROCESSABLE_ENTITY,
+            ToolError::InvalidName(error) => name_status(error),
+            ToolError::TooSlow(_) => StatusCode::GATEWAY_TIMEOUT,
+            ToolError::Aborted(_) | ToolError::Cluster(_) => StatusCode::SERVICE_UNAVAILABLE,
+            ToolError::Embedded(_) => return BrokerError::from(error).into(),
+        };
+        Self::new(status, error.to_string())
     }
 }
 

@@ -79,9 +79,9 @@ pub(crate) async fn topics(
 
 /// Combines per-partition results. The operation succeeds if it succeeded on at least one partition and
 /// `is_done` accepts every error as "already done".
-pub(crate) fn combine_results(
-    results: Vec<Result<(), BrokerError>>,
-    is_done: fn(&BrokerError) -> bool,
+pub(crate) fn combine_results<E: Into<ApiError>>(
+    results: Vec<Result<(), E>>,
+    is_done: fn(&E) -> bool,
 ) -> ApiResult<StatusCode> {
     let any = results.iter().any(Result::is_ok);
     let mut errors = results.into_iter().filter_map(Result::err);

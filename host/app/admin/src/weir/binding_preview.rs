@@ -12,11 +12,10 @@ use axum::Json;
 use axum::http::StatusCode;
 use schemars::JsonSchema;
 use serde::Deserialize;
-use weir_broker::BrokerError;
 use weir_filter::{
     Binding, Bindings, Coverage, MessageLocation, Pinned, StepVerdict, Target, Viewable as _, Worker,
 };
-use weir_inspect::ReplayBatch;
+use weir_inspect::{ReplayBatch, ToolError};
 use weir_model::{BindingPreview, FilterPreview, PreviewFailure, VerdictCounts};
 use weir_types::{Field, Mode, Rewrite, TopicName};
 
@@ -240,7 +239,7 @@ fn evaluate(
     worker: &mut Worker,
     chain: &Pinned,
     batch: &ReplayBatch,
-) -> Result<Vec<Item<Observation>>, BrokerError> {
+) -> Result<Vec<Item<Observation>>, ToolError> {
     let verdicts = with_view(batch, chain.reads(), |view| worker.evaluate_steps(chain, view))?;
     let messages = find_properties(&properties_read(chain), batch)?.into_iter().zip(verdicts);
     let rewrites = worker.rewrites();

@@ -5,9 +5,8 @@ use std::collections::BTreeSet;
 use axum::Json;
 use axum::http::StatusCode;
 use weir_auth::Revisions;
-use weir_broker::BrokerError;
 use weir_filter::{Binding, BindingId, Bindings, Change, Target, revision};
-use weir_inspect::Start;
+use weir_inspect::{Start, ToolError};
 use weir_model::{BindingRevision, BindingRollback, Rewind};
 use weir_types::{Domain, Position, TopicName};
 
@@ -187,7 +186,7 @@ async fn oldest_times(admin: &Shared, partitions: &[TopicName]) -> ApiResult<Vec
     let mut times = Vec::new();
     for partition in partitions {
         let ends = match admin.backend().ledger_ends(partition).await {
-            Err(BrokerError::TopicNotFound(_)) => Vec::new(),
+            Err(ToolError::TopicNotFound(_)) => Vec::new(),
             ends => ends?,
         };
         times.push(match ends.into_iter().find(|end| end.entry > 0) {

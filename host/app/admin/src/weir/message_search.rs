@@ -6,9 +6,8 @@ use axum::Json;
 use memchr::memmem::Finder;
 use schemars::JsonSchema;
 use serde::Deserialize;
-use weir_broker::BrokerError;
 use weir_filter::{MessageLocation, Viewable as _};
-use weir_inspect::ReplayBatch;
+use weir_inspect::{ReplayBatch, ToolError};
 use weir_model::{DecodedMessage, DecodedMessages, MessageSchema, SchemaWithProperties, StoredMessage};
 use weir_schema::Schema;
 use weir_schema::decode::{ByteOrder, FormatSpec, PayloadSettings};
@@ -119,7 +118,7 @@ struct Search {
 }
 
 impl Search {
-    fn select(&self, batch: &ReplayBatch) -> Result<Vec<Item<Found>>, BrokerError> {
+    fn select(&self, batch: &ReplayBatch) -> Result<Vec<Item<Found>>, ToolError> {
         let named = Field::NAMED.into_iter().map(|(_, field)| field);
         let fields = named.filter(|field| *field != Field::Properties).chain([Field::Encoding]).collect();
         with_view(batch, &fields, |view| {

@@ -9,9 +9,8 @@ use std::time::{Duration, Instant};
 
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
-use weir_broker::BrokerError;
 use weir_filter::{Pinned, Viewable as _, Worker};
-use weir_inspect::{ReplayBatch, Start};
+use weir_inspect::{ReplayBatch, Start, ToolError};
 use weir_types::position::next;
 use weir_types::{Cell, Domain, Field, Messages, Position, TopicName};
 
@@ -149,7 +148,7 @@ impl Scan {
     pub(crate) async fn run<T: Send + 'static>(
         self,
         admin: &Shared,
-        mut select: impl FnMut(&mut Worker, &ReplayBatch) -> Result<Vec<Item<T>>, BrokerError> + Send + 'static,
+        mut select: impl FnMut(&mut Worker, &ReplayBatch) -> Result<Vec<Item<T>>, ToolError> + Send + 'static,
     ) -> ApiResult<Recent<T>> {
         check_count(self.count)?;
         if let Some(topic) = self.topics.iter().find(|topic| topic.domain() != Domain::Persistent) {
@@ -172,8 +171,8 @@ impl Scan {
         (admin, chains): (&Shared, &[Option<Pinned>]),
         runtime: &Handle,
         stop: &CancellationToken,
-        mut select: impl FnMut(&ReplayBatch) -> Result<Vec<Item<T>>, BrokerError>,
-    ) -> Result<Recent<T>, BrokerError> {
+        mut select: impl FnMut(&ReplayBatch) -> Result<Vec<Item<T>>, ToolError>,
+    ) -> Result<Recent<T>, ToolError> {
         let (mut recent, deadline) = (Recent::new(self.count), Instant::now() + TIME_LIMIT);
         let is_over = || stop.is_cancelled() || Instant::now() >= deadline;
         // Each partition is keyed by the oldest message that has been read from it.
@@ -218,10 +217,10 @@ impl Scan {
         Ok(recent)
     }
 
-    async fn open(&self, admin: &Shared, topic: &TopicName) -> Result<Unread, BrokerError> {
+    async fn open(&self, admin: &Shared, topic: &TopicName) -> Result<Unread, ToolError> {
         let ends = match admin.backend().ledger_ends(topic).await {
             // Pulsar may create a partition only when it is first used.
-            Err(BrokerError::TopicNotFound(_)) if self.topics.len() > 1 => Vec::new(),
+            Err(ToolError::TopicNotFound(_)) if self.topics.len() > 1 => Vec::new(),
             ends => ends?,
         };
         let ends = match self.entry {
@@ -235,7 +234,7 @@ impl Scan {
     }
 
     /// Returns the times by which messages are ordered. A single log keeps its order, whatever the producers' clocks say.
-    fn times(&self, batch: &ReplayBatch) -> Result<Vec<i64>, BrokerError> {
+    fn times(&self, batch: &ReplayBatch) -> Result<Vec<i64>, ToolError> {
         with_view(batch, &[Field::PublishTime].into(), |view| {
             let time = |row| number(view.cell(row, 0)).filter(|_| self.topics.len() > 1).unwrap_or(0);
             (0..).take(view.len()).map(time).collect()
@@ -253,9 +252,9 @@ pub(crate) fn with_view<T>(
     batch: &ReplayBatch,
     fields: &Arc<[Field]>,
     mut read: impl FnMut(&Messages<'_>) -> T,
-) -> Result<T, BrokerError> {
+) -> Result<T, ToolError> {
     let mut result = None;
-    batch.view(fields, &mut |view| result = Some(read(view))).map_err(BrokerError::Invalid)?;
+    batch.view(fields, &mut |view| result = Some(read(view))).map_err(ToolError::Invalid)?;
     Ok(result.expect("a successful view calls back once"))
 }
 

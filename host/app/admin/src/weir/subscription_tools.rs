@@ -8,9 +8,8 @@ use futures_util::{StreamExt as _, stream};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use weir_broker::BrokerError;
 use weir_filter::consumer_filter::{Allowed, PROPERTY};
-use weir_inspect::Start;
+use weir_inspect::{Start, ToolError};
 use weir_model::SubscriptionSummary;
 use weir_types::{Domain, MessagePosition, Position, SeekTo, TopicName};
 
@@ -135,7 +134,7 @@ async fn summaries(admin: &Admin, partitions: &[TopicName]) -> ApiResult<BTreeMa
     while let Some((index, response)) = responses.next().await {
         let stats = match response {
             // Pulsar may create a partition only when it is first used.
-            Err(BrokerError::TopicNotFound(_)) if partitions.len() > 1 => continue,
+            Err(ToolError::TopicNotFound(_)) if partitions.len() > 1 => continue,
             stats => stats?,
         };
         for (name, stats) in stats["subscriptions"].as_object().into_iter().flatten() {
@@ -179,7 +178,7 @@ pub(crate) async fn names(admin: &Admin, partitions: &[TopicName]) -> ApiResult<
 
 async fn find(admin: &Admin, partitions: &[TopicName], name: &str) -> ApiResult<SubscriptionSummary> {
     let found = summaries(admin, partitions).await?.remove(name).map(|row| row.summary);
-    found.ok_or_else(|| BrokerError::SubscriptionNotFound(name.to_owned()).into())
+    found.ok_or_else(|| ToolError::SubscriptionNotFound(name.to_owned()).into())
 }
 
 async fn delete(
@@ -193,7 +192,7 @@ async fn delete(
     if find(admin, &partitions, &subscription).await?.consumers > 0 && !force {
         let reason =
             format!("subscription {subscription} has connected consumers; stop them, or force the deletion");
-        return Err(BrokerError::InUse(reason).into());
+        return Err(ApiError::new(StatusCode::PRECONDITION_FAILED, reason));
     }
     let changes =
         partitions.iter().map(|it| admin.backend().delete_subscription(it, &subscription, force)).collect();
@@ -214,10 +213,10 @@ async fn assign(
     };
     // They would go on rejecting messages for the previous role. The first exemption closes them anyway.
     if consumers > 0 && admin.bindings.policy(&topic, None).depends_on_role() {
-        return Err(BrokerError::InUse(format!(
-            "subscription {subscription} has connected consumers; stop them first"
-        ))
-        .into());
+        return Err(ApiError::new(
+            StatusCode::PRECONDITION_FAILED,
+            format!("subscription {subscription} has connected consumers; stop them first"),
+        ));
     }
     let changes = partitions.iter().map(|it| admin.backend().assign_role(it, &subscription, &role)).collect();
     apply(
@@ -325,11 +324,11 @@ async fn apply(
     action: &str,
     topic: &TopicName,
     detail: String,
-    changes: Vec<impl Future<Output = Result<(), BrokerError>>>,
+    changes: Vec<impl Future<Output = Result<(), ToolError>>>,
 ) -> ApiResult<StatusCode> {
     let results: Vec<_> = stream::iter(changes).buffered(CONCURRENT_PARTITIONS).collect().await;
     if results.iter().any(Result::is_ok) {
         access.audit(action, audit::of_topic(topic, detail)).await;
     }
-    combine_results(results, |error| matches!(error, BrokerError::SubscriptionNotFound(_)))
+    combine_results(results, |error| matches!(error, ToolError::SubscriptionNotFound(_)))
 }

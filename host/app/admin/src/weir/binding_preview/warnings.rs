@@ -4,9 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::de::IgnoredAny;
-use weir_broker::BrokerError;
 use weir_filter::{Pinned, StepVerdict};
-use weir_inspect::ReplayBatch;
+use weir_inspect::{ReplayBatch, ToolError};
 use weir_schema::decode::Format;
 use weir_types::{Cell, Field, TopicName};
 
@@ -98,7 +97,7 @@ pub(super) fn properties_read(chain: &Pinned) -> BTreeSet<Arc<str>> {
 pub(super) fn find_properties(
     names: &BTreeSet<Arc<str>>,
     batch: &ReplayBatch,
-) -> Result<Vec<Item<Vec<Presence>>>, BrokerError> {
+) -> Result<Vec<Item<Vec<Presence>>>, ToolError> {
     let fields = names.iter().cloned().map(Field::Property).chain([Field::Payload]).collect();
     with_view(batch, &fields, |view| {
         let item = |row| {

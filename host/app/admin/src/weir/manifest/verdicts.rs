@@ -6,11 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
-use weir_broker::BrokerError;
 use weir_filter::{
     Binding, BindingId, Bindings, Pinned, Rewrites, StepVerdict, Target, Viewable as _, Worker,
 };
-use weir_inspect::ReplayBatch;
+use weir_inspect::{ReplayBatch, ToolError};
 use weir_model::VerdictChange;
 use weir_types::TopicName;
 
@@ -115,7 +114,7 @@ fn differences(
     worker: &mut Worker,
     chains: &BTreeMap<String, [Option<Pinned>; 2]>,
     batch: &ReplayBatch,
-) -> Result<Vec<Item<(bool, bool)>>, BrokerError> {
+) -> Result<Vec<Item<(bool, bool)>>, ToolError> {
     let Some([old, new]) = (batch.messages() > 0).then(|| &chains[&batch.location(0).topic]) else {
         return Ok(Vec::new());
     };
@@ -136,7 +135,7 @@ fn verdicts(
     worker: &mut Worker,
     chain: Option<&Pinned>,
     batch: &ReplayBatch,
-) -> Result<(Vec<StepVerdict>, Rewrites), BrokerError> {
+) -> Result<(Vec<StepVerdict>, Rewrites), ToolError> {
     let all = |verdict: StepVerdict| {
         Ok(((0..batch.messages()).map(|_| verdict.clone()).collect(), Rewrites::default()))
     };
