@@ -219,7 +219,7 @@ await step("bind a RocketMQ group", async () => {
   await field("Name").fill("Orders@billing");
   await field("Class").selectOption("demo.Swap");
   await button("Save binding").click();
-  await see("cannot be previewed", dialog);
+  await see("no recent messages to try it on", dialog);
   await see("Tag and SQL92 subscriptions bypass it", dialog);
   await confirm("Save");
   await look("bindings");

@@ -43,6 +43,7 @@ export async function hideField(namespace) {
     await page.keyboard.press("Escape");
     await open("binding", { topic, required: "pii" });
     await button("Delete binding").click();
+    await see("would show something that is hidden now", dialog);
     await confirm("Delete");
     await see("Binding deleted");
     assert.deepEqual(

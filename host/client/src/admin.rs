@@ -13,6 +13,7 @@ mod manifest;
 mod messages;
 pub mod model;
 mod offload;
+mod preview;
 mod progress;
 mod pulsar;
 mod quarantine;
@@ -332,6 +333,7 @@ fn reason(status: StatusCode, body: &[u8]) -> String {
         _ if text.is_empty() => status.canonical_reason().unwrap_or("refused").to_owned(),
         // The page comes from a proxy or from an unrelated server.
         _ if text.starts_with('<') => format!("{status}, with an HTML page instead of an error message"),
+        _ if text.starts_with(weir_model::STRICT_REFUSAL) => text,
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text,
     }

@@ -203,7 +203,19 @@ interface Chain extends Counts {
   steps: Step[];
 }
 
+interface SubscriptionChange extends Record<"different" | "no-longer-accepted", number> {
+  name: string;
+  exists: boolean;
+  after: Counts;
+  notes: string[];
+}
+
+interface ChangePreview extends Record<"warnings" | "unexamined", string[]> {
+  subscriptions: SubscriptionChange[];
+}
+
 interface Preview extends Counts {
+  subscriptions: SubscriptionChange[];
   filters: (Step & { failures: { reason: string; messages: number; id: string }[] })[];
   warnings: string[];
 }

@@ -14,7 +14,7 @@ use serde_json::Value;
 use weir_broker::usage::BrokerUsage;
 use weir_broker::{Broker, BrokerMetrics, Measured};
 use weir_filter::Binding;
-use weir_inspect::{BacklogAnalysis, Diagnosis, Inspector, Replay, Start, ToolError};
+use weir_inspect::{BacklogAnalysis, Diagnosis, Inspector, Replay, Start, SubscriptionRoles, ToolError};
 use weir_listing::{AcceptedQuery, ListResponse, Listing};
 use weir_model::GatewayDetails;
 use weir_pipeline::{SchemaSource, SubscriptionFilterStats};
@@ -144,6 +144,14 @@ pub(crate) trait Backend: Send + Sync {
         force: bool,
     ) -> BoxFuture<'a, Result<(), ToolError>>;
 
+    /// Returns the roles that use a subscription. Reading the recorded one can cost a request.
+    fn roles<'a>(
+        &'a self,
+        topic: &'a TopicName,
+        subscription: &'a str,
+        with_record: bool,
+    ) -> BoxFuture<'a, Result<SubscriptionRoles, ToolError>>;
+
     /// Records the role that a subscription serves.
     fn assign_role<'a>(
         &'a self,
@@ -157,6 +165,7 @@ pub(crate) trait Backend: Send + Sync {
         &'a self,
         admin: &'a Shared,
         binding: &'a Binding,
+        reads_consumer: bool,
     ) -> BoxFuture<'a, ApiResult<Vec<String>>>;
 
     fn quarantine(&self) -> &dyn Quarantine;

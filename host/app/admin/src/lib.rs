@@ -55,8 +55,8 @@ pub use http::startup_gate::StartupGate;
 use http::{auth, browser_guard, drain_body, errors, query_validation, responses, signature, startup_gate};
 use pulsar::{brokers, embedded, namespaces, schemas, topics, unsupported};
 use weir::{
-    audit, binding_preview, bindings, candidate, extensions, gateway, history, lister, logs, manifest,
-    message_diagnosis, message_search, quarantine, rocketmq, status, subscription_tools, topic_lists, trace,
+    audit, bindings, candidate, extensions, gateway, history, lister, logs, manifest, message_diagnosis,
+    message_search, preview, quarantine, rocketmq, status, subscription_tools, topic_lists, trace,
 };
 
 /// The configuration values that the admin API applies or reports.
@@ -258,7 +258,7 @@ fn extension_routes() -> Api {
         .merge(candidate::routes())
         .merge(logs::routes())
         .merge(bindings::routes())
-        .merge(binding_preview::routes())
+        .merge(preview::routes::routes())
         .merge(history::routes())
         .merge(manifest::routes())
         .merge(lister::routes())

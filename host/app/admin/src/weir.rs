@@ -1,7 +1,6 @@
 //! weir's own API under `/weir/v1`, which works in both modes.
 
 pub(crate) mod audit;
-pub(crate) mod binding_preview;
 pub(crate) mod bindings;
 pub(crate) mod candidate;
 pub(crate) mod extensions;
@@ -13,6 +12,7 @@ pub(crate) mod manifest;
 pub(crate) mod message_diagnosis;
 pub(crate) mod message_search;
 pub(crate) mod ownership;
+pub(crate) mod preview;
 pub(crate) mod quarantine;
 pub(crate) mod recent;
 pub(crate) mod recorder;

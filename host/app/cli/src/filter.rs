@@ -3,7 +3,7 @@
 mod describe;
 mod history;
 
-use std::time::Duration;
+use std::slice::from_ref;
 
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use serde_json::json;
@@ -17,13 +17,9 @@ pub(super) use self::describe::{describe_audience, describe_filters, describe_sc
 use self::describe::{describe_id, print, selectors};
 use super::config_argument::read_config;
 use super::output::{self, Table, confirm};
+use super::preview::{self, warn};
 use super::trace::Trace;
 use super::{GlobalOptions, arguments};
-
-/// Time that `bind` waits for warnings, before it sets the binding.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
-
-const UNCHECKED: &str = "recent messages could not be checked, nor a gateway's quarantine; --dry-run waits longer and reports errors";
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Filter {
@@ -56,7 +52,19 @@ pub(super) enum Filter {
     Trace(Trace),
     /// Remove a binding. All messages are then delivered, unless another binding applies.
     #[command(after_help = "Example:\n  weir filter unbind --topic flights --subscription late")]
-    Unbind(BindingSelector),
+    Unbind(Unbind),
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Unbind {
+    #[command(flatten)]
+    which: BindingSelector,
+    /// Remove the binding only if the preview is complete and has no warnings.
+    #[arg(long, conflicts_with = "dry_run")]
+    strict: bool,
+    /// Show what the removal would do with recent messages, and change nothing.
+    #[arg(long)]
+    dry_run: bool,
 }
 
 #[derive(Debug, Args)]
@@ -114,13 +122,13 @@ pub(super) struct Bind {
     /// Replace an existing binding even if the new classes are not registered yet.
     #[arg(long)]
     force: bool,
-    /// Set the binding only if the check against the topic's schema and recent messages has no warnings.
-    #[arg(long, conflicts_with_all = ["dry_run", "group"])]
+    /// Set the binding only if the preview is complete and has no warnings.
+    #[arg(long, conflicts_with = "dry_run")]
     strict: bool,
     /// Show what the filters would do with recent messages, and change nothing.
-    #[arg(long, conflicts_with = "group")]
+    #[arg(long)]
     dry_run: bool,
-    /// Number of recent messages for --dry-run.
+    /// Number of recent messages of each topic for --dry-run.
     #[arg(long, short = 'n', default_value_t = 1000, requires = "dry_run", value_parser = arguments::number)]
     count: u64,
 }
@@ -158,15 +166,37 @@ impl Filter {
             Self::Rollback { which, to } => history::roll_back(global, &which.binding(), to).await,
             Self::Trace(trace) => trace.run(global).await,
             Self::Bind(bind) => bind.run(global).await,
-            Self::Unbind(which) => {
-                let binding = which.binding();
-                match &binding.required {
-                    Some(name) => admin.remove_required_binding(name).await?,
-                    None => admin.remove_binding(&binding.binding).await?,
-                }
-                confirm(global.output, &format!("{}: binding removed", describe_id(&binding)))
-            }
+            Self::Unbind(unbind) => unbind.run(global).await,
         }
+    }
+}
+
+impl Unbind {
+    async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
+        let (admin, binding) = (global.admin()?, self.which.binding());
+        if self.dry_run {
+            let preview = admin.diff_bindings(&[], from_ref(&binding), preview::STRICT_TIMEOUT).await?;
+            return output::result(global.output, &preview, |preview| {
+                output::line(&format!(
+                    "{}: the binding would be removed (dry run: nothing was changed)",
+                    describe_id(&binding)
+                ));
+                preview::print(&preview.subscriptions);
+                warn(preview.objections());
+            });
+        }
+        let preview = preview::of_bindings(&admin, &[], from_ref(&binding), self.strict).await;
+        if self.strict && preview.objections().next().is_some() {
+            preview::note(&preview);
+            anyhow::bail!("the binding was not removed, because of --strict");
+        }
+        match &binding.required {
+            Some(name) => admin.remove_required_binding(name).await?,
+            None => admin.remove_binding(&binding.binding).await?,
+        }
+        confirm(global.output, &format!("{}: binding removed", describe_id(&binding)))?;
+        preview::note(&preview);
+        Ok(())
     }
 }
 
@@ -197,9 +227,11 @@ impl Bind {
         (details.all_consumers, details.except_roles) = (self.all_consumers, self.except_role);
         let binding = &details.binding;
         if self.dry_run {
-            let preview = admin.preview_binding_details(&details, self.count).await?;
+            let preview = admin.dry_run_binding(&details, self.count).await?;
             return output::result(global.output, &preview, |preview| {
-                print_preview(preview, self.on_failure);
+                print_preview(&preview.binding, self.on_failure);
+                preview::print(&preview.subscriptions);
+                warn(&preview.binding.warnings);
             });
         }
         let classes: Vec<&str> = binding.filters.iter().map(FilterSpec::class).collect();
@@ -218,15 +250,9 @@ impl Bind {
             );
         }
         // Afterwards, the messages that it rejects may be gone.
-        let check = tokio::time::timeout(CHECK_TIMEOUT, admin.check_binding_details(&details)).await;
-        let warnings = match check {
-            Ok(Ok(warnings)) => warnings,
-            // There is nothing to check, as for a RocketMQ group, or setting the binding reports the same error.
-            Ok(Err(error)) if error.status().is_some_and(|status| status.is_client_error()) => Vec::new(),
-            Ok(Err(_)) | Err(_) => vec![UNCHECKED.to_owned()],
-        };
-        if self.strict && (!warnings.is_empty() || !missing.is_empty()) {
-            warn(&warnings);
+        let preview = preview::of_bindings(&admin, from_ref(&details), &[], self.strict).await;
+        if self.strict && (preview.objections().next().is_some() || !missing.is_empty()) {
+            preview::note(&preview);
             missing.iter().for_each(|class| {
                 warn(&[format!("{class} is not registered{}", suggestion(class, &registered))]);
             });
@@ -269,7 +295,7 @@ impl Bind {
                 "consumers with tags, SQL92 or a filter of their own bypass it; --all-consumers covers them",
             );
         }
-        warn(&warnings);
+        preview::note(&preview);
         Ok(())
     }
 }
@@ -292,11 +318,7 @@ fn suggestion(class: &str, registered: &[Extension]) -> String {
         .unwrap_or_default()
 }
 
-fn warn(warnings: &[String]) {
-    warnings.iter().for_each(|warning| output::note(&format!("warning: {warning}")));
-}
-
-fn print_preview(BindingPreview { counts, filters, warnings }: &BindingPreview, on_failure: FailurePolicy) {
+fn print_preview(BindingPreview { counts, filters, .. }: &BindingPreview, on_failure: FailurePolicy) {
     let total = output::pluralize(counts.messages, "recent message", "recent messages");
     let failed = match (counts.failed, on_failure) {
         (0, _) => String::new(),
@@ -324,7 +346,6 @@ fn print_preview(BindingPreview { counts, filters, warnings }: &BindingPreview, 
             output::paragraph(&format!("{} fails on {messages}, such as {id}: {reason}", filter.class));
         }
     }
-    warn(warnings);
 }
 
 /// Returns the warning for a bound filter that is not registered.

@@ -26,6 +26,7 @@ mod message_search;
 mod offload;
 mod offload_object;
 mod output;
+mod preview;
 mod produce;
 mod progress;
 mod project;

@@ -6,13 +6,17 @@ mod write;
 use std::path::PathBuf;
 
 use clap::Args;
+use http::StatusCode;
 use serde_json::Value;
+use weir_client::AdminError;
 use weir_client::admin::ManifestOptions;
-use weir_client::admin::model::{BindingDetails, Plan, PlannedChange, VerdictChange};
+use weir_client::admin::model::{BindingDetails, Plan, PlannedChange, STRICT_REFUSAL, VerdictChange};
 
 use super::filter::describe_filters;
 use super::output::{self, pluralize};
-use super::{GlobalOptions, arguments};
+use super::{GlobalOptions, arguments, preview};
+
+const NO_PREVIEW: &str = "--strict needs a preview, which this server is too old to give; upgrade it";
 
 /// A manifest, and the part of the server that it is about.
 #[derive(Debug, Args)]
@@ -40,6 +44,9 @@ pub(super) struct Apply {
     /// Remove the extensions, configurations, bindings and lister that the manifest lacks.
     #[arg(long)]
     prune: bool,
+    /// Fail, and change nothing, if the preview has warnings or is incomplete.
+    #[arg(long)]
+    strict: bool,
     /// Activate new versions without a trial, even if they were rolled back or reject a binding's present configuration.
     #[arg(long)]
     force: bool,
@@ -53,7 +60,7 @@ pub(super) struct Apply {
 pub(super) struct Diff {
     #[command(flatten)]
     apply: Apply,
-    /// Number of recent messages to evaluate for each binding.
+    /// Number of recent messages to evaluate on each topic.
     #[arg(long, short = 'n', default_value_t = 1000, value_parser = arguments::number)]
     count: u64,
 }
@@ -74,13 +81,16 @@ impl Export {
 
 impl Apply {
     pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
-        output::result(global.output, &self.send(global, None).await?, |plan| {
+        let plan = self.send(global, None).await?;
+        output::result(global.output, &plan, |plan| {
             print(plan);
             match plan.changes.len() as u64 {
                 0 => output::line("nothing changed"),
                 count => output::paragraph(&format!("applied {}", pluralize(count, "change", "changes"))),
             }
-        })
+        })?;
+        warn(&plan);
+        Ok(())
     }
 
     /// Compares on `count` messages, or else applies.
@@ -93,8 +103,25 @@ impl Apply {
         let artifacts = files.load_artifacts(&admin, options.tenant.as_deref(), global.output).await?;
         let sent = match count {
             Some(_) => admin.diff_manifest(&files.manifest, &artifacts, &options).await,
-            None => admin.apply_manifest(&files.manifest, &artifacts, &options).await,
+            None => {
+                let mut previewing = options.clone();
+                (previewing.preview, previewing.strict) = (true, self.strict);
+                previewing.preview_timeout = (!self.strict).then_some(preview::CHECK_TIMEOUT);
+                match admin.apply_manifest(&files.manifest, &artifacts, &previewing).await {
+                    Err(error) if lacks_preview(&error) && self.strict => anyhow::bail!("{NO_PREVIEW}"),
+                    Err(error) if lacks_preview(&error) => {
+                        admin.apply_manifest(&files.manifest, &artifacts, &options).await
+                    }
+                    sent => sent,
+                }
+            }
         };
+        if let Err(AdminError::Refused { reason, .. }) = &sent
+            && let Some(warnings) = reason.strip_prefix(STRICT_REFUSAL)
+        {
+            preview::warn(&Vec::from_iter(warnings.trim().lines().map(str::to_owned)));
+            anyhow::bail!("nothing was applied, because of --strict");
+        }
         sent.map_err(|error| files.locate(error))
     }
 }
@@ -102,6 +129,7 @@ impl Apply {
 impl Diff {
     /// Returns whether anything would change.
     pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<bool> {
+        let is_strict = self.apply.strict;
         let plan = self.apply.send(global, Some(self.count)).await?;
         output::result(global.output, &plan, |plan| {
             print(plan);
@@ -109,11 +137,27 @@ impl Diff {
                 output::line("nothing would change");
             }
         })?;
-        Ok(!plan.changes.is_empty())
+        warn(&plan);
+        match &plan.preview {
+            None if is_strict => anyhow::bail!("{NO_PREVIEW}"),
+            Some(preview) if is_strict && preview.objections().next().is_some() => {
+                anyhow::bail!("the preview has warnings, which --strict does not allow")
+            }
+            _ => Ok(!plan.changes.is_empty()),
+        }
     }
 }
 
-fn print(Plan { changes, kept, verdicts, .. }: &Plan) {
+/// Returns whether an older server has refused the parameter that asks for a preview.
+fn lacks_preview(error: &AdminError) -> bool {
+    matches!(error, AdminError::Refused { status: StatusCode::BAD_REQUEST, reason, .. } if reason.starts_with("unknown") && reason.contains("preview"))
+}
+
+fn warn(plan: &Plan) {
+    preview::warn(plan.preview.iter().flat_map(|it| it.overrides.iter().chain(it.objections())));
+}
+
+fn print(Plan { changes, kept, verdicts, preview, .. }: &Plan) {
     for PlannedChange { kind, name, before, after, .. } in changes {
         let action = match (before, after) {
             (Value::Null, _) if kind != "lister" => "add",
@@ -136,22 +180,19 @@ fn print(Plan { changes, kept, verdicts, .. }: &Plan) {
             output::line(&format!("  {sign} {}", text.unwrap_or_else(|| value.to_string())));
         }
     }
-    if !verdicts.is_empty() {
-        output::line("");
-    }
-    for VerdictChange { name, messages, different, no_longer_accepted, note, .. } in verdicts {
-        let compared = pluralize(*messages, "recent message", "recent messages");
-        let counts = match (*messages, *different) {
-            (0, _) => "no messages were compared".to_owned(),
-            (_, 0) => format!("of {compared}, none would get another verdict"),
-            _ => format!(
-                "of {compared}, {different} would get another verdict; {no_longer_accepted} would no longer be accepted"
-            ),
-        };
-        output::line(&format!(
-            "{name}: {counts}{}",
-            note.as_ref().map(|note| format!(" ({note})")).unwrap_or_default()
-        ));
+    if let Some(preview) = preview {
+        preview::print(&preview.subscriptions);
+    } else {
+        // An older server compares each binding by itself.
+        for VerdictChange { name, messages, different, no_longer_accepted, note, .. } in verdicts {
+            output::line(&preview::describe_counts(
+                name,
+                *messages,
+                *different,
+                *no_longer_accepted,
+                note.as_deref(),
+            ));
+        }
     }
     for item in kept {
         output::note(&format!("the manifest lacks {item}, which stays; --prune removes it"));

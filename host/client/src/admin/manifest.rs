@@ -23,8 +23,14 @@ pub struct ManifestOptions {
     pub force: bool,
     /// Whether a subscription may be filtered by a mixture of the old and the new state while the manifest is applied.
     pub allow_mixed_state: bool,
-    /// The number of recent messages that a comparison evaluates for each binding. The default is 1,000.
+    /// The number of recent messages that a preview evaluates on each topic. The default is 1,000.
     pub count: Option<u64>,
+    /// Whether applying also returns the preview.
+    pub preview: bool,
+    /// Whether applying is refused with 412 if the preview has warnings or is incomplete.
+    pub strict: bool,
+    /// The time after which a preview returns what it has found. The default and maximum is 300 seconds.
+    pub preview_timeout: Option<Duration>,
 }
 
 impl Admin {
@@ -55,7 +61,8 @@ impl Admin {
         artifacts: &[Bytes],
         options: &ManifestOptions,
     ) -> Result<Plan, AdminError> {
-        self.send_manifest("diff", manifest, artifacts, options).await
+        let options = ManifestOptions { preview: false, strict: false, ..options.clone() };
+        self.send_manifest("diff", manifest, artifacts, &options).await
     }
 
     /// Validates a manifest and applies it.
@@ -68,8 +75,8 @@ impl Admin {
         artifacts: &[Bytes],
         options: &ManifestOptions,
     ) -> Result<Plan, AdminError> {
-        self.send_manifest("apply", manifest, artifacts, &ManifestOptions { count: None, ..options.clone() })
-            .await
+        let count = options.count.filter(|_| options.preview || options.strict);
+        self.send_manifest("apply", manifest, artifacts, &ManifestOptions { count, ..options.clone() }).await
     }
 
     async fn send_manifest(
@@ -80,6 +87,7 @@ impl Admin {
         options: &ManifestOptions,
     ) -> Result<Plan, AdminError> {
         let count = options.count.map(|count| count.to_string());
+        let timeout = options.preview_timeout.map(|timeout| timeout.as_secs().to_string());
         let flag = |is_set: bool| is_set.then_some("true");
         let query = [
             ("tenant", options.tenant.as_deref()),
@@ -87,6 +95,9 @@ impl Admin {
             ("force", flag(options.force)),
             ("allow-mixed-state", flag(options.allow_mixed_state)),
             ("count", count.as_deref()),
+            ("preview", flag(options.preview)),
+            ("strict", flag(options.strict)),
+            ("timeout", timeout.as_deref()),
         ];
         let query = Vec::from_iter(query.into_iter().filter_map(|(name, value)| Some((name, value?))));
         let mut call = self.call(Method::POST, &["weir", "v1", "manifest", action], &query).json(manifest);

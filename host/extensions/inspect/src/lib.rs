@@ -11,6 +11,7 @@
 //! | `recording` | The pipeline hooks that feed all of these |
 //! | `diagnosis`, `backlog_analysis` | Why a message was not delivered, and how much of a backlog would be |
 //! | `remote` | Recorded evaluation of the entries that another broker stores |
+//! | `roster` | The roles of a subscription's consumers |
 //! | `findings` | The results of `weir gateway check` |
 
 mod backlog_analysis;
@@ -25,6 +26,7 @@ mod quarantine;
 mod recording;
 mod remote;
 mod replay;
+mod roster;
 
 use std::sync::Arc;
 
@@ -45,6 +47,7 @@ pub use quarantine::quarantine_row;
 pub use recording::{DecodeCache, RecordingHooks};
 pub use remote::{RemoteEvaluator, RemoteTag};
 pub use replay::{EntrySource, Replay, ReplayBatch, ShadowSubmission, Start};
+pub use roster::{Roster, RosterEntry, SubscriptionRoles};
 
 /// The decision logs, traces and dry-run threads of one instance. Clones share them.
 #[derive(Clone, Default)]

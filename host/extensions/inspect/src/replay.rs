@@ -1,6 +1,7 @@
 //! Message sources for evaluation outside dispatch: batches for shadow-mode candidates, and replays of stored
 //! messages.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -264,6 +265,29 @@ impl Replay {
 }
 
 impl ReplayBatch {
+    /// Like [`Viewable::view`], as the filters of any subscription and consumer see the messages.
+    ///
+    /// # Errors
+    /// Fails if a schema cannot be read.
+    pub fn view_for(
+        &self,
+        subscription: Option<&str>,
+        properties: &Arc<BTreeMap<String, String>>,
+        target: &DeliveryTarget,
+        fields: &Arc<[Field]>,
+        evaluate: &mut dyn FnMut(&Messages<'_>),
+    ) -> Result<(), String> {
+        let (subscription, properties) = (subscription.map(Arc::from), Arc::clone(properties));
+        let context = SubscriptionContext { subscription, properties, ..self.context.clone() };
+        let entries = self.entries.iter().map(|(_, decoded)| (&**decoded, target));
+        view(&context, entries, fields, &mut |stored| match &self.visible {
+            Some(visible) => {
+                evaluate(&stored.rewritten(visible.iter().map(|(row, rewrite)| (*row, rewrite))));
+            }
+            None => evaluate(stored),
+        })
+    }
+
     /// Returns all properties of each message. The last value of a repeated name counts.
     pub fn properties(&self) -> impl Iterator<Item = Vec<(&str, &str)>> {
         let mut stored = Vec::from_iter(self.entries.iter().flat_map(|(_, decoded)| decoded.properties()));
@@ -294,14 +318,8 @@ impl Viewable for ReplayBatch {
     }
 
     fn view(&self, fields: &Arc<[Field]>, evaluate: &mut dyn FnMut(&Messages<'_>)) -> Result<(), String> {
-        let target = DeliveryTarget::default();
-        let entries = self.entries.iter().map(|(_, decoded)| (&**decoded, &target));
-        view(&self.context, entries, fields, &mut |stored| match &self.visible {
-            Some(visible) => {
-                evaluate(&stored.rewritten(visible.iter().map(|(row, rewrite)| (*row, rewrite))));
-            }
-            None => evaluate(stored),
-        })
+        let SubscriptionContext { subscription, properties, .. } = &self.context;
+        self.view_for(subscription.as_deref(), properties, &DeliveryTarget::default(), fields, evaluate)
     }
 
     fn location(&self, row: u32) -> MessageLocation {

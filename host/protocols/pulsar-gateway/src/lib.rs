@@ -130,6 +130,7 @@ pub struct Gateway {
     shared_state: Option<SharedState>,
     records: Records,
     subscriptions: Subscriptions,
+    roster: weir_inspect::Roster,
     /// The memory of the entries that filtered consumers hold.
     held_bytes: Arc<AtomicUsize>,
     /// One permit, for the consumer that may complete a chunked message while memory is exhausted.
@@ -167,6 +168,7 @@ impl Gateway {
                 refresh_timeout: options.limits.handshake_timeout,
             }),
             unverified: parking_lot::Mutex::default(),
+            roster: weir_inspect::Roster::default(),
             grants: GrantCache::default(),
             decoder: PulsarEntryDecoder::new(options.limits.max_message_size.bytes()),
             limits: options.limits,

@@ -32,6 +32,7 @@ use builds::Builds;
 pub use builds::{BuildError, SourceCompiler};
 use members::Members;
 use selection::Selections;
+pub(crate) use selection::planned_chain;
 pub use selection::{NoGroupFilter, Selector};
 
 /// The filters of all RocketMQ consumer groups.

@@ -25,6 +25,7 @@ mod producers;
 mod pull;
 mod query_message;
 mod route;
+mod sample;
 mod send;
 mod send_back;
 mod storage;
@@ -58,6 +59,7 @@ use errors::RequestError;
 use groups::Groups;
 use message_selector::ExpressionCache;
 use producers::Producers;
+pub use sample::Sample;
 use traffic::Traffic;
 pub use verdicts::trace_gateway;
 

@@ -47,7 +47,10 @@ pub use manifest::{
     MANIFEST_BYTES_HEADER, Manifest, ManifestExtension, ManifestLister, Plan, PlannedChange, VerdictChange,
 };
 pub use message::{MessageSchema, StoredMessage, StoredMessages};
-pub use preview::{BindingPreview, FilterPreview, PreviewFailure, VerdictCounts};
+pub use preview::{
+    BindingDryRun, BindingPreview, ChangePreview, FilterPreview, MessageSample, PreviewFailure,
+    STRICT_REFUSAL, SubscriptionChange, VerdictCounts,
+};
 pub use progress::{PROGRESS_HEADER, RequestProgress};
 pub use quarantine::{
     MessageView, QuarantineChanged, QuarantinePage, QuarantineReleased, Quarantined, QuarantinedMessage,

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::BindingDetails;
+use crate::{BindingDetails, ChangePreview};
 
 /// The header that gives the length of a manifest in a request. The artifacts follow it, in its order.
 pub const MANIFEST_BYTES_HEADER: &str = "X-Weir-Manifest-Bytes";
@@ -63,8 +63,11 @@ pub struct Plan {
     pub changes: Vec<PlannedChange>,
     /// What the server has and the manifest lacks. Only pruning removes it.
     pub kept: Vec<String>,
-    /// The effects on recent messages. Applying does not compute them.
+    /// A summary of `preview` by binding. On each topic, the subscription that changes most counts.
     pub verdicts: Vec<VerdictChange>,
+    /// The effects on each subscription. Applying computes them only on request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub preview: Option<ChangePreview>,
 }
 
 /// One change of a [`Plan`].

@@ -2,6 +2,97 @@
 
 use serde::{Deserialize, Serialize};
 
+/// The first line of the reason for which a strict apply is refused. Each further line is a warning.
+pub const STRICT_REFUSAL: &str = "nothing was applied, because the preview has warnings:";
+
+/// What a change of classes and bindings would do.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case", default)]
+#[non_exhaustive]
+pub struct ChangePreview {
+    /// The subscriptions and RocketMQ groups whose chains change.
+    pub subscriptions: Vec<SubscriptionChange>,
+    /// Likely mistakes.
+    pub warnings: Vec<String>,
+    /// What could not be examined, and why.
+    pub unexamined: Vec<String>,
+    /// Which less specific bindings would no longer apply.
+    pub overrides: Vec<String>,
+}
+
+impl ChangePreview {
+    /// Returns the reasons for which a strict change is refused.
+    pub fn objections(&self) -> impl Iterator<Item = &String> {
+        self.unexamined.iter().chain(&self.warnings)
+    }
+}
+
+/// What a change would do to the recent messages of a subscription, for the roles that required bindings treat alike.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case", default)]
+#[non_exhaustive]
+pub struct SubscriptionChange {
+    /// A description of the subscription.
+    pub name: String,
+    /// The Pulsar or RocketMQ topic.
+    pub topic: String,
+    /// The subscription or RocketMQ group. `None` stands for any new subscription or reader.
+    pub subscription: Option<String>,
+    /// One of those roles. `None` is exempt from nothing.
+    pub role: Option<String>,
+    /// Whether the subscription exists now.
+    pub exists: bool,
+    /// The verdicts of its present chain. If delivery is paused, all messages count as failed.
+    pub before: VerdictCounts,
+    /// The verdicts of its chain afterwards.
+    pub after: VerdictCounts,
+    /// The messages that would get another verdict, other content or another failure policy.
+    pub different: u64,
+    /// The messages that only the present chain accepts.
+    pub no_longer_accepted: u64,
+    /// The messages that only the new chain accepts.
+    pub newly_accepted: MessageSample,
+    /// The messages that only the new chain rejects.
+    pub newly_rejected: MessageSample,
+    /// The messages on which only the new chain fails.
+    pub newly_failed: MessageSample,
+    /// The messages that would show something that required bindings hide now.
+    pub revealed: MessageSample,
+    /// Why delivery would pause.
+    pub paused: Option<String>,
+    /// The connected consumers that could not subscribe again, each with the reason.
+    pub refused: Vec<String>,
+    /// Assumptions that the result depends on.
+    pub notes: Vec<String>,
+}
+
+/// A number of messages, with examples.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case", default)]
+#[non_exhaustive]
+pub struct MessageSample {
+    /// The number.
+    pub messages: u64,
+    /// The ids of the newest few.
+    pub ids: Vec<String>,
+}
+
+/// A [`BindingPreview`] with the effects on each subscription.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case", default)]
+#[non_exhaustive]
+pub struct BindingDryRun {
+    /// The verdicts of the binding itself, and all warnings.
+    #[serde(flatten)]
+    pub binding: BindingPreview,
+    /// The subscriptions that it would apply to.
+    pub subscriptions: Vec<SubscriptionChange>,
+}
+
 /// What a binding would do with recent messages.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]

@@ -241,6 +241,7 @@ fn publish(api: &mut Checker, client: &mut Driver, topic: &str) {
         "/weir/v1",
         &[
             &format!("POST /bindings/preview {binding}"),
+            &format!(r#"POST /bindings/diff {{"bindings":[{binding}]}}"#),
             "POST /extensions/{class}/replay",
             "GET /message/why?again=true",
         ],

@@ -2,6 +2,7 @@
 
 mod management;
 mod marker;
+mod preview;
 mod roles;
 mod routes;
 mod schemas;

@@ -33,9 +33,9 @@ fn read_only_role_reads_every_route_except_messages_and_changes_nothing() {
     }
     assert_eq!(call("GET", "/admin/v2/persistent/public/default/t/examinemessage").status, 403);
     for (path, methods) in weir.get("/openapi.json")["paths"].as_object().unwrap() {
-        let changes = ["put", "post", "delete"]
-            .into_iter()
-            .filter(|it| methods.get(it).is_some() && !path.ends_with("/sign-in"));
+        let changes = ["put", "post", "delete"].into_iter().filter(|it| {
+            methods.get(it).is_some() && !path.ends_with("/sign-in") && !path.ends_with("/manifest/diff")
+        });
         for method in changes {
             let response = call(&method.to_uppercase(), &path.replace(['{', '}'], ""));
             assert!(

@@ -12,6 +12,7 @@ import { actionForm, button, field, select, submit } from "../ui/controls.js";
 import { confirm } from "../ui/dialogs.js";
 import { loading } from "../ui/live.js";
 import { conflictGuard } from "./binding/conflict.js";
+import { effects, removalPreview } from "./binding/effects.js";
 import { filtersEditor } from "./binding/filters.js";
 import { historyView } from "./binding/history.js";
 import {
@@ -38,13 +39,6 @@ const PRECEDENCE = "It takes the place of any less specific binding, and yields 
 /** @param {Binding} binding
  * @returns {Promise<{ diagram?: Child, findings: Child }>} */
 async function preview(binding) {
-  if (binding.group)
-    return {
-      findings: notice(
-        "plain",
-        "RocketMQ groups cannot be previewed. Watch the live decisions after saving.",
-      ),
-    };
   /** @type {Preview} */
   const result = await sendJson("POST", "bindings/preview", binding);
   const steps = result.filters.map((step, index) => ({ ...binding.filters[index], ...step }));
@@ -62,6 +56,7 @@ async function preview(binding) {
             : "There are no recent messages to try it on.",
         ),
       ),
+      effects(result.subscriptions),
       result.warnings.map((warning) => notice("warn", warning)),
       steps.map((step) =>
         step.failures.map(({ messages, id, reason }) =>
@@ -162,7 +157,8 @@ function remove(guard, binding) {
   const effect = binding.required
     ? "Every role can then read what it has hidden, also in stored messages."
     : "Unless another binding matches, consumers get every message.";
-  const body = `Its filters no longer apply to ${describeTarget(binding)}. ${effect} You can restore it from its history.`;
+  const text = `Its filters no longer apply to ${describeTarget(binding)}. ${effect} You can restore it from its history.`;
+  const body = [h("p", "", text), removalPreview(binding)];
   confirm({ title: "Delete this binding?", body, label: "Delete" }, () =>
     guarded(guard, binding, async (expect) => {
       await call("DELETE", "bindings", { ...targetOf(binding), expect });

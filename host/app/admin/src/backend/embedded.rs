@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use weir_broker::usage::BrokerUsage;
 use weir_broker::{Broker, BrokerError, Measured};
 use weir_filter::Binding;
-use weir_inspect::{BacklogAnalysis, Diagnosis, Inspector, Replay, Start, ToolError};
+use weir_inspect::{BacklogAnalysis, Diagnosis, Inspector, Replay, Start, SubscriptionRoles, ToolError};
 use weir_listing::{AcceptedQuery, ListResponse, Listing};
 use weir_model::GatewayDetails;
 use weir_pipeline::{SchemaSource, SubscriptionFilterStats};
@@ -185,6 +185,15 @@ impl Backend for EmbeddedBackend {
         })
     }
 
+    fn roles<'a>(
+        &'a self,
+        topic: &'a TopicName,
+        subscription: &'a str,
+        _: bool,
+    ) -> BoxFuture<'a, Result<SubscriptionRoles, ToolError>> {
+        Box::pin(async move { Ok(self.broker.topic(topic, false).await?.roles(subscription).await?) })
+    }
+
     fn assign_role<'a>(
         &'a self,
         topic: &'a TopicName,
@@ -200,6 +209,7 @@ impl Backend for EmbeddedBackend {
         &'a self,
         _: &'a Shared,
         _: &'a Binding,
+        _: bool,
     ) -> BoxFuture<'a, ApiResult<Vec<String>>> {
         Box::pin(async move { Ok(Vec::new()) })
     }

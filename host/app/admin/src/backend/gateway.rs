@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use weir_broker::usage::BrokerUsage;
 use weir_broker::{Broker, BrokerMetrics, Measured};
 use weir_filter::Binding;
-use weir_inspect::{BacklogAnalysis, Diagnosis, Inspector, Replay, Start, ToolError};
+use weir_inspect::{BacklogAnalysis, Diagnosis, Inspector, Replay, Start, SubscriptionRoles, ToolError};
 use weir_listing::{AcceptedQuery, ListResponse};
 use weir_model::{GatewayDetails, GatewaySubscription};
 use weir_pipeline::{SchemaSource, SubscriptionFilterStats};
@@ -18,7 +18,7 @@ use weir_types::{Mode, NamespaceName, Position, SeekTo, TopicName};
 use super::{Backend, Findings, TopicDetails, Totals};
 use crate::Shared;
 use crate::http::errors::{ApiError, ApiResult};
-use crate::weir::binding_preview::gateway::warnings;
+use crate::weir::preview::gateway::warnings;
 use crate::weir::quarantine::{MessageId, Quarantine};
 
 pub(super) struct GatewayBackend(pub(super) Arc<Gateway>);
@@ -170,6 +170,15 @@ impl Backend for GatewayBackend {
         Box::pin(async move { self.0.delete_subscription(topic, subscription, force).await })
     }
 
+    fn roles<'a>(
+        &'a self,
+        topic: &'a TopicName,
+        subscription: &'a str,
+        with_record: bool,
+    ) -> BoxFuture<'a, Result<SubscriptionRoles, ToolError>> {
+        Box::pin(self.0.roles(topic, subscription, with_record))
+    }
+
     fn assign_role<'a>(
         &'a self,
         topic: &'a TopicName,
@@ -183,8 +192,9 @@ impl Backend for GatewayBackend {
         &'a self,
         admin: &'a Shared,
         binding: &'a Binding,
+        reads_consumer: bool,
     ) -> BoxFuture<'a, ApiResult<Vec<String>>> {
-        Box::pin(async move { warnings(admin, &self.0, binding).await })
+        Box::pin(async move { warnings(admin, &self.0, binding, reads_consumer).await })
     }
 
     fn quarantine(&self) -> &dyn Quarantine {

@@ -87,7 +87,8 @@ async fn authorize(admin: Shared, peer: Peer, route: Option<&str>, parts: &mut P
         route.map_or(Need::Role, |route| permissions::need(&parts.method, route).unwrap_or(Need::Superuser));
     let mut caller =
         parts.extensions.remove().unwrap_or(Caller { is_superuser: false, ..Caller::UNRESTRICTED });
-    if parts.method.is_safe() {
+    // For a read-only role, that handler only compares what the role can read.
+    if parts.method.is_safe() || route == Some("/weir/v1/manifest/diff") {
         caller.is_superuser |= admin.authenticator.is_read_only(&caller)
             && route.is_some_and(permissions::is_for_read_only_roles);
     } else {

@@ -72,6 +72,7 @@ const WEIR: &[Row] = &[
     ("GET", "/bindings/history", OwnTenants),
     ("POST", "/bindings/rollback", OwnTenants),
     ("POST", "/bindings/check", OwnTenants),
+    ("POST", "/bindings/diff", OwnTenants),
     ("POST", "/bindings/preview", OwnTenants),
     ("GET", "/manifest", OwnTenants),
     ("POST", "/manifest/diff", OwnTenants),
@@ -224,6 +225,7 @@ pub(crate) enum Rule {
 const RULES: &[(&str, Rule)] = &[
     ("/weir/v1/messages", Rule::Obeyed),
     ("/weir/v1/bindings/check", Rule::Obeyed),
+    ("/weir/v1/bindings/diff", Rule::Obeyed),
     ("/weir/v1/bindings/preview", Rule::Obeyed),
     ("/weir/v1/manifest/diff", Rule::Obeyed),
     ("/weir/v1/extensions/{class}/replay", Rule::Obeyed),
@@ -336,7 +338,7 @@ mod tests {
             has the rest of the model. The console's static files need no credentials.\n"
             .to_owned();
         let content = CONTENT.join("`, `");
-        write!(page, "\nA role in `auth.read-only-roles` may use only GET. It reads `/weir/v1` as a superuser does, except for these\nroutes: `{content}`.\n").unwrap();
+        write!(page, "\nA role in `auth.read-only-roles` may use only GET, and `/manifest/diff` for a list of changes. It reads `/weir/v1` as a superuser does, except for these\nroutes: `{content}`.\n").unwrap();
         page.push_str("\nThe last column is for routes that depend on the content of messages. It says what they do for a caller to whom a\n\
             [required binding](../guides/hide-fields.md) applies.\n");
         for (prefixes, rows) in TABLE {

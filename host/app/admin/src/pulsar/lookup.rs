@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::http::StatusCode;
 use schemars::JsonSchema;
 use serde::Serialize;
-use weir_broker::{Broker, BrokerError, Topic, TopicInfo};
+use weir_broker::{Broker, Topic, TopicInfo};
 use weir_types::{NamespaceName, TopicName};
 
 use super::embedded::Embedded;

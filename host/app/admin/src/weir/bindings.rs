@@ -229,19 +229,17 @@ fn record(Change { id, binding, .. }: &Change) -> AuditRecord {
 }
 
 /// Returns the less specific bindings that `binding` takes the place of. Of a pattern that spans tenants, only a
-/// superuser sees more than the classes.
-pub(crate) async fn overridden(access: &Access, binding: &Binding) -> ApiResult<Vec<Binding>> {
-    let (admin, binding) = (access.admin.clone(), binding.clone());
-    let mut found = blocking(&access.admin, move |_| {
-        admin.bindings.overridden_by(&binding, &admin.backend().known_topics())
-    })
-    .await?;
+/// superuser sees more than the classes. Blocks.
+pub(crate) fn overridden(access: &Access, table: &weir_filter::Bindings, binding: &Binding) -> Vec<Binding> {
+    let is_pattern = matches!(binding.target, Target::Pattern(_));
+    let known = if is_pattern { access.admin.backend().known_topics() } else { Vec::new() };
+    let mut found = table.overridden_by(binding, &known);
     for other in found.iter_mut().filter(|it| !access.caller.is_superuser && tenant_of(&it.target).is_none())
     {
         other.target = Target::Pattern("<visible only to superusers>".to_owned());
         other.filters.iter_mut().for_each(|filter| filter.config = None);
     }
-    Ok(found)
+    found
 }
 
 /// Creates a binding, or replaces the one with the same target and subscription. The binding is active and
@@ -258,7 +256,9 @@ async fn post(
 ) -> ApiResult<Json<BindingChange>> {
     let binding = read(&access, &body).await?;
     let mut report = BindingChange::default();
-    report.overrides = overridden(&access, &binding).await?.iter().map(details).collect();
+    let (caller, new) = (access.clone(), binding.clone());
+    let others = blocking(&access.admin, move |_| overridden(&caller, &caller.admin.bindings, &new));
+    report.overrides = others.await?.iter().map(details).collect();
     let change = Change { expected: expect, ..Change::set(binding.clone()) };
     let before = commit(&access, vec![change], Some(&body)).await?.remove(0);
     let outcome = match &before {

@@ -10,9 +10,9 @@ use weir_inspect::{Start, ToolError};
 use weir_model::{BindingRevision, BindingRollback, Rewind};
 use weir_types::{Domain, Position, TopicName};
 
-use super::binding_preview::{MAX_PATTERN_TOPICS, matching_topics};
 use super::bindings::{self, BindingRequest, BindingSelector, details};
 use super::extensions::blocking;
+use super::preview::topics::{MAX_PATTERN_TOPICS, matching_topics};
 use super::subscription_tools;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};

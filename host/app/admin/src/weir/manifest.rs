@@ -5,33 +5,33 @@
 //! | `request` | Reads a manifest and its artifacts |
 //! | `plan` | Makes its changes in drafts of the registry and the bindings, which validates them |
 //! | `order` | Decides whether a class changes before or after the bindings |
-//! | `verdicts` | Compares those drafts with the server on recent messages |
+//! | `structure` | Lists the changes without drafts, for read-only roles |
 //! | `apply` | Makes the same changes for real |
 
 mod apply;
 mod order;
 mod plan;
 mod request;
-mod verdicts;
+mod structure;
 
 use std::collections::BTreeMap;
 
 use axum::Json;
 use axum::body::Body;
-use axum::http::{HeaderMap, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::Value;
-use weir_filter::{Binding, Origin};
+use weir_filter::{Binding, Bindings, Origin};
 use weir_model::{Manifest, ManifestExtension, ManifestLister, Plan};
 use weir_state::ChosenLister;
 use weir_types::ClassName;
 
-use super::binding_preview::DEFAULT_COUNT;
+use super::bindings;
 use super::extensions::blocking;
 use super::ownership::owner_of;
-use super::{bindings, recent};
+use super::preview::{self, Extent};
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::QueryParams;
@@ -45,11 +45,14 @@ pub(crate) fn routes() -> Api {
     let export = get(export, "Get the extensions, bindings and lister that are managed through this API");
     let diff =
         post(diff, "Validate a manifest, and list what applying it would change").body::<Manifest>(BODY);
-    let apply = post(apply, "Validate a manifest and apply it").body::<Manifest>(BODY).without(&["count"]);
+    let apply = post(apply, "Validate a manifest and apply it").body::<Manifest>(BODY);
     let artifact = get(artifact, "Download the active version of an uploaded class").returns(Content::Bytes);
     Api::new()
-        .route("/manifest", export.without(&["prune", "force", "allow-mixed-state", "count"]))
-        .route("/manifest/diff", diff)
+        .route(
+            "/manifest",
+            export.without(&["prune", "force", "allow-mixed-state", "count", "timeout", "preview", "strict"]),
+        )
+        .route("/manifest/diff", diff.without(&["preview", "strict"]))
         .route("/manifest/apply", apply)
         .route("/extensions/{class}/artifact", artifact)
 }
@@ -65,13 +68,23 @@ struct Options {
     force: bool,
     /// Accepts that a subscription is filtered by a mixture of the old and the new state between two steps.
     allow_mixed_state: bool,
-    /// The number of recent messages to compare for each binding.
+    /// The number of recent messages of each topic that the preview compares.
     count: Option<usize>,
+    /// The seconds after which the preview returns what it has found.
+    timeout: Option<u64>,
+    /// Previews the change before applying it.
+    preview: bool,
+    /// Applies only if the preview is complete and has no warning.
+    strict: bool,
 }
 
 impl Options {
     fn covers(&self, tenant: Option<&str>) -> bool {
         self.tenant.is_none() || self.tenant.as_deref() == tenant
+    }
+
+    fn extent(&self) -> ApiResult<Extent> {
+        Extent::new(self.count, self.timeout, self.tenant.clone())
     }
 
     /// Checks the caller's rights, and catches up with other instances.
@@ -159,12 +172,31 @@ async fn diff(
     body: Body,
 ) -> ApiResult<Json<Plan>> {
     options.admit(&access).await?;
-    let count = recent::check_count(options.count.unwrap_or(DEFAULT_COUNT))?;
+    options.extent()?;
     let (wanted, permit) = request::read(&access, &options, &headers, body).await?;
-    let plan::Drafted { mut plan, table, affected, .. } = plan::draft(&access, options, wanted).await?;
+    let admin = access.admin.clone();
+    if admin.authenticator.is_enabled() && admin.authenticator.is_read_only(&access.caller) {
+        return blocking(&access.admin, move |_| structure::diff(&admin, &options, wanted)).await?.map(Json);
+    }
+    let plan::Drafted { mut plan, table, .. } = plan::draft(&access, options.clone(), wanted).await?;
     drop(permit);
-    plan.verdicts = verdicts::compare(&access, table, affected, count).await;
+    add_preview(&access, &Options { preview: true, ..options }, &table, &mut plan).await?;
     Ok(Json(plan))
+}
+
+/// Adds the preview of a drafted table to its plan, if the options ask for one. Fails if `strict` forbids the change.
+async fn add_preview(access: &Access, options: &Options, table: &Bindings, plan: &mut Plan) -> ApiResult<()> {
+    if !options.preview && !options.strict {
+        return Ok(());
+    }
+    let report = preview::run(access, table.draft(None), options.extent()?).await?;
+    let objections = Vec::from_iter(report.preview.objections().map(|it| it.replace('\n', " ")));
+    if options.strict && !objections.is_empty() {
+        let reason = format!("{}\n{}", weir_model::STRICT_REFUSAL, objections.join("\n"));
+        return Err(ApiError::new(StatusCode::PRECONDITION_FAILED, reason));
+    }
+    (plan.verdicts, plan.preview) = (report.verdicts.into_values().collect(), Some(report.preview));
+    Ok(())
 }
 
 async fn apply(
@@ -175,7 +207,8 @@ async fn apply(
 ) -> ApiResult<Json<Plan>> {
     options.admit(&access).await?;
     let (wanted, _permit) = request::read(&access, &options, &headers, body).await?;
-    let plan::Drafted { plan, steps, .. } = plan::draft(&access, options, wanted).await?;
+    let plan::Drafted { mut plan, steps, table } = plan::draft(&access, options.clone(), wanted).await?;
+    add_preview(&access, &options, &table, &mut plan).await?;
     apply::run(&access, steps).await?;
     Ok(Json(plan))
 }

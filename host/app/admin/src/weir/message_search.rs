@@ -72,8 +72,7 @@ async fn search(
     };
     let reader = Reader { as_role: params.role, ..Reader::new(&access) };
     let required = reader.policy(&params.topic).await?.names().map(ToString::to_string).collect();
-    let scan =
-        Scan { topics, subscription: None, count, entry: params.message.map(|id| id.position), reader };
+    let scan = Scan { topics, count, entry: params.message.map(|id| id.position), reader: Some(reader) };
     let mut recent = scan.run(&admin, move |_, batch| search.select(batch)).await?;
     let (mut response, mut schemas, mut newest) =
         (DecodedMessages::default(), BTreeMap::new(), FormatSpec::default());

@@ -44,14 +44,12 @@ pub(crate) struct Item<T> {
 pub(crate) struct Scan {
     /// Non-partitioned topics and partitions.
     pub(crate) topics: Vec<TopicName>,
-    /// The subscription that filters see.
-    pub(crate) subscription: Option<String>,
     /// The number of items to keep.
     pub(crate) count: usize,
     /// The only entry to read, if not the most recent ones.
     pub(crate) entry: Option<Position>,
-    /// Only what required bindings let this reader see is scanned.
-    pub(crate) reader: Reader,
+    /// Only what required bindings let this reader see is scanned. Without one, the caller must apply them.
+    pub(crate) reader: Option<Reader>,
 }
 
 /// The order of messages: publish time, partition, start of the window, and number within the window.
@@ -156,7 +154,10 @@ impl Scan {
         }
         let mut chains = Vec::new();
         for topic in &self.topics {
-            chains.push(self.reader.chain(topic).await?);
+            chains.push(match &self.reader {
+                Some(reader) => reader.chain(topic).await?,
+                None => None,
+            });
         }
         let (shared, runtime, stop) = (admin.clone(), Handle::current(), admin.stop.child_token());
         let _cancel = stop.clone().drop_guard();
@@ -185,7 +186,7 @@ impl Scan {
             let topic = &self.topics[index];
             let mut unread = unread.map_or_else(|| runtime.block_on(self.open(admin, topic)), Ok)?;
             let Some((first, last)) = unread.take_window() else { continue };
-            let replay = admin.backend().replay(topic, self.subscription.as_deref(), Start::At(first));
+            let replay = admin.backend().replay(topic, None, Start::At(first));
             let mut replay = runtime.block_on(replay)?.until(last).restricted(chains[index].clone());
             let (mut messages, mut items, mut bytes) = (0, 0, 0);
             while !is_over()

@@ -3,16 +3,17 @@
 //! A caller sees originals only if each binding of the topic exempts its role, or is one that it could remove.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use axum::http::StatusCode;
-use weir_filter::{Binding, Pinned, Policy, Target};
+use weir_filter::{Binding, BindingError, Bindings, Pinned, Policy, Target};
 use weir_schema::decode::Format;
 use weir_types::access::Permission;
 use weir_types::{ClassName, TopicName};
 
-use super::binding_preview::{matching_topics, own_table};
 use super::extensions::blocking;
 use super::ownership::owner_of;
+use super::preview::topics::matching_topics;
 use crate::Shared;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
@@ -96,14 +97,21 @@ pub(crate) fn refuse_if_applied(policy: &Policy) -> ApiResult<()> {
     Err(ApiError::new(StatusCode::FORBIDDEN, reason))
 }
 
+/// Validates a binding, and returns a table with only that and the classes of `state`. Blocks.
+pub(crate) fn own_table(state: &Bindings, binding: Binding) -> Result<Bindings, BindingError> {
+    let table = Bindings::with_shadows(Arc::clone(state.shadows()));
+    table.put(binding, []).map(|()| table)
+}
+
 /// Refuses a required binding that contradicts the latest schemas of its topics. A schema that cannot be read now is no
 /// obstacle, because a message that the binding does not fit is withheld anyway.
 pub(crate) async fn check_schemas(admin: &Shared, binding: &Binding) -> ApiResult<()> {
     if binding.required.is_none() {
         return Ok(());
     }
+    let (state, own) = (Arc::clone(&admin.bindings), binding.clone());
     // Setting the binding reports why it is invalid.
-    let Ok(table) = own_table(admin, binding.clone()).await else { return Ok(()) };
+    let Ok(table) = blocking(admin, move |_| own_table(&state, own)).await? else { return Ok(()) };
     let topics = match &binding.target {
         Target::Topic(topic) => vec![topic.clone()],
         pattern => matching_topics(admin, pattern).await.unwrap_or_default(),

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use weir_filter::Policy;
+use weir_inspect::SubscriptionRoles;
 use weir_store::Records;
 use weir_types::TopicName;
 
@@ -61,6 +62,15 @@ pub(crate) fn delete_roles(records: &Records, topic: &TopicName) -> Result<(), B
 }
 
 impl Subscription {
+    pub(crate) fn roles(&self) -> Result<SubscriptionRoles, BrokerError> {
+        let recorded = self.topic.context.records.get(TABLE, &key(&self.topic.name, &self.name))?;
+        let state = self.state.lock();
+        let identities = state.consumers.values().map(|consumer| &consumer.identity);
+        let connected =
+            identities.map(|it| (it.name.clone(), it.role.as_deref().map(str::to_owned))).collect();
+        Ok(SubscriptionRoles { recorded, connected })
+    }
+
     /// Records the role of the first consumer, and checks later ones against it. The caller must hold the topic's change
     /// lock.
     pub(crate) fn claim(&self, Audience { role, policy }: &Audience) -> Result<(), BrokerError> {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use weir_filter::consumer_filter::{stated, text_in};
+use weir_inspect::SubscriptionRoles;
 use weir_store::CursorFilterState;
 
 use super::consumer::Consumer;
@@ -260,6 +261,19 @@ impl Topic {
             false => Err(BrokerError::NotAllowed(format!("subscription {} is not durable", it.name))),
         };
         self.change_subscription("recording the role of a subscription", subscription, assign).await
+    }
+
+    /// Returns the roles that use a subscription, or none if it has ended.
+    ///
+    /// # Errors
+    /// Fails if the store cannot be read.
+    pub async fn roles(&self, subscription: &str) -> Result<SubscriptionRoles, BrokerError> {
+        let Ok(subscription) = self.subscription(subscription) else {
+            return Ok(SubscriptionRoles::default());
+        };
+        self.core
+            .blocking("reading the roles of a subscription", move |_: &Arc<TopicCore>| subscription.roles())
+            .await
     }
 
     /// Runs `change` on a blocking thread, under the topic's change lock.

@@ -42,6 +42,7 @@ pub(crate) struct Consumer {
     schedule: Arc<TopicSchedule>,
     pub(crate) admission: Admission,
     pub(crate) filter: Option<Arc<SubscriptionFilter>>,
+    _listed: weir_inspect::RosterEntry,
     client: ClientKind,
     batches: BatchSupport,
     index_acks: Arc<IndexAckSupport>,
@@ -77,6 +78,13 @@ impl Consumer {
         Ok(Self {
             id,
             serial,
+            _listed: gateway.roster.enter(
+                &topic,
+                &request.subscription,
+                serial,
+                request.consumer_name(),
+                role.as_deref(),
+            ),
             admission: Admission::new(gateway, &topic, &request, role)?,
             filter: None,
             schedule: gateway.workers.schedule_of(&topic),

@@ -2,12 +2,29 @@
 
 use tracing::warn;
 use weir_filter::Policy;
-use weir_inspect::ToolError;
+use weir_inspect::{SubscriptionRoles, ToolError};
 use weir_types::TopicName;
 
 use crate::Gateway;
 
 impl Gateway {
+    /// Returns the roles of a subscription's consumers on this instance, and `with_record` the one that it serves.
+    ///
+    /// # Errors
+    /// Fails if the record cannot be read.
+    pub async fn roles(
+        &self,
+        topic: &TopicName,
+        subscription: &str,
+        with_record: bool,
+    ) -> Result<SubscriptionRoles, ToolError> {
+        let recorded =
+            if with_record { self.records.role(topic, subscription, None).await } else { Ok(None) };
+        let recorded = recorded
+            .map_err(|error| ToolError::Cluster(format!("cannot read the subscription's role: {error}")))?;
+        Ok(SubscriptionRoles { recorded, connected: self.roster.of(topic, subscription) })
+    }
+
     /// Makes a subscription of all partitions of a topic serve a role.
     ///
     /// # Errors

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tracing::warn;
-use weir_filter::{Binding, Chain, GroupSelection, MEMBER_TIMEOUT};
+use weir_filter::{Binding, Bindings, Chain, GroupSelection, MEMBER_TIMEOUT};
 use weir_registry::{MAX_GROUPS, Unavailable};
 use weir_types::{ClassName, Kind, Scope};
 
@@ -133,7 +133,7 @@ impl GroupFilters {
     /// Returns whether a consumer of the group that names this class could have a filter.
     pub fn may_serve_class(&self, topic: &str, group: &str, class: &ClassName) -> bool {
         self.has_registration(topic, group)
-            || self.is_installed(class)
+            || is_installed(&self.bindings, class)
             || self.bindings.group_binding(&format!("{topic}@{group}")).is_some()
     }
 
@@ -171,28 +171,11 @@ impl GroupFilters {
         group: &str,
         named: Option<&ClassName>,
     ) -> Result<GroupSelection, NoGroupFilter> {
-        let (scope, name) = (Scope::of_group(topic, group), format!("{topic}@{group}"));
-        let bound = self.bindings.group_binding(&name);
-        let covering = bound.as_ref().filter(|bound| bound.binding().all_consumers);
-        // The binding may give the installed class a configuration, which is then the only one.
-        let is_bound = |class: &ClassName| {
-            covering.iter().any(|it| it.binding().filters.iter().any(|it| it.class == *class))
-        };
-        let own = self.extensions().group_registration(&scope).map(|own| own.key.class);
-        let own = own.or_else(|| named.filter(|class| self.is_installed(class) && !is_bound(class)).cloned());
-        let Some(class) = own else {
-            return bound.ok_or_else(|| self.no_filter(name, named));
-        };
-        if let (Some(bound), None) = (&bound, covering) {
-            self.log_bypass(&name, bound.binding(), "a class that is uploaded or installed");
-        }
-        Ok(GroupSelection::of_class(topic, group, class, covering))
-    }
-
-    /// A tenant's class is not for RocketMQ groups.
-    fn is_installed(&self, class: &ClassName) -> bool {
-        let status = self.extensions().check_available(class, Kind::Filter, None);
-        class.tenant().is_none() && !matches!(status, Err(Unavailable::Missing { .. }))
+        let name = format!("{topic}@{group}");
+        let bypass =
+            |binding: &Arc<Binding>| self.log_bypass(&name, binding, "a class that is uploaded or installed");
+        select_for_class(&self.bindings, topic, group, named, bypass)
+            .ok_or_else(|| self.no_filter(name, named))
     }
 
     fn rejection(&self, name: &str) -> Option<String> {
@@ -243,4 +226,49 @@ impl GroupFilters {
              --all-consumers to cover it"
         );
     }
+}
+
+/// Returns the chain that a consumer would get under a draft, if any. Nothing is cached or logged.
+pub(crate) fn planned_chain(
+    table: &Bindings,
+    topic: &str,
+    group: &str,
+    selector: Selector<'_>,
+) -> Option<Arc<Chain>> {
+    let selection = match selector {
+        Selector::Class(named) => select_for_class(table, topic, group, named, |_| {}),
+        Selector::Expression => {
+            table.group_binding(&format!("{topic}@{group}")).filter(|it| it.binding().all_consumers)
+        }
+    };
+    Some(table.group_chain(topic, group, selection?, None))
+}
+
+/// Calls `bypass` with the group's binding if that does not apply.
+fn select_for_class(
+    table: &Bindings,
+    topic: &str,
+    group: &str,
+    named: Option<&ClassName>,
+    bypass: impl FnOnce(&Arc<Binding>),
+) -> Option<GroupSelection> {
+    let bound = table.group_binding(&format!("{topic}@{group}"));
+    let covering = bound.as_ref().filter(|bound| bound.binding().all_consumers);
+    // The binding may give the installed class a configuration, which is then the only one.
+    let is_bound = |class: &ClassName| {
+        covering.iter().any(|it| it.binding().filters.iter().any(|it| it.class == *class))
+    };
+    let own = table.extensions().group_registration(&Scope::of_group(topic, group)).map(|own| own.key.class);
+    let own = own.or_else(|| named.filter(|class| is_installed(table, class) && !is_bound(class)).cloned());
+    let Some(class) = own else { return bound };
+    if let (Some(bound), None) = (&bound, covering) {
+        bypass(bound.binding());
+    }
+    Some(GroupSelection::of_class(topic, group, class, covering))
+}
+
+/// A tenant's class is not for RocketMQ groups.
+fn is_installed(table: &Bindings, class: &ClassName) -> bool {
+    let status = table.extensions().check_available(class, Kind::Filter, None);
+    class.tenant().is_none() && !matches!(status, Err(Unavailable::Missing { .. }))
 }

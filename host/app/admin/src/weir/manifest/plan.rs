@@ -27,8 +27,6 @@ pub(super) struct Drafted {
     pub(super) steps: Vec<Step>,
     /// The bindings afterwards, with the extensions afterwards.
     pub(super) table: Bindings,
-    /// The bindings that change, or whose classes do.
-    pub(super) affected: Vec<Binding>,
 }
 
 struct Planner<'a> {
@@ -79,7 +77,7 @@ pub(super) async fn draft(access: &Access, options: Options, wanted: Wanted) -> 
         planner.problems.check()?;
         let (table, changed) = planner.bindings(wanted.bindings, managed.bindings);
         planner.lister(wanted.lister, managed.lister.as_ref());
-        let using = planner.check_uses(&table, &changed);
+        planner.check_uses(&table, &changed);
         let Planner { plan, classes, bindings, lister, removals, mut problems, options, .. } = planner;
         problems.check()?;
         let [early, late] = arrange(
@@ -96,7 +94,7 @@ pub(super) async fn draft(access: &Access, options: Options, wanted: Wanted) -> 
             check_tenant_quota(table.list(), options.tenant.as_deref(), &admin.extensions)?;
         }
         let steps = early.into_iter().chain(bindings).chain(late).chain(lister).chain(removals).collect();
-        Ok(Drafted { plan, steps, table, affected: [changed, using].concat() })
+        Ok(Drafted { plan, steps, table })
     };
     blocking(&access.admin, work).await?
 }
@@ -313,8 +311,8 @@ impl Planner<'_> {
         }
     }
 
-    /// Checks the bindings that use a class that changes, and returns those that are not in `changed`.
-    fn check_uses(&mut self, table: &Bindings, changed: &[Binding]) -> Vec<Binding> {
+    /// Checks the bindings that use a class that changes, except those in `changed`.
+    fn check_uses(&mut self, table: &Bindings, changed: &[Binding]) {
         let mut using = [table.list(), table.hidden()].concat();
         using.retain(|it| {
             it.filters.iter().any(|filter| self.touched.contains_key(&filter.class)) && !changed.contains(it)
@@ -333,7 +331,6 @@ impl Planner<'_> {
                     .add(item, format!("the binding of {} would stop working: {error}", binding.scope()));
             }
         }
-        using
     }
 }
 

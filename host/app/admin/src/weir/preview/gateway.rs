@@ -5,12 +5,11 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use weir_filter::{Binding, OnFailure, Target};
 use weir_pulsar_gateway::Gateway;
-use weir_types::{Field, TopicName};
+use weir_types::TopicName;
 
-use super::{matching_topics, own_table};
+use super::topics::matching_topics;
 use crate::Shared;
 use crate::http::errors::{ApiError, ApiResult};
-use crate::weir::extensions::blocking;
 use crate::weir::ownership::tenant_of;
 
 /// Time allowed for checking quarantines. The command line waits for it.
@@ -22,12 +21,17 @@ const ROUTING: &str = "a filter reads the consumer or its role, so it can route 
     act on. Use one subscription for each audience instead";
 
 /// Returns the warnings, also for topics that do not exist yet. An incomplete check fails unless it has some.
-pub(crate) async fn warnings(admin: &Shared, gateway: &Gateway, binding: &Binding) -> ApiResult<Vec<String>> {
+pub(crate) async fn warnings(
+    admin: &Shared,
+    gateway: &Gateway,
+    binding: &Binding,
+    reads_consumer: bool,
+) -> ApiResult<Vec<String>> {
     let mut warnings = Vec::new();
     if let Target::Group(_) = binding.target {
         return Ok(warnings);
     }
-    warnings.extend(reads_consumer(admin, binding).await?.then(|| ROUTING.to_owned()));
+    warnings.extend(reads_consumer.then(|| ROUTING.to_owned()));
     let named = named_topic(&binding.target);
     let (checked, of_settings) = tokio::join!(
         tokio::time::timeout(TIMEOUT, check_quarantines(admin, gateway, binding, &mut warnings)),
@@ -45,16 +49,6 @@ pub(crate) async fn warnings(admin: &Shared, gateway: &Gateway, binding: &Bindin
         warnings.push(reason);
     }
     Ok(warnings)
-}
-
-async fn reads_consumer(admin: &Shared, binding: &Binding) -> ApiResult<bool> {
-    // The fields that filters read do not depend on the topic.
-    let tenant = tenant_of(&binding.target).unwrap_or_default();
-    let topic =
-        TopicName::new(&format!("persistent://{tenant}/any/any")).or_else(|_| TopicName::new("any"))?;
-    let binding = Binding { target: Target::Topic(topic.clone()), subscription: None, ..binding.clone() };
-    let Some(chain) = own_table(admin, binding).await?.chain(&topic, "any") else { return Ok(false) };
-    blocking(admin, move |_| chain.pin().reads().iter().any(Field::is_consumer_field)).await
 }
 
 /// Returns the target's topic, or a name in the namespace that its pattern spells out.

@@ -1,0 +1,111 @@
+//! The bindings and classes in which two states differ.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::OnceLock;
+
+use weir_filter::{Binding, BindingId, Bindings, Pinned, Target};
+use weir_types::{ClassName, TopicName};
+
+use super::Extent;
+use crate::weir::ownership::owner_of;
+use crate::weir::required::own_table;
+
+pub(super) struct Changes {
+    /// The classes that are added or removed, or get another version or configuration.
+    pub(super) classes: BTreeSet<ClassName>,
+    pub(super) bindings: BTreeMap<BindingId, Affected>,
+}
+
+/// A binding that changes, or one of whose classes does.
+pub(super) struct Affected {
+    /// The binding afterwards, unless it is removed.
+    pub(super) binding: Binding,
+    pub(super) is_removed: bool,
+    /// Whether the binding itself is added or replaced.
+    pub(super) is_set: bool,
+    /// A required binding can move to other topics.
+    former_target: Option<Target>,
+    /// See [`Self::pin`].
+    pub(super) pinned: OnceLock<Option<Pinned>>,
+}
+
+impl Changes {
+    /// Leaves out other tenants' changes, which may have been made since the draft was started.
+    pub(super) fn between(tables: &[Bindings; 2], extent: &Extent) -> Self {
+        let [old, new] = tables.each_ref().map(|table| {
+            let all = table.extensions().list().into_iter();
+            let own = all.filter(|it| it.key.is_installed() && extent.covers(it.key.class.tenant()));
+            BTreeMap::from_iter(own.map(|it| (it.key.class, (it.summary.sha256, it.config))))
+        });
+        let classes = BTreeSet::from_iter(
+            old.keys().chain(new.keys()).filter(|it| old.get(*it) != new.get(*it)).cloned(),
+        );
+        let [mut old, new] = tables
+            .each_ref()
+            .map(|table| BTreeMap::from_iter(table.list().into_iter().map(|it| (it.id(), it))));
+        let (mut bindings, focus) = (BTreeMap::new(), BTreeSet::from_iter(&extent.focus));
+        for (id, binding) in new {
+            let before = old.remove(&id);
+            let is_set = before.as_ref() != Some(&binding) || focus.contains(&id);
+            if is_set || binding.filters.iter().any(|filter| classes.contains(&filter.class)) {
+                let former_target = before.map(|it| it.target).filter(|it| *it != binding.target);
+                bindings.insert(id, Affected { is_set, former_target, ..Affected::new(binding) });
+            }
+        }
+        bindings.extend(
+            old.into_iter()
+                .map(|(id, binding)| (id, Affected { is_removed: true, ..Affected::new(binding) })),
+        );
+        bindings.retain(|id, _| extent.tenant.is_none() || extent.covers(owner_of(id).as_deref()));
+        Self { classes, bindings }
+    }
+
+    /// Returns the targets in either state, each with its binding. Those of required bindings come first.
+    pub(super) fn targets(&self) -> impl Iterator<Item = (&Target, &Binding)> {
+        let (required, ordinary): (Vec<_>, Vec<_>) =
+            self.bindings.values().partition(|it| it.binding.required.is_some());
+        required.into_iter().chain(ordinary).flat_map(|it| {
+            it.former_target.iter().chain([&it.binding.target]).map(|target| (target, &it.binding))
+        })
+    }
+
+    /// Returns whether topics that no binding names can be concerned.
+    pub(super) fn reaches_other_topics(&self) -> bool {
+        !self.classes.is_empty()
+            || self
+                .targets()
+                .any(|(target, binding)| binding.required.is_some() || matches!(target, Target::Pattern(_)))
+    }
+
+    pub(super) fn named_topics(&self) -> Vec<TopicName> {
+        let mut seen = BTreeSet::new();
+        let topics = self.targets().filter_map(|(target, _)| match target {
+            Target::Topic(topic) if seen.insert(topic) => Some(topic.clone()),
+            _ => None,
+        });
+        topics.collect()
+    }
+}
+
+impl Affected {
+    fn new(binding: Binding) -> Self {
+        Self { binding, is_removed: false, is_set: false, former_target: None, pinned: OnceLock::new() }
+    }
+
+    /// Returns only this binding's filters, with the classes of `planned`, to ask what they read. Blocks.
+    pub(super) fn pin(&self, planned: &Bindings) -> Option<&Pinned> {
+        let pin = || {
+            // The fields that filters read do not depend on the topic.
+            let topic = TopicName::new("any").ok()?;
+            let binding = Binding {
+                target: Target::Topic(topic.clone()),
+                subscription: None,
+                all_consumers: false,
+                ..self.binding.clone()
+            };
+            let table = own_table(planned, binding).ok()?;
+            Some(table.chain_with(&topic, "", &table.policy(&topic, None), None)?.pin())
+        };
+        self.pinned.get_or_init(pin).as_ref()
+    }
+}

@@ -1,0 +1,262 @@
+//! Evaluation of one topic's recent messages for all its audiences. The messages are read once.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
+
+use weir_filter::{
+    BindingId, MessageLocation, Pinned, Policy, Rewrites, StepVerdict, Target, Viewable as _, Worker,
+};
+use weir_inspect::{ReplayBatch, ToolError};
+use weir_types::{Domain, Field, TopicName};
+
+use super::Comparison;
+use super::audiences::{Audience, Finder, Subscription, survey};
+use super::binding::{Observation, Tally, find_properties, properties_read, schema_warnings};
+use super::effects::{Effect, Side, Verdict, summarize};
+use super::report::Examined;
+use super::reveal::reveals;
+use crate::http::errors::ApiResult;
+use crate::weir::recent::{Item, Scan, with_view};
+
+/// The chains to evaluate on a topic.
+struct Chains {
+    audiences: Vec<Audience>,
+    probes: Vec<Probe>,
+    /// The required bindings that restrict the caller.
+    of_caller: Option<Pinned>,
+}
+
+/// The place of an affected binding in one audience's planned chain.
+struct Probe {
+    id: BindingId,
+    audience: usize,
+    steps: Range<usize>,
+    /// The required bindings before it, and those up to and including it.
+    around: [Option<Pinned>; 2],
+    properties: BTreeSet<Arc<str>>,
+}
+
+/// What is kept of a message.
+struct Evaluated {
+    location: MessageLocation,
+    /// By audience. `None` if that does not read the partition.
+    effects: Vec<Option<Effect>>,
+    /// With the index of each probe that the message reaches.
+    observations: Vec<(usize, Observation)>,
+}
+
+/// The verdicts of each step on each message of a batch, and the changes of transforms.
+type Pass = (Vec<Vec<StepVerdict>>, Rewrites);
+
+pub(super) async fn topic(comparison: &Arc<Comparison>, topic: &TopicName) -> ApiResult<Examined> {
+    let (admin, name) = (&comparison.access.admin, topic.clone());
+    let partitions = admin.backend().partitions(topic).await?;
+    let existing = survey(comparison, topic, &partitions).await?;
+    let (chains, mut examined) = comparison.blocking(move |it| Chains::find(it, &name, existing)).await?;
+    let (chains, mut messages) = (Arc::new(chains), Vec::new());
+    let is_stored = topic.domain() == Domain::Persistent;
+    if is_stored && !topic.is_system() && !chains.audiences.is_empty() {
+        // Each chain starts with the required bindings that restrict the caller.
+        let scan = Scan { topics: partitions, count: comparison.extent.count, entry: None, reader: None };
+        let (shared, chains) = (Arc::clone(comparison), Arc::clone(&chains));
+        match scan.run(admin, move |worker, batch| chains.evaluate(&shared, worker, batch)).await {
+            Ok(mut recent) => {
+                messages = recent.take();
+                examined.gaps.extend(recent.stopped);
+                if recent.unreadable > 0 {
+                    examined.gaps.insert(format!(
+                        "messages that cannot be decoded were skipped: {}",
+                        recent.unreadable
+                    ));
+                }
+            }
+            Err(error) => examined.failure = Some(error),
+        }
+    }
+    let sum = move |comparison: &Comparison| {
+        chains.add_up(comparison, messages, &mut examined);
+        for summary in examined.summaries.iter_mut().filter(|_| !is_stored) {
+            summary.row.notes.push("a non-persistent topic stores no messages".to_owned());
+        }
+        Ok(examined)
+    };
+    comparison.blocking(sum).await
+}
+
+impl Chains {
+    /// Also returns what is known without messages, with one tally for each probe. Blocks.
+    fn find(
+        comparison: &Comparison,
+        topic: &TopicName,
+        existing: Vec<Subscription>,
+    ) -> ApiResult<(Self, Examined)> {
+        let mut finder = Finder::new(comparison, topic);
+        let audiences = finder.find(existing)?;
+        let mut examined = Examined { gaps: finder.gaps, ..Examined::default() };
+        let (planned, schemas) = (&comparison.tables[1], comparison.access.admin.backend().schema_source());
+        let pin = |policy: Policy| Some(planned.required_chain(topic, &policy)?.pin());
+        let mut probes = Vec::<Probe>::new();
+        for (index, Audience { sides: [_, side], .. }) in audiences.iter().enumerate() {
+            for (first, step) in side.steps.iter().enumerate().filter(|_| side.paused.is_none()) {
+                if let Some(id) = &step.binding
+                    && let Some(affected) = comparison.changes.bindings.get(id)
+                    && !matches!(&affected.binding.target, Target::Topic(source) if source != topic)
+                    && probes.iter().all(|probe| probe.id != *id)
+                    && let Some(own) = affected.pin(planned)
+                {
+                    let name = affected.binding.required.as_ref();
+                    let before = side.policy.clone().lifting(|other| name.is_some_and(|name| other >= name));
+                    let through = side.policy.clone().lifting(|other| name.is_some_and(|name| other > name));
+                    let steps = first..first + affected.binding.filters.len();
+                    probes.push(Probe {
+                        id: id.clone(),
+                        audience: index,
+                        steps,
+                        around: [before, through].map(pin),
+                        properties: properties_read(own),
+                    });
+                    examined.tallies.push((
+                        id.clone(),
+                        Tally::new(topic.as_str(), schema_warnings(&*schemas, topic, own)),
+                    ));
+                }
+            }
+        }
+        let of_caller =
+            pin(planned.policy(topic, None).lifting(|_| true).applying(|it| comparison.restricts_caller(it)));
+        Ok((Self { audiences, probes, of_caller }, examined))
+    }
+
+    fn evaluate(
+        &self,
+        comparison: &Comparison,
+        worker: &mut Worker,
+        batch: &ReplayBatch,
+    ) -> Result<Vec<Item<Evaluated>>, ToolError> {
+        let new = |row| Evaluated {
+            location: batch.location(row),
+            effects: vec![None; self.audiences.len()],
+            observations: Vec::new(),
+        };
+        let mut messages = Vec::from_iter((0..).zip(0..batch.messages()).map(|(row, _)| new(row)));
+        let partition = batch.location(0).topic;
+        for (index, audience) in self.audiences.iter().enumerate() {
+            comparison.check_time().map_err(|late| ToolError::TooSlow(late.reason))?;
+            if audience.row.exists && !audience.subscription.partitions.contains(&partition) {
+                continue;
+            }
+            let mut run = |chain: &Option<Pinned>| pass(worker, batch, audience, chain.as_ref());
+            let passes = [run(&audience.sides[0].pinned)?, run(&audience.sides[1].pinned)?];
+            let effects = effects(batch, &audience.sides, &passes, &run(&self.of_caller)?.1)?;
+            messages
+                .iter_mut()
+                .zip(effects)
+                .for_each(|(message, effect)| message.effects[index] = Some(effect));
+            for (number, probe) in self.probes.iter().enumerate().filter(|(_, probe)| probe.audience == index)
+            {
+                let (input, output) = (run(&probe.around[0])?.1, run(&probe.around[1])?.1);
+                for (row, presence) in
+                    find_properties(&probe.properties, batch, &input)?.into_iter().enumerate()
+                {
+                    let steps = Vec::from_iter(
+                        passes[1].0[row].iter().take(probe.steps.end).skip(probe.steps.start).cloned(),
+                    );
+                    if !steps.is_empty() {
+                        let is_changed = input.of(row) != output.of(row);
+                        messages[row]
+                            .observations
+                            .push((number, Observation { steps, is_changed, presence }));
+                    }
+                }
+            }
+        }
+        let items = (0..).zip(messages).map(|(row, value)| {
+            let observed: usize = value.observations.iter().map(|(_, observation)| observation.bytes()).sum();
+            Item { row, bytes: observed + size_of_val(&value.effects[..]), value }
+        });
+        Ok(items.collect())
+    }
+
+    fn add_up(&self, comparison: &Comparison, messages: Vec<Evaluated>, examined: &mut Examined) {
+        for (index, Audience { sides, row, target, .. }) in self.audiences.iter().enumerate() {
+            let (mut row, reads_consumer) = (row.clone(), sides.iter().any(Side::reads_consumer));
+            if reads_consumer {
+                row.notes.push(match &target.consumer {
+                    Some((_, consumer)) => format!(
+                        "a filter reads the consumer or its role, and saw only consumer {:?}",
+                        consumer.name
+                    ),
+                    None => "a filter reads the consumer or its role, but none is connected".to_owned(),
+                });
+            }
+            let effects =
+                messages.iter().rev().filter_map(|it| Some((it.location.id.as_str(), it.effects[index]?)));
+            examined.summaries.push(summarize(
+                &comparison.changes,
+                sides,
+                row,
+                !reads_consumer || target.consumer.is_some(),
+                effects,
+            ));
+        }
+        for Evaluated { location, observations, .. } in messages {
+            for (probe, observation) in observations {
+                examined.tallies[probe].1.add(&location.topic, &location.id, &observation);
+            }
+        }
+    }
+}
+
+fn pass(
+    worker: &mut Worker,
+    batch: &ReplayBatch,
+    audience: &Audience,
+    chain: Option<&Pinned>,
+) -> Result<Pass, ToolError> {
+    let mut steps = Vec::from_iter((0..batch.messages()).map(|_| Vec::new()));
+    let Some(chain) = chain else { return Ok((steps, Rewrites::default())) };
+    let Subscription { name, properties, .. } = &*audience.subscription;
+    batch
+        .view_for(name.as_deref(), properties, &audience.target, chain.reads(), &mut |view| {
+            steps = worker.evaluate_steps(chain, view)
+        })
+        .map_err(ToolError::Invalid)?;
+    Ok((steps, worker.rewrites()))
+}
+
+/// `visible` makes the messages what the caller may see. Comparing with more would confirm a guess at a hidden value.
+fn effects(
+    batch: &ReplayBatch,
+    sides: &[Side; 2],
+    passes: &[Pass; 2],
+    visible: &Rewrites,
+) -> Result<Vec<Effect>, ToolError> {
+    let [old, new] = sides;
+    let is_lifted = old.policy.names().any(|name| new.policy.names().all(|other| other != name));
+    let rewrites = |row| [visible.of(row), passes[0].1.of(row), passes[1].1.of(row)];
+    let (mut effects, mut rewritten) = (Vec::new(), Vec::new());
+    for (number, row) in (0..).zip(0..passes[0].0.len()) {
+        let (fates, [full, before, after]) =
+            ([old.fate(&passes[0].0[row]), new.fate(&passes[1].0[row])], rewrites(row));
+        let (was_permitted, is_delivered) = (old.permits(fates[0]), new.delivers(fates[1]));
+        if was_permitted && is_delivered && before != after && before != full {
+            rewritten.push((number, row));
+        }
+        effects.push(Effect {
+            fates,
+            changes_content: is_delivered && old.delivers(fates[0]) && before != after,
+            // Repairing a required binding that fails reveals nothing that it was meant to hide.
+            reveals: is_delivered && !was_permitted && (is_lifted || fates[0].verdict != Verdict::Failed),
+        });
+    }
+    if !rewritten.is_empty() {
+        let properties = Vec::from_iter(batch.properties());
+        with_view(batch, &[Field::Payload, Field::Encoding].into(), |view| {
+            for &(number, row) in &rewritten {
+                effects[row].reveals = reveals(view, number, &properties[row], rewrites(row));
+            }
+        })?;
+    }
+    Ok(effects)
+}

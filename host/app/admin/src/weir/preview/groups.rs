@@ -1,0 +1,105 @@
+//! Evaluation of the recent messages of the RocketMQ groups that a change concerns.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use futures_util::FutureExt as _;
+use weir_filter::{BindingId, Target, Worker};
+use weir_model::SubscriptionChange;
+use weir_types::Scope;
+
+use super::binding::{Observation, Tally};
+use super::effects::{Effect, Side, summarize};
+use super::report::{Examined, Report};
+use super::{Comparison, MAX_PREVIEW_TOPICS};
+use crate::http::errors::{ApiError, ApiResult};
+
+pub(super) async fn examine(comparison: &Arc<Comparison>, report: &mut Report) {
+    for (index, name) in concerned(comparison).into_iter().enumerate() {
+        let subject = Target::Group(name.clone()).to_string();
+        if index >= MAX_PREVIEW_TOPICS {
+            report.skip(&subject, format!("a preview examines at most {MAX_PREVIEW_TOPICS} groups"));
+            continue;
+        }
+        let shared = Arc::clone(comparison);
+        let work = comparison.access.admin.permits.scans.run(move |worker| compare(&shared, worker, &name));
+        match comparison.in_time(work.boxed()).await {
+            Ok(examined) => report.add(&subject, examined),
+            Err(error) => report.add_failure(&subject, error),
+        }
+    }
+}
+
+/// Returns `topic@group` for the groups whose binding is affected, or whose own filter is a class that changes.
+fn concerned(Comparison { access, changes, extent, .. }: &Comparison) -> BTreeSet<String> {
+    let admin = &access.admin;
+    let uses_changed_class = |name: &String| {
+        let Some((topic, group)) = name.split_once('@') else { return false };
+        let own = admin.bindings.group_activity(topic, group).and_then(|it| it.filters.into_iter().next());
+        let key = own.map(|own| admin.extensions.locate(&Scope::of_group(topic, group), &own.class, None).0);
+        key.is_some_and(|key| key.is_installed() && changes.classes.contains(&key.class))
+    };
+    let mut names = BTreeSet::new();
+    if extent.covers(None) && !changes.classes.is_empty() {
+        names.extend(admin.bindings.filtered_groups().into_iter().filter(uses_changed_class));
+    }
+    for (target, _) in changes.targets() {
+        if let Target::Group(name) = target {
+            names.insert(name.clone());
+        }
+    }
+    names
+}
+
+fn compare(comparison: &Comparison, worker: &mut Worker, name: &str) -> ApiResult<Examined> {
+    let service = comparison.access.admin.rocketmq.as_ref();
+    let service = service.ok_or_else(|| {
+        ApiError::unsupported("a preview reads RocketMQ messages only from the embedded broker")
+    })?;
+    let (topic, group) = name.split_once('@').unwrap_or_default();
+    let (sample, target) =
+        (service.sample(topic, group, comparison.extent.count)?, Target::Group(name.to_owned()));
+    let id = BindingId::Ordinary(target.clone(), None);
+    let sides = comparison.tables.each_ref().map(|table| {
+        let chain = sample.chain(table);
+        // The binding follows the group's own class, unless that bypasses it.
+        let bound = table.find(&id).map(|it| it.filters).unwrap_or_default();
+        let applies = matches!(&chain, Ok(Some(chain)) if chain.binding().filters.ends_with(&bound));
+        let mut side = Side::new(chain).pin();
+        side.steps
+            .iter_mut()
+            .rev()
+            .take(if applies { bound.len() } else { 0 })
+            .for_each(|step| step.binding = Some(id.clone()));
+        side
+    });
+    let [old, new] = sides.each_ref().map(|side| sample.evaluate(worker, side.pinned.as_ref()));
+    let (ids, mut row) = (sample.ids(), SubscriptionChange::default());
+    (row.name, row.topic, row.subscription) = (target.to_string(), topic.to_owned(), Some(group.to_owned()));
+    row.exists = sample.exists;
+    if !sample.has_consumers() {
+        row.notes
+            .push("no consumer is connected, so the group's own tags or expression are unknown".to_owned());
+    }
+    let effects = ids.iter().zip(old.iter().zip(&new)).rev().map(|(id, (old, new))| {
+        (
+            id.as_str(),
+            Effect {
+                fates: [sides[0].fate(old), sides[1].fate(new)],
+                changes_content: false,
+                reveals: false,
+            },
+        )
+    });
+    let summary = summarize(&comparison.changes, &sides, row, true, effects);
+    let (first, mut tally) =
+        (sides[1].steps.iter().take_while(|step| step.binding.is_none()).count(), Tally::default());
+    for (message, steps) in ids.iter().zip(new).filter(|(_, steps)| steps.len() > first) {
+        tally.add(
+            topic,
+            message,
+            &Observation { steps: steps[first..].to_vec(), is_changed: false, presence: Vec::new() },
+        );
+    }
+    Ok(Examined { summaries: vec![summary], tallies: vec![(id, tally)], ..Examined::default() })
+}

@@ -1,0 +1,118 @@
+//! The preview of a change, as `bind`, `unbind`, `diff` and `apply` request and print it.
+
+use std::time::Duration;
+
+use http::StatusCode;
+use weir_client::Admin;
+use weir_client::admin::model::{BindingDetails, ChangePreview, SubscriptionChange};
+
+use super::output::{self, pluralize};
+
+/// Time for which a change waits for its preview, unless it depends on the result.
+pub(super) const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The same with `--strict`.
+pub(super) const STRICT_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// Time for the server's answer after that.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Maximum number of subscriptions in text output.
+const MAX_PRINTED: usize = 50;
+
+/// Previews a change of bindings. A failure is part of the result, because it must not prevent the change.
+pub(super) async fn of_bindings(
+    admin: &Admin,
+    set: &[BindingDetails],
+    remove: &[BindingDetails],
+    is_strict: bool,
+) -> ChangePreview {
+    let (timeout, mut preview) =
+        (if is_strict { STRICT_TIMEOUT } else { CHECK_TIMEOUT }, ChangePreview::default());
+    let request = async {
+        match (admin.diff_bindings(set, remove, timeout).await, set) {
+            // An older server checks only the binding itself.
+            (Err(error), [binding])
+                if matches!(error.status(), Some(StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED)) =>
+            {
+                let mut preview = ChangePreview::default();
+                preview.warnings = admin.check_binding_details(binding).await?;
+                Ok(preview)
+            }
+            (result, _) => result,
+        }
+    };
+    let reason = match tokio::time::timeout(timeout + ANSWER_TIMEOUT, request).await {
+        Ok(Ok(preview)) => return preview,
+        // Making the change reports the same error.
+        Ok(Err(error)) if !is_strict && error.status().is_some_and(|status| status.is_client_error()) => {
+            return preview;
+        }
+        Ok(Err(error)) => error.to_string(),
+        Err(_elapsed) => format!("no answer within {} s", timeout.as_secs()),
+    };
+    preview.unexamined.push(format!("recent messages could not be checked: {reason}"));
+    preview
+}
+
+pub(super) fn warn<'a>(warnings: impl IntoIterator<Item = &'a String>) {
+    warnings.into_iter().for_each(|warning| output::note(&format!("warning: {warning}")));
+}
+
+/// Writes the existing subscriptions that lose messages, and the warnings, to standard error.
+pub(super) fn note(preview: &ChangePreview) {
+    let losing = preview.subscriptions.iter().filter(|it| it.exists && it.no_longer_accepted > 0);
+    losing.take(MAX_PRINTED).for_each(|row| output::note(&describe(row)));
+    warn(preview.objections());
+}
+
+/// Prints the effects on subscriptions, the most serious first.
+pub(super) fn print(subscriptions: &[SubscriptionChange]) {
+    let mut rows = Vec::from_iter(subscriptions);
+    rows.sort_by_key(|it| {
+        std::cmp::Reverse((it.revealed.messages > 0, it.exists, it.no_longer_accepted, it.different))
+    });
+    if !rows.is_empty() {
+        output::line("");
+    }
+    for row in rows.iter().take(MAX_PRINTED) {
+        output::line(&describe(row));
+        for (sample, what) in [
+            (&row.newly_rejected, "newly be rejected"),
+            (&row.newly_failed, "newly fail"),
+            (&row.revealed, "show something that is hidden now"),
+        ] {
+            if let Some(id) = sample.ids.first() {
+                output::line(&format!("  {} would {what}, such as {id}", sample.messages));
+            }
+        }
+    }
+    if rows.len() > MAX_PRINTED {
+        output::line(&format!("and {} more; --output json lists all", rows.len() - MAX_PRINTED));
+    }
+}
+
+fn describe(row: &SubscriptionChange) -> String {
+    let pause = row.paused.as_ref().map(|reason| format!("delivery would pause: {reason}"));
+    let note =
+        pause.into_iter().chain(row.notes.iter().cloned()).reduce(|all, next| format!("{all}; {next}"));
+    describe_counts(&row.name, row.after.messages, row.different, row.no_longer_accepted, note.as_deref())
+}
+
+pub(super) fn describe_counts(
+    name: &str,
+    messages: u64,
+    different: u64,
+    lost: u64,
+    note: Option<&str>,
+) -> String {
+    let compared = pluralize(messages, "recent message", "recent messages");
+    let counts = match (messages, different) {
+        (0, _) => "no messages were compared".to_owned(),
+        (_, 0) => format!("of {compared}, none would get another verdict"),
+        _ => format!(
+            "of {compared}, {different} would get another verdict; {lost} would no longer be accepted"
+        ),
+    };
+    format!("{name}: {counts}{}", note.map(|note| format!(" ({note})")).unwrap_or_default())
+}
