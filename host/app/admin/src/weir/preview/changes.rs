@@ -20,7 +20,6 @@ pub(super) struct Changes {
 pub(super) struct Affected {
     /// The binding afterwards, unless it is removed.
     pub(super) binding: Binding,
-    pub(super) is_removed: bool,
     /// Whether the binding itself is added or replaced.
     pub(super) is_set: bool,
     /// A required binding can move to other topics.
@@ -52,10 +51,7 @@ impl Changes {
                 bindings.insert(id, Affected { is_set, former_target, ..Affected::new(binding) });
             }
         }
-        bindings.extend(
-            old.into_iter()
-                .map(|(id, binding)| (id, Affected { is_removed: true, ..Affected::new(binding) })),
-        );
+        bindings.extend(old.into_iter().map(|(id, binding)| (id, Affected::new(binding))));
         bindings.retain(|id, _| extent.tenant.is_none() || extent.covers(owner_of(id).as_deref()));
         Self { classes, bindings }
     }
@@ -89,7 +85,7 @@ impl Changes {
 
 impl Affected {
     fn new(binding: Binding) -> Self {
-        Self { binding, is_removed: false, is_set: false, former_target: None, pinned: OnceLock::new() }
+        Self { binding, is_set: false, former_target: None, pinned: OnceLock::new() }
     }
 
     /// Returns only this binding's filters, with the classes of `planned`, to ask what they read. Blocks.
