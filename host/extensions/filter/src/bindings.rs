@@ -6,6 +6,7 @@ pub(crate) mod groups;
 mod overrides;
 mod policies;
 pub(crate) mod shared;
+pub(crate) mod source;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, Weak};
@@ -28,6 +29,7 @@ use crate::retry_topic::{is_named_by, is_retry_topic};
 use crate::shadow::Shadows;
 use change::Change;
 use shared::BindingStore;
+use source::{ChainSource, Parts, Subject};
 
 /// Default CPU budget for shadow candidates, in millionths of one CPU.
 pub const DEFAULT_SHADOW_CPU_PPM: u32 = 100_000;
@@ -37,9 +39,11 @@ pub const DEFAULT_SHADOW_CPU_PPM: u32 = 100_000;
 /// A change copies the table (references only), which suits thousands of bindings that operators change.
 /// Finding a topic's chain costs two lookups and, if no binding names the topic, one match per pattern. The
 /// subscription caches its chain, so this is not on the per-message path.
+///
+/// A server never changes its table directly. A commit changes a [draft](Self::draft), and [installs](Self::install) that.
 pub struct Bindings {
     shadows: Arc<Shadows>,
-    table: ArcSwap<Table>,
+    table: Arc<ArcSwap<Table>>,
     /// Serializes changes to the table. Never held across a call into an extension.
     write_lock: Mutex<()>,
     /// Set if the bindings are shared with other instances.
@@ -74,7 +78,7 @@ impl Bindings {
         Self {
             shadows,
             payload_rules: Arc::default(),
-            table: ArcSwap::default(),
+            table: Arc::default(),
             write_lock: Mutex::default(),
             store: OnceLock::new(),
             live: Arc::default(),
@@ -106,7 +110,7 @@ impl Bindings {
         binding: Binding,
         known_topics: impl IntoIterator<Item = TopicName>,
     ) -> Result<(), BindingError> {
-        let changed = self.change(&[Change::set(binding)], &Vec::from_iter(known_topics), || Ok(()));
+        let changed = self.change(&[Change::set(binding)], &Vec::from_iter(known_topics));
         changed.map(drop).map_err(|(_, error)| error)
     }
 
@@ -144,9 +148,20 @@ impl Bindings {
             None => Self::with_shadows(Arc::clone(&self.shadows)),
         };
         Self {
-            table: ArcSwap::new(self.table.load_full()),
+            table: Arc::new(ArcSwap::new(self.table.load_full())),
             payload_rules: Arc::clone(&self.payload_rules),
             ..empty
+        }
+    }
+
+    /// Takes the bindings of a draft, if they differ.
+    pub fn install(&self, draft: &Self) {
+        let (_guard, current, next) = (self.write_lock.lock(), self.table.load(), draft.table.load_full());
+        let entries = |table: &Table| {
+            [&table.all, &table.overridden].map(|it| Vec::from_iter(it.values().map(Arc::as_ptr)))
+        };
+        if entries(&current) != entries(&next) {
+            self.publish(Table { generation: current.generation, ..Table::clone(&next) });
         }
     }
 
@@ -183,10 +198,6 @@ impl Bindings {
     /// rejected if it is malformed, or if the configuration file defines the same one, which takes
     /// precedence.
     pub fn restore(&self, bindings: impl IntoIterator<Item = Binding>) -> Vec<Result<(), BindingError>> {
-        // Another instance may have changed or removed them since they were stored here.
-        if self.is_shared() {
-            return bindings.into_iter().map(|_| Ok(())).collect();
-        }
         let _guard = self.write_lock.lock();
         let mut table = Table::clone(&self.table.load());
         let restore = |binding| {
@@ -209,7 +220,7 @@ impl Bindings {
     /// # Errors
     /// If the binding is defined in the configuration file.
     pub fn remove(&self, target: &Target, subscription: Option<&str>) -> Result<bool, BindingError> {
-        let changed = self.change(&[Change::remove(key(target, subscription))], &[], || Ok(()));
+        let changed = self.change(&[Change::remove(key(target, subscription))], &[]);
         changed.map(|before| before[0].is_some()).map_err(|(_, error)| error)
     }
 
@@ -272,7 +283,11 @@ impl Bindings {
     /// subscription takes precedence over one that does not. If two patterns tie, the chain is paused. System
     /// topics have no chain.
     pub fn chain(&self, topic: &TopicName, subscription: &str) -> Option<Arc<Chain>> {
-        self.chain_with(topic, subscription, &Policy::default(), None)
+        self.listed(
+            topic,
+            subscription,
+            self.build_chain(topic, subscription, &Policy::default(), None, Parts::Ordinary),
+        )
     }
 
     /// Like [`chain`](Self::chain), after the required bindings of `policy` and before a consumer filter. The ordinary
@@ -280,6 +295,8 @@ impl Bindings {
     ///
     /// On the subscription's own retry topic, filters that could reject a client's copy of an accepted message
     /// are waived, unless their binding names that topic.
+    ///
+    /// If the required bindings have changed since `policy` was looked up, the chain pauses.
     pub fn chain_with(
         &self,
         topic: &TopicName,
@@ -287,15 +304,40 @@ impl Bindings {
         policy: &Policy,
         consumer_filter: Option<Arc<ConsumerFilter>>,
     ) -> Option<Arc<Chain>> {
+        self.listed(
+            topic,
+            subscription,
+            self.build_chain(topic, subscription, policy, consumer_filter, Parts::All),
+        )
+    }
+
+    fn listed(&self, topic: &TopicName, subscription: &str, chain: Option<Chain>) -> Option<Arc<Chain>> {
+        chain.map(|chain| self.live.add((Target::Topic(topic.base()), subscription.to_owned()), chain))
+    }
+
+    fn source(&self, subject: Subject) -> ChainSource {
+        ChainSource { table: Arc::clone(&self.table), subject }
+    }
+
+    fn build_chain(
+        &self,
+        topic: &TopicName,
+        subscription: &str,
+        policy: &Policy,
+        consumer_filter: Option<Arc<ConsumerFilter>>,
+        parts: Parts,
+    ) -> Option<Chain> {
         let table = self.table.load();
-        let found = table.find(topic, &[Some(subscription), None]);
+        let found = table.find(topic, &[Some(subscription), None]).filter(|_| parts != Parts::Required);
+        let is_unrestricted =
+            || policy.applied().next().is_none() && (parts != Parts::All || table.has_policy(topic, policy));
         let empty = || Binding {
             subscription: Some(subscription.to_owned()),
             ..Binding::new(Target::Topic(topic.base()), Vec::new())
         };
         let (mut binding, entry) = match found {
             Some((entry, _)) => entry.link(),
-            None if consumer_filter.is_none() && policy.applied().next().is_none() => return None,
+            None if consumer_filter.is_none() && is_unrestricted() => return None,
             None => (Arc::new(empty()), None),
         };
         let named_filters = if is_named_by(&binding.target) { binding.filters.len() } else { 0 };
@@ -317,13 +359,14 @@ impl Bindings {
         }
         let blocked = policies::obstacle(policy, topic, &binding.filters).or(blocked);
         let log_context = format!("{topic}, subscription {subscription}");
+        let source = self.source(Subject::Subscription(topic.clone(), subscription.to_owned(), parts));
         let mut chain =
-            Chain::new((binding, entry), &self.shadows, Scope::Installed, subscription, &log_context);
+            Chain::new((binding, entry), source, &self.shadows, Scope::Installed, subscription, &log_context);
         chain.enforce(policy, topic);
         chain.waivable_from = is_retry_topic(topic, subscription).then_some(first_ordinary + named_filters);
         chain.tenant = Some(crate::tenant::tenant_of(topic));
         (chain.blocked, chain.consumer_filter) = (blocked, consumer_filter);
-        Some(self.live.add((Target::Topic(topic.base()), subscription.to_owned()), chain))
+        Some(chain)
     }
 
     /// Returns the binding for all subscriptions of exactly this target.

@@ -12,12 +12,13 @@ use std::time::{Duration, Instant};
 use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
 use serde_json::Value;
-use weir_registry::{ConfiguredExtension, Registry, Trial, Unavailable, VersionIdentity};
+use weir_registry::{ConfiguredExtension, Registry, Snapshot, Trial, Unavailable, VersionIdentity};
 use weir_runtime::LogContext;
 use weir_schema::decode::Format;
 use weir_types::{ClassName, Field, Key, Kind, Scope, TopicName};
 
 use crate::binding::{Binding, FilterRef, OnFailure};
+use crate::bindings::source::{Applicable, ChainSource};
 use crate::breaker::SharedBreaker;
 use crate::consumer_filter::ConsumerFilter;
 use crate::required::Policy;
@@ -32,6 +33,9 @@ pub use stopped_queues::StoppedQueues;
 
 /// Delay before a subscription retries an extension that cannot be called.
 const UNAVAILABLE_RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// Delay before the owner of an outdated chain tries again, with the current one.
+const OUTDATED_RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// Number of hung calls at which a version is disabled for all subscriptions, because each hung call blocks a
 /// thread permanently. Below this limit only the affected subscriptions pause, since a single message may be
@@ -53,6 +57,7 @@ pub struct Chain {
     binding: Arc<Binding>,
     /// See [`LinkedBinding`].
     entry: Option<Weak<dyn Send + Sync>>,
+    source: ChainSource,
     pub(crate) extensions: Arc<Registry>,
     /// The scope whose own extensions take precedence over installed ones, for the first filter. A group's upload must
     /// not take the place of a class in its binding.
@@ -99,6 +104,8 @@ pub struct Chain {
 #[repr(align(128))]
 struct ResolvedFilters {
     generation: u64,
+    /// Why no filter may be called, whatever the failure policy.
+    obstacle: Option<PauseReason>,
     filters: Vec<Result<CallableFilter, Unavailable>>,
     versions: Arc<[FilterVersion]>,
     reads: Arc<[Field]>,
@@ -128,6 +135,7 @@ pub(crate) struct CallableFilter {
 impl Chain {
     pub(crate) fn new(
         (binding, entry): LinkedBinding,
+        source: ChainSource,
         shadows: &Arc<Shadows>,
         scope: Scope,
         subscription: &str,
@@ -138,6 +146,7 @@ impl Chain {
         Self {
             binding,
             entry,
+            source,
             extensions: Arc::clone(shadows.extensions()),
             shadows: Arc::clone(shadows),
             scope,
@@ -180,12 +189,16 @@ impl Chain {
         self.required.get(step).copied().unwrap_or(self.binding.on_failure)
     }
 
-    fn kind_of(&self, step: usize, class: &ClassName) -> Kind {
-        if step < self.required.len() { self.extensions.kind_of_step(class) } else { Kind::Filter }
+    fn kind_of(&self, classes: &Snapshot, step: usize, class: &ClassName) -> Kind {
+        if step < self.required.len() { classes.kind_of_step(class) } else { Kind::Filter }
     }
 
     pub(crate) fn is_from_table(&self) -> bool {
         self.entry.is_some()
+    }
+
+    pub(crate) fn entry_address(&self) -> Option<usize> {
+        self.entry.as_ref().map(|entry| entry.as_ptr().addr())
     }
 
     /// Returns `false` once the binding has left the binding table.
@@ -236,8 +249,7 @@ impl Chain {
     /// Returns whether another chain from the binding table is equivalent, so that this one can be kept along
     /// with its circuit breaker state.
     pub fn is_same(&self, other: &Self) -> bool {
-        let entry = |chain: &Self| chain.entry.as_ref().map(|entry| entry.as_ptr().addr());
-        entry(self) == entry(other)
+        self.entry_address() == other.entry_address()
             && self.consumer_filter == other.consumer_filter
             && self.blocked == other.blocked
             && self.policy == other.policy
@@ -267,20 +279,24 @@ impl Chain {
     /// Never calls an extension. A filter that still has to be configured is assumed to be callable until a
     /// batch arrives.
     pub fn pause_reason(&self) -> Option<PauseReason> {
-        if let Some(reason) = &self.blocked {
-            return Some(reason.clone());
-        }
-        if self.on_failure() == OnFailure::Deliver {
-            return None;
-        }
         let generation = self.extensions.generation();
         let cached = self.resolved.load_full().filter(|cached| cached.generation == generation);
+        let (classes, bindings) = self.source.snapshot(&self.extensions);
+        match cached
+            .as_ref()
+            .map_or_else(|| self.obstacle(&classes, &bindings), |cached| cached.obstacle.clone())
+        {
+            Some(PauseReason::Outdated) => return None,
+            Some(reason) => return Some(reason),
+            None if self.on_failure() == OnFailure::Deliver => return None,
+            None => {}
+        }
         let Some(resolved) = cached else {
             let mut filters = self.binding.filters.iter().enumerate().take(self.essential_steps());
             let unavailable = filters.find_map(|filter| {
-                let (key, config) = self.locate(filter);
+                let (key, config) = self.locate(&classes, filter);
                 self.extensions
-                    .check_key_available(&key, self.kind_of(filter.0, &key.class), config.as_ref())
+                    .check_key_available(&key, self.kind_of(&classes, filter.0, &key.class), config.as_ref())
                     .err()
             });
             return unavailable.map(PauseReason::from);
@@ -311,9 +327,21 @@ impl Chain {
         Pinned::new(self, self.resolve(now), now)
     }
 
-    fn locate(&self, (index, filter): (usize, &FilterRef)) -> (Key, Option<Value>) {
+    fn locate(&self, classes: &Snapshot, (index, filter): (usize, &FilterRef)) -> (Key, Option<Value>) {
         let scope = if index == 0 { &self.scope } else { &Scope::Installed };
-        self.extensions.locate(scope, &filter.class, filter.config.as_ref())
+        classes.locate(scope, &filter.class, filter.config.as_ref())
+    }
+
+    /// Returns why the chain must not run with these classes. Calls no extension.
+    fn obstacle(&self, classes: &Snapshot, bindings: &Applicable<'_>) -> Option<PauseReason> {
+        let unchosen = |filter: (usize, &FilterRef)| {
+            let (key, config) = self.locate(classes, filter);
+            classes.check_chosen(&key, config.as_ref(), filter.0 < self.required.len(), bindings).err()
+        };
+        self.blocked.clone().or_else(|| match bindings.make_up(self) {
+            true => self.binding.filters.iter().enumerate().find_map(unchosen).map(PauseReason::from),
+            false => Some(PauseReason::Outdated),
+        })
     }
 
     /// Returns the cached filters if they are still current.
@@ -324,17 +352,18 @@ impl Chain {
     }
 
     fn resolve(&self, now: Instant) -> Arc<ResolvedFilters> {
-        // Read the generation first, so that the next batch detects a concurrent change.
-        let generation = self.extensions.generation();
-        if let Some(cached) = self.cached(generation, now) {
+        if let Some(cached) = self.cached(self.extensions.generation(), now) {
             return cached;
         }
+        let (classes, bindings) = self.source.snapshot(&self.extensions);
+        let obstacle = self.obstacle(&classes, &bindings);
         let resolve_filter = |filter: (usize, &FilterRef)| {
-            let (key, config) = self.locate(filter);
-            let found = self.extensions.configured_with_trial_by_key(
+            let (key, config) = self.locate(&classes, filter);
+            let found = classes.configured(
                 &key,
-                self.kind_of(filter.0, &key.class),
+                self.kind_of(&classes, filter.0, &key.class),
                 config.as_ref(),
+                &bindings,
             );
             let shadow = match key.scope {
                 Scope::Installed => self.shadows.handle_for(&key.class, config.as_ref()),
@@ -342,7 +371,7 @@ impl Chain {
             };
             found.map(|(filter, trial)| CallableFilter { filter, trial, shadow, is_waived: false })
         };
-        let mut filters: Vec<_> = match self.blocked {
+        let mut filters: Vec<_> = match obstacle {
             None => self.binding.filters.iter().enumerate().map(resolve_filter).collect(),
             Some(_) => Vec::new(),
         };
@@ -367,7 +396,8 @@ impl Chain {
             identity: found.as_ref().ok().map(|called| Arc::clone(called.filter.identity())),
         });
         let resolved = Arc::new(ResolvedFilters {
-            generation,
+            generation: classes.generation(),
+            obstacle,
             versions: versions.collect(),
             reads,
             all_components,
@@ -375,7 +405,10 @@ impl Chain {
             filters,
             expires: has_config_error.then(|| now + UNAVAILABLE_RETRY_DELAY),
         });
-        self.resolved.store(Some(Arc::clone(&resolved)));
+        // A later commit may restore the bindings, and the owner then keeps this chain.
+        if resolved.obstacle != Some(PauseReason::Outdated) {
+            self.resolved.store(Some(Arc::clone(&resolved)));
+        }
         resolved
     }
 
@@ -389,8 +422,12 @@ impl Chain {
     }
 
     fn paused(&self, resolved: &ResolvedFilters, now: Instant) -> Option<Paused> {
-        if let Some(reason) = &self.blocked {
-            return Some(Paused::unavailable(reason.clone()));
+        match resolved.obstacle.clone() {
+            Some(reason @ PauseReason::Outdated) => {
+                return Some(Paused { reason, retry_after: OUTDATED_RETRY_DELAY });
+            }
+            Some(reason) => return Some(Paused::unavailable(reason)),
+            None => {}
         }
         if self.on_failure() == OnFailure::Deliver {
             return None;

@@ -54,7 +54,7 @@ pub use binding::{
 pub use bindings::activity::ChainActivity;
 pub use bindings::change::{Change, revision};
 pub use bindings::groups::{GroupSelection, MEMBER_TIMEOUT};
-pub use bindings::shared::{BindingStore, Coverage, PreparedBindings};
+pub use bindings::shared::{BindingStore, Coverage};
 pub use bindings::{Bindings, DEFAULT_SHADOW_CPU_PPM, usage_in};
 pub use builtins::{builtins, builtins_with};
 pub use chain::{Chain, Evaluation, Failure, FilterVersion, Outcome, PauseReason, Paused, Pinned};

@@ -12,6 +12,7 @@ use crate::candidate::Candidate;
 use crate::config_cache::ConfigResult;
 use crate::configured::ConfiguredExtension;
 use crate::errors::{ConfigRejection, Unavailable};
+use crate::outline::revision;
 use crate::records::{Origin, Registration};
 use crate::reference::Reference;
 use crate::trial::{LastGood, RunningTrial, Trial};
@@ -148,6 +149,14 @@ impl Entry {
     /// Returns the class configuration, or the previous one while it is on trial.
     pub(crate) fn good_config(&self) -> &Option<Arc<Value>> {
         self.trial.as_deref().and_then(RunningTrial::previous_config).unwrap_or(&self.config)
+    }
+
+    /// Returns the configuration that a failed trial restores. There is none if a later commit has configured the class,
+    /// because that must not be undone.
+    pub(crate) fn config_before_trial(&self) -> Option<&Option<Arc<Value>>> {
+        let (trial, baseline) = self.trial.as_ref().zip(self.registration.baseline.as_ref())?;
+        (baseline.began_with == revision(self.sha256(), self.config.as_deref()))
+            .then_some(&trial.last_good.config)
     }
 
     /// Returns the trial in which a caller with this configuration takes part.

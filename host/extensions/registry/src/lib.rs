@@ -4,9 +4,9 @@
 //! Reading order, bottom-up:
 //!
 //! 1. Vocabulary: `options`, `errors`, `schema`, `reference`, `stats`, `info`, `checksums` and `audit`.
-//! 2. Stored data: `records` and `persistence`; `source` and `signatures` for what arrives.
+//! 2. Stored data: `outline`, `records` and `persistence`; `source` and `signatures` for what arrives.
 //! 3. A loaded version: `configured`, `config_cache` and `version`; `builtin` for those built into weir.
-//! 4. What lookups read: `candidate`, `trial`, `entry` and `table`.
+//! 4. What lookups read: `candidate`, `trial`, `entry`, `table` and `snapshot`.
 //! 5. The parts that own state: `loader` (with `opener` and `load_permits`), `plugin_files`, `crashes`,
 //!    `trial_policy` and `version_metrics`. `state` joins them and holds the writer lock. `shared` is the
 //!    part that several instances can share.
@@ -31,6 +31,7 @@ mod loader;
 mod opener;
 mod operations;
 mod options;
+mod outline;
 mod persistence;
 mod plugin_files;
 mod records;
@@ -39,6 +40,7 @@ mod registry;
 mod schema;
 mod shared;
 mod signatures;
+mod snapshot;
 mod source;
 mod source_digest;
 mod state;
@@ -67,13 +69,16 @@ pub use operations::adopt::FetchArtifact;
 pub use operations::config_check::ConfigCheck;
 pub use operations::draft::Draft;
 pub use operations::publish::ExtensionStore;
-pub use operations::reload::Reload;
+pub use operations::transaction::{ClassChanges, Transaction};
 pub use options::{ClassOptions, ClassSections, MAX_GROUPS, Options, TrialRule};
+pub use outline::{Outline, Revisions, Steps, Use};
+pub use persistence::journal::Rest;
 pub use reference::Reference;
 pub use registry::Registry;
 pub use schema::{MAX_CONFIG_BYTES, check_config_limits};
 pub use shared::{SharedExtensions, TrialOutcomes};
 pub use signatures::{MAX_SIGNATURE_BYTES, SignatureVerifier};
+pub use snapshot::Snapshot;
 pub use source::{Source, Upload};
 pub use source_digest::{source_digest, with_source_digest};
 pub use state::ClassUsage;

@@ -8,9 +8,11 @@
 //! and `candidates`. The other modules depend on none of these. A function that is named like a method of
 //! [`Registry`](crate::Registry) implements that method and is documented there.
 //!
-//! With shared state, each change goes through `publish`, and `adopt` applies the changes of other instances.
+//! With shared state, each change goes through `publish`, and `adopt` loads the changes of other instances.
+//! Those, and the changes in a `draft`, take effect in a `transaction`, together with the bindings and the lister.
 
 pub(crate) mod adopt;
+pub(crate) mod baselines;
 pub(crate) mod builtins;
 pub(crate) mod candidates;
 pub(crate) mod checks;
@@ -30,6 +32,8 @@ pub(crate) mod restore;
 pub(crate) mod rollback;
 mod sources;
 pub(crate) mod status;
+mod successor;
+pub(crate) mod transaction;
 
 /// Maximum number of validation attempts if the active version or the class configuration keeps changing.
 const MAX_ATTEMPTS: usize = 16;

@@ -2,14 +2,16 @@
 //!
 //! ```text
 //! artifacts/<sha256>         the artifact, unmodified
-//! registrations/<name>.json  one per key: the active and previous versions, and briefly also
-//!                            the configuration uploaded with the artifact
+//! registrations/<name>.json  one per key: the active and previous versions
 //! configs/<name>.json        one per class whose configuration was set through the REST API
 //! files.json                 for each file in the plugin directory, the digest last loaded from it
+//! commit.json                a change of several files, until they are written
 //! ```
 //!
 //! Each file is replaced atomically, so a crash leaves either the old or the new one. A change writes one
 //! registration, however many exist. `files.json` grows with the plugin directory, which operators fill manually.
+
+pub(crate) mod journal;
 
 use std::collections::{BTreeMap, HashSet};
 use std::fs;
@@ -17,17 +19,19 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
-use tracing::{error, warn};
+use tracing::warn;
 use weir_files::{Readers, Staged, if_found, sync_directory};
 use weir_types::{ClassName, Key, yielding_chunks};
 
 use crate::checksums::Checksums;
 use crate::records::Registration;
 use crate::schema::ClassConfigs;
+use journal::{Journal, Write};
 
 /// Version of this layout. A higher number means that a newer weir wrote the directory.
 const FORMAT_VERSION: u32 = 1;
@@ -39,6 +43,8 @@ pub(crate) struct RegistryStore {
     registrations: PathBuf,
     configs: PathBuf,
     directory: PathBuf,
+    /// The last commit, unless all of it is known to be written.
+    unfinished: Mutex<Option<Journal>>,
 }
 
 /// Everything that was on disk at startup.
@@ -62,8 +68,7 @@ struct Versioned<T> {
     value: T,
 }
 
-/// A registration, with its uploaded configuration until that has its own file. After a crash between the two
-/// writes, the next startup completes them.
+/// A registration. Release 5917f951 briefly kept an uploaded configuration in it, where a crash may have left it.
 #[derive(Serialize, Deserialize)]
 struct StoredRegistration {
     #[serde(flatten)]
@@ -107,10 +112,12 @@ impl RegistryStore {
             registrations: directory.join("registrations"),
             configs: directory.join("configs"),
             directory: directory.to_owned(),
+            unfinished: Mutex::default(),
         };
         for directory in [&store.artifacts, &store.registrations, &store.configs] {
             fs::create_dir_all(directory)?;
         }
+        store.recover()?;
         let registrations =
             read_all(&store.registrations)?.into_iter().map(|stored| store.extract_config(stored));
         let registrations = registrations.collect::<io::Result<Vec<_>>>()?;
@@ -148,7 +155,9 @@ impl RegistryStore {
                 }
             }
         }
-        if_found(fs::copy(original.join(FILES_JSON), directory.join(FILES_JSON)))?;
+        for name in [FILES_JSON, journal::FILE_NAME] {
+            if_found(fs::copy(original.join(name), directory.join(name)))?;
+        }
         fs::create_dir_all(directory.join("artifacts"))?;
         for entry in list("artifacts")? {
             let to = directory.join("artifacts").join(entry.file_name());
@@ -187,31 +196,7 @@ impl RegistryStore {
     }
 
     pub(crate) fn write_registration(&self, registration: &Registration) -> io::Result<()> {
-        self.write(&self.registration_path(&registration.key), registration)
-    }
-
-    /// Writes a registration and its uploaded configuration atomically.
-    pub(crate) fn write_configured(
-        &self,
-        previous: Option<&Registration>,
-        previous_config: Option<&Value>,
-        registration: &Registration,
-        config: &Value,
-    ) -> io::Result<()> {
-        let (key, class) = (&registration.key, &registration.key.class);
-        let stored = StoredRegistration { registration: registration.clone(), config: Some(config.clone()) };
-        let written = self.write(&self.registration_path(key), &stored);
-        let Err(error) = written.and_then(|()| self.extract_config(stored)) else { return Ok(()) };
-        let restored = match previous {
-            Some(previous) => self.write_registration(previous),
-            None => self.remove_registration(key),
-        };
-        let restored = restored.and_then(|()| self.set_config(class, previous_config));
-        if let Err(error) = restored {
-            error!(%class, %error, "failed to undo a partial write; the current registration remains active, but the next \
-                 startup will load the rejected one");
-        }
-        Err(error)
+        self.write_one(Write::Register(Box::new(registration.clone())))
     }
 
     /// Moves a configuration embedded in a registration to its own file.
@@ -225,7 +210,7 @@ impl RegistryStore {
     }
 
     pub(crate) fn remove_registration(&self, key: &Key) -> io::Result<()> {
-        remove(&self.registrations, &self.registration_path(key))
+        self.write_one(Write::Remove(key.clone()))
     }
 
     /// Reads the configuration that was set through the REST API.
@@ -236,11 +221,7 @@ impl RegistryStore {
 
     /// Writes the configuration of a class, or removes it if it is `None`.
     pub(crate) fn set_config(&self, class: &ClassName, config: Option<&Value>) -> io::Result<()> {
-        let path = self.configs.join(file_name(class, ""));
-        match config {
-            Some(config) => self.write(&path, &StoredConfig { class: class.clone(), config: config.clone() }),
-            None => remove(&self.configs, &path),
-        }
+        self.write_one(Write::Configure(class.clone(), config.cloned()))
     }
 
     pub(crate) fn write_files(&self, files: &StoredFiles) -> io::Result<()> {

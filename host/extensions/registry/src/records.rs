@@ -12,6 +12,7 @@ use weir_types::{Form, Key, Kind, millis};
 
 use crate::checksums::Checksums;
 use crate::info::{PreviousVersion, RolledBackVersion};
+use crate::outline::{Baseline, Substitution};
 
 /// The weir version stored in rollback records.
 pub(crate) const HOST_VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -86,9 +87,12 @@ pub(crate) struct RollbackRecord {
     pub reason: String,
     #[serde(with = "millis")]
     pub at: SystemTime,
-    /// Whether the version was uploaded, so that instances share this record.
+    /// Whether instances share this record. Up to release 5917f951, they shared only those of uploads.
     #[serde(rename = "uploaded", default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_upload: bool,
+    pub is_shared: bool,
+    /// The digest of the version that took its place.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restored: Option<String>,
 }
 
 /// The rollback target of a configuration trial. `config` is `None` if the class had no configuration.
@@ -120,6 +124,15 @@ pub(crate) struct Registration {
     /// Set while the outcome of a trial is not in the shared state yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unpublished: Option<TrialBase>,
+    /// Set during a trial.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub baseline: Option<Baseline>,
+    /// Set after an automatic rollback, until someone accepts it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub substitution: Option<Substitution>,
+    /// Set while the shared version or configuration does not work on this instance.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub behind: Option<Substitution>,
 }
 
 /// The shared version and configuration that were active when a trial ended.
@@ -127,6 +140,9 @@ pub(crate) struct Registration {
 pub(crate) struct TrialBase {
     pub active: Option<VersionRecord>,
     pub config: Option<Value>,
+    /// Without a shared version, the digests of the rolled-back ones.
+    #[serde(default)]
+    pub rolled_back: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -150,6 +166,9 @@ impl Registration {
             previous_config: None,
             candidate: None,
             unpublished: None,
+            baseline: None,
+            substitution: None,
+            behind: None,
         }
     }
 
@@ -165,20 +184,23 @@ impl Registration {
         self.records().map(|record| record.checksums.sha256.clone()).collect()
     }
 
-    /// Returns the rollback record if this artifact was rolled back with the same configuration, limits and
-    /// weir version.
-    pub(crate) fn rollback_record(
-        &self,
-        sha256: &str,
-        config: Option<&Value>,
-        limits: Limits,
-    ) -> Option<&RollbackRecord> {
-        let limits = limits.to_string();
-        self.rolled_back.iter().find(|version| {
-            let same_limits = version.limits.is_empty() || version.limits == limits;
-            let is_same = version.checksums.sha256 == sha256 && version.config.as_ref() == config;
-            is_same && same_limits && version.host == HOST_VERSION
-        })
+    pub(crate) fn rollback_of(&self, sha256: &str) -> Option<&RollbackRecord> {
+        self.rolled_back.iter().find(|record| record.checksums.sha256 == sha256)
+    }
+
+    /// Returns why the active version must not run, if another instance has rolled it back to one that this one lacks.
+    pub(crate) fn revocation(&self) -> Option<String> {
+        let (reason, version) =
+            (&self.rollback_of(&self.active.checksums.sha256)?.reason, self.active.label());
+        Some(format!(
+            "version {version} was rolled back, and this instance lacks the previous version; put that or a corrected one \
+             into plugins.directory ({reason})"
+        ))
+    }
+
+    /// Returns the mark of the automatic rollback to the active version, unless someone has accepted it.
+    pub(crate) fn unconfirmed_rollback(&self) -> Option<&Substitution> {
+        self.substitution.as_ref().filter(|it| it.sha256 == self.active.checksums.sha256)
     }
 
     /// Returns the previous versions to retain when the artifact `sha256` is activated: the newest `n`
@@ -193,7 +215,7 @@ impl Registration {
     ) -> Vec<VersionRecord> {
         let mut seen = HashSet::from([sha256]);
         let outgoing = VersionRecord { deactivation: Some(deactivation), ..self.active.clone() };
-        let all = std::iter::once(&outgoing).chain(&self.previous);
+        let all = Some(&outgoing).filter(|_| self.revocation().is_none()).into_iter().chain(&self.previous);
         let older = all.filter(|record| seen.insert(&record.checksums.sha256));
         let mut previous: Vec<VersionRecord> = older.cloned().collect();
         let evicted = previous.split_off(n.min(previous.len()));
@@ -255,6 +277,15 @@ impl VersionRecord {
 }
 
 impl RollbackRecord {
+    /// Returns whether this artifact was rolled back with the same configuration, limits and weir version.
+    pub(crate) fn bars(&self, sha256: &str, config: Option<&Value>, limits: Limits) -> bool {
+        let same_limits = self.limits.is_empty() || self.limits == limits.to_string();
+        self.checksums.sha256 == sha256
+            && self.config.as_ref() == config
+            && same_limits
+            && self.host == HOST_VERSION
+    }
+
     pub(crate) fn info(&self) -> RolledBackVersion {
         RolledBackVersion {
             sha256: self.checksums.sha256.clone(),

@@ -21,11 +21,13 @@ use crate::opener::Opener;
 use crate::operations::adopt::{self, FetchArtifact};
 use crate::operations::config_check::ConfigCheck;
 use crate::operations::publish::{self, ExtensionStore, Sharing, on_newest};
+use crate::operations::transaction::ClassChanges;
 use crate::operations::{
-    builtins, candidates, checks, config, config_check, end_trial, files, inspect, register, remove, restore,
-    rollback, status,
+    baselines, builtins, candidates, checks, config, config_check, end_trial, files, inspect, register,
+    remove, restore, rollback, status,
 };
 use crate::options::{Options, TrialRule};
+use crate::outline::{Outline, Revisions};
 use crate::persistence::{RegistryStore, StoredFiles, StoredState};
 use crate::schema::ClassConfigs;
 use crate::shared::{SharedExtensions, TrialOutcomes};
@@ -192,6 +194,24 @@ impl Registry {
         self.state.set_usage(Box::new(usage));
     }
 
+    /// Sets the callback that outlines the uses of a class, once the bindings have been restored. It must not block. A second
+    /// callback is ignored.
+    pub fn set_outliner(
+        &self,
+        outliner: impl Fn(&ClassName, Revisions<'_>) -> Outline + Send + Sync + 'static,
+    ) {
+        self.state.outliner.get_or_init(|| Box::new(outliner));
+        baselines::complete(&self.state);
+    }
+
+    /// Returns whether an automatic rollback of a class may pause some subscriptions until someone accepts it.
+    pub fn has_unconfirmed_rollback(&self, class: &ClassName) -> bool {
+        self.state
+            .table
+            .installed(class)
+            .is_some_and(|entry| entry.registration.unconfirmed_rollback().is_some())
+    }
+
     /// Reads, validates, loads and activates an artifact. If registrations for one class run concurrently,
     /// the last to swap wins.
     ///
@@ -215,7 +235,8 @@ impl Registry {
     }
 
     /// Rolls back to the newest previous version and persists the change. The rolled-back artifact is
-    /// accepted again only by force.
+    /// accepted again only by force. If an automatic rollback is [unconfirmed](Self::has_unconfirmed_rollback), this only
+    /// accepts that.
     ///
     /// The class keeps its configuration, unless the previous version rejects it; in that case its earlier
     /// configuration is restored too. With `force`, the rollback proceeds even if the previous version
@@ -358,21 +379,20 @@ impl Registry {
         self.state.sharing.get_or_init(|| Sharing::new(store));
     }
 
-    /// Changes whatever differs from a generation of the shared state, and returns a message for each version or
-    /// configuration that does not work on this instance. Calls `before_removals` once everything else is active.
+    /// Loads whatever differs from a generation of the shared state. Also returns a message for each version or
+    /// configuration that does not work on this instance.
     ///
     /// Blocks while components are compiled. Do not call it concurrently, or with an older generation than before.
     ///
     /// # Errors
-    /// Fails if `fetch` does. Nothing has changed then.
+    /// Fails if `fetch` does.
     pub fn adopt(
         &self,
         generation: u64,
         shared: &SharedExtensions,
         fetch: FetchArtifact<'_>,
-        before_removals: impl FnOnce(),
-    ) -> io::Result<Vec<String>> {
-        adopt::adopt(&self.state, generation, shared, fetch, before_removals)
+    ) -> io::Result<(ClassChanges, Vec<String>)> {
+        adopt::adopt(&self.state, generation, shared, fetch)
     }
 
     /// Returns the part of this registry that instances share.

@@ -1,9 +1,10 @@
 //! The part of the registry that several instances share, and how it combines with the local part.
 //!
 //! Uploads are shared, with their previous versions, rollback records, candidates and trial state, and so are
-//! class configurations. Versions from the plugin directory are local, and an upload takes precedence over them.
+//! class configurations. Versions from the plugin directory are local, and an upload takes precedence over them. Their
+//! rollbacks are shared.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -12,6 +13,7 @@ use serde_json::Value;
 use weir_types::{ClassName, Form, Key};
 
 use crate::entry::Entry;
+use crate::outline::{Baseline, Substitution};
 use crate::plugin_files::PluginFiles;
 use crate::records::{
     Deactivation, Origin, PreviousConfig, Registration, RollbackRecord, StoredCandidate, TrialBase,
@@ -36,6 +38,10 @@ pub(crate) struct SharedExtension {
     previous_config: Option<PreviousConfig>,
     candidate: Option<StoredCandidate>,
     config: Option<Value>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    baseline: Option<Baseline>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    substitution: Option<Substitution>,
 }
 
 /// What this instance has for an installed class or a group.
@@ -88,6 +94,19 @@ impl SharedExtensions {
     /// Adds those of `other`, which take precedence.
     pub fn extend(&mut self, other: Self) {
         self.0.extend(other.0);
+    }
+
+    /// Returns whether both have the same for all installed classes.
+    pub fn has_same_classes(&self, other: &Self) -> bool {
+        self.installed().eq(other.installed())
+    }
+
+    fn installed(&self) -> impl Iterator<Item = &SharedExtension> {
+        self.0.values().filter(|extension| extension.key.is_installed())
+    }
+
+    pub(crate) fn rollbacks(&self) -> HashMap<Key, Vec<RollbackRecord>> {
+        self.installed().map(|extension| (extension.key.clone(), extension.rolled_back.clone())).collect()
     }
 
     pub(crate) fn get(&self, key: &Key) -> Option<&SharedExtension> {
@@ -149,6 +168,8 @@ impl SharedExtension {
             previous_config: None,
             candidate: None,
             config: None,
+            baseline: None,
+            substitution: None,
         }
     }
 
@@ -160,14 +181,23 @@ impl SharedExtension {
         let extension = Self {
             key: registration.key.clone(),
             previous: registration.previous.iter().filter(|record| record.is_upload()).cloned().collect(),
-            rolled_back: registration.rolled_back.iter().filter(|record| record.is_upload).cloned().collect(),
+            rolled_back: registration.rolled_back.iter().filter(|record| record.is_shared).cloned().collect(),
             last_good: registration.last_good.clone().filter(|_| active.is_some()),
             previous_config: registration.previous_config.clone(),
             candidate: registration.candidate.clone(),
+            baseline: registration
+                .baseline
+                .clone()
+                .filter(|_| active.is_some() || registration.previous_config.is_some()),
+            substitution: registration.substitution.clone(),
             active,
             config,
         };
         extension.if_any()
+    }
+
+    pub(crate) fn without_rollbacks(self) -> Option<Self> {
+        Self { rolled_back: Vec::new(), substitution: None, ..self }.if_any()
     }
 
     fn if_any(self) -> Option<Self> {
@@ -191,7 +221,10 @@ impl Local {
 
     /// Returns the version and configuration to which the outcome of a trial on this instance applies.
     pub(crate) fn trial_base(&self, shared: Option<&SharedExtension>) -> TrialBase {
+        let rolled_back =
+            shared.iter().filter(|shared| shared.active.is_none()).flat_map(|shared| &shared.rolled_back);
         TrialBase {
+            rolled_back: rolled_back.map(|record| record.checksums.sha256.clone()).collect(),
             active: shared.and_then(|shared| shared.active.clone()),
             config: shared.and_then(|shared| shared.config.clone()).filter(|_| self.shares_config),
         }
@@ -262,7 +295,16 @@ impl Local {
                 own_previous.splice(..0, replaced);
                 (active, shared.last_good)
             }
-            (None, Some(active)) => (active.clone(), own.and_then(|own| own.last_good.clone())),
+            (None, Some(active)) => {
+                let rollback = shared.rolled_back.iter().find(|record| record.checksums == active.checksums);
+                match restored_after(&active.checksums.sha256, &shared.rolled_back, &own_previous) {
+                    Some(restored) => (files.reactivated(restored, SystemTime::now()), None),
+                    None => (
+                        active.clone(),
+                        own.and_then(|own| own.last_good.clone()).filter(|_| rollback.is_none()),
+                    ),
+                }
+            }
             (None, None) if was_removed => return None,
             // The upload was rolled back to a version from the plugin directory.
             (None, None) => (files.reactivated(own_previous.first()?, SystemTime::now()), None),
@@ -272,8 +314,14 @@ impl Local {
             others.all(|other| other.checksums.sha256 != record.checksums.sha256)
         };
         own_previous.retain(is_distinct);
-        let own_rolled_back = own.iter().flat_map(|own| &own.rolled_back).filter(|record| !record.is_upload);
+        let own_rolled_back = own.iter().flat_map(|own| &own.rolled_back).filter(|record| !record.is_shared);
         let deactivated = |record: &VersionRecord| record.deactivation.as_ref().map(|left| left.at);
+        // The trial of a file has only a local baseline, and so has one that an earlier release began.
+        let same_trial = own.filter(|own| {
+            (&own.active, &own.last_good, &own.previous_config)
+                == (&active, &last_good, &shared.previous_config)
+        });
+        let baseline = shared.baseline.or_else(|| same_trial?.baseline.clone());
         Some(Registration {
             key: shared.key,
             active,
@@ -283,8 +331,26 @@ impl Local {
             previous_config: shared.previous_config,
             candidate: shared.candidate,
             unpublished: None,
+            baseline,
+            substitution: shared.substitution,
+            behind: None,
         })
     }
+}
+
+/// Returns the version to which one or more rollbacks lead from `sha256`, if it is among `previous`.
+fn restored_after<'a>(
+    sha256: &str,
+    rollbacks: &[RollbackRecord],
+    previous: &'a [VersionRecord],
+) -> Option<&'a VersionRecord> {
+    let mut current = sha256;
+    for rollback in rollbacks.iter().rev() {
+        if rollback.checksums.sha256 == current {
+            current = rollback.restored.as_deref()?;
+        }
+    }
+    previous.iter().find(|record| current != sha256 && record.checksums.sha256 == current)
 }
 
 /// Merges two lists that are ordered newest first. Each keeps its order, even if clocks disagreed.

@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::SystemTime;
 
 use arc_swap::{ArcSwap, Guard};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use serde_json::Value;
 use tracing::error;
 use weir_types::{ClassName, Key, Kind, Scope};
@@ -18,6 +18,7 @@ use crate::entry::{Entry, LastError};
 use crate::errors::{RegisterError, Unavailable};
 use crate::loader::ArtifactLoader;
 use crate::operations::publish::Sharing;
+use crate::outline::Outliner;
 use crate::persistence::StoredFiles;
 use crate::plugin_files::PluginFiles;
 use crate::records::VersionRecord;
@@ -56,7 +57,10 @@ pub(crate) struct State {
     pub totals: VersionMetrics,
     /// Never held across a call into an extension.
     writer: Mutex<WriterState>,
+    /// Held exclusively while a transaction swaps the table, the bindings and the lister.
+    pub gate: RwLock<()>,
     usage: OnceLock<Box<UsageFn>>,
+    pub outliner: OnceLock<Box<Outliner>>,
     /// Set if the registry shares its state with other instances.
     pub sharing: OnceLock<Sharing>,
     /// Why the classes that groups have uploaded as source are not registered.
@@ -126,7 +130,9 @@ impl State {
             trials: TrialPolicy::new(options, end_trial),
             totals: VersionMetrics::default(),
             writer: Mutex::new(WriterState { configs, files, crashes: Crashes::default() }),
+            gate: RwLock::default(),
             usage: OnceLock::new(),
+            outliner: OnceLock::new(),
             sharing: OnceLock::new(),
             unbuilt: Mutex::default(),
         }
@@ -159,8 +165,7 @@ impl State {
 
     /// Returns whether a class is a filter or a transform, if it is loaded.
     pub(crate) fn kind_of_step(&self, class: &ClassName) -> Option<Kind> {
-        let version = self.table.installed(class)?.opened.clone().ok()?;
-        Some(if version.implements(Kind::Transform) { Kind::Transform } else { Kind::Filter })
+        self.table.load().kind_of_step(class)
     }
 
     /// Returns the kind that a new version of a class must have. A filter must not take the place of a transform,
@@ -226,6 +231,11 @@ impl Writer<'_> {
         change: impl FnOnce(&mut Table),
     ) {
         self.edit(change);
+        self.sweep_and_notify(loader, artifacts);
+    }
+
+    /// The second half of [`swap_and_sweep`](Self::swap_and_sweep).
+    pub(crate) fn sweep_and_notify(self, loader: &ArtifactLoader, artifacts: &[String]) {
         let table = self.state.table.load();
         for sha256 in artifacts.iter().filter(|sha256| !table.references_artifact(sha256)) {
             loader.store.delete_artifact(sha256);
@@ -276,6 +286,13 @@ impl Writer<'_> {
 
     fn set_last_error(&self, entry: &Entry, last_error: Option<LastError>) {
         self.edit(|table| table.put(Entry { last_error, ..entry.clone() }));
+    }
+
+    pub(crate) fn set_config(&mut self, class: &ClassName, config: Option<Arc<Value>>) {
+        match config {
+            Some(config) => self.configs.insert(class.clone(), config),
+            None => self.configs.remove(class),
+        };
     }
 
     /// Returns the class configuration for a key. A group's registration uses only the configuration file,

@@ -8,13 +8,14 @@ use std::path::Path;
 use std::sync::Arc;
 
 use serde_json::Value;
-use weir_types::{ClassName, Key, Scope};
+use weir_types::{ClassName, Key, Kind, Scope};
 
 use crate::checksums::Checksums;
 use crate::entry::Entry;
 use crate::errors::RegisterError;
 use crate::info::GroupRegistration;
 use crate::options::{MAX_GROUP_BYTES, MAX_GROUPS};
+use crate::outline::revision;
 use crate::records::Registration;
 use crate::reference::Reference;
 use crate::version::Version;
@@ -54,6 +55,31 @@ impl Table {
 
     pub(crate) fn entries(&self) -> impl Iterator<Item = &Arc<Entry>> {
         self.entries.values()
+    }
+
+    /// Returns whether a class is a filter or a transform, if it is loaded.
+    pub(crate) fn kind_of_step(&self, class: &ClassName) -> Option<Kind> {
+        let version = self.get(&Key::installed(class.clone()))?.opened.as_ref().ok()?;
+        Some(if version.implements(Kind::Transform) { Kind::Transform } else { Kind::Filter })
+    }
+
+    /// See [`Revisions`](crate::Revisions).
+    pub(crate) fn revision(&self, class: &ClassName, config: Option<&Value>) -> String {
+        let entry = self.get(&Key::installed(class.clone()));
+        entry.map(|entry| revision(entry.sha256(), config.or(entry.config.as_deref()))).unwrap_or_default()
+    }
+
+    /// Returns the revisions as they would be if `class` had another artifact and configuration.
+    pub(crate) fn revisions_with(
+        &self,
+        class: &ClassName,
+        sha256: &str,
+        class_config: Option<&Value>,
+    ) -> impl Fn(&ClassName, Option<&Value>) -> String {
+        move |asked, config| match asked == class {
+            true => revision(sha256, config.or(class_config)),
+            false => self.revision(asked, config),
+        }
     }
 
     pub(crate) fn locate(

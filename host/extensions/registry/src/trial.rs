@@ -38,6 +38,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 pub struct Trial {
     state: Arc<RunningTrial>,
     last_good: Option<Arc<ConfiguredExtension>>,
+    pub(crate) may_fall_back: bool,
 }
 
 /// Shared state of a running trial.
@@ -96,6 +97,12 @@ impl Trial {
         self.last_good.as_ref()
     }
 
+    /// Returns whether the last good version's results may be used. If the rest of the chain has changed since it was
+    /// active, they only show which failures are the new version's fault.
+    pub fn may_fall_back(&self) -> bool {
+        self.may_fall_back
+    }
+
     /// Records a batch, or a listing as one message. `verdicts` counts messages with a verdict from the
     /// version on trial. `failures` counts those on which it failed while the last good version returned a
     /// verdict, and `failure` is the last such failure. Never blocks on disk I/O.
@@ -135,7 +142,7 @@ impl RunningTrial {
             Some(config) => good.version.configured(config).ok(),
             None => good.configured.clone(),
         };
-        Some(Trial { state: Arc::clone(self), last_good })
+        Some(Trial { state: Arc::clone(self), last_good, may_fall_back: true })
     }
 
     /// Returns the rollback target if this is a configuration trial.

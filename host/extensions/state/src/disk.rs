@@ -12,6 +12,7 @@ use std::io::{self, Write as _};
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
+use serde_json::{Value, json};
 use tracing::warn;
 use weir_bucket::Bucket;
 use weir_files::{Staged, TEMPORARY, if_found};
@@ -66,6 +67,20 @@ impl Disk {
 
     pub(crate) fn set_generation(&self, manifest: &Manifest) -> io::Result<()> {
         self.write(GENERATION, &manifest.encode())
+    }
+
+    /// Returns a generation as the rest of a commit.
+    pub(crate) fn describe(manifest: &Manifest) -> Value {
+        json!({ GENERATION: String::from_utf8_lossy(&manifest.encode()) })
+    }
+
+    /// Saves the generation in the rest of an interrupted commit, and returns whether it had one.
+    pub(crate) fn finish(&self, rest: &Value) -> io::Result<bool> {
+        let Some(text) = rest[GENERATION].as_str() else { return Ok(false) };
+        self.write(GENERATION, text.as_bytes())?;
+        // Nothing says since when it may have been out of date.
+        File::options().write(true).open(self.0.join(GENERATION))?.set_modified(SystemTime::UNIX_EPOCH)?;
+        Ok(true)
     }
 
     /// Records that the last generation applied is still the newest.

@@ -40,6 +40,11 @@ pub(crate) enum StateError {
          `weir gateway forget {0}`"
     )]
     LacksRequiredBindings(String),
+    #[error(
+        "instance {instance} runs an earlier release, which would use the new {class} with the old bindings for a moment; \
+         upgrade all instances first, or accept that with --allow-mixed-state"
+    )]
+    NotAtomic { instance: String, class: String },
     #[error("the state would have {size} bytes; the limit is {limit}")]
     TooLarge { size: usize, limit: u64 },
     #[error("the store overwrites an object despite If-None-Match, so concurrent changes would be lost")]

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use parking_lot::Mutex;
 use weir_bucket::{Bucket, ListedObject};
+use weir_commit::CommitId;
 
 use crate::error::StateError;
 use crate::manifest::{MAX_BYTES, Manifest, is_within};
@@ -72,6 +73,10 @@ impl Generations {
     /// and following it would remove every binding.
     pub(crate) fn set_applied(&self, manifest: Arc<Manifest>) {
         *self.applied.lock() = manifest;
+    }
+
+    pub(crate) fn applied(&self) -> Arc<Manifest> {
+        Arc::clone(&self.applied.lock())
     }
 
     fn list(&self) -> Result<Vec<(u64, ListedObject)>, StateError> {
@@ -138,7 +143,16 @@ impl Generations {
     /// a generation that includes the change. `change` is called again if another instance writes first.
     pub(crate) fn update(
         &self,
+        change: impl FnMut(&mut Manifest) -> io::Result<()>,
+    ) -> io::Result<Arc<Manifest>> {
+        self.update_announced(change, &|id| weir_registry::announce_generation(id.number, id.nonce))
+    }
+
+    /// Like [`update`](Self::update), and calls `announce` before each attempt to write.
+    pub(crate) fn update_announced(
+        &self,
         mut change: impl FnMut(&mut Manifest) -> io::Result<()>,
+        announce: &dyn Fn(CommitId) -> io::Result<()>,
     ) -> io::Result<Arc<Manifest>> {
         for attempt in 1..=MAX_ATTEMPTS {
             let newest = self.newest()?;
@@ -149,7 +163,7 @@ impl Generations {
             }
             let id = getrandom::u64()?;
             next.advance(id, SystemTime::now());
-            weir_registry::announce_generation(next.generation, id)?;
+            announce(CommitId { number: next.generation, nonce: id })?;
             if let Some(confirmed) = self.write(&next)? {
                 return Ok(confirmed);
             }

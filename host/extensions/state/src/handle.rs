@@ -11,10 +11,8 @@ use crossbeam_channel::{Sender, bounded};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 use weir_model::{GatewayInit, GatewayInstance};
-use weir_registry::ExtensionStore as _;
 use weir_types::TopicName;
 
-use crate::manifest::ChosenLister;
 use crate::peers::{self, Peer};
 use crate::records::blocking;
 use crate::replica::{Options, Replica};
@@ -41,7 +39,7 @@ impl SharedState {
     /// # Errors
     /// Fails if the local directory cannot be used or a thread cannot be started.
     pub fn start(options: Options) -> io::Result<Self> {
-        let extensions = Arc::clone(options.bindings.extensions());
+        let extensions = Arc::clone(options.committer.bindings().extensions());
         let replica = Replica::open(options)?;
         replica.poll();
         let (mut reporter, mut status) = (Reporter::new(&replica), replica.status.subscribe());
@@ -136,12 +134,6 @@ impl SharedState {
     /// Applies the newest generation. Blocks, and fails if the store cannot be read.
     pub fn refresh(&self) -> io::Result<()> {
         self.0.refresh()
-    }
-
-    /// Sets the lister of all instances. With `None`, each uses its configured one. Blocks, and fails if the store
-    /// cannot be written.
-    pub fn set_lister(&self, lister: Option<&ChosenLister>) -> io::Result<()> {
-        self.0.publish(|manifest| manifest.lister = lister.cloned())
     }
 
     /// Returns the current status of this instance.

@@ -17,7 +17,8 @@
 //! | `facts`, `outbox`, `gaps`, `records` | The [`Records`] of subscriptions |
 //! | `claims` | Values that the first writer decides, such as the ports of RocketMQ brokers |
 //! | `disk` | What an instance keeps in its data directory |
-//! | `replica` | Applies generations to the registry and the binding table, and publishes their changes |
+//! | `replica` | Follows the generations |
+//! | `publish` | Stores this instance's changes as generations |
 //! | `init`, `overview` | Creating the first generation, and checking a store, without joining it |
 //! | `answered` | The URLs that have answered an instance |
 //! | `reporter`, `handle` | The entry point, [`SharedState`], and its threads |
@@ -37,6 +38,7 @@ mod manifest;
 mod outbox;
 mod overview;
 mod peers;
+mod publish;
 mod records;
 mod replica;
 mod reporter;
@@ -49,7 +51,6 @@ mod tests;
 pub use facts::{Mark, Record};
 pub use handle::SharedState;
 pub use init::init;
-pub use manifest::ChosenLister;
 pub use overview::{Overview, check_writes};
 pub use records::Records;
 pub use replica::Options;

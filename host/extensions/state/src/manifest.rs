@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use weir_commit::{ChosenLister, HISTORY};
 use weir_filter::{Binding, OnFailure, Target};
 use weir_registry::SharedExtensions;
-use weir_types::{ClassName, millis};
+use weir_types::millis;
 
 use crate::error::StateError;
 
@@ -26,9 +26,6 @@ const FORMAT_WITHOUT_LISTER: u64 = 2;
 
 /// Maximum size of a generation. Each of 10,000 groups or bindings can have several kilobytes.
 pub(crate) const MAX_BYTES: u64 = 64 << 20;
-
-/// Number of generations whose ids a manifest has.
-const HISTORY: usize = 128;
 
 /// Time for which a removed binding is remembered.
 pub(crate) const REMOVAL_MEMORY: Duration = Duration::from_secs(7 * 24 * 3600);
@@ -56,16 +53,6 @@ pub(crate) struct Manifest {
 
 fn was_dropped() -> bool {
     true
-}
-
-/// A lister that was chosen at run time, in place of `listing.class`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct ChosenLister {
-    /// The class.
-    pub class: ClassName,
-    /// The configuration, if it overrides that of the class.
-    pub config: Option<serde_json::Value>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -120,6 +107,13 @@ impl Manifest {
 
     pub(crate) fn exceeds_released_format(&self) -> bool {
         self.bindings.iter().any(|binding| binding.on_failure == OnFailure::Pause || binding.all_consumers)
+    }
+
+    /// Returns whether both have the same classes, bindings and lister. The uploads of groups may differ.
+    pub(crate) fn has_same_choices(&self, other: &Self) -> bool {
+        self.bindings == other.bindings
+            && self.lister == other.lister
+            && self.extensions.has_same_classes(&other.extensions)
     }
 
     /// Makes this the next generation.

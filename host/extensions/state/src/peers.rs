@@ -25,6 +25,8 @@ pub(crate) struct Details {
     pub setup: Option<Setup>,
     /// The newest format of a generation that it can follow, or 0 if it does not say.
     pub format: u64,
+    /// Whether it activates the classes and the bindings of a generation in one step.
+    pub is_atomic: bool,
 }
 
 /// Another instance, as it last reported itself.
@@ -52,6 +54,10 @@ impl Peer {
 
     pub(crate) fn supports_required_bindings(&self) -> bool {
         self.details.as_ref().is_some_and(|details| details.format >= FORMAT)
+    }
+
+    pub(crate) fn is_atomic(&self) -> bool {
+        self.details.as_ref().is_some_and(|details| details.is_atomic)
     }
 
     /// Returns what operators see.

@@ -1,5 +1,5 @@
 //! This instance's replica of the shared state: the registry and the binding table, kept equal to the newest
-//! generation. Both publish their changes through it. All methods block.
+//! generation. All methods block.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
@@ -12,9 +12,10 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::{debug, warn};
 use weir_bucket::Bucket;
-use weir_filter::{Binding, BindingStore, Bindings, Coverage};
+use weir_commit::{Choices, Committer, FollowError, Generation};
+use weir_filter::{Binding, BindingError, Coverage};
 use weir_model::{GatewayInstance, timestamp};
-use weir_registry::{ExtensionStore, SharedExtensions};
+use weir_registry::{ClassChanges, Registry, Rest};
 use weir_types::TopicName;
 
 use crate::artifacts;
@@ -23,7 +24,7 @@ use crate::error::StateError;
 use crate::gaps::Gaps;
 use crate::generations::{Generations, object_name};
 use crate::instances::Instances;
-use crate::manifest::{ChosenLister, FORMAT, Manifest, REMOVAL_MEMORY, RemovedBinding, is_within};
+use crate::manifest::{FORMAT, Manifest, REMOVAL_MEMORY, RemovedBinding, is_within};
 use crate::outbox::Outbox;
 use crate::peers::{Details, Peer, ensure_not_behind};
 use crate::setup::Setup;
@@ -50,15 +51,11 @@ pub struct Options {
     pub configured: BTreeMap<String, String>,
     /// Directory for this instance's own files. Created if missing.
     pub directory: PathBuf,
-    /// The binding table, with its registry.
-    pub bindings: Arc<Bindings>,
-    /// The bindings that were set through the REST API without shared state. An instance that joins for the first
-    /// time adds them, like its uploads, unless the shared state has its own.
-    pub unshared_bindings: Vec<Binding>,
-    /// The lister that was chosen without shared state. It is added in the same way.
-    pub unshared_lister: Option<ChosenLister>,
-    /// Receives the lister of each generation that is activated.
-    pub activate_lister: Box<dyn Fn(Option<ChosenLister>) + Send + Sync>,
+    /// The host's state.
+    pub committer: Arc<Committer>,
+    /// What was chosen without shared state. An instance that joins for the first time adds that, like its uploads, unless
+    /// the shared state has its own.
+    pub unshared: Choices,
 }
 
 pub(crate) struct Replica {
@@ -69,10 +66,7 @@ pub(crate) struct Replica {
     configured: BTreeMap<String, String>,
     pub generations: Generations,
     pub instances: Instances,
-    disk: Disk,
-    bindings: Arc<Bindings>,
-    unshared_lister: Option<ChosenLister>,
-    activate_lister: Box<dyn Fn(Option<ChosenLister>) + Send + Sync>,
+    disk: Disk, pub committer: Arc<Committer>,
     /// Held while a generation is applied, which includes loading its extensions. Delivery never takes it.
     applied: Mutex<Applied>,
     removed: ArcSwap<Vec<(Arc<Coverage>, RemovedBinding)>>,
@@ -82,7 +76,7 @@ pub(crate) struct Replica {
 #[derive(Default)]
 struct Applied {
     /// `Some` until this instance has joined.
-    unshared_bindings: Option<Vec<Binding>>,
+    unshared: Option<Choices>,
     /// The generation last applied and the registry's counter before that, with the time. The registry also changes
     /// through the plugin directory.
     last: Option<(u64, u64, Instant)>,
@@ -93,15 +87,14 @@ struct Applied {
 impl Replica {
     /// Connects the registry and the binding table, and restores the generation on disk. Does not use the store.
     pub(crate) fn open(options: Options) -> io::Result<Arc<Self>> {
-        let Options {
-            bindings, unshared_lister, activate_lister, is_required, max_outage, configured, ..
-        } = options;
+        let Options { committer, is_required, max_outage, configured, .. } = options;
         let (bucket, disk) = (Arc::new(options.bucket), Disk::open(options.directory)?);
+        committer.bindings().extensions().finish_commit(|rest| disk.finish(rest))?;
         let (saved, gaps) = (disk.generation()?.map(Arc::new), Gaps::open(disk.bucket())?);
-        let unshared_bindings = (!disk.has_joined()?).then_some(options.unshared_bindings);
+        let unshared = (!disk.has_joined()?).then_some(options.unshared);
         // The store knows nothing of what an instance filtered before it joined.
-        let has_filtered_alone = match &unshared_bindings {
-            Some(bindings) => !bindings.is_empty() || disk.has_records()?,
+        let has_filtered_alone = match &unshared {
+            Some(choices) => !choices.bindings.is_empty() || disk.has_records()?,
             None => false,
         };
         if has_filtered_alone || saved.as_ref().is_some_and(|saved| saved.has_gaps) {
@@ -111,7 +104,7 @@ impl Replica {
             generations: Generations::new(Arc::clone(&bucket), is_required),
             outbox: Outbox::open(disk.bucket())?,
             instances: Instances::new(Arc::clone(&bucket), disk.name()?),
-            applied: Mutex::new(Applied { unshared_bindings, ..Applied::default() }),
+            applied: Mutex::new(Applied { unshared, ..Applied::default() }),
             removed: ArcSwap::default(),
             status: watch::Sender::default(),
             bucket,
@@ -119,23 +112,34 @@ impl Replica {
             gaps,
             max_outage,
             configured,
-            bindings,
-            unshared_lister,
-            activate_lister,
+            committer,
         });
-        replica.bindings.share(Arc::<Self>::downgrade(&replica));
-        replica.bindings.extensions().share(Arc::<Self>::downgrade(&replica));
+        replica.committer.share(Arc::<Self>::downgrade(&replica));
+        replica.committer.bindings().share(Arc::<Self>::downgrade(&replica));
+        replica.extensions().share(Arc::<Self>::downgrade(&replica));
         if let Some(saved) = saved.filter(|saved| saved.generation > 0 || !is_required)
             && let Err(error) = replica.restore(&saved)
         {
             warn!(%error, "ignoring the local copy of the shared state");
         }
+        replica.committer.restored();
         Ok(replica)
+    }
+
+    pub(crate) fn extensions(&self) -> &Arc<Registry> {
+        self.committer.bindings().extensions()
+    }
+
+    /// Applies the newest generation.
+    pub(crate) fn refresh(&self) -> io::Result<()> {
+        self.apply(self.generations.newest()?)
     }
 
     /// Activates the generation from the disk. The registry has restored its own extensions, which are at least as new.
     fn restore(&self, saved: &Arc<Manifest>) -> Result<(), StateError> {
-        self.prepare_bindings(saved)?();
+        if let Err(FollowError::Malformed(error)) = self.follow(saved, ClassChanges::default(), true) {
+            return Err(malformed(saved, &error));
+        }
         let age = self.disk.generation_age().unwrap_or(Duration::MAX);
         self.status.send_modify(|status| {
             status.generation = Some(saved.generation);
@@ -146,18 +150,11 @@ impl Replica {
         Ok(())
     }
 
-    /// Publishes the outcomes of trials, applies the newest generation, and records how that went.
+    /// Applies the newest generation, publishes the outcomes of trials, and records how that went.
     pub(crate) fn poll(&self) {
         let polled = self.generations.poll().map_err(io::Error::from).and_then(|newest| {
-            let outcomes = self.bindings.extensions().trial_outcomes();
-            if outcomes.is_empty() {
-                return self.apply(newest);
-            }
-            let published = self.generations.update(|manifest| {
-                outcomes.apply(&mut manifest.extensions);
-                Ok(())
-            });
-            self.apply(published.as_ref().map_or(newest, Arc::clone)).and(published.map(drop))
+            self.apply(newest)?;
+            self.publish_outcomes()
         });
         let failure = polled.err().map(|error| shorten(&error.to_string()));
         let has_only_its_disk = {
@@ -206,14 +203,13 @@ impl Replica {
     pub(crate) fn report(&self) -> Result<(), StateError> {
         self.instances.report(|| {
             let status = self.status.borrow();
-            (self.describe(&status), Details { format: FORMAT, ..status.details.clone() })
+            (self.describe(&status), Details { format: FORMAT, is_atomic: true, ..status.details.clone() })
         })
     }
 
-    /// Applies a generation, unless a later one has been applied. Extensions come first, so that the bindings find
-    /// them. On an error, nothing has changed.
-    fn apply(&self, mut manifest: Arc<Manifest>) -> io::Result<()> {
-        let (extensions, mut applied) = (self.bindings.extensions(), self.applied.lock());
+    /// Applies a generation, unless a later one has been applied. On an error, nothing has changed.
+    pub(crate) fn apply(&self, mut manifest: Arc<Manifest>) -> io::Result<()> {
+        let (extensions, mut applied) = (self.extensions(), self.applied.lock());
         if applied.last.is_none() {
             // The order matters. A change after the report waits for this instance, and a peer can be ahead of the
             // generation that is read last only if the store has lost its own.
@@ -227,9 +223,9 @@ impl Replica {
         if manifest.has_gaps {
             self.gaps.note().map_err(StateError::Disk)?;
         }
-        if let Some(bindings) = &applied.unshared_bindings {
-            manifest = self.join(&manifest, bindings)?;
-            applied.unshared_bindings = None;
+        if let Some(choices) = &applied.unshared {
+            manifest = self.join(&manifest, choices)?;
+            applied.unshared = None;
         }
         let (generation, counter) = (manifest.generation, extensions.generation());
         if let Some((last, last_counter, at)) = applied.last {
@@ -238,17 +234,20 @@ impl Replica {
                 return Ok(());
             }
         }
-        let activate = self.prepare_bindings(&manifest)?;
+
         let fetch = |sha256: &str, size| Ok(artifacts::get(&self.bucket, sha256, size)?);
-        let mut problems = extensions.adopt(generation, &manifest.extensions, &fetch, activate)?;
-        applied.last = Some((generation, counter, Instant::now()));
-        if applied.saved != Some(generation) {
-            debug!(generation, "shared state applied");
-            match self.disk.set_generation(&manifest) {
+        let mut problems = loop {
+            let (classes, mut problems) = extensions.adopt(generation, &manifest.extensions, &fetch)?;
+            match self.follow(&manifest, classes, applied.saved == Some(generation)) {
                 Ok(()) => applied.saved = Some(generation),
-                Err(error) => problems.insert(0, StateError::Disk(error).to_string()),
+                Err(FollowError::Outdated) => continue,
+                Err(FollowError::Malformed(error)) => return Err(malformed(&manifest, &error).into()),
+                Err(FollowError::Unsaved(error)) => problems.insert(0, StateError::Disk(error).to_string()),
             }
-        }
+            break problems;
+        };
+        debug!(generation, "shared state applied");
+        applied.last = Some((generation, counter, Instant::now()));
         if problems.len() > MAX_PROBLEMS {
             let more = problems.split_off(MAX_PROBLEMS).len();
             problems.push(format!("and {more} more"));
@@ -259,8 +258,11 @@ impl Replica {
                 .iter()
                 .for_each(|error| warn!(generation, error, "part of the shared state does not work here"));
         }
-        let details =
-            Details { generation_id: manifest.id_of(generation), setup: Some(self.setup()), format: FORMAT };
+        let details = Details {
+            generation_id: manifest.id_of(generation),
+            setup: Some(self.setup()),
+            ..Details::default()
+        };
         self.status.send_if_modified(|status| {
             let before = status.clone();
             (status.generation, status.details) = (Some(generation), details);
@@ -271,18 +273,19 @@ impl Replica {
     }
 
     fn setup(&self) -> Setup {
-        let files = self.bindings.extensions().local_versions().into_iter();
+        let files = self.extensions().local_versions().into_iter();
         let files =
             files.map(|(class, sha256)| (format!("the version of {class} in plugins.directory"), sha256));
         Setup::new(files.chain(self.configured.clone()).collect())
     }
 
-    /// Validates the bindings of a generation, and returns the function that activates them and its lister.
-    fn prepare_bindings(&self, manifest: &Arc<Manifest>) -> Result<impl FnOnce(), StateError> {
-        let generation = manifest.generation;
-        let corrupt =
-            |error| StateError::Corrupt { name: object_name(generation), reason: format!("{error}") };
-        let bindings = self.bindings.prepare(&manifest.bindings).map_err(corrupt)?;
+    /// Activates a generation, and saves it unless the disk has it.
+    fn follow(
+        &self,
+        manifest: &Arc<Manifest>,
+        classes: ClassChanges,
+        is_saved: bool,
+    ) -> Result<(), FollowError> {
         let known = self.removed.load_full();
         let compiled: HashMap<_, _> =
             known.iter().map(|(coverage, known)| ((&known.target, &known.subscription), coverage)).collect();
@@ -290,23 +293,28 @@ impl Replica {
         for binding @ RemovedBinding { target, subscription, .. } in &manifest.removed_bindings {
             let coverage = match compiled.get(&(target, subscription)) {
                 Some(coverage) => Arc::clone(coverage),
-                None => Arc::new(Coverage::new(target.clone(), subscription.clone()).map_err(corrupt)?),
+                None => Arc::new(
+                    Coverage::new(target.clone(), subscription.clone()).map_err(FollowError::Malformed)?,
+                ),
             };
             removed.push((coverage, binding.clone()));
         }
-        Ok(move || {
-            // Whoever finds a binding gone must find its removal.
-            self.removed.store(Arc::new(removed));
-            self.bindings.replace(bindings);
-            (self.activate_lister)(manifest.lister.clone());
+        // Whoever finds a binding gone must find its removal.
+        self.removed.store(Arc::new(removed));
+        let write = || if is_saved { Ok(()) } else { self.disk.set_generation(manifest) };
+        let copy = Rest { describe: &|| Disk::describe(manifest), write: &write, is_decided: true };
+        let (bindings, lister) = (&manifest.bindings, manifest.lister.as_ref());
+        let followed = self.committer.follow(Generation { classes, bindings, lister, copy });
+        if matches!(followed, Ok(()) | Err(FollowError::Unsaved(_))) {
             self.generations.set_applied(Arc::clone(manifest));
-        })
+        }
+        followed
     }
 
     /// Adds the uploads, configurations and bindings that this instance had without shared state, so that they are
     /// not lost. Where the shared state has its own, that wins.
-    fn join(&self, newest: &Manifest, bindings: &[Binding]) -> io::Result<Arc<Manifest>> {
-        let extensions = self.bindings.extensions();
+    fn join(&self, newest: &Manifest, Choices { bindings, lister }: &Choices) -> io::Result<Arc<Manifest>> {
+        let extensions = self.extensions();
         let own = extensions.shared_extensions().missing_from(&newest.extensions);
         for sha256 in own.artifacts().collect::<HashSet<_>>() {
             // The generation reports an artifact that is missing.
@@ -322,52 +330,17 @@ impl Replica {
                 self.ensure_required_is_supported()?;
             }
             manifest.bindings.extend(added);
-            manifest.lister = manifest.lister.take().or_else(|| self.unshared_lister.clone());
+            manifest.lister = manifest.lister.take().or_else(|| lister.clone());
             Ok(())
         })?;
         self.disk.set_joined().map_err(StateError::Disk)?;
         Ok(joined)
     }
 
-    /// Fails unless every known instance supports required bindings. One that is unreachable may still deliver.
-    fn ensure_required_is_supported(&self) -> io::Result<()> {
-        let other = self.survey()?.into_iter().find(|peer| !peer.supports_required_bindings());
-        other.map_or(Ok(()), |peer| Err(StateError::LacksRequiredBindings(peer.instance.name).into()))
-    }
-
-    /// Stores a change as the next generation, and applies that.
-    pub(crate) fn publish(&self, mut change: impl FnMut(&mut Manifest)) -> io::Result<()> {
-        if !self.status.borrow().has_followed() {
-            // The store may have lost generations, and must not get others in their place.
-            ExtensionStore::refresh(self)?;
-        }
-        let stored = self.generations.update(|manifest| {
-            let needed_it = manifest.exceeds_released_format();
-            let before = Vec::from_iter(manifest.required_bindings().cloned());
-            change(manifest);
-            if manifest.required_bindings().any(|binding| !before.contains(binding)) {
-                self.ensure_required_is_supported()?;
-            }
-            if !needed_it
-                && manifest.exceeds_released_format()
-                && let Some(old) =
-                    self.survey()?.into_iter().find(|peer| peer.is_live() && peer.details.is_none())
-            {
-                return Err(StateError::NotUpgraded(old.instance.name).into());
-            }
-            Ok(())
-        })?;
-        self.apply(stored).map_err(|error| {
-            io::Error::other(format!(
-                "the change was stored, but is not active on this instance yet: {error}"
-            ))
-        })
-    }
-
     /// Deletes what nobody needs any more. Nothing is deleted while the newest generation is unreadable.
     pub(crate) fn clean_up(&self, now: SystemTime) -> Result<(), StateError> {
         let newest = self.generations.newest()?;
-        artifacts::clean_up(&self.bucket, &newest.extensions, self.bindings.extensions(), now)?;
+        artifacts::clean_up(&self.bucket, &newest.extensions, self.extensions(), now)?;
         self.generations.prune(newest.generation, now)?;
         self.instances.prune(now)?;
         artifacts::delete_old(&self.bucket, Bucket::TEMPORARY, now, |_| false)
@@ -398,37 +371,6 @@ fn shorten(error: &str) -> String {
     error.chars().take(MAX_ERROR_CHARS).collect()
 }
 
-impl ExtensionStore for Replica {
-    fn refresh(&self) -> io::Result<()> {
-        self.apply(self.generations.newest()?)
-    }
-
-    fn put_artifact(&self, sha256: &str, bytes: &[u8]) -> io::Result<()> {
-        Ok(artifacts::put(&self.bucket, sha256, bytes)?)
-    }
-
-    fn update(&self, change: &dyn Fn(&mut SharedExtensions) -> io::Result<()>) -> io::Result<u64> {
-        Ok(self.generations.update(|manifest| change(&mut manifest.extensions))?.generation)
-    }
-}
-
-impl BindingStore for Replica {
-    fn refresh(&self) -> io::Result<()> {
-        ExtensionStore::refresh(self)
-    }
-
-    fn update(&self, change: &mut dyn FnMut(&mut Vec<Binding>)) -> io::Result<()> {
-        self.publish(|manifest| match manifest.has_gaps || self.gaps.exist() {
-            true => manifest.change_bindings(SystemTime::now(), &mut *change),
-            false => change(&mut manifest.bindings),
-        })
-    }
-
-    fn record_sent(&self, version: &str) {
-        self.instances.record_sent(version);
-    }
-
-    fn is_sent_elsewhere(&self, version: &str) -> bool {
-        self.instances.is_sent_elsewhere(version)
-    }
+fn malformed(manifest: &Manifest, error: &BindingError) -> StateError {
+    StateError::Corrupt { name: object_name(manifest.generation), reason: error.to_string() }
 }

@@ -1,6 +1,7 @@
 //! Tests with real registries and components, on a directory and on a real S3 server. Instances poll only when a
 //! test tells them to.
 
+mod commits;
 mod peers;
 mod records;
 
@@ -14,8 +15,10 @@ use std::time::{Duration, SystemTime};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use weir_bucket::Bucket;
-use weir_filter::{Binding, BindingError, Bindings, Origin, Target, builtins};
-use weir_registry::{ExtensionInfo, ExtensionStore, Registry, Source, digest_of};
+use weir_commit::{Choices, Committer, Proposal, Storage};
+use weir_listing::Listing;
+use weir_filter::{Binding, BindingError, Bindings, Change, Origin, Target, builtins};
+use weir_registry::{ExtensionInfo,  Registry, Source, digest_of};
 use weir_rocketmq::group_filters::{GroupFilters, Upload, UploadOutcome};
 use weir_runtime::{ChildCommand, Limits};
 use weir_tests::artifacts::{accepting, salted};
@@ -85,8 +88,8 @@ impl Store {
         self.instance_on(TempDir::new().unwrap(), Vec::new())
     }
 
-    fn instance_on(&self, disk: TempDir, unshared_bindings: Vec<Binding>) -> Instance {
-        Instance::open(Options { unshared_bindings, ..self.options(&disk) }, disk)
+    fn instance_on(&self, disk: TempDir, bindings: Vec<Binding>) -> Instance {
+        Instance::open(Options { unshared: Choices { bindings, lister: None }, ..self.options(&disk) }, disk)
     }
 
     /// Adds a report as release 33351de writes it.
@@ -97,21 +100,16 @@ impl Store {
     }
 
     fn options(&self, disk: &TempDir) -> Options {
-        let bindings = Arc::new(Bindings::new(open_registry(disk)));
+        
         Options {
             bucket: self.bucket(),
             is_required: false,
             max_outage: None,
             configured: BTreeMap::new(),
             directory: disk.path().join("state"),
-            bindings,
-            unshared_bindings: Vec::new(),
-            unshared_lister: None,
-            activate_lister: Box::new(drop),
-        }
-    }
+            committer: open_committer(disk, None), unshared: Choices::default(), }}
 
-    fn restart(&self, Instance { state, bindings, disk }: Instance) -> Instance {
+fn restart(&self, Instance { state, bindings, disk }: Instance) -> Instance {
         drop((state, bindings));
         self.instance_on(disk, Vec::new())
     }
@@ -124,6 +122,22 @@ fn open_registry(disk: &TempDir) -> Arc<Registry> {
     Registry::open(options, builtins()).unwrap()
 }
 
+fn open_committer(disk: &TempDir, storage: Option<Box<dyn Storage>>) -> Arc<Committer> {
+let registry = open_registry(disk);
+let listing = Listing::new(Arc::clone(&registry), Arc::default(), weir_listing::Config::default());
+Committer::open(Arc::new(Bindings::new(registry)), Arc::new(listing), storage, &[]).unwrap()
+}
+
+/// Returns whether the binding existed.
+fn change(committer: &Committer, change: Change) -> Result<bool, BindingError> {
+let changes = [change];
+let plan = |proposal: &mut Proposal| {
+proposal.change_bindings(&changes, &[]).map_err(|(_, error)| error)?;
+Ok((proposal.bindings_before()[0].is_some(), ()))
+};
+committer.commit(plan).map_err(|error| BindingError::Store(error.to_string()))?
+}
+
 struct Instance {
     state: SharedState,
     bindings: Arc<Bindings>,
@@ -132,7 +146,7 @@ struct Instance {
 
 impl Instance {
     fn open(options: Options, disk: TempDir) -> Self {
-        let bindings = Arc::clone(&options.bindings);
+        let bindings = Arc::clone(options.committer.bindings());
         let instance = Self { state: SharedState(Replica::open(options).unwrap()), bindings, disk };
         instance.poll();
         instance
@@ -183,11 +197,12 @@ impl Instance {
     }
 
     fn bind(&self, name: &str) -> Result<(), BindingError> {
-        self.bindings.put(binding(name), [])
-    }
+        self.put(binding(name)) }
+
+fn put(&self, binding: Binding) -> Result<(), BindingError> { change(&self.state.0.committer, Change::set(binding)).map(drop) }
 
     fn unbind(&self, name: &str) -> Result<bool, BindingError> {
-        self.bindings.remove(&Target::Topic(topic(name)), Some("s"))
+        change(&self.state.0.committer, Change::remove(binding(name).id()))
     }
 
     fn is_bound(&self, name: &str) -> bool {
@@ -323,7 +338,7 @@ fn check_concurrent_changes(store: &Store) {
     });
     let mut versions = instances[0].poll().versions();
     for instance in &instances {
-        ExtensionStore::refresh(&*instance.state.0).unwrap();
+        instance.state.refresh().unwrap();
         assert_eq!((instance.generation(), instance.bindings.list().len()), (Some(18), 15));
         assert_eq!(instance.versions(), versions);
     }
@@ -570,7 +585,7 @@ fn instance_adds_what_it_had_before_only_when_it_first_joins() {
     other.unbind("u").unwrap();
     other.registry().remove(&class(), true).unwrap();
     let again = store.instance_on(disk, vec![binding("u")]);
-    again.bindings.restore([binding("u")]);
+    
     assert_eq!((again.versions(), again.is_bound("u")), (vec![], false));
 }
 
@@ -620,10 +635,10 @@ fn removed_bindings_are_remembered_for_a_week_if_the_records_have_gaps() {
     store.add_released_instance();
     let a = store.instance();
     let pattern = Target::Pattern("public/default/p.*".to_owned());
-    a.bindings.put(Binding { target: pattern.clone(), subscription: None, ..binding("t") }, []).unwrap();
+    let pattern = Binding { target: pattern, subscription: None, ..binding("t") }; a.put(pattern.clone()).unwrap();
     a.bind("t").unwrap();
     assert!(!a.state.was_bound(&topic("t"), "s"));
-    assert!(a.unbind("t").unwrap() && !a.unbind("t").unwrap() && a.bindings.remove(&pattern, None).unwrap());
+    assert!(a.unbind("t").unwrap() && !a.unbind("t").unwrap() && change(&a.state.0.committer, Change::remove(pattern.id())).unwrap());
     let b = store.instance();
     for (name, subscription, expected) in [
         ("t", "s", true),
@@ -678,12 +693,12 @@ async fn started_instances_follow_the_store_and_list_each_other() {
     let (store, disks) = (Store::new(), [(); 2].map(|()| TempDir::new().unwrap()));
     store.set_available(false);
     let options = disks.each_ref().map(|disk| store.options(disk));
-    let bindings = Arc::clone(&options[0].bindings);
+    
     let [a, b] = options.map(|options| SharedState::start(options).unwrap());
     assert!(a.instances().await[0].last_error.as_ref().unwrap().contains("the directory does not exist"));
     store.set_available(true);
     b.loaded().await;
-    bindings.put(binding("t"), []).unwrap();
+    change(&a.0.committer, Change::set(binding("t"))).unwrap();
     let others = || a.0.instances.others(SystemTime::now()).unwrap();
     wait_until("the other instance to report", || {
         others().iter().any(|other| other.instance.generation == Some(1))

@@ -43,7 +43,11 @@ impl Bindings {
     pub fn activity(&self, topic: &TopicName, subscription: &str) -> Option<ChainActivity> {
         let mut chains = self.live.of((Target::Topic(topic.base()), subscription.to_owned()));
         let consumer_filter = chains.iter().find_map(|chain| chain.consumer_filter().cloned());
-        let policy = chains.first().map_or_else(|| self.policy(topic, None), |chain| chain.policy().clone());
+        let served = chains
+            .iter()
+            .map(|chain| chain.policy())
+            .find(|policy| self.table.load().has_policy(topic, policy));
+        let policy = served.cloned().unwrap_or_else(|| self.policy(topic, None));
         let current = self.chain_with(topic, subscription, &policy, consumer_filter)?;
         chains.retain(|chain| chain.is_same(&current));
         let binding = self.chain(topic, subscription).map(|chain| Arc::clone(chain.binding()));

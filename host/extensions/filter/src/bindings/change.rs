@@ -51,22 +51,9 @@ type Changed = Result<Vec<Option<Binding>>, (usize, BindingError)>;
 impl Bindings {
     /// Makes all changes or none, with the checks of [`put`](Self::put). Blocks.
     ///
-    /// Unless the bindings are shared, `persist` is called before the changes take effect, and can prevent that.
-    ///
     /// # Errors
     /// See [`BindingError`].
-    pub fn change(
-        &self,
-        changes: &[Change],
-        known_topics: &[TopicName],
-        persist: impl FnOnce() -> Result<(), BindingError>,
-    ) -> Changed {
-        let is_of_file =
-            changes.iter().filter_map(|change| change.binding.as_ref()).any(|it| it.origin == Origin::File);
-        let store = self.shared_store().map_err(|error| (0, error))?.filter(|_| !is_of_file);
-        let failed = |error: std::io::Error| (0, BindingError::Store(error.to_string()));
-        // Another instance may just have registered the filters.
-        store.iter().try_for_each(|store| store.refresh()).map_err(failed)?;
+    pub fn change(&self, changes: &[Change], known_topics: &[TopicName]) -> Changed {
         let validate = |(i, change): (usize, &Change)| {
             change
                 .binding
@@ -76,28 +63,13 @@ impl Bindings {
                 .map_err(|error| (i, error))
         };
         let entries: Vec<_> = changes.iter().enumerate().map(validate).collect::<Result<_, _>>()?;
-        let Some(store) = store else {
-            let _guard = self.write_lock.lock();
-            let mut table = Table::clone(&self.table.load());
-            let before = table.apply(changes, &entries, known_topics)?;
-            if before.iter().any(Option::is_some) || entries.iter().any(Option::is_some) {
-                persist().map_err(|error| (0, error))?;
-                self.publish(table);
-            }
-            return Ok(before);
-        };
-        let mut result = Ok(Vec::new());
-        let mut change_shared = |shared: &mut Vec<Binding>| {
-            let table =
-                self.prepare(shared).map(|prepared| self.table_with(prepared)).map_err(|error| (0, error));
-            result = table.and_then(|mut table| table.apply(changes, &entries, known_topics));
-            for change in changes.iter().filter(|_| result.is_ok()) {
-                let at = shared.iter().position(|binding| change.concerns(binding));
-                shared.splice(at.map_or(shared.len()..shared.len(), |at| at..at + 1), change.binding.clone());
-            }
-        };
-        store.update(&mut change_shared).map_err(failed)?;
-        result
+        let _guard = self.write_lock.lock();
+        let mut table = Table::clone(&self.table.load());
+        let before = table.apply(changes, &entries, known_topics)?;
+        if before.iter().any(Option::is_some) || entries.iter().any(Option::is_some) {
+            self.publish(table);
+        }
+        Ok(before)
     }
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use weir_types::{ClassName, Scope};
 
 use super::Bindings;
+use super::source::Subject;
 use crate::binding::{Binding, FilterRef, OnFailure, Origin, Target};
 use crate::chain::{Chain, LinkedBinding};
 
@@ -71,7 +72,9 @@ impl Bindings {
             return Arc::clone(chain);
         }
         let log_context = format!("RocketMQ topic {topic}, group {group}");
-        let mut chain = Chain::new(selection.linked, self.shadows(), selection.scope, group, &log_context);
+        let source = self.source(Subject::Group(format!("{topic}@{group}")));
+        let mut chain =
+            Chain::new(selection.linked, source, self.shadows(), selection.scope, group, &log_context);
         chain.rocketmq_format = self.payload_rules().rocketmq_format(topic);
         self.live.add((Target::Group(format!("{topic}@{group}")), String::new()), chain)
     }

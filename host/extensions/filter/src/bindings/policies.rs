@@ -5,6 +5,7 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use weir_types::TopicName;
 
+use super::source::Parts;
 use super::{Bindings, Entry, Table};
 use crate::binding::{Binding, BindingId, FilterRef, MAX_FILTERS, Target};
 use crate::chain::{Chain, PauseReason};
@@ -15,19 +16,7 @@ impl Bindings {
     /// Returns the required bindings that cover a topic or partition, as they apply to a role. A retry or dead-letter
     /// topic holds copies, so the bindings of their source cover it too.
     pub fn policy(&self, topic: &TopicName, role: Option<&str>) -> Policy {
-        let table = self.table.load();
-        let mut required = table.required().peekable();
-        if required.peek().is_none() {
-            return Policy::default();
-        }
-        let mut topics = sources_of(topic);
-        topics.extend((!topic.is_system()).then(|| topic.base()));
-        let covers = |entry: &&Arc<Entry>| {
-            topics.iter().any(|it| {
-                entry.covers(it) || matches!(&entry.binding.target, Target::Topic(own) if own == it)
-            })
-        };
-        Policy::of(required.filter(covers), role)
+        Policy::of(self.table.load().required_of(topic).into_iter(), role)
     }
 
     /// Like [`policy`](Self::policy), with the required bindings of all topics.
@@ -43,7 +32,7 @@ impl Bindings {
 
     /// Returns a chain of only the required bindings that apply, for reading stored messages.
     pub fn required_chain(&self, topic: &TopicName, policy: &Policy) -> Option<Arc<Chain>> {
-        Self::with_shadows(Arc::clone(&self.shadows)).chain_with(topic, "", policy, None)
+        self.build_chain(topic, "", policy, None, Parts::Required).map(Arc::new)
     }
 }
 
@@ -57,6 +46,30 @@ impl Policy {
 }
 
 impl Table {
+    /// Returns the required bindings that cover a topic, last first.
+    pub(super) fn required_of(&self, topic: &TopicName) -> Vec<&Arc<Entry>> {
+        if self.required().next().is_none() {
+            return Vec::new();
+        }
+        let mut topics = sources_of(topic);
+        topics.extend((!topic.is_system()).then(|| topic.base()));
+        let covers = |entry: &&Arc<Entry>| {
+            topics.iter().any(|it| {
+                entry.covers(it) || matches!(&entry.binding.target, Target::Topic(own) if own == it)
+            })
+        };
+        self.required().filter(covers).collect()
+    }
+
+    /// Returns whether a policy has the required bindings that this table has for the topic.
+    pub(super) fn has_policy(&self, topic: &TopicName, policy: &Policy) -> bool {
+        self.required_of(topic).iter().map(|entry| &entry.binding).eq(policy
+            .0
+            .iter()
+            .rev()
+            .map(|(binding, _)| binding))
+    }
+
     /// Returns the required bindings, last first.
     pub(super) fn required(&self) -> impl Iterator<Item = &Arc<Entry>> {
         self.all

@@ -1,9 +1,5 @@
 //! Bindings that several instances share.
-//!
-//! The bindings of the REST API then live in a [`BindingStore`]. A change is validated against the store's bindings
-//! and written there, and the store passes each new set to [`Bindings::replace`].
 
-use std::io;
 use std::sync::{Arc, Weak};
 
 use weir_types::TopicName;
@@ -12,24 +8,14 @@ use super::{Bindings, Entry, Table};
 use crate::binding::{Binding, BindingError, Origin, Target};
 use crate::pattern::TopicPattern;
 
-/// The store through which instances share their bindings. All methods may block.
+/// What instances tell each other about the filters that RocketMQ consumers send. All methods may block.
 pub trait BindingStore: Send + Sync {
-    /// Applies the newest shared state to this instance.
-    fn refresh(&self) -> io::Result<()>;
-
-    /// Applies `change` to the newest bindings, stores the result and activates it. `change` is called again if
-    /// another instance writes first.
-    fn update(&self, change: &mut dyn FnMut(&mut Vec<Binding>)) -> io::Result<()>;
-
     /// Records that a RocketMQ consumer has sent this filter version to this instance.
     fn record_sent(&self, version: &str);
 
     /// Returns whether consumers keep sending this filter version to another instance.
     fn is_sent_elsewhere(&self, version: &str) -> bool;
 }
-
-/// Shared bindings that have been validated, for [`Bindings::replace`].
-pub struct PreparedBindings(Vec<Arc<Entry>>);
 
 /// The Pulsar subscriptions that a binding covers.
 pub struct Coverage {
@@ -64,54 +50,33 @@ impl Coverage {
 }
 
 impl Bindings {
-    /// Makes `store` the owner of all bindings that are not from the configuration file. A second store is ignored.
+    /// Connects the table to the other instances. A second store is ignored.
     pub fn share(&self, store: Weak<dyn BindingStore>) {
         self.store.get_or_init(|| store);
     }
 
-    /// Returns whether a [`BindingStore`] owns the bindings.
-    pub fn is_shared(&self) -> bool {
-        self.store.get().is_some()
-    }
-
-    /// Validates the structure of shared bindings, as [`restore`](Self::restore) does for stored ones.
+    /// Replaces all bindings of the REST API. Only their structure is validated, as in [`restore`](Self::restore). A binding
+    /// from the configuration file takes precedence.
     ///
     /// # Errors
-    /// Fails if a binding is malformed.
-    pub fn prepare(&self, bindings: &[Binding]) -> Result<PreparedBindings, BindingError> {
-        let table = self.table.load();
-        let prepare = |binding: &Binding| {
-            let known = table.all.get(&binding.id());
-            let binding = Binding { origin: Origin::Rest, ..binding.clone() };
-            // An unchanged binding keeps its entry, and so its subscriptions keep their chains.
-            let unchanged = known.filter(|known| *known.binding == binding).cloned();
-            unchanged.map_or_else(|| Entry::new(binding).map(Arc::new), Ok)
-        };
-        bindings.iter().map(prepare).collect::<Result<_, _>>().map(PreparedBindings)
-    }
-
-    /// Replaces all shared bindings in one step. A binding from the configuration file takes precedence.
-    pub fn replace(&self, bindings: PreparedBindings) {
-        let _guard = self.write_lock.lock();
-        let (current, table) = (self.table.load(), self.table_with(bindings));
-        let entries = |table: &Table| table.all.values().map(Arc::as_ptr).collect::<Vec<_>>();
-        match entries(&current) == entries(&table) {
-            true => self.table.store(Arc::new(table)),
-            false => self.publish(table),
-        }
-    }
-
-    pub(super) fn table_with(&self, PreparedBindings(shared): PreparedBindings) -> Table {
-        let mut table = Table::clone(&self.table.load());
+    /// Fails if a binding is malformed. The table is left unchanged.
+    pub fn replace(&self, shared: &[Binding]) -> Result<(), BindingError> {
+        let (_guard, current) = (self.write_lock.lock(), self.table.load());
+        let mut table = Table::clone(&current);
         table.all.retain(|_, entry| entry.binding.origin == Origin::File);
         table.overridden.clear();
-        for entry in shared {
-            let is_in_file =
-                table.all.get(&entry.key()).is_some_and(|known| known.binding.origin == Origin::File);
+        for binding in shared {
+            let (id, binding) = (binding.id(), Binding { origin: Origin::Rest, ..binding.clone() });
+            // An unchanged binding keeps its entry, and so its subscriptions keep their chains.
+            let known = current.overridden.get(&id).or_else(|| current.all.get(&id));
+            let unchanged = known.filter(|known| *known.binding == binding).cloned();
+            let entry = unchanged.map_or_else(|| Entry::new(binding).map(Arc::new), Ok)?;
+            let is_in_file = table.all.get(&id).is_some_and(|known| known.binding.origin == Origin::File);
             let place = if is_in_file { &mut table.overridden } else { &mut table.all };
-            place.entry(entry.key()).or_insert(entry);
+            place.entry(id).or_insert(entry);
         }
-        table
+        self.publish(table);
+        Ok(())
     }
 
     /// Returns the store, or `None` if the bindings are not shared.

@@ -117,6 +117,9 @@ pub enum PauseReason {
     /// immediately with the current chain.
     #[error("{class} has been replaced or unbound")]
     Replaced { class: ClassName },
+    /// The chain has the bindings of an earlier commit than the classes. Its owner is about to look it up again.
+    #[error("the bindings have just changed; try again")]
+    Outdated,
     #[error("cannot get the schema of a message: {reason}")]
     NoSchema { reason: String },
     /// A required binding cannot be enforced.

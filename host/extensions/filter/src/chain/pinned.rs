@@ -78,7 +78,7 @@ impl Pinned {
 
     /// Returns why the chain has no filters to call, if that is so.
     pub(crate) fn obstacle(&self) -> Option<&PauseReason> {
-        self.chain.blocked.as_ref()
+        self.resolved.obstacle.as_ref()
     }
 
     /// Returns the failure policy.

@@ -1,6 +1,6 @@
 //! Trial fallback: while a version is on trial, the last good version evaluates the rows that it fails on or
 //! is too slow for. In a required binding, it only shows which failures are the new version's fault, because it may hide
-//! less.
+//! less. The same holds if the rest of the chain has changed since that version was active.
 
 use weir_registry::Unavailable;
 use weir_types::Messages;
@@ -53,7 +53,7 @@ pub(super) fn evaluate_with_fallback(
             failed += 1;
             last_failure = Some(before.clone());
         }
-        if !is_required {
+        if !is_required && trial.may_fall_back() {
             results[position] = result;
         }
     }

@@ -3,11 +3,11 @@
 //! A listing or watch task keeps the choice that it began with. It may have left out the role or the topics'
 //! properties, which another lister would need.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwapOption;
 use serde_json::Value;
-use weir_registry::{ClassUsage, ConfiguredExtension, Trial};
+use weir_registry::{ClassUsage, ConfiguredExtension, Outline, Revisions, Snapshot, Steps, Trial, Use};
 use weir_types::{ClassName, Kind, ListRequest};
 
 use super::Listing;
@@ -27,6 +27,8 @@ pub struct Choice {
     /// Whether the class is [`property_equality`](crate::property_equality).
     pub(super) is_builtin: bool,
     pub(super) resolved: ArcSwapOption<ActiveLister>,
+    /// Once another lister has been chosen, the classes as they were until then.
+    pub(super) last_classes: OnceLock<Snapshot>,
 }
 
 pub(super) struct ActiveLister {
@@ -41,12 +43,30 @@ impl Choice {
         let is_configured = chosen.is_none();
         let (class, config) = chosen.unwrap_or_else(|| (file.class.clone(), file.config.clone()));
         let is_builtin = class == property_equality::class();
-        Self { class, config, is_configured, number, is_builtin, resolved: ArcSwapOption::empty() }
+        Self {
+            class,
+            config,
+            is_configured,
+            number,
+            is_builtin,
+            resolved: ArcSwapOption::empty(),
+            last_classes: OnceLock::new(),
+        }
     }
 
     /// Removes the role if the lister is known to ignore it, so that all roles share its calls and watches.
     pub(super) fn relevant(&self, request: ListRequest) -> ListRequest {
         ListRequest { role: request.role.filter(|_| !self.is_builtin), ..request }
+    }
+}
+
+impl Use for Choice {
+    fn steps(&self, revisions: Revisions<'_>) -> Steps {
+        vec![(self.class.clone(), revisions(&self.class, self.config.as_ref()))]
+    }
+
+    fn steps_in(&self, outline: &Outline) -> Steps {
+        outline.lister().clone()
     }
 }
 
@@ -84,7 +104,8 @@ impl Listing {
                 != (&current.class, &current.config, current.is_configured);
             if differs {
                 tracing::info!(class = %next.class, overrides_configuration = !next.is_configured, "lister chosen");
-                *current = Arc::new(next);
+                current.last_classes.get_or_init(|| self.inner.lister.extensions.snapshot());
+*current = Arc::new(next);
             }
             differs
         });

@@ -15,7 +15,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::task::{JoinError, JoinHandle};
 use weir_registry::{BatchStats, ConfiguredExtension, Registry, Unavailable};
 use weir_types::clock::{Monitor, MonitorTarget};
-use weir_types::{CallFailure, CallFailureKind, ClassName, Kind, ListRequest, TopicLister, Topics};
+use weir_types::{CallFailure, CallFailureKind, ClassName, Key, Kind, ListRequest, TopicLister, Topics};
 
 use super::CallResult;
 use super::choice::{ActiveLister, Choice};
@@ -41,7 +41,7 @@ const INLINE_SEARCH_LIMITS: (u64, u64) = (4_000_000, 100_000);
 const MAX_UNCOALESCED_TOPICS: u64 = 1_000_000;
 
 pub(super) struct Lister {
-    extensions: Arc<Registry>,
+    pub(super) extensions: Arc<Registry>,
     builtin_class: ClassName,
     pattern_timeout: Duration,
     call_timeout: Duration,
@@ -97,10 +97,11 @@ impl Lister {
     }
 
     fn resolve(&self, choice: &Choice) -> Result<Arc<ActiveLister>, ListError> {
-        // Read the generation first, so that the next call detects a concurrent change.
-        let generation = self.extensions.generation();
-        let (lister, trial) =
-            self.extensions.configured_with_trial(&choice.class, Kind::Lister, choice.config.as_ref())?;
+        let (current, last) = self.extensions.snapshot_with(|| choice.last_classes.get());
+        let (classes, generation) = (last.unwrap_or(&current), current.generation());
+        let (key, config) = (Key::installed(choice.class.clone()), choice.config.as_ref());
+        classes.check_chosen(&key, config, false, choice)?;
+        let (lister, trial) = classes.configured(&key, Kind::Lister, config, choice)?;
         let active = Arc::new(ActiveLister { generation, lister, trial });
         choice.resolved.store(Some(Arc::clone(&active)));
         Ok(active)
@@ -176,12 +177,12 @@ impl Lister {
         let Some(last_good) = trial.last_good() else { return Err(error) };
         // A request that fails on both versions does not count against the new one.
         let Ok(fallback) = self.call_with_timeout(last_good, index, request).await else { return Err(error) };
-        let failure = match error {
-            ListError::Failed { cause, .. } => cause,
+        let failure = match &error {
+            ListError::Failed { cause, .. } => cause.clone(),
             other => CallFailure { kind: CallFailureKind::Error, reason: other.to_string() },
         };
         trial.count(0, 1, Some(&failure));
-        Ok(fallback)
+        if trial.may_fall_back() { Ok(fallback) } else { Err(error) }
     }
 
     /// Computes the built-in lister's result without calling it, if it is the active lister. Returns `None`

@@ -1,27 +1,29 @@
 //! Adoption of a generation of the shared state: the registry changes whatever differs from it.
 //!
 //! Artifacts are fetched and loaded first, without the lock. A version that cannot be loaded here does not replace
-//! one that works.
+//! one that works, which then is a [substitute](crate::outline).
 
 use std::cell::RefCell;
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use serde_json::Value;
-use tracing::{info, warn};
 use weir_types::Key;
 
+use super::baselines::outline;
 use super::publish::{Sharing, local, local_keys};
 use super::restore::{load_entry, restore_candidate};
+use super::transaction::{Change, ClassChanges};
 use crate::checksums::{Checksums, digest_of};
 use crate::entry::Entry;
 use crate::loader::ArtifactLoader;
+use crate::outline::Substitution;
 use crate::records::{Registration, VersionRecord};
 use crate::shared::{Local, SharedExtensions, Target, shared_name};
-use crate::state::{State, Writer};
+use crate::state::State;
 use crate::version::Version;
 
 /// Time for which an artifact that failed to load is not loaded again, because compiling it may be expensive.
@@ -29,14 +31,6 @@ const LOAD_BACKOFF: Duration = Duration::from_secs(30);
 
 /// Reads the artifact with a digest and a size from the store. Returns `None` if the store does not have it.
 pub type FetchArtifact<'a> = &'a dyn Fn(&str, u64) -> io::Result<Option<Bytes>>;
-
-/// A loaded change to one class or group.
-struct Change {
-    local: Local,
-    entry: Option<Entry>,
-    /// The shared class configuration.
-    config: Option<Arc<Value>>,
-}
 
 struct Adoption<'a> {
     state: &'a State,
@@ -53,12 +47,12 @@ pub(crate) fn adopt(
     generation: u64,
     shared: &SharedExtensions,
     fetch: FetchArtifact<'_>,
-    before_removals: impl FnOnce(),
-) -> io::Result<Vec<String>> {
+) -> io::Result<(ClassChanges, Vec<String>)> {
     let (Some(loader), Some(sharing)) = (&state.loader, state.sharing.get()) else {
         return Err(io::Error::other("this registry is not shared"));
     };
     sharing.load_failures.lock().retain(|_, (at, _)| at.elapsed() < LOAD_BACKOFF);
+    *sharing.rolled_back.lock() = shared.rollbacks();
     let mut adoption =
         Adoption { state, loader, sharing, unavailable: HashMap::new(), loaded: RefCell::default() };
     let targets = adoption.targets(generation, shared);
@@ -69,13 +63,9 @@ pub(crate) fn adopt(
     let mut problems = Vec::new();
     let changes =
         targets.into_iter().filter_map(|(local, target)| adoption.load(local, target, &mut problems));
-    let (removals, others) =
-        changes.partition(|change| change.entry.is_none() && change.local.entry.is_some());
-    adoption.commit(others);
-    before_removals();
-    adoption.commit(removals);
+    let changes = ClassChanges { changes: changes.collect(), is_adopted: true, ..ClassChanges::default() };
     problems.sort();
-    Ok(problems)
+    Ok((changes, problems))
 }
 
 impl Adoption<'_> {
@@ -92,7 +82,9 @@ impl Adoption<'_> {
             let local = local(self.state, &writer, key);
             let target = local.target(shared.get(key), &writer.files).or_else(|| {
                 let entry = local.entry.as_ref()?;
-                (entry.opened.is_err() && entry.registration.active.is_upload()).then(|| Target {
+                let is_shared =
+                    entry.registration.active.is_upload() || entry.registration.revocation().is_some();
+                (entry.opened.is_err() && is_shared).then(|| Target {
                     registration: Some(entry.registration.clone()),
                     config: local.config.as_deref().cloned(),
                 })
@@ -124,7 +116,7 @@ impl Adoption<'_> {
         Ok(())
     }
 
-    /// Loads a target. Returns `None` if the current entry has to stay, and adds the reason to `problems`.
+    /// Loads a target. If that does not work, adds the reason to `problems`.
     fn load(&self, local: Local, target: Target, problems: &mut Vec<String>) -> Option<Change> {
         let config = target.config.map(Arc::new);
         let Some(registration) = target.registration else {
@@ -140,10 +132,12 @@ impl Adoption<'_> {
         if !works(&entry) {
             let Registration { key, active, .. } = &entry.registration;
             let problem = format!("version {} of {key}: {}", active.label(), entry.state());
-            if let Some(working) = local.entry.as_deref().filter(|old| works(old)) {
+            let may_stay =
+                |old: &Arc<Entry>| works(old) && entry.registration.rollback_of(old.sha256()).is_none();
+            if let Some(working) = local.entry.clone().filter(may_stay) {
                 let version = working.registration.active.label();
                 problems.push(format!("{problem}; version {version} remains active"));
-                return None;
+                return self.fall_behind(local, &working, &entry);
             }
             problems.push(problem);
             if old.is_some_and(|old| old.is_same_as(&entry)) {
@@ -151,6 +145,19 @@ impl Adoption<'_> {
             }
         }
         Some(Change { local, entry: Some(entry), config })
+    }
+
+    /// Marks the entry that stays in place of `wanted`, unless it has that mark.
+    fn fall_behind(&self, local: Local, working: &Entry, wanted: &Entry) -> Option<Change> {
+        let (known, sha256) = (working.registration.behind.as_ref(), working.sha256().to_owned());
+        let before = known.map(|known| Arc::clone(&known.before));
+        let before = before.or_else(|| outline(self.state, working, &sha256, working.config.as_deref()))?;
+        let behind = Substitution { is_config_only: sha256 == wanted.sha256(), sha256, before, after: None };
+        (known != Some(&behind)).then(|| {
+            let mut entry = working.clone();
+            entry.registration.behind = Some(behind);
+            Change { config: local.config.clone(), local, entry: Some(entry) }
+        })
     }
 
     /// Builds an entry that keeps the code, trial and candidate of `old` as far as they are unchanged.
@@ -207,68 +214,5 @@ impl Adoption<'_> {
         })?;
         self.loaded.borrow_mut().insert(name, Arc::clone(&version));
         Ok(version)
-    }
-
-    /// Persists and activates changes in one swap. A class that has changed since it was compared is left to the
-    /// next adoption.
-    fn commit(&self, mut changes: Vec<Change>) {
-        if changes.is_empty() {
-            return;
-        }
-        let mut writer = self.state.lock();
-        changes.retain(|Change { local: before, .. }| {
-            let now = local(self.state, &writer, &before.key);
-            now.registration() == before.registration() && now.config == before.config
-        });
-        for change in &changes {
-            if let Err(error) = self.persist(&mut writer, change) {
-                warn!(class = %change.local.key, %error, "failed to persist a change from the shared state; the next startup \
-                     needs the store to repeat it");
-            }
-        }
-        let old = changes.iter().filter_map(|change| change.local.registration());
-        let mut stale: HashSet<String> = old.flat_map(Registration::artifacts).collect();
-        for record in
-            changes.iter().flat_map(|change| &change.entry).flat_map(|new| new.registration.records())
-        {
-            stale.remove(&record.checksums.sha256);
-        }
-        // A built-in has no artifact.
-        stale.remove("");
-        writer.swap_and_sweep(self.loader, &Vec::from_iter(stale), |table| {
-            for Change { local, entry, .. } in changes {
-                local.registration().inspect(|old| table.remove(&old.key));
-                entry.into_iter().for_each(|entry| table.put(entry));
-            }
-        });
-    }
-
-    fn persist(&self, writer: &mut Writer<'_>, Change { local, entry, config }: &Change) -> io::Result<()> {
-        let (old, new) = (local.registration(), entry.as_ref().map(|entry| &entry.registration));
-        let (class, store) = (&local.key.class, &self.loader.store);
-        match (old, new) {
-            (Some(old), None) => info!(class = %old.key, "extension removed through the shared state"),
-            (_, Some(Registration { key, active, .. })) if old.is_none_or(|old| old.active != *active) => {
-                let (version, sha256) = (&active.version, &active.checksums.sha256);
-                info!(class = %key, version, sha256, "extension activated through the shared state");
-            }
-            _ => {}
-        }
-        match (old, new) {
-            (Some(_), None) if local.key.is_installed() => writer.files.class_removed(class),
-            (None, Some(_)) if local.key.is_installed() => writer.files.class_registered(class),
-            _ => {}
-        }
-        if *config != local.config {
-            match config {
-                Some(config) => writer.configs.insert(class.clone(), Arc::clone(config)),
-                None => writer.configs.remove(class),
-            };
-            info!(%class, "extension configured through the shared state");
-            store.set_config(class, config.as_deref())?;
-        }
-        new.filter(|_| new != old).map_or(Ok(()), |new| store.write_registration(new))?;
-        let replaced = old.filter(|old| new.is_none_or(|new| new.key != old.key));
-        replaced.map_or(Ok(()), |old| store.remove_registration(&old.key))
     }
 }

@@ -63,12 +63,13 @@ pub(crate) fn check_not_rolled_back(
     config: Option<&Value>,
 ) -> Result<(), RegisterError> {
     let sha256 = &incoming.checksums.sha256;
-    let entry = state.table.get(&incoming.key(class)).filter(|_| !incoming.force);
+    let key = incoming.key(class);
+    let own = state.table.get(&key).map(|entry| entry.registration.rolled_back.clone());
+    let records =
+        own.or_else(|| state.sharing.get()?.rolled_back.lock().get(&key).cloned()).unwrap_or_default();
     let limits =
         state.loader.as_ref().map(|loader| loader.options.limits_of(Some(class))).unwrap_or_default();
-    let rolled_back =
-        entry.as_deref().and_then(|entry| entry.registration.rollback_record(sha256, config, limits));
-    match rolled_back {
+    match records.iter().find(|record| !incoming.force && record.bars(sha256, config, limits)) {
         Some(RollbackRecord { version, reason, .. }) => Err(RegisterError::RolledBack {
             class: class.clone(),
             version: weir_model::build_label(version, sha256),

@@ -14,15 +14,14 @@ use super::checks::{
 };
 use super::config::change_config;
 use super::publish::{When, publish, publish_artifact, replaces_file};
+use super::successor::{NewVersion, with_version};
 use crate::entry::Entry;
 use crate::errors::{ConfigError, RegisterError};
 use crate::loader::ArtifactLoader;
-use crate::options::GROUP_PREVIOUS_VERSIONS;
 use crate::persistence::{FileRecord, StagedArtifact};
-use crate::records::{Deactivation, Origin, Registration};
+use crate::records::Origin;
 use crate::source::IncomingArtifact;
 use crate::state::{State, Writer};
-use crate::trial::RunningTrial;
 use crate::version::Version;
 
 /// Validates a version against the current registry state, persists it and activates it. Retries if that
@@ -83,37 +82,14 @@ pub(crate) fn commit(
             record_loaded_file(loader, &mut writer, class, incoming);
             return Ok(checksums.outcome(class, true, false));
         }
-        let trial = old_entry
-            .filter(|_| !incoming.force)
-            .and_then(|old_entry| state.trials.version_trial(old_entry, version, sha256, config.as_ref()));
-        let last_good = trial.as_deref().and_then(RunningTrial::last_good_digest);
-        let record = incoming.record(description, form);
-        let previous = old_entry.map_or_else(Vec::new, |old_entry| {
-            let reason = format!("replaced by version {} ({origin})", record.label());
-            let config = old_entry.good_config().as_deref().cloned();
-            let deactivation = Deactivation { at: record.since, reason, config };
-            let max_previous = if key.is_installed() { usize::MAX } else { GROUP_PREVIOUS_VERSIONS };
-            let n = loader.options.keep_versions.min(max_previous);
-            old_entry.registration.previous_after_swap(sha256, n, deactivation, last_good)
-        });
-        let mut rolled_back =
-            old_entry.map_or_else(Vec::new, |old_entry| old_entry.registration.rolled_back.clone());
-        rolled_back.retain(|version| version.checksums.sha256 != *sha256);
-        let candidate =
-            old_entry.and_then(|old_entry| old_entry.candidate_after_swap(sha256, config.as_ref()));
-        let mut registration = Registration {
-            key: key.clone(),
-            active: record,
-            previous,
-            rolled_back,
-            last_good: last_good.map(str::to_owned),
-            previous_config: trial.as_deref().and_then(RunningTrial::stored_previous_config),
-            candidate: candidate.as_deref().map(|candidate| candidate.stored.clone()),
-            unpublished: None,
-        };
+        let (record, force) = (incoming.record(description, form), incoming.force);
+        let new =
+            NewVersion { key: key.clone(), record, version: Arc::clone(version), config, default, force };
+        let mut entry = with_version(state, old_entry.map(Arc::as_ref), new);
+        let Entry { registration, config, .. } = &mut entry;
         // A file is loaded even while the store is unavailable.
         let when = if registration.active.is_upload() { When::Now } else { When::Later };
-        publish(state, &writer, &mut registration, config.as_deref(), when).map_err(RegisterError::Store)?;
+        publish(state, &writer, registration, config.as_deref(), when).map_err(RegisterError::Store)?;
         match staged {
             Some(staged) => store.commit_artifact(staged),
             None if state.table.load().references_artifact(sha256) => Ok(()),
@@ -122,12 +98,10 @@ pub(crate) fn commit(
         }
         .map_err(RegisterError::Store)?;
         if let Some(config) = &incoming.config {
-            let old_entry = old_entry.map(|old_entry| &old_entry.registration);
-            let written = store.write_configured(old_entry, class_config.as_deref(), &registration, config);
-            written.map_err(RegisterError::Store)?;
+            store.write_configured(registration, Some(config)).map_err(RegisterError::Store)?;
             writer.configs.insert(class.clone(), Arc::clone(config));
         } else {
-            store.write_registration(&registration).map_err(RegisterError::Store)?;
+            store.write_registration(registration).map_err(RegisterError::Store)?;
         }
         if key.is_installed() {
             writer.files.class_registered(class);
@@ -144,8 +118,6 @@ pub(crate) fn commit(
                 warn!(class = %other.registration.key, %error, "failed to delete the group's previous registration");
             }
         }
-        let opened = Ok(Arc::clone(version));
-        let entry = Entry { registration, opened, default, config, last_error: None, trial, candidate };
         state.enroll(&key, version);
         writer.swap_and_sweep(loader, &stale, |table| {
             if let Some(other) = &other {

@@ -7,10 +7,11 @@ use serde_json::Value;
 use tracing::{info, warn};
 use weir_types::{ClassName, Key};
 
+use super::baselines::substitution;
 use super::publish::{When, publish};
+use super::successor::with_config;
 use crate::entry::{Entry, LastError};
 use crate::errors::{ConfigError, ConfigRejection};
-use crate::records::Registration;
 use crate::schema::check_config_limits;
 use crate::state::State;
 use crate::trial::RunningTrial;
@@ -76,41 +77,23 @@ fn apply_config(
         if rollback.is_some_and(|(entry, _)| !current.is_same_as(entry)) {
             return Ok(false);
         }
-        let trial = match &current.trial {
-            // Setting the same configuration again does not restart the trial.
-            Some(trial) if current.config == config => Some(Arc::clone(trial)),
-            Some(trial) if trial.previous_config().is_none() => Some(trial.restarted()),
-            _ => state.trials.config_trial(current, current.sha256(), config.as_ref()),
-        };
-        let previous_config = trial.as_deref().and_then(RunningTrial::stored_previous_config);
-        let mut registration = Registration { previous_config, ..current.registration.clone() };
-        let when = if rollback.is_some() { When::Later } else { When::Now };
-        publish(state, &writer, &mut registration, config.as_deref(), when).map_err(ConfigError::Store)?;
-        if let Some(loader) = &state.loader {
-            // Persist the rollback target before the configuration on trial, and remove it only
-            // afterwards.
-            let changed = registration != current.registration;
-            if changed && registration.previous_config.is_some() {
-                loader.store.write_registration(&registration).map_err(ConfigError::Store)?;
-            }
-            loader.store.set_config(class, config.as_deref()).map_err(ConfigError::Store)?;
-            if changed
-                && registration.previous_config.is_none()
-                && let Err(error) = loader.store.write_registration(&registration)
-            {
-                warn!(%class, %error, "failed to persist the end of the trial; the configuration will be on trial \
-                     again after a restart");
-            }
+        let mut entry = with_config(state, current, config.clone(), default);
+        let registration = &mut entry.registration;
+        if let Some((_, reason)) = rollback {
+            registration.substitution = substitution(state, current, current.sha256(), config.as_deref());
+            entry.last_error =
+                Some(LastError { reason: reason.to_owned(), at: SystemTime::now(), file: None });
         }
-        match &config {
-            Some(config) => writer.configs.insert(class.clone(), Arc::clone(config)),
-            None => writer.configs.remove(class),
-        };
-        let candidate = current.candidate.as_ref().map(|candidate| candidate.restarted(config.as_ref()));
-        let at = SystemTime::now();
-        let last_error = rollback.map(|(_, reason)| LastError { reason: reason.to_owned(), at, file: None });
-        let entry =
-            Entry { registration, default, config, last_error, trial, candidate, ..Entry::clone(current) };
+        let when = if rollback.is_some() { When::Later } else { When::Now };
+        publish(state, &writer, registration, config.as_deref(), when).map_err(ConfigError::Store)?;
+        if let Some(loader) = &state.loader {
+            let stored = match *registration == current.registration {
+                true => loader.store.set_config(class, config.as_deref()),
+                false => loader.store.write_configured(registration, config.as_deref()),
+            };
+            stored.map_err(ConfigError::Store)?;
+        }
+        writer.set_config(class, config);
         if rollback.is_some() {
             state.trials.count_rollback();
         }

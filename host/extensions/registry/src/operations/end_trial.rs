@@ -72,6 +72,7 @@ fn pass_trial(
     let writer = state.lock();
     let Some(now) = state.table.get(key).filter(|now| now.is_same_as(entry)) else { return Ok(false) };
     let mut passed = Entry { trial: None, ..Entry::clone(&now) };
+    passed.registration.baseline = None;
     match trial.is_config_trial {
         true => passed.registration.previous_config = None,
         false => passed.registration.last_good = None,

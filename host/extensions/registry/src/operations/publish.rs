@@ -18,14 +18,15 @@ use weir_types::Key;
 
 use super::MAX_ATTEMPTS;
 use crate::intent::Intent;
-use crate::records::{Origin, Registration};
+use super::baselines::for_publication;
+use crate::records::{Origin, Registration, RollbackRecord};
 use crate::shared::{Local, SharedExtension, SharedExtensions, SharedName, TrialOutcomes, shared_name};
 use crate::source::IncomingArtifact;
 use crate::state::{State, Writer};
 
 /// The store through which instances share their extensions. All methods block.
 pub trait ExtensionStore: Send + Sync {
-    /// Passes the newest generation to [`Registry::adopt`](crate::Registry::adopt).
+    /// Activates the newest generation on this instance.
     fn refresh(&self) -> io::Result<()>;
 
     /// Stores an artifact under its digest.
@@ -43,6 +44,8 @@ pub(crate) struct Sharing {
     pub published: Mutex<HashMap<SharedName, u64>>,
     /// When and why an artifact last failed to load, by class, digest and signature.
     pub load_failures: Mutex<HashMap<String, (Instant, String)>>,
+    /// The shared rollbacks, which also hold for a file whose class this instance does not have yet.
+    pub rolled_back: Mutex<HashMap<Key, Vec<RollbackRecord>>>,
 }
 
 /// When a change is published.
@@ -63,7 +66,12 @@ struct Outdated(Key);
 
 impl Sharing {
     pub(crate) fn new(store: Weak<dyn ExtensionStore>) -> Self {
-        Self { store, published: Mutex::default(), load_failures: Mutex::default() }
+        Self {
+            store,
+            published: Mutex::default(),
+            load_failures: Mutex::default(),
+            rolled_back: Mutex::default(),
+        }
     }
 
     fn store(&self) -> io::Result<Arc<dyn ExtensionStore>> {
@@ -71,18 +79,25 @@ impl Sharing {
     }
 
     fn replace(&self, writer: &Writer<'_>, local: &Local, new: Option<&SharedExtension>) -> io::Result<()> {
-        let generation = self.store()?.update(&|shared| {
-            let current = shared.get(&local.key);
-            if local.target(current, &writer.files).is_some() {
-                return Err(io::Error::other(Outdated(local.key.clone())));
-            }
-            let new = local.replacement(current, new.cloned());
-            shared.set(&local.key, new);
-            Ok(())
-        })?;
+        let generation = self.store()?.update(&|shared| replace_in(shared, writer, local, new.cloned()))?;
         self.published.lock().insert(shared_name(&local.key), generation);
         Ok(())
     }
+}
+
+/// Replaces a class or group in `shared`, provided that this still has what `local` has.
+pub(super) fn replace_in(
+    shared: &mut SharedExtensions,
+    writer: &Writer<'_>,
+    local: &Local,
+    new: Option<SharedExtension>,
+) -> io::Result<()> {
+    let current = shared.get(&local.key);
+    if local.target(current, &writer.files).is_some() {
+        return Err(io::Error::other(Outdated(local.key.clone())));
+    }
+    shared.set(&local.key, local.replacement(current, new));
+    Ok(())
 }
 
 /// Runs an operation on the newest shared state, and again if another instance interferes.
@@ -157,16 +172,26 @@ fn share(
     Ok(())
 }
 
-/// Publishes the removal of a registration. A class from the plugin directory is removed only on this instance.
+/// Publishes the removal of a registration. A class from the plugin directory is removed only on this instance,
+/// but its rollbacks end everywhere.
 pub(crate) fn publish_removal(state: &State, writer: &Writer<'_>, removed: &Registration) -> io::Result<()> {
     Intent::new(state, &removed.key, None, None).announce(|| share_removal(state, writer, removed))
 }
 
 fn share_removal(state: &State, writer: &Writer<'_>, removed: &Registration) -> io::Result<()> {
-    match state.sharing.get().filter(|_| removed.active.is_upload()) {
-        Some(sharing) => sharing.replace(writer, &local(state, writer, &removed.key), None),
-        None => Ok(()),
+    
+    let Some(sharing) = state.sharing.get() else { return Ok(()) };
+    let local = local(state, writer, &removed.key);
+    if removed.active.is_upload() {
+        return sharing.replace(writer, &local, None);
     }
+    let kept = local.shared_part().and_then(SharedExtension::without_rollbacks);
+    if kept == local.shared_part() {
+        return Ok(());
+    }
+    sharing.replace(writer, &local, kept.as_ref())?;
+    sharing.rolled_back.lock().remove(&removed.key);
+    Ok(())
 }
 
 /// Returns whether an upload has to be registered even if a file provides the same artifact, so that it is shared.
@@ -203,12 +228,16 @@ pub(crate) fn shared_extensions(state: &State) -> SharedExtensions {
 pub(crate) fn trial_outcomes(state: &State) -> TrialOutcomes {
     let table = Arc::clone(&state.table.load());
     let unpublished = table.entries().filter(|entry| entry.registration.unpublished.is_some());
-    TrialOutcomes(unpublished.map(|entry| local(state, &state.lock(), &entry.registration.key)).collect())
+    let outcomes = unpublished.map(|entry| {
+        let local = local(state, &state.lock(), &entry.registration.key);
+        Local { entry: local.entry.as_ref().map(|entry| Arc::new(for_publication(state, entry))), ..local }
+    });
+    TrialOutcomes(outcomes.collect())
 }
 
 /// Rounds the shared times to the precision in which they are stored, so that the records compare equal when they
 /// come back.
-fn round_times(registration: &mut Registration) {
+pub(super) fn round_times(registration: &mut Registration) {
     let round =
         |time: &mut SystemTime| *time = SystemTime::UNIX_EPOCH + Duration::from_millis(timestamp(*time));
     let candidate = registration.candidate.iter_mut().map(|candidate| &mut candidate.record);

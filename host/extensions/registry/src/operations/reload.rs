@@ -9,71 +9,53 @@ use weir_types::ClassName;
 
 use super::draft::Draft;
 use super::restore::load_entry;
-use crate::Registry;
 use crate::candidate::Candidate;
 use crate::entry::Entry;
 use crate::options::{ClassSections, Options};
 use crate::records::VersionRecord;
 use crate::schema::check_config_limits;
-use crate::state::State;
+use crate::state::{State, Writer};
 use crate::version::Version;
 
 /// New settings, and the classes as they will be with them.
-pub struct Reload {
-    /// The registry after the reload.
-    pub draft: Draft,
+pub(super) struct Reload {
     sections: ClassSections,
     /// The generation from which it was prepared.
-    generation: u64,
+    pub generation: u64,
     configs: Vec<(ClassName, Option<Arc<Value>>)>,
     entries: Vec<Entry>,
 }
 
-impl Registry {
-    /// Loads the classes whose settings differ. Blocks.
+impl Draft {
+    /// Replaces the configuration file's settings, and loads the classes for which they differ. Blocks.
     ///
     /// # Errors
     /// Returns a class that would stop working, and why.
-    pub fn prepare_reload(self: &Arc<Self>, sections: ClassSections) -> Result<Reload, (ClassName, String)> {
-        let (state, generation) = (&self.state, self.generation());
+    pub fn reload(&mut self, sections: ClassSections) -> Result<(), (ClassName, String)> {
+        let (state, generation) = (&self.live.state, self.base.generation());
         let old = &state.loader.as_ref().expect("a server's registry has a loader").options;
         let new = Options { classes: sections.clone(), ..Options::clone(old) };
         let classes: BTreeSet<ClassName> =
             old.classes.0.load().keys().chain(sections.0.load().keys()).cloned().collect();
-        let mut reload =
-            Reload { draft: self.draft(), sections, generation, configs: Vec::new(), entries: Vec::new() };
+        let mut reload = Reload { sections, generation, configs: Vec::new(), entries: Vec::new() };
         for class in classes {
             let has_new_limits = new.limits_of(Some(&class)) != old.limits_of(Some(&class));
             if has_new_limits || new.config_of(&class) != old.config_of(&class) {
                 reload.add(state, &new, &class, has_new_limits).map_err(|reason| (class, reason))?;
             }
         }
-        reload.draft.set(reload.entries.iter());
-        Ok(reload)
-    }
-
-    /// Activates a reload. Returns false, and does nothing, if the registry has changed since it was prepared.
-    pub fn commit_reload(&self, Reload { sections, generation, configs, entries, .. }: Reload) -> bool {
-        let mut writer = self.state.lock();
-        let Some(loader) = self.state.loader.as_ref().filter(|_| self.generation() == generation) else {
-            return false;
-        };
-        loader.options.classes.0.store(sections.0.load_full());
-        for (class, config) in configs {
-            match config {
-                Some(config) => writer.configs.insert(class, config),
-                None => writer.configs.remove(&class),
-            };
-        }
-        writer.swap(|table| entries.into_iter().for_each(|entry| table.put(entry)));
-        true
+        self.show(reload.entries.iter());
+        self.staged.reload = Some(reload);
+        Ok(())
     }
 }
 
 impl Reload {
-    /// Returns whether any loaded class is affected.
-    pub fn changes_classes(&self) -> bool {
-        !self.entries.is_empty()
+    /// Activates the settings, and returns the entries for the table.
+    pub(super) fn install(self, options: &Options, writer: &mut Writer<'_>) -> Vec<Entry> {
+        options.classes.0.store(self.sections.0.load_full());
+        self.configs.into_iter().for_each(|(class, config)| writer.set_config(&class, config));
+        self.entries
     }
 
     fn add(

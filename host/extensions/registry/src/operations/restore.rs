@@ -56,7 +56,7 @@ pub(super) fn load_entry(
     config: Option<Arc<Value>>,
     open: Open<'_>,
 ) -> Entry {
-    let opened = open(&registration.active);
+    let opened = registration.revocation().map_or_else(|| open(&registration.active), Err);
     let mut entry = Entry::new(registration, opened, config);
     if let Ok(version) = &entry.opened {
         let (registration, config) = (&entry.registration, entry.config.as_ref());

@@ -3,6 +3,7 @@
 //! The rolled-back artifact is recorded with the configuration and weir version that it ran with. Neither the
 //! plugin directory nor another upload activates it again unless it is forced.
 
+use std::io;
 use std::iter::once;
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -12,6 +13,7 @@ use tracing::warn;
 use weir_model::RolledBack;
 use weir_types::ClassName;
 
+use super::baselines::{baseline, substitution};
 use super::checks::{check_all_configs, check_class_config};
 use super::publish::{When, publish};
 use crate::config_cache::ConfigResult;
@@ -54,6 +56,9 @@ pub(crate) fn rollback(
         if entry.is_built_in() || state.loader.is_none() {
             return Err(RollbackError::BuiltIn(class.clone()));
         }
+        if let Some(outcome) = confirm(state, class).map_err(RollbackError::Store)? {
+            return Ok(outcome);
+        }
         let Some(record) = entry.registration.previous.first() else {
             let version = entry.registration.active.label();
             return Err(RollbackError::NoPreviousVersion { class: class.clone(), version });
@@ -67,6 +72,28 @@ pub(crate) fn rollback(
             return Ok(outcome);
         }
     }
+}
+
+/// Accepts an automatic rollback for all chains, if one waits for that.
+fn confirm(state: &State, class: &ClassName) -> io::Result<Option<RolledBack>> {
+    let writer = state.lock();
+    let (Some(old), Some(loader)) = (state.table.installed(class), &state.loader) else { return Ok(None) };
+    let Some(substitution) = old.registration.unconfirmed_rollback() else { return Ok(None) };
+    let Registration { active, rolled_back, .. } = &old.registration;
+    let failed = rolled_back.first().filter(|_| !substitution.is_config_only);
+    let mut entry = Entry::clone(&old);
+    entry.registration.substitution = None;
+    publish(state, &writer, &mut entry.registration, old.config.as_deref(), When::Now)?;
+    loader.store.write_registration(&entry.registration)?;
+    writer.swap(|table| table.put(entry));
+    Ok(Some(RolledBack {
+        class: class.to_string(),
+        sha256: active.checksums.sha256.clone(),
+        version: active.version.clone(),
+        from_sha256: failed.map_or(&active.checksums, |it| &it.checksums).sha256.clone(),
+        from_version: failed.map_or(&active.version, |it| &it.version).clone(),
+        configuration_too: substitution.is_config_only,
+    }))
 }
 
 /// Activates `record`, a previous version of `entry`. Returns `None` if the entry has changed in the
@@ -93,12 +120,14 @@ pub(crate) fn roll_back_to(
     let rolled_back_record = RollbackRecord {
         checksums: active.checksums.clone(),
         version: active.version.clone(),
-        config: entry.config.as_deref().cloned(),
+        // A file is tried again at once, with the configuration after the rollback.
+        config: if active.is_upload() { &entry.config } else { &config }.as_deref().cloned(),
         limits: loader.options.limits_of(Some(class)).to_string(),
         host: HOST_VERSION.to_owned(),
         reason: reason.to_owned(),
         at: now,
-        is_upload: active.is_upload(),
+        is_shared: true,
+        restored: Some(record.checksums.sha256.clone()),
     };
     let outcome = RolledBack {
         class: class.to_string(),
@@ -113,6 +142,7 @@ pub(crate) fn roll_back_to(
     let candidate = entry.candidate_after_swap(&outcome.sha256, config.as_ref());
     // A configuration that was set for the rolled-back version still has to pass its own trial.
     let trial = state.trials.config_trial(entry, &outcome.sha256, config.as_ref());
+    let is_automatic = cause == RollbackCause::TrialFailed;
     let mut registration = Registration {
         key: key.clone(),
         previous: older.cloned().collect(),
@@ -122,14 +152,16 @@ pub(crate) fn roll_back_to(
         previous_config: trial.as_deref().and_then(RunningTrial::stored_previous_config),
         candidate: candidate.as_deref().map(|candidate| candidate.stored.clone()),
         unpublished: None,
+        baseline: baseline(state, entry, trial.as_deref(), &outcome.sha256, config.as_deref()),
+        substitution: is_automatic
+            .then(|| substitution(state, entry, &outcome.sha256, config.as_deref()))
+            .flatten(),
+        behind: entry.registration.behind.clone(),
     };
-    let when = if cause == RollbackCause::TrialFailed { When::Later } else { When::Now };
+    let when = if is_automatic { When::Later } else { When::Now };
     publish(state, &writer, &mut registration, config.as_deref(), when).map_err(RollbackError::Store)?;
     let written = match &restored {
-        Some(config) => {
-            let current_config = entry.config.as_deref();
-            loader.store.write_configured(Some(&entry.registration), current_config, &registration, config)
-        }
+        Some(config) => loader.store.write_configured(&registration, Some(config)),
         None => loader.store.write_registration(&registration),
     };
     written.map_err(RollbackError::Store)?;
@@ -150,7 +182,7 @@ pub(crate) fn roll_back_to(
     let stale = entry.registration.artifacts();
     let opened = Ok(Arc::clone(version));
     let entry = Entry { registration, opened, default, config, last_error: None, trial, candidate };
-    if cause == RollbackCause::TrialFailed {
+    if is_automatic {
         state.trials.count_rollback();
     }
     writer.swap_and_sweep(loader, &stale, |table| table.put(entry));
@@ -158,7 +190,8 @@ pub(crate) fn roll_back_to(
 }
 
 /// Chooses the configuration for a previous version: the current one (or its predecessor, if it is on
-/// trial), or else the one that the version last had.
+/// trial), or else the one that the version last had. A failed trial also takes back the configuration that came
+/// with the version.
 ///
 /// Binding configurations are checked only for a manual rollback. Pausing some bindings is better than
 /// keeping a failing version for all.
@@ -175,7 +208,10 @@ fn rollback_config(
         RollbackCause::Manual => check_all_configs(state, key, version, config),
         RollbackCause::Forced | RollbackCause::TrialFailed => check_class_config(version, config),
     };
-    let good_config = entry.good_config();
+    let before_trial = entry
+        .config_before_trial()
+        .filter(|_| cause == RollbackCause::TrialFailed && !state.set_by_file(class));
+    let good_config = before_trial.unwrap_or(entry.good_config());
     let error = match check(good_config.as_deref()) {
         Ok(default) => {
             let differs = *good_config != entry.config;

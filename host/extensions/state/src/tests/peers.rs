@@ -26,7 +26,7 @@ fn instance_that_starts_behind_a_live_one_is_not_ready() {
         assert!(
             instance.state.unready_reason().unwrap().contains("does not follow generation 2, which instance")
         );
-        assert!(instance.bind("v").is_err() && instance.state.set_lister(None).is_err());
+        assert!(instance.bind("v").is_err() && instance.unbind("t").is_err());
     }
     // The same number with another history does not help.
     let mut other: serde_json::Value = serde_json::from_slice(&lost).unwrap();
@@ -85,7 +85,7 @@ async fn change_warns_of_an_instance_that_cannot_load_it_or_has_vanished() {
 fn pause_policy_needs_all_instances_upgraded_and_raises_the_format() {
     let store = Store::new();
     let a = store.instance();
-    let pause = || a.bindings.put(Binding { on_failure: OnFailure::Pause, ..binding("t") }, []);
+    let pause = || a.put(Binding { on_failure: OnFailure::Pause, ..binding("t") });
     let starts = |generation, text| {
         fs::read_to_string(store.path(&object_name(generation))).unwrap().starts_with(text)
     };
@@ -129,7 +129,7 @@ fn required_binding_is_refused_until_every_known_instance_supports_it() {
     let instance = store.instance();
     instance.upload(0);
     let required = json!({ "topic": topic("t"), "required": "pii", "filters": [CLASS], "origin": "rest" });
-    let bind = || instance.bindings.put(serde_json::from_value(required.clone()).unwrap(), []);
+    let bind = || instance.put(serde_json::from_value(required.clone()).unwrap());
     store.add_released_instance();
     // An instance that is cut off from the store may still deliver.
     backdate(&store.path("instances/old.json"));

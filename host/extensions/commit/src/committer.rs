@@ -1,0 +1,273 @@
+//! The committer, which owns every change of the bindings and the lister. All methods block.
+
+use std::cell::Cell;
+use std::io;
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use serde::Deserialize as _;
+use serde_json::json;
+use tracing::{error, warn};
+use weir_filter::{Binding, BindingError, Bindings};
+use weir_listing::Listing;
+use weir_registry::{ClassChanges, Rest, Transaction, Use as _};
+
+use crate::{Choices, ChosenLister, CommitId, HISTORY, Outcome, Proposal, Row, SharedStore, Storage, stored};
+
+/// Number of times that [`Committer::commit`] plans a change.
+const ATTEMPTS: u32 = 64;
+/// After losing a race, a writer waits for a random time of up to this for each attempt so far.
+const BACKOFF: Duration = Duration::from_millis(10);
+
+/// The classes, the bindings and the lister of one host.
+pub struct Committer {
+    bindings: Arc<Bindings>,
+    listing: Arc<Listing>,
+    /// Without it, bindings and the lister last until the host is dropped.
+    storage: Option<Box<dyn Storage>>,
+    /// The commits without shared state, newest first.
+    recent: Mutex<Vec<CommitId>>,
+    shared: OnceLock<Weak<dyn SharedStore>>,
+}
+
+/// Keeps the audit records of a commit.
+pub trait Recorder {
+    /// Stores them before an attempt, so that they survive a crash. An error prevents the attempt.
+    fn announce(&self, id: CommitId) -> io::Result<()>;
+
+    /// Reports that an attempt has taken effect. For the others, see [`Committer::outcome`].
+    fn confirm(&self, id: CommitId);
+}
+
+/// Keeps no records.
+impl Recorder for () {
+    fn announce(&self, _: CommitId) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn confirm(&self, _: CommitId) {}
+}
+
+/// A generation of the shared state, with its versions loaded.
+pub struct Generation<'a> {
+    /// How its classes differ from this instance's.
+    pub classes: ClassChanges,
+    /// All shared bindings.
+    pub bindings: &'a [Binding],
+    /// `None` is the configured one.
+    pub lister: Option<&'a ChosenLister>,
+    /// Saves it in the data directory.
+    pub copy: Rest<'a>,
+}
+
+/// Why a generation was not followed completely.
+#[derive(Debug)]
+pub enum FollowError {
+    /// A class has changed since the versions were loaded. Nothing was done.
+    Outdated,
+    /// A binding is malformed. Nothing was done.
+    Malformed(BindingError),
+    /// It is active, but the data directory has an earlier one.
+    Unsaved(io::Error),
+}
+
+impl Committer {
+    /// Completes a commit that a crash has interrupted, and activates the stored choices and the bindings `from_file`.
+    ///
+    /// Call it before the plugin directory is scanned, so that a new file is checked against the uses of its class. The
+    /// bindings are therefore not checked against the classes yet.
+    pub fn open(
+        bindings: Arc<Bindings>,
+        listing: Arc<Listing>,
+        storage: Option<Box<dyn Storage>>,
+        from_file: &[Binding],
+    ) -> io::Result<Arc<Self>> {
+        let mut recent = Vec::new();
+        if let Some(storage) = &storage {
+            bindings.extensions().finish_commit(|rest| match rest.get("rows") {
+                Some(rows) => storage.write(&Vec::<Row>::deserialize(rows)?).map(|()| true),
+                None => Ok(false),
+            })?;
+            recent = stored::recent_commits(&**storage)?;
+        }
+        let this = Arc::new(Self {
+            bindings,
+            listing,
+            storage,
+            recent: Mutex::new(recent),
+            shared: OnceLock::new(),
+        });
+        let Choices { bindings: stored, lister } = this.stored()?;
+        let results = this.bindings.restore(from_file.iter().chain(&stored).cloned());
+        for (binding, result) in stored.iter().zip(&results[from_file.len()..]) {
+            let key = stored::key(&binding.id());
+            match result {
+                Ok(()) => {}
+                Err(BindingError::DefinedInFile { .. }) => {
+                    warn!(key, "a stored binding is inactive while the configuration file overrides it");
+                }
+                Err(error) => error!(key, %error, "failed to restore binding"),
+            }
+        }
+        this.listing.choose(lister.map(|it| (it.class, it.config)));
+        let weak = Arc::downgrade(&this);
+        this.bindings.extensions().set_usage(move |class| {
+            weak.upgrade().and_then(|this| this.listing.usage(class).or_else(|| this.bindings.usage(class)))
+        });
+        Ok(this)
+    }
+
+    /// Declares that the bindings are those with which the host last ran. From then on, a trial records the chains in which
+    /// its fallback may run.
+    pub fn restored(self: &Arc<Self>) {
+        let weak = Arc::downgrade(self);
+        self.bindings.extensions().set_outliner(move |class, revisions| {
+            let outline = weak.upgrade().map(|this| {
+                let mut lister = this.listing.choice().steps(revisions);
+                lister.retain(|step| step.0 == *class);
+                this.bindings.outline(class, revisions, lister)
+            });
+            outline.unwrap_or_default()
+        });
+    }
+
+    /// Returns the active bindings, with their registry.
+    pub fn bindings(&self) -> &Arc<Bindings> {
+        &self.bindings
+    }
+
+    /// Returns the choices in this instance's own storage.
+    pub fn stored(&self) -> io::Result<Choices> {
+        self.storage.as_deref().map_or_else(|| Ok(Choices::default()), stored::choices)
+    }
+
+    /// Stores all further commits in `store`. A second store is ignored.
+    pub fn share(&self, store: Weak<dyn SharedStore>) {
+        self.shared.get_or_init(|| store);
+    }
+
+    fn shared(&self) -> io::Result<Option<Arc<dyn SharedStore>>> {
+        let upgrade =
+            |store: &Weak<_>| store.upgrade().ok_or_else(|| io::Error::other("weir is shutting down"));
+        self.shared.get().map(upgrade).transpose()
+    }
+
+    /// Returns a copy of the state that this instance has now.
+    pub fn propose(&self) -> Proposal {
+        Proposal::new(&self.bindings, &self.listing)
+    }
+
+    /// Lets `plan` change the newest state, and commits the result. Starts again if someone else commits first. The
+    /// inner error is that of `plan`.
+    pub fn commit<T, R: Recorder, E>(
+        &self,
+        mut plan: impl FnMut(&mut Proposal) -> Result<(T, R), E>,
+    ) -> io::Result<Result<T, E>> {
+        for attempt in 1..=ATTEMPTS {
+            self.shared()?.map_or(Ok(()), |store| store.refresh())?;
+            let mut proposal = self.propose();
+            let (value, recorder) = match plan(&mut proposal) {
+                Ok(planned) => planned,
+                Err(error) => return Ok(Err(error)),
+            };
+            if self.try_commit(proposal, &recorder)? {
+                return Ok(Ok(value));
+            }
+            std::thread::park_timeout(BACKOFF * attempt * (getrandom::u32()? % 256) / 256);
+        }
+        Err(io::Error::other(format!(
+            "others changed the state first in each of {ATTEMPTS} attempts; try again"
+        )))
+    }
+
+    /// Stores and activates a proposal. Returns false, and does nothing, if the state has changed since it was made.
+    /// Batches in flight finish with the previous state.
+    pub fn try_commit(&self, proposal: Proposal, recorder: &dyn Recorder) -> io::Result<bool> {
+        if proposal.is_empty() {
+            return Ok(proposal.is_current());
+        }
+        let last_attempt = Cell::new(None);
+        let announce = |id| recorder.announce(id).inspect(|()| last_attempt.set(Some(id)));
+        let is_committed = match self.shared()? {
+            None => self.store_locally(proposal, &announce)?,
+            Some(store) => {
+                let is_stored = store.store(&proposal, &announce)?;
+                if is_stored && let Err(error) = self.write(&stored::rows(&proposal)) {
+                    warn!(%error, "cannot store a local copy of the shared bindings");
+                }
+                is_stored
+            }
+        };
+        last_attempt.get().filter(|_| is_committed).inspect(|id| recorder.confirm(*id));
+        Ok(is_committed)
+    }
+
+    /// Like [`try_commit`](Self::try_commit), for what the configuration file sets. Nothing is stored or shared.
+    pub fn try_reload(&self, mut proposal: Proposal) -> bool {
+        let Some(transaction) = self.begin(&mut proposal) else { return false };
+        self.activate(transaction, proposal.bindings(), proposal.lister.as_ref());
+        true
+    }
+
+    /// Activates a generation of the shared state. The bindings of the configuration file stay.
+    pub fn follow(&self, generation: Generation<'_>) -> Result<(), FollowError> {
+        let transaction =
+            self.bindings.extensions().begin(generation.classes).ok_or(FollowError::Outdated)?;
+        let bindings = self.bindings.draft(None);
+        bindings.replace(generation.bindings).map_err(FollowError::Malformed)?;
+        let saved = transaction.persist(&generation.copy);
+        self.activate(transaction, &bindings, generation.lister);
+        saved.map_err(FollowError::Unsaved)
+    }
+
+    /// Returns what has become of an attempt that a [`Recorder`] was told of, also before a restart or on another instance.
+    pub fn outcome(&self, id: CommitId) -> io::Result<Outcome> {
+        if let Some(store) = self.shared()? {
+            return store.outcome(id);
+        }
+        let recent = self.recent.lock();
+        let stored = recent.iter().find(|it| it.number == id.number);
+        Ok(id.outcome(recent.first().map_or(0, |it| it.number), stored.map(|it| it.nonce)))
+    }
+
+    fn store_locally(
+        &self,
+        mut proposal: Proposal,
+        announce: &dyn Fn(CommitId) -> io::Result<()>,
+    ) -> io::Result<bool> {
+        let mut rows = stored::rows(&proposal);
+        let Some(transaction) = self.begin(&mut proposal) else { return Ok(false) };
+        let mut recent = self.recent.lock().clone();
+        let id =
+            CommitId { number: recent.first().map_or(1, |last| last.number + 1), nonce: getrandom::u64()? };
+        recent.insert(0, id);
+        recent.truncate(HISTORY);
+        rows.push(stored::recent_commits_row(&recent));
+        announce(id)?;
+        transaction.persist(&Rest {
+            describe: &|| json!({ "rows": rows }),
+            write: &|| self.write(&rows),
+            is_decided: false,
+        })?;
+        *self.recent.lock() = recent;
+        self.activate(transaction, proposal.bindings(), proposal.lister.as_ref());
+        Ok(true)
+    }
+
+    fn write(&self, rows: &[Row]) -> io::Result<()> {
+        self.storage.as_ref().map_or(Ok(()), |storage| storage.write(rows))
+    }
+
+    /// The registry's lock also orders the changes of the bindings and the lister.
+    fn begin(&self, proposal: &mut Proposal) -> Option<Transaction<'_>> {
+        self.bindings.extensions().begin(proposal.classes.take_changes()).filter(|_| proposal.is_current())
+    }
+
+    fn activate(&self, transaction: Transaction<'_>, bindings: &Bindings, lister: Option<&ChosenLister>) {
+        transaction.activate(|| {
+            self.bindings.install(bindings);
+            self.listing.choose(lister.cloned().map(|it| (it.class, it.config)));
+        });
+    }
+}

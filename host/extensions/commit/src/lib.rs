@@ -1,0 +1,24 @@
+//! The commit: versions, configurations, bindings and the lister change in one step, or not at all.
+//!
+//! 1. [`Committer::propose`] returns a private copy of the state. The caller changes that [`Proposal`], which validates each
+//!    change, and can evaluate messages with it.
+//! 2. [`Committer::try_commit`] stores it, unless the state has changed since the copy was made. With a [`SharedStore`], it
+//!    becomes one generation, which every instance then [follows](Committer::follow).
+//! 3. Every route ends in the same swap. A chain reads the classes and the bindings from before it, or both from after it.
+//!
+//! | Module | Contents |
+//! | --- | --- |
+//! | `proposal` | The private copy |
+//! | `stored` | The bindings and the lister of an instance without shared state, behind [`Storage`] |
+//! | `shared` | What a commit needs of the shared state, and how commits are identified |
+//! | `committer` | The entry point |
+
+mod committer;
+mod proposal;
+mod shared;
+mod stored;
+
+pub use committer::{Committer, FollowError, Generation, Recorder};
+pub use proposal::Proposal;
+pub use shared::{CommitId, HISTORY, Outcome, SharedStore};
+pub use stored::{Choices, ChosenLister, Row, Storage, key};

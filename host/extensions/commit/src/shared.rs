@@ -1,0 +1,57 @@
+//! The interface to the shared state, and the identity of commits.
+
+use std::io;
+
+use serde::{Deserialize, Serialize};
+
+use crate::Proposal;
+
+/// Number of recent commits whose ids are kept.
+pub const HISTORY: usize = 128;
+
+/// Identifies one attempt to store a commit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CommitId {
+    /// Its place in the sequence: the generation, if the state is shared.
+    pub number: u64,
+    /// Tells apart the attempts that compete for that place.
+    pub nonce: u64,
+}
+
+/// What has become of an attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    /// It has taken effect.
+    Committed,
+    /// Another commit has its number.
+    Abandoned,
+    /// No commit has its number yet.
+    Undecided,
+    /// More than [`HISTORY`] commits have followed.
+    Forgotten,
+}
+
+/// The state that several instances share. All methods block.
+pub trait SharedStore: Send + Sync {
+    /// Makes this instance follow the newest generation.
+    fn refresh(&self) -> io::Result<()>;
+
+    /// Stores a proposal as the next generation, and follows that. Returns false if the newest generation is not what the
+    /// proposal was made from. `announce` is called before each attempt to write.
+    fn store(&self, proposal: &Proposal, announce: &dyn Fn(CommitId) -> io::Result<()>) -> io::Result<bool>;
+
+    /// Looks an attempt up in the newest generation.
+    fn outcome(&self, id: CommitId) -> io::Result<Outcome>;
+}
+
+impl CommitId {
+    /// Returns the outcome, given the number of the newest commit, and the nonce of the commit with this number.
+    pub fn outcome(self, newest: u64, stored_nonce: Option<u64>) -> Outcome {
+        match stored_nonce {
+            Some(nonce) if nonce == self.nonce => Outcome::Committed,
+            Some(_) => Outcome::Abandoned,
+            None if self.number > newest => Outcome::Undecided,
+            None => Outcome::Forgotten,
+        }
+    }
+}

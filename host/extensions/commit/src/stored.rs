@@ -1,0 +1,118 @@
+//! The records of the bindings and the lister that operators choose at run time. The serde names are the stored format.
+//!
+//! With shared state, that state decides, and the records matter only when the instance first joins it.
+
+use std::io;
+
+use schemars::JsonSchema;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use weir_filter::{Binding, BindingId, Target};
+use weir_types::ClassName;
+
+use crate::{CommitId, Proposal};
+
+const BINDINGS: &str = "bindings";
+const LISTING: &str = "listing";
+const LISTER: &str = "lister";
+const COMMITS: &str = "commits";
+const RECENT: &str = "recent";
+
+/// Durable tables of JSON values. All methods block.
+pub trait Storage: Send + Sync {
+    /// Returns the values of a table whose keys start with `prefix`.
+    fn scan(&self, table: &str, prefix: &str) -> io::Result<Vec<Value>>;
+
+    /// Writes all rows or none.
+    fn write(&self, rows: &[Row]) -> io::Result<()>;
+}
+
+/// A change of one record.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Row {
+    /// The table.
+    pub table: String,
+    /// The key within it.
+    pub key: String,
+    /// `None` deletes the record.
+    pub value: Option<Value>,
+}
+
+/// A lister that was chosen at run time, in place of `listing.class`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ChosenLister {
+    /// The class.
+    pub class: ClassName,
+    /// The configuration, if it overrides that of the class.
+    pub config: Option<Value>,
+}
+
+/// What operators have chosen at run time.
+#[derive(Clone, Debug, Default)]
+pub struct Choices {
+    /// The bindings of the REST API.
+    pub bindings: Vec<Binding>,
+    /// `None` is the configured one.
+    pub lister: Option<ChosenLister>,
+}
+
+/// A binding in the store. An older release cannot read a required one, and so does not start without enforcing it.
+#[derive(Serialize, Deserialize)]
+#[serde(untagged, rename_all_fields = "kebab-case")]
+enum Stored<B> {
+    Required { required_binding: B },
+    Ordinary(B),
+}
+
+pub(crate) fn choices(storage: &dyn Storage) -> io::Result<Choices> {
+    let binding = |(Stored::Required { required_binding: binding } | Stored::Ordinary(binding))| binding;
+    let bindings = read(storage, BINDINGS, "")?.into_iter().map(binding).collect();
+    Ok(Choices { bindings, lister: read(storage, LISTING, LISTER)?.pop() })
+}
+
+/// Returns the ids of the last commits, newest first.
+pub(crate) fn recent_commits(storage: &dyn Storage) -> io::Result<Vec<CommitId>> {
+    Ok(read(storage, COMMITS, RECENT)?.pop().unwrap_or_default())
+}
+
+pub(crate) fn recent_commits_row(ids: &[CommitId]) -> Row {
+    row(COMMITS, RECENT, Some(ids))
+}
+
+pub(crate) fn rows(proposal: &Proposal) -> Vec<Row> {
+    let bindings = proposal.binding_changes().iter().map(|change| {
+        let stored = change.binding.as_ref().map(|binding| match binding.required {
+            Some(_) => Stored::Required { required_binding: binding },
+            None => Stored::Ordinary(binding),
+        });
+        row(BINDINGS, &key(&change.id), stored)
+    });
+    bindings
+        .chain(proposal.changes_lister().then(|| row(LISTING, LISTER, proposal.lister.as_ref())))
+        .collect()
+}
+
+fn row(table: &str, key: &str, value: Option<impl Serialize>) -> Row {
+    Row { table: table.to_owned(), key: key.to_owned(), value: value.map(|value| json!(value)) }
+}
+
+fn read<T: DeserializeOwned>(storage: &dyn Storage, table: &str, prefix: &str) -> io::Result<Vec<T>> {
+    let parsed: Result<_, _> = storage.scan(table, prefix)?.into_iter().map(serde_json::from_value).collect();
+    parsed.map_err(|error| io::Error::other(format!("a record in the table {table} is invalid: {error}")))
+}
+
+/// Returns the key under which a binding and its history are stored.
+pub fn key(id: &BindingId) -> String {
+    let (target, subscription) = match id {
+        BindingId::Ordinary(target, subscription) => (target, subscription),
+        BindingId::Required(name) => return json!(["required", name]).to_string(),
+    };
+    let (kind, text) = match target {
+        Target::Topic(topic) => ("topic", topic.as_str()),
+        Target::Pattern(pattern) => ("pattern", pattern.as_str()),
+        Target::Group(group) => ("group", group.as_str()),
+    };
+    json!([kind, text, subscription]).to_string()
+}

@@ -1,0 +1,81 @@
+//! The [outlines](crate::outline) that a trial keeps, from its start until after its rollback.
+
+use std::sync::Arc;
+
+use serde_json::Value;
+use tracing::warn;
+
+use crate::entry::Entry;
+use crate::outline::{Baseline, Outline, Substitution, revision};
+use crate::state::State;
+use crate::trial::{LastGood, RunningTrial};
+
+/// Outlines today's uses of an entry's class, as if it had this artifact and configuration. A group's own upload has no
+/// outline, because no commit changes it together with anything else.
+pub(super) fn outline(
+    state: &State,
+    entry: &Entry,
+    sha256: &str,
+    config: Option<&Value>,
+) -> Option<Arc<Outline>> {
+    let outliner = state.outliner.get().filter(|_| entry.registration.key.is_installed())?;
+    let table = Arc::clone(&state.table.load());
+    Some(Arc::new(outliner(entry.class(), &table.revisions_with(entry.class(), sha256, config))))
+}
+
+/// Returns the baseline of a trial that begins when this artifact and configuration replace `old`.
+pub(super) fn baseline(
+    state: &State,
+    old: &Entry,
+    trial: Option<&RunningTrial>,
+    sha256: &str,
+    config: Option<&Value>,
+) -> Option<Baseline> {
+    let LastGood { sha256: good, config: good_config, .. } = &trial?.last_good;
+    let is_continued = good != old.sha256() || *good_config != old.config;
+    let continued = old.registration.baseline.as_ref().filter(|_| is_continued).map(|it| &it.outline);
+    let earlier = continued.or(old.registration.unconfirmed_rollback().map(|it| &it.before)).cloned();
+    let outline = earlier.or_else(|| outline(state, old, good, good_config.as_deref()))?;
+    Some(Baseline { outline, began_with: revision(sha256, config) })
+}
+
+/// Returns the mark for an artifact and a configuration that return because the trial of `failed` has failed.
+pub(super) fn substitution(
+    state: &State,
+    failed: &Entry,
+    sha256: &str,
+    config: Option<&Value>,
+) -> Option<Substitution> {
+    let now = outline(state, failed, sha256, config)?;
+    let before = Arc::clone(failed.registration.baseline.as_ref().map_or(&now, |it| &it.outline));
+    let is_config_only = sha256 == failed.sha256()
+        && failed.registration.unconfirmed_rollback().is_none_or(|it| it.is_config_only);
+    let substitution = Substitution { sha256: sha256.to_owned(), is_config_only, before, after: None };
+    // Until the rollback is published, other instances can still bind the version that has failed.
+    if state.sharing.get().is_some() { Some(substitution) } else { substitution.known_since(now) }
+}
+
+/// Returns an entry as it is to be published, given that this instance has the newest bindings.
+pub(super) fn for_publication(state: &State, entry: &Entry) -> Entry {
+    let mut entry = entry.clone();
+    if let Some(open) = entry.registration.substitution.take_if(|it| it.after.is_none()) {
+        let now = outline(state, &entry, entry.sha256(), entry.config.as_deref());
+        entry.registration.substitution = now.and_then(|now| open.known_since(now));
+    }
+    entry
+}
+
+/// Gives a baseline to the trials that began before the bindings were known: during startup, or in an earlier release.
+pub(crate) fn complete(state: &State) {
+    let (writer, table) = (state.lock(), state.table.load());
+    for old in table.entries().filter(|entry| entry.registration.baseline.is_none()) {
+        let found = baseline(state, old, old.trial.as_deref(), old.sha256(), old.config.as_deref());
+        let (Some(found), Some(loader)) = (found, &state.loader) else { continue };
+        let mut entry = Entry::clone(old);
+        entry.registration.baseline = Some(found);
+        if let Err(error) = loader.store.write_registration(&entry.registration) {
+            warn!(class = %entry.class(), %error, "failed to persist the bindings with which the trial began");
+        }
+        writer.edit(|table| table.put(entry));
+    }
+}

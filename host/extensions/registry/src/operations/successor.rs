@@ -1,0 +1,84 @@
+//! The entry that follows another when a class gets a new version or configuration. Nothing is checked or stored here.
+
+use std::sync::Arc;
+
+use serde_json::Value;
+use weir_types::Key;
+
+use super::baselines::baseline;
+use crate::config_cache::ConfigResult;
+use crate::entry::Entry;
+use crate::options::GROUP_PREVIOUS_VERSIONS;
+use crate::records::{Deactivation, Registration, VersionRecord};
+use crate::state::State;
+use crate::trial::RunningTrial;
+use crate::version::Version;
+
+/// A loaded version, with the class configuration that it will have.
+pub(super) struct NewVersion {
+    pub key: Key,
+    pub record: VersionRecord,
+    pub version: Arc<Version>,
+    pub config: Option<Arc<Value>>,
+    pub default: ConfigResult,
+    /// Whether it skips the trial.
+    pub force: bool,
+}
+
+pub(super) fn with_version(state: &State, old: Option<&Entry>, new: NewVersion) -> Entry {
+    let NewVersion { key, record, version, config, default, force } = new;
+    let sha256 = &record.checksums.sha256.clone();
+    let mut registration = Registration::first(key, record);
+    let trial = old
+        .filter(|_| !force)
+        .and_then(|old| state.trials.version_trial(old, &version, sha256, config.as_ref()));
+    let candidate = old.and_then(|old| old.candidate_after_swap(sha256, config.as_ref()));
+    if let (Some(old), Some(loader)) = (old, &state.loader) {
+        let (active, last_good) =
+            (&registration.active, trial.as_deref().and_then(RunningTrial::last_good_digest));
+        let reason = format!("replaced by version {} ({})", active.label(), active.origin);
+        let deactivation =
+            Deactivation { at: active.since, reason, config: old.good_config().as_deref().cloned() };
+        let max_previous = if registration.key.is_installed() { usize::MAX } else { GROUP_PREVIOUS_VERSIONS };
+        let n = loader.options.keep_versions.min(max_previous);
+        let rolled_back = old.registration.rolled_back.iter().filter(|it| it.checksums.sha256 != *sha256);
+        // Other instances get a new file later than this one, and need the mark until then.
+        let substitution =
+            old.registration.substitution.clone().filter(|it| !active.is_upload() && it.sha256 != *sha256);
+        registration = Registration {
+            previous: old.registration.previous_after_swap(sha256, n, deactivation, last_good),
+            rolled_back: rolled_back.cloned().collect(),
+            last_good: last_good.map(str::to_owned),
+            previous_config: trial.as_deref().and_then(RunningTrial::stored_previous_config),
+            candidate: candidate.as_deref().map(|candidate| candidate.stored.clone()),
+            baseline: baseline(state, old, trial.as_deref(), sha256, config.as_deref()),
+            behind: old.registration.behind.clone(),
+            substitution,
+            ..registration
+        };
+    }
+    Entry { registration, opened: Ok(version), default, config, last_error: None, trial, candidate }
+}
+
+pub(super) fn with_config(
+    state: &State,
+    old: &Entry,
+    config: Option<Arc<Value>>,
+    default: ConfigResult,
+) -> Entry {
+    let mut registration = old.registration.clone();
+    let trial = match &old.trial {
+        // Setting the same configuration again does not restart the trial.
+        Some(trial) if old.config == config => Some(Arc::clone(trial)),
+        Some(trial) if trial.previous_config().is_none() => Some(trial.restarted()),
+        _ => {
+            let trial = state.trials.config_trial(old, old.sha256(), config.as_ref());
+            registration.baseline = baseline(state, old, trial.as_deref(), old.sha256(), config.as_deref());
+            trial
+        }
+    };
+    registration.previous_config = trial.as_deref().and_then(RunningTrial::stored_previous_config);
+    registration.substitution.take_if(|it| it.is_config_only);
+    let candidate = old.candidate.as_ref().map(|candidate| candidate.restarted(config.as_ref()));
+    Entry { registration, opened: old.opened.clone(), default, config, last_error: None, trial, candidate }
+}

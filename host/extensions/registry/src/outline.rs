@@ -1,0 +1,120 @@
+//! Outlines: records of the chains in which a class has run. The serde names are the stored format.
+//!
+//! weir uses an earlier version or configuration in place of the chosen one in three cases: for a message on which a
+//! trial fails, after an automatic rollback, and on an instance that cannot load the chosen one. Together with the rest of
+//! today's chain, that substitute could reject or reveal what no chosen state does. It may therefore run only in a chain
+//! that its outline has.
+
+use std::any::Any;
+use std::sync::{Arc, OnceLock};
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use weir_types::ClassName;
+
+use crate::checksums::digest_of;
+use crate::schema::empty_config;
+
+/// The classes of a chain, each with a digest of everything that decides its results.
+pub type Steps = Vec<(ClassName, String)>;
+
+/// Returns a digest of a class's version, and of the given configuration or else that of the class.
+pub type Revisions<'a> = &'a dyn Fn(&ClassName, Option<&Value>) -> String;
+
+pub(crate) type Outliner = dyn Fn(&ClassName, Revisions<'_>) -> Outline + Send + Sync;
+
+/// The uses of a class at one moment. It has digests in place of configurations, which may hold secrets.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+pub struct Outline {
+    /// In the form that the binding table has chosen.
+    bindings: Value,
+    /// Whether a required binding has the class.
+    pub(crate) is_required: bool,
+    lister: Steps,
+    #[serde(skip)]
+    parsed: OnceLock<Box<dyn Any + Send + Sync>>,
+}
+
+/// A subscription's chain, or the lister.
+pub trait Use {
+    /// Returns its steps today.
+    fn steps(&self, revisions: Revisions<'_>) -> Steps;
+
+    /// Returns the steps that it had when an outline was made.
+    fn steps_in(&self, outline: &Outline) -> Steps;
+}
+
+/// The state before a trial.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Baseline {
+    pub outline: Arc<Outline>,
+    /// The [`revision`] with which the trial began. If that has changed, a later commit has configured the class.
+    pub began_with: String,
+}
+
+/// Marks the active version, or only its configuration, as a substitute that nobody has chosen.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) struct Substitution {
+    /// The substitute's artifact.
+    pub sha256: String,
+    pub is_config_only: bool,
+    /// The uses when the substitute was last chosen.
+    pub before: Arc<Outline>,
+    /// The uses once every instance could know of the substitution. Whoever binds the class later chooses the substitute.
+    pub after: Option<Arc<Outline>>,
+}
+
+impl Outline {
+    /// Creates an outline.
+    pub fn new(bindings: Value, is_required: bool, lister: Steps) -> Self {
+        Self { bindings, is_required, lister, parsed: OnceLock::new() }
+    }
+
+    /// Returns the lister, if it is this class.
+    pub fn lister(&self) -> &Steps {
+        &self.lister
+    }
+
+    /// Returns the bindings. Only the first call parses them.
+    ///
+    /// # Panics
+    /// If an earlier call has asked for another type.
+    pub fn bindings<T: Any + Send + Sync>(&self, parse: impl FnOnce(&Value) -> T) -> &T {
+        let parsed = self.parsed.get_or_init(|| Box::new(parse(&self.bindings)));
+        parsed.downcast_ref().expect("only the binding table parses outlines")
+    }
+}
+
+impl PartialEq for Outline {
+    fn eq(&self, other: &Self) -> bool {
+        self.bindings == other.bindings && self.lister == other.lister
+    }
+}
+
+impl Eq for Outline {}
+
+impl Substitution {
+    /// Sets `after`. Returns `None` if the substitute may then run everywhere.
+    pub(crate) fn known_since(self, after: Arc<Outline>) -> Option<Self> {
+        (after.is_required || after != self.before).then_some(Self { after: Some(after), ..self })
+    }
+
+    /// Returns whether the substitute must not run in a chain that has the steps `now`. In a required binding it
+    /// never may, because it could hide less.
+    pub(crate) fn pauses(&self, class: &ClassName, chain: &dyn Use, now: &Steps, is_required: bool) -> bool {
+        let before = chain.steps_in(&self.before);
+        let after = self.after.as_ref().map_or_else(|| now.clone(), |after| chain.steps_in(after));
+        let is_own = |step: &&(ClassName, String)| step.0 == *class;
+        let is_rebound = now.iter().filter(is_own).ne(after.iter().filter(is_own));
+        !is_rebound && (is_required || (*now != before && after != before))
+    }
+}
+
+/// Returns a short digest of an artifact and a configuration.
+pub(crate) fn revision(sha256: &str, config: Option<&Value>) -> String {
+    let mut config = config.cloned().unwrap_or_else(empty_config);
+    config.sort_all_objects();
+    digest_of(format!("{sha256} {config}").as_bytes())[..16].to_owned()
+}

@@ -1,0 +1,133 @@
+//! Publication of this instance's changes: each becomes one generation. All methods block.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::time::SystemTime;
+
+use weir_commit::{CommitId, Outcome, Proposal, SharedStore};
+use weir_filter::{Binding, BindingStore};
+use weir_registry::{ExtensionStore, SharedExtensions};
+
+use crate::artifacts;
+use crate::error::StateError;
+use crate::manifest::Manifest;
+use crate::replica::Replica;
+
+impl SharedStore for Replica {
+    fn refresh(&self) -> io::Result<()> {
+        Self::refresh(self)
+    }
+
+    fn store(&self, proposal: &Proposal, announce: &dyn Fn(CommitId) -> io::Result<()>) -> io::Result<bool> {
+        if !self.status.borrow().has_followed() {
+            // The store may have lost generations, and must not get others in their place.
+            Self::refresh(self)?;
+        }
+        proposal.classes.artifacts().try_for_each(|(sha256, bytes)| self.put_artifact(sha256, bytes))?;
+        let mut is_current = false;
+        let change = |manifest: &mut Manifest| {
+            // In this order, because a generation counts as applied only after it is active.
+            is_current = manifest.has_same_choices(&self.generations.applied()) && proposal.is_current();
+            if is_current { self.change(manifest, proposal) } else { Ok(()) }
+        };
+        let stored = self.generations.update_announced(change, announce)?;
+        self.apply(stored).map(|()| is_current).map_err(|error| match is_current {
+            true => io::Error::other(format!(
+                "the change was stored, but is not active on this instance yet: {error}"
+            )),
+            false => error,
+        })
+    }
+
+    fn outcome(&self, id: CommitId) -> io::Result<Outcome> {
+        let newest = self.generations.newest()?;
+        Ok(id.outcome(newest.generation, newest.id_of(id.number)))
+    }
+}
+
+impl Replica {
+    /// Makes a proposal's changes, provided that all instances can follow them.
+    fn change(&self, manifest: &mut Manifest, proposal: &Proposal) -> io::Result<()> {
+        let (changes, needed_new_format) = (proposal.binding_changes(), manifest.exceeds_released_format());
+        let change_bindings = |bindings: &mut Vec<Binding>| {
+            let mut all =
+                BTreeMap::from_iter(bindings.drain(..).map(|binding| (binding.id(), Some(binding))));
+            all.extend(changes.iter().map(|change| (change.id.clone(), change.binding.clone())));
+            bindings.extend(all.into_values().flatten());
+        };
+        match manifest.has_gaps || self.gaps.exist() {
+            true => manifest.change_bindings(SystemTime::now(), change_bindings),
+            false => change_bindings(&mut manifest.bindings),
+        }
+        manifest.lister.clone_from(&proposal.lister);
+        proposal.classes.apply_to(&mut manifest.extensions)?;
+
+        if changes
+            .iter()
+            .filter_map(|change| change.binding.as_ref())
+            .any(|binding| binding.required.is_some())
+        {
+            self.ensure_required_is_supported()?;
+        }
+        if !needed_new_format
+            && manifest.exceeds_released_format()
+            && let Some(old) =
+                self.survey()?.into_iter().find(|peer| peer.is_live() && peer.details.is_none())
+        {
+            return Err(StateError::NotUpgraded(old.instance.name).into());
+        }
+        if let Some(class) = proposal.class_with_uses().filter(|_| !proposal.allows_mixed_state)
+            && let Some(old) = self.survey()?.into_iter().find(|peer| peer.is_live() && !peer.is_atomic())
+        {
+            return Err(
+                StateError::NotAtomic { instance: old.instance.name, class: class.to_string() }.into()
+            );
+        }
+        Ok(())
+    }
+
+    /// Fails unless every known instance supports required bindings. One that is unreachable may still deliver.
+    pub(crate) fn ensure_required_is_supported(&self) -> io::Result<()> {
+        let other = self.survey()?.into_iter().find(|peer| !peer.supports_required_bindings());
+        other.map_or(Ok(()), |peer| Err(StateError::LacksRequiredBindings(peer.instance.name).into()))
+    }
+
+    /// Publishes the outcomes of trials. They describe the bindings that this instance has, so after another commit they
+    /// wait for the next poll.
+    pub(crate) fn publish_outcomes(&self) -> io::Result<()> {
+        let (applied, outcomes) = (self.generations.applied(), self.extensions().trial_outcomes());
+        if outcomes.is_empty() {
+            return Ok(());
+        }
+        self.apply(self.generations.update(|manifest| {
+            if manifest.has_same_choices(&applied) {
+                outcomes.apply(&mut manifest.extensions);
+            }
+            Ok(())
+        })?)
+    }
+}
+
+impl ExtensionStore for Replica {
+    fn refresh(&self) -> io::Result<()> {
+        Self::refresh(self)
+    }
+
+    fn put_artifact(&self, sha256: &str, bytes: &[u8]) -> io::Result<()> {
+        Ok(artifacts::put(&self.bucket, sha256, bytes)?)
+    }
+
+    fn update(&self, change: &dyn Fn(&mut SharedExtensions) -> io::Result<()>) -> io::Result<u64> {
+        Ok(self.generations.update(|manifest| change(&mut manifest.extensions))?.generation)
+    }
+}
+
+impl BindingStore for Replica {
+    fn record_sent(&self, version: &str) {
+        self.instances.record_sent(version);
+    }
+
+    fn is_sent_elsewhere(&self, version: &str) -> bool {
+        self.instances.is_sent_elsewhere(version)
+    }
+}
