@@ -14,8 +14,8 @@ use super::{Column, exceptions, fails_with_pulsar};
 const INTRODUCTION: &str = "\
 # Client compatibility
 
-The tables show which features work with each unmodified Pulsar client, on the [embedded broker](#embedded-broker)
-and [through the gateway](#gateway). `make test` runs them over real connections and fails if this page differs.
+The tables show which features work with each unmodified Pulsar client, [through the gateway](#gateway) and on the
+[embedded broker](#embedded-broker). `make test` runs them over real connections and fails if this page differs.
 `make compatibility` regenerates the page. See also [Pulsar support](reference/pulsar.md) and
 [Limitations](limitations.md).
 
@@ -24,21 +24,18 @@ and [through the gateway](#gateway). `make test` runs them over real connections
 - *no\\**: the same test fails against Pulsar 4.2.4 without weir, so the limitation is in the client.
 - *–*: the client does not have this feature.
 
-## Embedded broker
+## Gateway
 
-";
-
-const GATEWAY_HEADING: &str = "\n## Gateway\n";
-
-const GATEWAY_INTRODUCTION: &str = "
 weir runs in front of two Pulsar 4.2.4 brokers. Cells marked *no\\** are not tested again through the gateway.
 
-- The gateway ignores index acknowledgements of a [rewritten batch](reference/batches.md#masking-and-rewriting), so a
-  partly acknowledged one is redelivered whole.
+- The gateway ignores an index acknowledgement of a rewritten batch if it [cannot prove its numbering](reference/batches.md#through-the-gateway).
+  The batch is then redelivered whole. A [client setting](guides/pulsar-gateway.md#client-settings) avoids that.
 - The Go client does not mark messages with their transaction. Those of an aborted transaction are therefore delivered,
   with or without weir.
 
 ";
+
+const EMBEDDED_HEADING: &str = "\n## Embedded broker\n\n";
 
 /// Serialises the two tests when they regenerate the page.
 static PAGE: Mutex<()> = Mutex::new(());
@@ -57,12 +54,10 @@ pub(super) enum Section {
 pub(super) fn check(section: &Section, columns: &[Column]) {
     let _exclusive = PAGE.lock();
     let stored = fs::read_to_string(path()).unwrap();
-    let (embedded, gateway) = stored.split_once(GATEWAY_HEADING).unwrap_or((&stored, ""));
+    let (gateway, embedded) = stored.split_once(EMBEDDED_HEADING).unwrap_or((&stored, ""));
     let page = match section {
-        Section::Embedded => format!("{INTRODUCTION}{}{GATEWAY_HEADING}{gateway}", table(columns)),
-        Section::Gateway => {
-            format!("{embedded}{GATEWAY_HEADING}{GATEWAY_INTRODUCTION}{}", table(columns))
-        }
+        Section::Gateway => format!("{INTRODUCTION}{}{EMBEDDED_HEADING}{embedded}", table(columns)),
+        Section::Embedded => format!("{gateway}{EMBEDDED_HEADING}{}", table(columns)),
     };
     let failures: String =
         exceptions(columns).iter().map(|(line, failure)| format!("{line}: {failure}\n")).collect();
