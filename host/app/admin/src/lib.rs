@@ -8,7 +8,6 @@
 //! maps errors to status codes, and `http::permissions` says who may call each route.
 
 mod backend;
-mod choices;
 mod console;
 mod http;
 mod metrics;
@@ -45,7 +44,6 @@ use weir_units::{ByteSize, Percentage};
 
 use backend::Backend;
 pub use backend::PulsarBackend;
-pub use choices::Choices;
 pub use console::ConsoleCache;
 use http::errors::ApiError;
 use http::listener::{LimitedListener, Peer};
@@ -108,7 +106,7 @@ pub struct Admin {
     /// The topic listing service.
     pub listing: Arc<Listing>,
     /// Stores the bindings and the lister that are chosen at run time.
-    pub choices: Choices,
+    pub committer: Arc<weir_commit::Committer>,
     /// The filter bindings.
     pub bindings: Arc<Bindings>,
     /// The state that this instance shares with others, if `gateway.state` is set.
@@ -161,6 +159,8 @@ impl Admin {
 pub struct Permits {
     /// Further uploads wait before their body is read.
     uploads: Semaphore,
+    /// One commit at a time.
+    commits: Arc<Semaphore>,
     /// Clients that follow extension logs.
     followers: Arc<Semaphore>,
     replays: Arc<Semaphore>,
@@ -174,6 +174,7 @@ impl Default for Permits {
     fn default() -> Self {
         Self {
             uploads: Semaphore::new(MAX_UPLOADS),
+            commits: Arc::new(Semaphore::new(1)),
             followers: Arc::new(Semaphore::new(MAX_FOLLOWERS)),
             replays: Arc::new(Semaphore::new(MAX_REPLAYS)),
             scans: DryRuns::default(),

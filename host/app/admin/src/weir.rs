@@ -3,6 +3,7 @@
 pub(crate) mod audit;
 pub(crate) mod bindings;
 pub(crate) mod candidate;
+pub(crate) mod commit;
 pub(crate) mod extensions;
 pub(crate) mod gateway;
 pub(crate) mod history;

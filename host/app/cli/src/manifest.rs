@@ -50,7 +50,7 @@ pub(super) struct Apply {
     /// Activate new versions without a trial, even if they were rolled back or reject a binding's present configuration.
     #[arg(long)]
     force: bool,
-    /// Apply even if a subscription is filtered by a mixture of the old and the new state between two steps.
+    /// Apply even if an instance of an earlier release would filter with a mixture of the old and the new state.
     #[arg(long)]
     allow_mixed_state: bool,
 }

@@ -22,6 +22,7 @@ mod server;
 pub mod shared_state;
 mod signals;
 mod startup_dirs;
+mod storage;
 pub mod validate_classes;
 
 #[cfg(test)]
@@ -211,7 +212,7 @@ pub async fn run(
         rocketmq: rocketmq_service,
         extensions: Arc::clone(&server.extensions),
         listing: Arc::clone(&server.listing),
-        choices: server.choices.clone(),
+        committer: Arc::clone(&server.committer),
         bindings: Arc::clone(&server.bindings),
         shared_state: server.shared_state.clone(),
         options: admin_options(&config),
@@ -231,7 +232,7 @@ pub async fn run(
     let reloader = reload::Reloader {
         sources,
         started: config.clone(),
-        bindings: Arc::clone(&server.bindings),
+        committer: Arc::clone(&server.committer),
         listing: Arc::clone(&server.listing),
         audit: server.audit.clone(),
         failing: Arc::clone(&admin.reload_failing),

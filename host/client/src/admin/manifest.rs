@@ -21,7 +21,7 @@ pub struct ManifestOptions {
     pub prune: bool,
     /// Whether to activate new versions without a trial, even if they were rolled back.
     pub force: bool,
-    /// Whether a subscription may be filtered by a mixture of the old and the new state while the manifest is applied.
+    /// Whether an instance of an earlier release may filter with a mixture of the old and the new state for a moment.
     pub allow_mixed_state: bool,
     /// The number of recent messages that a preview evaluates on each topic. The default is 1,000.
     pub count: Option<u64>,

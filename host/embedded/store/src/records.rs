@@ -93,17 +93,16 @@ impl Records {
         table: &str,
         records: impl IntoIterator<Item = (String, T)>,
     ) -> Result<(), StoreError> {
-        self.change_all(table, records.into_iter().map(|(key, value)| (key, Some(value))))
+        self.change_all(records.into_iter().map(|(key, value)| (table, key, Some(value))))
     }
 
-    /// Like [`put_all`](Self::put_all), and deletes the records that have no value.
-    pub fn change_all<T: Serialize>(
+    /// Like [`put_all`](Self::put_all), with a table for each record. Deletes the records that have no value.
+    pub fn change_all<'a, T: Serialize>(
         &self,
-        table: &str,
-        records: impl IntoIterator<Item = (String, Option<T>)>,
+        records: impl IntoIterator<Item = (&'a str, String, Option<T>)>,
     ) -> Result<(), StoreError> {
         self.log.disk.commit(Durability::Machine, |engine, batch| {
-            for (key, value) in records {
+            for (table, key, value) in records {
                 let encoded = layout::record_key(table, &key)?;
                 match value
                     .map(|value| serde_json::to_vec(&value))

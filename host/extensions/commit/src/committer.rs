@@ -111,10 +111,6 @@ impl Committer {
             }
         }
         this.listing.choose(lister.map(|it| (it.class, it.config)));
-        let weak = Arc::downgrade(&this);
-        this.bindings.extensions().set_usage(move |class| {
-            weak.upgrade().and_then(|this| this.listing.usage(class).or_else(|| this.bindings.usage(class)))
-        });
         Ok(this)
     }
 

@@ -187,7 +187,7 @@ impl fmt::Debug for Chain {
 }
 
 fn change(host: &Host, changes: &[Change]) -> Result<(), Error> {
-    host.parts.bindings.change(changes, &[], || Ok(())).map(drop).map_err(|(_, error)| Error::refused(error))
+    host.parts.bindings.change(changes, &[]).map(drop).map_err(|(_, error)| Error::refused(error))
 }
 
 impl Outcome {

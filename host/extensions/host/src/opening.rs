@@ -5,14 +5,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use parking_lot::Mutex;
-use serde_json::Value;
-use weir_filter::{
-    Binding, BindingError, Bindings, DEFAULT_SHADOW_CPU_PPM, HashKey, PayloadRules, Shadows, usage_in,
-};
+use weir_commit::{Committer, Storage};
+use weir_filter::{Binding, BindingError, Bindings, DEFAULT_SHADOW_CPU_PPM, HashKey, PayloadRules, Shadows};
 use weir_listing::Listing;
 use weir_registry::{Builtin, Options, Registry, WatchOptions, Watcher};
-use weir_types::ClassName;
 
 use crate::child;
 use crate::error::Error;
@@ -35,6 +31,8 @@ pub struct Settings {
     pub listing: weir_listing::Config,
     /// The bindings of the configuration file.
     pub bindings: Vec<Binding>,
+    /// Where the bindings and the lister that are chosen at run time are kept.
+    pub storage: Option<Box<dyn Storage>>,
 }
 
 impl Settings {
@@ -48,6 +46,7 @@ impl Settings {
             payload_rules: PayloadRules::default(),
             listing: weir_listing::Config::default(),
             bindings: Vec::new(),
+            storage: None,
         }
     }
 }
@@ -60,6 +59,8 @@ pub struct Parts {
     pub bindings: Arc<Bindings>,
     /// The chosen lister and its topic index.
     pub listing: Arc<Listing>,
+    /// Changes all three in one step.
+    pub committer: Arc<Committer>,
     pub(crate) listers: Arc<Listers>,
     /// Stops on drop.
     watcher: Option<Watcher>,
@@ -72,17 +73,14 @@ impl Parts {
     }
 }
 
-/// A host whose bindings are not active yet. Call the methods in the order in which they are declared.
+/// A host whose plugin directory is not loaded yet. Call the methods in the order in which they are declared.
 pub struct Opening {
     parts: Parts,
     from_file: Vec<Binding>,
-    /// The bindings that will be active. Their classes already count as used, because a plugin file that changed while
-    /// the host was closed may no longer suit them.
-    expected: Arc<Mutex<Vec<Binding>>>,
 }
 
 impl Opening {
-    /// Loads the registered extensions.
+    /// Loads the registered extensions, the bindings and the lister.
     ///
     /// # Errors
     /// Fails if the program cannot be its own child process, or the registry's directory cannot be used.
@@ -94,27 +92,22 @@ impl Opening {
             None => Registry::open(options, builtins)?,
         };
         let shadows = Shadows::new(Arc::clone(&registry), settings.shadow_cpu_ppm);
-        let parts = Parts {
-            bindings: Arc::new(Bindings::with_shadows(shadows).with_payload_rules(settings.payload_rules)),
-            listing: Arc::new(Listing::new(Arc::clone(&registry), Arc::default(), settings.listing)),
-            registry,
-            listers: Arc::default(),
-            watcher: None,
-        };
-        let expected = Arc::new(Mutex::new(settings.bindings.clone()));
-        report_usage(&parts, &expected);
-        Ok(Self { parts, from_file: settings.bindings, expected })
+        let bindings = Arc::new(Bindings::with_shadows(shadows).with_payload_rules(settings.payload_rules));
+        let listing = Arc::new(Listing::new(Arc::clone(&registry), Arc::default(), settings.listing));
+        let committer = Committer::open(
+            Arc::clone(&bindings),
+            Arc::clone(&listing),
+            settings.storage,
+            &settings.bindings,
+        )?;
+        let parts = Parts { registry, bindings, listing, committer, listers: Arc::default(), watcher: None };
+        report_usage(&parts);
+        Ok(Self { parts, from_file: settings.bindings })
     }
 
     /// Returns the parts.
     pub fn parts(&self) -> &Parts {
         &self.parts
-    }
-
-    /// Declares the bindings and the lister that an earlier run has stored.
-    pub fn expect_stored(&self, bindings: &[Binding], lister: Option<(ClassName, Option<Value>)>) {
-        self.expected.lock().extend_from_slice(bindings);
-        self.parts.listing.choose(lister);
     }
 
     /// Tries every file of the plugin directory, and then watches it.
@@ -127,13 +120,12 @@ impl Opening {
         Ok(())
     }
 
-    /// Activates the bindings of the configuration file. Stored bindings are restored after this, because the file
-    /// overrides them.
+    /// Checks the bindings of the configuration file against the classes.
     ///
     /// # Errors
     /// Returns the index of a binding that is refused, and the reason.
-    pub fn bind_configured(&self) -> Result<(), (usize, BindingError)> {
-        self.parts.bindings.put_all(self.from_file.iter().cloned())
+    pub fn check_configured(&self) -> Result<(), (usize, BindingError)> {
+        self.parts.bindings.draft(None).put_all(self.from_file.iter().cloned())
     }
 
     /// Returns the open host.
@@ -143,13 +135,12 @@ impl Opening {
 }
 
 /// Tells the registry how each class is used. The references are weak, because the parts own the registry.
-fn report_usage(parts: &Parts, expected: &Arc<Mutex<Vec<Binding>>>) {
+fn report_usage(parts: &Parts) {
     let (listing, listers) = (Arc::downgrade(&parts.listing), Arc::downgrade(&parts.listers));
-    let (expected, bindings) = (Arc::downgrade(expected), Arc::downgrade(&parts.bindings));
+    let bindings = Arc::downgrade(&parts.bindings);
     parts.registry.set_usage(move |class| {
         (listing.upgrade().and_then(|listing| listing.usage(class)))
             .or_else(|| listers.upgrade()?.usage(class))
-            .or_else(|| usage_in(expected.upgrade()?.lock().iter(), class))
             .or_else(|| bindings.upgrade()?.usage(class))
     });
 }

@@ -66,7 +66,8 @@ pub(crate) struct Replica {
     configured: BTreeMap<String, String>,
     pub generations: Generations,
     pub instances: Instances,
-    disk: Disk, pub committer: Arc<Committer>,
+    disk: Disk,
+    pub committer: Arc<Committer>,
     /// Held while a generation is applied, which includes loading its extensions. Delivery never takes it.
     applied: Mutex<Applied>,
     removed: ArcSwap<Vec<(Arc<Coverage>, RemovedBinding)>>,

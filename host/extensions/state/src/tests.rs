@@ -16,9 +16,9 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use weir_bucket::Bucket;
 use weir_commit::{Choices, Committer, Proposal, Storage};
-use weir_listing::Listing;
 use weir_filter::{Binding, BindingError, Bindings, Change, Origin, Target, builtins};
-use weir_registry::{ExtensionInfo,  Registry, Source, digest_of};
+use weir_listing::Listing;
+use weir_registry::{ExtensionInfo, Registry, Source, digest_of};
 use weir_rocketmq::group_filters::{GroupFilters, Upload, UploadOutcome};
 use weir_runtime::{ChildCommand, Limits};
 use weir_tests::artifacts::{accepting, salted};
@@ -100,16 +100,18 @@ impl Store {
     }
 
     fn options(&self, disk: &TempDir) -> Options {
-        
         Options {
             bucket: self.bucket(),
             is_required: false,
             max_outage: None,
             configured: BTreeMap::new(),
             directory: disk.path().join("state"),
-            committer: open_committer(disk, None), unshared: Choices::default(), }}
+            committer: open_committer(disk, None),
+            unshared: Choices::default(),
+        }
+    }
 
-fn restart(&self, Instance { state, bindings, disk }: Instance) -> Instance {
+    fn restart(&self, Instance { state, bindings, disk }: Instance) -> Instance {
         drop((state, bindings));
         self.instance_on(disk, Vec::new())
     }
@@ -123,19 +125,19 @@ fn open_registry(disk: &TempDir) -> Arc<Registry> {
 }
 
 fn open_committer(disk: &TempDir, storage: Option<Box<dyn Storage>>) -> Arc<Committer> {
-let registry = open_registry(disk);
-let listing = Listing::new(Arc::clone(&registry), Arc::default(), weir_listing::Config::default());
-Committer::open(Arc::new(Bindings::new(registry)), Arc::new(listing), storage, &[]).unwrap()
+    let registry = open_registry(disk);
+    let listing = Listing::new(Arc::clone(&registry), Arc::default(), weir_listing::Config::default());
+    Committer::open(Arc::new(Bindings::new(registry)), Arc::new(listing), storage, &[]).unwrap()
 }
 
 /// Returns whether the binding existed.
 fn change(committer: &Committer, change: Change) -> Result<bool, BindingError> {
-let changes = [change];
-let plan = |proposal: &mut Proposal| {
-proposal.change_bindings(&changes, &[]).map_err(|(_, error)| error)?;
-Ok((proposal.bindings_before()[0].is_some(), ()))
-};
-committer.commit(plan).map_err(|error| BindingError::Store(error.to_string()))?
+    let changes = [change];
+    let plan = |proposal: &mut Proposal| {
+        proposal.change_bindings(&changes, &[]).map_err(|(_, error)| error)?;
+        Ok((proposal.bindings_before()[0].is_some(), ()))
+    };
+    committer.commit(plan).map_err(|error| BindingError::Store(error.to_string()))?
 }
 
 struct Instance {
@@ -197,9 +199,12 @@ impl Instance {
     }
 
     fn bind(&self, name: &str) -> Result<(), BindingError> {
-        self.put(binding(name)) }
+        self.put(binding(name))
+    }
 
-fn put(&self, binding: Binding) -> Result<(), BindingError> { change(&self.state.0.committer, Change::set(binding)).map(drop) }
+    fn put(&self, binding: Binding) -> Result<(), BindingError> {
+        change(&self.state.0.committer, Change::set(binding)).map(drop)
+    }
 
     fn unbind(&self, name: &str) -> Result<bool, BindingError> {
         change(&self.state.0.committer, Change::remove(binding(name).id()))
@@ -585,7 +590,7 @@ fn instance_adds_what_it_had_before_only_when_it_first_joins() {
     other.unbind("u").unwrap();
     other.registry().remove(&class(), true).unwrap();
     let again = store.instance_on(disk, vec![binding("u")]);
-    
+
     assert_eq!((again.versions(), again.is_bound("u")), (vec![], false));
 }
 
@@ -635,10 +640,15 @@ fn removed_bindings_are_remembered_for_a_week_if_the_records_have_gaps() {
     store.add_released_instance();
     let a = store.instance();
     let pattern = Target::Pattern("public/default/p.*".to_owned());
-    let pattern = Binding { target: pattern, subscription: None, ..binding("t") }; a.put(pattern.clone()).unwrap();
+    let pattern = Binding { target: pattern, subscription: None, ..binding("t") };
+    a.put(pattern.clone()).unwrap();
     a.bind("t").unwrap();
     assert!(!a.state.was_bound(&topic("t"), "s"));
-    assert!(a.unbind("t").unwrap() && !a.unbind("t").unwrap() && change(&a.state.0.committer, Change::remove(pattern.id())).unwrap());
+    assert!(
+        a.unbind("t").unwrap()
+            && !a.unbind("t").unwrap()
+            && change(&a.state.0.committer, Change::remove(pattern.id())).unwrap()
+    );
     let b = store.instance();
     for (name, subscription, expected) in [
         ("t", "s", true),
@@ -693,7 +703,7 @@ async fn started_instances_follow_the_store_and_list_each_other() {
     let (store, disks) = (Store::new(), [(); 2].map(|()| TempDir::new().unwrap()));
     store.set_available(false);
     let options = disks.each_ref().map(|disk| store.options(disk));
-    
+
     let [a, b] = options.map(|options| SharedState::start(options).unwrap());
     assert!(a.instances().await[0].last_error.as_ref().unwrap().contains("the directory does not exist"));
     store.set_available(true);

@@ -10,6 +10,7 @@ use weir_tests::pulsar_cluster::PulsarCluster;
 use weir_tests::security::Secrets;
 use weir_tests::stock::Client;
 use weir_tests::weir::{Home, Weir};
+use weir_types::testing::wait_until;
 
 use crate::driver::Driver;
 
@@ -263,7 +264,7 @@ fn actions(weir: &Weir) -> Vec<String> {
 }
 
 #[test]
-fn no_subscription_sees_a_mixture_of_two_states() {
+fn classes_and_their_bindings_change_together() {
     let (weir, directory) = (Home::new().start(), tempfile::tempdir().unwrap());
     let apply = |classes: &[(&str, &str)], filters: &str, options: &str, code| {
         let class = |(class, text): &(&str, &str)| {
@@ -282,21 +283,56 @@ fn no_subscription_sees_a_mixture_of_two_states() {
     };
     let (shared, own) = ("'weir.Cel'", "{ class = 'weir.Cel', config.expression = 'true' }");
     assert_eq!(apply(&[("weir.Cel", "true")], shared, "", 0).1, "config.set binding.set");
-    assert_eq!(apply(&[("weir.Cel", "false")], own, "", 0).1, "binding.set config.set");
+    assert_eq!(apply(&[("weir.Cel", "false")], own, "", 0).1, "config.set binding.set");
     assert_eq!(apply(&[], own, "", 0).1, "config.remove");
 
     let (both, reversed) = ("'weir.Cel', 'weir.Tag'", "'weir.Tag', 'weir.Cel'");
     apply(&[("weir.Cel", "true"), ("weir.Tag", "a")], both, "", 0);
-    for (tag, filters, reason) in
-        [("a", reversed, "its old form would run with the new weir.Cel"), ("b", both, "with only one of")]
-    {
-        let (printed, actions) = apply(&[("weir.Cel", "false"), ("weir.Tag", tag)], filters, "", 1);
-        assert!(printed.contains(reason) && actions.is_empty(), "{printed}");
-    }
+    assert_eq!(apply(&[("weir.Cel", "false"), ("weir.Tag", "b")], both, "", 0).1, "config.set config.set");
     assert_eq!(
         apply(&[("weir.Cel", "false"), ("weir.Tag", "a")], reversed, " --allow-mixed-state", 0).1,
         "config.set binding.set"
     );
+}
+
+#[test]
+fn failed_trial_of_an_apply_pauses_only_the_subscription_whose_binding_changed_with_it() {
+    let (weir, directory) =
+        (Home::new().set("plugins.trial-minimum=2").start(), tempfile::tempdir().unwrap());
+    let apply = |weir: &Weir, artifact: Vec<u8>, n: u32| {
+        let binding = |topic: &str, n: u32| {
+            format!("[[bindings]]\ntopic = '{topic}'\nfilters = [{{ class = 'demo.F', config.n = {n} }}]\n")
+        };
+        let class = "[[extensions]]\nclass = 'demo.F'\nartifact = 'f.wasm'\n";
+        fs::write(directory.path().join("f.wasm"), artifact).unwrap();
+        fs::write(
+            directory.path().join("m.toml"),
+            [class, &binding("same", 0), &binding("changed", n)].concat(),
+        )
+        .unwrap();
+        run(weir, "apply", directory.path(), 0)
+    };
+    let stats = |weir: &Weir| weir.get("/admin/v2/persistent/public/default/changed/stats");
+    apply(&weir, accepting("demo.F"), 1);
+    let mut client = Driver::start(Client::Python, &weir.service_url());
+    for name in ["same", "changed"] {
+        client.subscribe(name, name, "");
+    }
+    apply(&weir, artifacts::trapping("demo.F"), 2);
+    client.publish("changed", "", &["held"]);
+    client.publish("same", "", &["1", "2", "3"]);
+    client.consume("same", &["1", "2", "3"]);
+    let reason = "it failed its trial";
+    wait_until("the pause", || stats(&weir).to_string().contains(reason));
+    assert_eq!(stats(&weir)["subscriptions"]["changed"]["msgOutCounter"], 0);
+    drop(client);
+
+    let weir = weir.kill().start();
+    let mut client = Driver::start(Client::Python, &weir.service_url());
+    client.subscribe("changed", "changed", "");
+    assert_has(&stats(&weir).to_string(), &[reason]);
+    assert_has(&apply(&weir, accepting("demo.F"), 2), &["rolled back after a failed trial"]);
+    client.consume("changed", &["held"]);
 }
 
 #[test]

@@ -197,7 +197,21 @@ fn replacement(bindings: &Bindings, target: Target, names: &str) -> Result<Bindi
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::choices::tests::{binding, bindings};
+
+    fn bindings() -> Bindings {
+        Bindings::new(weir_registry::Registry::with_builtins(weir_filter::builtins()))
+    }
+
+    fn binding(topic: &str) -> Binding {
+        let filter = FilterRef {
+            class: ClassName::new("weir.Tag").unwrap(),
+            config: Some(serde_json::json!({ "expression": "a" })),
+        };
+        Binding {
+            on_failure: weir_filter::OnFailure::Discard,
+            ..Binding::new(Target::Topic(TopicName::new(topic).unwrap()), vec![filter])
+        }
+    }
 
     #[test]
     fn replacement_keeps_the_failure_policy_and_configurations() {

@@ -5,14 +5,17 @@ use axum::http::StatusCode;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
+use weir_commit::Proposal;
 use weir_filter::{Binding, BindingId, Change, FilterRef, OnFailure, Origin, RequiredName, Target, revision};
-use weir_model::{AuditRecord, BindingChange, BindingDetails};
+use weir_model::{BindingChange, BindingDetails};
 use weir_registry::Registry;
 use weir_types::{ClassName, Form, TopicName};
 
+use super::commit::in_turn;
 use super::extensions::blocking;
 use super::ownership::{check_ownership, check_quota, owner_of, tenant_of};
-use super::{audit, history, required};
+use super::recorder::Recorder;
+use super::required;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::{NoBody, QueryParams, RequestBody, from_json};
@@ -191,41 +194,16 @@ pub(crate) async fn commit(
     changes: Vec<Change>,
     request: Option<&[u8]>,
 ) -> ApiResult<Vec<Option<Binding>>> {
-    let admin = &access.admin;
-    let changed = admin.choices.change_bindings(
-        changes.clone(),
-        admin.backend().known_topics(),
-        history::recorder(access),
-    );
-    let before = changed.await?;
-    for (change, _) in changes.iter().zip(&before).filter(|(change, before)| change.binding != **before) {
-        let action = if change.binding.is_some() { "binding.set" } else { "binding.remove" };
-        access
-            .audit(
-                action,
-                AuditRecord { sha256: audit::digest(change.binding.as_ref(), request), ..record(change) },
-            )
-            .await;
-    }
-    Ok(before)
-}
-
-fn record(Change { id, binding, .. }: &Change) -> AuditRecord {
-    let name_of = |target: &Target| match target {
-        Target::Topic(topic) => topic.to_string(),
-        Target::Pattern(text) | Target::Group(text) => text.clone(),
+    let (caller, request) = (access.clone(), request.map(<[u8]>::to_vec));
+    let topics = access.admin.backend().known_topics();
+    let plan = move |proposal: &mut Proposal| -> ApiResult<_> {
+        proposal.change_bindings(&changes, &topics).map_err(|(_, error)| error)?;
+        Ok((
+            proposal.bindings_before().to_vec(),
+            Recorder::new(&caller, Vec::new(), proposal, request.as_deref()),
+        ))
     };
-    let (target, scope) = match (id, binding) {
-        (BindingId::Ordinary(target, None), _) => (name_of(target), "all subscriptions".to_owned()),
-        (BindingId::Ordinary(target, Some(name)), _) => (name_of(target), format!("subscription {name:?}")),
-        (BindingId::Required(name), None) => (name.to_string(), "required".to_owned()),
-        (BindingId::Required(name), Some(Binding { target, except_roles, .. })) => {
-            (name.to_string(), format!("required for {}, except the roles {except_roles:?}", name_of(target)))
-        }
-    };
-    let classes = binding.iter().flat_map(|binding| &binding.filters).map(|filter| filter.class.to_string());
-    let detail = Some(Vec::from_iter([scope].into_iter().chain(classes)).join(", "));
-    AuditRecord { target, tenant: owner_of(id), detail, ..AuditRecord::default() }
+    in_turn(&access.admin, |committer| committer.commit(plan)).await?
 }
 
 /// Returns the less specific bindings that `binding` takes the place of. Of a pattern that spans tenants, only a

@@ -14,11 +14,11 @@ use super::bindings::{self, BindingRequest, BindingSelector, details};
 use super::extensions::blocking;
 use super::preview::topics::{MAX_PATTERN_TOPICS, matching_topics};
 use super::subscription_tools;
+use crate::Shared;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::{NoBody, QueryParams};
 use crate::http::route_builder::{Api, get, post};
-use crate::{Shared, choices};
 
 /// Maximum number of changes in one response.
 const MAX_LISTED_CHANGES: usize = 100;
@@ -29,23 +29,8 @@ pub(crate) fn routes() -> Api {
     Api::new().route("/bindings/history", history).route("/bindings/rollback", rollback)
 }
 
-/// Returns a function that appends changes by the caller, given the bindings before them. It blocks.
-pub(crate) fn recorder(access: &Access) -> impl FnOnce(&[Change], &[Option<Binding>]) + use<> {
-    let access = access.clone();
-    move |changes, before| {
-        let changed = changes.iter().zip(before).filter(|(change, before)| change.binding != **before);
-        let revisions = changed.map(|(change, before)| {
-            let (role, source) = (access.caller.role.as_deref(), access.peer.to_string());
-            let revision = serde_json::json!({ "role": role, "source": source, "before": before, "after": change.binding });
-            (choices::key(&change.id), revision.to_string())
-        });
-        let announcer = weir_auth::Announcer::new(&access.admin.audit);
-        announcer.finish(announcer.announce(0, 0, Vec::new(), revisions.collect()).is_ok());
-    }
-}
-
 async fn read(admin: &Shared, change: &Change, wanted: Revisions) -> ApiResult<Vec<BindingRevision>> {
-    let (log, key) = (admin.audit.clone(), choices::key(&change.id));
+    let (log, key) = (admin.audit.clone(), weir_commit::key(&change.id));
     let entries = blocking(admin, move |_| log.history(&key, wanted));
     entries.await?.map_err(|error| {
         ApiError::new(StatusCode::SERVICE_UNAVAILABLE, format!("cannot read the history: {error}"))

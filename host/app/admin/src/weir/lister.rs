@@ -1,21 +1,20 @@
 //! Admin routes that choose the lister, and that preview a client's listing.
 
-use std::sync::Arc;
-
 use axum::Json;
 use axum::http::StatusCode;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use weir_auth::Caller;
+use weir_commit::{ChosenLister, Proposal};
 use weir_listing::{Client, Query};
 use weir_model::{ActiveLister, AuditRecord, ListingPreview};
-use weir_state::ChosenLister;
 use weir_types::access::Permission;
 use weir_types::{Kind, ListRequest, Mode, NamespaceName};
 
 use super::audit;
-use super::extensions::blocking;
+use super::commit::in_turn;
 use super::ownership::check_use;
+use super::recorder::Recorder;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult, check_limit};
 use crate::http::extractors::{NoBody, QueryParams, RequestBody, from_json};
@@ -62,33 +61,29 @@ async fn reset(access: Access, _: NoBody) -> ApiResult<Json<ActiveLister>> {
 }
 
 /// Validates, stores and activates a lister. `None` is the configured one. `request` is the body that asked for it.
-pub(crate) async fn switch(
-    access: &Access,
-    chosen: Option<ChosenLister>,
-    request: Option<&[u8]>,
-) -> ApiResult<()> {
-    let (admin, shared, lister) = (&access.admin, access.admin.clone(), chosen.clone());
-    let (action, class) = chosen
-        .as_ref()
-        .map_or(("lister.reset", &admin.listing.config().class), |it| ("lister.use", &it.class));
-    let record = AuditRecord { sha256: audit::digest(chosen.as_ref(), request), ..audit::of_class(class) };
-    blocking(admin, move |_| validate_and_share(&shared, lister.as_ref())).await??;
-    if admin.shared_state.is_none() {
-        admin.choices.set_lister(Arc::clone(&admin.listing), chosen).await?;
-    }
-    access.audit(action, record).await;
-    Ok(())
+async fn switch(access: &Access, chosen: Option<ChosenLister>, request: Option<&[u8]>) -> ApiResult<()> {
+    let (caller, record) = (access.clone(), record(&access.admin, chosen.as_ref(), request));
+    let plan = move |proposal: &mut Proposal| -> ApiResult<_> {
+        let file = caller.admin.listing.config();
+        let (class, config) =
+            chosen.as_ref().map_or((&file.class, &file.config), |it| (&it.class, &it.config));
+        let usable = proposal.classes.registry().configured(class, Kind::Lister, config.as_ref());
+        usable.map_err(|error| ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, error.to_string()))?;
+        proposal.lister.clone_from(&chosen);
+        Ok(((), Recorder::new(&caller, vec![record.clone()], proposal, None)))
+    };
+    in_turn(&access.admin, |committer| committer.commit(plan)).await?
 }
 
-/// Validates a lister, and writes it to the shared state if there is one. Blocks.
-fn validate_and_share(admin: &Admin, chosen: Option<&ChosenLister>) -> ApiResult<()> {
-    // Another instance may just have registered the class.
-    admin.shared_state.iter().try_for_each(|state| state.refresh().map_err(ApiError::internal))?;
-    let file = admin.listing.config();
-    let (class, config) = chosen.map_or((&file.class, &file.config), |it| (&it.class, &it.config));
-    let usable = admin.extensions.configured(class, Kind::Lister, config.as_ref());
-    usable.map_err(|error| ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, error.to_string()))?;
-    admin.shared_state.iter().try_for_each(|state| state.set_lister(chosen).map_err(ApiError::internal))
+/// Returns the audit record of a switch.
+pub(crate) fn record(admin: &Admin, chosen: Option<&ChosenLister>, request: Option<&[u8]>) -> AuditRecord {
+    let (action, class) =
+        chosen.map_or(("lister.reset", &admin.listing.config().class), |it| ("lister.use", &it.class));
+    AuditRecord {
+        action: action.to_owned(),
+        sha256: audit::digest(chosen, request),
+        ..audit::of_class(class)
+    }
 }
 
 #[derive(Default, Deserialize, JsonSchema)]

@@ -3,13 +3,11 @@
 //! | Module | Job |
 //! | --- | --- |
 //! | `request` | Reads a manifest and its artifacts |
-//! | `plan` | Makes its changes in drafts of the registry and the bindings, which validates them |
-//! | `order` | Decides whether a class changes before or after the bindings |
-//! | `structure` | Lists the changes without drafts, for read-only roles |
-//! | `apply` | Makes the same changes for real |
+//! | `plan` | Makes its changes in a proposal, which validates them |
+//! | `structure` | Lists the changes without a proposal, for read-only roles |
+//! | `apply` | Commits the proposal |
 
 mod apply;
-mod order;
 mod plan;
 mod request;
 mod structure;
@@ -23,9 +21,9 @@ use axum::response::{IntoResponse as _, Response};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::Value;
+use weir_commit::ChosenLister;
 use weir_filter::{Binding, Bindings, Origin};
 use weir_model::{Manifest, ManifestExtension, ManifestLister, Plan};
-use weir_state::ChosenLister;
 use weir_types::ClassName;
 
 use super::bindings;
@@ -66,7 +64,7 @@ struct Options {
     prune: bool,
     /// Activates new versions without a trial, even if they were rolled back.
     force: bool,
-    /// Accepts that a subscription is filtered by a mixture of the old and the new state between two steps.
+    /// Accepts that instances of an earlier release filter with a mixture of the old and the new state for a moment.
     allow_mixed_state: bool,
     /// The number of recent messages of each topic that the preview compares.
     count: Option<usize>,
@@ -178,9 +176,9 @@ async fn diff(
     if admin.authenticator.is_enabled() && admin.authenticator.is_read_only(&access.caller) {
         return blocking(&access.admin, move |_| structure::diff(&admin, &options, wanted)).await?.map(Json);
     }
-    let plan::Drafted { mut plan, table, .. } = plan::draft(&access, options.clone(), wanted).await?;
+    let plan::Drafted { mut plan, proposal, .. } = plan::draft(&access, options.clone(), wanted).await?;
     drop(permit);
-    add_preview(&access, &Options { preview: true, ..options }, &table, &mut plan).await?;
+    add_preview(&access, &Options { preview: true, ..options }, proposal.bindings(), &mut plan).await?;
     Ok(Json(plan))
 }
 
@@ -207,8 +205,8 @@ async fn apply(
 ) -> ApiResult<Json<Plan>> {
     options.admit(&access).await?;
     let (wanted, _permit) = request::read(&access, &options, &headers, body).await?;
-    let plan::Drafted { mut plan, steps, table } = plan::draft(&access, options.clone(), wanted).await?;
-    add_preview(&access, &options, &table, &mut plan).await?;
-    apply::run(&access, steps).await?;
-    Ok(Json(plan))
+    let mut drafted = plan::draft(&access, options.clone(), wanted.clone()).await?;
+    add_preview(&access, &options, drafted.proposal.bindings(), &mut drafted.plan).await?;
+    access.peer.activity.enter("storing the change");
+    apply::commit(&access, options, wanted, drafted).await.map(Json)
 }

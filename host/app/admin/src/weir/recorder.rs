@@ -5,12 +5,12 @@ use std::io;
 
 use serde::Serialize;
 use weir_auth::Announcer;
+use weir_commit::{CommitId, Proposal, key};
 use weir_filter::{Binding, BindingId, Change, Target};
 use weir_model::AuditRecord;
 
 use super::audit;
 use super::ownership::owner_of;
-use crate::choices::key;
 use crate::http::access::Access;
 
 /// What one commit leaves in the audit log and in the histories of its bindings.
@@ -30,15 +30,15 @@ struct Revision<'a> {
 }
 
 impl Recorder {
-    /// `others` are the records of classes and the lister, with their actions. `before` has the binding that each
-    /// change replaces, and `request` is the body that asked for the changes, if there is one.
+    /// `others` are the records of classes and the lister, with their actions. `request` is the body that asked
+    /// for the changes, if there is one.
     pub(crate) fn new(
         access: &Access,
         others: Vec<AuditRecord>,
-        changes: &[Change],
-        before: &[Option<Binding>],
+        proposal: &Proposal,
         request: Option<&[u8]>,
     ) -> Self {
+        let (changes, before) = (proposal.binding_changes(), proposal.bindings_before());
         let (role, source) = (access.caller.role.as_deref(), access.peer.to_string());
         let (mut records, mut revisions) = (others, BTreeMap::new());
         for (change, before) in
@@ -58,17 +58,17 @@ impl Recorder {
         }
         Self { announcer: Announcer::new(&access.admin.audit), records, revisions }
     }
+}
 
-    /// Stores the records before an attempt to store the commit, which must not be made if this fails. Blocks.
-    pub(crate) fn announce(&self, number: u64, nonce: u64) -> io::Result<()> {
+impl weir_commit::Recorder for Recorder {
+    fn announce(&self, CommitId { number, nonce }: CommitId) -> io::Result<()> {
         if self.records.is_empty() {
             return Ok(());
         }
         self.announcer.announce(number, nonce, self.records.clone(), self.revisions.clone())
     }
 
-    /// Reports the attempt that has taken effect. Blocks, and may look up other commits.
-    pub(crate) fn confirm(&self, number: u64, nonce: u64) {
+    fn confirm(&self, CommitId { number, nonce }: CommitId) {
         self.announcer.confirm(number, nonce);
     }
 }

@@ -1,5 +1,6 @@
 //! Reloads of the configuration on SIGHUP: the file's bindings, its extension sections and the listing rules.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -7,32 +8,23 @@ use anyhow::anyhow;
 use tokio::signal::unix::Signal;
 use tracing::{error, info, warn};
 use weir_auth::AuditLog;
-use weir_filter::{Binding, Bindings, FilterRef, OnFailure, Origin};
+use weir_commit::Committer;
+use weir_filter::{Binding, Origin};
 use weir_listing::Listing;
 use weir_model::AuditRecord;
-use weir_registry::Reload;
-use weir_types::ClassName;
 
 use super::validate_classes::{ClassReport, Coverage};
 use crate::config::{self, Config, ConfigError, Sources, extensions_dir, registry_options};
 
-/// Number of times that a reload starts again because an extension has changed meanwhile.
+/// Number of times that a reload starts again because the state has changed meanwhile.
 const RELOAD_ATTEMPTS: usize = 5;
-
-/// A class that is never registered, so that a binding with it pauses delivery.
-const PLACEHOLDER: &str = "weir.ReloadInProgress";
-
-/// Marks the failure of a reload that a concurrent change has stopped halfway.
-#[derive(Debug, thiserror::Error)]
-#[error("a binding or extension has changed meanwhile; send the signal again")]
-struct Partial;
 
 /// What a reload changes.
 pub(super) struct Reloader {
     pub(super) sources: Sources,
     /// The configuration at startup.
     pub(super) started: Config,
-    pub(super) bindings: Arc<Bindings>,
+    pub(super) committer: Arc<Committer>,
     pub(super) listing: Arc<Listing>,
     pub(super) audit: AuditLog,
     pub(super) failing: Arc<AtomicBool>,
@@ -54,9 +46,6 @@ impl Reloader {
                     keys = keys.join(", "),
                     "configuration reloaded, except for keys that need a restart"
                 ),
-                Err(error) if error.is::<Partial>() => {
-                    error!(error = format!("{error:#}"), "only a part of the configuration was reloaded");
-                }
                 Err(error) => error!(
                     error = format!("{error:#}"),
                     "the configuration was not reloaded, and nothing has changed"
@@ -69,7 +58,7 @@ impl Reloader {
     fn reload(&self) -> anyhow::Result<Vec<String>> {
         let (read, origins) =
             config::read(&self.sources).map_err(|error| anyhow!("{error}"))?.into_result()?;
-        config::truncation::check_reload(&self.started, &self.bindings, &read, &origins)?;
+        config::truncation::check_reload(&self.started, self.committer.bindings(), &read, &origins)?;
         let mut config = Config {
             extensions: read.extensions.clone(),
             bindings: read.bindings.clone(),
@@ -80,19 +69,18 @@ impl Reloader {
             ConfigError::Invalid(issues.into_iter().map(|(key, reason)| origins.issue(key, reason)).collect())
         };
         let rejected = |(i, error)| invalid(vec![(format!("bindings[{i}]"), format!("is invalid: {error}"))]);
-        let (extensions, from_file) =
-            (self.bindings.extensions(), config.bindings().map_err(|reason| anyhow!(reason))?);
+        let from_file = config.bindings().map_err(|reason| anyhow!(reason))?;
         for _ in 0..RELOAD_ATTEMPTS {
-            let reload =
-                extensions.prepare_reload(registry_options(&config, extensions_dir(&config))?.classes);
-            let reload = reload.map_err(|(class, reason)| {
+            let mut proposal = self.committer.propose();
+            let reload = proposal.classes.reload(registry_options(&config, extensions_dir(&config))?.classes);
+            reload.map_err(|(class, reason)| {
                 invalid(vec![(format!("extensions.\"{class}\""), format!("is invalid: {reason}"))])
             })?;
-            let report = ClassReport::validate(&config, reload.draft.registry(), Coverage::Partial);
+            let report = ClassReport::validate(&config, proposal.classes.registry(), Coverage::Partial);
             if !report.invalid.is_empty() {
                 return Err(invalid(report.invalid).into());
             }
-            let (before, draft) = (self.bindings.list(), self.bindings.draft(Some(&reload.draft)));
+            let (before, draft) = (proposal.bindings().list(), proposal.bindings());
             draft.put_all(from_file.clone()).map_err(rejected)?;
             let activated = without(draft.list(), &before);
             if let Some((binding, class)) =
@@ -106,10 +94,9 @@ impl Reloader {
                     }
                 });
             }
-            if !self.commit(reload, &before, &from_file)? {
+            if !self.committer.try_reload(proposal) {
                 continue;
             }
-            self.bindings.put_all(from_file).map_err(|error| anyhow!(rejected(error)).context(Partial))?;
             report
                 .unchecked
                 .iter()
@@ -120,7 +107,7 @@ impl Reloader {
                     "the file no longer overrides a stored binding, which applies again"
                 );
             }
-            for binding in self.bindings.hidden().iter().filter(|it| before.contains(it)) {
+            for binding in self.committer.bindings().hidden().iter().filter(|it| before.contains(it)) {
                 warn!(
                     binding = binding.scope(),
                     "a stored binding is inactive while the configuration file overrides it"
@@ -137,36 +124,13 @@ impl Reloader {
             });
             return differing_keys(&config, &read);
         }
-        Err(anyhow!("extensions kept changing during the reload; send the signal again"))
-    }
-
-    /// Activates the extension sections, unless the registry has changed. Subscriptions whose binding is about to change
-    /// too are paused first, so that their old binding never runs with a new configuration.
-    fn commit(&self, reload: Reload, active: &[Binding], new: &[Binding]) -> anyhow::Result<bool> {
-        if !reload.changes_classes() {
-            return Ok(self.bindings.extensions().commit_reload(reload));
-        }
-        let old = Vec::from_iter(active.iter().filter(|it| it.origin == Origin::File).cloned());
-        let (added, removed) = (without(new.to_vec(), &old), without(old.clone(), new));
-        let class = ClassName::new(PLACEHOLDER).map_err(|reason| anyhow!(reason))?;
-        let pause = |binding| Binding {
-            filters: vec![FilterRef { class: class.clone(), config: None }],
-            on_failure: OnFailure::Withhold,
-            ..binding
-        };
-        let meanwhile: Vec<_> =
-            old.iter().cloned().chain(removed.into_iter().chain(added).map(pause)).collect();
-        self.bindings.put_all(meanwhile).map_err(|(_, error)| error)?;
-        let is_committed = self.bindings.extensions().commit_reload(reload);
-        if !is_committed {
-            self.bindings.put_all(old).map_err(|(_, error)| anyhow!(error).context(Partial))?;
-        }
-        Ok(is_committed)
+        Err(anyhow!("extensions or bindings kept changing during the reload; send the signal again"))
     }
 }
 
 fn without(mut bindings: Vec<Binding>, others: &[Binding]) -> Vec<Binding> {
-    bindings.retain(|binding| !others.contains(binding));
+    let others = BTreeMap::from_iter(others.iter().map(|other| (other.id(), other)));
+    bindings.retain(|binding| others.get(&binding.id()) != Some(&binding));
     bindings
 }
 

@@ -1,15 +1,16 @@
 //! Opening of the server's components, from the store up.
 
+use std::io;
 use std::sync::Arc;
 use std::thread::available_parallelism;
 
 use anyhow::{Context, anyhow};
 use tracing::info;
-use weir_admin::Choices;
 use weir_auth::AuditLog;
 use weir_auth::admin_token::{self, Token};
 use weir_broker::queues::{QueueOptions, Queues};
 use weir_broker::{Broker, Retention};
+use weir_commit::{CommitId, Committer, Outcome};
 use weir_filter::{Bindings, Workers};
 use weir_host::Host;
 use weir_host::unstable::{Opening, Parts};
@@ -24,6 +25,7 @@ use weir_types::Kind;
 
 use super::security::{AUDIT_DIR, Security, open_audit_log};
 use super::startup_dirs::StartupDir;
+use super::storage::InStore;
 use super::validate_classes::{ClassReport, Coverage};
 use super::{offload, pulsar_broker, pulsar_gateway, shared_state};
 use crate::config::{self, Config, EXTENSIONS_DIR, extensions_dir, host_settings};
@@ -57,7 +59,7 @@ pub(super) struct Server {
     pub(super) workers: Arc<Workers>,
     pub(super) extensions: Arc<Registry>,
     pub(super) listing: Arc<Listing>,
-    pub(super) choices: Choices,
+    pub(super) committer: Arc<Committer>,
     pub(super) bindings: Arc<Bindings>,
     pub(super) shared_state: Option<SharedState>,
     pub(super) security: Security,
@@ -119,25 +121,23 @@ impl Server {
         let mut settings = host_settings(config, extensions_dir(config))?;
         settings.payload_rules = config.payload_rules().map_err(|reason| anyhow!(reason))?;
         settings.bindings = config.bindings().map_err(|reason| anyhow!(reason))?;
+        settings.storage = Some(Box::new(InStore(store.records())));
         let log = audit.clone();
         settings.registry.audit = AuditHook::new(move |record| log.record_blocking(record));
-        let mut opening = Opening::start(settings).context("cannot read the registered extensions")?;
+        let mut opening =
+            Opening::start(settings).context("cannot read the registered extensions and bindings")?;
         let Parts { registry, bindings, listing, .. } = opening.parts();
         let (extensions, bindings, listing) =
             (Arc::clone(registry), Arc::clone(bindings), Arc::clone(listing));
         if was_missing {
             extensions.directory_was_missing(&config.plugins.directory);
         }
-        let choices = Choices::new(store.records(), Arc::clone(&bindings));
-        let stored = choices.stored_bindings().context("cannot read the stored bindings")?;
-        let lister = choices.stored_lister().context("cannot read the chosen lister")?;
-        opening.expect_stored(&stored, lister.clone().map(|it| (it.class, it.config)));
+        let committer = Arc::clone(&opening.parts().committer);
         // Load the plugin directory first, because the lister and bindings with a configuration depend on it.
         gate.step("loading the plugin directory (plugins.directory)");
         watch(config, &mut opening)?;
         gate.step("loading the shared state (gateway.state)");
-        let shared_state =
-            shared_state::start(config, &bindings, stored.clone(), Arc::clone(&listing), lister)?;
+        let shared_state = shared_state::start(config, &committer)?;
         let startup = shared_state::Startup::new(shared_state.as_ref());
         let issues = ClassReport::validate(config, &extensions, Coverage::Complete).invalid;
         if !issues.is_empty() {
@@ -145,9 +145,9 @@ impl Server {
             return Err(config::ConfigError::Invalid(issues.collect()).into());
         }
         opening
-            .bind_configured()
+            .check_configured()
             .map_err(|(i, error)| anyhow!(error).context(format!("bindings[{i}] of the configuration")))?;
-        choices.restore(stored);
+        committer.restored();
         // With shared state the lister may still arrive. weir is not ready until then.
         if shared_state.is_none() {
             let class = &config.listing.class;
@@ -190,6 +190,7 @@ impl Server {
             ..QueueOptions::default()
         };
         let queues = Queues::open(store, queues).context("cannot read the queues of RocketMQ topics")?;
+        settle_records(&audit, &committer).context("cannot start the audit log")?;
         startup.succeed();
         let topics = match &pulsar {
             PulsarMode::Embedded(broker) => broker.metrics().topics,
@@ -203,7 +204,7 @@ impl Server {
             workers,
             extensions,
             listing,
-            choices,
+            committer,
             bindings,
             shared_state,
             security,
@@ -212,6 +213,20 @@ impl Server {
             _host: opening.finish(),
         })
     }
+}
+
+/// Lets the audit log find out which of the announced commits have taken effect.
+fn settle_records(audit: &AuditLog, committer: &Arc<Committer>) -> io::Result<()> {
+    let committer = Arc::downgrade(committer);
+    audit.start(move |number, nonce| {
+        let committer = committer.upgrade().ok_or_else(|| io::Error::other("weir is shutting down"))?;
+        Ok(match committer.outcome(CommitId { number, nonce })? {
+            Outcome::Committed => weir_auth::Outcome::Committed,
+            Outcome::Abandoned => weir_auth::Outcome::Abandoned,
+            Outcome::Undecided => weir_auth::Outcome::Undecided,
+            Outcome::Forgotten => weir_auth::Outcome::Forgotten,
+        })
+    })
 }
 
 fn open_store(config: &Config) -> anyhow::Result<Store> {

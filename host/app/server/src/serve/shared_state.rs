@@ -9,9 +9,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 use weir_bucket::Bucket;
 use weir_client::admin::model::GatewayInit;
-use weir_filter::{Binding, Bindings};
-use weir_listing::Listing;
-use weir_state::{ChosenLister, Records, SharedState};
+use weir_commit::Committer;
+use weir_state::{Records, SharedState};
 
 use super::object_store::variables;
 use crate::config::{Config, hash_key};
@@ -19,18 +18,11 @@ use crate::config::{Config, hash_key};
 /// The subdirectory of the data directory that holds the last generation and the records of subscriptions.
 pub(super) const STATE_DIR: &str = "state";
 
-/// Connects `bindings`, their registry and `listing` to the shared state, if one is configured. `stored` are the
-/// bindings in the local store. Blocks.
+/// Connects the host to the shared state, if one is configured. Blocks.
 ///
 /// # Errors
 /// Fails if the credentials are invalid or the data directory cannot be written. weir starts without the store.
-pub(super) fn start(
-    config: &Config,
-    bindings: &Arc<Bindings>,
-    stored: Vec<Binding>,
-    listing: Arc<Listing>,
-    stored_lister: Option<ChosenLister>,
-) -> anyhow::Result<Option<SharedState>> {
+pub(super) fn start(config: &Config, committer: &Arc<Committer>) -> anyhow::Result<Option<SharedState>> {
     let Some(bucket) = bucket(config)? else { return Ok(None) };
     let directory = config.storage.data.join(STATE_DIR);
     let options = weir_state::Options {
@@ -39,10 +31,8 @@ pub(super) fn start(
         is_required: config.gateway.state_required,
         max_outage: config.gateway.state_max_outage,
         configured: configured(config),
-        bindings: Arc::clone(bindings),
-        unshared_bindings: stored,
-        unshared_lister: stored_lister,
-        activate_lister: Box::new(move |lister| listing.choose(lister.map(|it| (it.class, it.config)))),
+        committer: Arc::clone(committer),
+        unshared: committer.stored().context("cannot read the stored bindings")?,
     };
     let state = SharedState::start(options).context("cannot keep the shared state in storage.data")?;
     let instance = state.instance();

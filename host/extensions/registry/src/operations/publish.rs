@@ -17,8 +17,8 @@ use weir_model::timestamp;
 use weir_types::Key;
 
 use super::MAX_ATTEMPTS;
-use crate::intent::Intent;
 use super::baselines::for_publication;
+use crate::intent::Intent;
 use crate::records::{Origin, Registration, RollbackRecord};
 use crate::shared::{Local, SharedExtension, SharedExtensions, SharedName, TrialOutcomes, shared_name};
 use crate::source::IncomingArtifact;
@@ -179,7 +179,6 @@ pub(crate) fn publish_removal(state: &State, writer: &Writer<'_>, removed: &Regi
 }
 
 fn share_removal(state: &State, writer: &Writer<'_>, removed: &Registration) -> io::Result<()> {
-    
     let Some(sharing) = state.sharing.get() else { return Ok(()) };
     let local = local(state, writer, &removed.key);
     if removed.active.is_upload() {

@@ -17,13 +17,24 @@ fn bound(name: &str, n: u64) -> Binding {
 
 fn required(name: &str) -> Binding {
     let required = Some("policy".to_owned().try_into().unwrap());
-    Binding { required, ..Binding::new(Target::Topic(topic(name)), vec![FilterRef { class: class(), config: None }]) }
+    Binding {
+        required,
+        ..Binding::new(Target::Topic(topic(name)), vec![FilterRef { class: class(), config: None }])
+    }
 }
 
 /// Proposes a version with a class configuration of the same number, and some bindings.
 fn propose(committer: &Committer, version: u64, bindings: &[Binding]) -> Proposal {
     let (mut proposal, bytes, from) = (committer.propose(), artifact(version).into(), "a test".to_owned());
-    let upload = weir_registry::Upload { bytes, crc32: None, sha256: None, signature: None, config: None, force: false, from };
+    let upload = weir_registry::Upload {
+        bytes,
+        crc32: None,
+        sha256: None,
+        signature: None,
+        config: None,
+        force: false,
+        from,
+    };
     proposal.classes.put(&class(), Some(upload), Some(&json!({ "n": version })), false).unwrap();
     proposal.change_bindings(&Vec::from_iter(bindings.iter().cloned().map(Change::set)), &[]).unwrap();
     proposal
@@ -36,7 +47,8 @@ impl Instance {
     }
 
     fn pause(&self, name: &str) -> Option<String> {
-        let chain = self.bindings.chain_with(&topic(name), "s", &self.bindings.policy(&topic(name), None), None)?;
+        let chain =
+            self.bindings.chain_with(&topic(name), "s", &self.bindings.policy(&topic(name), None), None)?;
         let reason = chain.pause_reason();
         assert_eq!(chain.pin().paused().map(|it| &it.reason), reason.as_ref());
         reason.map(|reason| reason.to_string())
@@ -54,7 +66,10 @@ fn commit_is_one_generation_and_a_stale_proposal_is_refused() {
     let stale = propose(&b.state.0.committer, 2, &[bound("u", 2)]);
     a.apply(1, &[bound("t", 1)]);
     assert!(!b.state.0.committer.try_commit(stale, &()).unwrap());
-    assert_eq!((store.count("generations"), b.versions(), b.bindings.list()), (1, vec![1], vec![bound("t", 1)]));
+    assert_eq!(
+        (store.count("generations"), b.versions(), b.bindings.list()),
+        (1, vec![1], vec![bound("t", 1)])
+    );
 }
 
 #[test]
@@ -174,12 +189,20 @@ struct Tables(Arc<Mutex<BTreeMap<String, Option<Value>>>>, fn() -> io::Result<()
 
 impl Storage for Tables {
     fn scan(&self, table: &str, _: &str) -> io::Result<Vec<Value>> {
-        Ok(self.0.lock().iter().filter(|(key, _)| key.starts_with(table)).filter_map(|(_, it)| it.clone()).collect())
+        Ok(self
+            .0
+            .lock()
+            .iter()
+            .filter(|(key, _)| key.starts_with(table))
+            .filter_map(|(_, it)| it.clone())
+            .collect())
     }
 
     fn write(&self, rows: &[Row]) -> io::Result<()> {
         self.1()?;
-        self.0.lock().extend(rows.iter().map(|row| (format!("{} {}", row.table, row.key), row.value.clone())));
+        self.0
+            .lock()
+            .extend(rows.iter().map(|row| (format!("{} {}", row.table, row.key), row.value.clone())));
         Ok(())
     }
 }
@@ -187,7 +210,8 @@ impl Storage for Tables {
 #[test]
 fn unshared_commit_is_withdrawn_after_an_error_and_completed_after_a_crash() {
     let (disk, tables) = (TempDir::new().unwrap(), Arc::default());
-    let faults: [fn() -> io::Result<()>; 3] = [|| Ok(()), || Err(io::Error::other("full")), || panic!("crash")];
+    let faults: [fn() -> io::Result<()>; 3] =
+        [|| Ok(()), || Err(io::Error::other("full")), || panic!("crash")];
     let open = |fault| open_committer(&disk, Some(Box::new(Tables(Arc::clone(&tables), fault))));
     for ((version, fault), expected) in (1..).zip(faults).zip([1, 1, 3]) {
         let host = open(fault);
@@ -196,7 +220,10 @@ fn unshared_commit_is_withdrawn_after_an_error_and_completed_after_a_crash() {
         assert_eq!(matches!(result, Ok(Ok(true))), version == 1);
         let host = open(faults[0]);
         let info = host.bindings().extensions().info(&class()).unwrap();
-        assert_eq!((info.summary.sha256, info.config), (digest_of(&artifact(expected)), Some(json!({ "n": expected }))));
+        assert_eq!(
+            (info.summary.sha256, info.config),
+            (digest_of(&artifact(expected)), Some(json!({ "n": expected })))
+        );
         assert_eq!(host.bindings().list(), [bound("t", expected)]);
     }
 }

@@ -1,16 +1,14 @@
-//! The changes that lead to a manifest. Each is made in a draft first, so that an invalid manifest changes nothing.
+//! The changes that lead to a manifest. Each is made in a proposal, so that an invalid manifest changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
-use weir_filter::{Binding, Bindings, Change, revision};
-use weir_model::{Plan, PlannedChange, build_label};
-use weir_registry::{Draft, ExtensionInfo, Registry};
-use weir_state::ChosenLister;
+use weir_commit::{ChosenLister, Proposal};
+use weir_filter::{Binding, BindingId, Change, Origin, revision};
+use weir_model::{AuditRecord, Plan, PlannedChange, build_label};
+use weir_registry::{ExtensionInfo, Registry};
 use weir_types::{ClassName, Kind};
 
-use super::apply::Step;
-use super::order::{ClassChange, arrange};
 use super::request::{Problems, Wanted, WantedClass};
 use super::{Managed, ManagedClass, Options};
 use crate::Admin;
@@ -19,26 +17,25 @@ use crate::http::errors::ApiResult;
 use crate::weir::bindings::{check_tenant_quota, details};
 use crate::weir::extensions::blocking;
 use crate::weir::ownership::{check_ownership, check_use, owner_of};
+use crate::weir::recorder::Recorder;
 use crate::weir::required::check_schemas;
+use crate::weir::{audit, lister};
 
 /// A valid manifest.
 pub(super) struct Drafted {
     pub(super) plan: Plan,
-    pub(super) steps: Vec<Step>,
-    /// The bindings afterwards, with the extensions afterwards.
-    pub(super) table: Bindings,
+    /// The state afterwards.
+    pub(super) proposal: Proposal,
+    pub(super) recorder: Recorder,
 }
 
 struct Planner<'a> {
     admin: &'a Admin,
-    options: Options,
-    draft: Draft,
+    options: &'a Options,
+    proposal: &'a mut Proposal,
     plan: Plan,
-    classes: Vec<ClassChange>,
-    bindings: Option<Step>,
-    lister: Option<Step>,
-    /// They have to wait until nothing needs their classes.
-    removals: Vec<Step>,
+    /// The audit records of classes and the lister.
+    records: Vec<AuditRecord>,
     /// The classes that change, each with the item that causes it.
     touched: BTreeMap<ClassName, String>,
     problems: Problems,
@@ -57,46 +54,46 @@ pub(super) async fn draft(access: &Access, options: Options, wanted: Wanted) -> 
             problems.add(&format!("bindings[{i}]"), error.reason);
         }
     }
-    let (admin, has_quota) = (access.admin.clone(), !access.caller.is_superuser);
+    let caller = access.clone();
     let work = move |_: &Registry| {
-        let managed = Managed::of(&admin, &options);
-        let mut planner = Planner {
-            admin: &admin,
-            options,
-            draft: admin.extensions.draft(),
-            plan: Plan::default(),
-            classes: Vec::new(),
-            bindings: None,
-            lister: None,
-            removals: Vec::new(),
-            touched: BTreeMap::new(),
-            problems,
-        };
-        planner.classes(wanted.classes, managed.classes);
-        // The bindings of an invalid class would only repeat its problem.
-        planner.problems.check()?;
-        let (table, changed) = planner.bindings(wanted.bindings, managed.bindings);
-        planner.lister(wanted.lister, managed.lister.as_ref());
-        planner.check_uses(&table, &changed);
-        let Planner { plan, classes, bindings, lister, removals, mut problems, options, .. } = planner;
-        problems.check()?;
-        let [early, late] = arrange(
-            classes,
-            [&admin.bindings, &table],
-            &changed,
-            &admin.backend().known_topics(),
-            &mut problems,
-        );
-        if !options.allow_mixed_state {
-            problems.check()?;
-        }
-        if has_quota {
-            check_tenant_quota(table.list(), options.tenant.as_deref(), &admin.extensions)?;
-        }
-        let steps = early.into_iter().chain(bindings).chain(late).chain(lister).chain(removals).collect();
-        Ok(Drafted { plan, steps, table })
+        let mut proposal = caller.admin.committer.propose();
+        let (plan, recorder) = change(&caller, &options, wanted, &mut proposal, problems)?;
+        Ok(Drafted { plan, proposal, recorder })
     };
     blocking(&access.admin, work).await?
+}
+
+/// Makes a manifest's changes in a proposal. `problems` are those that are known already. Blocks.
+pub(super) fn change(
+    access: &Access,
+    options: &Options,
+    wanted: Wanted,
+    proposal: &mut Proposal,
+    problems: Problems,
+) -> ApiResult<(Plan, Recorder)> {
+    let (admin, managed) = (&*access.admin, Managed::of(&access.admin, options));
+    proposal.allows_mixed_state = options.allow_mixed_state;
+    let mut planner = Planner {
+        admin,
+        options,
+        proposal,
+        plan: Plan::default(),
+        records: Vec::new(),
+        touched: BTreeMap::new(),
+        problems,
+    };
+    planner.classes(wanted.classes, managed.classes);
+    // The bindings of an invalid class would only repeat its problem.
+    planner.problems.check()?;
+    let changed = planner.bindings(wanted.bindings, managed.bindings);
+    planner.lister(wanted.lister, managed.lister.as_ref());
+    planner.check_uses(&changed);
+    let Planner { plan, records, problems, .. } = planner;
+    problems.check()?;
+    if !access.caller.is_superuser {
+        check_tenant_quota(proposal.bindings().list(), options.tenant.as_deref(), &admin.extensions)?;
+    }
+    Ok((plan, Recorder::new(access, records, proposal, None)))
 }
 
 impl Planner<'_> {
@@ -104,6 +101,11 @@ impl Planner<'_> {
         let mut change = PlannedChange::default();
         (change.kind, change.name, change.before, change.after) = (kind.to_owned(), name, before, after);
         self.plan.changes.push(change);
+    }
+
+    fn record(&mut self, action: &str, class: &ClassName, sha256: Option<String>, detail: Option<&str>) {
+        let (action, detail) = (action.to_owned(), detail.map(str::to_owned));
+        self.records.push(AuditRecord { action, sha256, detail, ..audit::of_class(class) });
     }
 
     /// Returns whether to remove something that the manifest lacks.
@@ -170,48 +172,62 @@ impl Planner<'_> {
             && !is_set_by_file
             && self.prunes(format!("the configuration of {class}"));
         let config = config.filter(|config| Some(config) != old_config.as_ref());
-        if upload.is_none() && config.is_none() && !clears {
+        // A manifest that names the version to which a trial has rolled back chooses it.
+        let confirms = sha256.is_some() && !is_new && self.admin.extensions.has_unconfirmed_rollback(&class);
+        if !is_new && !confirms && config.is_none() && !clears {
             return Ok(());
         }
-        // A new version must not be validated against the configuration that is about to be removed.
-        let sent = config.clone().or_else(|| (clears && upload.is_some()).then(|| json!({})));
-        let effective = sent.as_ref().or(old_config.as_ref().filter(|_| !clears));
-        self.draft.put(&class, upload.clone(), effective).map_err(|error| error.to_string())?;
-        let is_new_class = old.is_none();
-        if upload.is_some() {
-            self.add("extension", class.to_string(), label(old), label(self.draft.registry().info(&class)));
+        let effective = config.as_ref().or(old_config.as_ref().filter(|_| !clears));
+        self.proposal.classes.put(&class, upload, effective, confirms).map_err(|error| error.to_string())?;
+        let after = label(self.proposal.classes.registry().info(&class));
+        if is_new {
+            self.add("extension", class.to_string(), label(old), after);
+            self.record(
+                "extension.register",
+                &class,
+                sha256,
+                config.as_ref().map(|_| "with a configuration"),
+            );
+        } else if confirms {
+            self.add("extension", class.to_string(), json!("rolled back after a failed trial"), after);
+            self.record("extension.rollback", &class, sha256, Some("accepts the automatic rollback"));
         }
         if config.is_some() || clears {
             self.add("config", class.to_string(), json!(old_config), json!(config));
         }
-        let set = match upload {
-            Some(upload) => {
-                Some(Step::Register(class.clone(), weir_registry::Upload { config: sent, ..upload }))
-            }
-            None => sent.map(|config| Step::Configure(class.clone(), Some(config))),
-        };
-        let steps = set.into_iter().chain(clears.then(|| Step::Configure(class.clone(), None))).collect();
-        self.classes.push(ClassChange { class: class.clone(), item: item.to_owned(), is_new_class, steps });
+        if clears || (config.is_some() && !is_new) {
+            self.record(
+                if clears { "config.remove" } else { "config.set" },
+                &class,
+                audit::digest(config.as_ref(), None),
+                None,
+            );
+        }
         self.touched.insert(class, item.to_owned());
         Ok(())
     }
 
     fn remove_class(&mut self, class: ClassName, item: &str) -> Result<(), String> {
         if self.prunes(format!("the extension {class}")) {
-            self.draft.remove(&class).map_err(|error| error.to_string())?;
+            self.proposal.classes.remove(&class).map_err(|error| error.to_string())?;
             self.add("extension", class.to_string(), label(self.admin.extensions.info(&class)), Value::Null);
-            self.removals.push(Step::Remove(class.clone()));
+            self.record(
+                "extension.remove",
+                &class,
+                self.admin.extensions.upload_of(&class).map(|it| it.0),
+                None,
+            );
             self.touched.insert(class, item.to_owned());
         }
         Ok(())
     }
 
-    /// Returns the table afterwards, and the bindings that are set or removed.
-    fn bindings(&mut self, wanted: Vec<Binding>, managed: Vec<Binding>) -> (Bindings, Vec<Binding>) {
+    /// Returns the bindings that are set or removed.
+    fn bindings(&mut self, wanted: Vec<Binding>, managed: Vec<Binding>) -> BTreeSet<BindingId> {
         let key = Binding::id;
-        let (table, mut seen) = (self.admin.bindings.draft(Some(&self.draft)), BTreeSet::new());
+        let (table, mut seen) = (self.proposal.bindings().draft(None), BTreeSet::new());
         let managed = BTreeMap::from_iter(managed.into_iter().map(|binding| (key(&binding), binding)));
-        let (mut changes, mut items, mut changed) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut changes, mut items) = (Vec::new(), Vec::new());
         let mut add = |planner: &mut Self, item: String, change: Change, shown: Binding| {
             let before = match change.binding {
                 Some(_) => table.find(&change.id),
@@ -225,7 +241,6 @@ impl Planner<'_> {
             );
             changes.push(Change { expected: Some(revision(before.as_ref())), ..change });
             items.push(item);
-            changed.push(shown);
         };
         for (i, binding) in wanted.into_iter().enumerate() {
             let item = format!("bindings[{i}]");
@@ -246,15 +261,15 @@ impl Planner<'_> {
             }
         }
         let topics = self.admin.backend().known_topics();
+        let changed = changes.iter().map(|change| change.id.clone()).collect();
         while !changes.is_empty()
             && !self.problems.is_full()
-            && let Err((i, error)) = table.change(&changes, &topics, || Ok(()))
+            && let Err((i, error)) = self.proposal.change_bindings(&changes, &topics)
         {
             changes.remove(i);
             self.problems.add(&items.remove(i), error);
         }
-        self.bindings = (!changes.is_empty()).then_some(Step::Bindings(changes));
-        (table, changed)
+        changed
     }
 
     fn check_binding(&self, binding: &Binding, missing: Option<&ClassName>) -> Result<(), String> {
@@ -266,7 +281,14 @@ impl Planner<'_> {
         self.check_tenant(tenant.as_deref(), remedy)?;
         check_ownership(binding).map_err(|error| error.reason)?;
         let Some(class) = missing else { return Ok(()) };
-        let registered = self.draft.registry().list().into_iter().map(|info| info.key.class);
+        let registered = self
+            .proposal
+            .classes
+            .registry()
+            .list()
+            .into_iter()
+            .filter(|info| info.key.is_installed())
+            .map(|info| info.key.class);
         let usable = Vec::from_iter(registered.filter(|class| check_use(class, tenant.as_deref()).is_ok()));
         let nearest =
             weir_text::nearest(class.as_str(), &Vec::from_iter(usable.iter().map(ClassName::as_str)));
@@ -288,7 +310,8 @@ impl Planner<'_> {
         };
         let check = |(class, config): (&ClassName, &Option<Value>)| {
             check_use(class, None).map_err(|error| error.reason)?;
-            self.draft
+            self.proposal
+                .classes
                 .registry()
                 .configured(class, Kind::Lister, config.as_ref())
                 .map(drop)
@@ -307,23 +330,23 @@ impl Planner<'_> {
         }
         if is_changed {
             self.add("lister", class.to_string(), json!(managed), json!(wanted));
-            self.lister = Some(Step::Lister(wanted));
+            self.records.push(lister::record(self.admin, wanted.as_ref(), None));
+            self.proposal.lister = wanted;
         }
     }
 
-    /// Checks the bindings that use a class that changes, except those in `changed`.
-    fn check_uses(&mut self, table: &Bindings, changed: &[Binding]) {
+    /// Checks the other bindings that use a class that changes.
+    fn check_uses(&mut self, changed: &BTreeSet<BindingId>) {
+        let table = self.proposal.bindings();
         let mut using = [table.list(), table.hidden()].concat();
-        using.retain(|it| {
-            it.filters.iter().any(|filter| self.touched.contains_key(&filter.class)) && !changed.contains(it)
-        });
+        using.retain(|it| it.origin == Origin::File || !changed.contains(&it.id()));
         for (binding, filter) in
             using.iter().flat_map(|binding| binding.filters.iter().map(move |filter| (binding, filter)))
         {
             if let Some(item) = self.touched.get(&filter.class)
-                && let Err(error) = self.draft.registry().configured(
+                && let Err(error) = self.proposal.classes.registry().configured(
                     &filter.class,
-                    binding.kind_of(&filter.class, self.draft.registry()),
+                    binding.kind_of(&filter.class, self.proposal.classes.registry()),
                     filter.config.as_ref(),
                 )
             {

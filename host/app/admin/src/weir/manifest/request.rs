@@ -9,10 +9,10 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::sync::SemaphorePermit;
+use weir_commit::ChosenLister;
 use weir_filter::Binding;
 use weir_model::MANIFEST_BYTES_HEADER;
 use weir_registry::Upload;
-use weir_state::ChosenLister;
 use weir_types::ClassName;
 
 use super::Options;
@@ -49,12 +49,14 @@ impl Problems {
 }
 
 /// The items of a manifest, in its order.
+#[derive(Clone)]
 pub(super) struct Wanted {
     pub(super) classes: Vec<WantedClass>,
     pub(super) bindings: Vec<Binding>,
     pub(super) lister: Option<ChosenLister>,
 }
 
+#[derive(Clone)]
 pub(super) struct WantedClass {
     pub(super) class: ClassName,
     pub(super) sha256: Option<String>,

@@ -144,9 +144,7 @@ impl Differ<'_> {
             }
         }
         // A table without classes checks only the form of the bindings.
-        if let Err((i, error)) =
-            Bindings::new(Registry::with_builtins(Vec::new())).change(&changes, &[], || Ok(()))
-        {
+        if let Err((i, error)) = Bindings::new(Registry::with_builtins(Vec::new())).change(&changes, &[]) {
             self.problems.add(&items[i], error);
         }
         for binding in managed.into_values() {

@@ -147,7 +147,7 @@ async fn preview(access: &Access, mut changes: Vec<Change>, params: PreviewParam
         for binding in changes.iter_mut().filter_map(|change| change.binding.as_mut()) {
             binding.origin = table.find(&binding.id()).map_or(binding.origin, |old| old.origin);
         }
-        table.change(&changes, &admin.backend().known_topics(), || Ok(())).map_err(|(_, error)| error)?;
+        table.change(&changes, &admin.backend().known_topics()).map_err(|(_, error)| error)?;
         ApiResult::Ok(table)
     });
     run(access, draft.await??, extent).await
