@@ -8,8 +8,8 @@ use tracing::warn;
 use weir_bucket::Bucket;
 use weir_registry::{Registry, SharedExtensions};
 
+use crate::contents::is_within;
 use crate::error::StateError;
-use crate::manifest::is_within;
 
 const FOLDER: &str = "artifacts";
 

@@ -17,8 +17,8 @@ use tracing::warn;
 use weir_bucket::Bucket;
 use weir_files::{Staged, TEMPORARY, if_found};
 
+use crate::contents::Contents;
 use crate::facts;
-use crate::manifest::Manifest;
 
 const NAME: &str = "name";
 const JOINED: &str = "joined";
@@ -59,19 +59,19 @@ impl Disk {
     }
 
     /// Returns the last generation applied. Without a readable one, the instance waits for the store.
-    pub(crate) fn generation(&self) -> io::Result<Option<Manifest>> {
+    pub(crate) fn generation(&self) -> io::Result<Option<Contents>> {
         let Some(bytes) = self.read(GENERATION)? else { return Ok(None) };
-        let decoded = Manifest::decode(GENERATION, &bytes);
+        let decoded = Contents::decode(GENERATION, &bytes);
         Ok(decoded.inspect_err(|error| warn!(%error, "ignoring the local copy of the shared state")).ok())
     }
 
-    pub(crate) fn set_generation(&self, manifest: &Manifest) -> io::Result<()> {
-        self.write(GENERATION, &manifest.encode())
+    pub(crate) fn set_generation(&self, contents: &Contents) -> io::Result<()> {
+        self.write(GENERATION, &contents.encode())
     }
 
     /// Returns a generation as the rest of a commit.
-    pub(crate) fn describe(manifest: &Manifest) -> Value {
-        json!({ GENERATION: String::from_utf8_lossy(&manifest.encode()) })
+    pub(crate) fn describe(contents: &Contents) -> Value {
+        json!({ GENERATION: String::from_utf8_lossy(&contents.encode()) })
     }
 
     /// Saves the generation in the rest of an interrupted commit, and returns whether it had one.

@@ -14,8 +14,8 @@ use parking_lot::Mutex;
 use weir_bucket::{Bucket, ListedObject};
 use weir_commit::CommitId;
 
+use crate::contents::{Contents, MAX_BYTES, is_within};
 use crate::error::StateError;
-use crate::manifest::{MAX_BYTES, Manifest, is_within};
 
 const FOLDER: &str = "generations";
 
@@ -39,7 +39,7 @@ const BACKOFF: Duration = Duration::from_millis(5);
 pub(crate) struct Generations {
     bucket: Arc<Bucket>,
     /// The generation that every later one has to follow.
-    applied: Mutex<Arc<Manifest>>,
+    applied: Mutex<Arc<Contents>>,
     known: Mutex<Option<Known>>,
     is_conditional: AtomicBool,
     /// Whether an empty store is an error.
@@ -49,7 +49,7 @@ pub(crate) struct Generations {
 /// The result of the last listing, if it succeeded.
 #[derive(Clone)]
 struct Known {
-    manifest: Arc<Manifest>,
+    contents: Arc<Contents>,
     object: Option<ListedObject>,
     listed: Instant,
 }
@@ -71,11 +71,11 @@ impl Generations {
 
     /// From now on, a store whose newest generation does not follow this one is an error. It may have been emptied,
     /// and following it would remove every binding.
-    pub(crate) fn set_applied(&self, manifest: Arc<Manifest>) {
-        *self.applied.lock() = manifest;
+    pub(crate) fn set_applied(&self, contents: Arc<Contents>) {
+        *self.applied.lock() = contents;
     }
 
-    pub(crate) fn applied(&self) -> Arc<Manifest> {
+    pub(crate) fn applied(&self) -> Arc<Contents> {
         Arc::clone(&self.applied.lock())
     }
 
@@ -87,22 +87,22 @@ impl Generations {
     }
 
     /// Like [`newest`](Self::newest), with fewer listings.
-    pub(crate) fn poll(&self) -> Result<Arc<Manifest>, StateError> {
+    pub(crate) fn poll(&self) -> Result<Arc<Contents>, StateError> {
         let known = self
             .known
             .lock()
             .clone()
             .filter(|known| self.bucket.is_cloud() && known.listed.elapsed() < LIST_INTERVAL);
         let is_newest = |known: &Known| {
-            matches!(self.bucket.read(&object_name(known.manifest.generation + 1), 0), Ok(None))
+            matches!(self.bucket.read(&object_name(known.contents.generation + 1), 0), Ok(None))
         };
-        known.filter(is_newest).map_or_else(|| self.newest(), |known| Ok(known.manifest))
+        known.filter(is_newest).map_or_else(|| self.newest(), |known| Ok(known.contents))
     }
 
-    pub(crate) fn newest(&self) -> Result<Arc<Manifest>, StateError> {
+    pub(crate) fn newest(&self) -> Result<Arc<Contents>, StateError> {
         let found = self.find_newest();
         *self.known.lock() = found.as_ref().ok().cloned();
-        found.map(|found| found.manifest)
+        found.map(|found| found.contents)
     }
 
     fn find_newest(&self) -> Result<Known, StateError> {
@@ -110,21 +110,21 @@ impl Generations {
         let (applied, listed) = (Arc::clone(&self.applied.lock()), Instant::now());
         let (generation, object) = self.list()?.into_iter().max_by_key(|(number, _)| *number).unzip();
         let known = self.known.lock().clone().filter(|known| known.object == object);
-        let manifest = match (known, generation.zip(object.as_ref())) {
-            (Some(known), _) => known.manifest,
+        let contents = match (known, generation.zip(object.as_ref())) {
+            (Some(known), _) => known.contents,
             (None, Some((generation, object))) => Arc::new(self.read(generation, object.size)?),
             (None, None) => Arc::default(),
         };
-        if manifest.follows(&applied) == Some(false) {
-            return Err(StateError::Replaced { applied: applied.generation, newest: manifest.generation });
+        if contents.follows(&applied) == Some(false) {
+            return Err(StateError::Replaced { applied: applied.generation, newest: contents.generation });
         }
-        if self.is_required && manifest.generation == 0 {
+        if self.is_required && contents.generation == 0 {
             return Err(StateError::Uninitialized);
         }
-        Ok(Known { manifest, object, listed })
+        Ok(Known { contents, object, listed })
     }
 
-    fn read(&self, generation: u64, size: u64) -> Result<Manifest, StateError> {
+    fn read(&self, generation: u64, size: u64) -> Result<Contents, StateError> {
         let name = object_name(generation);
         let corrupt = |reason| StateError::Corrupt { name: name.clone(), reason };
         if size > MAX_BYTES {
@@ -132,9 +132,9 @@ impl Generations {
         }
         let bytes =
             self.bucket.read(&name, size).and_then(|bytes| bytes.ok_or(io::ErrorKind::NotFound.into()));
-        let manifest = Manifest::decode(&name, &bytes.map_err(StateError::store("read", &name))?)?;
-        match manifest.generation {
-            found if found == generation => Ok(manifest),
+        let contents = Contents::decode(&name, &bytes.map_err(StateError::store("read", &name))?)?;
+        match contents.generation {
+            found if found == generation => Ok(contents),
             found => Err(corrupt(format!("it contains generation {found}"))),
         }
     }
@@ -143,20 +143,20 @@ impl Generations {
     /// a generation that includes the change. `change` is called again if another instance writes first.
     pub(crate) fn update(
         &self,
-        change: impl FnMut(&mut Manifest) -> io::Result<()>,
-    ) -> io::Result<Arc<Manifest>> {
+        change: impl FnMut(&mut Contents) -> io::Result<()>,
+    ) -> io::Result<Arc<Contents>> {
         self.update_announced(change, &|id| weir_registry::announce_generation(id.number, id.nonce))
     }
 
     /// Like [`update`](Self::update), and calls `announce` before each attempt to write.
     pub(crate) fn update_announced(
         &self,
-        mut change: impl FnMut(&mut Manifest) -> io::Result<()>,
+        mut change: impl FnMut(&mut Contents) -> io::Result<()>,
         announce: &dyn Fn(CommitId) -> io::Result<()>,
-    ) -> io::Result<Arc<Manifest>> {
+    ) -> io::Result<Arc<Contents>> {
         for attempt in 1..=MAX_ATTEMPTS {
             let newest = self.newest()?;
-            let mut next = Manifest::clone(&newest);
+            let mut next = Contents::clone(&newest);
             change(&mut next)?;
             if next == *newest {
                 return Ok(newest);
@@ -174,13 +174,13 @@ impl Generations {
 
     /// Creates an empty first generation. Returns false if another writer was first.
     pub(crate) fn create_first(&self) -> io::Result<bool> {
-        let mut first = Manifest::default();
+        let mut first = Contents::default();
         first.advance(getrandom::u64()?, SystemTime::now());
         Ok(self.write(&first)?.is_some())
     }
 
     /// Creates a generation. Returns the newest one if it follows `next`, and `None` if another writer was first.
-    fn write(&self, next: &Manifest) -> Result<Option<Arc<Manifest>>, StateError> {
+    fn write(&self, next: &Contents) -> Result<Option<Arc<Contents>>, StateError> {
         let (name, bytes) = (object_name(next.generation), next.encode());
         if bytes.len() as u64 > MAX_BYTES {
             return Err(StateError::TooLarge { size: bytes.len(), limit: MAX_BYTES });

@@ -13,8 +13,8 @@ use weir_filter::MEMBER_TIMEOUT;
 use weir_model::GatewayInstance;
 use weir_registry::{MAX_GROUPS, digest_of};
 
+use crate::contents::is_within;
 use crate::error::StateError;
-use crate::manifest::is_within;
 use crate::peers::{Details, LIVE_PERIOD, Peer};
 
 const FOLDER: &str = "instances";

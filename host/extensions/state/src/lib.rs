@@ -10,7 +10,7 @@
 //!
 //! | Module | Contents |
 //! | --- | --- |
-//! | `manifest` | The content of a generation |
+//! | `contents` | The content of a generation |
 //! | `generations` | Finding the newest generation, and writing the next |
 //! | `artifacts`, `instances` | Those two folders |
 //! | `setup`, `peers`, `status` | What instances compare, and what follows for readiness and warnings |
@@ -26,6 +26,7 @@
 mod answered;
 mod artifacts;
 mod claims;
+mod contents;
 mod disk;
 mod error;
 mod facts;
@@ -34,7 +35,6 @@ mod generations;
 mod handle;
 mod init;
 mod instances;
-mod manifest;
 mod outbox;
 mod overview;
 mod peers;

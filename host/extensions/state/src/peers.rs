@@ -5,8 +5,8 @@ use std::time::{Duration, SystemTime};
 use serde::{Deserialize, Serialize};
 use weir_model::GatewayInstance;
 
+use crate::contents::{Contents, FORMAT};
 use crate::error::StateError;
-use crate::manifest::{FORMAT, Manifest};
 use crate::setup::Setup;
 
 /// An instance is live while its report is younger than this.
@@ -75,11 +75,11 @@ impl Peer {
     }
 }
 
-/// Fails if a live instance has applied a generation that `manifest` does not follow.
-pub(crate) fn ensure_not_behind(peers: &[Peer], manifest: &Manifest) -> Result<(), StateError> {
+/// Fails if a live instance has applied a generation that `contents` does not follow.
+pub(crate) fn ensure_not_behind(peers: &[Peer], contents: &Contents) -> Result<(), StateError> {
     for Peer { instance, details, .. } in peers.iter().filter(|peer| peer.is_live()) {
-        let (generation, newest) = (instance.generation.unwrap_or(0), manifest.generation);
-        let ids = details.as_ref().and_then(|details| details.generation_id).zip(manifest.id_of(generation));
+        let (generation, newest) = (instance.generation.unwrap_or(0), contents.generation);
+        let ids = details.as_ref().and_then(|details| details.generation_id).zip(contents.id_of(generation));
         if generation > newest || ids.is_some_and(|(theirs, ours)| theirs != ours) {
             let instance = instance.name.clone();
             return Err(match newest {

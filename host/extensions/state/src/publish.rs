@@ -9,8 +9,8 @@ use weir_filter::{Binding, BindingStore};
 use weir_registry::{ExtensionStore, SharedExtensions};
 
 use crate::artifacts;
+use crate::contents::Contents;
 use crate::error::StateError;
-use crate::manifest::Manifest;
 use crate::replica::Replica;
 
 impl SharedStore for Replica {
@@ -25,10 +25,10 @@ impl SharedStore for Replica {
         }
         proposal.classes.artifacts().try_for_each(|(sha256, bytes)| self.put_artifact(sha256, bytes))?;
         let mut is_current = false;
-        let change = |manifest: &mut Manifest| {
+        let change = |contents: &mut Contents| {
             // In this order, because a generation counts as applied only after it is active.
-            is_current = manifest.has_same_choices(&self.generations.applied()) && proposal.is_current();
-            if is_current { self.change(manifest, proposal) } else { Ok(()) }
+            is_current = contents.has_same_choices(&self.generations.applied()) && proposal.is_current();
+            if is_current { self.change(contents, proposal) } else { Ok(()) }
         };
         let stored = self.generations.update_announced(change, announce)?;
         self.apply(stored).map(|()| is_current).map_err(|error| match is_current {
@@ -47,20 +47,20 @@ impl SharedStore for Replica {
 
 impl Replica {
     /// Makes a proposal's changes, provided that all instances can follow them.
-    fn change(&self, manifest: &mut Manifest, proposal: &Proposal) -> io::Result<()> {
-        let (changes, needed_new_format) = (proposal.binding_changes(), manifest.exceeds_released_format());
+    fn change(&self, contents: &mut Contents, proposal: &Proposal) -> io::Result<()> {
+        let (changes, needed_new_format) = (proposal.binding_changes(), contents.exceeds_released_format());
         let change_bindings = |bindings: &mut Vec<Binding>| {
             let mut all =
                 BTreeMap::from_iter(bindings.drain(..).map(|binding| (binding.id(), Some(binding))));
             all.extend(changes.iter().map(|change| (change.id.clone(), change.binding.clone())));
             bindings.extend(all.into_values().flatten());
         };
-        match manifest.has_gaps || self.gaps.exist() {
-            true => manifest.change_bindings(SystemTime::now(), change_bindings),
-            false => change_bindings(&mut manifest.bindings),
+        match contents.has_gaps || self.gaps.exist() {
+            true => contents.change_bindings(SystemTime::now(), change_bindings),
+            false => change_bindings(&mut contents.bindings),
         }
-        manifest.lister.clone_from(&proposal.lister);
-        proposal.classes.apply_to(&mut manifest.extensions)?;
+        contents.lister.clone_from(&proposal.lister);
+        proposal.classes.apply_to(&mut contents.extensions)?;
 
         if changes
             .iter()
@@ -70,7 +70,7 @@ impl Replica {
             self.ensure_required_is_supported()?;
         }
         if !needed_new_format
-            && manifest.exceeds_released_format()
+            && contents.exceeds_released_format()
             && let Some(old) =
                 self.survey()?.into_iter().find(|peer| peer.is_live() && peer.details.is_none())
         {
@@ -99,9 +99,9 @@ impl Replica {
         if outcomes.is_empty() {
             return Ok(());
         }
-        self.apply(self.generations.update(|manifest| {
-            if manifest.has_same_choices(&applied) {
-                outcomes.apply(&mut manifest.extensions);
+        self.apply(self.generations.update(|contents| {
+            if contents.has_same_choices(&applied) {
+                outcomes.apply(&mut contents.extensions);
             }
             Ok(())
         })?)
@@ -118,7 +118,7 @@ impl ExtensionStore for Replica {
     }
 
     fn update(&self, change: &dyn Fn(&mut SharedExtensions) -> io::Result<()>) -> io::Result<u64> {
-        Ok(self.generations.update(|manifest| change(&mut manifest.extensions))?.generation)
+        Ok(self.generations.update(|contents| change(&mut contents.extensions))?.generation)
     }
 }
 

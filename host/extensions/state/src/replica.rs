@@ -19,12 +19,12 @@ use weir_registry::{ClassChanges, Registry, Rest};
 use weir_types::TopicName;
 
 use crate::artifacts;
+use crate::contents::{Contents, FORMAT, REMOVAL_MEMORY, RemovedBinding, is_within};
 use crate::disk::Disk;
 use crate::error::StateError;
 use crate::gaps::Gaps;
 use crate::generations::{Generations, object_name};
 use crate::instances::Instances;
-use crate::manifest::{FORMAT, Manifest, REMOVAL_MEMORY, RemovedBinding, is_within};
 use crate::outbox::Outbox;
 use crate::peers::{Details, Peer, ensure_not_behind};
 use crate::setup::Setup;
@@ -137,7 +137,7 @@ impl Replica {
     }
 
     /// Activates the generation from the disk. The registry has restored its own extensions, which are at least as new.
-    fn restore(&self, saved: &Arc<Manifest>) -> Result<(), StateError> {
+    fn restore(&self, saved: &Arc<Contents>) -> Result<(), StateError> {
         if let Err(FollowError::Malformed(error)) = self.follow(saved, ClassChanges::default(), true) {
             return Err(malformed(saved, &error));
         }
@@ -209,7 +209,7 @@ impl Replica {
     }
 
     /// Applies a generation, unless a later one has been applied. On an error, nothing has changed.
-    pub(crate) fn apply(&self, mut manifest: Arc<Manifest>) -> io::Result<()> {
+    pub(crate) fn apply(&self, mut contents: Arc<Contents>) -> io::Result<()> {
         let (extensions, mut applied) = (self.extensions(), self.applied.lock());
         if applied.last.is_none() {
             // The order matters. A change after the report waits for this instance, and a peer can be ahead of the
@@ -218,17 +218,17 @@ impl Replica {
                 debug!(%error, "cannot announce this instance");
             }
             let peers = self.survey()?;
-            manifest = self.generations.newest()?;
-            ensure_not_behind(&peers, &manifest)?;
+            contents = self.generations.newest()?;
+            ensure_not_behind(&peers, &contents)?;
         }
-        if manifest.has_gaps {
+        if contents.has_gaps {
             self.gaps.note().map_err(StateError::Disk)?;
         }
         if let Some(choices) = &applied.unshared {
-            manifest = self.join(&manifest, choices)?;
+            contents = self.join(&contents, choices)?;
             applied.unshared = None;
         }
-        let (generation, counter) = (manifest.generation, extensions.generation());
+        let (generation, counter) = (contents.generation, extensions.generation());
         if let Some((last, last_counter, at)) = applied.last {
             let is_retry = self.status.borrow().problems.is_some() && at.elapsed() >= RETRY_INTERVAL;
             if generation < last || (generation == last && counter == last_counter && !is_retry) {
@@ -238,11 +238,11 @@ impl Replica {
 
         let fetch = |sha256: &str, size| Ok(artifacts::get(&self.bucket, sha256, size)?);
         let mut problems = loop {
-            let (classes, mut problems) = extensions.adopt(generation, &manifest.extensions, &fetch)?;
-            match self.follow(&manifest, classes, applied.saved == Some(generation)) {
+            let (classes, mut problems) = extensions.adopt(generation, &contents.extensions, &fetch)?;
+            match self.follow(&contents, classes, applied.saved == Some(generation)) {
                 Ok(()) => applied.saved = Some(generation),
                 Err(FollowError::Outdated) => continue,
-                Err(FollowError::Malformed(error)) => return Err(malformed(&manifest, &error).into()),
+                Err(FollowError::Malformed(error)) => return Err(malformed(&contents, &error).into()),
                 Err(FollowError::Unsaved(error)) => problems.insert(0, StateError::Disk(error).to_string()),
             }
             break problems;
@@ -260,7 +260,7 @@ impl Replica {
                 .for_each(|error| warn!(generation, error, "part of the shared state does not work here"));
         }
         let details = Details {
-            generation_id: manifest.id_of(generation),
+            generation_id: contents.id_of(generation),
             setup: Some(self.setup()),
             ..Details::default()
         };
@@ -283,7 +283,7 @@ impl Replica {
     /// Activates a generation, and saves it unless the disk has it.
     fn follow(
         &self,
-        manifest: &Arc<Manifest>,
+        contents: &Arc<Contents>,
         classes: ClassChanges,
         is_saved: bool,
     ) -> Result<(), FollowError> {
@@ -291,7 +291,7 @@ impl Replica {
         let compiled: HashMap<_, _> =
             known.iter().map(|(coverage, known)| ((&known.target, &known.subscription), coverage)).collect();
         let mut removed = Vec::new();
-        for binding @ RemovedBinding { target, subscription, .. } in &manifest.removed_bindings {
+        for binding @ RemovedBinding { target, subscription, .. } in &contents.removed_bindings {
             let coverage = match compiled.get(&(target, subscription)) {
                 Some(coverage) => Arc::clone(coverage),
                 None => Arc::new(
@@ -302,19 +302,19 @@ impl Replica {
         }
         // Whoever finds a binding gone must find its removal.
         self.removed.store(Arc::new(removed));
-        let write = || if is_saved { Ok(()) } else { self.disk.set_generation(manifest) };
-        let copy = Rest { describe: &|| Disk::describe(manifest), write: &write, is_decided: true };
-        let (bindings, lister) = (&manifest.bindings, manifest.lister.as_ref());
+        let write = || if is_saved { Ok(()) } else { self.disk.set_generation(contents) };
+        let copy = Rest { describe: &|| Disk::describe(contents), write: &write, is_decided: true };
+        let (bindings, lister) = (&contents.bindings, contents.lister.as_ref());
         let followed = self.committer.follow(Generation { classes, bindings, lister, copy });
         if matches!(followed, Ok(()) | Err(FollowError::Unsaved(_))) {
-            self.generations.set_applied(Arc::clone(manifest));
+            self.generations.set_applied(Arc::clone(contents));
         }
         followed
     }
 
     /// Adds the uploads, configurations and bindings that this instance had without shared state, so that they are
     /// not lost. Where the shared state has its own, that wins.
-    fn join(&self, newest: &Manifest, Choices { bindings, lister }: &Choices) -> io::Result<Arc<Manifest>> {
+    fn join(&self, newest: &Contents, Choices { bindings, lister }: &Choices) -> io::Result<Arc<Contents>> {
         let extensions = self.extensions();
         let own = extensions.shared_extensions().missing_from(&newest.extensions);
         for sha256 in own.artifacts().collect::<HashSet<_>>() {
@@ -323,15 +323,15 @@ impl Replica {
                 .artifact(sha256)
                 .map_or(Ok(()), |bytes| artifacts::put(&self.bucket, sha256, &bytes))?;
         }
-        let joined = self.generations.update(|manifest| {
-            manifest.extensions.extend(own.missing_from(&manifest.extensions));
-            let taken: HashSet<_> = manifest.bindings.iter().map(Binding::id).collect();
+        let joined = self.generations.update(|contents| {
+            contents.extensions.extend(own.missing_from(&contents.extensions));
+            let taken: HashSet<_> = contents.bindings.iter().map(Binding::id).collect();
             let added = Vec::from_iter(bindings.iter().filter(|it| !taken.contains(&it.id())).cloned());
             if added.iter().any(|binding| binding.required.is_some()) {
                 self.ensure_required_is_supported()?;
             }
-            manifest.bindings.extend(added);
-            manifest.lister = manifest.lister.take().or_else(|| lister.clone());
+            contents.bindings.extend(added);
+            contents.lister = contents.lister.take().or_else(|| lister.clone());
             Ok(())
         })?;
         self.disk.set_joined().map_err(StateError::Disk)?;
@@ -372,6 +372,6 @@ fn shorten(error: &str) -> String {
     error.chars().take(MAX_ERROR_CHARS).collect()
 }
 
-fn malformed(manifest: &Manifest, error: &BindingError) -> StateError {
-    StateError::Corrupt { name: object_name(manifest.generation), reason: error.to_string() }
+fn malformed(contents: &Contents, error: &BindingError) -> StateError {
+    StateError::Corrupt { name: object_name(contents.generation), reason: error.to_string() }
 }

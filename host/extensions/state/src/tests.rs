@@ -26,9 +26,9 @@ use weir_tests::s3::{self, FaultProxy, S3};
 use weir_types::testing::wait_until;
 use weir_types::{ClassName, Kind, Scope, TopicName};
 
+use crate::contents::{Contents, MAX_REMOVALS, REMOVAL_MEMORY};
 use crate::generations::{KEPT, object_name};
 use crate::handle::SharedState;
-use crate::manifest::{MAX_REMOVALS, Manifest, REMOVAL_MEMORY};
 use crate::replica::{Options, Replica};
 
 const CLASS: &str = "demo.A";
@@ -386,14 +386,14 @@ fn lagging_instance_neither_misses_the_newest_generation_nor_reuses_a_number() {
     let (a, reader, writer) = (store.instance(), store.instance(), store.instance());
     // The writer has read generation 0. Generation 1 is written and deleted before it creates that number.
     let mut attempts = 0;
-    let written = writer.state.0.generations.update(|manifest| {
+    let written = writer.state.0.generations.update(|contents| {
         attempts += 1;
         if attempts == 1 {
             (0..KEPT + 4).for_each(|n| a.bind(&format!("t{n}")).unwrap());
             a.state.0.clean_up(SystemTime::now() + DAY).unwrap();
             assert_eq!(store.count("generations") as u64, KEPT);
         }
-        manifest.bindings.push(binding("late"));
+        contents.bindings.push(binding("late"));
         Ok(())
     });
     assert_eq!((attempts, written.unwrap().generation), (2, KEPT + 5));
@@ -661,13 +661,13 @@ fn removed_bindings_are_remembered_for_a_week_if_the_records_have_gaps() {
     }
     assert!(!b.state.0.was_bound(&topic("t"), "s", SystemTime::now() + REMOVAL_MEMORY));
 
-    let (mut manifest, now) = (Manifest::default(), SystemTime::now());
-    manifest.bindings.extend((0..=MAX_REMOVALS).map(|n| binding(&n.to_string())));
-    manifest.change_bindings(now, Vec::clear);
-    manifest.advance(1, now);
-    assert_eq!(manifest.removed_bindings.len(), MAX_REMOVALS);
-    manifest.advance(2, now + REMOVAL_MEMORY);
-    assert_eq!(manifest.removed_bindings, []);
+    let (mut contents, now) = (Contents::default(), SystemTime::now());
+    contents.bindings.extend((0..=MAX_REMOVALS).map(|n| binding(&n.to_string())));
+    contents.change_bindings(now, Vec::clear);
+    contents.advance(1, now);
+    assert_eq!(contents.removed_bindings.len(), MAX_REMOVALS);
+    contents.advance(2, now + REMOVAL_MEMORY);
+    assert_eq!(contents.removed_bindings, []);
 }
 
 #[test]
@@ -720,16 +720,16 @@ async fn started_instances_follow_the_store_and_list_each_other() {
 }
 
 #[test]
-fn fuzz_manifest() {
+fn fuzz_contents() {
     let store = Store::new();
     let a = store.instance();
     a.upload(1);
     a.bind("t").and_then(|()| a.bind("u")).and_then(|()| a.unbind("u")).unwrap();
     weir_fuzz::fuzz(&[fs::read(store.path(&object_name(4))).unwrap()], |bytes, _| {
-        if let Ok(mut manifest) = Manifest::decode("a", bytes) {
-            let before = manifest.clone();
-            manifest.advance(1, SystemTime::now());
-            assert_eq!(Manifest::decode("b", &manifest.encode()).unwrap().follows(&before), Some(true));
+        if let Ok(mut contents) = Contents::decode("a", bytes) {
+            let before = contents.clone();
+            contents.advance(1, SystemTime::now());
+            assert_eq!(Contents::decode("b", &contents.encode()).unwrap().follows(&before), Some(true));
         }
     });
 }

@@ -1,4 +1,4 @@
-//! The manifest: the content of one generation. The serde names are the stored format.
+//! The content of one generation. The serde names are the stored format.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
@@ -11,8 +11,8 @@ use weir_types::millis;
 
 use crate::error::StateError;
 
-/// Version of the format. Raise it for every new field, because an older instance would drop the field when it
-/// writes the next generation.
+/// Version of the format. An older instance drops the fields that it does not know when it writes the next generation, and
+/// stops following a newer format. Raise it for a field whose loss is worse than that.
 pub(crate) const FORMAT: u64 = 5;
 /// The format of a generation without required bindings, which an older instance would take for ordinary ones.
 const FORMAT_WITHOUT_REQUIRED: u64 = 4;
@@ -35,7 +35,7 @@ pub(crate) const MAX_REMOVALS: usize = 1000;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) struct Manifest {
+pub(crate) struct Contents {
     /// 0 for an empty store.
     pub generation: u64,
     /// Random ids of this generation and those before it, newest first.
@@ -64,7 +64,7 @@ pub(crate) struct RemovedBinding {
     pub at: SystemTime,
 }
 
-impl Manifest {
+impl Contents {
     /// Parses the object or file `name`.
     pub(crate) fn decode(name: &str, bytes: &[u8]) -> Result<Self, StateError> {
         #[derive(Deserialize)]
@@ -77,12 +77,12 @@ impl Manifest {
         if format > FORMAT {
             return Err(StateError::NewerFormat { name: name.to_owned(), format });
         }
-        let manifest: Self =
+        let contents: Self =
             weir_model::json::from_slice(bytes).map_err(|error| corrupt(error.to_string()))?;
-        if manifest.generation == u64::MAX || manifest.history.is_empty() != (manifest.generation == 0) {
+        if contents.generation == u64::MAX || contents.history.is_empty() != (contents.generation == 0) {
             return Err(corrupt("its number or its history is invalid".to_owned()));
         }
-        Ok(manifest)
+        Ok(contents)
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
@@ -90,7 +90,7 @@ impl Manifest {
         struct Stored<'a> {
             format: u64,
             #[serde(flatten)]
-            manifest: &'a Manifest,
+            contents: &'a Contents,
         }
         let format = match self.lister {
             _ if self.required_bindings().next().is_some() => FORMAT,
@@ -98,7 +98,7 @@ impl Manifest {
             Some(_) => RELEASED_FORMAT,
             None => FORMAT_WITHOUT_LISTER,
         };
-        serde_json::to_vec(&Stored { format, manifest: self }).expect("a manifest has only string keys")
+        serde_json::to_vec(&Stored { format, contents: self }).expect("a generation has only string keys")
     }
 
     pub(crate) fn required_bindings(&self) -> impl Iterator<Item = &Binding> {
@@ -147,13 +147,14 @@ impl Manifest {
         for binding in &self.bindings {
             removed.remove(&scope(binding));
         }
-        for (target, subscription) in
-            removed.into_iter().filter(|(target, _)| !matches!(target, Target::Group(_)))
-        {
-            self.removed_bindings
-                .retain(|known| known.target != target || known.subscription != subscription);
-            self.removed_bindings.push(RemovedBinding { target, subscription, at: now });
-        }
+        removed.retain(|(target, _)| !matches!(target, Target::Group(_)));
+        self.removed_bindings
+            .retain(|known| !removed.contains(&(known.target.clone(), known.subscription.clone())));
+        self.removed_bindings.extend(removed.into_iter().map(|(target, subscription)| RemovedBinding {
+            target,
+            subscription,
+            at: now,
+        }));
     }
 }
 
