@@ -115,6 +115,8 @@ pub struct Admin {
     pub queues: Arc<Queues>,
     /// The embedded RocketMQ broker, if it runs.
     pub rocketmq: Option<Arc<weir_rocketmq::server::Service>>,
+    /// Reads messages through the RocketMQ gateway, if there is one.
+    pub rocketmq_gateway: Option<weir_rocketmq::gateway::Sampler>,
     /// Settings from the configuration.
     pub options: Options,
     /// Identifies clients.

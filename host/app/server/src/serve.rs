@@ -165,8 +165,8 @@ pub async fn run(
             stop_clients.clone(),
         )
     });
-    let gateway =
-        gateway.transpose()?.map(|serving| tokio::spawn(once_loaded(state, &stop_clients, serving)));
+    let (gateway, sampler) = gateway.transpose()?.unzip();
+    let gateway = gateway.map(|serving| tokio::spawn(once_loaded(state, &stop_clients, serving)));
     let mut rocketmq_service = None;
     let rocketmq_clients = match rocketmq_listeners {
         None => gateway,
@@ -227,6 +227,7 @@ pub async fn run(
         stop: stop_admin.clone(),
         ready: AtomicBool::new(true),
         rocketmq_unready_reason,
+        rocketmq_gateway: sampler,
         reload_failing: Arc::default(),
     });
     let reloader = reload::Reloader {

@@ -21,6 +21,7 @@
 //! | `broker_proxies` | Broker discovery and the proxy address of each broker |
 //! | `retry` | Messages that a filter reschedules or fails on |
 //! | `broker_session` | weir's own connection to a broker: filter server registration and retry processing |
+//! | `sample` | Recent messages for the preview of a change |
 //! | `relay` | A client connection and its upstream connection, with filtered pulls and route rewriting |
 
 mod broker_proxies;
@@ -32,6 +33,7 @@ mod name_servers;
 mod ports;
 mod relay;
 mod retry;
+mod sample;
 mod shared_registrations;
 mod upstream;
 
@@ -64,6 +66,7 @@ pub use check::Check;
 pub use connector::Connector;
 use deployment::Deployment;
 pub use ports::Listeners;
+pub use sample::Sampler;
 use shared_registrations::SharedRegistrations;
 use upstream::{Upstream, UpstreamReader};
 
@@ -131,6 +134,8 @@ pub struct Options {
     pub stale_reason: Box<dyn Fn() -> Option<String> + Send + Sync>,
     /// Called with the verdicts that took effect. It must not block.
     pub on_verdicts: VerdictObserver,
+    /// Reads through this gateway once it serves.
+    pub sampler: Sampler,
     /// The metrics to update.
     pub metrics: Metrics,
 }
@@ -193,6 +198,7 @@ impl Gateway {
                 tasks: TaskTracker::new(),
                 stop: stop.clone(),
             });
+            gateway.options.sampler.0.get_or_init(|| Arc::downgrade(&gateway));
             gateway.load_readiness().await;
             // Load shared registrations before the first pull arrives.
             gateway.load_shared_registrations().await;

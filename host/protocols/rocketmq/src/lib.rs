@@ -11,6 +11,7 @@
 //! | `pull` | Limits and response codes of pulls |
 //! | `evaluate` | Evaluation of stored messages with a group's filter |
 //! | `retry_properties`, `retry` | Retry state in message properties, and where a message without a verdict goes |
+//! | [`sample`] | A group's recent messages, for the preview of a change |
 //! | [`gateway`] | Filter server and proxy for real brokers. It stores no messages |
 //! | [`server`] | The embedded name server and broker |
 
@@ -26,6 +27,7 @@ mod locks;
 mod pull;
 mod retry;
 mod retry_properties;
+pub mod sample;
 pub mod server;
 #[cfg(test)]
 mod testing;

@@ -59,7 +59,6 @@ use errors::RequestError;
 use groups::Groups;
 use message_selector::ExpressionCache;
 use producers::Producers;
-pub use sample::Sample;
 use traffic::Traffic;
 pub use verdicts::trace_gateway;
 

@@ -44,20 +44,20 @@ fn check_pulls(weir: &Weir) {
     }
     let warnings = Vec::from_iter(weir.log().into_iter().filter(|line| line.contains("--all-consumers")));
     assert!(matches!(&warnings[..], [only] if only.contains("T@bypassing")), "{warnings:?}");
+
+    // A preview covers only the messages that the group's own tag selects.
+    let consumer = consume(weir, "5.4.0", &["T", "previewed", "TAG", "TagA"]);
+    check_bodies(&receive_all(&consumer, 5), (0..10).step_by(2));
+    let line = "filter bind --group T@previewed --all-consumers --cel int(properties.n)";
+    let printed = run(weir, &format!("{line}>=6 --dry-run")).unwrap();
+    assert!(printed.contains("of 5 recent messages, 3 would get another verdict; 3 would no"), "{printed}");
+    assert!(run(weir, &format!("{line}>=9 --strict")).unwrap_err().contains("rejects all"));
 }
 
 #[test]
 fn binding_covers_every_consumer_of_the_embedded_broker() {
     let weir = Home::new().with_long_deadline("weir.Cel").start();
     check_pulls(&weir);
-
-    // A preview covers only the messages that the group's own tag selects.
-    let consumer = consume(&weir, "5.4.0", &["T", "previewed", "TAG", "TagA"]);
-    check_bodies(&receive_all(&consumer, 5), (0..10).step_by(2));
-    let line = "filter bind --group T@previewed --all-consumers --cel int(properties.n)";
-    let printed = run(&weir, &format!("{line}>=6 --dry-run")).unwrap();
-    assert!(printed.contains("of 5 recent messages, 3 would get another verdict; 3 would no"), "{printed}");
-    assert!(run(&weir, &format!("{line}>=9 --strict")).unwrap_err().contains("rejects all"));
 }
 
 /// Expects these numbers for each group, in any order.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use weir_rocketmq::gateway::{Connector, Gateway, Limits, Listeners, Options};
+use weir_rocketmq::gateway::{Connector, Gateway, Limits, Listeners, Options, Sampler};
 
 use super::security::Security;
 use super::server::Server;
@@ -49,12 +49,14 @@ pub(super) fn serve(
     has_used_directory: bool,
     unready_reason: watch::Sender<Option<String>>,
     stop: CancellationToken,
-) -> anyhow::Result<impl Future<Output = ()> + Send + use<>> {
+) -> anyhow::Result<(impl Future<Output = ()> + Send + use<>, Sampler)> {
     unready_reason.send_replace(Some("connecting to gateway.rocketmq-name-servers".to_owned()));
     let filters = super::group_filters::open(&server.bindings, config, listeners.are_loopback());
     let advertised = advertised.clone();
     let state = server.shared_state.clone();
+    let sampler = Sampler::default();
     let options = Options {
+        sampler: sampler.clone(),
         name_servers: config.gateway.rocketmq_name_servers.clone(),
         connector: connector(config, &server.security),
         security: server.security.for_rocketmq(config, &server.audit),
@@ -74,7 +76,7 @@ pub(super) fn serve(
         on_verdicts: weir_rocketmq::server::trace_gateway(server.pulsar.inspector().group_decisions()),
         metrics: server.metrics.clone(),
     };
-    Ok(Gateway::serve(filters, Arc::clone(&server.workers), options, listeners, stop))
+    Ok((Gateway::serve(filters, Arc::clone(&server.workers), options, listeners, stop), sampler))
 }
 
 pub(super) fn connector(config: &Config, security: &Security) -> Arc<Connector> {

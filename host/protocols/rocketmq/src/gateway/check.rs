@@ -95,7 +95,7 @@ impl Server {
     }
 }
 
-fn successful(response: Frame) -> Result<Frame, String> {
+pub(super) fn successful(response: Frame) -> Result<Frame, String> {
     match ResponseCode::of(response.code) {
         Some(ResponseCode::Success) => Ok(response),
         _ => Err(format!("code {}: {:.200}", response.code, response.remark.unwrap_or_default())),

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use futures_util::FutureExt as _;
 use weir_filter::{BindingId, Target, Worker};
+use weir_inspect::ToolError;
 use weir_model::SubscriptionChange;
+use weir_rocketmq::sample::Sample;
 use weir_types::Scope;
 
 use super::binding::{Observation, Tally};
@@ -21,9 +23,7 @@ pub(super) async fn examine(comparison: &Arc<Comparison>, report: &mut Report) {
             report.skip(&subject, format!("a preview examines at most {MAX_PREVIEW_TOPICS} groups"));
             continue;
         }
-        let shared = Arc::clone(comparison);
-        let work = comparison.access.admin.permits.scans.run(move |worker| compare(&shared, worker, &name));
-        match comparison.in_time(work.boxed()).await {
+        match comparison.in_time(group(comparison, name).boxed()).await {
             Ok(examined) => report.add(&subject, examined),
             Err(error) => report.add_failure(&subject, error),
         }
@@ -51,14 +51,26 @@ fn concerned(Comparison { access, changes, extent, .. }: &Comparison) -> BTreeSe
     names
 }
 
-fn compare(comparison: &Comparison, worker: &mut Worker, name: &str) -> ApiResult<Examined> {
-    let service = comparison.access.admin.rocketmq.as_ref();
-    let service = service.ok_or_else(|| {
-        ApiError::unsupported("a preview reads RocketMQ messages only from the embedded broker")
-    })?;
+async fn group(comparison: &Arc<Comparison>, name: String) -> ApiResult<Examined> {
+    let (admin, count) = (&comparison.access.admin, comparison.extent.count);
     let (topic, group) = name.split_once('@').unwrap_or_default();
-    let (sample, target) =
-        (service.sample(topic, group, comparison.extent.count)?, Target::Group(name.to_owned()));
+    let sample = match (&admin.rocketmq_gateway, admin.rocketmq.clone()) {
+        (Some(gateway), _) => gateway
+            .sample(topic, group, count)
+            .await
+            .map_err(|error| ToolError::Cluster(error.to_string()))?,
+        (None, Some(service)) => {
+            let (topic, group) = (topic.to_owned(), group.to_owned());
+            comparison.blocking(move |_| Ok(service.sample(&topic, &group, count)?)).await?
+        }
+        (None, None) => return Err(ApiError::conflict("this instance does not serve RocketMQ")),
+    };
+    let shared = Arc::clone(comparison);
+    admin.permits.scans.run(move |worker| Ok(compare(&shared, worker, &name, &sample))).await
+}
+
+fn compare(comparison: &Comparison, worker: &mut Worker, name: &str, sample: &Sample) -> Examined {
+    let ((topic, group), target) = (name.split_once('@').unwrap_or_default(), Target::Group(name.to_owned()));
     let id = BindingId::Ordinary(target.clone(), None);
     let sides = comparison.tables.each_ref().map(|table| {
         let chain = sample.chain(table);
@@ -101,5 +113,5 @@ fn compare(comparison: &Comparison, worker: &mut Worker, name: &str) -> ApiResul
             &Observation { steps: steps[first..].to_vec(), is_changed: false, presence: Vec::new() },
         );
     }
-    Ok(Examined { summaries: vec![summary], tallies: vec![(id, tally)], ..Examined::default() })
+    Examined { summaries: vec![summary], tallies: vec![(id, tally)], ..Examined::default() }
 }

@@ -193,7 +193,7 @@ impl Relay {
     ) -> Frame {
         let read = || -> Result<_, Box<dyn Error>> {
             let pull = Pull::new(request)?;
-            let messages = self.pulled_messages(&response, pull.next)?;
+            let messages = self.gateway.pulled_messages(&response, pull.next)?;
             Ok((pull, PullResult::read(&response.fields)?, messages))
         };
         let (mut pull, result, messages) = match read() {
@@ -281,7 +281,7 @@ impl Relay {
         request.fields.set(PullMessage::QUEUE_OFFSET, pull.offset_range.1 - 1);
         let response =
             self.upstream.send_own(&mut request, true).await.ok()?.response(RESPONSE_TIMEOUT).await.ok()?;
-        self.pulled_messages(&response, 0).ok()
+        self.gateway.pulled_messages(&response, 0).ok()
     }
 
     /// Fetches the next messages from the broker. `enough` is the estimated number of messages to scan. The
@@ -336,9 +336,9 @@ impl Relay {
                 Err(error) => return Err(reject(format!("the broker request failed: {error}"))),
             };
             let result = PullResult::read(&response.fields).map_err(|error| invalid(&error))?;
-            fetched
-                .messages
-                .extend(self.pulled_messages(&response, fetched.next).map_err(|error| invalid(&*error))?);
+            fetched.messages.extend(
+                self.gateway.pulled_messages(&response, fetched.next).map_err(|error| invalid(&*error))?,
+            );
             pull.batch_size = result.next_begin_offset - fetched.next;
             pull.offset_range = (result.min_offset, result.max_offset);
             fetched.next = result.next_begin_offset;

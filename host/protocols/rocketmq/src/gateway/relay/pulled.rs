@@ -6,15 +6,19 @@ use bytes::{Bytes, BytesMut};
 use weir_wire::rocketmq::message::{split_messages, sys_flag, unwrap_batch};
 use weir_wire::rocketmq::{Frame, Message};
 
-use super::Relay;
+use crate::gateway::Gateway;
 
 /// The messages of a static topic have the offsets of another queue. This field has the difference to the client's.
 pub(super) const OFFSET_DELTA: &str = "offsetDelta";
 
-impl Relay {
+impl Gateway {
     /// Returns the messages of the response to a pull at offset `from`, with stored batches unwrapped and the client's
     /// offsets.
-    pub(super) fn pulled_messages(&self, response: &Frame, from: i64) -> Result<Vec<Bytes>, Box<dyn Error>> {
+    pub(in crate::gateway) fn pulled_messages(
+        &self,
+        response: &Frame,
+        from: i64,
+    ) -> Result<Vec<Bytes>, Box<dyn Error>> {
         let delta = response.fields.read::<Option<i64>>(OFFSET_DELTA)?.unwrap_or(0);
         let stored = split_messages(response.body.clone())?;
         let mut messages = Vec::with_capacity(stored.len());
@@ -30,7 +34,7 @@ impl Relay {
                 messages.push(message);
                 continue;
             }
-            let inner = unwrap_batch(&message, self.gateway.options.limits.max_decompressed_size);
+            let inner = unwrap_batch(&message, self.options.limits.max_decompressed_size);
             // The broker returns the whole batch for any offset in it.
             let is_new = |it: &Bytes| Message::queue_offset_of(it).is_none_or(|offset| offset >= from);
             messages.extend(inner.unwrap_or_else(|| vec![message]).into_iter().filter(is_new));

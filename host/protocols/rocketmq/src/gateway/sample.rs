@@ -1,0 +1,172 @@
+//! Reads a [`Sample`] from the brokers, as the filter servers' group and without committing an offset.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock, Weak};
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use serde::Deserialize;
+use weir_filter::sql92::Sql92;
+use weir_filter::tag::TagExpression;
+use weir_types::ClassName;
+use weir_wire::rocketmq::body::{RouteData, SubscriptionData};
+use weir_wire::rocketmq::header::{Group, Header, PullMessage};
+use weir_wire::rocketmq::json::from_body;
+use weir_wire::rocketmq::{Fields, Frame, Message, RequestCode, ResponseCode, properties};
+
+use super::Gateway;
+use super::check::successful;
+use super::name_servers::REQUEST_TIMEOUT;
+use super::upstream::Upstream;
+use crate::retry_properties::GATEWAY_GROUP;
+use crate::sample::{Sample, Selection};
+
+/// The messages that a broker returns for one pull by default. RocketMQ: `maxTransferCountOnMessageInMemory`.
+const SAMPLE_PULL_MESSAGES: i32 = 32;
+
+type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
+
+/// Reads samples through a gateway, while that serves.
+#[derive(Clone, Default)]
+pub struct Sampler(pub(super) Arc<OnceLock<Weak<Gateway>>>);
+
+impl Sampler {
+    /// Reads up to `count` messages, or none if the topic does not exist yet.
+    ///
+    /// # Errors
+    /// Fails if no gateway serves, or the cluster fails a request.
+    pub fn sample<'a>(
+        &'a self,
+        topic: &'a str,
+        group: &'a str,
+        count: usize,
+    ) -> BoxFuture<'a, Result<Sample>> {
+        Box::pin(async move {
+            let gateway =
+                self.0.get().and_then(Weak::upgrade).ok_or("the RocketMQ gateway is not serving")?;
+            gateway.sample(topic, group, count).await
+        })
+    }
+}
+
+struct Queue {
+    broker: Arc<Upstream>,
+    id: i32,
+    begin: i64,
+    end: i64,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Consumers {
+    subscription_table: BTreeMap<String, SubscriptionData>,
+}
+
+impl Gateway {
+    async fn sample(&self, topic: &str, group: &str, count: usize) -> Result<Sample> {
+        let mut sample = Sample::new(topic, group, self.evaluator.max_decompressed_size);
+        let route =
+            self.query_name_servers(RequestCode::GetRouteInfoByTopic, fields(&[("topic", topic)])).await?;
+        if route.code == ResponseCode::TopicNotExist.number() {
+            return Ok(sample);
+        }
+        let route: RouteData = from_body(&successful(route)?.body)?;
+        let (mut connections, mut queues, mut subscription) = (Vec::new(), Vec::new(), None);
+        for data in &route.queue_datas {
+            let listed = route.broker_datas.iter().find(|it| it.broker_name == data.broker_name);
+            let address = listed.and_then(|it| it.broker_addrs.values().next());
+            let address = address.ok_or_else(|| format!("broker {} has no address", data.broker_name))?;
+            let connection = Upstream::connect_dedicated(address, &self.options).await?;
+            let broker = Arc::clone(&connection.upstream);
+            connections.push(connection);
+            // The broker answers with an error if the group has no consumer.
+            let members = call(
+                &broker,
+                RequestCode::GetConsumerConnectionList,
+                Group { consumer_group: group.to_owned() }.write(),
+            )
+            .await?;
+            subscription = subscription
+                .or_else(|| from_body::<Consumers>(&members.body).ok()?.subscription_table.remove(topic));
+            for id in 0..data.read_queue_nums {
+                let begin = offset(&broker, RequestCode::GetMinOffset, topic, id).await?;
+                let end = offset(&broker, RequestCode::GetMaxOffset, topic, id).await?;
+                queues.push(Queue { broker: Arc::clone(&broker), id, begin, end });
+            }
+        }
+        // Short queues leave the rest of their share to the longer ones.
+        queues.sort_by_key(|queue| queue.end.saturating_sub(queue.begin));
+        for (index, queue) in queues.iter().enumerate() {
+            let (share, bytes) = sample.share(count, queues.len() - index);
+            sample.messages.extend(self.read_last(topic, queue, share, bytes).await?);
+        }
+        // A group whose consumers are stopped may still have a backlog.
+        sample.exists = true;
+        sample.selection = subscription.map(|it| select(&it, &mut sample.messages)).transpose()?;
+        Ok(sample)
+    }
+
+    async fn read_last(
+        &self,
+        topic: &str,
+        queue: &Queue,
+        count: usize,
+        mut room: usize,
+    ) -> Result<Vec<Bytes>> {
+        let (mut next, mut messages) =
+            (queue.begin.max(queue.end.saturating_sub(count.try_into()?)), Vec::new());
+        while next < queue.end && room > 0 {
+            let pull = PullMessage {
+                consumer_group: GATEWAY_GROUP.to_owned(),
+                topic: topic.to_owned(),
+                queue_id: queue.id,
+                queue_offset: next,
+                max_msg_nums: SAMPLE_PULL_MESSAGES,
+                sys_flag: PullMessage::SUBSCRIPTION,
+                subscription: Some("*".to_owned()),
+                expression_type: Some("TAG".to_owned()),
+                ..PullMessage::default()
+            };
+            let response = successful(call(&queue.broker, RequestCode::PullMessage, pull.write()).await?)?;
+            let pulled = self.pulled_messages(&response, next).map_err(|error| error.to_string())?;
+            room = room.saturating_sub(pulled.iter().map(Bytes::len).sum());
+            messages.extend(pulled);
+            next = response.fields.read::<i64>("nextBeginOffset")?.max(next + 1);
+        }
+        messages.truncate(count);
+        Ok(messages)
+    }
+}
+
+/// Keeps the messages that the broker would pass on to the gateway for a subscription.
+fn select(subscription: &SubscriptionData, messages: &mut Vec<Bytes>) -> Result<Selection> {
+    fn property<'a>(message: &'a [u8], name: &str) -> Option<&'a str> {
+        properties::get(Message::properties_of(message)?, name)
+    }
+    if subscription.class_filter_mode {
+        return Ok(Selection::Class(ClassName::new(&subscription.sub_string).ok()));
+    }
+    if subscription.expression_type.as_deref() == Some("SQL92") {
+        let sql92 = Sql92::new(&subscription.sub_string)?;
+        messages.retain(|message| sql92.matches(|index| property(message, &sql92.properties()[index])));
+    } else {
+        let tags = TagExpression::new(&subscription.sub_string)?;
+        messages.retain(|message| tags.is_all() || tags.matches(property(message, properties::TAGS)));
+    }
+    Ok(Selection::Expression)
+}
+
+async fn offset(broker: &Upstream, code: RequestCode, topic: &str, queue: i32) -> Result<i64> {
+    let response = call(broker, code, fields(&[("topic", topic), ("queueId", &queue.to_string())])).await?;
+    Ok(successful(response)?.fields.read::<i64>("offset")?.max(0))
+}
+
+async fn call(broker: &Upstream, code: RequestCode, fields: Fields) -> Result<Frame> {
+    Ok(broker.request(code, fields, Bytes::new(), REQUEST_TIMEOUT).await?)
+}
+
+fn fields(pairs: &[(&str, &str)]) -> Fields {
+    let mut fields = Fields::new();
+    pairs.iter().for_each(|(name, value)| fields.push(name, value));
+    fields
+}
