@@ -217,9 +217,10 @@ fn suspended_pull_wakes_on_match_without_blocking_connection() {
         (woken.code, woken.number("nextBeginOffset"), bodies(&woken)),
         (0, 62, vec!["100".to_owned()])
     );
-    // The marker, on an idle queue, would time out before any of the following pulls.
-    let mut marker = pull(0, 55_000, "TAG", "*");
-    marker["queueId"] = json!("1");
+    // The marker, on an idle topic, would time out before any of the following pulls.
+    send(&mut connection, "Idle", "a", "0");
+    let mut marker = pull(1, 55_000, "TAG", "*");
+    marker["topic"] = json!("Idle");
     connection.send(PULL, &marker, b"");
     until_suspended(&weir, 1);
     // A pull reports its scan progress long before its timeout, so that the client can commit it.
