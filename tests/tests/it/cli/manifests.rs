@@ -10,7 +10,6 @@ use weir_tests::pulsar_cluster::PulsarCluster;
 use weir_tests::security::Secrets;
 use weir_tests::stock::Client;
 use weir_tests::weir::{Home, Weir};
-use weir_types::testing::wait_until;
 
 use crate::driver::Driver;
 
@@ -323,7 +322,9 @@ fn failed_trial_of_an_apply_pauses_only_the_subscription_whose_binding_changed_w
     client.publish("same", "", &["1", "2", "3"]);
     client.consume("same", &["1", "2", "3"]);
     let reason = "it failed its trial";
-    wait_until("the pause", || stats(&weir).to_string().contains(reason));
+    weir_tests::wait::until("the pause", || {
+        stats(&weir).to_string().contains(reason).then_some(()).ok_or("not paused")
+    });
     assert_eq!(stats(&weir)["subscriptions"]["changed"]["msgOutCounter"], 0);
     drop(client);
 
