@@ -49,7 +49,7 @@ impl Artifact {
         self
     }
 
-    /// Activates the version without a trial, even if it was rolled back before or rejects a chain's configuration.
+    /// Activates the version even if it was rolled back before or rejects a chain's configuration.
     pub fn force(mut self) -> Self {
         self.upload.force = true;
         self
@@ -107,7 +107,7 @@ pub struct Extension {
     pub sha256: Option<String>,
     /// The configuration of the class.
     pub config: Option<Value>,
-    /// Why a version or configuration was last refused or rolled back.
+    /// Why a version or configuration was last refused.
     pub last_error: Option<String>,
 }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use weir_filter::HashKey;
-use weir_registry::{ClassOptions, ConfigCheck, Options, WatchOptions};
+use weir_registry::{ClassOptions, ConfigCheck, Options, TrialRule, WatchOptions};
 use weir_runtime::{Grant, Grants, Limits};
 use weir_types::ClassName;
 
@@ -90,6 +90,8 @@ impl Builder {
         let registry = Options {
             directory: data.join("registry"),
             classes: classes.iter().cloned().collect(),
+            // Chains are not stored, so the host cannot know in which of them a previous version was chosen to run.
+            trial: TrialRule { messages: 0, ..TrialRule::default() },
             ..Options::default()
         };
         let mut opening = Opening::start(Settings { hash_key, ..Settings::new(registry) })

@@ -1,6 +1,6 @@
 //! Chains of filters and transforms.
 //!
-//! Each chain is bound to a private topic in the host's binding table, so that replacements, trials and failures follow
+//! Each chain is bound to a private topic in the host's binding table, so that replacements and failures follow
 //! the same rules as for a subscription.
 
 use std::collections::BTreeMap;
@@ -70,7 +70,7 @@ pub enum Outcome {
     Fail {
         /// The class of that step.
         class: String,
-        /// The cause.
+        /// The cause. It can quote the original message, including what a transform hides.
         reason: String,
         /// Whether the same version would certainly fail on this message again.
         is_final: bool,

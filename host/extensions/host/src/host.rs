@@ -37,7 +37,7 @@ impl Host {
     }
 
     /// Compiles a component, stores it, and makes it the active version of its class. Batches in progress finish on
-    /// the old version. A replacement is on trial, and is rolled back if it fails too often.
+    /// the old version. The new one stays active even if it fails on messages, until [`rollback`](Self::rollback).
     ///
     /// # Errors
     /// Fails, and keeps the active version, if the artifact is invalid, is a native library, or does not suit the
@@ -63,6 +63,14 @@ impl Host {
     /// Fails if the class is not registered or rejects the configuration, or [`Builder::configure`] has fixed one.
     pub fn configure(&self, class: &str, config: Value) -> Result<(), Error> {
         self.parts.registry.set_config(&class_name(class)?, config).map_err(Error::of_config)
+    }
+
+    /// Removes the stored configuration of a class, which then gets `{}`.
+    ///
+    /// # Errors
+    /// Fails if the class is in use and needs a configuration, or [`Builder::configure`] has fixed one.
+    pub fn clear_config(&self, class: &str) -> Result<(), Error> {
+        self.parts.registry.clear_config(&class_name(class)?).map_err(Error::of_config)
     }
 
     /// Activates the previous version of a class, and returns it.

@@ -166,6 +166,27 @@ fn later_steps_and_the_caller_see_a_transforms_changes() {
 }
 
 #[test]
+fn failing_redaction_is_not_replaced_by_a_weaker_one() {
+    let home = home(&[]);
+    let host = builder(&home).open().unwrap();
+    let hide = |path| json!({"fields": [{"path": path, "action": "keep-last", "count": 1}]});
+    host.configure("weir.Redact", hide("name")).unwrap();
+    let mut chain = host.chain(["weir.Redact"]).unwrap();
+    host.configure("weir.Redact", hide("card")).unwrap();
+    // The action fails on a number.
+    let messages =
+        [r#"{"name": "ann", "card": 4111}"#, r#"{"name": "bob", "card": "4111"}"#].map(Message::new);
+    for _ in 0..2000 {
+        let outcomes = chain.evaluate(&messages).unwrap();
+        assert!(matches!(outcomes[..], [Outcome::Fail { .. }, Outcome::Transform { .. }]), "{outcomes:?}");
+    }
+    assert_eq!(host.extension("weir.Redact").unwrap().config, Some(hide("card")));
+    drop(chain);
+    host.clear_config("weir.Redact").unwrap();
+    assert_eq!(host.extension("weir.Redact").unwrap().config, None);
+}
+
+#[test]
 fn batch_may_be_larger_than_a_components_memory() {
     let home = home(&["mask.wasm"]);
     let host = builder(&home)
