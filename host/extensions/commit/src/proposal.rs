@@ -92,11 +92,10 @@ impl Proposal {
         self.classes.is_empty() && !self.changes_uses()
     }
 
-    /// Returns a class in use that changes together with bindings or the lister.
+    /// Returns an existing class that changes together with bindings or the lister. Even without a binding, consumer
+    /// filters may use it.
     pub fn class_with_uses(&self) -> Option<&ClassName> {
-        let Base { bindings, listing, .. } = &self.base;
-        let is_used = |class: &&ClassName| bindings.usage(class).or_else(|| listing.usage(class)).is_some();
-        self.classes.replaced().find(is_used).filter(|_| self.changes_uses())
+        self.classes.replaced().next().filter(|_| self.changes_uses())
     }
 
     /// Returns whether this instance still has the state from which the proposal was made.
