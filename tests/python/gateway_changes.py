@@ -16,13 +16,13 @@ from servers import Cluster, StepError, add_arguments
 
 def main(arguments: argparse.Namespace) -> bool:
     cluster, has_passed = functools.cache(lambda: Cluster(arguments)), True
-    named = {f"{'gateway' if it in GATEWAY else 'embedded'}-{it.__name__}": it for it in EMBEDDED + GATEWAY}
+    named = {f"embedded-{it.__name__}": it for it in EMBEDDED} | {f"gateway-{it.__name__}": it for it in GATEWAY}
     selected = {name: scenario for name, scenario in named.items() if re.search(arguments.only, name)}
     if not selected:
         parser.error(f"--only matches none of {', '.join(named)}")
     for seed in range(arguments.seed, arguments.seed + arguments.seeds):
         for name, scenario in selected.items():
-            with Stage(arguments, cluster() if scenario in GATEWAY else None, name, seed) as stage:
+            with Stage(arguments, cluster() if name.startswith("gateway") else None, name, seed) as stage:
                 start = time.monotonic()
                 try:
                     scenario(stage)

@@ -4,9 +4,9 @@ import concurrent.futures
 import itertools
 import signal
 
-from servers import StepError, Weir
+from servers import StepError, Weir, until
 
-from .model import KINDS, SELECT, SWAP, Late, Select
+from .model import KINDS, REDACT, SELECT, SUBSCRIPTIONS, SWAP, Late, Select, outcome
 from .stage import Stage
 
 
@@ -60,6 +60,23 @@ def reload(stage: Stage) -> None:
         new = drawn | {SWAP: stage.state[SWAP]}
         with stage.moving_to(new):
             stage.operator.reload(weir, new)
+
+
+def redelivery(stage: Stage) -> None:
+    """One state redacts a message and the next rejects it, so no redelivery may be the original."""
+    [weir] = stage.start(1)
+    old = stage.state = stage.state | {"first": (REDACT,), "second": (), "topic": (), "own": ()}
+    new = old | {"first": (), "topic": (Late(KINDS),)}
+    stage.operator.apply(weir, old)
+    stage.connect(weir)
+    [traffic] = stage.traffic
+    traffic.held = range(traffic.settled, traffic.settled + KINDS)
+    for _ in traffic.held:
+        traffic.send([old, new])
+    accepted = [(name, n) for name in SUBSCRIPTIONS for n in traffic.held if outcome(old, name, n % KINDS)]
+    until("the first deliveries", lambda: all(it in traffic.received for it in accepted))
+    with stage.moving_to(new):
+        stage.operator.apply(weir, new)
 
 
 def two_gateways(stage: Stage, binary: str | None = None) -> list[Weir]:
@@ -129,5 +146,5 @@ def refusal_beside_an_older_instance(stage: Stage, upgraded: Weir) -> None:
     stage.settle(new)
 
 
-EMBEDDED = [commands, apply, reload, follow]
-GATEWAY = [kill, race, roll]
+EMBEDDED = [commands, apply, reload, follow, redelivery]
+GATEWAY = [kill, race, roll, redelivery]

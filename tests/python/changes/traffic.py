@@ -24,6 +24,8 @@ class Traffic:
         # For each message, the states that may evaluate it.
         self.allowed: list[list[State]] = []
         self.settled = 0
+        # The messages whose first delivery is not acknowledged.
+        self.held = range(0)
         self.results: list[pulsar.Result] = []
         self.received: dict[tuple[str, int], list[dict]] = collections.defaultdict(list)
         self.producer = broker.client.create_producer(
@@ -46,7 +48,11 @@ class Traffic:
         ]
 
     def receive(self, subscription: str, consumer: pulsar.Consumer, received: pulsar.Message) -> None:
-        self.received[subscription, int(received.data())].append(received.properties())
+        number = int(received.data())
+        deliveries = self.received[subscription, number]
+        deliveries.append(received.properties())
+        if number in self.held and len(deliveries) == 1:
+            return
         # An acknowledgement that is lost with its connection leads to another delivery.
         with contextlib.suppress(pulsar.PulsarException):
             consumer.acknowledge(received)

@@ -156,6 +156,8 @@ pub(crate) struct DispatchState {
     pub skipped: QuarantineRows,
     /// The generation of the bindings at which the policy of the consumers was last found to be current.
     pub(super) checked_bindings: Option<u64>,
+    /// Whether a required binding has applied since the subscription was loaded.
+    pub(super) was_restricted: bool,
     filter_stats: FilterStats,
     expired: u64,
 }
@@ -194,6 +196,7 @@ impl DispatchState {
             evidence: ChainEvidence::default(),
             skipped: Vec::new(),
             checked_bindings: None,
+            was_restricted: false,
             filter_stats: FilterStats::default(),
             expired: 0,
         }

@@ -70,10 +70,6 @@ pub(super) async fn dispatch_batch(
     let reads = |predicate: fn(&Field) -> bool| {
         chain.as_ref().is_some_and(|chain| chain.reads().iter().any(predicate))
     };
-    // An unacknowledged message may have been accepted for an earlier consumer with another filter, or before a
-    // required binding. The result of a transform is not kept either.
-    let reevaluates = chain.as_ref().is_some_and(|chain| chain.has_consumer_filter() || chain.is_required())
-        || reads(Field::is_per_attempt);
     let (mut tasks, parts, mut precomputed) = {
         let mut state = subscription.state.lock();
         if state.epoch() != epoch {
@@ -87,6 +83,13 @@ pub(super) async fn dispatch_batch(
         entries.retain(|entry| replay || !is_unwanted(entry));
         state.record_metadata(keys, chunks);
         let now = Instant::now();
+        // An unacknowledged message may have been accepted for an earlier consumer with another filter, or before a
+        // required binding. The result of a transform is not kept either, so a verdict on it must not release the
+        // original once that binding is gone.
+        state.was_restricted |= chain.as_ref().is_some_and(Pinned::is_required);
+        let reevaluates =
+            chain.as_ref().is_some_and(|chain| chain.has_consumer_filter() || state.was_restricted)
+                || reads(Field::is_per_attempt);
         let mut tasks = match replay {
             true => state.plan_replay(&entries, from, now, (chain.is_some(), reevaluates)),
             false => state.plan_new(entries, chain.is_some()),
