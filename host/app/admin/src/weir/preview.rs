@@ -44,7 +44,7 @@ const DEFAULT_COUNT: usize = 1000;
 /// The default and maximum time of a preview.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Maximum number of Pulsar topics, and of RocketMQ groups, that a preview examines.
+/// Maximum number of Pulsar topics, and of RocketMQ groups, whose messages a preview reads.
 const MAX_PREVIEW_TOPICS: usize = 1000;
 
 /// Number of results after which a preview examines no further topic.
@@ -150,13 +150,11 @@ async fn examine(comparison: &Arc<Comparison>) -> Report {
 }
 
 async fn examine_topics(comparison: &Arc<Comparison>, topics: &[TopicName], report: &mut Report) {
-    let work = topics
-        .iter()
-        .take(MAX_PREVIEW_TOPICS)
-        .map(|topic| comparison.in_time(compare::topic(comparison, topic).boxed()));
+    let work = topics.iter().map(|topic| comparison.in_time(compare::topic(comparison, topic).boxed()));
     let mut results = stream::iter(Vec::from_iter(work)).buffered(CONCURRENCY);
     for topic in topics {
-        let has_room = report.preview.subscriptions.len() < MAX_PREVIEW_RESULTS;
+        let has_room =
+            report.examined < MAX_PREVIEW_TOPICS && report.preview.subscriptions.len() < MAX_PREVIEW_RESULTS;
         match if has_room { results.next().await } else { None } {
             Some(Ok(examined)) => report.add(topic.as_str(), examined),
             Some(Err(error)) if error.status == StatusCode::NOT_FOUND => report.add_missing(topic, error),

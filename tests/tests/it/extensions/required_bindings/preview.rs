@@ -94,6 +94,12 @@ fn check_commands(shop: &Shop, analyst: &mut Driver, topic: &str) {
             "{name}: {listed}"
         );
     }
+    let both = json!({ "bindings": [
+        { "required": "pii", "topic": topic, "filters": [mask("email", 2)] },
+        { "topic": topic, "subscription": "bound", "filters": [cel(OF_SHOP)], "on-failure": "pause" },
+    ] });
+    let preview = shop.call(SUPERUSER, "POST", "/weir/v1/bindings/diff", &both).ok().json();
+    assert!(preview["warnings"].to_string().contains("in its binding would newly reject 2"), "{preview:#}");
     assert!(!shop.command(&format!("apply {git}"), 0).1.is_empty());
     assert!(shop.command("filter unbind --required pii --dry-run", 0).0.contains("3 would show something"));
     assert!(shop.command("filter unbind --required pii --strict", 1).1.contains("hidden now"));
@@ -145,6 +151,14 @@ fn check(mode: Mode) {
     assert_eq!(refused(), [true, true]);
     shop.command(&format!("subscription assign {topic} -s both --role {ANALYST}"), 0);
     assert_eq!(refused(), [false, true]);
+
+    // This topic has no message that could show a difference.
+    let by_role = json!({ "topic": topic, "filters": [cel("role == 'billing'")] });
+    assert!(shop.preview(SUPERUSER, &by_role)["unexamined"].to_string().contains("but there are 2"));
+    let required = |count| json!({ "required": "empty", "topic": topic, "filters": [mask("email", count)] });
+    let _ = shop.weir.put("/weir/v1/bindings", &required(1)).ok();
+    assert!(shop.preview(SUPERUSER, &required(9))["unexamined"].to_string().contains("hide less"));
+    assert!(shop.command("filter unbind --required empty --strict", 1).1.contains("would no longer apply"));
 }
 
 #[test]

@@ -32,6 +32,9 @@ pub(super) async fn commit(
             let (mut again, recorder) =
                 plan::change(&caller, &options, wanted.clone(), proposal, Problems::default())?;
             again.preview.clone_from(&plan.preview);
+            if let Some(preview) = &mut again.preview {
+                preview.unexamined.push("someone else changed the state after this preview".to_owned());
+            }
             Ok((again, recorder))
         })
     });

@@ -53,6 +53,7 @@ pub(super) fn diff(admin: &Admin, options: &Options, wanted: Wanted) -> ApiResul
             differ.classes.remove(&class);
         }
     }
+    differ.check_removals(&wanted.bindings);
     differ.bindings(wanted.bindings, managed.bindings);
     let is_changed = match (&wanted.lister, &managed.lister) {
         (None, Some(chosen)) => differ.prunes(format!("the choice of the lister {}", chosen.class)),
@@ -64,6 +65,9 @@ pub(super) fn diff(admin: &Admin, options: &Options, wanted: Wanted) -> ApiResul
             .lister
             .as_ref()
             .map_or_else(|| admin.listing.config().class.clone(), |it| it.class.clone());
+        if !differ.classes.contains(&class) {
+            differ.problems.add("lister", format!("{class} would not be registered"));
+        }
         differ.add("lister", class.as_str(), json!(managed.lister), json!(wanted.lister));
     }
     differ.problems.check()?;
@@ -99,6 +103,7 @@ impl Differ<'_> {
     ) -> Result<(), String> {
         self.check_tenant(class.tenant())?;
         let old = self.admin.extensions.info(class);
+        let confirms = sha256.is_some() && self.admin.extensions.has_unconfirmed_rollback(class);
         match sha256.filter(|new| old.as_ref().is_none_or(|old| old.summary.sha256 != *new)) {
             // Only running the artifact would give its version.
             Some(new) => {
@@ -107,6 +112,12 @@ impl Differ<'_> {
             None if old.is_none() => {
                 return Err(format!("the server does not have {class}, and the manifest has no artifact"));
             }
+            None if confirms => self.add(
+                "extension",
+                class.as_str(),
+                json!("rolled back after a failed trial"),
+                label(old.as_ref()),
+            ),
             None => {}
         }
         self.classes.insert(class.clone());
@@ -150,6 +161,22 @@ impl Differ<'_> {
         for binding in managed.into_values() {
             if self.prunes(format!("the binding of {}", binding.scope())) {
                 self.add("binding", &binding.scope(), json!(details(&binding)), Value::Null);
+            }
+        }
+    }
+
+    /// Checks that no binding that stays needs a class that is pruned.
+    fn check_removals(&mut self, wanted: &[Binding]) {
+        let of_file =
+            Vec::from_iter(self.admin.bindings.list().into_iter().filter(|it| it.origin == Origin::File));
+        for binding in wanted.iter().chain(&of_file) {
+            for class in binding.filters.iter().map(|filter| &filter.class) {
+                if !self.classes.contains(class) && self.admin.extensions.info(class).is_some() {
+                    self.problems.add(
+                        &format!("removing {class}"),
+                        format!("the binding of {} would stop working", binding.scope()),
+                    );
+                }
             }
         }
     }

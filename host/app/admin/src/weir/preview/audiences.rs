@@ -34,7 +34,7 @@ pub(super) struct Subscription {
     pub(super) properties: Arc<Properties>,
     filter: Option<String>,
     /// The properties of the connected consumers, by their names.
-    consumers: BTreeMap<String, Properties>,
+    pub(super) consumers: BTreeMap<String, Properties>,
     roles: SubscriptionRoles,
 }
 

@@ -22,6 +22,8 @@ pub(super) struct Affected {
     pub(super) binding: Binding,
     /// Whether the binding itself is added or replaced.
     pub(super) is_set: bool,
+    /// Whether it is a required binding whose filters change, and may then hide less.
+    pub(super) may_weaken: bool,
     /// A required binding can move to other topics.
     former_target: Option<Target>,
     /// See [`Self::pin`].
@@ -34,7 +36,11 @@ impl Changes {
         let [old, new] = tables.each_ref().map(|table| {
             let all = table.extensions().list().into_iter();
             let own = all.filter(|it| it.key.is_installed() && extent.covers(it.key.class.tenant()));
-            BTreeMap::from_iter(own.map(|it| (it.key.class, (it.summary.sha256, it.config))))
+            BTreeMap::from_iter(own.map(|it| {
+                // Accepting a rollback resumes the chains that it has paused.
+                let is_unconfirmed = table.extensions().has_unconfirmed_rollback(&it.key.class);
+                (it.key.class, (it.summary.sha256, it.config, is_unconfirmed))
+            }))
         });
         let classes = BTreeSet::from_iter(
             old.keys().chain(new.keys()).filter(|it| old.get(*it) != new.get(*it)).cloned(),
@@ -46,9 +52,12 @@ impl Changes {
         for (id, binding) in new {
             let before = old.remove(&id);
             let is_set = before.as_ref() != Some(&binding) || focus.contains(&id);
-            if is_set || binding.filters.iter().any(|filter| classes.contains(&filter.class)) {
+            let has_changed_class = binding.filters.iter().any(|filter| classes.contains(&filter.class));
+            if is_set || has_changed_class {
+                let may_weaken = binding.required.is_some()
+                    && before.as_ref().is_some_and(|it| has_changed_class || it.filters != binding.filters);
                 let former_target = before.map(|it| it.target).filter(|it| *it != binding.target);
-                bindings.insert(id, Affected { is_set, former_target, ..Affected::new(binding) });
+                bindings.insert(id, Affected { is_set, may_weaken, former_target, ..Affected::new(binding) });
             }
         }
         bindings.extend(old.into_iter().map(|(id, binding)| (id, Affected::new(binding))));
@@ -85,7 +94,7 @@ impl Changes {
 
 impl Affected {
     fn new(binding: Binding) -> Self {
-        Self { binding, is_set: false, former_target: None, pinned: OnceLock::new() }
+        Self { binding, is_set: false, may_weaken: false, former_target: None, pinned: OnceLock::new() }
     }
 
     /// Returns only this binding's filters, with the classes of `planned`, to ask what they read. Blocks.

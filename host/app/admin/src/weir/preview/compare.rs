@@ -13,7 +13,7 @@ use weir_types::{Domain, Field, TopicName};
 use super::Comparison;
 use super::audiences::{Audience, Finder, Subscription, survey};
 use super::binding::{Observation, Tally, find_properties, properties_read, schema_warnings};
-use super::effects::{Effect, Side, Verdict, summarize};
+use super::effects::{Effect, Side, summarize};
 use super::report::Examined;
 use super::reveal::reveals;
 use crate::http::errors::ApiResult;
@@ -76,8 +76,8 @@ pub(super) async fn topic(comparison: &Arc<Comparison>, topic: &TopicName) -> Ap
     }
     let sum = move |comparison: &Comparison| {
         chains.add_up(comparison, messages, &mut examined);
-        for summary in examined.summaries.iter_mut().filter(|_| !is_stored) {
-            summary.row.notes.push("a non-persistent topic stores no messages".to_owned());
+        if !is_stored && examined.summaries.iter().any(|it| it.row.exists) {
+            examined.gaps.insert("a non-persistent topic stores no messages".to_owned());
         }
         Ok(examined)
     };
@@ -179,8 +179,12 @@ impl Chains {
     }
 
     fn add_up(&self, comparison: &Comparison, messages: Vec<Evaluated>, examined: &mut Examined) {
-        for (index, Audience { sides, row, target, .. }) in self.audiences.iter().enumerate() {
+        for (index, Audience { sides, row, target, subscription }) in self.audiences.iter().enumerate() {
             let (mut row, reads_consumer) = (row.clone(), sides.iter().any(Side::reads_consumer));
+            if reads_consumer && row.exists && subscription.consumers.len() != 1 {
+                let count = subscription.consumers.len();
+                examined.gaps.insert(format!("a filter of {} reads the consumer or its role; a preview can stand in for one connected consumer, but there are {count}", row.name));
+            }
             if reads_consumer {
                 row.notes.push(match &target.consumer {
                     Some((_, consumer)) => format!(
@@ -233,7 +237,6 @@ fn effects(
     visible: &Rewrites,
 ) -> Result<Vec<Effect>, ToolError> {
     let [old, new] = sides;
-    let is_lifted = old.policy.names().any(|name| new.policy.names().all(|other| other != name));
     let rewrites = |row| [visible.of(row), passes[0].1.of(row), passes[1].1.of(row)];
     let (mut effects, mut rewritten) = (Vec::new(), Vec::new());
     for (number, row) in (0..).zip(0..passes[0].0.len()) {
@@ -245,9 +248,8 @@ fn effects(
         }
         effects.push(Effect {
             fates,
-            changes_content: is_delivered && old.delivers(fates[0]) && before != after,
-            // Repairing a required binding that fails reveals nothing that it was meant to hide.
-            reveals: is_delivered && !was_permitted && (is_lifted || fates[0].verdict != Verdict::Failed),
+            changes_content: before != after,
+            reveals: is_delivered && !was_permitted,
         });
     }
     if !rewritten.is_empty() {

@@ -84,6 +84,10 @@ impl Side {
         self.steps.get(usize::from(fate.step?))
     }
 
+    fn has(&self, step: &Step) -> bool {
+        self.steps.iter().any(|own| own.class == step.class && own.binding == step.binding)
+    }
+
     fn failure_policy(&self, fate: Fate) -> Option<OnFailure> {
         self.step(fate).filter(|_| fate.verdict == Verdict::Failed).map(|step| step.on_failure)
     }
@@ -159,6 +163,7 @@ impl Fate {
 #[derive(Clone, Copy)]
 pub(super) struct Effect {
     pub(super) fates: [Fate; 2],
+    /// Whether the required bindings give it other content.
     pub(super) changes_content: bool,
     pub(super) reveals: bool,
 }
@@ -185,8 +190,8 @@ pub(super) fn summarize<'a>(
         old.count(&mut row.before);
         new.count(&mut row.after);
         let policies = [sides[0].failure_policy(old), sides[1].failure_policy(new)];
-        row.different +=
-            u64::from(old.verdict != new.verdict || changes_content || policies[0] != policies[1]);
+        let is_rewritten = changes_content && sides[0].delivers(old) && sides[1].delivers(new);
+        row.different += u64::from(old.verdict != new.verdict || is_rewritten || policies[0] != policies[1]);
         if reveals {
             add(&mut row.revealed, id);
         }
@@ -194,8 +199,9 @@ pub(super) fn summarize<'a>(
         let step = sides[1].step(new);
         match new.verdict {
             Verdict::Failed if is_lost || (row.exists && old.verdict != Verdict::Failed) => broken.add(step),
-            // Rejecting messages is what a changed binding is for.
-            Verdict::Rejected if is_lost => collateral.add(step.filter(|step| !changes.owns(step))),
+            // Rejecting messages is what a changed binding is for, but a filter that it keeps may see other content.
+            Verdict::Rejected if is_lost => collateral
+                .add(step.filter(|step| !changes.owns(step) || (changes_content && sides[0].has(step)))),
             _ => {}
         }
         match new.verdict {
@@ -225,6 +231,11 @@ pub(super) fn summarize<'a>(
     }
     if row.revealed.messages > 0 {
         warnings.push(format!("{} {recent} would show something that is hidden now", row.revealed.messages));
+    }
+    // Recent messages need not have what the binding hides, and a topic may retain none.
+    let lifted = sides[0].policy.names().filter(|name| sides[1].policy.names().all(|other| other != *name));
+    for name in lifted.filter(|_| row.revealed.messages == 0) {
+        warnings.push(format!("the required binding {name} would no longer apply"));
     }
     if let Some(reason) = row.paused.as_ref().filter(|_| row.exists && sides[0].paused.is_none()) {
         warnings.push(format!("delivery would pause: {reason}"));

@@ -36,6 +36,8 @@ pub(crate) struct Report {
     pub(super) tallies: BTreeMap<BindingId, Tally>,
     /// The first reason why the messages of a topic could not be read.
     pub(super) failure: Option<ApiError>,
+    /// The number of topics and groups that have results or do not exist.
+    pub(super) examined: usize,
     missing: BTreeMap<TopicName, ApiError>,
     warnings: Remarks,
     gaps: Remarks,
@@ -43,6 +45,7 @@ pub(crate) struct Report {
 
 impl Report {
     pub(super) fn add(&mut self, subject: &str, examined: Examined) {
+        self.examined += usize::from(!examined.summaries.is_empty());
         let mut worst = BTreeMap::<&BindingId, &SubscriptionChange>::new();
         for Summary { row, bindings, .. } in &examined.summaries {
             for id in bindings {
@@ -71,6 +74,7 @@ impl Report {
     }
 
     pub(super) fn add_missing(&mut self, topic: &TopicName, error: ApiError) {
+        self.examined += 1;
         // A non-persistent topic exists only while it is in use.
         if topic.domain() == Domain::Persistent {
             self.missing.insert(topic.clone(), error);
@@ -118,6 +122,10 @@ impl Report {
             if let Some(error) = missing.filter(|_| affected.is_set) {
                 absent.add(&scope, error.reason.clone());
                 self.failure.get_or_insert(error);
+            }
+            if affected.may_weaken && sum.messages == 0 {
+                unreviewed
+                    .add(&scope, "there is no recent message to show whether it would hide less".to_owned());
             }
             sum.name = scope;
         }

@@ -11,8 +11,8 @@ use weir_filter::{Coverage, Target};
 use weir_registry::Unavailable;
 use weir_types::{ClassName, Kind, Mode, NamespaceName, TopicName};
 
+use super::Comparison;
 use super::report::Report;
-use super::{Comparison, MAX_PREVIEW_TOPICS};
 use crate::Shared;
 use crate::http::errors::ApiResult;
 use crate::weir::extensions::blocking;
@@ -20,6 +20,9 @@ use crate::weir::ownership::tenant_of;
 
 /// Maximum number of topics and partitions that [`matching_topics`] returns.
 pub(crate) const MAX_PATTERN_TOPICS: usize = 100;
+
+/// Maximum number of topics whose subscriptions a preview looks up, although no binding names them.
+const MAX_SEARCHED_TOPICS: usize = 20_000;
 
 const OTHER_TOPICS: &str = "further topics";
 
@@ -95,7 +98,7 @@ impl Search {
     }
 }
 
-/// Returns as many base topics as the preview has room for after `named`, and reports what it leaves out.
+/// Returns the most relevant base topics other than `named`, and reports what it leaves out.
 pub(super) async fn search(
     comparison: &Arc<Comparison>,
     named: &[TopicName],
@@ -111,19 +114,21 @@ pub(super) async fn search(
             return Vec::new();
         }
     };
-    let (room, mut found) = (MAX_PREVIEW_TOPICS.saturating_sub(named.len()), BTreeSet::new());
+    let mut found = BTreeSet::new();
     for namespace in &search.namespaces {
         match comparison.in_time(list(comparison, Arc::clone(&search), namespace.clone()).boxed()).await {
             Ok(topics) => found.extend(topics),
             Err(error) if error.status == StatusCode::NOT_FOUND => {}
             Err(error) => report.add_failure(&format!("namespace {namespace}"), error),
         }
-        found = found.into_iter().take(room + 1).collect();
+        while found.len() > MAX_SEARCHED_TOPICS + 1 {
+            found.pop_last();
+        }
     }
-    if found.len() > room {
-        report.skip(OTHER_TOPICS, format!("a preview examines at most {MAX_PREVIEW_TOPICS} topics"));
+    if found.len() > MAX_SEARCHED_TOPICS {
+        report.skip(OTHER_TOPICS, format!("a preview searches at most {MAX_SEARCHED_TOPICS} topics"));
     }
-    found.into_iter().take(room).map(|(_, topic)| topic).collect()
+    found.into_iter().take(MAX_SEARCHED_TOPICS).map(|(_, topic)| topic).collect()
 }
 
 async fn prepare(comparison: &Arc<Comparison>, named: &[TopicName]) -> ApiResult<Search> {
@@ -148,7 +153,7 @@ async fn list(
         for topic in topics.filter(|topic| !search.named.contains(topic)) {
             comparison.check_time()?;
             found.extend(search.relevance(comparison, &topic).map(|relevance| (relevance, topic)));
-            if found.len() > MAX_PREVIEW_TOPICS + 1 {
+            if found.len() > MAX_SEARCHED_TOPICS + 1 {
                 found.pop_last();
             }
         }
