@@ -185,7 +185,7 @@ impl Unbind {
                 warn(preview.objections());
             });
         }
-        let preview = preview::of_bindings(&admin, &[], from_ref(&binding), self.strict).await;
+        let preview = preview::of_bindings(&admin, &[], from_ref(&binding), self.strict).await?;
         if self.strict && preview.objections().next().is_some() {
             preview::note(&preview);
             anyhow::bail!("the binding was not removed, because of --strict");
@@ -250,7 +250,7 @@ impl Bind {
             );
         }
         // Afterwards, the messages that it rejects may be gone.
-        let preview = preview::of_bindings(&admin, from_ref(&details), &[], self.strict).await;
+        let preview = preview::of_bindings(&admin, from_ref(&details), &[], self.strict).await?;
         if self.strict && (preview.objections().next().is_some() || !missing.is_empty()) {
             preview::note(&preview);
             missing.iter().for_each(|class| {

@@ -20,13 +20,13 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of subscriptions in text output.
 const MAX_PRINTED: usize = 50;
 
-/// Previews a change of bindings. A failure is part of the result, because it must not prevent the change.
+/// Previews a change of bindings. A failure must prevent only a strict change, so it is otherwise part of the result.
 pub(super) async fn of_bindings(
     admin: &Admin,
     set: &[BindingDetails],
     remove: &[BindingDetails],
     is_strict: bool,
-) -> ChangePreview {
+) -> anyhow::Result<ChangePreview> {
     let (timeout, mut preview) =
         (if is_strict { STRICT_TIMEOUT } else { CHECK_TIMEOUT }, ChangePreview::default());
     let request = async {
@@ -43,16 +43,16 @@ pub(super) async fn of_bindings(
         }
     };
     let reason = match tokio::time::timeout(timeout + ANSWER_TIMEOUT, request).await {
-        Ok(Ok(preview)) => return preview,
-        // Making the change reports the same error.
-        Ok(Err(error)) if !is_strict && error.status().is_some_and(|status| status.is_client_error()) => {
-            return preview;
+        Ok(Ok(preview)) => return Ok(preview),
+        // The change itself is invalid.
+        Ok(Err(error)) if is_strict && error.status().is_some_and(|status| status.is_client_error()) => {
+            return Err(error.into());
         }
         Ok(Err(error)) => error.to_string(),
         Err(_elapsed) => format!("no answer within {} s", timeout.as_secs()),
     };
     preview.unexamined.push(format!("recent messages could not be checked: {reason}"));
-    preview
+    Ok(preview)
 }
 
 pub(super) fn warn<'a>(warnings: impl IntoIterator<Item = &'a String>) {
@@ -94,8 +94,14 @@ pub(super) fn print(subscriptions: &[SubscriptionChange]) {
 
 fn describe(row: &SubscriptionChange) -> String {
     let pause = row.paused.as_ref().map(|reason| format!("delivery would pause: {reason}"));
-    let note =
-        pause.into_iter().chain(row.notes.iter().cloned()).reduce(|all, next| format!("{all}; {next}"));
+    let is_same = row.before == row.after && row.no_longer_accepted == 0;
+    let content = (is_same && row.different > 0 && row.after.failed == 0)
+        .then(|| "only their content changes".to_owned());
+    let note = pause
+        .or(content)
+        .into_iter()
+        .chain(row.notes.iter().cloned())
+        .reduce(|all, next| format!("{all}; {next}"));
     describe_counts(&row.name, row.after.messages, row.different, row.no_longer_accepted, note.as_deref())
 }
 

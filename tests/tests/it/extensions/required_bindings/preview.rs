@@ -90,7 +90,7 @@ fn check_commands(shop: &Shop, analyst: &mut Driver, topic: &str) {
     for (name, lost) in [("keep", 0), ("bound", 2), ("stated", 2), ("stored", 2)] {
         let (start, end) = (format!("subscription {name} "), format!("; {lost} would no longer be accepted"));
         assert!(
-            listed.lines().any(|line| line.starts_with(&start) && line.ends_with(&end)),
+            listed.lines().any(|line| line.starts_with(&start) && line.contains(&end)),
             "{name}: {listed}"
         );
     }
@@ -126,6 +126,12 @@ fn check_hidden_values(shop: &Shop, billing: &mut Driver, topic: &str) {
     let confirmed = [SUPERUSER, TENANT_ADMIN]
         .map(|role| row(&shop.preview(role, &guess), "exempt")["after"]["accepted"].clone());
     assert_eq!(confirmed, [1, 0]);
+    assert!(shop.preview(TENANT_ADMIN, &guess)["unexamined"].to_string().contains("gets originals"));
+    let failing = |policy: &str| json!({ "topic": topic, "subscription": "new", "filters": [cel("payload.n > 1")], "on-failure": policy });
+    let _ = shop.weir.put("/weir/v1/bindings", &failing("withhold")).ok();
+    assert!(
+        shop.preview(SUPERUSER, &failing("discard"))["warnings"].to_string().contains("now be discarded")
+    );
     for body in [
         json!({ "remove": [{ "required": "pii" }] }),
         json!({ "bindings": [{ "topic": "t", "filters": [cel("true")] }] }),

@@ -227,6 +227,12 @@ impl<'a> Finder<'a> {
             {
                 return None;
             }
+            if row.exists {
+                self.gaps.insert(format!(
+                    "{} gets originals, which a required binding hides from the caller",
+                    row.name
+                ));
+            }
             row.notes.push("evaluated behind the required bindings that apply to the caller, although this role is exempt".to_owned());
         }
         let sides = sides.map(Side::pin);

@@ -1,6 +1,6 @@
 //! Evaluation of one topic's recent messages for all its audiences. The messages are read once.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -238,27 +238,27 @@ fn effects(
 ) -> Result<Vec<Effect>, ToolError> {
     let [old, new] = sides;
     let rewrites = |row| [visible.of(row), passes[0].1.of(row), passes[1].1.of(row)];
-    let (mut effects, mut rewritten) = (Vec::new(), Vec::new());
-    for (number, row) in (0..).zip(0..passes[0].0.len()) {
-        let (fates, [full, before, after]) =
-            ([old.fate(&passes[0].0[row]), new.fate(&passes[1].0[row])], rewrites(row));
-        let (was_permitted, is_delivered) = (old.permits(fates[0]), new.delivers(fates[1]));
-        if was_permitted && is_delivered && before != after && before != full {
-            rewritten.push((number, row));
-        }
-        effects.push(Effect {
-            fates,
-            changes_content: before != after,
-            reveals: is_delivered && !was_permitted,
-        });
+    let effect = |row: usize| {
+        let fates = [old.fate(&passes[0].0[row]), new.fate(&passes[1].0[row])];
+        Effect { fates, changes_content: false, reveals: new.delivers(fates[1]) && !old.permits(fates[0]) }
+    };
+    let mut effects = Vec::from_iter((0..passes[0].0.len()).map(effect));
+    if (0..effects.len()).all(|row| passes[0].1.of(row) == passes[1].1.of(row)) {
+        return Ok(effects);
     }
-    if !rewritten.is_empty() {
-        let properties = Vec::from_iter(batch.properties());
-        with_view(batch, &[Field::Payload, Field::Encoding].into(), |view| {
-            for &(number, row) in &rewritten {
-                effects[row].reveals = reveals(view, number, &properties[row], rewrites(row));
+    let properties = Vec::from_iter(batch.properties());
+    with_view(batch, &[Field::Payload, Field::Encoding].into(), |view| {
+        for (number, (row, effect)) in (0..).zip(effects.iter_mut().enumerate()) {
+            // Different edits can have the same result.
+            let [full, before, after] = rewrites(row).map(|rewrite| {
+                let all = BTreeMap::from_iter(rewrite.all_properties(properties[row].iter().copied()));
+                (rewrite.payload.as_ref().or(view.payload(number)), all)
+            });
+            effect.changes_content = before != after;
+            if effect.changes_content && before != full && new.delivers(effect.fates[1]) {
+                effect.reveals |= reveals(view, number, &properties[row], rewrites(row));
             }
-        })?;
-    }
+        }
+    })?;
     Ok(effects)
 }

@@ -185,7 +185,7 @@ pub(super) fn summarize<'a>(
     representative: bool,
     effects: impl Iterator<Item = (&'a str, Effect)>,
 ) -> Summary {
-    let (mut broken, mut collateral) = (Blame::default(), Blame::default());
+    let [mut broken, mut collateral, mut discarding] = <[Blame; 3]>::default();
     for (id, Effect { fates: [old, new], changes_content, reveals }) in effects {
         old.count(&mut row.before);
         new.count(&mut row.after);
@@ -199,6 +199,9 @@ pub(super) fn summarize<'a>(
         let step = sides[1].step(new);
         match new.verdict {
             Verdict::Failed if is_lost || (row.exists && old.verdict != Verdict::Failed) => broken.add(step),
+            Verdict::Failed if old.verdict == Verdict::Failed && policies[0] != policies[1] => {
+                discarding.add(step.filter(|step| step.on_failure == OnFailure::Discard));
+            }
             // Rejecting messages is what a changed binding is for, but a filter that it keeps may see other content.
             Verdict::Rejected if is_lost => collateral
                 .add(step.filter(|step| !changes.owns(step) || (changes_content && sides[0].has(step)))),
@@ -216,6 +219,9 @@ pub(super) fn summarize<'a>(
     row.paused.clone_from(&sides[1].paused);
     let (mut warnings, recent) = (Vec::new(), format!("of the recent messages ({})", row.after.messages));
     if representative {
+        warnings.extend(
+            discarding.describe(|count| format!("fails on {count} {recent}, which would now be discarded")),
+        );
         warnings.extend(broken.describe(|count| format!("would newly fail on {count} {recent}")));
         warnings.extend(collateral.describe(|count| {
             format!("would newly reject {count} {recent}, as a side effect of this change")

@@ -42,6 +42,10 @@ pub(super) fn reveals(
 }
 
 fn flatten(path: String, value: Value, leaves: &mut Leaves) {
+    // The keys of a map can be what its removal hides.
+    if !path.is_empty() && value.as_object().is_some_and(|fields| !fields.is_empty()) {
+        leaves.insert(path.clone(), "{}".to_owned());
+    }
     match value {
         Value::Null => {}
         Value::Object(fields) => {
@@ -101,7 +105,8 @@ mod tests {
             (json!({ "card": "*****1234" }), json!({ "card": "*******34" }), false),
             (json!({ "card": "*******34" }), json!({ "card": "4f09c2ab7e14" }), false),
             (json!({ "card": "4111-1234" }), json!({ "card": "*******34" }), false),
-            (json!({}), json!({ "card": null, "items": [{ "n": 0 }] }), false),
+            (json!({}), json!({ "items": [{ "n": 0 }] }), true),
+            (json!({}), json!({ "card": null, "items": [] }), false),
         ] {
             let full = json!({ "card": "4111-1234", "items": [{ "n": 7 }] });
             let leaves = [&full, &old, &new].map(|value| {
