@@ -27,6 +27,7 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 use weir_bucket::Bucket;
 
+use self::months::Stamped;
 use self::pending::{Pending, Resolver, Startup};
 
 /// Maximum number of concurrent requests that one operation makes to a cloud store.
@@ -42,6 +43,8 @@ struct Inner {
     startup: OnceLock<Startup>,
     /// The pending objects that this process has written or read, by name. `None` is one that is corrupt.
     pending: Mutex<HashMap<String, Option<Arc<Pending>>>>,
+    /// Records that were not announced, and that the store has refused.
+    unstored: Mutex<Vec<Stamped>>,
 }
 
 impl AuditLog {
@@ -52,6 +55,7 @@ impl AuditLog {
             resolver: OnceLock::new(),
             startup: OnceLock::new(),
             pending: Mutex::default(),
+            unstored: Mutex::default(),
         }))
     }
 

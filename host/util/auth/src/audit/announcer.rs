@@ -10,7 +10,7 @@ use weir_model::AuditRecord;
 
 use super::AuditLog;
 use super::months::Stamped;
-use super::pending::{Evidence, Pending, Stored};
+use super::pending::{Evidence, Outcome, Pending, Stored};
 
 /// Records one change, which may take several attempts. All methods block. Clones refer to the same change.
 #[derive(Clone)]
@@ -83,17 +83,28 @@ impl Announcer {
         }
     }
 
-    /// Reports that the last attempt has taken effect, or that the operation has failed. A commit that has failed may
-    /// have been stored nevertheless, so its records stay pending.
+    /// Reports the end of the operation. Its result does not decide a commit: after a lost race, it succeeds if the
+    /// winner has made the same change, and a write that fails may have been stored nevertheless.
     pub fn finish(&self, has_succeeded: bool) {
-        let mut attempts = self.take();
-        let last = attempts.pop_if(|_| has_succeeded);
-        for pending in attempts.iter().filter(|it| has_succeeded || it.number().is_none()) {
-            self.log
-                .delete_pending(pending)
-                .unwrap_or_else(|error| debug!(%error, "cannot delete a pending object"));
+        let mut is_recorded = false;
+        for pending in self.take().iter().rev() {
+            let outcome = match (pending.number(), has_succeeded) {
+                _ if is_recorded => Outcome::Abandoned,
+                (None, true) => Outcome::Committed,
+                (None, false) => Outcome::Abandoned,
+                // What cannot be looked up now is settled later.
+                (Some(_), true) => self.log.outcome(pending).unwrap_or(Outcome::Undecided),
+                (Some(_), false) => Outcome::Undecided,
+            };
+            if outcome == Outcome::Committed {
+                self.log.confirm(pending);
+                is_recorded = true;
+            } else if outcome == Outcome::Abandoned
+                && let Err(error) = self.log.delete_pending(pending)
+            {
+                debug!(%error, "cannot delete a pending object");
+            }
         }
-        last.iter().for_each(|pending| self.log.confirm(pending));
     }
 
     fn take(&self) -> Vec<Arc<Pending>> {

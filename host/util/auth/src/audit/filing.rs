@@ -66,17 +66,21 @@ impl AuditLog {
             let age = Duration::from_millis(timestamp(now).abs_diff(audit.time));
             let head_start =
                 2 * FILING_INTERVAL + Duration::from_millis(MILLIS_PER_RECORD * audit.records.len() as u64);
-            if pending.is_own || age > head_start {
-                self.file(&pending, &waiting)?;
-            } else {
+            // One that fails must not hold up the others.
+            let report = |error: &io::Error| debug!(%error, "cannot file the records of a change");
+            let is_due = pending.is_own || age > head_start;
+            if !is_due || self.file(&pending, &waiting).inspect_err(report).is_err() {
                 waiting.push(pending);
             }
         }
-        Ok(())
+        self.file_unstored()
     }
 
     /// `earlier` are the commits before this one that may not be filed yet.
     fn file(&self, pending: &Pending, earlier: &[Arc<Pending>]) -> io::Result<()> {
+        if pending.is_filed.load(Ordering::Relaxed) {
+            return self.delete_pending(pending);
+        }
         pending.log();
         self.file_records(&pending.stored.audit)?;
         let mut settled = Instant::now();
@@ -94,6 +98,7 @@ impl AuditLog {
                 settled = Instant::now();
             }
         }
+        pending.is_filed.store(true, Ordering::Relaxed);
         self.delete_pending(pending)
     }
 }

@@ -6,6 +6,7 @@
 
 use std::fmt::Write as _;
 use std::io;
+use std::sync::atomic::Ordering;
 
 use serde::{Deserialize, Serialize};
 use tracing::warn;
@@ -101,7 +102,11 @@ impl AuditLog {
 
     /// Adds what a commit has done to one binding to its history, unless it is there.
     pub(super) fn file_revision(&self, key: &str, pending: &Pending) -> io::Result<()> {
-        let Some(text) = pending.stored.revisions.get(key) else { return Ok(()) };
+        let Some(text) =
+            pending.stored.revisions.get(key).filter(|_| !pending.is_filed.load(Ordering::Relaxed))
+        else {
+            return Ok(());
+        };
         let parsed = json::from_slice(text.as_bytes());
         let Ok(revision) =
             parsed.inspect_err(|error| warn!(key, %error, "skipping a corrupt pending change"))

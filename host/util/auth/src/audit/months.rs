@@ -23,6 +23,9 @@ const MAX_OBJECT_BYTES: u64 = 64 << 20;
 /// A change with more records stores this many in each `.jsonl` object, so that its month can still be listed.
 const RECORDS_PER_OBJECT: usize = 1000;
 
+/// Maximum number of records that wait in memory for the store.
+const MAX_UNSTORED_RECORDS: usize = 10_000;
+
 /// A step that skips no month.
 const FOUR_WEEKS: Duration = Duration::from_secs(28 * 24 * 3600);
 
@@ -91,11 +94,11 @@ enum Object<'a> {
 impl AuditLog {
     /// Records a change that has been made without an [`Announcer`](crate::Announcer), with the current time. Blocks.
     ///
-    /// The record also goes to the server's log, which is its only trace if the store fails.
+    /// The record also goes to the server's log. If the store fails, it is kept in memory and stored later.
     pub fn record_blocking(&self, record: AuditRecord) {
         let (action, object) = (record.action.clone(), record.target.clone());
         if let Err(error) =
-            Stamped::now(vec![record]).inspect(Stamped::log).and_then(|it| self.file_records(&it))
+            Stamped::now(vec![record]).inspect(Stamped::log).and_then(|it| self.file_or_keep(it))
         {
             error!(%error, action, object, "cannot store an audit record");
         }
@@ -107,6 +110,19 @@ impl AuditLog {
         if let Err(error) = tokio::task::spawn_blocking(move || log.record_blocking(record)).await {
             error!(%error, "cannot store an audit record");
         }
+    }
+
+    fn file_or_keep(&self, stamped: Stamped) -> io::Result<()> {
+        let filed = self.file_records(&stamped);
+        let mut unstored = self.0.unstored.lock();
+        if filed.is_err() && unstored.len() < MAX_UNSTORED_RECORDS {
+            unstored.push(stamped);
+        }
+        filed
+    }
+
+    pub(super) fn file_unstored(&self) -> io::Result<()> {
+        std::iter::from_fn(|| self.0.unstored.lock().pop()).try_for_each(|it| self.file_or_keep(it))
     }
 
     pub(super) fn file_records(&self, stamped: &Stamped) -> io::Result<()> {

@@ -73,12 +73,21 @@ pub(super) struct Pending {
     /// Whether this process has announced it.
     pub(super) is_own: bool,
     pub(super) is_committed: AtomicBool,
+    /// Whether only its deletion remains.
+    pub(super) is_filed: AtomicBool,
     logged: Once,
 }
 
 impl Pending {
     fn new(name: String, stored: Stored, is_own: bool) -> Arc<Self> {
-        Arc::new(Self { name, stored, is_own, is_committed: AtomicBool::new(false), logged: Once::new() })
+        Arc::new(Self {
+            name,
+            stored,
+            is_own,
+            is_committed: AtomicBool::new(false),
+            is_filed: AtomicBool::new(false),
+            logged: Once::new(),
+        })
     }
 
     /// Returns the number of its commit, if it has one.
@@ -187,7 +196,7 @@ impl AuditLog {
         Ok(self.0.pending.lock().entry(name.to_owned()).or_insert(pending).clone())
     }
 
-    fn outcome(&self, pending: &Pending) -> io::Result<Outcome> {
+    pub(super) fn outcome(&self, pending: &Pending) -> io::Result<Outcome> {
         match &pending.stored.evidence {
             _ if pending.is_committed.load(Ordering::Relaxed) => Ok(Outcome::Committed),
             Evidence::Commit { number, nonce } => {

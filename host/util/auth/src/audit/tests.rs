@@ -132,6 +132,24 @@ fn local_change_is_settled_by_the_state_of_its_instance_at_startup() {
 }
 
 #[test]
+fn operation_that_succeeds_after_a_lost_race_has_no_record() {
+    let store = tempfile::tempdir().unwrap();
+    let log = instance(store.path(), Outcome::Abandoned);
+    announce(&log, 1, 1).finish(true);
+    assert_eq!(records(&log), []);
+}
+
+#[test]
+fn unannounced_record_is_stored_when_the_store_returns() {
+    let parent = tempfile::tempdir().unwrap();
+    let log = instance(&parent.path().join("store"), Outcome::Undecided);
+    log.record_blocking(AuditRecord::default());
+    log.0.bucket.create_directory().unwrap();
+    file_all(&log);
+    assert_eq!(records(&log).len(), 1);
+}
+
+#[test]
 fn fuzz_pending_objects() {
     let store = tempfile::tempdir().unwrap();
     announce(&instance(store.path(), Outcome::Undecided), 1, 2);
