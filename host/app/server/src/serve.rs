@@ -127,7 +127,7 @@ pub async fn run(
         tokio::task::spawn_blocking(move || {
             let opened = Server::open(&config, &origins, security, loopback, &mut data, &gate)?;
             data.keep();
-            truncation::remember(&config, !config.bindings.is_empty());
+            truncation::remember(&config, &origins);
             anyhow::Ok(opened)
         })
     };

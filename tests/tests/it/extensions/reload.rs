@@ -85,7 +85,7 @@ fn bindings_and_extension_sections_change_under_a_consumer() {
 fn truncated_file_passes_neither_a_reload_nor_a_check_nor_a_restart() {
     let binding = |topic| {
         format!(
-            "# Only a\n[[bindings]]\ntopic = '{topic}'\nfilters = [{{ class = 'weir.Tag', config.expression = 'a' }}]\n"
+            "# Only a\n[[bindings]]\nrequired = '{topic}'\ntopic = '{topic}'\nfilters = [{{ class = 'weir.Tag', config.expression = 'a' }}]\n"
         )
     };
     let weir = Home::new().config(&(binding("t") + &binding("u"))).start();
@@ -101,12 +101,16 @@ fn truncated_file_passes_neither_a_reload_nor_a_check_nor_a_restart() {
     assert!(!checked.status.success() && String::from_utf8_lossy(&checked.stderr).contains("is empty"));
     let failure = weir.kill().try_start().err().expect("weir does not start");
     assert!(failure.log.contains("`bindings = []`"), "{}", failure.log);
+    let failure =
+        failure.home.config("[limits]\nconnections = 77").try_start().err().expect("weir does not start");
+    assert!(failure.log.contains("including a required one"), "{}", failure.log);
     assert_eq!(failure.home.config("bindings = []").start().get("/weir/v1/bindings"), json!([]));
 }
 
 #[test]
 fn listing_rules_apply_to_the_next_listing() {
     let weir = Home::new().config("").start();
+    assert!(reload(&weir, "").ends_with("configuration reloaded"));
     for team in ["a", "b"] {
         let _ =
             weir.put(&format!("/admin/v2/persistent/public/default/{team}"), &json!({ "team": team })).ok();

@@ -2,15 +2,41 @@
 //!
 //! Most beginnings of a valid file are valid too, so a failed template step or a full disk causes no syntax error.
 
-use std::{fs, io};
+use std::fs;
 
+use serde::{Deserialize, Serialize};
 use tracing::warn;
 use weir_filter::{Bindings, Origin};
 
 use super::{Config, ConfigError, ConfigIssue, KeyOrigins};
 
-/// An empty file in the data directory, which exists while the configuration file has bindings.
-const MARKER: &str = "file-has-bindings";
+/// A file in the data directory with the [`Content`] of the configuration file, unless that is empty.
+const MARKER: &str = "configuration-content";
+
+/// The most that a file has had since the last startup. The names are stored.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+enum Content {
+    Keys,
+    Bindings,
+    RequiredBindings,
+}
+
+impl Content {
+    fn of(config: &Config, origins: &KeyOrigins) -> Option<Self> {
+        if config.bindings.iter().any(|binding| binding.required.is_some()) {
+            Some(Self::RequiredBindings)
+        } else if !config.bindings.is_empty() {
+            Some(Self::Bindings)
+        } else {
+            (!origins.signs.file.is_empty() && !origins.signs.is_empty).then_some(Self::Keys)
+        }
+    }
+
+    fn stored(config: &Config) -> Option<Self> {
+        serde_json::from_slice(&fs::read(config.storage.data.join(MARKER)).ok()?).ok()
+    }
+}
 
 const REMEDY: &str = "to have no bindings in it, write `bindings = []` on its first line";
 
@@ -51,9 +77,18 @@ pub fn check_not_empty(origins: &KeyOrigins) -> Result<(), ConfigError> {
     origins.signs.refuse(origins.signs.is_empty, "is empty or sets no key", REMEDY)
 }
 
-/// Refuses to start with an empty file if it had bindings when the data directory was last used.
+/// Refuses to start with a file that has lost what it had when the data directory was last used.
 pub(crate) fn check_start(config: &Config, origins: &KeyOrigins) -> Result<(), ConfigError> {
-    if config.storage.data.join(MARKER).exists() { check_not_empty(origins) } else { Ok(()) }
+    let (before, signs) = (Content::stored(config), &origins.signs);
+    if before < Some(Content::Bindings) || !config.bindings.is_empty() {
+        return Ok(());
+    }
+    check_not_empty(origins)?;
+    signs.refuse(
+        signs.omits_bindings && before == Some(Content::RequiredBindings),
+        "has lost all its bindings, including a required one",
+        REMEDY,
+    )
 }
 
 /// Refuses to reload a file that looks truncated. `active` is the table in use.
@@ -63,7 +98,10 @@ pub(crate) fn check_reload(
     read: &Config,
     origins: &KeyOrigins,
 ) -> Result<(), ConfigError> {
-    check_not_empty(origins)?;
+    let (before, now) = (Content::stored(started), Content::of(read, origins));
+    if before.is_some() {
+        check_not_empty(origins)?;
+    }
     if read.bindings.len() < active.list().iter().filter(|it| it.origin == Origin::File).count() {
         let signs = &origins.signs;
         let lacks_cluster = (started.is_pulsar_gateway() && !read.is_pulsar_gateway())
@@ -80,18 +118,28 @@ pub(crate) fn check_reload(
             "if it is complete, restart weir",
         )?;
     }
-    // The reload can still fail, so only a startup removes the marker.
-    if !read.bindings.is_empty() {
-        remember(started, true);
+    // The reload can still fail, so only a startup lowers the marker.
+    if now > before {
+        store(started, now);
     }
     Ok(())
 }
 
-/// Notes for [`check_start`] whether the file has bindings.
-pub(crate) fn remember(config: &Config, has_bindings: bool) {
+/// Notes what the file has at startup.
+pub(crate) fn remember(config: &Config, origins: &KeyOrigins) {
+    let content = Content::of(config, origins);
+    if content != Content::stored(config) {
+        store(config, content);
+    }
+}
+
+fn store(config: &Config, content: Option<Content>) {
     let marker = config.storage.data.join(MARKER);
-    let stored = if has_bindings { fs::write(&marker, "") } else { fs::remove_file(&marker) };
-    if let Some(error) = stored.err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
+    let stored = match content {
+        Some(content) => fs::write(&marker, serde_json::json!(content).to_string()),
+        None => fs::remove_file(&marker),
+    };
+    if let Err(error) = stored {
         warn!(path = %marker.display(), %error, "cannot note whether the configuration file has bindings");
     }
 }
