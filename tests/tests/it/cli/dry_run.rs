@@ -34,7 +34,8 @@ fn check(site: &Site) {
     let steps = |preview: &Value| [preview, &preview["filters"][0], &preview["filters"][1]].map(counts);
     let chain = site.json(&format!("{bind} {} {cel} --dry-run", sql("region='eu'")));
     assert_eq!(steps(&chain), [[12, 1, 10, 1], [12, 6, 6, 0], [6, 1, 4, 1]]);
-    assert_eq!(chain["warnings"], json!([]));
+    let failure = "weir.Cel in its binding would newly fail on 1 of the recent messages (12)";
+    assert_eq!(chain["warnings"], json!([format!("subscription s of {topic}: {failure}")]));
     // With this policy, a failed message goes on to the next filter.
     let filters = r#"weir.Cel --config {"expression":"payload.priority>7"} --cel properties.region=='eu'"#;
     let lenient = site.json(&format!("{bind} {filters} --on-failure deliver --dry-run"));
