@@ -9,9 +9,9 @@ use parking_lot::Mutex;
 use serde::Deserialize as _;
 use serde_json::json;
 use tracing::{error, warn};
-use weir_filter::{Binding, BindingError, Bindings};
+use weir_filter::{Binding, BindingError, Bindings, Origin};
 use weir_listing::Listing;
-use weir_registry::{ClassChanges, Rest, Transaction, Use as _};
+use weir_registry::{ClassChanges, Rest, Transaction, Use as _, digest_of};
 
 use crate::{Choices, ChosenLister, CommitId, HISTORY, Outcome, Proposal, Row, SharedStore, Storage, stored};
 
@@ -118,7 +118,10 @@ impl Committer {
     /// its fallback may run.
     pub fn restored(self: &Arc<Self>) {
         let weak = Arc::downgrade(self);
-        self.bindings.extensions().set_outliner(move |class, revisions| {
+        let known = self.storage.as_deref().map_or(Ok(None), stored::file_digest);
+        let has_new_settings =
+            !known.is_ok_and(|known| known.is_none_or(|known| known == self.file_digest()));
+        self.bindings.extensions().set_outliner(has_new_settings, move |class, revisions| {
             let outline = weak.upgrade().map(|this| {
                 let mut lister = this.listing.choice().steps(revisions);
                 lister.retain(|step| step.0 == *class);
@@ -126,6 +129,25 @@ impl Committer {
             });
             outline.unwrap_or_default()
         });
+        self.remember_file();
+    }
+
+    fn file_digest(&self) -> String {
+        let bindings =
+            Vec::from_iter(self.bindings.list().into_iter().filter(|it| it.origin == Origin::File));
+        let classes = self
+            .bindings
+            .extensions()
+            .list()
+            .into_iter()
+            .filter(|it| it.key.is_installed() && it.config_set_by.as_deref() == Some("file"));
+        digest_of(json!([bindings, Vec::from_iter(classes.map(|it| it.config))]).to_string().as_bytes())
+    }
+
+    fn remember_file(&self) {
+        if let Err(error) = self.write(&[stored::file_digest_row(&self.file_digest())]) {
+            warn!(%error, "cannot store the digest of the configuration file's bindings");
+        }
     }
 
     /// Returns the active bindings, with their registry.
@@ -203,6 +225,7 @@ impl Committer {
     pub fn try_reload(&self, mut proposal: Proposal) -> bool {
         let Some(transaction) = self.begin(&mut proposal) else { return false };
         self.activate(transaction, proposal.bindings(), proposal.lister.as_ref());
+        self.remember_file();
         true
     }
 

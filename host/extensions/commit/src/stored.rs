@@ -18,6 +18,7 @@ const LISTING: &str = "listing";
 const LISTER: &str = "lister";
 const COMMITS: &str = "commits";
 const RECENT: &str = "recent";
+const FILE: &str = "file";
 
 /// Durable tables of JSON values. All methods block.
 pub trait Storage: Send + Sync {
@@ -75,6 +76,15 @@ pub(crate) fn choices(storage: &dyn Storage) -> io::Result<Choices> {
 /// Returns the ids of the last commits, newest first.
 pub(crate) fn recent_commits(storage: &dyn Storage) -> io::Result<Vec<CommitId>> {
     Ok(read(storage, COMMITS, RECENT)?.pop().unwrap_or_default())
+}
+
+/// Returns the digest of the configuration file's bindings and class configurations, as the host last had them.
+pub(crate) fn file_digest(storage: &dyn Storage) -> io::Result<Option<String>> {
+    Ok(read(storage, COMMITS, FILE)?.pop())
+}
+
+pub(crate) fn file_digest_row(digest: &str) -> Row {
+    row(COMMITS, FILE, Some(digest))
 }
 
 pub(crate) fn recent_commits_row(ids: &[CommitId]) -> Row {

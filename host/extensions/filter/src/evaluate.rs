@@ -19,6 +19,7 @@ use weir_registry::Unavailable;
 use weir_types::Messages;
 use weir_types::clock::Stopwatch;
 
+use crate::binding::OnFailure;
 use crate::call::{FilterCaller, RowResult};
 use crate::chain::{CallableFilter, Evaluation, PauseReason, Paused, Pinned};
 use crate::rewrites::Rewrites;
@@ -213,9 +214,15 @@ impl Worker {
             }
             let n_requested = batch.rows.len();
             match self.run_filter(callable, messages, (time_sliced, step.is_required), &mut batch) {
-                Ok(results) => {
+                Ok((results, lacks_fallback)) => {
                     let policy =
                         admission.record((filter, step.on_failure), breaker, &results, n_requested)?;
+                    // Only the version on trial is at fault, so its messages are neither discarded nor let through.
+                    let policy = if lacks_fallback && policy != OnFailure::Pause {
+                        OnFailure::Withhold
+                    } else {
+                        policy
+                    };
                     batch.apply(filter, filter_index, policy, results);
                 }
                 Err(unavailable) => {
@@ -230,18 +237,19 @@ impl Worker {
     }
 
     /// Returns a filter's result for each row of the batch, and keeps the verdicts for its shadow candidate.
-    /// If the time slice ends first, the batch ends there too. `manner` is as for [`evaluate_with_fallback`].
+    /// If the time slice ends first, the batch ends there too. `manner` and the flag are as for [`evaluate_with_fallback`].
     fn run_filter(
         &mut self,
         callable: &CallableFilter,
         messages: &Messages<'_>,
         manner: (bool, bool),
         batch: &mut Batch,
-    ) -> Result<Vec<RowResult>, Unavailable> {
+    ) -> Result<(Vec<RowResult>, bool), Unavailable> {
         let CallableFilter { filter, shadow, .. } = callable;
         let shadow = shadow.as_ref().map(|shadow| (shadow, Stopwatch::start(!filter.is_component())));
+        let mut lacks_fallback = false;
         let results = batch.rewrites.view(messages, |view| {
-            evaluate_with_fallback(&mut self.caller, callable, view, &batch.rows, manner)
+            evaluate_with_fallback(&mut self.caller, callable, view, &batch.rows, manner, &mut lacks_fallback)
         })?;
         if let Some(end) = batch.rows.get(results.len()).copied() {
             batch.end_at(end);
@@ -251,6 +259,6 @@ impl Worker {
             let inputs = (&batch.rewrites, self.caller.is_confidential);
             self.shadow_batches.extend(shadow.record(inputs, &batch.rows, &results, stopwatch.lap()));
         }
-        Ok(results)
+        Ok((results, lacks_fallback))
     }
 }

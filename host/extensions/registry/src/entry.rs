@@ -155,7 +155,7 @@ impl Entry {
     /// because that must not be undone.
     pub(crate) fn config_before_trial(&self) -> Option<&Option<Arc<Value>>> {
         let (trial, baseline) = self.trial.as_ref().zip(self.registration.baseline.as_ref())?;
-        (baseline.began_with == revision(self.sha256(), self.config.as_deref()))
+        (baseline.began_with == Some(revision(self.sha256(), self.config.as_deref())))
             .then_some(&trial.last_good.config)
     }
 

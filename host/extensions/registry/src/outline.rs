@@ -15,7 +15,7 @@ use weir_types::ClassName;
 use crate::checksums::digest_of;
 use crate::schema::empty_config;
 
-/// The classes of a chain, each with a digest of everything that decides its results.
+/// The classes of a chain, each with its revision. After a space, a digest of whatever else decides its results may follow.
 pub type Steps = Vec<(ClassName, String)>;
 
 /// Returns a digest of a class's version, and of the given configuration or else that of the class.
@@ -49,8 +49,9 @@ pub trait Use {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Baseline {
     pub outline: Arc<Outline>,
-    /// The [`revision`] with which the trial began. If that has changed, a later commit has configured the class.
-    pub began_with: String,
+    /// The [`revision`] of a commit that set the version and the configuration together. While the class has it, a failed
+    /// trial takes back both.
+    pub began_with: Option<String>,
 }
 
 /// Marks the active version, or only its configuration, as a substitute that nobody has chosen.
@@ -60,6 +61,10 @@ pub(crate) struct Substitution {
     /// The substitute's artifact.
     pub sha256: String,
     pub is_config_only: bool,
+    /// Whether the class configuration is not the chosen one.
+    pub replaces_config: bool,
+    /// Set once another version has been chosen. Only a required binding still waits for its configuration then.
+    pub is_required_only: bool,
     /// The uses when the substitute was last chosen.
     pub before: Arc<Outline>,
     /// The uses once every instance could know of the substitution. Whoever binds the class later chooses the substitute.
@@ -106,10 +111,14 @@ impl Substitution {
     pub(crate) fn pauses(&self, class: &ClassName, chain: &dyn Use, now: &Steps, is_required: bool) -> bool {
         let before = chain.steps_in(&self.before);
         let after = self.after.as_ref().map_or_else(|| now.clone(), |after| chain.steps_in(after));
-        let is_own = |step: &&(ClassName, String)| step.0 == *class;
-        let is_rebound = now.iter().filter(is_own).ne(after.iter().filter(is_own));
-        !is_rebound && (is_required || (*now != before && after != before))
+        let (own, unchosen) = (revisions_of(class, now), revisions_of(class, &after));
+        let is_rebound = !own.is_empty() && !own.iter().any(|revision| unchosen.contains(revision));
+        !is_rebound && (is_required || (!self.is_required_only && *now != before && after != before))
     }
+}
+
+fn revisions_of<'a>(class: &ClassName, steps: &'a Steps) -> Vec<&'a str> {
+    steps.iter().filter(|step| step.0 == *class).filter_map(|step| step.1.split(' ').next()).collect()
 }
 
 /// Returns a short digest of an artifact and a configuration.

@@ -196,12 +196,14 @@ impl Registry {
 
     /// Sets the callback that outlines the uses of a class, once the bindings have been restored. It must not block. A second
     /// callback is ignored.
+    /// `has_new_settings` says whether the configuration file has changed since the last run.
     pub fn set_outliner(
         &self,
+        has_new_settings: bool,
         outliner: impl Fn(&ClassName, Revisions<'_>) -> Outline + Send + Sync + 'static,
     ) {
         self.state.outliner.get_or_init(|| Box::new(outliner));
-        baselines::complete(&self.state);
+        baselines::complete(&self.state, has_new_settings);
     }
 
     /// Returns whether an automatic rollback of a class may pause some subscriptions until someone accepts it.
@@ -210,6 +212,11 @@ impl Registry {
             .table
             .installed(class)
             .is_some_and(|entry| entry.registration.unconfirmed_rollback().is_some())
+    }
+
+    /// Returns whether this instance keeps an earlier version or configuration, because the shared one does not work here.
+    pub fn is_behind(&self, class: &ClassName) -> bool {
+        self.state.table.installed(class).is_some_and(|entry| entry.registration.behind.is_some())
     }
 
     /// Reads, validates, loads and activates an artifact. If registrations for one class run concurrently,

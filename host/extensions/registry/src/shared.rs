@@ -261,7 +261,9 @@ impl Local {
         let is_unpublished = wanted.as_ref() != shared;
         let config = wanted.as_ref().and_then(|wanted| wanted.config.clone()).filter(|_| self.shares_config);
         let registration = match &self.entry {
-            Some(entry) if entry.is_built_in() => Some(entry.registration.clone()),
+            Some(entry) if entry.is_built_in() => {
+                Some(Registration { behind: None, ..entry.registration.clone() })
+            }
             _ => self.combine(wanted, files).map(|registration| Registration {
                 unpublished: self
                     .registration()

@@ -70,7 +70,8 @@ impl Snapshot {
                 chain.steps(&self.table.revisions_with(class, &running.last_good.sha256, class_config));
             // Each step falls back by itself, so two steps of one class could use different versions.
             let is_single = steps.iter().filter(|step| step.0 == *class).count() <= 1;
-            trial.may_fall_back = is_single && steps == chain.steps_in(&baseline.outline);
+            let has_config = config.is_some() || class_config == running.last_good.config.as_deref();
+            trial.may_fall_back = is_single && has_config && steps == chain.steps_in(&baseline.outline);
         }
         Ok((configured, trial))
     }

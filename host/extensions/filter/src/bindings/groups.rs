@@ -72,7 +72,7 @@ impl Bindings {
             return Arc::clone(chain);
         }
         let log_context = format!("RocketMQ topic {topic}, group {group}");
-        let source = self.source(Subject::Group(format!("{topic}@{group}")));
+        let source = self.source(Subject::Group(format!("{topic}@{group}"), selection.linked.1.is_some()));
         let mut chain =
             Chain::new(selection.linked, source, self.shadows(), selection.scope, group, &log_context);
         chain.rocketmq_format = self.payload_rules().rocketmq_format(topic);

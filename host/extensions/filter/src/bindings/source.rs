@@ -21,8 +21,8 @@ pub(crate) struct ChainSource {
 
 pub(super) enum Subject {
     Subscription(TopicName, String, Parts),
-    /// `topic@group`.
-    Group(String),
+    /// `topic@group`, and whether the chain has the group's binding.
+    Group(String, bool),
 }
 
 /// Which of a subscription's bindings a chain has. Only tools leave some out.
@@ -56,12 +56,12 @@ impl Applicable<'_> {
                     || chain.entry_address() == ordinary.map(|it| Arc::as_ptr(it).addr()))
                     && (*parts == Parts::Ordinary || self.table.has_policy(topic, chain.policy()))
             }
-            (Subject::Group(_), Some(bound)) if chain.is_from_table() => {
+            (Subject::Group(..), Some(bound)) if chain.is_from_table() => {
                 let mut expected = Binding::clone(chain.binding());
                 expected.filters.drain(..usize::from(chain.scope != Scope::Installed));
                 expected == *bound.binding
             }
-            (Subject::Group(_), bound) => {
+            (Subject::Group(..), bound) => {
                 !chain.is_from_table() && bound.is_none_or(|it| !it.binding.all_consumers)
             }
         }
@@ -89,14 +89,17 @@ impl Subject {
             Self::Subscription(topic, name, _) => {
                 table.find(topic, &[Some(name), None]).map(|(entry, _)| entry)
             }
-            Self::Group(group) => table.all.get(&key(&Target::Group(group.clone()), None)),
+            Self::Group(group, is_bound) => table
+                .all
+                .get(&key(&Target::Group(group.clone()), None))
+                .filter(|it| *is_bound || it.binding.all_consumers),
         }
     }
 
     fn bindings<'a>(&self, table: &'a Table) -> impl Iterator<Item = &'a Binding> {
         let required = match self {
             Self::Subscription(topic, ..) => table.required_of(topic),
-            Self::Group(_) => Vec::new(),
+            Self::Group(..) => Vec::new(),
         };
         required.into_iter().chain(self.ordinary(table)).map(|entry| &*entry.binding)
     }
@@ -120,15 +123,17 @@ impl Bindings {
         let using = Vec::from_iter(table.all.values().filter(has_class));
         let targets = BTreeSet::from_iter(using.iter().map(|entry| &entry.binding.target));
         let patterns = Vec::from_iter(using.iter().filter(|entry| entry.pattern.is_some()));
+        let is_required = using.iter().any(|entry| entry.binding.required.is_some());
         let is_relevant = |binding: &&Binding| match &binding.target {
             target if binding.required.is_some() || targets.contains(target) => true,
             Target::Topic(topic) => patterns.iter().any(|entry| entry.covers(topic)),
-            Target::Pattern(_) => true,
-            Target::Group(_) => false,
+            // A binding by name takes precedence over every pattern, so those matter only beside another, or behind a required one.
+            Target::Pattern(_) => !patterns.is_empty() || is_required,
+            Target::Group(_) => binding.all_consumers,
         };
         let relevant = table.all.values().map(|entry| &*entry.binding).filter(is_relevant);
         let bindings = Vec::from_iter(relevant.map(|binding| outlined(binding, revisions)));
-        Outline::new(json!(bindings), using.iter().any(|entry| entry.binding.required.is_some()), lister)
+        Outline::new(json!(bindings), is_required, lister)
     }
 }
 
@@ -136,12 +141,14 @@ impl Bindings {
 fn outlined(binding: &Binding, revisions: Revisions<'_>) -> Binding {
     let options = json!([binding.on_failure, binding.all_consumers, binding.required, binding.except_roles]);
     let filters = binding.filters.iter().map(|FilterRef { class, config }| {
-        let digest = digest_of(format!("{} {options}", revisions(class, config.as_ref())).as_bytes());
-        FilterRef { class: class.clone(), config: Some(digest[..16].into()) }
+        let digest =
+            format!("{} {:.8}", revisions(class, config.as_ref()), digest_of(options.to_string().as_bytes()));
+        FilterRef { class: class.clone(), config: Some(digest.into()) }
     });
     Binding {
         subscription: binding.subscription.clone(),
         required: binding.required.clone(),
+        all_consumers: binding.all_consumers,
         ..Binding::new(binding.target.clone(), filters.collect())
     }
 }

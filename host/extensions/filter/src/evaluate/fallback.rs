@@ -9,13 +9,15 @@ use crate::call::{FilterCaller, RowResult, last_failure};
 use crate::chain::CallableFilter;
 
 /// Evaluates rows with one filter and reports to its trial, if it has one. In a time slice, rows beyond the
-/// returned results are left for the next slice.
+/// returned results are left for the next slice. Sets `lacks_fallback` if the last good version has a result that
+/// must not be used.
 pub(super) fn evaluate_with_fallback(
     caller: &mut FilterCaller,
     CallableFilter { filter, trial, .. }: &CallableFilter,
     messages: &Messages<'_>,
     rows: &[u32],
     (time_sliced, is_required): (bool, bool),
+    lacks_fallback: &mut bool,
 ) -> Result<Vec<RowResult>, Unavailable> {
     let mut evaluate = |filter, rows: &[u32]| caller.evaluate(filter, messages, rows, time_sliced);
     let Some(trial) = trial else { return evaluate(filter, rows) };
@@ -57,6 +59,7 @@ pub(super) fn evaluate_with_fallback(
             results[position] = result;
         }
     }
+    *lacks_fallback = failed > 0 && !trial.may_fall_back();
     trial.count(verdicts, failed, last_failure.as_ref());
     Ok(results)
 }

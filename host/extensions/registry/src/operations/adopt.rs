@@ -152,7 +152,14 @@ impl Adoption<'_> {
         let (known, sha256) = (working.registration.behind.as_ref(), working.sha256().to_owned());
         let before = known.map(|known| Arc::clone(&known.before));
         let before = before.or_else(|| outline(self.state, working, &sha256, working.config.as_deref()))?;
-        let behind = Substitution { is_config_only: sha256 == wanted.sha256(), sha256, before, after: None };
+        let behind = Substitution {
+            is_config_only: sha256 == wanted.sha256(),
+            replaces_config: working.config != wanted.config,
+            is_required_only: false,
+            sha256,
+            before,
+            after: None,
+        };
         (known != Some(&behind)).then(|| {
             let mut entry = working.clone();
             entry.registration.behind = Some(behind);

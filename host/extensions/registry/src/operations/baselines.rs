@@ -32,11 +32,18 @@ pub(super) fn baseline(
     config: Option<&Value>,
 ) -> Option<Baseline> {
     let LastGood { sha256: good, config: good_config, .. } = &trial?.last_good;
-    let is_continued = good != old.sha256() || *good_config != old.config;
+    // A configuration from an earlier commit stays if a version fails, even if it is still on trial itself.
+    let is_first_version = good == old.sha256() && good != sha256;
+    let previous_config = if is_first_version { &old.config } else { good_config };
+    let is_continued = good != old.sha256() || *previous_config != old.config;
     let continued = old.registration.baseline.as_ref().filter(|_| is_continued).map(|it| &it.outline);
-    let earlier = continued.or(old.registration.unconfirmed_rollback().map(|it| &it.before)).cloned();
-    let outline = earlier.or_else(|| outline(state, old, good, good_config.as_deref()))?;
-    Some(Baseline { outline, began_with: revision(sha256, config) })
+    let unchosen = old.registration.unconfirmed_rollback().filter(|it| !it.is_required_only);
+    let earlier = continued.or(unchosen.map(|it| &it.before)).cloned();
+    let outline = earlier.or_else(|| outline(state, old, good, previous_config.as_deref()))?;
+    let restores_config = good == sha256
+        || *good_config == old.config
+        || (!is_first_version && old.config_before_trial().is_some());
+    Some(Baseline { outline, began_with: restores_config.then(|| revision(sha256, config)) })
 }
 
 /// Returns the mark for an artifact and a configuration that return because the trial of `failed` has failed.
@@ -50,7 +57,16 @@ pub(super) fn substitution(
     let before = Arc::clone(failed.registration.baseline.as_ref().map_or(&now, |it| &it.outline));
     let is_config_only = sha256 == failed.sha256()
         && failed.registration.unconfirmed_rollback().is_none_or(|it| it.is_config_only);
-    let substitution = Substitution { sha256: sha256.to_owned(), is_config_only, before, after: None };
+    let replaces_config = config != failed.config.as_deref()
+        || failed.registration.unconfirmed_rollback().is_some_and(|it| it.replaces_config);
+    let substitution = Substitution {
+        replaces_config,
+        is_required_only: false,
+        sha256: sha256.to_owned(),
+        is_config_only,
+        before,
+        after: None,
+    };
     // Until the rollback is published, other instances can still bind the version that has failed.
     if state.sharing.get().is_some() { Some(substitution) } else { substitution.known_since(now) }
 }
@@ -66,13 +82,16 @@ pub(super) fn for_publication(state: &State, entry: &Entry) -> Entry {
 }
 
 /// Gives a baseline to the trials that began before the bindings were known: during startup, or in an earlier release.
-pub(crate) fn complete(state: &State) {
+/// If the configuration file has changed too, the chains in which a plugin file has run are unknown.
+pub(crate) fn complete(state: &State, has_new_settings: bool) {
     let (writer, table) = (state.lock(), state.table.load());
     for old in table.entries().filter(|entry| entry.registration.baseline.is_none()) {
         let found = baseline(state, old, old.trial.as_deref(), old.sha256(), old.config.as_deref());
         let (Some(found), Some(loader)) = (found, &state.loader) else { continue };
         let mut entry = Entry::clone(old);
-        entry.registration.baseline = Some(found);
+        let is_unknown = has_new_settings && !old.registration.active.is_upload();
+        entry.registration.baseline =
+            Some(if is_unknown { Baseline { outline: Arc::default(), ..found } } else { found });
         if let Err(error) = loader.store.write_registration(&entry.registration) {
             warn!(class = %entry.class(), %error, "failed to persist the bindings with which the trial began");
         }

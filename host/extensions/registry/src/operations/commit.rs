@@ -83,8 +83,15 @@ pub(crate) fn commit(
             return Ok(checksums.outcome(class, true, false));
         }
         let (record, force) = (incoming.record(description, form), incoming.force);
-        let new =
-            NewVersion { key: key.clone(), record, version: Arc::clone(version), config, default, force };
+        let new = NewVersion {
+            key: key.clone(),
+            record,
+            version: Arc::clone(version),
+            config,
+            default,
+            force,
+            names_config: incoming.config.is_some(),
+        };
         let mut entry = with_version(state, old_entry.map(Arc::as_ref), new);
         let Entry { registration, config, .. } = &mut entry;
         // A file is loaded even while the store is unavailable.

@@ -127,7 +127,16 @@ impl Draft {
             (check_class_config(&version, config)?, incoming.record(version.description(), form));
         self.staged.artifacts.insert(sha256.clone(), incoming.bytes.clone());
         let config = config.cloned().map(Arc::new);
-        Ok(NewVersion { key: key.clone(), record, version, config, default, force: incoming.force })
+        let names_config = self.base.table.get(key).is_none_or(|old| old.config != config);
+        Ok(NewVersion {
+            names_config,
+            key: key.clone(),
+            record,
+            version,
+            config,
+            default,
+            force: incoming.force,
+        })
     }
 
     fn stage(&mut self, key: Key, entry: Option<Entry>) {

@@ -9,6 +9,7 @@ use super::baselines::baseline;
 use crate::config_cache::ConfigResult;
 use crate::entry::Entry;
 use crate::options::GROUP_PREVIOUS_VERSIONS;
+use crate::outline::Substitution;
 use crate::records::{Deactivation, Registration, VersionRecord};
 use crate::state::State;
 use crate::trial::RunningTrial;
@@ -23,10 +24,12 @@ pub(super) struct NewVersion {
     pub default: ConfigResult,
     /// Whether it skips the trial.
     pub force: bool,
+    /// Whether the request names the configuration, instead of keeping what the class has.
+    pub names_config: bool,
 }
 
 pub(super) fn with_version(state: &State, old: Option<&Entry>, new: NewVersion) -> Entry {
-    let NewVersion { key, record, version, config, default, force } = new;
+    let NewVersion { key, record, version, config, default, force, names_config } = new;
     let sha256 = &record.checksums.sha256.clone();
     let mut registration = Registration::first(key, record);
     let trial = old
@@ -45,6 +48,17 @@ pub(super) fn with_version(state: &State, old: Option<&Entry>, new: NewVersion) 
         // Other instances get a new file later than this one, and need the mark until then.
         let substitution =
             old.registration.substitution.clone().filter(|it| !active.is_upload() && it.sha256 != *sha256);
+        let unchosen_config = old.registration.unconfirmed_rollback().filter(|it| {
+            it.replaces_config && !names_config && it.after.as_ref().is_none_or(|after| after.is_required)
+        });
+        let carried = unchosen_config.map(|it| Substitution {
+            sha256: sha256.clone(),
+            is_config_only: true,
+            is_required_only: true,
+            after: None,
+            ..it.clone()
+        });
+        let substitution = carried.or(substitution);
         registration = Registration {
             previous: old.registration.previous_after_swap(sha256, n, deactivation, last_good),
             rolled_back: rolled_back.cloned().collect(),
@@ -79,6 +93,9 @@ pub(super) fn with_config(
     };
     registration.previous_config = trial.as_deref().and_then(RunningTrial::stored_previous_config);
     registration.substitution.take_if(|it| it.is_config_only);
+    if let Some(substitution) = &mut registration.substitution {
+        substitution.replaces_config = false;
+    }
     let candidate = old.candidate.as_ref().map(|candidate| candidate.restarted(config.as_ref()));
     Entry { registration, opened: old.opened.clone(), default, config, last_error: None, trial, candidate }
 }

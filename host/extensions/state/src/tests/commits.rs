@@ -105,9 +105,36 @@ fn failed_trial_pauses_changed_and_required_chains_until_its_rollback_is_accepte
 
     b.put(bound("changed", 1)).unwrap();
     b.put(bound("during", 3)).unwrap();
+    b.put(Binding { on_failure: OnFailure::Pause, ..required("r") }).unwrap();
+    b.put(bound("r", 7)).unwrap();
     assert_eq!(a.poll().paused(&all), ["r", "unaware"]);
     new.registry().rollback(&class(), "a test", false).unwrap();
     assert_eq!((a.poll().paused(&all), a.versions()), (vec![], vec![1]));
+}
+
+#[test]
+fn corrected_version_does_not_resume_a_required_binding_with_the_restored_configuration() {
+    let store = Store::new();
+    let a = store.instance();
+    a.apply(1, &[bound("t", 1), required("r")]);
+    a.apply(2, &[]);
+    a.end_trial(true);
+    a.poll().upload(3);
+    assert_eq!(a.poll().paused(&["t", "r"]), ["r"]);
+    a.registry().set_config(&class(), json!({ "n": 2 })).unwrap();
+    assert_eq!(a.poll().pause("r"), None);
+}
+
+#[test]
+fn failed_version_keeps_the_configuration_of_an_earlier_commit() {
+    let store = Store::new();
+    let a = store.instance();
+    a.apply(1, &[Binding { filters: vec![FilterRef { class: class(), config: None }], ..binding("t") }]);
+    a.registry().set_config(&class(), json!({ "n": 2 })).unwrap();
+    a.upload(2);
+    a.registry().configured_with_trial(&class(), Kind::Filter, None).unwrap().1.unwrap().report_hang();
+    wait_until("the rollback", || a.versions() == [1]);
+    assert_eq!((a.poll().config(), a.pause("t")), (Some(json!({ "n": 2 })), None));
 }
 
 #[test]

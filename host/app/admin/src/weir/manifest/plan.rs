@@ -151,6 +151,11 @@ impl Planner<'_> {
         item: &str,
     ) -> Result<(), String> {
         self.check_tenant(class.tenant(), ", whose classes are named CLASS@TENANT")?;
+        if self.admin.extensions.is_behind(&class) {
+            return Err(format!(
+                "the shared version or configuration of {class} does not work on this instance; apply at another one, or see `weir gateway status`"
+            ));
+        }
         let old = self.admin.extensions.info(&class);
         let is_new = sha256
             .as_ref()
@@ -267,7 +272,10 @@ impl Planner<'_> {
             && let Err((i, error)) = self.proposal.change_bindings(&changes, &topics)
         {
             changes.remove(i);
-            self.problems.add(&items.remove(i), error);
+            self.problems.add(&items.remove(i), &error);
+            if error == weir_filter::BindingError::TooManyBindings {
+                break;
+            }
         }
         changed
     }
