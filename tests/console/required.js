@@ -1,7 +1,7 @@
 // An operator hides a field from all roles but one. It is the same in every mode.
 
 import assert from "node:assert/strict";
-import { button, confirm, field, look, open, page, region, row, see, step } from "./browser.js";
+import { button, confirm, dialog, field, look, open, page, region, row, see, step } from "./browser.js";
 import { bindCel, bindings, publish, subscribe } from "./weir.js";
 
 export async function hideField(namespace) {

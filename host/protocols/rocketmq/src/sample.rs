@@ -105,7 +105,7 @@ impl Sample {
                     );
                 }
                 Err(paused) => {
-                    all.resize(self.messages.len(), vec![StepVerdict::Failed(paused.reason.to_string())])
+                    all.resize(self.messages.len(), vec![StepVerdict::Failed(paused.reason.to_string())]);
                 }
             }
         }

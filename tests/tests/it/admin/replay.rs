@@ -84,7 +84,10 @@ fn observable_state(weir: &Weir) -> (Value, Value, u64) {
     let extension = weir.extension(CLASS).unwrap();
     let mut stats = weir.stats("public/default/stored");
     // Rates vary over time.
-    stats["subscriptions"]["s"].as_object_mut().unwrap().retain(|name, _| !name.contains("Rate"));
+    for part in ["", "/subscriptions/s"] {
+        let fields = stats.pointer_mut(part).unwrap().as_object_mut().unwrap();
+        fields.retain(|name, _| !name.contains("Rate") && !name.contains("Throughput"));
+    }
     let mut counts = extension["counts"].clone();
     counts.as_object_mut().unwrap().retain(|name, _| !["instances", "memory"].contains(&name.as_str()));
     (stats, counts, weir.backlog("public/default/stored", "s"))

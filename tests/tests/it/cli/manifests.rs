@@ -346,5 +346,5 @@ fn binding_that_the_file_hides_is_exported_and_pruned() {
     fs::write(directory.path().join("manifest.toml"), "bindings = []").unwrap();
     assert_has(&run(&weir, "apply --prune", directory.path(), 0), &["remove the binding", "false"]);
     assert_eq!(weir.get("/weir/v1/bindings")[0]["origin"], "file");
-    assert_eq!(weir.kill().config("").start().get("/weir/v1/bindings"), json!([]));
+    assert_eq!(weir.kill().config("bindings = []").start().get("/weir/v1/bindings"), json!([]));
 }

@@ -208,7 +208,7 @@ mod tests {
             config: Some(serde_json::json!({ "expression": "a" })),
         };
         Binding {
-            on_failure: weir_filter::OnFailure::Discard,
+            on_failure: OnFailure::Discard,
             ..Binding::new(Target::Topic(TopicName::new(topic).unwrap()), vec![filter])
         }
     }

@@ -19,7 +19,9 @@ use crate::http::extractors::{NoBody, QueryParams};
 use crate::http::route_builder::{Api, delete, get, post};
 
 /// Time that a change waits for the other instances.
-pub(crate) const CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
+/// The same for an apply. The others start to compile its components only once all of them are stored.
+const APPLY_CONFIRM_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) fn routes() -> Api {
     Api::new()
@@ -95,10 +97,12 @@ pub(crate) async fn confirm_changes(admin: Shared, request: Request, next: Next)
     let route = request.extensions().get::<MatchedPath>().map(MatchedPath::as_str);
     let is_change = !request.method().is_safe() && route.is_some_and(changes_shared_state);
     let access = request.extensions().get::<Access>().filter(|_| is_change).cloned();
+    let is_apply = route.is_some_and(|route| route.ends_with("/manifest/apply"));
+    let limit = if is_apply { APPLY_CONFIRM_TIMEOUT } else { CONFIRM_TIMEOUT };
     let mut response = next.run(request).await;
     access.iter().for_each(|access| access.peer.activity.enter("waiting for the other instances"));
     if let Some(state) = admin.shared_state.as_ref().filter(|_| is_change && response.status().is_success())
-        && let Some(warning) = state.confirm(CONFIRM_TIMEOUT).await
+        && let Some(warning) = state.confirm(limit).await
     {
         let value = HeaderValue::try_from(warning.escape_default().to_string());
         response.headers_mut().insert(WARNING_HEADER, value.expect("the text has been escaped"));

@@ -376,7 +376,7 @@ mod tests {
         let seeds = [FULL.into(), br#"{"payload": {"a": [1e9, "\u00e9"]}, "expect": "fail"}"#.into()];
         weir_fuzz::fuzz(&seeds, |bytes, _| match sample(&String::from_utf8_lossy(bytes)) {
             Ok(sample) => {
-                sample.message.append_to(&mut Messages::new(Field::NAMED.map(|(_, field)| field).into()))
+                sample.message.append_to(&mut Messages::new(Field::NAMED.map(|(_, field)| field).into()));
             }
             Err(error) => assert_eq!(error.to_string(), "line 9"),
         });

@@ -298,6 +298,7 @@ const INVALID_SETTINGS: &[(&str, &str)] = &[
     ("broker.max-withheld=0", "expected at least 1"),
     ("broker.quarantine-after=10000000", "expected at most 1000000"),
     ("broker.schema-compatibility=NONE", "expected one of"),
+    ("broker.final-failures=some", "expected one of `auto`, `retry`, `give-up`"),
     ("broker.consumer-filters=some", "expected one of `all`, `expressions`, `off`"),
     ("tls.cert-file=missing", "expected an existing file"),
     ("tls.key-file=missing", "expected an existing file"),

@@ -80,7 +80,7 @@ fn confirmed_commits_keep_their_order_while_several_instances_file_them() {
     let before = records(&open());
     assert_eq!((before.len(), before[2001].target.as_str()), (2042, "2-0"));
     std::thread::scope(|scope| {
-        (0..4).for_each(|_| drop(scope.spawn(|| file_all(&instance(store.path(), Outcome::Undecided)))))
+        (0..4).for_each(|_| drop(scope.spawn(|| file_all(&instance(store.path(), Outcome::Undecided)))));
     });
     assert_eq!(file_all(&open()), 0);
     assert_eq!(records(&open()), before);

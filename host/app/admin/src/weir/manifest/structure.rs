@@ -107,7 +107,7 @@ impl Differ<'_> {
         match sha256.filter(|new| old.as_ref().is_none_or(|old| old.summary.sha256 != *new)) {
             // Only running the artifact would give its version.
             Some(new) => {
-                self.add("extension", class.as_str(), label(old.as_ref()), json!(build_label("", &new)))
+                self.add("extension", class.as_str(), label(old.as_ref()), json!(build_label("", &new)));
             }
             None if old.is_none() => {
                 return Err(format!("the server does not have {class}, and the manifest has no artifact"));

@@ -223,7 +223,7 @@ fn pass(
     let Subscription { name, properties, .. } = &*audience.subscription;
     batch
         .view_for(name.as_deref(), properties, &audience.target, chain.reads(), &mut |view| {
-            steps = worker.evaluate_steps(chain, view)
+            steps = worker.evaluate_steps(chain, view);
         })
         .map_err(ToolError::Invalid)?;
     Ok((steps, worker.rewrites()))

@@ -49,7 +49,7 @@ fn flatten(path: String, value: Value, leaves: &mut Leaves) {
     match value {
         Value::Null => {}
         Value::Object(fields) => {
-            fields.into_iter().for_each(|(name, value)| flatten(format!("{path}{name:?}"), value, leaves))
+            fields.into_iter().for_each(|(name, value)| flatten(format!("{path}{name:?}"), value, leaves));
         }
         Value::Array(items) => items
             .into_iter()

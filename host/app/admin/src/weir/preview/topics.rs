@@ -55,7 +55,7 @@ impl Search {
             comparison.check_time()?;
             match target {
                 Target::Topic(topic) => {
-                    search.namespaces.extend(binding.required.as_ref().map(|_| topic.namespace()))
+                    search.namespaces.extend(binding.required.as_ref().map(|_| topic.namespace()));
                 }
                 Target::Pattern(_) => {
                     search.tenants.insert(tenant_of(target));
