@@ -61,7 +61,13 @@ class Operator:
             return self.cli(weir, command, directory, "--prune", *options)
 
     def apply(self, weir: Weir, state: State, *options: str) -> None:
-        check(self.with_manifest(weir, "apply", state, *options))
+        # On a busy machine, another instance may still be compiling. The command says so, and can be repeated.
+        for _ in range(4):
+            done = self.with_manifest(weir, "apply", state, *options)
+            check(done)
+            if "have not applied it" not in done.stderr:
+                return
+        raise StepError(done.stderr)
 
     def command(self, weir: Weir, state: State, key: str) -> None:
         """Changes one class or binding to what it is in `state`."""

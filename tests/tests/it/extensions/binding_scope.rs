@@ -65,7 +65,7 @@ fn stored_binding_returns_when_the_file_no_longer_overrides_it() {
         bind(&weir, "topic", &topic, &["payload == 1"]);
         let filter = "{ class = 'weir.Cel', config = { expression = 'payload == 2' } }";
         let file = format!("[[bindings]]\ntopic = '{topic}'\non-failure = 'pause'\nfilters = [{filter}]");
-        for (file, expected) in [(&*file, "2"), ("", "1")] {
+        for (file, expected) in [(&*file, "2"), ("bindings = []", "1")] {
             weir = weir.kill().config(file).start();
             let mut client = Driver::start(Client::Go, &weir.service_url());
             client.subscribe(&topic, expected, "");
