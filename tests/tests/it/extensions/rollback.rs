@@ -208,6 +208,11 @@ fn trial_and_last_good_version_survive_kill() {
     let trapping = artifacts::trapping(CLASS);
     let mut weir = Home::new().with_long_deadline(CLASS).start();
     let _ = weir.register(CLASS, &odd).ok();
+    // The previous version is the fallback only in bindings that it has had.
+    for name in ["before", "after"] {
+        let topic = format!("persistent://public/default/{name}");
+        weir.bind(&topic, "s", CLASS, &Value::Null, "withhold");
+    }
     let _ = weir.register(CLASS, &trapping).ok();
     for topic in ["before", "after"] {
         let mut traffic = Traffic::start(&weir, topic);
