@@ -237,38 +237,43 @@ fn check(form: Form) {
         let (kind, outcome) = if form == Form::Component { component } else { library };
         (mode, kind, outcome)
     };
-    // Run each cell on its own thread, since they spend most of their time in backoffs.
-    std::thread::scope(|scope| {
-        for n in (0..TABLE.len()).filter(|n| row(*n).0 != CannotLoad) {
-            for (policy, outcome) in
-                POLICIES.into_iter().zip(row(n).2).filter(|(_, outcome)| *outcome != NotApplicable)
+    // Run each cell on its own thread, since they spend most of their time in backoffs. A breaker must open before the
+    // first message has used its attempts, so its cells do not share the workers with those that loop.
+    for is_breaker in [false, true] {
+        std::thread::scope(|scope| {
+            for n in
+                (0..TABLE.len()).filter(|n| row(*n).0 != CannotLoad && (row(*n).0 == Breaker) == is_breaker)
             {
-                let (mode, kind, _) = row(n);
-                let label = format!("{form:?}, {mode:?}, {policy}, {outcome:?}");
-                let weir = &weir;
-                scope.spawn(move || match mode {
-                    OnMessage(component, library) => {
-                        let action = if form == Form::Component { component } else { library };
-                        Cell::new(weir, n, CLASS, policy, label).check_one(action, kind, outcome);
-                    }
-                    InvalidResult => {
-                        Cell::new(weir, n, INVALID_RESULT_CLASS, policy, label)
-                            .check_one("bad", kind, outcome);
-                    }
-                    Missing => {
-                        let mut cell = Cell::new(weir, n, "demo.Missing", policy, label);
-                        cell.check_all(&["accept", "reject"], &["demo.Missing"], outcome);
-                    }
-                    Breaker => {
-                        let mut cell = Cell::new(weir, n, CLASS, policy, label);
-                        let reason_parts = [CLASS, "fails on every message", kind];
-                        cell.check_all(&["panic"; 45], &reason_parts, outcome);
-                    }
-                    CannotLoad => unreachable!("this row is tested separately"),
-                });
+                for (policy, outcome) in
+                    POLICIES.into_iter().zip(row(n).2).filter(|(_, outcome)| *outcome != NotApplicable)
+                {
+                    let (mode, kind, _) = row(n);
+                    let label = format!("{form:?}, {mode:?}, {policy}, {outcome:?}");
+                    let weir = &weir;
+                    scope.spawn(move || match mode {
+                        OnMessage(component, library) => {
+                            let action = if form == Form::Component { component } else { library };
+                            Cell::new(weir, n, CLASS, policy, label).check_one(action, kind, outcome);
+                        }
+                        InvalidResult => {
+                            Cell::new(weir, n, INVALID_RESULT_CLASS, policy, label)
+                                .check_one("bad", kind, outcome);
+                        }
+                        Missing => {
+                            let mut cell = Cell::new(weir, n, "demo.Missing", policy, label);
+                            cell.check_all(&["accept", "reject"], &["demo.Missing"], outcome);
+                        }
+                        Breaker => {
+                            let mut cell = Cell::new(weir, n, CLASS, policy, label);
+                            let reason_parts = [CLASS, "fails on every message", kind];
+                            cell.check_all(&["panic"; 45], &reason_parts, outcome);
+                        }
+                        CannotLoad => unreachable!("this row is tested separately"),
+                    });
+                }
             }
-        }
-    });
+        });
+    }
     let counts = weir.extension(CLASS).unwrap()["counts"].clone();
     let (failed, rejected) = (counts["broke"].as_u64(), counts["rejected"].as_u64());
     assert!(
