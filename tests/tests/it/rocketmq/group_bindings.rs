@@ -91,6 +91,8 @@ fn binding_covers_every_consumer_of_the_gateway() {
     let refusal = run(&weir, "filter bind --group %LMQ%x@G --cel true --all-consumers").unwrap_err();
     assert!(refusal.contains("light message queue"), "{refusal}");
 
+    // The broker closes a connection that has been idle for two minutes.
+    broker = Remoting::connect(cluster.broker);
     for (group, flag) in [("pop", " --all-consumers"), ("pop-sql", " --all-consumers"), ("pop-class", "")] {
         bind(&weir, group, flag);
         let mode = json!({ "topic": "T", "consumerGroup": group, "mode": "POP", "popShareQueueNum": 8 });
@@ -107,6 +109,7 @@ fn binding_covers_every_consumer_of_the_gateway() {
     let proxy = cluster.start_proxy(weir.name_server()).to_string();
     let grpc = start_java("grpc", &driver("grpc/Receiving.java"), &[&proxy, "T", "grpc"]);
     while grpc.line().unwrap() != "idle" {}
+    broker = Remoting::connect(cluster.broker);
     assert_eq!(broker.request(SEND, &send_header("T", "TagA", "many"), b"no verdict").code, 0);
     send(&cluster, 4..8);
     expect(&grpc, &[("grpc", &[6, 7])]);
