@@ -27,7 +27,7 @@ pub struct Host {
 
 impl Host {
     /// Starts to build a host that keeps its registrations and compiled code in the directory `data`, which is created
-    /// if necessary. Whoever can write there can run code in this program.
+    /// if necessary. Any user with write access to it can run code in this program.
     pub fn builder(data: impl Into<PathBuf>) -> Builder {
         Builder::new(data.into())
     }

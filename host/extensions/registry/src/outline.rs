@@ -67,7 +67,7 @@ pub(crate) struct Substitution {
     pub is_required_only: bool,
     /// The uses when the substitute was last chosen.
     pub before: Arc<Outline>,
-    /// The uses once every instance could know of the substitution. Whoever binds the class later chooses the substitute.
+    /// The uses when the substitution was published. A later binding of the class may use the substitute.
     pub after: Option<Arc<Outline>>,
 }
 

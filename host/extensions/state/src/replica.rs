@@ -300,7 +300,7 @@ impl Replica {
             };
             removed.push((coverage, binding.clone()));
         }
-        // Whoever finds a binding gone must find its removal.
+        // Store the removals first, so that a reader never sees a missing binding without its removal.
         self.removed.store(Arc::new(removed));
         let write = || if is_saved { Ok(()) } else { self.disk.set_generation(contents) };
         let copy = Rest { describe: &|| Disk::describe(contents), write: &write, is_decided: true };

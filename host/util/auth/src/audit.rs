@@ -1,6 +1,6 @@
 //! The audit log and the histories of bindings, in the data directory or in `gateway.state`.
 //!
-//! Before a change is stored, all its records are *announced* in one pending object. Whoever learns that the change
+//! Before a change is stored, all its records are *announced* in one pending object. Any instance that learns that the change
 //! has taken effect *files* them under their permanent names, and deletes that object. Any instance can do so, any
 //! number of times, so a crash neither loses a record nor repeats one. Readers take pending objects into account.
 //!
