@@ -15,7 +15,7 @@ use weir_tests::weir::{Home, Weir};
 
 use crate::driver::Driver;
 
-const RELEASES: [&str; 2] = ["2254e70", "33351de"];
+const RELEASES: [&str; 3] = ["2254e70", "33351de", "5917f951"];
 
 fn released(release: &str, name: &str) -> PathBuf {
     weir_tests::workspace().join(format!("tests/released/{release}-{name}"))
@@ -118,15 +118,25 @@ fn gateway_keeps_the_bindings_in_a_released_data_directory() {
     }
 }
 
+/// Starts a gateway on the shared state of a release. Also returns the directory in which the archive is unpacked.
+fn released_gateway(release: &str) -> (Weir, PathBuf) {
+    let home = PulsarCluster::shared().gateway().with_long_deadline("demo.Swap");
+    unpack(&released(release, "state.tar.xz"), &home);
+    let directory = home.directory().to_owned();
+    let state = format!("gateway.state={}", directory.join("state").display());
+    (home.set(&state).set("gateway.state-required=true").start(), directory)
+}
+
 #[test]
 fn gateway_filters_and_rolls_back_with_the_released_shared_state() {
-    let home = PulsarCluster::shared().gateway().with_long_deadline("demo.Swap");
-    unpack(&released("33351de", "state.tar.xz"), &home);
-    let state = format!("gateway.state={}", home.directory().join("state").display());
-    let weir = home.set(&state).set("gateway.state-required=true").start();
+    RELEASES[1..].iter().copied().for_each(check_shared_state);
+}
+
+fn check_shared_state(release: &str) {
+    let (weir, _) = released_gateway(release);
     let mut python = Driver::start(Client::Python, &weir.service_url());
     let mut check = |name: &str, expected: [u32; 2]| {
-        let topic = format!("{name}-{}", std::process::id());
+        let topic = format!("{name}-{release}-{}", std::process::id());
         python.subscribe(&topic, name, "");
         python.publish(&topic, "", &[6, 7, 8, 9].map(|n| format!("{{\"n\": {n}}}\t.n={n}")));
         python.consume(name, &expected.map(|n| format!("{{\"n\": {n}}}")));
@@ -138,6 +148,43 @@ fn gateway_filters_and_rolls_back_with_the_released_shared_state() {
     check("even-before", [6, 8]);
     assert!(weir.command(&["extension", "rollback", "demo.Swap"]).status.success());
     check("even-after", [7, 9]);
+}
+
+#[test]
+fn released_required_binding_history_audit_log_and_manifest_still_hold() {
+    let (weir, directory) = released_gateway("5917f951");
+    let run = |command: &str| crate::extensions::instances::run(&weir, command).unwrap();
+    let actions = || {
+        let records = weir.get("/weir/v1/audit?since=1798580000000");
+        Vec::from_iter(records.as_array().unwrap().iter().map(|it| it["action"].as_str().unwrap().to_owned()))
+    };
+    let recorded = [["extension.register"; 2].as_slice(), &["binding.set"; 5]].concat();
+    assert_eq!(actions(), recorded);
+    // Any difference would fail the command.
+    run(&format!("diff --prune {}", directory.join("manifest").display()));
+
+    let mut python = Driver::start(Client::Python, &weir.service_url());
+    let mut check = |name: &str, expected: &[u32]| {
+        let topic = format!("{name}-{}", std::process::id());
+        python.subscribe(&topic, name, "");
+        python.publish(
+            &topic,
+            "",
+            &[3, 2, 1, 0].map(|n| json!({ "n": n, "email": "a@example.org" }).to_string()),
+        );
+        for n in expected {
+            assert_eq!(
+                serde_json::from_str::<Value>(&python.receive(name)["payload"]).unwrap(),
+                json!({ "n": n })
+            );
+        }
+    };
+    check("private-before", &[2, 1, 0]);
+    run("filter rollback --pattern persistent://public/default/private-.*");
+    check("private-after", &[0]);
+    let history = weir.get("/weir/v1/bindings/history?pattern=persistent://public/default/private-.*");
+    assert_eq!(Vec::from_iter(history.as_array().unwrap().iter().map(|it| &it["number"])), [1, 2, 3]);
+    assert_eq!(actions().len(), recorded.len() + 1);
 }
 
 /// Asserts that `now` contains every value of `released`.
