@@ -111,6 +111,7 @@ interface Extension extends Build {
   "deadline-micros"?: number | null;
   kept?: (Build & { since: number; until: number | null; reason: string })[];
   "taken-back"?: (Build & { at: number; reason: string })[];
+  "unaccepted-rollback"?: "version" | "configuration" | null;
   trial?: { judged: number; broke: number; messages: number; "of-configuration": boolean } | null;
   candidate?: (Build & { since: number; state: string; source: string }) | null;
   counts?: Omit<Counts, "failed"> & {

@@ -94,6 +94,10 @@ pub(super) enum Extension {
         /// a binding unless its failure policy is `deliver`.
         #[arg(long)]
         force: bool,
+        /// Go no further back, but accept what a failed trial has restored. That resumes the subscriptions that the
+        /// automatic rollback has paused.
+        #[arg(long, conflicts_with = "force")]
+        accept: bool,
     },
     /// Configure a registered extension. The configuration is validated against its schema and takes effect
     /// immediately.
@@ -152,7 +156,8 @@ impl Extension {
             Self::Replay(replay) => replay.run(global).await,
             Self::Push { file, reference } => artifact::push(&file, &reference, global.output).await,
             Self::Register(register) => register.run(global).await,
-            Self::Rollback { class, force } => roll_back(global, &class, force).await,
+            Self::Rollback { class, accept: true, .. } => accept_rollback(global, &class).await,
+            Self::Rollback { class, force, .. } => roll_back(global, &class, force).await,
             Self::Configure { class, config: Some(config), .. } => {
                 let config = read_config(&config)?;
                 global.admin()?.set_extension_config(&class, &config).await?;
@@ -282,6 +287,18 @@ async fn roll_back(global: &GlobalOptions, class: &str, force: bool) -> anyhow::
     let (to, from) = (build_label(&version, &sha256), build_label(&from_version, &from_sha256));
     output::line(&format!("rolled back {class} to version {to}{config_note}"));
     output::line(&format!("version {from} can be activated again only with --force"));
+    Ok(())
+}
+
+async fn accept_rollback(global: &GlobalOptions, class: &str) -> anyhow::Result<()> {
+    let accepted = global.admin()?.accept_rollback(class).await?;
+    if global.output == Format::Json {
+        return output::json(&accepted);
+    }
+    let version = build_label(&accepted.version, &accepted.sha256);
+    output::line(&format!(
+        "accepted the rollback of {class}; version {version} now serves all its subscriptions"
+    ));
     Ok(())
 }
 

@@ -226,6 +226,16 @@ impl Admin {
         self.fetch_json(call).await
     }
 
+    /// Accepts the version or configuration that a failed trial has restored, and so resumes the subscriptions that the
+    /// rollback has paused.
+    ///
+    /// # Errors
+    /// 404 if the class is not registered. 409 if no rollback waits for that. See [`AdminError`].
+    pub async fn accept_rollback(&self, class: &str) -> Result<RolledBack, AdminError> {
+        let [a, b, c] = EXTENSIONS;
+        self.fetch_json(self.call(Method::POST, &[a, b, c, class, "rollback"], &[("accept", "true")])).await
+    }
+
     /// Returns the last `n` lines of a class's log. With `follow`, the stream continues with new lines until
     /// the server ends it.
     ///

@@ -222,11 +222,13 @@ impl Committer {
     }
 
     /// Like [`try_commit`](Self::try_commit), for what the configuration file sets. Nothing is stored or shared.
-    pub fn try_reload(&self, mut proposal: Proposal) -> bool {
-        let Some(transaction) = self.begin(&mut proposal) else { return false };
+    /// `announce` runs under the lock once the reload is certain, and its result is returned.
+    pub fn try_reload<T>(&self, mut proposal: Proposal, announce: impl FnOnce() -> T) -> Option<T> {
+        let transaction = self.begin(&mut proposal)?;
+        let announced = announce();
         self.activate(transaction, proposal.bindings(), proposal.lister.as_ref());
         self.remember_file();
-        true
+        Some(announced)
     }
 
     /// Activates a generation of the shared state. The bindings of the configuration file stay.

@@ -3,6 +3,7 @@
 pub(crate) mod activity;
 pub(crate) mod change;
 pub(crate) mod groups;
+pub(crate) mod outline;
 mod overrides;
 mod policies;
 pub(crate) mod shared;
@@ -65,6 +66,8 @@ struct Table {
 struct Entry {
     binding: Arc<Binding>,
     pattern: Option<TopicPattern>,
+    /// See [`Entry::summary`].
+    summary: OnceLock<Option<(u64, u64)>>,
 }
 
 impl Bindings {
@@ -536,7 +539,7 @@ impl Entry {
             }
             Target::Pattern(text) => Some(TopicPattern::new(text)?),
         };
-        Ok(Self { binding: Arc::new(binding), pattern })
+        Ok(Self { binding: Arc::new(binding), pattern, summary: OnceLock::new() })
     }
 
     fn key(&self) -> BindingId {

@@ -12,12 +12,13 @@ use std::time::{Duration, Instant};
 use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
 use serde_json::Value;
-use weir_registry::{ConfiguredExtension, Registry, Snapshot, Trial, Unavailable, VersionIdentity};
+use weir_registry::{ConfiguredExtension, Place, Registry, Snapshot, Trial, Unavailable, VersionIdentity};
 use weir_runtime::LogContext;
 use weir_schema::decode::Format;
 use weir_types::{ClassName, Field, Key, Kind, Scope, TopicName};
 
-use crate::binding::{Binding, FilterRef, OnFailure};
+use crate::binding::{Binding, FilterRef, OnFailure, Origin};
+use crate::bindings::outline::ConsumerUse;
 use crate::bindings::source::{Applicable, ChainSource};
 use crate::breaker::SharedBreaker;
 use crate::consumer_filter::ConsumerFilter;
@@ -189,6 +190,14 @@ impl Chain {
         self.required.get(step).copied().unwrap_or(self.binding.on_failure)
     }
 
+    fn place_of(&self, step: usize) -> Place {
+        match self.policy.applied().flat_map(|it| it.filters.iter().map(|_| it.origin)).nth(step) {
+            Some(Origin::File) => Place::RequiredByFile,
+            Some(Origin::Rest) => Place::Required,
+            None => Place::Ordinary,
+        }
+    }
+
     fn kind_of(&self, classes: &Snapshot, step: usize, class: &ClassName) -> Kind {
         if step < self.required.len() { classes.kind_of_step(class) } else { Kind::Filter }
     }
@@ -336,7 +345,13 @@ impl Chain {
     fn obstacle(&self, classes: &Snapshot, bindings: &Applicable<'_>) -> Option<PauseReason> {
         let unchosen = |filter: (usize, &FilterRef)| {
             let (key, config) = self.locate(classes, filter);
-            classes.check_chosen(&key, config.as_ref(), filter.0 < self.required.len(), bindings).err()
+            let (class, config) = (&key.class, config.as_ref());
+            if self.consumer_filter.is_some() && filter.0 + 1 == self.binding.filters.len() {
+                let own_revision = config.map(|config| classes.revision(class, Some(config)));
+                let chain = ConsumerUse { bindings, class, own_revision };
+                return classes.check_chosen(&key, config, Place::Ordinary, &chain).err();
+            }
+            classes.check_chosen(&key, config, self.place_of(filter.0), bindings).err()
         };
         self.blocked.clone().or_else(|| match bindings.make_up(self) {
             true => self.binding.filters.iter().enumerate().find_map(unchosen).map(PauseReason::from),

@@ -60,9 +60,45 @@ impl TopicPattern {
         self.domain.is_none_or(|domain| domain == base.domain()) && self.regex.is_match(base.without_domain())
     }
 
+    /// Returns a text with which every matching name starts, without its domain. It need not be the longest.
+    pub(crate) fn prefix(&self) -> &str {
+        let expression = self.expression.strip_prefix('^').unwrap_or(&self.expression);
+        let is_literal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '/' | '-' | '_');
+        let (literal, rest) =
+            expression.split_at(expression.find(|c| !is_literal(c)).unwrap_or(expression.len()));
+        match rest.chars().next() {
+            _ if rest.contains('|') => "",
+            // What follows may repeat the last character, or leave it out.
+            Some(next) if next != '.' => &literal[..literal.len().saturating_sub(1)],
+            _ => literal,
+        }
+    }
+
     /// Returns whether both patterns have the same expression and overlapping domains.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         let disjoint = matches!((self.domain, other.domain), (Some(a), Some(b)) if a != b);
         !disjoint && self.expression == other.expression
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn prefix_starts_every_matching_name() {
+        for (pattern, name, prefix) in [
+            ("persistent://a/b/orders-.*", "a/b/orders-1", "a/b/orders-"),
+            ("^a/b/c", "a/b/c", "a/b/c"),
+            ("a/b/cd?", "a/b/c", "a/b/c"),
+            ("a/b/cd{0,2}e", "a/b/ce", "a/b/c"),
+            ("a/b/c+?", "a/b/c", "a/b/"),
+            ("a/b/c|x/y/z", "x/y/z", ""),
+            ("(?i)A/b/c", "a/b/c", ""),
+        ] {
+            let pattern = TopicPattern::new(pattern).unwrap();
+            assert!(pattern.covers(&TopicName::new(name).unwrap()) && name.starts_with(prefix), "{name}");
+            assert_eq!(pattern.prefix(), prefix);
+        }
     }
 }

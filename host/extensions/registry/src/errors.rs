@@ -285,6 +285,9 @@ pub enum RollbackError {
         /// The version that the active artifact declares.
         version: String,
     },
+    /// No automatic rollback waits for acceptance.
+    #[error("{0} has no automatic rollback that waits to be accepted; nothing has changed")]
+    NothingToAccept(ClassName),
     /// The previous version is no longer usable.
     #[error("cannot roll back {class} to version {version}: {reason}")]
     Rejected {

@@ -64,8 +64,20 @@ pub struct ExtensionInfo {
     /// Rolled-back versions, most recent first. They are accepted again only by force.
     #[serde(rename = "taken-back")]
     pub rolled_back: Vec<RolledBackVersion>,
+    /// What an automatic rollback has restored, until someone accepts it. Subscriptions that may never have run with it pause.
+    pub unaccepted_rollback: Option<Substitute>,
     /// Call statistics since startup for all artifacts with this class and version.
     pub counts: CallStats,
+}
+
+/// What an automatic rollback has restored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum Substitute {
+    /// The active version, perhaps with its configuration.
+    Version,
+    /// Only the class configuration.
+    Configuration,
 }
 
 /// A previously active version that is retained for rollback.

@@ -107,7 +107,7 @@ impl Intent {
     }
 }
 
-fn fingerprint(registration: &Registration, config: Option<&Value>) -> String {
+pub(crate) fn fingerprint(registration: &Registration, config: Option<&Value>) -> String {
     let candidate = registration.candidate.as_ref().map(|it| (&it.record.checksums.sha256, &it.config));
     digest_of(json!([registration.active.checksums.sha256, config, candidate]).to_string().as_bytes())
 }

@@ -54,7 +54,7 @@ mod version;
 mod version_metrics;
 mod watch;
 
-pub use audit::AuditHook;
+pub use audit::{AuditHook, Settle};
 pub use builtin::Builtin;
 pub use candidate::Candidate;
 pub use checksums::digest_of;
@@ -62,7 +62,7 @@ pub use configured::{ConfiguredExtension, VersionIdentity};
 pub use errors::{ConfigError, ConfigRejection, RegisterError, RemoveError, RollbackError, Unavailable};
 pub use info::{
     CandidateInfo, ClassConfig, ExtensionInfo, GroupRegistration, Inspection, PreviousVersion, RejectedFile,
-    RolledBackVersion, TrialInfo,
+    RolledBackVersion, Substitute, TrialInfo,
 };
 pub use intent::{Intent, announce_generation, announcing};
 pub use operations::adopt::FetchArtifact;
@@ -71,7 +71,7 @@ pub use operations::draft::Draft;
 pub use operations::publish::ExtensionStore;
 pub use operations::transaction::{ClassChanges, Transaction};
 pub use options::{ClassOptions, ClassSections, MAX_GROUPS, Options, TrialRule};
-pub use outline::{Outline, Revisions, Steps, Use};
+pub use outline::{Outline, Place, Revisions, Steps, Use};
 pub use persistence::journal::Rest;
 pub use reference::Reference;
 pub use registry::Registry;

@@ -45,6 +45,28 @@ pub trait Use {
     fn steps_in(&self, outline: &Outline) -> Steps;
 }
 
+/// Where a class is used.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Place {
+    /// In an ordinary binding, as a consumer's filter, or as the lister.
+    Ordinary,
+    /// In a required binding, where a substitute could hide less.
+    Required,
+    /// In a required binding of the configuration file. A new instance cannot tell since when its file has had that.
+    RequiredByFile,
+}
+
+/// One step of a chain, in which a substitute would run.
+pub(crate) struct CheckedStep<'a> {
+    pub class: &'a ClassName,
+    /// Its [`revision`] today.
+    pub revision: String,
+    pub place: Place,
+    pub chain: &'a dyn Use,
+    /// Returns the steps of the chain today, which can be expensive.
+    pub now: &'a dyn Fn() -> Steps,
+}
+
 /// The state before a trial.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Baseline {
@@ -101,24 +123,29 @@ impl PartialEq for Outline {
 impl Eq for Outline {}
 
 impl Substitution {
-    /// Sets `after`. Returns `None` if the substitute may then run everywhere.
-    pub(crate) fn known_since(self, after: Arc<Outline>) -> Option<Self> {
-        (after.is_required || after != self.before).then_some(Self { after: Some(after), ..self })
+    /// Returns whether a chain that its outlines have may need to pause.
+    pub(crate) fn concerns_outlined_chains(&self) -> bool {
+        self.after.as_ref().is_none_or(|after| after.is_required || *after != self.before)
     }
 
-    /// Returns whether the substitute must not run in a chain that has the steps `now`. In a required binding it
-    /// never may, because it could hide less.
-    pub(crate) fn pauses(&self, class: &ClassName, chain: &dyn Use, now: &Steps, is_required: bool) -> bool {
-        let before = chain.steps_in(&self.before);
-        let after = self.after.as_ref().map_or_else(|| now.clone(), |after| chain.steps_in(after));
-        let (own, unchosen) = (revisions_of(class, now), revisions_of(class, &after));
-        let is_rebound = !own.is_empty() && !own.iter().any(|revision| unchosen.contains(revision));
-        !is_rebound && (is_required || (!self.is_required_only && *now != before && after != before))
+    /// Returns whether the substitute must not run in `step`. `after` is either of the outlines from the time of the
+    /// substitution; without one, every binding dates from before it.
+    pub(crate) fn pauses(&self, step: &CheckedStep<'_>, after: Option<&Outline>) -> bool {
+        let CheckedStep { class, revision, place, chain, now } = step;
+        let (before, after) = (chain.steps_in(&self.before), after.map(|after| chain.steps_in(after)));
+        let is_step = |(other, text): &(ClassName, String)| {
+            other == *class && text.split(' ').next() == Some(revision.as_str())
+        };
+        match place {
+            Place::RequiredByFile => true,
+            // Whoever bound or configured the class since then has chosen the substitute.
+            _ if after.as_ref().is_some_and(|after| !after.iter().any(is_step)) => false,
+            Place::Required => true,
+            Place::Ordinary => {
+                !self.is_required_only && after.is_none_or(|after| after != before) && now() != before
+            }
+        }
     }
-}
-
-fn revisions_of<'a>(class: &ClassName, steps: &'a Steps) -> Vec<&'a str> {
-    steps.iter().filter(|step| step.0 == *class).filter_map(|step| step.1.split(' ').next()).collect()
 }
 
 /// Returns a short digest of an artifact and a configuration.

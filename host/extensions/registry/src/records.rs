@@ -12,7 +12,7 @@ use weir_types::{Form, Key, Kind, millis};
 
 use crate::checksums::Checksums;
 use crate::info::{PreviousVersion, RolledBackVersion};
-use crate::outline::{Baseline, Substitution};
+use crate::outline::{Baseline, Outline, Substitution};
 
 /// The weir version stored in rollback records.
 pub(crate) const HOST_VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -130,6 +130,10 @@ pub(crate) struct Registration {
     /// Set after an automatic rollback, until someone accepts it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub substitution: Option<Substitution>,
+    /// The uses on this instance when it adopted the `substitution`. Its configuration file may have bindings that the
+    /// instance which published the rollback lacks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub own_uses: Option<Arc<Outline>>,
     /// Set while the shared version or configuration does not work on this instance.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub behind: Option<Substitution>,
@@ -168,6 +172,7 @@ impl Registration {
             unpublished: None,
             baseline: None,
             substitution: None,
+            own_uses: None,
             behind: None,
         }
     }
@@ -277,6 +282,13 @@ impl VersionRecord {
 }
 
 impl RollbackRecord {
+    /// The start of the reason for a manual rollback, in every release.
+    pub(crate) const MANUAL: &str = "manually rolled back";
+
+    pub(crate) fn is_manual(&self) -> bool {
+        self.reason.starts_with(Self::MANUAL)
+    }
+
     /// Returns whether this artifact was rolled back with the same configuration, limits and weir version.
     pub(crate) fn bars(&self, sha256: &str, config: Option<&Value>, limits: Limits) -> bool {
         let same_limits = self.limits.is_empty() || self.limits == limits.to_string();

@@ -206,14 +206,6 @@ impl Registry {
         baselines::complete(&self.state, has_new_settings);
     }
 
-    /// Returns whether an automatic rollback of a class may pause some subscriptions until someone accepts it.
-    pub fn has_unconfirmed_rollback(&self, class: &ClassName) -> bool {
-        self.state
-            .table
-            .installed(class)
-            .is_some_and(|entry| entry.registration.unconfirmed_rollback().is_some())
-    }
-
     /// Returns whether this instance keeps an earlier version or configuration, because the shared one does not work here.
     pub fn is_behind(&self, class: &ClassName) -> bool {
         self.state.table.installed(class).is_some_and(|entry| entry.registration.behind.is_some())
@@ -242,8 +234,7 @@ impl Registry {
     }
 
     /// Rolls back to the newest previous version and persists the change. The rolled-back artifact is
-    /// accepted again only by force. If an automatic rollback is [unconfirmed](Self::has_unconfirmed_rollback), this only
-    /// accepts that.
+    /// accepted again only by force.
     ///
     /// The class keeps its configuration, unless the previous version rejects it; in that case its earlier
     /// configuration is restored too. With `force`, the rollback proceeds even if the previous version
@@ -255,6 +246,18 @@ impl Registry {
     /// On any error, the active version is unchanged.
     pub fn rollback(&self, class: &ClassName, by: &str, force: bool) -> Result<RolledBack, RollbackError> {
         on_newest(&self.state, RollbackError::Store, || rollback::rollback(&self.state, class, by, force))
+    }
+
+    /// Chooses what an automatic rollback has restored, and so resumes the subscriptions that it has paused.
+    ///
+    /// # Errors
+    /// Fails if no rollback waits for that, or the change cannot be stored.
+    pub fn accept_rollback(&self, class: &ClassName) -> Result<RolledBack, RollbackError> {
+        on_newest(&self.state, RollbackError::Store, || {
+            self.state.table.installed(class).ok_or_else(|| RollbackError::Missing(class.clone()))?;
+            let accepted = rollback::accept(&self.state, class, |_| true).map_err(RollbackError::Store)?;
+            accepted.ok_or_else(|| RollbackError::NothingToAccept(class.clone()))
+        })
     }
 
     /// Removes an extension, its previous versions, and any configuration set through the REST API. Calls in
@@ -375,7 +378,9 @@ impl Registry {
     /// Removes a group's registration. The group's consumers send it again for as long as they run.
     pub fn remove_from_group(&self, group: &Scope, class: &ClassName) -> Result<(), RemoveError> {
         let key = Key { scope: group.clone(), class: class.clone() };
-        on_newest(&self.state, RemoveError::Store, || remove::remove_key(&self.state, &key))
+        on_newest(&self.state, RemoveError::Store, || {
+            remove::remove_key(&self.state, self.state.lock(), &key)
+        })
     }
 
     // Shared state

@@ -44,6 +44,13 @@ pub(crate) struct SharedExtension {
     substitution: Option<Substitution>,
 }
 
+/// The shared rollbacks of a class.
+#[derive(Clone)]
+pub(crate) struct Rollbacks {
+    pub records: Vec<RollbackRecord>,
+    pub substitution: Option<Substitution>,
+}
+
 /// What this instance has for an installed class or a group.
 pub(crate) struct Local {
     pub key: Key,
@@ -105,8 +112,24 @@ impl SharedExtensions {
         self.0.values().filter(|extension| extension.key.is_installed())
     }
 
-    pub(crate) fn rollbacks(&self) -> HashMap<Key, Vec<RollbackRecord>> {
-        self.installed().map(|extension| (extension.key.clone(), extension.rolled_back.clone())).collect()
+    pub(crate) fn rollbacks(&self) -> HashMap<Key, Rollbacks> {
+        let rollbacks = |it: &SharedExtension| Rollbacks {
+            records: it.rolled_back.clone(),
+            substitution: it.substitution.clone(),
+        };
+        self.installed().map(|extension| (extension.key.clone(), rollbacks(extension))).collect()
+    }
+
+    /// Restores what release 5917f951 has dropped since it read `earlier`. Returns whether there was anything.
+    pub fn restore_marks(&mut self, earlier: &Self) -> bool {
+        let mut has_changed = false;
+        for (name, extension) in &mut self.0 {
+            let restored = earlier.0.get(name).map(|earlier| extension.clone().with_marks_of(earlier));
+            if let Some(restored) = restored.filter(|restored| restored != extension) {
+                (*extension, has_changed) = (restored, true);
+            }
+        }
+        has_changed
     }
 
     pub(crate) fn get(&self, key: &Key) -> Option<&SharedExtension> {
@@ -198,6 +221,39 @@ impl SharedExtension {
 
     pub(crate) fn without_rollbacks(self) -> Option<Self> {
         Self { rolled_back: Vec::new(), substitution: None, ..self }.if_any()
+    }
+
+    fn with_marks_of(mut self, earlier: &Self) -> Self {
+        for record in &mut self.rolled_back {
+            let known =
+                earlier.rolled_back.iter().find(|it| it.checksums == record.checksums && it.at == record.at);
+            record.restored = known.and_then(|known| known.restored.clone());
+        }
+        let [active, was_active] =
+            [&self, earlier].map(|it| it.active.as_ref().map(|it| it.checksums.sha256.clone()));
+        let is_same_config = self.config == earlier.config;
+        if active == was_active && self.rolled_back == earlier.rolled_back {
+            let is_on_trial =
+                (&self.last_good, &self.previous_config) == (&earlier.last_good, &earlier.previous_config);
+            self.baseline = earlier.baseline.clone().filter(|_| is_on_trial);
+            self.substitution =
+                earlier.substitution.clone().filter(|it| is_same_config || !it.is_config_only);
+        } else if let (Some(sha256), Some(baseline), Some(last)) =
+            (active, &earlier.baseline, self.rolled_back.first())
+            && Some(&last.checksums.sha256) == was_active.as_ref()
+            && !last.is_manual()
+        {
+            // The trial has failed on the old instance.
+            self.substitution = Some(Substitution {
+                sha256,
+                is_config_only: false,
+                replaces_config: !is_same_config,
+                is_required_only: false,
+                before: Arc::clone(&baseline.outline),
+                after: None,
+            });
+        }
+        self
     }
 
     fn if_any(self) -> Option<Self> {
@@ -324,6 +380,8 @@ impl Local {
                 == (&active, &last_good, &shared.previous_config)
         });
         let baseline = shared.baseline.or_else(|| same_trial?.baseline.clone());
+        let marks = own.and_then(|own| own.substitution.as_ref()).zip(shared.substitution.as_ref());
+        let is_same_rollback = marks.is_some_and(|(own, shared)| own.before == shared.before);
         Some(Registration {
             key: shared.key,
             active,
@@ -334,6 +392,7 @@ impl Local {
             candidate: shared.candidate,
             unpublished: None,
             baseline,
+            own_uses: own.and_then(|own| own.own_uses.clone()).filter(|_| is_same_rollback),
             substitution: shared.substitution,
             behind: None,
         })

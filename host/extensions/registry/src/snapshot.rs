@@ -8,7 +8,7 @@ use weir_types::{ClassName, Key, Kind, Scope};
 use crate::Registry;
 use crate::configured::ConfiguredExtension;
 use crate::errors::Unavailable;
-use crate::outline::{Substitution, Use};
+use crate::outline::{CheckedStep, Outline, Place, Substitution, Use};
 use crate::table::Table;
 use crate::trial::Trial;
 
@@ -51,6 +51,11 @@ impl Snapshot {
         self.table.kind_of_step(class).unwrap_or(Kind::Filter)
     }
 
+    /// See [`Revisions`](crate::Revisions).
+    pub fn revision(&self, class: &ClassName, config: Option<&Value>) -> String {
+        self.table.revision(class, config)
+    }
+
     /// Like [`Registry::configured_with_trial`], for one step of `chain`.
     pub fn configured(
         &self,
@@ -84,35 +89,42 @@ impl Snapshot {
         &self,
         key: &Key,
         config: Option<&Value>,
-        is_required: bool,
+        place: Place,
         chain: &dyn Use,
     ) -> Result<(), Unavailable> {
-        let (Some(entry), class) = (self.table.get(key), &key.class) else { return Ok(()) };
-        let registration = &entry.registration;
-        let pauses = |it: &&Substitution| {
-            let now = || chain.steps(&|class, config| self.table.revision(class, config));
-            (!it.is_config_only || config.is_none()) && it.pauses(class, chain, &now(), is_required)
+        let class = &key.class;
+        let Some(registration) = self.table.get(key).map(|entry| &entry.registration) else { return Ok(()) };
+        let pauses = |it: &Substitution, seen: Option<&Outline>| {
+            let now = &|| chain.steps(&|class, config| self.revision(class, config));
+            let step = CheckedStep { class, revision: self.revision(class, config), place, chain, now };
+            (!it.is_config_only || config.is_none())
+                && (it.pauses(&step, it.after.as_deref())
+                    || seen.is_some_and(|seen| it.pauses(&step, Some(seen))))
         };
         let risk = |it: &Substitution| {
             let substitute = match it.is_config_only {
                 true => "the previous configuration".to_owned(),
                 false => format!("version {}", registration.active.label()),
             };
-            match is_required {
-                true => format!("{substitute} could let through what a required binding now holds back"),
-                false => format!("{substitute} has never run with today's bindings and configurations"),
+            match place {
+                Place::Ordinary => {
+                    format!("{substitute} may never have run with today's bindings and configurations")
+                }
+                _ => format!("{substitute} could let through what a required binding now holds back"),
             }
         };
         let reason = if let Some(reason) = registration.revocation() {
             reason
-        } else if let Some(it) = registration.behind.as_ref().filter(pauses) {
+        } else if let Some(it) = registration.behind.as_ref().filter(|it| pauses(it, None)) {
             format!(
                 "its latest change does not work on this instance, and {}; see `weir gateway status`",
                 risk(it)
             )
-        } else if let Some(it) = registration.unconfirmed_rollback().filter(pauses) {
+        } else if let Some(it) =
+            registration.unconfirmed_rollback().filter(|it| pauses(it, registration.own_uses.as_deref()))
+        {
             format!(
-                "it failed its trial, and {}; correct it, or accept the rollback with `weir extension rollback {class}`",
+                "it failed its trial, and {}; correct it, or accept the rollback with `weir extension rollback {class} --accept`",
                 risk(it)
             )
         } else {

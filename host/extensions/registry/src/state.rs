@@ -30,7 +30,7 @@ use crate::version::Version;
 use crate::version_metrics::VersionMetrics;
 
 /// How a class is currently used.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClassUsage {
     /// The kind of extension that the class is used as. `Transform` stands for a use in which a filter works too.
     pub kind: Kind,
@@ -155,9 +155,15 @@ impl State {
         }
     }
 
+    /// Only a transaction changes this, so it is stable under the writer lock. An operation that validates against it
+    /// without the lock has to read it again.
+    pub(crate) fn usage_of(&self, class: &ClassName) -> Option<ClassUsage> {
+        self.usage.get().and_then(|usage| usage(class))
+    }
+
     pub(crate) fn used_as(&self, class: &ClassName) -> Option<Kind> {
         let referred_to = || self.table.load().is_referred_to(class).then_some(Kind::Filter);
-        match self.usage.get().and_then(|usage| usage(class)).map(|usage| usage.kind) {
+        match self.usage_of(class).map(|usage| usage.kind) {
             Some(Kind::Transform) => Some(self.kind_of_step(class).unwrap_or(Kind::Transform)),
             kind => kind.or_else(referred_to),
         }
@@ -177,13 +183,13 @@ impl State {
 
     /// Returns whether anything relies on the configuration of a class.
     pub(crate) fn needs_config(&self, class: &ClassName) -> bool {
-        let usage = self.usage.get().and_then(|usage| usage(class));
+        let usage = self.usage_of(class);
         usage.is_some_and(|usage| usage.needs_class_config) || self.table.load().is_referred_to(class)
     }
 
     /// Returns the configurations that the bindings of a class specify.
     pub(crate) fn configs_in_use(&self, class: &ClassName) -> Vec<Value> {
-        self.usage.get().and_then(|usage| usage(class)).map_or_else(Vec::new, |usage| usage.configs)
+        self.usage_of(class).map_or_else(Vec::new, |usage| usage.configs)
     }
 
     pub(crate) fn set_by_file(&self, class: &ClassName) -> bool {

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use weir_commit::{ChosenLister, HISTORY};
 use weir_filter::{Binding, OnFailure, Target};
 use weir_registry::SharedExtensions;
-use weir_types::millis;
+use weir_types::{ClassName, millis};
 
 use crate::error::StateError;
 
@@ -49,6 +49,12 @@ pub(crate) struct Contents {
     /// Whether release 33351de wrote this generation or one before it. That release drops the field.
     #[serde(default = "was_dropped")]
     pub has_gaps: bool,
+    /// Whether its writer keeps the marks of trials and rollbacks. Release 5917f951 drops them, and this field.
+    #[serde(default)]
+    pub keeps_marks: bool,
+    /// Whether it has marks that the stored generation lacks, and that this instance has taken from an earlier one.
+    #[serde(skip)]
+    pub is_repaired: bool,
 }
 
 fn was_dropped() -> bool {
@@ -116,9 +122,19 @@ impl Contents {
             && self.extensions.has_same_classes(&other.extensions)
     }
 
+    /// Returns whether both use a class in the same bindings, and in the same way as the lister.
+    pub(crate) fn has_same_uses(&self, other: &Self, class: &ClassName) -> bool {
+        let has_class = |binding: &&Binding| binding.filters.iter().any(|filter| filter.class == *class);
+        let [own_lister, other_lister] =
+            [self, other].map(|it| it.lister.as_ref().filter(|it| it.class == *class));
+        own_lister == other_lister
+            && self.bindings.iter().filter(has_class).eq(other.bindings.iter().filter(has_class))
+    }
+
     /// Makes this the next generation.
     pub(crate) fn advance(&mut self, id: u64, now: SystemTime) {
         self.generation += 1;
+        (self.keeps_marks, self.is_repaired) = (true, false);
         self.history.insert(0, id);
         self.history.truncate(HISTORY);
         self.removed_bindings.retain(|removed| is_within(REMOVAL_MEMORY, removed.at, now));

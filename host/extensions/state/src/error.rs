@@ -42,7 +42,7 @@ pub(crate) enum StateError {
     LacksRequiredBindings(String),
     #[error(
         "instance {instance} runs an earlier release, which would use the new {class} with the old bindings for a moment; \
-         upgrade all instances first, or accept that with --allow-mixed-state"
+         upgrade it first, run `weir gateway forget {instance}` if it has stopped, or accept that with --allow-mixed-state"
     )]
     NotAtomic { instance: String, class: String },
     #[error("the state would have {size} bytes; the limit is {limit}")]

@@ -7,6 +7,7 @@ use std::time::SystemTime;
 use weir_commit::{CommitId, Outcome, Proposal, SharedStore};
 use weir_filter::{Binding, BindingStore};
 use weir_registry::{ExtensionStore, SharedExtensions};
+use weir_types::ClassName;
 
 use crate::artifacts;
 use crate::contents::Contents;
@@ -76,8 +77,9 @@ impl Replica {
         {
             return Err(StateError::NotUpgraded(old.instance.name).into());
         }
+        // An instance that is unreachable may still follow the store.
         if let Some(class) = proposal.class_with_uses().filter(|_| !proposal.allows_mixed_state)
-            && let Some(old) = self.survey()?.into_iter().find(|peer| peer.is_live() && !peer.is_atomic())
+            && let Some(old) = self.survey()?.into_iter().find(|peer| !peer.is_atomic())
         {
             return Err(
                 StateError::NotAtomic { instance: old.instance.name, class: class.to_string() }.into()
@@ -90,6 +92,17 @@ impl Replica {
     pub(crate) fn ensure_required_is_supported(&self) -> io::Result<()> {
         let other = self.survey()?.into_iter().find(|peer| !peer.supports_required_bindings());
         other.map_or(Ok(()), |peer| Err(StateError::LacksRequiredBindings(peer.instance.name).into()))
+    }
+
+    /// Stores the marks that this instance has restored, so that they outlast the generation that they come from.
+    pub(crate) fn publish_repairs(&self) -> io::Result<()> {
+        if !self.generations.applied().is_repaired {
+            return Ok(());
+        }
+        self.apply(self.generations.update(|contents| {
+            contents.is_repaired = false;
+            Ok(())
+        })?)
     }
 
     /// Publishes the outcomes of trials. They describe the bindings that this instance has, so after another commit they
@@ -117,8 +130,16 @@ impl ExtensionStore for Replica {
         Ok(artifacts::put(&self.bucket, sha256, bytes)?)
     }
 
-    fn update(&self, change: &dyn Fn(&mut SharedExtensions) -> io::Result<()>) -> io::Result<u64> {
-        Ok(self.generations.update(|contents| change(&mut contents.extensions))?.generation)
+    fn update(
+        &self,
+        class: &ClassName,
+        change: &dyn Fn(&mut SharedExtensions, bool) -> io::Result<()>,
+    ) -> io::Result<u64> {
+        let stored = self.generations.update(|contents| {
+            let has_same_uses = contents.has_same_uses(&self.generations.applied(), class);
+            change(&mut contents.extensions, has_same_uses)
+        });
+        Ok(stored?.generation)
     }
 }
 

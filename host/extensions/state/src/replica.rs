@@ -155,6 +155,8 @@ impl Replica {
     pub(crate) fn poll(&self) {
         let polled = self.generations.poll().map_err(io::Error::from).and_then(|newest| {
             self.apply(newest)?;
+            // An instance that can only read the store still follows it.
+            self.publish_repairs().unwrap_or_else(|error| debug!(%error, "cannot store the restored marks"));
             self.publish_outcomes()
         });
         let failure = polled.err().map(|error| shorten(&error.to_string()));

@@ -4,6 +4,7 @@
 mod commits;
 mod peers;
 mod records;
+mod rollbacks;
 
 use std::collections::BTreeMap;
 use std::fs;

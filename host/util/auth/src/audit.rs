@@ -9,6 +9,7 @@
 //! | `announcer` | What the maker of a change calls |
 //! | `pending` | Pending objects, and the outcomes of their changes |
 //! | `filing` | Moves pending records to their permanent names |
+//! | `spool` | Records of local changes, which do not wait for the store |
 //! | `months` | Audit records in `audit-YYYY-MM/` |
 //! | `history` | Numbered changes in `binding-history/` |
 
@@ -17,17 +18,18 @@ mod filing;
 pub(crate) mod history;
 mod months;
 pub(crate) mod pending;
+pub(crate) mod spool;
 #[cfg(test)]
 mod tests;
 
 use std::collections::HashMap;
 use std::io;
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use weir_bucket::Bucket;
 
-use self::months::Stamped;
 use self::pending::{Pending, Resolver, Startup};
 
 /// Maximum number of concurrent requests that one operation makes to a cloud store.
@@ -43,19 +45,18 @@ struct Inner {
     startup: OnceLock<Startup>,
     /// The pending objects that this process has written or read, by name. `None` is one that is corrupt.
     pending: Mutex<HashMap<String, Option<Arc<Pending>>>>,
-    /// Records that were not announced, and that the store has refused.
-    unstored: Mutex<Vec<Stamped>>,
+    spool: Bucket,
 }
 
 impl AuditLog {
-    /// Creates a log in `bucket`.
-    pub fn new(bucket: Bucket) -> Self {
+    /// Creates a log in `bucket`. `spool` is an existing local directory, for records that the bucket does not have yet.
+    pub fn new(bucket: Bucket, spool: PathBuf) -> Self {
         Self(Arc::new(Inner {
             bucket,
             resolver: OnceLock::new(),
             startup: OnceLock::new(),
             pending: Mutex::default(),
-            unstored: Mutex::default(),
+            spool: Bucket::directory(spool),
         }))
     }
 

@@ -334,6 +334,18 @@ fn failed_trial_of_an_apply_pauses_only_the_subscription_whose_binding_changed_w
     assert_has(&stats(&weir).to_string(), &[reason]);
     assert_has(&apply(&weir, accepting("demo.F"), 2), &["rolled back after a failed trial"]);
     client.consume("changed", &["held"]);
+
+    // The advice of the status works too.
+    let (accept, command) = ("extension rollback demo.F --accept", crate::extensions::instances::run);
+    apply(&weir, salted(&artifacts::trapping("demo.F"), 1), 3);
+    client.publish("changed", "", &["4", "5", "6"]);
+    weir_tests::wait::until("the pause", || {
+        stats(&weir).to_string().contains(accept).then_some(()).ok_or("not paused")
+    });
+    assert_has(&command(&weir, "extension show demo.F").unwrap(), &[accept]);
+    assert_has(&command(&weir, accept).unwrap(), &["accepted the rollback"]);
+    client.consume("changed", &["4", "5", "6"]);
+    assert_has(&command(&weir, accept).unwrap_err(), &["no automatic rollback"]);
 }
 
 #[test]

@@ -22,6 +22,9 @@ use crate::http::errors::{ApiError, ApiResult, check_limit};
 use crate::http::extractors::QueryParams;
 use crate::http::route_builder::{Api, get};
 
+/// The detail of an `extension.rollback` that only accepts one.
+pub(crate) const ACCEPTANCE: &str = "accepts the automatic rollback";
+
 const DEFAULT_AGE: Duration = Duration::from_secs(30 * 24 * 3600);
 
 const DEFAULT_LIMIT: usize = 100;

@@ -18,7 +18,7 @@ use super::upload::read_upload;
 use super::{audit, bindings};
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
-use crate::http::extractors::{ForceParams, NoBody, QueryParams, RequestBody, from_json};
+use crate::http::extractors::{NoBody, QueryParams, RequestBody, from_json};
 use crate::http::route_builder::{Api, get, post};
 use crate::{Admin, Shared};
 
@@ -259,18 +259,31 @@ pub(crate) async fn activate(
     audit::change_class(access, action, describe, register).await
 }
 
-/// Rolls back to the previous version. Returns 409 if none is retained. `?force=true` rolls back even if that
-/// version rejects a binding's configuration.
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(default)]
+struct RollbackParams {
+    /// Rolls back even if the previous version rejects a binding's configuration.
+    force: bool,
+    /// Accepts an automatic rollback instead, and goes no further back.
+    accept: bool,
+}
+
+/// Rolls back to the previous version. Returns 409 if none is retained, or if there is nothing to accept.
 async fn rollback(
     class: ClassName,
-    QueryParams(ForceParams { force }): QueryParams<ForceParams>,
+    QueryParams(RollbackParams { force, accept }): QueryParams<RollbackParams>,
     access: Access,
     _: NoBody,
 ) -> ApiResult<Json<RolledBack>> {
     let requester = format!("a request from {}", access.peer);
-    let describe =
-        |it: &Intent| (it.after.clone(), it.before.as_ref().map(|sha256| format!("from {sha256}")));
-    let roll_back = move |extensions: &Registry| extensions.rollback(&class, &requester, force);
+    let describe = move |it: &Intent| {
+        let from = it.before.as_ref().map(|sha256| format!("from {sha256}"));
+        (it.after.clone(), if accept { Some(audit::ACCEPTANCE.to_owned()) } else { from })
+    };
+    let roll_back = move |extensions: &Registry| match accept {
+        true => extensions.accept_rollback(&class),
+        false => extensions.rollback(&class, &requester, force),
+    };
     audit::change_class(&access, "extension.rollback", describe, roll_back).await.map(Json)
 }
 

@@ -3,11 +3,13 @@
 //! | Module | Job |
 //! | --- | --- |
 //! | `request` | Reads a manifest and its artifacts |
-//! | `plan` | Makes its changes in a proposal, which validates them |
-//! | `structure` | Lists the changes without a proposal, for read-only roles |
+//! | `difference` | Finds its changes |
+//! | `plan` | Makes them in a proposal, which validates them |
+//! | `structure` | Lists them without a proposal, for read-only roles |
 //! | `apply` | Commits the proposal |
 
 mod apply;
+mod difference;
 mod plan;
 mod request;
 mod structure;

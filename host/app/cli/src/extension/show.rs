@@ -19,8 +19,12 @@ type Row = (&'static str, String);
 
 pub(super) fn print(extension: &Extension) {
     let details = Value::Object(extension.other.clone());
-    let rows =
-        [identity(extension, &details), settings(&details), usage(&details["counts"]), versions(&details)];
+    let rows = [
+        identity(extension, &details),
+        settings(&details),
+        usage(&details["counts"]),
+        versions(&extension.class, &details),
+    ];
     let mut table = Table::default();
     table.pairs(rows.into_iter().flatten().filter(|(_, value)| !value.is_empty()));
     table.pairs(super::last_error_text(extension).map(|error| ("last error", error)));
@@ -116,7 +120,7 @@ fn usage(counts: &Value) -> Vec<Row> {
     ]
 }
 
-fn versions(details: &Value) -> Vec<Row> {
+fn versions(class: &str, details: &Value) -> Vec<Row> {
     let label = |version: &Value| build_label(text(&version["version"]), text(&version["sha256"]));
     let mut rows = Vec::new();
     if let trial @ Value::Object(_) = &details["trial"] {
@@ -129,6 +133,13 @@ fn versions(details: &Value) -> Vec<Row> {
             "trial",
             format!("{evaluated} of {needed} evaluated, {failed} failed; falls back to {fallback}"),
         ));
+    }
+    if let Some(restored) = details["unaccepted-rollback"].as_str() {
+        let advice = format!(
+            "a failed trial has restored this {restored}; subscriptions that may never have run with it pause until you \
+             correct it, or run `weir extension rollback {class} --accept`"
+        );
+        rows.push(("rollback", advice));
     }
     if let candidate @ Value::Object(_) = &details["candidate"] {
         rows.push(("candidate", format!("{}, {}", label(candidate), term(text(&candidate["state"])))));

@@ -94,9 +94,9 @@ impl Reloader {
                     }
                 });
             }
-            if !self.committer.try_reload(proposal) {
+            let Some(record) = self.committer.try_reload(proposal, || self.audit.spool(self.record())) else {
                 continue;
-            }
+            };
             report
                 .unchecked
                 .iter()
@@ -114,17 +114,19 @@ impl Reloader {
                 );
             }
             self.listing.set_rules(config.listing.rules.clone());
-            let target =
-                self.sources.file.as_ref().map(|file| file.display().to_string()).unwrap_or_default();
-            self.audit.record_blocking(AuditRecord {
-                action: "config.reload".to_owned(),
-                source: "SIGHUP".to_owned(),
-                target,
-                ..AuditRecord::default()
-            });
+            record.finish(true);
             return differing_keys(&config, &read);
         }
         Err(anyhow!("extensions or bindings kept changing during the reload; send the signal again"))
+    }
+
+    fn record(&self) -> AuditRecord {
+        AuditRecord {
+            action: "config.reload".to_owned(),
+            source: "SIGHUP".to_owned(),
+            target: self.sources.file.as_ref().map(|file| file.display().to_string()).unwrap_or_default(),
+            ..AuditRecord::default()
+        }
     }
 }
 

@@ -82,10 +82,8 @@ pub(super) const AUDIT_DIR: &str = "audit";
 
 /// Opens the audit log. Instances that share their extensions also share their log. Blocks.
 pub(super) fn open_audit_log(config: &Config) -> anyhow::Result<AuditLog> {
-    if let Some(shared) = shared_state::bucket(config)? {
-        return Ok(AuditLog::new(shared));
-    }
     let directory = config.storage.data.join(AUDIT_DIR);
     std::fs::create_dir_all(&directory).with_context(|| format!("cannot create {}", directory.display()))?;
-    Ok(AuditLog::new(Bucket::directory(directory)))
+    let bucket = shared_state::bucket(config)?.unwrap_or_else(|| Bucket::directory(directory.clone()));
+    Ok(AuditLog::new(bucket, directory))
 }

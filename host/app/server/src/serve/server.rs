@@ -123,12 +123,16 @@ impl Server {
         settings.bindings = config.bindings().map_err(|reason| anyhow!(reason))?;
         settings.storage = Some(Box::new(InStore(store.records())));
         let log = audit.clone();
-        settings.registry.audit = AuditHook::new(move |record| log.record_blocking(record));
+        settings.registry.audit = AuditHook::new(move |record, state| {
+            let spooled = log.spool_attempt(record, state);
+            Box::new(|has_taken_effect| spooled.finish(has_taken_effect))
+        });
         let mut opening =
             Opening::start(settings).context("cannot read the registered extensions and bindings")?;
         let Parts { registry, bindings, listing, .. } = opening.parts();
         let (extensions, bindings, listing) =
             (Arc::clone(registry), Arc::clone(bindings), Arc::clone(listing));
+        audit.settle_spool(&extensions.fingerprints()).context("cannot read the unfiled audit records")?;
         if was_missing {
             extensions.directory_was_missing(&config.plugins.directory);
         }

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::task::{JoinError, JoinHandle};
-use weir_registry::{BatchStats, ConfiguredExtension, Registry, Unavailable};
+use weir_registry::{BatchStats, ConfiguredExtension, Place, Registry, Unavailable};
 use weir_types::clock::{Monitor, MonitorTarget};
 use weir_types::{CallFailure, CallFailureKind, ClassName, Key, Kind, ListRequest, TopicLister, Topics};
 
@@ -100,7 +100,7 @@ impl Lister {
         let (current, last) = self.extensions.snapshot_with(|| choice.last_classes.get());
         let (classes, generation) = (last.unwrap_or(&current), current.generation());
         let (key, config) = (Key::installed(choice.class.clone()), choice.config.as_ref());
-        classes.check_chosen(&key, config, false, choice)?;
+        classes.check_chosen(&key, config, Place::Ordinary, choice)?;
         let (lister, trial) = classes.configured(&key, Kind::Lister, config, choice)?;
         let active = Arc::new(ActiveLister { generation, lister, trial });
         choice.resolved.store(Some(Arc::clone(&active)));

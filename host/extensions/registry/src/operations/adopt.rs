@@ -13,7 +13,7 @@ use bytes::Bytes;
 use serde_json::Value;
 use weir_types::Key;
 
-use super::baselines::outline;
+use super::baselines::{outline, own_uses};
 use super::publish::{Sharing, local, local_keys};
 use super::restore::{load_entry, restore_candidate};
 use super::transaction::{Change, ClassChanges};
@@ -52,7 +52,7 @@ pub(crate) fn adopt(
         return Err(io::Error::other("this registry is not shared"));
     };
     sharing.load_failures.lock().retain(|_, (at, _)| at.elapsed() < LOAD_BACKOFF);
-    *sharing.rolled_back.lock() = shared.rollbacks();
+    *sharing.rollbacks.lock() = shared.rollbacks();
     let mut adoption =
         Adoption { state, loader, sharing, unavailable: HashMap::new(), loaded: RefCell::default() };
     let targets = adoption.targets(generation, shared);
@@ -195,6 +195,9 @@ impl Adoption<'_> {
             entry.trial.clone_from(&old.trial);
         }
         entry.last_error = running.and_then(|old| old.last_error.clone());
+        if let Some(uses) = old.and_then(|old| own_uses(self.state, old, &entry)) {
+            entry.registration.own_uses = Some(uses);
+        }
         entry
     }
 

@@ -37,7 +37,10 @@ pub(super) fn baseline(
     let previous_config = if is_first_version { &old.config } else { good_config };
     let is_continued = good != old.sha256() || *previous_config != old.config;
     let continued = old.registration.baseline.as_ref().filter(|_| is_continued).map(|it| &it.outline);
-    let unchosen = old.registration.unconfirmed_rollback().filter(|it| !it.is_required_only);
+    let unchosen = old
+        .registration
+        .unconfirmed_rollback()
+        .filter(|it| !it.is_required_only && it.concerns_outlined_chains());
     let earlier = continued.or(unchosen.map(|it| &it.before)).cloned();
     let outline = earlier.or_else(|| outline(state, old, good, previous_config.as_deref()))?;
     let restores_config = good == sha256
@@ -68,17 +71,29 @@ pub(super) fn substitution(
         after: None,
     };
     // Until the rollback is published, other instances can still bind the version that has failed.
-    if state.sharing.get().is_some() { Some(substitution) } else { substitution.known_since(now) }
+    if state.sharing.get().is_some() {
+        return Some(substitution);
+    }
+    Some(Substitution { after: Some(now), ..substitution }).filter(Substitution::concerns_outlined_chains)
 }
 
-/// Returns an entry as it is to be published, given that this instance has the newest bindings.
+/// Returns an entry as it is to be published, given that this instance has the newest bindings. The mark of a rollback is
+/// published even if it pauses nothing here, because other instances may have other configuration files.
 pub(super) fn for_publication(state: &State, entry: &Entry) -> Entry {
-    let mut entry = entry.clone();
-    if let Some(open) = entry.registration.substitution.take_if(|it| it.after.is_none()) {
-        let now = outline(state, &entry, entry.sha256(), entry.config.as_deref());
-        entry.registration.substitution = now.and_then(|now| open.known_since(now));
+    let mut published = entry.clone();
+    if let Some(open) = published.registration.substitution.as_mut().filter(|it| it.after.is_none()) {
+        open.after = outline(state, entry, entry.sha256(), entry.config.as_deref());
     }
-    entry
+    published
+}
+
+/// Returns the [uses on this instance](crate::records::Registration::own_uses), if `new` is the published rollback of
+/// what `old` was running.
+pub(super) fn own_uses(state: &State, old: &Entry, new: &Entry) -> Option<Arc<Outline>> {
+    new.registration.unconfirmed_rollback()?.after.as_ref()?;
+    let is_unpublished = old.registration.unconfirmed_rollback().is_some_and(|it| it.after.is_none());
+    let is_taken_back = old.sha256() != new.sha256() || (old.trial.is_some() && old.config != new.config);
+    (is_unpublished || is_taken_back).then(|| outline(state, new, new.sha256(), new.config.as_deref()))?
 }
 
 /// Gives a baseline to the trials that began before the bindings were known: during startup, or in an earlier release.

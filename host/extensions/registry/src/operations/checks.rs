@@ -65,8 +65,10 @@ pub(crate) fn check_not_rolled_back(
     let sha256 = &incoming.checksums.sha256;
     let key = incoming.key(class);
     let own = state.table.get(&key).map(|entry| entry.registration.rolled_back.clone());
+    // A file is registered with the shared rollbacks instead, so that its subscriptions pause.
+    let sharing = state.sharing.get().filter(|_| matches!(incoming.origin, Origin::Upload(_)));
     let records =
-        own.or_else(|| state.sharing.get()?.rolled_back.lock().get(&key).cloned()).unwrap_or_default();
+        own.or_else(|| Some(sharing?.rollbacks.lock().get(&key)?.records.clone())).unwrap_or_default();
     let limits =
         state.loader.as_ref().map(|loader| loader.options.limits_of(Some(class))).unwrap_or_default();
     match records.iter().find(|record| !incoming.force && record.bars(sha256, config, limits)) {

@@ -13,8 +13,9 @@ use super::checks::{
     check_tenant_limit, unchanged,
 };
 use super::config::change_config;
-use super::publish::{When, publish, publish_artifact, replaces_file};
+use super::publish::{When, publish, publish_artifact, replaces_file, with_shared_rollbacks};
 use super::successor::{NewVersion, with_version};
+use crate::audit::Announced;
 use crate::entry::Entry;
 use crate::errors::{ConfigError, RegisterError};
 use crate::loader::ArtifactLoader;
@@ -39,13 +40,13 @@ pub(crate) fn commit(
     let description = version.description();
     let class = version.class();
     let key = incoming.key(class);
-    let expected = if key.is_installed() { state.kind_to_replace(version) } else { Some(Kind::Filter) };
-    expected.map_or(Ok(()), |expected| check_kind(version, expected))?;
     check_reference(state, version)?;
     state.table.load().check_group_limits(&key, checksums)?;
     publish_artifact(state, incoming).map_err(RegisterError::Store)?;
     for _ in 0..MAX_ATTEMPTS {
-        let class_config = state.lock().class_config(&key);
+        let (class_config, usage) = (state.lock().class_config(&key), state.usage_of(class));
+        let expected = if key.is_installed() { state.kind_to_replace(version) } else { Some(Kind::Filter) };
+        expected.map_or(Ok(()), |expected| check_kind(version, expected))?;
         let config = incoming.config.clone().or_else(|| class_config.clone());
         let (default, forced_rejection) = match check_all_configs(state, &key, version, config.as_deref()) {
             Err(RegisterError::BindingConfigRejected(_, _, rejection)) if incoming.force => {
@@ -59,7 +60,7 @@ pub(crate) fn commit(
         }
 
         let mut writer = state.lock();
-        if writer.class_config(&key) != class_config {
+        if writer.class_config(&key) != class_config || state.usage_of(class) != usage {
             continue;
         }
         check_not_rolled_back(state, class, incoming, config.as_deref())?;
@@ -93,10 +94,21 @@ pub(crate) fn commit(
             names_config: incoming.config.is_some(),
         };
         let mut entry = with_version(state, old_entry.map(Arc::as_ref), new);
-        let Entry { registration, config, .. } = &mut entry;
+        let is_upload = entry.registration.active.is_upload();
         // A file is loaded even while the store is unavailable.
-        let when = if registration.active.is_upload() { When::Now } else { When::Later };
-        publish(state, &writer, registration, config.as_deref(), when).map_err(RegisterError::Store)?;
+        let when = if is_upload { When::Now } else { When::Later };
+        publish(state, &writer, &mut entry.registration, entry.config.as_deref(), when)
+            .map_err(RegisterError::Store)?;
+        if old_entry.is_none() && !is_upload {
+            entry = with_shared_rollbacks(state, entry);
+        }
+        let (registration, revocation) = (&entry.registration, entry.registration.revocation());
+        // A file also repairs a stored version that failed to load, which changes nothing.
+        let is_change = !is_upload && old_entry.is_none_or(|old_entry| old_entry.sha256() != sha256);
+        let announced = is_change.then(|| {
+            let detail = format!("version {}", description.version);
+            loader.options.audit.announce("extension.register", &origin.to_string(), &entry, detail)
+        });
         match staged {
             Some(staged) => store.commit_artifact(staged),
             None if state.table.load().references_artifact(sha256) => Ok(()),
@@ -132,12 +144,12 @@ pub(crate) fn commit(
             }
             table.put(entry);
         });
-        info!(class = %key, version = description.version, sha256, %origin, "extension activated");
-        // A file also repairs a stored version that failed to load, which changes nothing.
-        if matches!(origin, Origin::File(_)) && old_entry.is_none_or(|old_entry| old_entry.sha256() != sha256)
-        {
-            let detail = format!("version {}", description.version);
-            loader.options.audit.record("extension.register", &key, &origin.to_string(), sha256, detail);
+        announced.into_iter().for_each(Announced::confirm);
+        match revocation {
+            Some(reason) => warn!(class = %key, sha256, %origin, reason, "extension is inactive"),
+            None => {
+                info!(class = %key, version = description.version, sha256, %origin, "extension activated")
+            }
         }
         if let Some(reason) = forced_rejection {
             warn!(class = %key, reason, "extension was activated by force but rejects the configuration of a binding");
@@ -145,7 +157,7 @@ pub(crate) fn commit(
         return Ok(registered);
     }
     Err(RegisterError::Rejected(format!(
-        "the configuration of {class} changed repeatedly during validation; retry the registration"
+        "the configuration or the bindings of {class} changed repeatedly during validation; retry the registration"
     )))
 }
 

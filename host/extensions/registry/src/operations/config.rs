@@ -10,6 +10,7 @@ use weir_types::{ClassName, Key};
 use super::baselines::substitution;
 use super::publish::{When, publish};
 use super::successor::with_config;
+use crate::audit::Announced;
 use crate::entry::{Entry, LastError};
 use crate::errors::{ConfigError, ConfigRejection};
 use crate::schema::check_config_limits;
@@ -74,6 +75,9 @@ fn apply_config(
             |current: &Arc<Entry>| current.opened.as_ref().is_ok_and(|now| Arc::ptr_eq(now, version));
         // Retry if another version was activated, because it has not validated this configuration.
         let Some(current) = &state.table.installed(class).filter(is_same) else { continue };
+        if default.is_err() && state.needs_config(class) {
+            continue;
+        }
         if rollback.is_some_and(|(entry, _)| !current.is_same_as(entry)) {
             return Ok(false);
         }
@@ -81,12 +85,17 @@ fn apply_config(
         let registration = &mut entry.registration;
         if let Some((_, reason)) = rollback {
             registration.substitution = substitution(state, current, current.sha256(), config.as_deref());
+            registration.own_uses = None;
             entry.last_error =
                 Some(LastError { reason: reason.to_owned(), at: SystemTime::now(), file: None });
         }
         let when = if rollback.is_some() { When::Later } else { When::Now };
         publish(state, &writer, registration, config.as_deref(), when).map_err(ConfigError::Store)?;
+        let (registration, mut announced) = (&entry.registration, None);
         if let Some(loader) = &state.loader {
+            announced = rollback.map(|_| {
+                loader.options.audit.announce_rollback(&entry, "to the previous configuration".to_owned())
+            });
             let stored = match *registration == current.registration {
                 true => loader.store.set_config(class, config.as_deref()),
                 false => loader.store.write_configured(registration, config.as_deref()),
@@ -98,6 +107,7 @@ fn apply_config(
             state.trials.count_rollback();
         }
         writer.swap(|table| table.put(entry));
+        announced.into_iter().for_each(Announced::confirm);
         info!(%class, "extension configured");
         return Ok(true);
     }

@@ -33,32 +33,15 @@ fn fail_trial(
     end: &TrialOutcome,
 ) -> Result<bool, String> {
     let LastGood { sha256, version, .. } = &trial.last_good;
-    // The reason of a failure is left out, because it can quote a configuration or a message.
-    let audit = |detail: String| {
-        if let Some(loader) = &state.loader {
-            loader.options.audit.record("extension.rollback", &trial.key, "trial", sha256, detail);
-        }
-    };
     if trial.is_config_trial {
         let reason = trial.describe_failure(end, "the previous configuration");
-        let is_done = roll_back_config(state, entry, &reason).map_err(|error| error.to_string())?;
-        if is_done {
-            audit("to the previous configuration".to_owned());
-        }
-        return Ok(is_done);
+        return roll_back_config(state, entry, &reason).map_err(|error| error.to_string());
     }
     let record = entry.registration.previous.iter().find(|record| record.checksums.sha256 == *sha256);
     let record = record.ok_or_else(|| format!("the artifact {sha256} is no longer retained"))?;
     let reason = trial.describe_failure(end, &format!("version {}", record.label()));
     let done = roll_back_to(state, entry, record, version, RollbackCause::TrialFailed, &reason);
-    let Some(done) = done.map_err(|error| error.to_string())? else { return Ok(false) };
-    audit(format!(
-        "to version {} from version {}, sha256 {}",
-        record.label(),
-        done.from_version,
-        done.from_sha256
-    ));
-    Ok(true)
+    done.map(|done| done.is_some()).map_err(|error| error.to_string())
 }
 
 /// Records a passed trial. Returns `false` if the entry has changed in the meantime.

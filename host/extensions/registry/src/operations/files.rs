@@ -10,6 +10,7 @@ use weir_types::{ClassName, Key, Scope};
 
 use super::checks::check_source;
 use super::register::{admit, still_active_suffix};
+use crate::audit::Announced;
 use crate::checksums::Checksums;
 use crate::entry::Entry;
 use crate::errors::{RegisterError, RegisterFailure};
@@ -248,6 +249,7 @@ fn unregister_file_classes(
     if removed.is_empty() {
         return Vec::new();
     }
+    let announced = Vec::from_iter(removed.iter().map(|it| loader.options.audit.announce_removal(path, it)));
     for registration in &removed {
         let class = &registration.key.class;
         if let Err(error) = loader.store.remove_registration(&registration.key) {
@@ -270,10 +272,7 @@ fn unregister_file_classes(
             table.remove(&registration.key);
         }
     });
-    for Registration { key, active, .. } in &removed {
-        let (source, detail) = (path.display().to_string(), format!("version {}", active.version));
-        loader.options.audit.record("extension.remove", key, &source, &active.checksums.sha256, detail);
-    }
+    announced.into_iter().for_each(Announced::confirm);
     removed.into_iter().map(|registration| registration.key.class).collect()
 }
 

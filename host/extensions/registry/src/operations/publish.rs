@@ -14,13 +14,16 @@ use std::time::{Duration, Instant, SystemTime};
 use parking_lot::Mutex;
 use serde_json::Value;
 use weir_model::timestamp;
-use weir_types::Key;
+use weir_types::{ClassName, Key};
 
 use super::MAX_ATTEMPTS;
 use super::baselines::for_publication;
+use crate::entry::Entry;
 use crate::intent::Intent;
-use crate::records::{Origin, Registration, RollbackRecord};
-use crate::shared::{Local, SharedExtension, SharedExtensions, SharedName, TrialOutcomes, shared_name};
+use crate::records::{Origin, Registration};
+use crate::shared::{
+    Local, Rollbacks, SharedExtension, SharedExtensions, SharedName, TrialOutcomes, shared_name,
+};
 use crate::source::IncomingArtifact;
 use crate::state::{State, Writer};
 
@@ -34,7 +37,13 @@ pub trait ExtensionStore: Send + Sync {
 
     /// Applies `change` to the newest generation, stores the result and returns its number. `change` is called
     /// again if another instance writes first. The registry's lock is held meanwhile.
-    fn update(&self, change: &dyn Fn(&mut SharedExtensions) -> io::Result<()>) -> io::Result<u64>;
+    ///
+    /// `change` is also told whether that generation has the bindings and the lister of `class` that this instance has.
+    fn update(
+        &self,
+        class: &ClassName,
+        change: &dyn Fn(&mut SharedExtensions, bool) -> io::Result<()>,
+    ) -> io::Result<u64>;
 }
 
 /// A registry's connection to the shared state.
@@ -45,7 +54,7 @@ pub(crate) struct Sharing {
     /// When and why an artifact last failed to load, by class, digest and signature.
     pub load_failures: Mutex<HashMap<String, (Instant, String)>>,
     /// The shared rollbacks, which also hold for a file whose class this instance does not have yet.
-    pub rolled_back: Mutex<HashMap<Key, Vec<RollbackRecord>>>,
+    pub rollbacks: Mutex<HashMap<Key, Rollbacks>>,
 }
 
 /// When a change is published.
@@ -70,7 +79,7 @@ impl Sharing {
             store,
             published: Mutex::default(),
             load_failures: Mutex::default(),
-            rolled_back: Mutex::default(),
+            rollbacks: Mutex::default(),
         }
     }
 
@@ -79,7 +88,13 @@ impl Sharing {
     }
 
     fn replace(&self, writer: &Writer<'_>, local: &Local, new: Option<&SharedExtension>) -> io::Result<()> {
-        let generation = self.store()?.update(&|shared| replace_in(shared, writer, local, new.cloned()))?;
+        let generation =
+            self.store()?.update(&local.key.class, &|shared, has_same_uses| match has_same_uses
+                || !local.key.is_installed()
+            {
+                true => replace_in(shared, writer, local, new.cloned()),
+                false => Err(io::Error::other(Outdated(local.key.clone()))),
+            })?;
         self.published.lock().insert(shared_name(&local.key), generation);
         Ok(())
     }
@@ -189,8 +204,20 @@ fn share_removal(state: &State, writer: &Writer<'_>, removed: &Registration) -> 
         return Ok(());
     }
     sharing.replace(writer, &local, kept.as_ref())?;
-    sharing.rolled_back.lock().remove(&removed.key);
+    sharing.rollbacks.lock().remove(&removed.key);
     Ok(())
+}
+
+/// Returns the entry of a file whose class is new to this instance, with the rollbacks that others have published. They
+/// hold from its first message on.
+pub(crate) fn with_shared_rollbacks(state: &State, mut entry: Entry) -> Entry {
+    let shared = state.sharing.get().and_then(|it| it.rollbacks.lock().get(&entry.registration.key).cloned());
+    let Some(Rollbacks { records, substitution }) = shared else { return entry };
+    (entry.registration.rolled_back, entry.registration.substitution) = (records, substitution);
+    match entry.registration.revocation() {
+        Some(reason) => Entry::new(entry.registration, Err(reason), entry.config),
+        None => entry,
+    }
 }
 
 /// Returns whether an upload has to be registered even if a file provides the same artifact, so that it is shared.

@@ -16,9 +16,11 @@ use weir_types::{ClassName, Key, Scope};
 use super::checks::{check_class, check_new_config, check_not_rolled_back, check_tenant_limit, unchanged};
 use super::commit::{commit, configure_unchanged};
 use super::publish::{When, is_outdated, publish, replaces_file};
+use super::rollback::accept;
 use crate::entry::Entry;
 use crate::errors::{RegisterError, RegisterFailure};
 use crate::loader::ArtifactLoader;
+use crate::outline::Substitution;
 use crate::records::Origin;
 use crate::source::{IncomingArtifact, Source};
 use crate::state::State;
@@ -29,6 +31,11 @@ pub(crate) fn register_upload(state: &State, key: &Key, source: Source) -> Resul
     let result = prepare_upload(state, source).and_then(|(loader, incoming)| {
         let (_, outcome) = admit(state, loader, &incoming).map_err(|failure| failure.error)?;
         replace_signature(state, loader, key, &incoming).map_err(RegisterError::Store)?;
+        if key.is_installed() {
+            // Whoever uploads the version that a failed trial has restored chooses it.
+            let is_uploaded = |it: &Substitution| !it.is_config_only && it.sha256 == outcome.sha256;
+            accept(state, &key.class, is_uploaded).map_err(RegisterError::Store)?;
+        }
         Ok(outcome)
     });
     let writer = state.lock();

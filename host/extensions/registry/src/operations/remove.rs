@@ -9,18 +9,18 @@ use super::publish::publish_removal;
 use crate::errors::RemoveError;
 use crate::loader::ArtifactLoader;
 use crate::records::Registration;
-use crate::state::{State, WriterState};
+use crate::state::{State, Writer, WriterState};
 
 pub(crate) fn remove(state: &State, class: &ClassName, force: bool) -> Result<(), RemoveError> {
+    let writer = state.lock();
     if !force && let Some(kind) = state.used_as(class) {
         return Err(RemoveError::InUse { class: class.clone(), kind });
     }
-    remove_key(state, &Key::installed(class.clone()))
+    remove_key(state, writer, &Key::installed(class.clone()))
 }
 
-pub(crate) fn remove_key(state: &State, key: &Key) -> Result<(), RemoveError> {
+pub(crate) fn remove_key(state: &State, mut writer: Writer<'_>, key: &Key) -> Result<(), RemoveError> {
     let class = &key.class;
-    let mut writer = state.lock();
     let entry = state.table.get(key).ok_or_else(|| RemoveError::Missing(class.clone()))?;
     let Some(loader) = state.loader.as_ref().filter(|_| !entry.is_built_in()) else {
         return Err(RemoveError::BuiltIn(class.clone()));

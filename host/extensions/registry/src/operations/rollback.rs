@@ -9,16 +9,18 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use serde_json::Value;
-use tracing::warn;
+use tracing::{info, warn};
 use weir_model::RolledBack;
 use weir_types::ClassName;
 
 use super::baselines::{baseline, substitution};
 use super::checks::{check_all_configs, check_class_config};
 use super::publish::{When, publish};
+use crate::audit::Announced;
 use crate::config_cache::ConfigResult;
 use crate::entry::Entry;
 use crate::errors::{RegisterError, RollbackError};
+use crate::outline::Substitution;
 use crate::persistence::FileRecord;
 use crate::records::{HOST_VERSION, Registration, RollbackRecord, VersionRecord};
 use crate::schema::empty_config;
@@ -56,9 +58,6 @@ pub(crate) fn rollback(
         if entry.is_built_in() || state.loader.is_none() {
             return Err(RollbackError::BuiltIn(class.clone()));
         }
-        if let Some(outcome) = confirm(state, class).map_err(RollbackError::Store)? {
-            return Ok(outcome);
-        }
         let Some(record) = entry.registration.previous.first() else {
             let version = entry.registration.active.label();
             return Err(RollbackError::NoPreviousVersion { class: class.clone(), version });
@@ -66,7 +65,7 @@ pub(crate) fn rollback(
         let version = state.reopen(&entry.registration.key, record).map_err(|reason| {
             RollbackError::Rejected { class: class.clone(), version: record.label(), reason }
         })?;
-        let reason = format!("manually rolled back to version {} ({by})", record.label());
+        let reason = format!("{} to version {} ({by})", RollbackRecord::MANUAL, record.label());
         let cause = if force { RollbackCause::Forced } else { RollbackCause::Manual };
         if let Some(outcome) = roll_back_to(state, &entry, record, &version, cause, &reason)? {
             return Ok(outcome);
@@ -74,30 +73,37 @@ pub(crate) fn rollback(
     }
 }
 
-/// Accepts an automatic rollback for all chains, if one waits for that.
-fn confirm(state: &State, class: &ClassName) -> io::Result<Option<RolledBack>> {
+/// Accepts an automatic rollback for all chains, if one waits for that and `is_meant`.
+pub(crate) fn accept(
+    state: &State,
+    class: &ClassName,
+    is_meant: impl Fn(&Substitution) -> bool,
+) -> io::Result<Option<RolledBack>> {
     let writer = state.lock();
     let (Some(old), Some(loader)) = (state.table.installed(class), &state.loader) else { return Ok(None) };
-    let Some(substitution) = old.registration.unconfirmed_rollback() else { return Ok(None) };
+    let Some(substitution) = old.registration.unconfirmed_rollback().filter(|it| is_meant(it)) else {
+        return Ok(None);
+    };
     let Registration { active, rolled_back, .. } = &old.registration;
     let failed = rolled_back.first().filter(|_| !substitution.is_config_only);
     let mut entry = Entry::clone(&old);
-    entry.registration.substitution = None;
+    (entry.registration.substitution, entry.registration.own_uses) = (None, None);
     publish(state, &writer, &mut entry.registration, old.config.as_deref(), When::Now)?;
     loader.store.write_registration(&entry.registration)?;
     writer.swap(|table| table.put(entry));
+    info!(%class, "automatic rollback accepted");
     Ok(Some(RolledBack {
         class: class.to_string(),
         sha256: active.checksums.sha256.clone(),
         version: active.version.clone(),
         from_sha256: failed.map_or(&active.checksums, |it| &it.checksums).sha256.clone(),
         from_version: failed.map_or(&active.version, |it| &it.version).clone(),
-        configuration_too: substitution.is_config_only,
+        configuration_too: substitution.replaces_config,
     }))
 }
 
-/// Activates `record`, a previous version of `entry`. Returns `None` if the entry has changed in the
-/// meantime.
+/// Activates `record`, a previous version of `entry`. Returns `None` if the entry or its uses have changed in
+/// the meantime.
 pub(crate) fn roll_back_to(
     state: &State,
     entry: &Entry,
@@ -108,11 +114,11 @@ pub(crate) fn roll_back_to(
 ) -> Result<Option<RolledBack>, RollbackError> {
     let loader = state.loader.as_ref().expect("a registry with previous versions has a loader");
     let Registration { key, active, previous, rolled_back, .. } = &entry.registration;
-    let class = &key.class;
+    let (class, usage) = (&key.class, state.usage_of(&key.class));
     let RollbackConfig { default, config, restored } = rollback_config(state, entry, record, version, cause)?;
 
     let mut writer = state.lock();
-    if !state.table.get(key).is_some_and(|now| now.is_same_as(entry)) {
+    if !state.table.get(key).is_some_and(|now| now.is_same_as(entry)) || state.usage_of(class) != usage {
         return Ok(None);
     }
     let now = SystemTime::now();
@@ -156,17 +162,26 @@ pub(crate) fn roll_back_to(
         substitution: is_automatic
             .then(|| substitution(state, entry, &outcome.sha256, config.as_deref()))
             .flatten(),
+        own_uses: None,
         behind: entry.registration.behind.clone(),
     };
     let when = if is_automatic { When::Later } else { When::Now };
     publish(state, &writer, &mut registration, config.as_deref(), when).map_err(RollbackError::Store)?;
+    let (stale, opened) = (entry.registration.artifacts(), Ok(Arc::clone(version)));
+    let entry = Entry { registration, opened, default, config, last_error: None, trial, candidate };
+    let announced = is_automatic.then(|| {
+        let RolledBack { from_version, from_sha256, .. } = &outcome;
+        let detail =
+            format!("to version {} from version {from_version}, sha256 {from_sha256}", record.label());
+        loader.options.audit.announce_rollback(&entry, detail)
+    });
     let written = match &restored {
-        Some(config) => loader.store.write_configured(&registration, Some(config)),
-        None => loader.store.write_registration(&registration),
+        Some(config) => loader.store.write_configured(&entry.registration, Some(config)),
+        None => loader.store.write_registration(&entry.registration),
     };
     written.map_err(RollbackError::Store)?;
     if key.is_installed() {
-        writer.configs.extend(config.clone().map(|config| (class.clone(), config)));
+        writer.configs.extend(entry.config.clone().map(|config| (class.clone(), config)));
         let artifact = FileRecord { sha256: outcome.from_sha256.clone(), class: class.clone() };
         let reason = format!("version {} was rolled back: {reason}", outcome.from_version);
         writer.files.reject_rolled_back(&artifact, &reason, now);
@@ -179,13 +194,11 @@ pub(crate) fn roll_back_to(
         class = %key, version = outcome.version, sha256 = outcome.sha256, from = outcome.from_version,
         from_sha256 = outcome.from_sha256, reason, "extension rolled back to its previous version"
     );
-    let stale = entry.registration.artifacts();
-    let opened = Ok(Arc::clone(version));
-    let entry = Entry { registration, opened, default, config, last_error: None, trial, candidate };
     if is_automatic {
         state.trials.count_rollback();
     }
     writer.swap_and_sweep(loader, &stale, |table| table.put(entry));
+    announced.into_iter().for_each(Announced::confirm);
     Ok(Some(outcome))
 }
 

@@ -6,7 +6,7 @@ use weir_types::{Field, Form, Key, Kind};
 
 use crate::candidate::Candidate;
 use crate::entry::Entry;
-use crate::info::ExtensionInfo;
+use crate::info::{ExtensionInfo, Substitute};
 use crate::records::{Registration, RollbackRecord, VersionRecord};
 use crate::state::State;
 use crate::trial::RunningTrial;
@@ -61,6 +61,10 @@ pub(crate) fn info_of(state: &State, entry: &Entry) -> ExtensionInfo {
         trial: entry.trial.as_deref().map(RunningTrial::info),
         candidate: entry.candidate.as_deref().map(Candidate::info),
         rolled_back: rolled_back.iter().map(RollbackRecord::info).collect(),
+        unaccepted_rollback: entry.registration.unconfirmed_rollback().map(|it| match it.is_config_only {
+            true => Substitute::Configuration,
+            false => Substitute::Version,
+        }),
         counts,
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde_json::Value;
 use weir_types::Key;
 
-use super::baselines::baseline;
+use super::baselines::{baseline, outline};
 use crate::config_cache::ConfigResult;
 use crate::entry::Entry;
 use crate::options::GROUP_PREVIOUS_VERSIONS;
@@ -48,14 +48,17 @@ pub(super) fn with_version(state: &State, old: Option<&Entry>, new: NewVersion) 
         // Other instances get a new file later than this one, and need the mark until then.
         let substitution =
             old.registration.substitution.clone().filter(|it| !active.is_upload() && it.sha256 != *sha256);
-        let unchosen_config = old.registration.unconfirmed_rollback().filter(|it| {
-            it.replaces_config && !names_config && it.after.as_ref().is_none_or(|after| after.is_required)
-        });
+        let may_be_required = |it: &Substitution| {
+            state.sharing.get().is_some() || it.after.as_ref().is_none_or(|after| after.is_required)
+        };
+        let unchosen_config = old.registration.unconfirmed_rollback();
+        let unchosen_config =
+            unchosen_config.filter(|it| it.replaces_config && !names_config && may_be_required(it));
         let carried = unchosen_config.map(|it| Substitution {
             sha256: sha256.clone(),
             is_config_only: true,
             is_required_only: true,
-            after: None,
+            after: outline(state, old, sha256, config.as_deref()),
             ..it.clone()
         });
         let substitution = carried.or(substitution);

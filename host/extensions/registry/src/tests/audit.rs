@@ -1,6 +1,6 @@
 //! Tests of the audit records for changes that no request causes.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 
 use parking_lot::Mutex;
 use serde_json::json;
@@ -8,6 +8,7 @@ use weir_model::AuditRecord;
 use weir_types::Kind;
 use weir_types::testing::wait_until;
 
+use crate::Registry;
 use crate::audit::AuditHook;
 use crate::checksums::digest_of;
 use crate::fixture::{RegistryFixture, class, component, label};
@@ -15,7 +16,10 @@ use crate::fixture::{RegistryFixture, class, component, label};
 fn audited() -> (RegistryFixture, Arc<Mutex<Vec<AuditRecord>>>) {
     let records = Arc::new(Mutex::new(Vec::new()));
     let sink = Arc::clone(&records);
-    let hook = AuditHook::new(move |record| sink.lock().push(record));
+    let hook = AuditHook::new(move |record, _| {
+        let sink = Arc::clone(&sink);
+        Box::new(move |is_done| sink.lock().extend(is_done.then_some(record)))
+    });
     (RegistryFixture::with(|options| options.audit = hook), records)
 }
 
@@ -74,4 +78,32 @@ fn automatic_rollbacks_are_recorded_and_requests_are_not() {
     let version =
         format!("to version {} from version 2, sha256 {}", label("1"), digest_of(&component("demo.F", "2")));
     assert_eq!(*records.lock(), [version, "to the previous configuration".to_owned()].map(rollback));
+}
+
+#[test]
+fn change_is_announced_before_it_takes_effect_with_the_state_that_a_restart_finds() {
+    let (announced, registry) =
+        (Arc::new(Mutex::new(Vec::new())), Arc::new(OnceLock::<Weak<Registry>>::new()));
+    let (sink, watched) = (Arc::clone(&announced), Arc::clone(&registry));
+    let hook = AuditHook::new(move |record, after| {
+        let now = watched.get().unwrap().upgrade().unwrap().fingerprints().remove(&record.target);
+        sink.lock().push((now, after));
+        Box::new(drop)
+    });
+    let mut fixture = RegistryFixture::with(|options| options.audit = hook);
+    registry.set(Arc::downgrade(&fixture.extensions)).unwrap();
+    let state = |fixture: &RegistryFixture| fixture.extensions.fingerprints().remove("demo.F");
+    let [first, second] = ["1", "2"].map(|version| {
+        fixture.register_file("f.wasm", &component("demo.F", version)).unwrap();
+        state(&fixture)
+    });
+    let (_, trial) = fixture.extensions.configured_with_trial(&class("demo.F"), Kind::Filter, None).unwrap();
+    trial.unwrap().count(0, 1000, None);
+    wait_until("the rollback", || state(&fixture) == first);
+    assert_eq!(
+        *announced.lock(),
+        [(None, first.clone()), (first.clone(), second.clone()), (second, first.clone())]
+    );
+    fixture.restart();
+    assert_eq!(state(&fixture), first);
 }

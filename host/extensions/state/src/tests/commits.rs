@@ -10,12 +10,12 @@ use weir_filter::{FilterRef, OnFailure, PauseReason};
 use super::*;
 
 /// Binds the class with its own configuration. Only a pause for a substitute stops the policy `deliver`.
-fn bound(name: &str, n: u64) -> Binding {
+pub(super) fn bound(name: &str, n: u64) -> Binding {
     let filters = vec![FilterRef { class: class(), config: Some(json!({ "n": n })) }];
     Binding { filters, on_failure: OnFailure::Deliver, ..binding(name) }
 }
 
-fn required(name: &str) -> Binding {
+pub(super) fn required(name: &str) -> Binding {
     let required = Some("policy".to_owned().try_into().unwrap());
     Binding {
         required,
@@ -24,7 +24,7 @@ fn required(name: &str) -> Binding {
 }
 
 /// Proposes a version with a class configuration of the same number, and some bindings.
-fn propose(committer: &Committer, version: u64, bindings: &[Binding]) -> Proposal {
+pub(super) fn propose(committer: &Committer, version: u64, bindings: &[Binding]) -> Proposal {
     let (mut proposal, bytes, from) = (committer.propose(), artifact(version).into(), "a test".to_owned());
     let upload = weir_registry::Upload {
         bytes,
@@ -41,12 +41,12 @@ fn propose(committer: &Committer, version: u64, bindings: &[Binding]) -> Proposa
 }
 
 impl Instance {
-    fn apply(&self, version: u64, bindings: &[Binding]) {
+    pub(super) fn apply(&self, version: u64, bindings: &[Binding]) {
         let committer = &self.poll().state.0.committer;
         assert!(committer.try_commit(propose(committer, version, bindings), &()).unwrap());
     }
 
-    fn pause(&self, name: &str) -> Option<String> {
+    pub(super) fn pause(&self, name: &str) -> Option<String> {
         let chain =
             self.bindings.chain_with(&topic(name), "s", &self.bindings.policy(&topic(name), None), None)?;
         let reason = chain.pause_reason();
@@ -54,7 +54,7 @@ impl Instance {
         reason.map(|reason| reason.to_string())
     }
 
-    fn paused<'a>(&self, names: &[&'a str]) -> Vec<&'a str> {
+    pub(super) fn paused<'a>(&self, names: &[&'a str]) -> Vec<&'a str> {
         names.iter().copied().filter(|name| self.pause(name).is_some()).collect()
     }
 }
@@ -101,14 +101,14 @@ fn failed_trial_pauses_changed_and_required_chains_until_its_rollback_is_accepte
         assert_eq!((instance.versions(), instance.config()), (vec![1], Some(json!({ "n": 1 }))));
         assert_eq!(instance.paused(&all), ["changed", "r", "during", "unaware"]);
     }
-    assert!(new.pause("r").unwrap().contains("weir extension rollback demo.A"));
+    assert!(new.pause("r").unwrap().contains("weir extension rollback demo.A --accept"));
 
     b.put(bound("changed", 1)).unwrap();
     b.put(bound("during", 3)).unwrap();
     b.put(Binding { on_failure: OnFailure::Pause, ..required("r") }).unwrap();
     b.put(bound("r", 7)).unwrap();
     assert_eq!(a.poll().paused(&all), ["r", "unaware"]);
-    new.registry().rollback(&class(), "a test", false).unwrap();
+    new.registry().accept_rollback(&class()).unwrap();
     assert_eq!((a.poll().paused(&all), a.versions()), (vec![], vec![1]));
 }
 
@@ -181,9 +181,12 @@ fn rollback_of_a_file_holds_on_every_instance() {
     a.registry().rollback(&class(), "a test", false).unwrap();
     assert_eq!((b.poll().versions(), b.pause("t")), (vec![1], None));
     assert!(only_new.poll().pause("t").unwrap().contains("lacks the previous version"));
-    for instance in [&a, &b, &only_new, &empty] {
+    for instance in [&a, &b, &only_new] {
         assert!(instance.poll().install_file(2).unwrap_err().contains("rolled back"));
     }
+    empty.poll().install_file(2).unwrap();
+    assert!(empty.pause("t").unwrap().contains("lacks the previous version"));
+    assert!(empty.poll().pause("t").unwrap().contains("lacks the previous version"));
     only_new.install_file(1).unwrap();
     assert_eq!((only_new.poll().versions(), only_new.pause("t")), (vec![1], None));
 

@@ -73,7 +73,7 @@ impl AuditLog {
                 waiting.push(pending);
             }
         }
-        self.file_unstored()
+        self.file_spool()
     }
 
     /// `earlier` are the commits before this one that may not be filed yet.

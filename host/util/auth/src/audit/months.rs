@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
-use tracing::{error, info, warn};
+use tracing::{info, warn};
 use weir_model::{AuditRecord, timestamp};
 use weir_units::MAX_TIMESTAMP_MILLIS;
 
@@ -22,9 +22,6 @@ const MAX_OBJECT_BYTES: u64 = 64 << 20;
 
 /// A change with more records stores this many in each `.jsonl` object, so that its month can still be listed.
 const RECORDS_PER_OBJECT: usize = 1000;
-
-/// Maximum number of records that wait in memory for the store.
-const MAX_UNSTORED_RECORDS: usize = 10_000;
 
 /// A step that skips no month.
 const FOUR_WEEKS: Duration = Duration::from_secs(28 * 24 * 3600);
@@ -92,39 +89,6 @@ enum Object<'a> {
 }
 
 impl AuditLog {
-    /// Records a change that has been made without an [`Announcer`](crate::Announcer), with the current time. Blocks.
-    ///
-    /// The record also goes to the server's log. If the store fails, it is kept in memory and stored later.
-    pub fn record_blocking(&self, record: AuditRecord) {
-        let (action, object) = (record.action.clone(), record.target.clone());
-        if let Err(error) =
-            Stamped::now(vec![record]).inspect(Stamped::log).and_then(|it| self.file_or_keep(it))
-        {
-            error!(%error, action, object, "cannot store an audit record");
-        }
-    }
-
-    /// Like [`record_blocking`](Self::record_blocking), on a blocking thread.
-    pub async fn record(&self, record: AuditRecord) {
-        let log = self.clone();
-        if let Err(error) = tokio::task::spawn_blocking(move || log.record_blocking(record)).await {
-            error!(%error, "cannot store an audit record");
-        }
-    }
-
-    fn file_or_keep(&self, stamped: Stamped) -> io::Result<()> {
-        let filed = self.file_records(&stamped);
-        let mut unstored = self.0.unstored.lock();
-        if filed.is_err() && unstored.len() < MAX_UNSTORED_RECORDS {
-            unstored.push(stamped);
-        }
-        filed
-    }
-
-    pub(super) fn file_unstored(&self) -> io::Result<()> {
-        std::iter::from_fn(|| self.0.unstored.lock().pop()).try_for_each(|it| self.file_or_keep(it))
-    }
-
     pub(super) fn file_records(&self, stamped: &Stamped) -> io::Result<()> {
         let folder = stamped.folder();
         let filed = self.each(&Vec::from_iter(stamped.objects()), |(name, records)| {

@@ -13,7 +13,7 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// Returns an instance for which every commit has this outcome.
 fn instance(store: &Path, outcome: Outcome) -> AuditLog {
-    let log = AuditLog::new(Bucket::directory(store.to_owned()));
+    let log = AuditLog::new(Bucket::directory(store.to_owned()), store.to_owned());
     log.0.resolver.get_or_init(|| Box::new(move |_, _| Ok(outcome)));
     log
 }
@@ -140,13 +140,28 @@ fn operation_that_succeeds_after_a_lost_race_has_no_record() {
 }
 
 #[test]
-fn unannounced_record_is_stored_when_the_store_returns() {
-    let parent = tempfile::tempdir().unwrap();
-    let log = instance(&parent.path().join("store"), Outcome::Undecided);
-    log.record_blocking(AuditRecord::default());
+fn local_changes_are_recorded_once_after_an_outage_and_a_crash() {
+    let disk = tempfile::tempdir().unwrap();
+    let open = || AuditLog::new(Bucket::directory(disk.path().join("store")), disk.path().to_owned());
+    let record = |target: &str| AuditRecord { target: target.to_owned(), ..AuditRecord::default() };
+    let (log, new) = (open(), || Some("new".to_owned()));
+    log.spool_attempt(record("confirmed"), new()).finish(true);
+    log.spool_attempt(record("withdrawn"), None).finish(false);
+    for (target, state) in
+        [("stored", new()), ("not-stored", new()), ("removed", None), ("not-removed", None)]
+    {
+        drop(log.spool_attempt(record(target), state));
+    }
+    drop(log.spool(record("reload")));
+
+    let (log, states) = (open(), [("stored", "new"), ("not-stored", "old"), ("not-removed", "old")]);
+    log.settle_spool(&states.map(|(key, state)| (key.to_owned(), state.to_owned())).into()).unwrap();
     log.0.bucket.create_directory().unwrap();
     file_all(&log);
-    assert_eq!(records(&log).len(), 1);
+    file_all(&open());
+    let targets = Vec::from_iter(records(&log).into_iter().map(|it| it.target));
+    assert_eq!(targets, ["confirmed", "stored", "removed", "reload"]);
+    assert_eq!(log.0.spool.list("unfiled-records").unwrap().len(), 0);
 }
 
 #[test]

@@ -27,6 +27,22 @@ export function stateBadges({ status, trial, candidate }) {
 }
 
 /** @param {Extension} extension */
+function acceptRollback(extension) {
+  const body = [
+    h(
+      "p",
+      "",
+      `A failed trial has restored this ${extension["unaccepted-rollback"]}. `,
+      "Subscriptions that may never have run with it are paused, and resume if you accept it.",
+    ),
+  ];
+  confirm({ title: `Accept the rollback of ${extension.class}?`, body, label: "Accept" }, async () => {
+    const active = await call("POST", `${classPath(extension.class)}/rollback`, { accept: true });
+    return `Accepted ${buildLabel(active)}`;
+  });
+}
+
+/** @param {Extension} extension */
 function rollBack(extension) {
   const force = checkbox("Even if the previous version rejects a binding's configuration");
   const body = [
@@ -82,6 +98,8 @@ function versionsCard({ session }, extension) {
   return card(
     "Versions",
     !isViewer(session) && [
+      Boolean(extension["unaccepted-rollback"]) &&
+        button("Accept rollback", () => acceptRollback(extension), { style: "small", disabled }),
       !extension.scope &&
         button("Roll back", () => rollBack(extension), {
           style: "small",

@@ -2,19 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::{Value, json};
 use weir_commit::{ChosenLister, Proposal};
-use weir_filter::{Binding, BindingId, Change, Origin, revision};
-use weir_model::{AuditRecord, Plan, PlannedChange, build_label};
-use weir_registry::{ExtensionInfo, Registry};
+use weir_filter::{BindingError, BindingId, Change, Origin};
+use weir_model::{AuditRecord, Plan};
+use weir_registry::Registry;
 use weir_types::{ClassName, Kind};
 
-use super::request::{Problems, Wanted, WantedClass};
-use super::{Managed, ManagedClass, Options};
+use super::difference::{ClassChange, Differ, NewClass, configured_lister, label};
+use super::request::{Problems, Wanted};
+use super::{Managed, Options};
 use crate::Admin;
 use crate::http::access::Access;
 use crate::http::errors::ApiResult;
-use crate::weir::bindings::{check_tenant_quota, details};
+use crate::weir::bindings::check_tenant_quota;
 use crate::weir::extensions::blocking;
 use crate::weir::ownership::{check_ownership, check_use, owner_of};
 use crate::weir::recorder::Recorder;
@@ -31,14 +31,11 @@ pub(super) struct Drafted {
 
 struct Planner<'a> {
     admin: &'a Admin,
-    options: &'a Options,
     proposal: &'a mut Proposal,
-    plan: Plan,
     /// The audit records of classes and the lister.
     records: Vec<AuditRecord>,
     /// The classes that change, each with the item that causes it.
     touched: BTreeMap<ClassName, String>,
-    problems: Problems,
 }
 
 pub(super) async fn draft(access: &Access, options: Options, wanted: Wanted) -> ApiResult<Drafted> {
@@ -73,298 +70,127 @@ pub(super) fn change(
 ) -> ApiResult<(Plan, Recorder)> {
     let (admin, managed) = (&*access.admin, Managed::of(&access.admin, options));
     proposal.allows_mixed_state = options.allow_mixed_state;
-    let mut planner = Planner {
-        admin,
-        options,
-        proposal,
-        plan: Plan::default(),
-        records: Vec::new(),
-        touched: BTreeMap::new(),
-        problems,
-    };
-    planner.classes(wanted.classes, managed.classes);
+    let mut planner = Planner { admin, proposal, records: Vec::new(), touched: BTreeMap::new() };
+    let mut differ = Differ::new(admin, options, problems);
+    differ.classes(wanted.classes, managed.classes, &mut |plan, change, item| {
+        planner.class(plan, change, item)
+    });
     // The bindings of an invalid class would only repeat its problem.
-    planner.problems.check()?;
-    let changed = planner.bindings(wanted.bindings, managed.bindings);
-    planner.lister(wanted.lister, managed.lister.as_ref());
-    planner.check_uses(&changed);
-    let Planner { plan, records, problems, .. } = planner;
-    problems.check()?;
+    differ.problems.check()?;
+    let (changes, items) = differ.bindings(wanted.bindings, managed.bindings);
+    let changed = changes.iter().map(|change| change.id.clone()).collect();
+    planner.bindings(changes, items, &mut differ.problems);
+    let new_lister = differ.lister(wanted.lister.as_ref(), managed.lister.as_ref());
+    planner.check_listers(new_lister.as_ref(), &mut differ.problems);
+    planner.check_uses(&changed, &mut differ.problems);
+    differ.problems.check()?;
+    let mut records = planner.records;
+    if new_lister.is_some() {
+        records.push(lister::record(admin, wanted.lister.as_ref(), None));
+        proposal.lister = wanted.lister;
+    }
     if !access.caller.is_superuser {
         check_tenant_quota(proposal.bindings().list(), options.tenant.as_deref(), &admin.extensions)?;
     }
-    Ok((plan, Recorder::new(access, records, proposal, None)))
+    Ok((differ.plan, Recorder::new(access, records, proposal, None)))
 }
 
 impl Planner<'_> {
-    fn add(&mut self, kind: &str, name: String, before: Value, after: Value) {
-        let mut change = PlannedChange::default();
-        (change.kind, change.name, change.before, change.after) = (kind.to_owned(), name, before, after);
-        self.plan.changes.push(change);
-    }
-
     fn record(&mut self, action: &str, class: &ClassName, sha256: Option<String>, detail: Option<&str>) {
         let (action, detail) = (action.to_owned(), detail.map(str::to_owned));
         self.records.push(AuditRecord { action, sha256, detail, ..audit::of_class(class) });
     }
 
-    /// Returns whether to remove something that the manifest lacks.
-    fn prunes(&mut self, description: String) -> bool {
-        self.plan.kept.extend((!self.options.prune).then_some(description));
-        self.options.prune
-    }
-
-    fn check_tenant(&self, tenant: Option<&str>, remedy: &str) -> Result<(), String> {
-        match &self.options.tenant {
-            Some(own) if !self.options.covers(tenant) => {
-                Err(format!("it does not belong to tenant {own}{}", remedy.replace("TENANT", own)))
+    fn class(&mut self, plan: &mut Plan, change: ClassChange, item: &str) -> Result<(), String> {
+        let class = match change {
+            ClassChange::Put(new) => self.put_class(plan, *new)?,
+            ClassChange::Remove(class) => {
+                self.proposal.classes.remove(&class).map_err(|error| error.to_string())?;
+                self.record(
+                    "extension.remove",
+                    &class,
+                    self.admin.extensions.upload_of(&class).map(|it| it.0),
+                    None,
+                );
+                class
             }
-            _ => Ok(()),
-        }
-    }
-
-    fn classes(&mut self, wanted: Vec<WantedClass>, mut managed: BTreeMap<ClassName, ManagedClass>) {
-        let mut seen = BTreeSet::new();
-        for (i, wanted) in wanted.into_iter().enumerate() {
-            let item = format!("extensions[{i}]");
-            managed.remove(&wanted.class);
-            let planned = match seen.insert(wanted.class.clone()) {
-                true => self.class(wanted, &item),
-                false => Err(format!("{} is listed twice", wanted.class)),
-            };
-            planned.unwrap_or_else(|reason| self.problems.add(&item, reason));
-        }
-        for (class, ManagedClass { upload, .. }) in managed {
-            let item =
-                format!("removing {}{class}", if upload.is_some() { "" } else { "the configuration of " });
-            let planned = match upload {
-                Some(_) => self.remove_class(class, &item),
-                None => self.class(WantedClass { class, sha256: None, upload: None, config: None }, &item),
-            };
-            planned.unwrap_or_else(|reason| self.problems.add(&item, reason));
-        }
-    }
-
-    fn class(
-        &mut self,
-        WantedClass { class, sha256, upload, config }: WantedClass,
-        item: &str,
-    ) -> Result<(), String> {
-        self.check_tenant(class.tenant(), ", whose classes are named CLASS@TENANT")?;
-        if self.admin.extensions.is_behind(&class) {
-            return Err(format!(
-                "the shared version or configuration of {class} does not work on this instance; apply at another one, or see `weir gateway status`"
-            ));
-        }
-        let old = self.admin.extensions.info(&class);
-        let is_new = sha256
-            .as_ref()
-            .is_some_and(|wanted| old.as_ref().is_none_or(|old| old.summary.sha256 != *wanted));
-        let upload = upload.filter(|_| is_new);
-        if upload.is_none() && (is_new || old.is_none()) {
-            return Err(format!(
-                "the server does not have {}{class}, and the manifest has no artifact",
-                if is_new { "this version of " } else { "" }
-            ));
-        }
-        let old_config = old.as_ref().and_then(|old| old.config.clone());
-        let is_set_by_file = old.as_ref().is_some_and(|old| old.config_set_by.as_deref() == Some("file"));
-        if is_set_by_file && config.is_some() {
-            return Err(format!("the server's configuration file sets the configuration of {class}"));
-        }
-        let clears = config.is_none()
-            && old_config.is_some()
-            && !is_set_by_file
-            && self.prunes(format!("the configuration of {class}"));
-        let config = config.filter(|config| Some(config) != old_config.as_ref());
-        // A manifest that names the version to which a trial has rolled back chooses it.
-        let confirms = sha256.is_some() && !is_new && self.admin.extensions.has_unconfirmed_rollback(&class);
-        if !is_new && !confirms && config.is_none() && !clears {
-            return Ok(());
-        }
-        let effective = config.as_ref().or(old_config.as_ref().filter(|_| !clears));
-        self.proposal.classes.put(&class, upload, effective, confirms).map_err(|error| error.to_string())?;
-        let after = label(self.proposal.classes.registry().info(&class));
-        if is_new {
-            self.add("extension", class.to_string(), label(old), after);
-            self.record(
-                "extension.register",
-                &class,
-                sha256,
-                config.as_ref().map(|_| "with a configuration"),
-            );
-        } else if confirms {
-            self.add("extension", class.to_string(), json!("rolled back after a failed trial"), after);
-            self.record("extension.rollback", &class, sha256, Some("accepts the automatic rollback"));
-        }
-        if config.is_some() || clears {
-            self.add("config", class.to_string(), json!(old_config), json!(config));
-        }
-        if clears || (config.is_some() && !is_new) {
-            self.record(
-                if clears { "config.remove" } else { "config.set" },
-                &class,
-                audit::digest(config.as_ref(), None),
-                None,
-            );
-        }
+        };
         self.touched.insert(class, item.to_owned());
         Ok(())
     }
 
-    fn remove_class(&mut self, class: ClassName, item: &str) -> Result<(), String> {
-        if self.prunes(format!("the extension {class}")) {
-            self.proposal.classes.remove(&class).map_err(|error| error.to_string())?;
-            self.add("extension", class.to_string(), label(self.admin.extensions.info(&class)), Value::Null);
-            self.record(
-                "extension.remove",
-                &class,
-                self.admin.extensions.upload_of(&class).map(|it| it.0),
-                None,
-            );
-            self.touched.insert(class, item.to_owned());
+    fn put_class(&mut self, plan: &mut Plan, new: NewClass) -> Result<ClassName, String> {
+        let NewClass { class, sha256, new_version, upload, config, changes_config, accepts_rollback } = new;
+        if new_version.is_some() && upload.is_none() {
+            return Err(format!(
+                "the server does not have this version of {class}, and the manifest has no artifact"
+            ));
         }
-        Ok(())
+        let classes = &mut self.proposal.classes;
+        classes.put(&class, upload, config.as_ref(), accepts_rollback).map_err(|error| error.to_string())?;
+        if let Some(index) = new_version {
+            plan.changes[index].after = label(classes.registry().info(&class).as_ref());
+            let detail = (changes_config && config.is_some()).then_some("with a configuration");
+            self.record("extension.register", &class, Some(sha256), detail);
+        } else if accepts_rollback {
+            self.record("extension.rollback", &class, Some(sha256), Some(audit::ACCEPTANCE));
+        }
+        if changes_config && (config.is_none() || new_version.is_none()) {
+            let action = if config.is_some() { "config.set" } else { "config.remove" };
+            self.record(action, &class, audit::digest(config.as_ref(), None), None);
+        }
+        Ok(class)
     }
 
-    /// Returns the bindings that are set or removed.
-    fn bindings(&mut self, wanted: Vec<Binding>, managed: Vec<Binding>) -> BTreeSet<BindingId> {
-        let key = Binding::id;
-        let (table, mut seen) = (self.proposal.bindings().draft(None), BTreeSet::new());
-        let managed = BTreeMap::from_iter(managed.into_iter().map(|binding| (key(&binding), binding)));
-        let (mut changes, mut items) = (Vec::new(), Vec::new());
-        let mut add = |planner: &mut Self, item: String, change: Change, shown: Binding| {
-            let before = match change.binding {
-                Some(_) => table.find(&change.id),
-                None => Some(shown.clone()),
-            };
-            planner.add(
-                "binding",
-                shown.scope(),
-                json!(before.as_ref().map(details)),
-                json!(change.binding.as_ref().map(details)),
-            );
-            changes.push(Change { expected: Some(revision(before.as_ref())), ..change });
-            items.push(item);
-        };
-        for (i, binding) in wanted.into_iter().enumerate() {
-            let item = format!("bindings[{i}]");
-            let is_same = managed.get(&key(&binding)) == Some(&binding);
-            match self.check_binding(&binding, table.missing_class(&binding).filter(|_| !is_same)) {
-                _ if !seen.insert(key(&binding)) => {
-                    self.problems.add(&item, format!("{} is bound twice", binding.scope()));
-                }
-                Err(reason) => self.problems.add(&item, reason),
-                Ok(()) if is_same => {}
-                Ok(()) => add(self, item, Change::set(binding.clone()), binding),
-            }
-        }
-        for binding in managed.into_values().filter(|binding| !seen.contains(&key(binding))) {
-            let description = format!("the binding of {}", binding.scope());
-            if self.prunes(description.clone()) {
-                add(self, format!("removing {description}"), Change::remove(binding.id()), binding);
-            }
-        }
+    fn bindings(&mut self, mut changes: Vec<Change>, mut items: Vec<String>, problems: &mut Problems) {
         let topics = self.admin.backend().known_topics();
-        let changed = changes.iter().map(|change| change.id.clone()).collect();
         while !changes.is_empty()
-            && !self.problems.is_full()
+            && !problems.is_full()
             && let Err((i, error)) = self.proposal.change_bindings(&changes, &topics)
         {
             changes.remove(i);
-            self.problems.add(&items.remove(i), &error);
-            if error == weir_filter::BindingError::TooManyBindings {
+            problems.add(&items.remove(i), &error);
+            if error == BindingError::TooManyBindings {
                 break;
             }
         }
-        changed
     }
 
-    fn check_binding(&self, binding: &Binding, missing: Option<&ClassName>) -> Result<(), String> {
-        let tenant = owner_of(&binding.id());
-        let remedy = match binding.required {
-            Some(_) => ", whose required bindings are named NAME@TENANT",
-            None => ", whose topics and patterns start with TENANT/",
-        };
-        self.check_tenant(tenant.as_deref(), remedy)?;
-        check_ownership(binding).map_err(|error| error.reason)?;
-        let Some(class) = missing else { return Ok(()) };
-        let registered = self
-            .proposal
-            .classes
-            .registry()
-            .list()
-            .into_iter()
-            .filter(|info| info.key.is_installed())
-            .map(|info| info.key.class);
-        let usable = Vec::from_iter(registered.filter(|class| check_use(class, tenant.as_deref()).is_ok()));
-        let nearest =
-            weir_text::nearest(class.as_str(), &Vec::from_iter(usable.iter().map(ClassName::as_str)));
-        let hint = nearest.map(|name| format!("; did you mean {name}?")).unwrap_or_default();
-        Err(format!("{class} would not be registered{hint}"))
-    }
-
-    fn lister(&mut self, wanted: Option<ChosenLister>, managed: Option<&ChosenLister>) {
-        let is_changed = match (&wanted, &managed) {
-            (None, Some(chosen)) => self.prunes(format!("the choice of the lister {}", chosen.class)),
-            _ => wanted.as_ref() != managed,
-        };
-        let (file, active) = (self.admin.listing.config(), self.admin.listing.choice());
-        let configured = (&file.class, &file.config);
-        let (class, config) = match (is_changed, &wanted) {
-            (true, Some(chosen)) => (&chosen.class, &chosen.config),
-            (true, None) => configured,
-            (false, _) => (&active.class, &active.config),
-        };
-        let check = |(class, config): (&ClassName, &Option<Value>)| {
+    fn check_listers(&self, new: Option<&ChosenLister>, problems: &mut Problems) {
+        let check = |ChosenLister { class, config }: &ChosenLister| {
             check_use(class, None).map_err(|error| error.reason)?;
-            self.proposal
-                .classes
-                .registry()
-                .configured(class, Kind::Lister, config.as_ref())
-                .map(drop)
-                .map_err(|error| error.to_string())
+            let configured =
+                self.proposal.classes.registry().configured(class, Kind::Lister, config.as_ref());
+            configured.map(drop).map_err(|error| error.to_string())
         };
-        if is_changed && let Err(reason) = self.check_tenant(None, "").and_then(|()| check((class, config))) {
-            self.problems.add("lister", reason);
-        }
+        new.map_or(Ok(()), check).unwrap_or_else(|reason| problems.add("lister", reason));
+        let active = self.admin.listing.choice();
+        let active = ChosenLister { class: active.class.clone(), config: active.config.clone() };
         // Startup needs the configured lister too.
-        for lister in [(class, config), configured] {
-            if let Some((item, reason)) =
-                self.touched.get(lister.0).and_then(|item| Some((item, check(lister).err()?)))
+        for lister in [new.unwrap_or(&active), &configured_lister(self.admin)] {
+            if let Some(item) = self.touched.get(&lister.class)
+                && let Err(reason) = check(lister)
             {
-                self.problems.add(item, format!("topic listing would fail: {reason}"));
+                problems.add(item, format!("topic listing would fail: {reason}"));
             }
-        }
-        if is_changed {
-            self.add("lister", class.to_string(), json!(managed), json!(wanted));
-            self.records.push(lister::record(self.admin, wanted.as_ref(), None));
-            self.proposal.lister = wanted;
         }
     }
 
     /// Checks the other bindings that use a class that changes.
-    fn check_uses(&mut self, changed: &BTreeSet<BindingId>) {
-        let table = self.proposal.bindings();
+    fn check_uses(&self, changed: &BTreeSet<BindingId>, problems: &mut Problems) {
+        let (table, classes) = (self.proposal.bindings(), self.proposal.classes.registry());
         let mut using = [table.list(), table.hidden()].concat();
         using.retain(|it| it.origin == Origin::File || !changed.contains(&it.id()));
         for (binding, filter) in
             using.iter().flat_map(|binding| binding.filters.iter().map(move |filter| (binding, filter)))
         {
-            if let Some(item) = self.touched.get(&filter.class)
-                && let Err(error) = self.proposal.classes.registry().configured(
-                    &filter.class,
-                    binding.kind_of(&filter.class, self.proposal.classes.registry()),
-                    filter.config.as_ref(),
-                )
+            let class = &filter.class;
+            if let Some(item) = self.touched.get(class)
+                && let Err(error) =
+                    classes.configured(class, binding.kind_of(class, classes), filter.config.as_ref())
             {
-                self.problems
-                    .add(item, format!("the binding of {} would stop working: {error}", binding.scope()));
+                problems.add(item, format!("the binding of {} would stop working: {error}", binding.scope()));
             }
         }
     }
-}
-
-fn label(info: Option<ExtensionInfo>) -> Value {
-    json!(info.map(|info| build_label(&info.summary.version, &info.summary.sha256)))
 }

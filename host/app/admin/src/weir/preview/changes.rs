@@ -38,8 +38,7 @@ impl Changes {
             let own = all.filter(|it| it.key.is_installed() && extent.covers(it.key.class.tenant()));
             BTreeMap::from_iter(own.map(|it| {
                 // Accepting a rollback resumes the chains that it has paused.
-                let is_unconfirmed = table.extensions().has_unconfirmed_rollback(&it.key.class);
-                (it.key.class, (it.summary.sha256, it.config, is_unconfirmed))
+                (it.key.class, (it.summary.sha256, it.config, it.unaccepted_rollback))
             }))
         });
         let classes = BTreeSet::from_iter(

@@ -1,0 +1,211 @@
+//! Automatic rollbacks beside configuration files, consumer filters, other writers and instances of release 5917f951.
+
+use weir_filter::FilterRef;
+use weir_filter::consumer_filter::{Allowed, ConsumerFilters};
+use weir_registry::{RollbackError, Substitute};
+
+use super::commits::{bound, propose, required};
+use super::*;
+
+fn in_file(binding: Binding) -> Binding {
+    Binding { origin: Origin::File, ..binding }
+}
+
+impl Instance {
+    fn reload(&self, bindings: &[Binding]) {
+        let proposal = self.state.0.committer.propose();
+        proposal.bindings().put_all(bindings.iter().cloned().map(in_file)).unwrap();
+        self.state.0.committer.try_reload(proposal, || ()).unwrap();
+    }
+
+    fn pauses_consumer(&self, name: &str) -> bool {
+        let filters = ConsumerFilters::new(Arc::clone(self.bindings.extensions()), Allowed::All);
+        let filter = filters.admit(&topic(name), r#"demo.A:{"n":0}"#).unwrap();
+        let policy = self.bindings.policy(&topic(name), None);
+        self.bindings.chain_with(&topic(name), "s", &policy, Some(filter)).unwrap().pause_reason().is_some()
+    }
+}
+
+impl Store {
+    fn newest(&self) -> Value {
+        serde_json::from_slice(&fs::read(self.path(&object_name(self.count("generations") as u64))).unwrap())
+            .unwrap()
+    }
+
+    /// Writes a generation as release 5917f951 does, without the fields that it does not know.
+    fn write_as_released(&self, change: impl FnOnce(&mut Value)) {
+        let (mut next, number) = (self.newest(), self.count("generations") as u64 + 1);
+        next["generation"] = json!(number);
+        next["history"].as_array_mut().unwrap().insert(0, json!(number));
+        next.as_object_mut().unwrap().remove("keeps-marks");
+        let extension = next["extensions"][0].as_object_mut().unwrap();
+        extension.retain(|key, _| key != "baseline" && key != "substitution");
+        for record in extension["rolled-back"].as_array_mut().unwrap() {
+            record.as_object_mut().unwrap().remove("restored");
+        }
+        change(&mut next);
+        fs::write(self.path(&object_name(number)), next.to_string()).unwrap();
+    }
+}
+
+#[test]
+fn rollback_pauses_the_bindings_that_only_another_file_has() {
+    let (store, all) = (Store::new(), ["both", "own", "r", "later"]);
+    let (a, b) = (store.instance(), store.instance());
+    a.apply(1, &[]);
+    a.reload(&[bound("both", 1)]);
+    b.poll().reload(&[bound("both", 1), required("r")]);
+    a.apply(2, &[]);
+    b.poll().reload(&[bound("both", 1), required("r"), bound("own", 2)]);
+    a.end_trial(true);
+    assert_eq!((a.poll().paused(&all), b.poll().paused(&all)), (vec![], vec!["own", "r"]));
+
+    let file = [bound("both", 1), required("r"), bound("own", 2), bound("later", 1)];
+    b.reload(&file);
+    let (b, new) = (store.restart(b), store.instance());
+    for instance in [&b, &new] {
+        instance.reload(&file);
+    }
+    assert_eq!((b.poll().paused(&all), new.poll().paused(&all)), (vec!["own", "r"], vec!["r"]));
+    a.registry().accept_rollback(&class()).unwrap();
+    assert_eq!((b.poll().paused(&all), new.poll().paused(&all)), (vec![], vec![]));
+}
+
+#[test]
+fn rollback_pauses_a_consumer_filter_behind_a_changed_binding() {
+    let (store, all) = (Store::new(), ["same", "changed", "removed", "added", "unbound", "later"]);
+    let tag = |name: &str, tag: &str| {
+        let class = ClassName::new("weir.Tag").unwrap();
+        Binding {
+            filters: vec![FilterRef { class, config: Some(json!({ "expression": tag })) }],
+            ..binding(name)
+        }
+    };
+    let a = store.instance();
+    a.apply(1, &[tag("same", "a"), tag("changed", "a"), tag("removed", "a")]);
+    a.apply(2, &[tag("changed", "b"), tag("added", "b")]);
+    a.unbind("removed").unwrap();
+    a.end_trial(true);
+    a.poll().put(tag("later", "a")).unwrap();
+    let new = store.instance();
+    assert_eq!(
+        Vec::from_iter(all.into_iter().filter(|it| new.pauses_consumer(it))),
+        ["changed", "removed", "added"]
+    );
+}
+
+#[test]
+fn rollback_is_accepted_only_on_request_or_by_uploading_its_version() {
+    let store = Store::new();
+    let a = store.instance();
+    for version in [1, 2] {
+        a.apply(version, &[bound("t", version)]);
+    }
+    a.end_trial(false);
+    assert!(matches!(a.poll().registry().accept_rollback(&class()), Err(RollbackError::NothingToAccept(_))));
+    a.apply(3, &[bound("t", 3)]);
+    a.end_trial(true);
+    assert_eq!(
+        (a.poll().info().unaccepted_rollback, a.paused(&["t"])),
+        (Some(Substitute::Version), vec!["t"])
+    );
+    a.upload(2);
+    assert_eq!((store.instance().info().unaccepted_rollback, a.paused(&["t"])), (None, vec![]));
+
+    a.apply(4, &[]);
+    a.end_trial(true);
+    a.poll().registry().rollback(&class(), "a test", false).unwrap();
+    assert_eq!((a.versions(), a.info().unaccepted_rollback), (vec![1], None));
+}
+
+#[test]
+fn change_through_an_earlier_release_keeps_the_trial_and_the_pause() {
+    let (store, all) = (Store::new(), ["same", "changed", "r"]);
+    let a = store.instance();
+    a.apply(1, &[bound("same", 1), bound("changed", 1), required("r")]);
+    a.apply(2, &[bound("changed", 2)]);
+    store.write_as_released(|_| {});
+    let b = store.instance();
+    b.end_trial(true);
+    assert_eq!(b.poll().paused(&all), ["changed", "r"]);
+
+    for _ in 0..2 {
+        store.write_as_released(|_| {});
+    }
+    for instance in [&store.instance(), &a, &b] {
+        assert_eq!(instance.poll().paused(&all), ["changed", "r"]);
+    }
+    assert!(store.newest()["extensions"][0]["substitution"].is_object());
+}
+
+#[test]
+fn trial_that_fails_on_an_earlier_release_pauses_the_changed_chains() {
+    let (store, all) = (Store::new(), ["same", "changed"]);
+    let a = store.instance();
+    a.apply(1, &[bound("same", 1), bound("changed", 1)]);
+    a.apply(2, &[bound("changed", 2)]);
+    let b = store.instance();
+    a.end_trial(true);
+    a.poll();
+    // The rollback becomes the old instance's own.
+    let number = store.count("generations") as u64;
+    store.write_as_released(|next| {
+        next["generation"] = json!(number);
+        next["history"].as_array_mut().unwrap().remove(1);
+    });
+    fs::rename(store.path(&object_name(number + 1)), store.path(&object_name(number))).unwrap();
+    drop(a);
+    assert_eq!((b.poll().versions(), b.paused(&all)), (vec![1], vec!["changed"]));
+}
+
+#[test]
+fn unreachable_instance_of_an_earlier_release_blocks_a_mixing_commit() {
+    let store = Store::new();
+    let a = store.instance();
+    a.apply(1, &[bound("t", 1)]);
+    store.add_released_instance();
+    backdate(&store.path("instances/old.json"));
+    let committer = &a.state.0.committer;
+    let refusal = committer.try_commit(propose(committer, 2, &[bound("t", 2)]), &()).unwrap_err();
+    assert!(refusal.to_string().contains("weir gateway forget old"), "{refusal}");
+}
+
+#[test]
+fn removal_of_a_class_loses_the_race_against_its_binding_on_another_instance() {
+    let store = Store::new();
+    let (a, b) = (store.instance(), Arc::new(store.instance()));
+    let bindings = Arc::downgrade(&a.bindings);
+    a.registry().set_usage(move |class| bindings.upgrade()?.usage(class));
+    a.upload(1);
+    // The binding is stored between the removal's checks and its write.
+    let (other, once) = (Arc::clone(&b), std::sync::Once::new());
+    let interfere = move |_: &weir_registry::Intent| {
+        let other = Arc::clone(&other);
+        once.call_once(|| thread::spawn(move || other.put(bound("t", 1)).unwrap()).join().unwrap());
+        Ok(())
+    };
+    let removed = weir_registry::announcing(interfere, || a.registry().remove(&class(), false));
+    assert!(matches!(removed, Err(weir_registry::RemoveError::InUse { .. })), "{removed:?}");
+    assert_eq!(b.poll().versions(), [1]);
+}
+
+#[test]
+fn trial_stores_only_the_bindings_that_can_share_a_chain_with_its_class() {
+    let size = |others: usize| {
+        let (store, tag) = (Store::new(), ClassName::new("weir.Tag").unwrap());
+        let other = |i: usize| Binding {
+            required: Some(format!("policy{i}").try_into().unwrap()),
+            ..Binding::new(
+                Target::Pattern(format!("tenant{i}/.*")),
+                vec![FilterRef { class: tag.clone(), config: Some(json!({ "expression": "a" })) }],
+            )
+        };
+        let own = Binding { target: Target::Pattern("public/default/.*".to_owned()), ..bound("t", 1) };
+        let a = store.instance();
+        a.apply(1, &Vec::from_iter((0..others).map(other).chain([own])));
+        a.apply(2, &[]);
+        store.newest()["extensions"].to_string().len()
+    };
+    let (few, many) = (size(1), size(500));
+    assert!(many < few + 4096, "{few} and {many} bytes");
+}
