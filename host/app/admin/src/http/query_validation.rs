@@ -17,6 +17,7 @@ use weir_text::nearest;
 
 /// Every parameter that affects at least one operation. Add new parameters here.
 pub(crate) const KNOWN_PARAMS: &[&str] = &[
+    "accept",
     "after",
     "again",
     "all",
