@@ -222,7 +222,9 @@ public class Client {
 
     /** A builder with the login in the environment. */
     static ClientBuilder builder() throws Exception {
-        ClientBuilder builder = PulsarClient.builder().serviceUrl(url);
+        // With several I/O threads, the timer of grouped acknowledgements can send them after a consumer's close. Any broker
+        // then drops them, and delivers those messages again.
+        ClientBuilder builder = PulsarClient.builder().serviceUrl(url).ioThreads(1);
         String authority = System.getenv("LOGIN_CA_FILE");
         String token = System.getenv("LOGIN_TOKEN_FILE");
         String certificate = System.getenv("LOGIN_CERT_FILE");
