@@ -1,6 +1,7 @@
 //! Topic patterns of bindings.
 
 use regex::{Regex, RegexBuilder};
+use regex_syntax::hir::literal::Extractor;
 use weir_types::{Domain, TopicName};
 
 use crate::binding::{BindingError, MAX_PATTERN_BYTES};
@@ -19,6 +20,7 @@ pub(crate) struct TopicPattern {
     domain: Option<Domain>,
     /// The pattern text without the domain.
     expression: String,
+    prefix: String,
     regex: Regex,
 }
 
@@ -52,7 +54,13 @@ impl TopicPattern {
             text.lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned()
         };
         let regex = compiled.map_err(|error| invalid(last_line(error)))?;
-        Ok(Self { text: text.to_owned(), domain, expression: expression.to_owned(), regex })
+        Ok(Self {
+            text: text.to_owned(),
+            domain,
+            expression: expression.to_owned(),
+            prefix: common_prefix(expression),
+            regex,
+        })
     }
 
     /// Returns whether the pattern matches a base topic name.
@@ -62,16 +70,7 @@ impl TopicPattern {
 
     /// Returns a text with which every matching name starts, without its domain. It need not be the longest.
     pub(crate) fn prefix(&self) -> &str {
-        let expression = self.expression.strip_prefix('^').unwrap_or(&self.expression);
-        let is_literal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '/' | '-' | '_');
-        let (literal, rest) =
-            expression.split_at(expression.find(|c| !is_literal(c)).unwrap_or(expression.len()));
-        match rest.chars().next() {
-            _ if rest.contains('|') => "",
-            // What follows may repeat the last character, or leave it out.
-            Some(next) if next != '.' => &literal[..literal.len().saturating_sub(1)],
-            _ => literal,
-        }
+        &self.prefix
     }
 
     /// Returns whether both patterns have the same expression and overlapping domains.
@@ -79,6 +78,14 @@ impl TopicPattern {
         let disjoint = matches!((self.domain, other.domain), (Some(a), Some(b)) if a != b);
         !disjoint && self.expression == other.expression
     }
+}
+
+fn common_prefix(expression: &str) -> String {
+    let Ok(parsed) = regex_syntax::parse(expression) else { return String::new() };
+    let prefixes = Extractor::new().extract(&parsed);
+    // The common bytes may end within a character.
+    let text = prefixes.longest_common_prefix().and_then(|bytes| bytes.utf8_chunks().next());
+    text.map(|it| it.valid().to_owned()).unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -92,7 +99,9 @@ mod tests {
             ("^a/b/c", "a/b/c", "a/b/c"),
             ("a/b/cd?", "a/b/c", "a/b/c"),
             ("a/b/cd{0,2}e", "a/b/ce", "a/b/c"),
-            ("a/b/c+?", "a/b/c", "a/b/"),
+            ("a/b/c+?", "a/b/c", "a/b/c"),
+            ("a/b/(orders|refunds)", "a/b/refunds", "a/b/"),
+            (r"a\.b/c/[a-z]+", "a.b/c/x", "a.b/c/"),
             ("a/b/c|x/y/z", "x/y/z", ""),
             ("(?i)A/b/c", "a/b/c", ""),
         ] {

@@ -71,7 +71,7 @@ pub use operations::draft::Draft;
 pub use operations::publish::ExtensionStore;
 pub use operations::transaction::{ClassChanges, Transaction};
 pub use options::{ClassOptions, ClassSections, MAX_GROUPS, Options, TrialRule};
-pub use outline::{Outline, Place, Revisions, Steps, Use};
+pub use outline::{Outline, Place, REQUIRED_STEP, Revisions, Steps, Use};
 pub use persistence::journal::Rest;
 pub use reference::Reference;
 pub use registry::Registry;

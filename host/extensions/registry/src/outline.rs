@@ -15,6 +15,9 @@ use weir_types::ClassName;
 use crate::checksums::digest_of;
 use crate::schema::empty_config;
 
+/// Ends the text of a step that a required binding has.
+pub const REQUIRED_STEP: &str = " required";
+
 /// The classes of a chain, each with its revision. After a space, a digest of whatever else decides its results may follow.
 pub type Steps = Vec<(ClassName, String)>;
 
@@ -43,6 +46,11 @@ pub trait Use {
 
     /// Returns the steps that it had when an outline was made.
     fn steps_in(&self, outline: &Outline) -> Steps;
+
+    /// Returns whether this instance's configuration file has a part in it.
+    fn has_file_binding(&self) -> bool {
+        false
+    }
 }
 
 /// Where a class is used.
@@ -59,7 +67,7 @@ pub enum Place {
 /// One step of a chain, in which a substitute would run.
 pub(crate) struct CheckedStep<'a> {
     pub class: &'a ClassName,
-    /// Its [`revision`] today.
+    /// Its [`revision`] with the substitute's artifact.
     pub revision: String,
     pub place: Place,
     pub chain: &'a dyn Use,
@@ -80,13 +88,15 @@ pub(crate) struct Baseline {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) struct Substitution {
-    /// The substitute's artifact.
+    /// The substitute's artifact. Empty if it is whichever plugin file an instance has.
     pub sha256: String,
     pub is_config_only: bool,
     /// Whether the class configuration is not the chosen one.
     pub replaces_config: bool,
     /// Set once another version has been chosen. Only a required binding still waits for its configuration then.
     pub is_required_only: bool,
+    /// Whether several instances, whose configuration files may differ, have the mark.
+    pub is_shared: bool,
     /// The uses when the substitute was last chosen.
     pub before: Arc<Outline>,
     /// The uses when the substitution was published. A later binding of the class may use the substitute.
@@ -123,6 +133,11 @@ impl PartialEq for Outline {
 impl Eq for Outline {}
 
 impl Substitution {
+    /// Returns what remains of the mark once another version is active.
+    pub(crate) fn for_another_version(&self) -> Option<Self> {
+        self.replaces_config.then(|| Self { is_config_only: true, is_required_only: true, ..self.clone() })
+    }
+
     /// Returns whether a chain that its outlines have may need to pause.
     pub(crate) fn concerns_outlined_chains(&self) -> bool {
         self.after.as_ref().is_none_or(|after| after.is_required || *after != self.before)
@@ -134,7 +149,9 @@ impl Substitution {
         let CheckedStep { class, revision, place, chain, now } = step;
         let (before, after) = (chain.steps_in(&self.before), after.map(|after| chain.steps_in(after)));
         let is_step = |(other, text): &(ClassName, String)| {
-            other == *class && text.split(' ').next() == Some(revision.as_str())
+            other == *class
+                && text.split(' ').next() == Some(revision.as_str())
+                && (*place == Place::Ordinary || text.ends_with(REQUIRED_STEP))
         };
         match place {
             Place::RequiredByFile => true,

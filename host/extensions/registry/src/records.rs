@@ -204,8 +204,12 @@ impl Registration {
     }
 
     /// Returns the mark of the automatic rollback to the active version, unless someone has accepted it.
-    pub(crate) fn unconfirmed_rollback(&self) -> Option<&Substitution> {
-        self.substitution.as_ref().filter(|it| it.sha256 == self.active.checksums.sha256)
+    pub(crate) fn unconfirmed_rollback(&self) -> Option<Substitution> {
+        let mark = self.substitution.as_ref()?;
+        match mark.sha256.is_empty() || mark.sha256 == self.active.checksums.sha256 {
+            true => Some(mark.clone()),
+            false => mark.for_another_version(),
+        }
     }
 
     /// Returns the previous versions to retain when the artifact `sha256` is activated: the newest `n`

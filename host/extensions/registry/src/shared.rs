@@ -232,26 +232,31 @@ impl SharedExtension {
         let [active, was_active] =
             [&self, earlier].map(|it| it.active.as_ref().map(|it| it.checksums.sha256.clone()));
         let is_same_config = self.config == earlier.config;
+        // The mark of a trial that has failed on the old instance.
+        let failed = |is_config_only| {
+            Some(Substitution {
+                sha256: active.clone().unwrap_or_default(),
+                is_config_only,
+                replaces_config: !is_same_config,
+                is_required_only: false,
+                is_shared: true,
+                before: Arc::clone(&earlier.baseline.as_ref()?.outline),
+                after: None,
+            })
+        };
         if active == was_active && self.rolled_back == earlier.rolled_back {
             let is_on_trial =
                 (&self.last_good, &self.previous_config) == (&earlier.last_good, &earlier.previous_config);
             self.baseline = earlier.baseline.clone().filter(|_| is_on_trial);
-            self.substitution =
-                earlier.substitution.clone().filter(|it| is_same_config || !it.is_config_only);
-        } else if let (Some(sha256), Some(baseline), Some(last)) =
-            (active, &earlier.baseline, self.rolled_back.first())
+            let kept = earlier.substitution.clone().filter(|it| is_same_config || !it.is_config_only);
+            let is_restored = earlier.previous_config.as_ref().is_some_and(|it| it.config == self.config);
+            let is_config_only = kept.as_ref().is_none_or(|it| it.is_config_only);
+            self.substitution = failed(is_config_only).filter(|_| is_restored && !is_same_config).or(kept);
+        } else if let (Some(_), Some(last)) = (&active, self.rolled_back.first())
             && Some(&last.checksums.sha256) == was_active.as_ref()
             && !last.is_manual()
         {
-            // The trial has failed on the old instance.
-            self.substitution = Some(Substitution {
-                sha256,
-                is_config_only: false,
-                replaces_config: !is_same_config,
-                is_required_only: false,
-                before: Arc::clone(&baseline.outline),
-                after: None,
-            });
+            self.substitution = failed(false);
         }
         self
     }

@@ -8,7 +8,7 @@ use weir_types::{ClassName, Key, Kind, Scope};
 use crate::Registry;
 use crate::configured::ConfiguredExtension;
 use crate::errors::Unavailable;
-use crate::outline::{CheckedStep, Outline, Place, Substitution, Use};
+use crate::outline::{CheckedStep, Outline, Place, Substitution, Use, revision};
 use crate::table::Table;
 use crate::trial::Trial;
 
@@ -93,13 +93,17 @@ impl Snapshot {
         chain: &dyn Use,
     ) -> Result<(), Unavailable> {
         let class = &key.class;
-        let Some(registration) = self.table.get(key).map(|entry| &entry.registration) else { return Ok(()) };
+        let Some(entry) = self.table.get(key) else { return Ok(()) };
+        let registration = &entry.registration;
         let pauses = |it: &Substitution, seen: Option<&Outline>| {
             let now = &|| chain.steps(&|class, config| self.revision(class, config));
-            let step = CheckedStep { class, revision: self.revision(class, config), place, chain, now };
+            let revision = revision(&it.sha256, config.or(entry.config.as_deref()));
+            let step = CheckedStep { class, revision, place, chain, now };
+            // An instance that has not seen the rollback cannot tell since when its file has had a binding.
+            let is_undated = it.is_shared && place == Place::Ordinary && chain.has_file_binding();
             (!it.is_config_only || config.is_none())
                 && (it.pauses(&step, it.after.as_deref())
-                    || seen.is_some_and(|seen| it.pauses(&step, Some(seen))))
+                    || ((seen.is_some() || is_undated) && it.pauses(&step, seen)))
         };
         let risk = |it: &Substitution| {
             let substitute = match it.is_config_only {
@@ -125,7 +129,7 @@ impl Snapshot {
         {
             format!(
                 "it failed its trial, and {}; correct it, or accept the rollback with `weir extension rollback {class} --accept`",
-                risk(it)
+                risk(&it)
             )
         } else {
             return Ok(());

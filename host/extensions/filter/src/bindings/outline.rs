@@ -10,12 +10,12 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use weir_registry::{Outline, Revisions, Steps, Use, digest_of};
+use weir_registry::{Outline, REQUIRED_STEP, Revisions, Steps, Use, digest_of};
 use weir_types::{ClassName, TopicName};
 
 use super::source::{Applicable, Subject};
 use super::{Bindings, Entry, Table};
-use crate::binding::{Binding, FilterRef, Target};
+use crate::binding::{Binding, FilterRef, Origin, Target};
 
 const BUCKETS: u64 = 128;
 
@@ -89,6 +89,10 @@ impl Use for Applicable<'_> {
             .map(step)
             .collect()
     }
+
+    fn has_file_binding(&self) -> bool {
+        self.subject.bindings(&self.table).any(|it| it.origin == Origin::File)
+    }
 }
 
 impl ConsumerUse<'_> {
@@ -120,6 +124,10 @@ impl Use for ConsumerUse<'_> {
     fn steps_in(&self, outline: &Outline) -> Steps {
         let Parsed { buckets, revision, .. } = outline.bindings(Parsed::new);
         self.step(revision, buckets)
+    }
+
+    fn has_file_binding(&self) -> bool {
+        self.bindings.has_file_binding()
     }
 }
 
@@ -199,8 +207,9 @@ fn options(binding: &Binding) -> Value {
 /// Returns a binding whose configurations are digests of all that decides each filter's results.
 fn outlined(binding: &Binding, revisions: Revisions<'_>) -> Binding {
     let options = digest_of(options(binding).to_string().as_bytes());
+    let place = if binding.required.is_some() { REQUIRED_STEP } else { "" };
     let filters = binding.filters.iter().map(|FilterRef { class, config }| {
-        let digest = format!("{} {options:.8}", revisions(class, config.as_ref()));
+        let digest = format!("{} {options:.8}{place}", revisions(class, config.as_ref()));
         FilterRef { class: class.clone(), config: Some(digest.into()) }
     });
     Binding {

@@ -156,6 +156,7 @@ impl Adoption<'_> {
             is_config_only: sha256 == wanted.sha256(),
             replaces_config: working.config != wanted.config,
             is_required_only: false,
+            is_shared: false,
             sha256,
             before,
             after: None,

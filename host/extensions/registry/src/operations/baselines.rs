@@ -37,11 +37,12 @@ pub(super) fn baseline(
     let previous_config = if is_first_version { &old.config } else { good_config };
     let is_continued = good != old.sha256() || *previous_config != old.config;
     let continued = old.registration.baseline.as_ref().filter(|_| is_continued).map(|it| &it.outline);
-    let unchosen = old
-        .registration
-        .unconfirmed_rollback()
-        .filter(|it| !it.is_required_only && it.concerns_outlined_chains());
-    let earlier = continued.or(unchosen.map(|it| &it.before)).cloned();
+    let own_uses = old.registration.own_uses.as_ref();
+    let unchosen = old.registration.unconfirmed_rollback().filter(|it| {
+        !it.is_required_only
+            && (it.concerns_outlined_chains() || own_uses.is_some_and(|own| *own != it.before))
+    });
+    let earlier = continued.cloned().or(unchosen.map(|it| it.before));
     let outline = earlier.or_else(|| outline(state, old, good, previous_config.as_deref()))?;
     let restores_config = good == sha256
         || *good_config == old.config
@@ -65,16 +66,23 @@ pub(super) fn substitution(
     let substitution = Substitution {
         replaces_config,
         is_required_only: false,
+        is_shared: state.sharing.get().is_some(),
         sha256: sha256.to_owned(),
         is_config_only,
         before,
         after: None,
     };
     // Until the rollback is published, other instances can still bind the version that has failed.
-    if state.sharing.get().is_some() {
+    if substitution.is_shared {
         return Some(substitution);
     }
     Some(Substitution { after: Some(now), ..substitution }).filter(Substitution::concerns_outlined_chains)
+}
+
+/// Returns the mark that stays when someone chooses another version but no configuration.
+pub(super) fn unchosen_config(mark: &Substitution) -> Option<Substitution> {
+    mark.for_another_version()
+        .filter(|it| it.is_shared || it.after.as_ref().is_none_or(|after| after.is_required))
 }
 
 /// Returns an entry as it is to be published, given that this instance has the newest bindings. The mark of a rollback is
@@ -82,7 +90,7 @@ pub(super) fn substitution(
 pub(super) fn for_publication(state: &State, entry: &Entry) -> Entry {
     let mut published = entry.clone();
     if let Some(open) = published.registration.substitution.as_mut().filter(|it| it.after.is_none()) {
-        open.after = outline(state, entry, entry.sha256(), entry.config.as_deref());
+        open.after = outline(state, entry, &open.sha256, entry.config.as_deref());
     }
     published
 }
@@ -90,10 +98,11 @@ pub(super) fn for_publication(state: &State, entry: &Entry) -> Entry {
 /// Returns the [uses on this instance](crate::records::Registration::own_uses), if `new` is the published rollback of
 /// what `old` was running.
 pub(super) fn own_uses(state: &State, old: &Entry, new: &Entry) -> Option<Arc<Outline>> {
-    new.registration.unconfirmed_rollback()?.after.as_ref()?;
+    let mark = new.registration.unconfirmed_rollback().filter(|it| it.after.is_some())?;
     let is_unpublished = old.registration.unconfirmed_rollback().is_some_and(|it| it.after.is_none());
     let is_taken_back = old.sha256() != new.sha256() || (old.trial.is_some() && old.config != new.config);
-    (is_unpublished || is_taken_back).then(|| outline(state, new, new.sha256(), new.config.as_deref()))?
+    let is_rollback = is_unpublished || (is_taken_back && !mark.is_required_only);
+    is_rollback.then(|| outline(state, new, &mark.sha256, new.config.as_deref()))?
 }
 
 /// Gives a baseline to the trials that began before the bindings were known: during startup, or in an earlier release.

@@ -104,7 +104,9 @@ pub(crate) fn commit(
         }
         let (registration, revocation) = (&entry.registration, entry.registration.revocation());
         // A file also repairs a stored version that failed to load, which changes nothing.
-        let is_change = !is_upload && old_entry.is_none_or(|old_entry| old_entry.sha256() != sha256);
+        let is_change = !is_upload
+            && revocation.is_none()
+            && old_entry.is_none_or(|old_entry| old_entry.sha256() != sha256);
         let announced = is_change.then(|| {
             let detail = format!("version {}", description.version);
             loader.options.audit.announce("extension.register", &origin.to_string(), &entry, detail)

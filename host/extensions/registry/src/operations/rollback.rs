@@ -13,7 +13,7 @@ use tracing::{info, warn};
 use weir_model::RolledBack;
 use weir_types::ClassName;
 
-use super::baselines::{baseline, substitution};
+use super::baselines::{baseline, substitution, unchosen_config};
 use super::checks::{check_all_configs, check_class_config};
 use super::publish::{When, publish};
 use crate::audit::Announced;
@@ -81,7 +81,7 @@ pub(crate) fn accept(
 ) -> io::Result<Option<RolledBack>> {
     let writer = state.lock();
     let (Some(old), Some(loader)) = (state.table.installed(class), &state.loader) else { return Ok(None) };
-    let Some(substitution) = old.registration.unconfirmed_rollback().filter(|it| is_meant(it)) else {
+    let Some(substitution) = old.registration.unconfirmed_rollback().filter(is_meant) else {
         return Ok(None);
     };
     let Registration { active, rolled_back, .. } = &old.registration;
@@ -159,9 +159,10 @@ pub(crate) fn roll_back_to(
         candidate: candidate.as_deref().map(|candidate| candidate.stored.clone()),
         unpublished: None,
         baseline: baseline(state, entry, trial.as_deref(), &outcome.sha256, config.as_deref()),
-        substitution: is_automatic
-            .then(|| substitution(state, entry, &outcome.sha256, config.as_deref()))
-            .flatten(),
+        substitution: match is_automatic {
+            true => substitution(state, entry, &outcome.sha256, config.as_deref()),
+            false => entry.registration.substitution.as_ref().and_then(unchosen_config),
+        },
         own_uses: None,
         behind: entry.registration.behind.clone(),
     };

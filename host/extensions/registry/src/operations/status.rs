@@ -4,6 +4,7 @@ use serde_json::Map;
 use weir_model::{Extension, ExtensionStatus, timestamp};
 use weir_types::{Field, Form, Key, Kind};
 
+use super::baselines::outline;
 use crate::candidate::Candidate;
 use crate::entry::Entry;
 use crate::info::{ExtensionInfo, Substitute};
@@ -41,6 +42,9 @@ pub(crate) fn info_of(state: &State, entry: &Entry) -> ExtensionInfo {
         Some(error) => (ExtensionStatus::Waiting, format!("{}: {error}", ExtensionStatus::Waiting.words())),
         None => (entry.state().status(), entry.state().to_string()),
     };
+    let is_required = || outline(state, entry, entry.sha256(), None).is_some_and(|uses| uses.is_required);
+    let rollback =
+        entry.registration.unconfirmed_rollback().filter(|it| !it.is_required_only || is_required());
     ExtensionInfo {
         status,
         code: code.to_owned(),
@@ -61,7 +65,7 @@ pub(crate) fn info_of(state: &State, entry: &Entry) -> ExtensionInfo {
         trial: entry.trial.as_deref().map(RunningTrial::info),
         candidate: entry.candidate.as_deref().map(Candidate::info),
         rolled_back: rolled_back.iter().map(RollbackRecord::info).collect(),
-        unaccepted_rollback: entry.registration.unconfirmed_rollback().map(|it| match it.is_config_only {
+        unaccepted_rollback: rollback.map(|it| match it.is_config_only {
             true => Substitute::Configuration,
             false => Substitute::Version,
         }),

@@ -5,11 +5,10 @@ use std::sync::Arc;
 use serde_json::Value;
 use weir_types::Key;
 
-use super::baselines::{baseline, outline};
+use super::baselines::{baseline, unchosen_config};
 use crate::config_cache::ConfigResult;
 use crate::entry::Entry;
 use crate::options::GROUP_PREVIOUS_VERSIONS;
-use crate::outline::Substitution;
 use crate::records::{Deactivation, Registration, VersionRecord};
 use crate::state::State;
 use crate::trial::RunningTrial;
@@ -45,23 +44,12 @@ pub(super) fn with_version(state: &State, old: Option<&Entry>, new: NewVersion) 
         let max_previous = if registration.key.is_installed() { usize::MAX } else { GROUP_PREVIOUS_VERSIONS };
         let n = loader.options.keep_versions.min(max_previous);
         let rolled_back = old.registration.rolled_back.iter().filter(|it| it.checksums.sha256 != *sha256);
-        // Other instances get a new file later than this one, and need the mark until then.
-        let substitution =
-            old.registration.substitution.clone().filter(|it| !active.is_upload() && it.sha256 != *sha256);
-        let may_be_required = |it: &Substitution| {
-            state.sharing.get().is_some() || it.after.as_ref().is_none_or(|after| after.is_required)
+        let mark = old.registration.substitution.as_ref();
+        let substitution = match state.sharing.get() {
+            // Other instances get a new file at another time, so its arrival here decides nothing for them.
+            Some(_) if !active.is_upload() => mark.cloned(),
+            _ => mark.filter(|_| !names_config).and_then(unchosen_config),
         };
-        let unchosen_config = old.registration.unconfirmed_rollback();
-        let unchosen_config =
-            unchosen_config.filter(|it| it.replaces_config && !names_config && may_be_required(it));
-        let carried = unchosen_config.map(|it| Substitution {
-            sha256: sha256.clone(),
-            is_config_only: true,
-            is_required_only: true,
-            after: outline(state, old, sha256, config.as_deref()),
-            ..it.clone()
-        });
-        let substitution = carried.or(substitution);
         registration = Registration {
             previous: old.registration.previous_after_swap(sha256, n, deactivation, last_good),
             rolled_back: rolled_back.cloned().collect(),

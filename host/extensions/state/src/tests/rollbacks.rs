@@ -66,9 +66,72 @@ fn rollback_pauses_the_bindings_that_only_another_file_has() {
     for instance in [&b, &new] {
         instance.reload(&file);
     }
-    assert_eq!((b.poll().paused(&all), new.poll().paused(&all)), (vec!["own", "r"], vec!["r"]));
+    assert_eq!(
+        (b.poll().paused(&all), new.poll().paused(&all)),
+        (vec!["own", "r"], vec!["own", "r", "later"])
+    );
     a.registry().accept_rollback(&class()).unwrap();
     assert_eq!((b.poll().paused(&all), new.poll().paused(&all)), (vec![], vec![]));
+}
+
+#[test]
+fn second_failed_version_does_not_resume_a_binding_of_the_file() {
+    let store = Store::new();
+    let (a, b) = (store.instance(), store.instance());
+    for version in [1, 2] {
+        a.upload(version);
+    }
+    b.poll().reload(&[bound("own", 2)]);
+    a.registry().set_config(&class(), json!({})).unwrap();
+    a.end_trial(true);
+    a.poll();
+    b.poll().upload(3);
+    b.end_trial(true);
+    assert_eq!((b.poll().versions(), b.paused(&["own"])), (vec![1], vec!["own"]));
+}
+
+#[test]
+fn plugin_file_on_one_instance_accepts_no_rollback() {
+    let (store, all) = (Store::new(), ["r", "changed"]);
+    let (a, b, late) = (store.instance(), store.instance(), store.instance());
+    for instance in [&a, &b] {
+        instance.install_file(1).unwrap();
+    }
+    a.registry().set_config(&class(), json!({ "n": 1 })).unwrap();
+    a.registry().set_config(&class(), json!({ "n": 2 })).unwrap();
+    a.put(required("r")).unwrap();
+    a.put(Binding { required: None, ..required("changed") }).unwrap();
+    a.end_trial(true);
+    a.poll().install_file(3).unwrap();
+    assert_eq!((a.poll().paused(&all), b.poll().paused(&all)), (vec!["r"], vec!["r", "changed"]));
+    b.install_file(3).unwrap();
+    late.poll().install_file(3).unwrap();
+    late.install_file(1).unwrap();
+    for instance in [&late, &b, &a] {
+        assert!(instance.poll().pause("r").is_some());
+    }
+    a.registry().set_config(&class(), json!({ "n": 3 })).unwrap();
+    assert_eq!((a.poll().paused(&all), b.poll().paused(&all)), (vec![], vec![]));
+}
+
+#[test]
+fn old_rollback_concerns_neither_a_later_required_binding_nor_the_status_of_a_corrected_version() {
+    let store = Store::new();
+    let a = store.instance();
+    a.apply(1, &[Binding { required: None, ..required("r") }]);
+    a.apply(2, &[]);
+    a.end_trial(true);
+    a.poll().put(required("r")).unwrap();
+    assert_eq!(a.pause("r"), None);
+
+    let store = Store::new();
+    let a = store.instance();
+    for version in [1, 2] {
+        a.apply(version, &[bound("t", 1)]);
+    }
+    a.end_trial(true);
+    a.poll().upload(3);
+    assert_eq!(a.info().unaccepted_rollback, None);
 }
 
 #[test]
@@ -139,23 +202,30 @@ fn change_through_an_earlier_release_keeps_the_trial_and_the_pause() {
 }
 
 #[test]
-fn trial_that_fails_on_an_earlier_release_pauses_the_changed_chains() {
-    let (store, all) = (Store::new(), ["same", "changed"]);
-    let a = store.instance();
-    a.apply(1, &[bound("same", 1), bound("changed", 1)]);
-    a.apply(2, &[bound("changed", 2)]);
-    let b = store.instance();
-    a.end_trial(true);
-    a.poll();
-    // The rollback becomes the old instance's own.
-    let number = store.count("generations") as u64;
-    store.write_as_released(|next| {
-        next["generation"] = json!(number);
-        next["history"].as_array_mut().unwrap().remove(1);
-    });
-    fs::rename(store.path(&object_name(number + 1)), store.path(&object_name(number))).unwrap();
-    drop(a);
-    assert_eq!((b.poll().versions(), b.paused(&all)), (vec![1], vec!["changed"]));
+fn trial_that_fails_on_an_earlier_release_pauses_the_changed_and_required_chains() {
+    for is_config_only in [false, true] {
+        let (store, all) = (Store::new(), ["same", "changed", "r"]);
+        let a = store.instance();
+        a.apply(1, &[bound("same", 1), bound("changed", 1), required("r")]);
+        if is_config_only {
+            a.registry().set_config(&class(), json!({ "n": 2 })).unwrap();
+            a.put(Binding { required: None, ..required("changed") }).unwrap();
+        } else {
+            a.apply(2, &[bound("changed", 2)]);
+        }
+        let b = store.instance();
+        a.end_trial(true);
+        a.poll();
+        // The rollback becomes the old instance's own.
+        let number = store.count("generations") as u64;
+        store.write_as_released(|next| {
+            next["generation"] = json!(number);
+            next["history"].as_array_mut().unwrap().remove(1);
+        });
+        fs::rename(store.path(&object_name(number + 1)), store.path(&object_name(number))).unwrap();
+        drop(a);
+        assert_eq!((b.poll().versions(), b.paused(&all)), (vec![1], vec!["changed", "r"]));
+    }
 }
 
 #[test]
