@@ -39,6 +39,8 @@ static const struct {
     KIND(WEIR_ROCKETMQ_MESSAGE_ID, "rocketmq-message-id"),
     KIND(WEIR_ROCKETMQ_QUEUE, "rocketmq-queue"),
     KIND(WEIR_ROCKETMQ_OFFSET, "rocketmq-offset"),
+    KIND(WEIR_REPLICATED_FROM, "replicated-from"),
+    KIND(WEIR_DELIVER_AT_TIME, "deliver-at-time"),
 };
 
 static const char *const TYPE_SCHEMAS[] = {

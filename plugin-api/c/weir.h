@@ -69,6 +69,8 @@ typedef enum {
     WEIR_ROCKETMQ_MESSAGE_ID,
     WEIR_ROCKETMQ_QUEUE,
     WEIR_ROCKETMQ_OFFSET,
+    WEIR_REPLICATED_FROM,
+    WEIR_DELIVER_AT_TIME,
 } weir_field_kind;
 
 /// A field, such as `{WEIR_PROPERTY, "region"}` or `{WEIR_PAYLOAD, NULL}`.
@@ -94,6 +96,7 @@ typedef struct weir_message weir_message;
 #define weir_role(m) weir_text_at(m, WEIR_ROLE, NULL, WEIR_HERE)
 #define weir_schema_type(m) weir_text_at(m, WEIR_SCHEMA_TYPE, NULL, WEIR_HERE)
 #define weir_rocketmq_message_id(m) weir_text_at(m, WEIR_ROCKETMQ_MESSAGE_ID, NULL, WEIR_HERE)
+#define weir_replicated_from(m) weir_text_at(m, WEIR_REPLICATED_FROM, NULL, WEIR_HERE)
 
 // These return a `weir_text` of JSON, which weir decodes with the message's schema.
 #define weir_decoded_payload(m) weir_text_at(m, WEIR_DECODED_PAYLOAD, NULL, WEIR_HERE)
@@ -114,6 +117,7 @@ typedef struct weir_message weir_message;
 #define weir_schema_version(m) weir_integer_at(m, WEIR_SCHEMA_VERSION, NULL, WEIR_HERE)
 #define weir_rocketmq_queue(m) weir_integer_at(m, WEIR_ROCKETMQ_QUEUE, NULL, WEIR_HERE)
 #define weir_rocketmq_offset(m) weir_integer_at(m, WEIR_ROCKETMQ_OFFSET, NULL, WEIR_HERE)
+#define weir_deliver_at_time(m) weir_integer_at(m, WEIR_DELIVER_AT_TIME, NULL, WEIR_HERE)
 
 // These return a `weir_bytes`. A large payload is copied from the host when it is first read.
 #define weir_payload(m) weir_bytes_at(m, WEIR_PAYLOAD, NULL, WEIR_HERE)

@@ -50,6 +50,9 @@ var (
 	RocketMQMessageID = fixed("RocketMQMessageID", "rocketmq-message-id")
 	RocketMQQueue     = fixed("RocketMQQueue", "rocketmq-queue")
 	RocketMQOffset    = fixed("RocketMQOffset", "rocketmq-offset")
+
+	ReplicatedFrom = fixed("ReplicatedFrom", "replicated-from")
+	DeliverAtTime  = fixed("DeliverAtTime", "deliver-at-time")
 )
 
 func fixed(identifier, name string) Field { return Field{&fieldKind{identifier, fixedKey}, name} }

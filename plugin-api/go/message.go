@@ -134,6 +134,12 @@ func (m *Message) RocketMQQueue() (int64, bool) { return m.number(RocketMQQueue)
 // RocketMQOffset returns the offset of a RocketMQ message in its queue.
 func (m *Message) RocketMQOffset() (int64, bool) { return m.number(RocketMQOffset) }
 
+// ReplicatedFrom returns the cluster from which Pulsar has replicated the message.
+func (m *Message) ReplicatedFrom() (string, bool) { return m.text(ReplicatedFrom) }
+
+// DeliverAtTime returns the time until which a Pulsar message is delayed, in milliseconds since the Unix epoch.
+func (m *Message) DeliverAtTime() (int64, bool) { return m.number(DeliverAtTime) }
+
 func (m *Message) all(field Field) (map[string]string, bool) {
 	text, ok := m.bytes(field)
 	if !ok {

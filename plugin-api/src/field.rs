@@ -13,10 +13,12 @@ pub(crate) enum Extra {
     RocketmqMessageId,
     RocketmqQueue,
     RocketmqOffset,
+    ReplicatedFrom,
+    DeliverAtTime,
 }
 
 /// Their names in the contract.
-const EXTRA_FIELDS: [&str; 8] = [
+const EXTRA_FIELDS: [&str; 10] = [
     "decoded-payload",
     "decoded-key",
     "properties",
@@ -25,6 +27,8 @@ const EXTRA_FIELDS: [&str; 8] = [
     "rocketmq-message-id",
     "rocketmq-queue",
     "rocketmq-offset",
+    "replicated-from",
+    "deliver-at-time",
 ];
 
 /// A message field that a filter can read.
@@ -289,6 +293,18 @@ impl Fields {
         self.with_extra(Extra::RocketmqMessageId)
             .with_extra(Extra::RocketmqQueue)
             .with_extra(Extra::RocketmqOffset)
+    }
+
+    /// Adds what [`Message::replicated_from`](crate::Message::replicated_from) returns.
+    #[must_use]
+    pub const fn and_replicated_from(self) -> Self {
+        self.with_extra(Extra::ReplicatedFrom)
+    }
+
+    /// Adds what [`Message::deliver_at_time`](crate::Message::deliver_at_time) returns.
+    #[must_use]
+    pub const fn and_deliver_at_time(self) -> Self {
+        self.with_extra(Extra::DeliverAtTime)
     }
 
     const fn with_extra(mut self, field: Extra) -> Self {

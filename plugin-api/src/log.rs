@@ -2,6 +2,8 @@
 //!
 //! They are discarded until the host has initialized the extension, for example in the extension's unit
 //! tests.
+//!
+//! The output of the `log` crate, from the level info on, goes there too.
 
 /// Logs at debug level, for details that help a developer.
 pub fn debug(text: &str) {
@@ -21,6 +23,37 @@ pub fn warn(text: &str) {
 /// Logs at error level, for a problem that requires an operator's action.
 pub fn error(text: &str) {
     write(4, text);
+}
+
+/// Creates an instance, and makes the host the logger of the `log` crate unless the extension has installed its own.
+pub(crate) fn around_new<T>(new: impl FnOnce() -> T) -> T {
+    let install = || {
+        if ::log::set_logger(&HostLogger).is_ok() {
+            ::log::set_max_level(::log::LevelFilter::Info);
+        }
+    };
+    // Other loggers panic if one is installed already.
+    if cfg!(feature = "log") {
+        install();
+    }
+    let instance = new();
+    install();
+    instance
+}
+
+struct HostLogger;
+
+impl ::log::Log for HostLogger {
+    fn enabled(&self, metadata: &::log::Metadata<'_>) -> bool {
+        metadata.level() <= ::log::max_level()
+    }
+
+    fn log(&self, record: &::log::Record<'_>) {
+        // The crate counts from error, and the host from trace.
+        write(5 - record.level() as u8, &record.args().to_string());
+    }
+
+    fn flush(&self) {}
 }
 
 #[cfg(target_family = "wasm")]

@@ -370,6 +370,30 @@ impl<'a> Message<'a> {
         })
     }
 
+    /// Returns the cluster from which Pulsar has replicated the message, or `None` if it was published here.
+    ///
+    /// # Panics
+    /// Panics if that is not declared with [`Fields::and_replicated_from`].
+    #[track_caller]
+    pub fn replicated_from(&self) -> Option<&'a str> {
+        let Some(slot) = self.reads.slot_of_extra(Extra::ReplicatedFrom) else {
+            undeclared("and_replicated_from()")
+        };
+        self.row.text(Place::Added(slot))
+    }
+
+    /// Returns the time until which the producer has delayed a Pulsar message, in milliseconds since the Unix epoch.
+    ///
+    /// # Panics
+    /// Panics if that is not declared with [`Fields::and_deliver_at_time`].
+    #[track_caller]
+    pub fn deliver_at_time(&self) -> Option<i64> {
+        let Some(slot) = self.reads.slot_of_extra(Extra::DeliverAtTime) else {
+            undeclared("and_deliver_at_time()")
+        };
+        self.row.number(Place::Added(slot))
+    }
+
     #[track_caller]
     fn map(&self, field: Extra, declared_as: &str) -> Option<BTreeMap<String, String>> {
         let Some(slot) = self.reads.slot_of_extra(field) else { undeclared(declared_as) };

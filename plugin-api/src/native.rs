@@ -18,6 +18,7 @@ pub mod v1_2;
 
 mod library;
 mod row;
+mod temporary;
 
 pub use v1_0::{
     Batch, Failure, Filter, FilterBox, Host, Lister, ListerBox, Payloads, Slot, TopicSets, TopicSetsRef,
@@ -31,3 +32,5 @@ pub use library::{
     start, transform,
 };
 pub(crate) use row::Row;
+pub(crate) use temporary::is_outside_failure;
+pub use temporary::{TEMPORARY_ERROR, TEMPORARY_PREFIX};

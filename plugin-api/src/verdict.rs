@@ -31,8 +31,12 @@ impl Verdict {
 ///
 /// The `?` operator converts any [`std::error::Error`] to this type. The log shows the source location at which
 /// the error was created or converted.
+///
+/// A native library's error can be [temporary](Self::temporary). `?` makes an [`std::io::Error`] temporary, and any
+/// error that has one as its source, unless that reports invalid data.
 pub struct Error {
     message: String,
+    is_temporary: bool,
     location: &'static Location<'static>,
 }
 
@@ -40,7 +44,21 @@ impl Error {
     /// Creates an error with the given message.
     #[track_caller]
     pub fn new(message: impl fmt::Display) -> Self {
-        Self { message: message.to_string(), location: Location::caller() }
+        Self { message: message.to_string(), is_temporary: false, location: Location::caller() }
+    }
+
+    /// Creates an error whose cause is outside the message, such as a service that is down. The host drops the instance
+    /// and retries the message with a new one; it neither discards the message nor lets a reader skip it.
+    ///
+    /// A component reaches nothing outside, so there it is an ordinary error.
+    #[track_caller]
+    pub fn temporary(message: impl fmt::Display) -> Self {
+        Self { is_temporary: true, ..Self::new(message) }
+    }
+
+    /// Returns whether the error is [temporary](Self::temporary).
+    pub fn is_temporary(&self) -> bool {
+        self.is_temporary
     }
 
     /// Returns the error message.
@@ -76,6 +94,10 @@ impl Error {
 impl<E: std::error::Error> From<E> for Error {
     #[track_caller]
     fn from(error: E) -> Self {
+        #[cfg(not(target_family = "wasm"))]
+        if crate::native::is_outside_failure(&error) {
+            return Self::temporary(error);
+        }
         Self::new(error)
     }
 }

@@ -27,6 +27,8 @@ Field = Literal[
     "rocketmq_message_id",
     "rocketmq_queue",
     "rocketmq_offset",
+    "replicated_from",
+    "deliver_at_time",
 ]
 
 # Not part of `Field`, because a filter that declares one of these fails on messages that cannot be decoded.
@@ -223,6 +225,16 @@ class Message:
     def rocketmq_offset(self) -> int | None:
         """The offset of a RocketMQ message in its queue."""
         return self._field("rocketmq_offset")
+
+    @builtins.property
+    def replicated_from(self) -> str | None:
+        """The cluster from which Pulsar has replicated the message."""
+        return self._field("replicated_from")
+
+    @builtins.property
+    def deliver_at_time(self) -> int | None:
+        """The time until which a Pulsar message is delayed, in milliseconds since the Unix epoch."""
+        return self._field("deliver_at_time")
 
     def _map(self, name: str) -> dict[str, str] | None:
         entries: dict[str, str] | None = _decode_json(self._field(name) or "null")

@@ -47,6 +47,8 @@ class MessageValues(TypedDict, total=False):
     rocketmq_message_id: str
     rocketmq_queue: int
     rocketmq_offset: int
+    replicated_from: str
+    deliver_at_time: int
 
 
 def evaluate(filter: Filter, config: object = None, **values: Unpack[MessageValues]) -> Verdict:

@@ -69,7 +69,8 @@ impl<F: MessageFilter> Filter<F> {
     pub unsafe fn configure(&self, imports: Imports, config: *const u8, len: usize) -> *const u32 {
         begin(imports);
         // SAFETY: the host's string stays in the arena until this export returns.
-        let ready = Ready::<F>::new(unsafe { text(config, len) });
+        let config = unsafe { text(config, len) };
+        let ready = crate::log::around_new(|| Ready::<F>::new(config));
         // SAFETY: the filter has copied whatever it keeps from the string.
         unsafe { arena::reset() };
         match ready {
@@ -185,7 +186,8 @@ impl<L: TopicLister> Lister<L> {
     pub unsafe fn configure(&self, imports: Imports, config: *const u8, len: usize) -> *const u32 {
         begin(imports);
         // SAFETY: the host's string stays in the arena until this export returns.
-        let lister = L::Config::parse(unsafe { text(config, len) }).and_then(L::new);
+        let config = unsafe { text(config, len) };
+        let lister = crate::log::around_new(|| L::Config::parse(config).and_then(L::new));
         // SAFETY: the lister has copied whatever it keeps from the string.
         unsafe { arena::reset() };
         match lister {

@@ -13,12 +13,16 @@ use super::v1_0::{
     Batch, Failure, Filter, Filter_TO, FilterBox, Host, Lister, Lister_TO, ListerBox, TopicSetsRef,
 };
 use super::v1_2::{Transform, Transform_TO, TransformBox};
+use super::{TEMPORARY_ERROR, TEMPORARY_PREFIX};
 use crate::MessageTransform;
 use crate::filter::{MessageFilter, Ready};
 use crate::lister::{Request, TopicLister, Topics};
 use crate::message::Message;
 use crate::transform::Transforming;
 use crate::verdict::{Error, encode};
+
+/// The word of a row after a temporary error. A host that does not know those evaluates the row again in a second.
+const NOT_EVALUATED: u64 = 2 | 1000 << 32;
 
 /// The host that receives this library's log lines. Each library has its own copy of this static.
 static HOST: OnceLock<Host> = OnceLock::new();
@@ -67,21 +71,21 @@ pub fn describe_transform<T: MessageTransform>(version: &str, contract: &str) ->
 
 /// Implements `Root::transform`.
 pub extern "C" fn transform<T: MessageTransform>(config: RStr<'_>) -> RResult<TransformBox, Failure> {
-    catch_failure(|| Ready::<Transforming<T>>::new(config.as_str()))
+    catch_failure(|| crate::log::around_new(|| Ready::<Transforming<T>>::new(config.as_str())))
         .map(|ready| Transform_TO::from_value(Guarded::new(ready), TD_Opaque))
         .into()
 }
 
 /// Implements `Root::filter` for a filter.
 pub extern "C" fn filter<F: MessageFilter>(config: RStr<'_>) -> RResult<FilterBox, Failure> {
-    catch_failure(|| Ready::<F>::new(config.as_str()))
+    catch_failure(|| crate::log::around_new(|| Ready::<F>::new(config.as_str())))
         .map(|ready| Filter_TO::from_value(Guarded::new(ready), TD_Opaque))
         .into()
 }
 
 /// Implements `Root::lister` for a lister.
 pub extern "C" fn lister<L: TopicLister>(config: RStr<'_>) -> RResult<ListerBox, Failure> {
-    catch_failure(|| L::new(<L::Config as crate::Config>::parse(config.as_str())?))
+    catch_failure(|| crate::log::around_new(|| L::new(<L::Config as crate::Config>::parse(config.as_str())?)))
         .map(|lister| Lister_TO::from_value(Guarded::new(lister), TD_Opaque))
         .into()
 }
@@ -127,9 +131,14 @@ impl<F: MessageFilter> Filter for Guarded<Ready<F>> {
         // verdicts.
         let outcome = catch_unwind(AssertUnwindSafe(|| {
             let declared = batch.declared(Ready::<F>::READS.n_declared());
-            for (row, verdict) in batch.messages(&declared).zip(verdicts) {
-                let message = Message::new(row, Ready::<F>::READS, reads);
-                let (code, delay) = encode(filter.judge(&message));
+            for (at, (row, verdict)) in batch.messages(&declared).zip(&mut *verdicts).enumerate() {
+                let result = filter.judge(&Message::new(row, Ready::<F>::READS, reads));
+                if let Err(error) = &result
+                    && error.is_temporary()
+                {
+                    return stop_at(error, &mut verdicts[at..]);
+                }
+                let (code, delay) = encode(result);
                 *verdict = u64::from(code) | u64::from(delay) << 32;
             }
         }));
@@ -140,6 +149,14 @@ impl<F: MessageFilter> Filter for Guarded<Ready<F>> {
     }
 }
 
+/// Ends a batch at a temporary error, because each further row could wait for the same timeout.
+#[cold]
+fn stop_at(error: &Error, rest: &mut [u64]) {
+    error.log();
+    rest.fill(NOT_EVALUATED);
+    rest[0] = TEMPORARY_ERROR;
+}
+
 impl<T: MessageTransform> Transform for Guarded<Ready<Transforming<T>>> {
     fn reads(&self) -> RString {
         Filter::reads(self)
@@ -147,8 +164,13 @@ impl<T: MessageTransform> Transform for Guarded<Ready<Transforming<T>>> {
 
     fn apply(&mut self, batch: Batch<'_>) -> RResult<RVec<u8>, Failure> {
         let mut verdicts = vec![0; batch.len()];
-        match self.judge(batch, verdicts.as_mut_slice().into()) {
-            RNone => RResult::ROk(std::mem::take(&mut self.0.filter.response).into()),
+        let panic = self.judge(batch, verdicts.as_mut_slice().into());
+        let response = std::mem::take(&mut self.0.filter.response);
+        match panic {
+            RNone if verdicts.contains(&TEMPORARY_ERROR) => {
+                RResult::RErr(Failure::Error(TEMPORARY_PREFIX.into()))
+            }
+            RNone => RResult::ROk(response.into()),
             RSome(panic) => RResult::RErr(Failure::Panic(panic)),
         }
     }
@@ -202,6 +224,9 @@ impl crate::lister::Host for Sets<'_> {
 fn catch_failure<T>(code: impl FnOnce() -> Result<T, Error>) -> Result<T, Failure> {
     match catch_unwind(AssertUnwindSafe(code)) {
         Ok(Ok(value)) => Ok(value),
+        Ok(Err(error)) if error.is_temporary() => {
+            Err(Failure::Error(format!("{TEMPORARY_PREFIX}{error}").into()))
+        }
         Ok(Err(error)) => Err(Failure::Error(error.into_message().into())),
         Err(payload) => Err(Failure::Panic(panic_text(payload).into())),
     }

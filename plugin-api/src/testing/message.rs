@@ -163,6 +163,16 @@ impl TestMessage {
         self.with("field", "decoded-key", Cell::Text(json.to_owned()))
     }
 
+    /// Sets the cluster from which the message was replicated.
+    pub fn replicated_from(self, cluster: &str) -> Self {
+        self.with("field", "replicated-from", Cell::Text(cluster.to_owned()))
+    }
+
+    /// Sets the time until which the message is delayed.
+    pub fn deliver_at_time(self, millis: i64) -> Self {
+        self.with("field", "deliver-at-time", Cell::Number(millis))
+    }
+
     /// Sets the id, queue and offset of a RocketMQ message.
     pub fn rocketmq(self, id: &str, queue: i64, offset: i64) -> Self {
         self.with("field", "rocketmq-message-id", Cell::Text(id.to_owned()))

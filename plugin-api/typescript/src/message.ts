@@ -22,6 +22,8 @@ export const FIELDS = [
   "rocketmqMessageId",
   "rocketmqQueue",
   "rocketmqOffset",
+  "replicatedFrom",
+  "deliverAtTime",
 ] as const;
 
 export type Field = (typeof FIELDS)[number];
@@ -238,6 +240,16 @@ export class Cursor {
   /** The offset of a RocketMQ message in its queue. */
   get rocketmqOffset(): number | undefined {
     return this.field("rocketmqOffset") as number | undefined;
+  }
+
+  /** The cluster from which Pulsar has replicated the message. */
+  get replicatedFrom(): string | undefined {
+    return this.field("replicatedFrom") as string | undefined;
+  }
+
+  /** The time until which a Pulsar message is delayed, in milliseconds since the Unix epoch. */
+  get deliverAtTime(): number | undefined {
+    return this.field("deliverAtTime") as number | undefined;
   }
 
   /** Has no prototype, so that a name such as `constructor` is found only if it is a property. */

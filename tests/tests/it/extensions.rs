@@ -14,6 +14,7 @@ pub(crate) mod instances;
 mod invalid_artifacts;
 mod limits;
 mod logs;
+mod native;
 mod native_vs_wasm;
 mod payloads;
 pub(crate) mod plugin_directory;

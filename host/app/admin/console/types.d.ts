@@ -100,7 +100,7 @@ interface Extension extends Build {
   kinds: string[];
   form: string;
   source: string;
-  status: "active" | "unconfigured" | "misconfigured" | "not-loaded" | "waiting";
+  status: "active" | "unconfigured" | "misconfigured" | "not-loaded" | "waiting" | "failed";
   state: string;
   since: number;
   "last-error": string | null;

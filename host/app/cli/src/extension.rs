@@ -99,6 +99,13 @@ pub(super) enum Extension {
         #[arg(long, conflicts_with = "force")]
         accept: bool,
     },
+    /// Let this server call a native library again that has crashed it. If the cause remains, it crashes again.
+    #[command(after_help = "Example:\n  weir extension activate demo.LateFlights")]
+    Activate {
+        /// Class name.
+        #[arg(value_parser = arguments::class)]
+        class: String,
+    },
     /// Configure a registered extension. The configuration is validated against its schema and takes effect
     /// immediately.
     #[command(
@@ -158,6 +165,10 @@ impl Extension {
             Self::Register(register) => register.run(global).await,
             Self::Rollback { class, accept: true, .. } => accept_rollback(global, &class).await,
             Self::Rollback { class, force, .. } => roll_back(global, &class, force).await,
+            Self::Activate { class } => {
+                global.admin()?.activate_extension(&class).await?;
+                confirm(global.output, &format!("{class} is active again"))
+            }
             Self::Configure { class, config: Some(config), .. } => {
                 let config = read_config(&config)?;
                 global.admin()?.set_extension_config(&class, &config).await?;

@@ -208,7 +208,10 @@ pub fn main(version: &'static str) -> ExitCode {
         }
         Command::Manual { directory } => clap_mangen::generate_to(definition(), &directory)
             .map_err(|error| anyhow!("cannot write the manual pages to {}: {error}", directory.display())),
-        Command::Serve(serve) => serve.run(),
+        Command::Serve(serve) => {
+            weir_runtime::record_native_crashes();
+            serve.run()
+        }
         Command::Demo(demo) => demo.run(&global),
         Command::New(new) => new.run(&global),
         Command::Build(build) => build.run(&global),

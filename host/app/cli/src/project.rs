@@ -78,7 +78,7 @@ pub(super) struct Build {
     /// Directory of the project. The component is written to `dist/NAME.wasm` in it.
     #[arg(default_value = ".")]
     dir: PathBuf,
-    /// Also build the native library `dist/NAME.so` (Rust only).
+    /// Build the native library `dist/NAME.so`, and run the samples on it (Rust only). The component is then optional.
     #[arg(long)]
     native: bool,
     /// Install build tools here, to share them between projects [env: WEIR_TOOLS_DIR] [default: .weir/tools in
@@ -109,7 +109,7 @@ impl Build {
         };
         output::note(&format!("Finished in {:.1} s{warnings}", start.elapsed().as_secs_f64()));
         output::result(global.output, &artifacts, |artifacts| {
-            for path in [&artifacts.component].into_iter().chain(&artifacts.native) {
+            for path in artifacts.component.iter().chain(&artifacts.native) {
                 output::line(&format!("built {}", path.display()));
             }
         })

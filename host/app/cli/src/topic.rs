@@ -89,7 +89,7 @@ pub(super) enum Topic {
         #[arg(value_parser = arguments::full_topic)]
         topic: String,
         /// Wait for the offload to finish.
-        #[arg(short = 'w', long)]
+        #[arg(short = 'w', long, visible_alias = "wait-complete")]
         wait: bool,
     },
     /// Delete a topic with its messages and subscriptions. Its bindings are kept.

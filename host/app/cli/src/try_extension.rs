@@ -144,6 +144,7 @@ impl Try {
             deadline: self.deadline.unwrap_or(defaults.deadline),
             memory: self.memory.map_or(defaults.memory, ByteSize::bytes),
             grants: self.grants.iter().copied().collect(),
+            ..defaults
         };
         let directory = TempDir::new().context("cannot create a temporary directory")?;
         let artifact = self.artifact.as_deref().unwrap_or(Path::new("weir.Cel"));

@@ -370,6 +370,8 @@ pub(crate) struct Extension {
     pub(crate) memory: ByteSize,
     /// Additional capabilities granted to a component: `"clock"` lets it read the time.
     pub(crate) grants: Vec<Grant>,
+    /// Whether every error of a native library is temporary.
+    pub(crate) temporary_errors: bool,
     /// Configuration of the class, validated against the schema that the artifact declares.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) config: Option<Value>,
@@ -570,6 +572,7 @@ impl Default for Extension {
             deadline: limits.deadline,
             memory: ByteSize(limits.memory as u64),
             grants: Vec::new(),
+            temporary_errors: limits.temporary_errors,
             config: None,
         }
     }

@@ -236,6 +236,15 @@ impl Admin {
         self.fetch_json(self.call(Method::POST, &[a, b, c, class, "rollback"], &[("accept", "true")])).await
     }
 
+    /// Lets the server call a native library again that has crashed it.
+    ///
+    /// # Errors
+    /// 404 if the class is not registered. 409 if it is not marked as failed. See [`AdminError`].
+    pub async fn activate_extension(&self, class: &str) -> Result<(), AdminError> {
+        let [a, b, c] = EXTENSIONS;
+        self.execute(self.call(Method::POST, &[a, b, c, class, "activate"], &[])).await
+    }
+
     /// Returns the last `n` lines of a class's log. With `follow`, the stream continues with new lines until
     /// the server ends it.
     ///

@@ -158,10 +158,10 @@ impl<'a> RetryPolicy<'a> {
 
 /// Returns whether the message alone determines a failure. Time and memory also depend on the load.
 pub(crate) fn is_final(failure: &CallFailure) -> bool {
-    use CallFailureKind::{Deadline, Error, InvalidResponse, Memory, Panic, Trap};
+    use CallFailureKind::{Deadline, Error, InvalidResponse, Memory, Panic, Temporary, Trap};
     match failure.kind {
         Error | Trap | Panic | InvalidResponse => true,
-        Deadline | Memory => false,
+        Deadline | Memory | Temporary => false,
     }
 }
 

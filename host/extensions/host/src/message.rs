@@ -5,6 +5,7 @@ use std::iter::once;
 use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
+use indexmap::IndexMap;
 use weir_schema::decode::{Format, FormatSpec};
 use weir_schema::{Schema, SchemaKind};
 use weir_types::message::{DeliveryContext, Encoding};
@@ -24,13 +25,15 @@ impl Message {
         static SCHEMALESS: LazyLock<Arc<Format>> = LazyLock::new(|| Format::cached(FormatSpec::default()));
         Self(MessageFields {
             payload: Bytes::from(payload.into()),
-            properties: BTreeMap::new(),
+            properties: IndexMap::new(),
             key: None,
             ordering_key: None,
             topic: String::new(),
             producer: String::new(),
             publish_time: 0,
             event_time: None,
+            replicated_from: None,
+            deliver_at_time: None,
             sequence_id: 0,
             format: Arc::clone(&SCHEMALESS),
             schema_version: 0,
@@ -53,7 +56,7 @@ impl Message {
 
     /// Sets a property.
     pub fn property(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
-        self.0.properties.insert(name.into(), value.into());
+        self.0.properties.insert_sorted(name.into(), value.into());
         self
     }
 
@@ -90,6 +93,18 @@ impl Message {
     /// Sets the event time, in milliseconds since the Unix epoch.
     pub fn event_time(mut self, millis: i64) -> Self {
         self.0.event_time = Some(millis);
+        self
+    }
+
+    /// Sets the cluster from which the message was replicated.
+    pub fn replicated_from(mut self, cluster: impl Into<String>) -> Self {
+        self.0.replicated_from = Some(cluster.into());
+        self
+    }
+
+    /// Sets the time until which the message is delayed, in milliseconds since the Unix epoch.
+    pub fn deliver_at_time(mut self, millis: i64) -> Self {
+        self.0.deliver_at_time = Some(millis);
         self
     }
 
@@ -157,13 +172,16 @@ impl Message {
 #[expect(missing_docs, reason = "`Field` describes them")]
 pub struct MessageFields {
     pub payload: Bytes,
-    pub properties: BTreeMap<String, String>,
+    /// In the order in which they were sent.
+    pub properties: IndexMap<String, String>,
     pub key: Option<String>,
     pub ordering_key: Option<Bytes>,
     pub topic: String,
     pub producer: String,
     pub publish_time: i64,
     pub event_time: Option<i64>,
+    pub replicated_from: Option<String>,
+    pub deliver_at_time: Option<i64>,
     pub sequence_id: i64,
     /// As in the server, messages share their format, which makes their schema cheaper to pass.
     pub format: Arc<Format>,
@@ -218,6 +236,8 @@ impl MessageFields {
         self.key.iter().for_each(|key| row.text(&Field::Key, key));
         self.ordering_key.iter().for_each(|key| row.bytes(&Field::OrderingKey, key));
         self.event_time.iter().for_each(|time| row.number(&Field::EventTime, *time));
+        self.replicated_from.iter().for_each(|cluster| row.text(&Field::ReplicatedFrom, cluster));
+        self.deliver_at_time.iter().for_each(|time| row.number(&Field::DeliverAtTime, *time));
         if let Some(Schema { kind, data, .. }) = self.format.spec().writer.as_deref() {
             row.text(&Field::SchemaType, kind.name());
             row.bytes(&Field::SchemaDefinition, data);

@@ -209,6 +209,11 @@ impl WithholdCause {
         }
     }
 
+    /// See [`Failure::is_temporary`].
+    pub fn is_temporary(&self) -> bool {
+        matches!(self, Self::FilterFailed(failure) if failure.is_temporary())
+    }
+
     /// Returns whether the message itself failed, so that the attempt counts towards quarantine.
     pub fn counts_as_attempt(&self) -> bool {
         !matches!(self, Self::NotEvaluated)

@@ -28,8 +28,8 @@ pub struct BuildOptions {
 /// The files that a build wrote.
 #[derive(Debug, serde::Serialize)]
 pub struct Artifacts {
-    /// The component.
-    pub component: PathBuf,
+    /// The component. A native build has none if its source compiles only for this system.
+    pub component: Option<PathBuf>,
     /// The native library, if it was requested.
     pub native: Option<PathBuf>,
     /// What would have failed a strict build.
@@ -86,10 +86,19 @@ pub fn build(dir: &Path, options: &BuildOptions, progress: &dyn Fn(&str)) -> Res
     let _lock = build.lock(&absolute.join(".weir/lock"))?;
     refresh_sdk(dir, &manifest)?;
 
-    let component = (language.component)(&build)?;
     let native = language.native.filter(|_| options.native).map(|compile| compile(&build)).transpose()?;
-    if let Some(weir) = &options.sample_runner {
-        samples::check(&build, weir, &component)?;
+    let component = match (language.component)(&build) {
+        Err(error) if native.is_some() => {
+            build.step(&format!(
+                "Building only the native library, because the component cannot be built: {error}"
+            ));
+            None
+        }
+        component => Some(component?),
+    };
+    if let Some((weir, artifact)) = options.sample_runner.as_ref().zip(native.as_ref().or(component.as_ref()))
+    {
+        samples::check(&build, weir, artifact)?;
     }
     let warnings = build.warnings.take();
     if options.strict && !warnings.is_empty() {
@@ -100,7 +109,7 @@ pub fn build(dir: &Path, options: &BuildOptions, progress: &dyn Fn(&str)) -> Res
         let path = dir.join("dist").join(&manifest.name).with_extension(extension);
         files::replace(&path, &files::read(&compiled)?).map(|()| path)
     };
-    let component = publish(component, "wasm")?;
+    let component = component.map(|component| publish(component, "wasm")).transpose()?;
     let native = native.map(|library| publish(library, "so")).transpose()?;
     Ok(Artifacts { component, native, warnings })
 }

@@ -1,4 +1,4 @@
-//! The check of a new component against the project's sample messages, which `weir try` runs in the sandbox.
+//! The check of a new artifact against the project's sample messages, which `weir try` runs.
 
 use std::path::Path;
 
@@ -72,14 +72,14 @@ impl SampleResult {
 }
 
 /// Warns about each sample that fails or misses its expectation, and if the samples cannot be run.
-pub(crate) fn check(build: &Build<'_>, weir: &Path, component: &Path) -> Result<(), Error> {
+pub(crate) fn check(build: &Build<'_>, weir: &Path, artifact: &Path) -> Result<(), Error> {
     if !build.dir.join(FILE_NAME).metadata().is_ok_and(|file| file.len() > 0) {
         build.step(&format!("Running no samples, because {FILE_NAME} is missing or empty"));
         return Ok(());
     }
     build.step(&format!("Running {FILE_NAME}"));
     let mut command = build.command(weir);
-    command.arg("try").arg(component.strip_prefix(build.dir).unwrap_or(component));
+    command.arg("try").arg(artifact.strip_prefix(build.dir).unwrap_or(artifact));
     command.args(["--input", FILE_NAME, "--output", "json"]).args(build.manifest.samples.arguments());
     let output = command.output().map_err(Error::io("run", weir))?;
 

@@ -22,6 +22,9 @@ const SLOW_FAILURE: Duration = Duration::from_secs(1);
 /// The backoff as a multiple of the failure's duration. Subscriptions retry every second and would otherwise
 /// keep a CPU busy.
 const BACKOFF_FACTOR: u32 = 4;
+/// The backoff after a native constructor's error is the time for which it has been failing, within these bounds. It
+/// therefore doubles.
+const CONSTRUCTOR_BACKOFF: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(30)];
 
 /// A version with a configuration applied, or its rejection of that configuration.
 pub(crate) type ConfigResult = Result<Arc<ConfiguredExtension>, ConfigRejection>;
@@ -38,8 +41,8 @@ enum CacheEntry {
     /// A caller is testing the configuration.
     Pending,
     Ready(ConfigResult),
-    /// The call failed and is not retried before this time.
-    Backoff(ConfigRejection, Instant),
+    /// The call failed and is not retried before this time. It has been failing for this long by then.
+    Backoff(ConfigRejection, Instant, Duration),
 }
 
 impl CacheEntry {
@@ -47,7 +50,7 @@ impl CacheEntry {
     fn result(&self) -> Option<ConfigResult> {
         match self {
             Self::Ready(result) => Some(result.clone()),
-            Self::Backoff(rejection, until) if Instant::now() < *until => Some(Err(rejection.clone())),
+            Self::Backoff(rejection, until, _) if Instant::now() < *until => Some(Err(rejection.clone())),
             Self::Pending | Self::Backoff(..) => None,
         }
     }
@@ -56,16 +59,20 @@ impl CacheEntry {
         match self {
             Self::Pending => true,
             Self::Ready(result) => result.as_ref().is_ok_and(|configured| Arc::strong_count(configured) > 1),
-            Self::Backoff(_, until) => Instant::now() < *until,
+            Self::Backoff(_, until, _) => Instant::now() < *until,
         }
     }
 
     /// Returns the entry to cache for a result. A quick failure is not cached, because it may be transient.
-    fn of(result: &ConfigResult, elapsed: Duration) -> Option<Self> {
+    fn of(result: &ConfigResult, elapsed: Duration, failing: Duration) -> Option<Self> {
         match result {
-            Err(rejection) if rejection.call_failed => {
-                let until = Instant::now().checked_add(elapsed.saturating_mul(BACKOFF_FACTOR))?;
-                (elapsed >= SLOW_FAILURE).then(|| Self::Backoff(rejection.clone(), until))
+            Err(rejection) if rejection.call_failed || rejection.may_pass => {
+                let [min, max] = if rejection.may_pass { CONSTRUCTOR_BACKOFF } else { [Duration::ZERO; 2] };
+                let backoff = failing.clamp(min, max).max(elapsed.saturating_mul(BACKOFF_FACTOR));
+                let (until, failing) =
+                    (Instant::now().checked_add(backoff)?, failing.saturating_add(backoff));
+                (rejection.may_pass || elapsed >= SLOW_FAILURE)
+                    .then(|| Self::Backoff(rejection.clone(), until, failing))
             }
             result => Some(Self::Ready(result.clone())),
         }
@@ -87,13 +94,20 @@ impl ConfigCache {
         if entries.len() >= EVICTION_THRESHOLD {
             entries.retain(|_, cached| cached.is_in_use());
         }
-        entries.insert(config.clone(), CacheEntry::Pending);
+        let failing = match entries.insert(config.clone(), CacheEntry::Pending) {
+            Some(CacheEntry::Backoff(.., failing)) => failing,
+            _ => Duration::ZERO,
+        };
         drop(entries);
         let mut guard = PendingGuard { cache: self, config, outcome: None };
         let start = Instant::now();
         let result = configure();
-        guard.outcome = CacheEntry::of(&result, start.elapsed());
+        guard.outcome = CacheEntry::of(&result, start.elapsed(), failing);
         result
+    }
+
+    pub(crate) fn end_backoffs(&self) {
+        self.entries.lock().retain(|_, cached| !matches!(cached, CacheEntry::Backoff(..)));
     }
 
     pub(crate) fn cached(&self, config: &Value) -> Option<ConfigResult> {
@@ -135,7 +149,11 @@ mod tests {
     /// Returns whether a result that took this long is computed again on the next lookup.
     fn is_retried(result: &ConfigResult, elapsed: Duration) -> bool {
         let (cache, config) = (ConfigCache::default(), json!({}));
-        drop(PendingGuard { cache: &cache, config: &config, outcome: CacheEntry::of(result, elapsed) });
+        drop(PendingGuard {
+            cache: &cache,
+            config: &config,
+            outcome: CacheEntry::of(result, elapsed, Duration::ZERO),
+        });
         let mut called = false;
         let again = cache.get(&config, || {
             called = true;
@@ -154,9 +172,21 @@ mod tests {
     }
 
     #[test]
+    fn backoff_of_a_native_constructor_doubles_up_to_a_limit() {
+        let result = Err(ConfigRejection { may_pass: true, ..ConfigRejection::whole("no file".to_owned()) });
+        let next = |failing: &Duration| match CacheEntry::of(&result, Duration::ZERO, *failing) {
+            Some(CacheEntry::Backoff(.., failing)) => Some(failing),
+            _ => None,
+        };
+        let attempts = std::iter::successors(Some(Duration::ZERO), next).take(9).map(|at| at.as_secs());
+        assert_eq!(Vec::from_iter(attempts), [0, 1, 2, 4, 8, 16, 32, 62, 92]);
+    }
+
+    #[test]
     fn expired_backoffs_are_evicted() {
         let (cache, now) = (ConfigCache::default(), Instant::now());
-        let backoff = |until| CacheEntry::Backoff(ConfigRejection::whole("no".to_owned()), until);
+        let backoff =
+            |until| CacheEntry::Backoff(ConfigRejection::whole("no".to_owned()), until, Duration::ZERO);
         cache.entries.lock().extend((0..EVICTION_THRESHOLD).map(|n| (json!(n), backoff(now))));
         cache.entries.lock().insert(json!("running"), backoff(now + Duration::from_secs(3600)));
         assert!(cache.get(&json!("new"), || rejection(false)).is_err());

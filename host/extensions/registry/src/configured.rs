@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use weir_model::Explanation;
-use weir_runtime::{Limits, LoadedArtifact, log_failure};
+use weir_runtime::{Limits, LoadedArtifact, log_failure, take_last_warning};
 use weir_schema::decode::Format;
 use weir_types::clock::Stopwatch;
 use weir_types::message::Decoding;
 use weir_types::{
-    CallFailure, ClassName, Field, Kind, ListRequest, MessageFilter, Messages, Rewrite, TopicLister,
-    TopicSet, Topics, Transforming, Verdict,
+    CallFailure, CallFailureKind, ClassName, Field, Kind, ListRequest, MessageFilter, Messages, Rewrite,
+    TopicLister, TopicSet, Topics, Transforming, Verdict,
 };
 
 use crate::stats::{BatchStats, VersionCounters};
@@ -134,6 +134,30 @@ impl TopicLister for CountedInstance<dyn TopicLister> {
     }
 }
 
+/// Makes every error of a native instance temporary.
+struct TemporaryErrors(Box<dyn MessageFilter>);
+
+impl MessageFilter for TemporaryErrors {
+    fn evaluate(
+        &mut self,
+        messages: &Messages<'_>,
+        rows: &[u32],
+        verdicts: &mut Vec<Verdict>,
+    ) -> Result<(), CallFailure> {
+        let first = verdicts.len();
+        self.0.evaluate(messages, rows, verdicts)?;
+        if !verdicts[first..].contains(&Verdict::Failed) {
+            return Ok(());
+        }
+        verdicts.truncate(first);
+        Err(CallFailure::new(CallFailureKind::Temporary, take_last_warning().unwrap_or_default()))
+    }
+
+    fn take_rewrites(&mut self) -> Option<Vec<Rewrite>> {
+        self.0.take_rewrites()
+    }
+}
+
 impl ConfiguredExtension {
     pub(crate) fn new(code: VersionCode, config: String, fields: Arc<[Field]>) -> Self {
         Self {
@@ -219,10 +243,13 @@ impl ConfiguredExtension {
 
     /// Creates an instance of a filter, or of a transform as a step of a chain, for the calling worker.
     pub fn filter(self: &Arc<Self>) -> Result<Box<dyn MessageFilter>, CallFailure> {
-        let instance = match self.is_transform() {
+        let mut instance = match self.is_transform() {
             true => Box::new(Transforming::new(self.code.loaded.transform(&self.config, &self.fields)?)),
             false => self.code.loaded.filter(&self.config, &self.fields)?,
         };
+        if self.code.advisory_limits.is_some_and(|limits| limits.temporary_errors) {
+            instance = Box::new(TemporaryErrors(instance));
+        }
         let (class, identity) = (self.class().clone(), Arc::clone(self.identity()));
         let report = move |reason: &str| log_failure(class.as_str(), &identity.version, reason);
         Ok(CountedInstance::new(self, Decoding::around(instance, &self.fields, report)))
@@ -232,6 +259,11 @@ impl ConfiguredExtension {
     pub fn lister(self: &Arc<Self>) -> Result<Box<dyn TopicLister>, CallFailure> {
         let instance = self.code.loaded.lister(&self.config)?;
         Ok(CountedInstance::new(self, instance))
+    }
+
+    /// Writes a warning about its output to the extension's log.
+    pub fn warn(&self, text: &str) {
+        log_failure(self.class().as_str(), &self.identity().version, text);
     }
 
     /// Records the most recent failure for status queries. Call at most once per batch.

@@ -52,6 +52,8 @@ pub(crate) enum EntryState<'a> {
     Misconfigured(&'a ConfigRejection),
     /// The extension failed to load at startup.
     NotLoaded(&'a str),
+    /// The native library has ended an earlier process.
+    Failed(String),
 }
 
 impl Entry {
@@ -106,6 +108,7 @@ impl Entry {
     /// Returns the loaded version if it implements `kind` and a configuration is available.
     fn callable(&self, kind: Kind, config: Option<&Value>) -> Result<&Version, Unavailable> {
         let version = self.opened.as_ref().map_err(|reason| self.rejected(reason.clone()))?;
+        self.crash().map_or(Ok(()), |reason| Err(self.rejected(reason)))?;
         if !version.implements(kind) {
             return Err(Unavailable::WrongKind { class: self.class().clone(), expected: kind });
         }
@@ -115,6 +118,15 @@ impl Entry {
             return Err(self.rejected(format!("it requires a configuration: {rejection}")));
         }
         Ok(version)
+    }
+
+    /// Returns why the active version is not called, if it has ended an earlier process.
+    pub(crate) fn crash(&self) -> Option<String> {
+        let (crash, class) = (self.opened.as_ref().ok()?.code.loaded.crash()?, self.class());
+        let version = self.registration.active.label();
+        Some(format!(
+            "version {version} ended weir with {crash}; replace it, or run `weir extension activate {class}`"
+        ))
     }
 
     fn rejected(&self, reason: String) -> Unavailable {
@@ -140,7 +152,7 @@ impl Entry {
         }
         Some(LastGood {
             sha256: self.sha256().to_owned(),
-            version: Arc::clone(self.opened.as_ref().ok()?),
+            version: Arc::clone(self.opened.as_ref().ok().filter(|_| self.crash().is_none())?),
             config: self.config.clone(),
             configured: self.default.clone().ok(),
         })
@@ -195,6 +207,9 @@ impl Entry {
     }
 
     pub(crate) fn state(&self) -> EntryState<'_> {
+        if let Some(reason) = self.crash() {
+            return EntryState::Failed(reason);
+        }
         match (&self.opened, &self.default) {
             (Err(reason), _) => EntryState::NotLoaded(reason),
             (Ok(_), Ok(_)) => EntryState::Active,
@@ -218,6 +233,7 @@ impl EntryState<'_> {
             Self::Unconfigured(_) => ExtensionStatus::Unconfigured,
             Self::Misconfigured(_) => ExtensionStatus::Misconfigured,
             Self::NotLoaded(_) => ExtensionStatus::NotLoaded,
+            Self::Failed(_) => ExtensionStatus::Failed,
         }
     }
 }
@@ -230,6 +246,7 @@ impl std::fmt::Display for EntryState<'_> {
             Self::PerBinding(_) => f.write_str(", configured by each binding"),
             Self::Unconfigured(rejection) | Self::Misconfigured(rejection) => write!(f, ": {rejection}"),
             Self::NotLoaded(reason) => write!(f, ": {reason}"),
+            Self::Failed(reason) => write!(f, ": {reason}"),
         }
     }
 }

@@ -153,6 +153,12 @@ pub enum RegisterError {
     /// The file cannot be read.
     #[error("cannot read the file: {0}")]
     Read(#[source] io::Error),
+    /// A process has the file open for writing.
+    #[error("the file is open for writing, and is loaded once its writer has closed it")]
+    BeingWritten,
+    /// A library that the native library finds through `$ORIGIN` cannot be used.
+    #[error("the library needs {}: {}", .0.display(), .1)]
+    Sibling(PathBuf, Box<RegisterError>),
     /// The upload includes a configuration, but the configuration file already sets one.
     #[error("{}", describe_set_by_file(.0))]
     ConfigSetByFile(ClassName),
@@ -217,12 +223,29 @@ impl RegisterError {
     /// Returns whether a retry with the same bytes may succeed, because the cause may be a lack of time,
     /// memory or disk space.
     pub(crate) fn may_be_transient(&self) -> bool {
-        matches!(self, Self::Rejected(_) | Self::Crashed(_) | Self::Read(_) | Self::Store(_))
+        match self {
+            Self::Rejected(_) | Self::Crashed(_) | Self::Read(_) | Self::Store(_) | Self::BeingWritten => {
+                true
+            }
+            Self::ConfigRejected(_, rejection) => rejection.may_pass,
+            Self::BindingConfigRejected(_, _, rejection) => rejection.may_pass,
+            Self::Sibling(_, error) => error.may_be_transient(),
+            _ => false,
+        }
     }
 
-    /// Returns whether the artifact is truncated. It may still be being written.
+    /// Returns whether the file or a sibling is open for writing.
+    pub(crate) fn is_being_written(&self) -> bool {
+        match self {
+            Self::Sibling(_, error) => error.is_being_written(),
+            error => matches!(error, Self::BeingWritten),
+        }
+    }
+
+    /// Returns whether the artifact is truncated or still being written.
     pub(crate) fn is_truncated(&self) -> bool {
-        matches!(self, Self::NotAnArtifact(message) if message.starts_with(weir_runtime::TRUNCATED_PREFIX))
+        self.is_being_written()
+            || matches!(self, Self::NotAnArtifact(message) if message.starts_with(weir_runtime::TRUNCATED_PREFIX))
     }
 }
 
@@ -237,12 +260,23 @@ pub struct ConfigRejection {
     pub(crate) call_failed: bool,
     /// Whether that failure was the crash of a native library.
     pub(crate) crashed: bool,
+    /// Whether it is an error of a native library's constructor, which may depend on something outside.
+    pub(crate) may_pass: bool,
+    /// Whether that error is known to be temporary. It then counts as a failed call.
+    pub(crate) is_temporary: bool,
 }
 
 impl ConfigRejection {
     /// Creates a rejection of the whole configuration.
     pub(crate) fn whole(reason: String) -> Self {
-        Self { path: String::new(), reason, call_failed: false, crashed: false }
+        Self {
+            path: String::new(),
+            reason,
+            call_failed: false,
+            crashed: false,
+            may_pass: false,
+            is_temporary: false,
+        }
     }
 }
 
@@ -300,6 +334,20 @@ pub enum RollbackError {
     },
     /// The rollback could not be persisted.
     #[error("cannot persist the rollback: {0}")]
+    Store(#[source] io::Error),
+}
+
+/// The reason why a version that has crashed was not activated again.
+#[derive(Debug, thiserror::Error)]
+pub enum ActivateError {
+    /// The class is not registered.
+    #[error("{0} is not registered")]
+    Missing(ClassName),
+    /// Its active version has not crashed.
+    #[error("{0} is not marked as failed on this instance; nothing has changed")]
+    NotFailed(ClassName),
+    /// The mark could not be removed.
+    #[error("cannot remove the record of the crash: {0}")]
     Store(#[source] io::Error),
 }
 

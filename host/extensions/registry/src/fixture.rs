@@ -182,7 +182,13 @@ impl Opener for FakeOpener {
         self.open(bytes, limits)
     }
 
-    fn native(&self, bytes: &[u8], _: &str, _: &Path) -> Result<Arc<dyn LoadedArtifact>, OpenError> {
+    fn native(
+        &self,
+        bytes: &[u8],
+        _: &str,
+        _: &Path,
+        _: &[weir_runtime::Sibling],
+    ) -> Result<Arc<dyn LoadedArtifact>, OpenError> {
         self.open(bytes, Limits::default())
     }
 }

@@ -66,6 +66,8 @@ pub struct ExtensionInfo {
     pub rolled_back: Vec<RolledBackVersion>,
     /// What an automatic rollback has restored, until someone accepts it. Subscriptions that may never have run with it pause.
     pub unaccepted_rollback: Option<Substitute>,
+    /// What its owner should know although it has loaded, such as imports that trap when they are called.
+    pub notes: Vec<String>,
     /// Call statistics since startup for all artifacts with this class and version.
     pub counts: CallStats,
 }

@@ -59,7 +59,9 @@ pub use builtin::Builtin;
 pub use candidate::Candidate;
 pub use checksums::digest_of;
 pub use configured::{ConfiguredExtension, VersionIdentity};
-pub use errors::{ConfigError, ConfigRejection, RegisterError, RemoveError, RollbackError, Unavailable};
+pub use errors::{
+    ActivateError, ConfigError, ConfigRejection, RegisterError, RemoveError, RollbackError, Unavailable,
+};
 pub use info::{
     CandidateInfo, ClassConfig, ExtensionInfo, GroupRegistration, Inspection, PreviousVersion, RejectedFile,
     RolledBackVersion, Substitute, TrialInfo,

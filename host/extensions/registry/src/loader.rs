@@ -5,11 +5,12 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use rustix::fs::OFlags;
 use weir_types::{ClassName, Form, Key, Scope};
 
-use crate::checksums::Checksums;
+use crate::checksums::{Checksums, digest_of};
 use crate::errors::RegisterError;
 use crate::load_permits::LoadPermits;
 use crate::opener::Opener;
@@ -17,7 +18,7 @@ use crate::options::Options;
 use crate::persistence::RegistryStore;
 use crate::records::{Origin, VersionRecord};
 use crate::reference::Reference;
-use crate::signatures::bundle_path;
+use crate::signatures::{bundle_path, read_bundle};
 use crate::source::IncomingArtifact;
 use crate::version::Version;
 
@@ -187,13 +188,15 @@ impl ArtifactLoader {
                 }
             }
             Form::Native | Form::BuiltIn => {
-                if self.options.native_sha256.as_ref().is_some_and(|allowed| !allowed.contains(sha256)) {
-                    return Err(RegisterError::NativeNotAllowed(sha256.to_owned()));
-                }
+                self.check_allowed(sha256)?;
                 let (Origin::File(from) | Origin::Detached(from)) = origin else {
                     return Err(RegisterError::NativeOverSocket);
                 };
-                let loaded = self.opener.native(bytes, sha256, from)?;
+                let siblings = weir_runtime::siblings(from, bytes, |path| {
+                    self.read_sibling(path)
+                        .map_err(|error| RegisterError::Sibling(path.to_owned(), error.into()))
+                })?;
+                let loaded = self.opener.native(bytes, sha256, from, &siblings)?;
                 let class = registered_name(&loaded.description().class, None)?;
                 advisory_limits = Some(options.limits_of(Some(&class)));
                 (loaded, class)
@@ -201,6 +204,27 @@ impl ArtifactLoader {
         };
         let version = Version::new(loaded, sha256, advisory_limits).map_err(RegisterError::Rejected)?;
         Ok(version.registered_as(class))
+    }
+
+    fn check_allowed(&self, sha256: &str) -> Result<(), RegisterError> {
+        match self.options.native_sha256.as_ref().is_none_or(|allowed| allowed.contains(sha256)) {
+            true => Ok(()),
+            false => Err(RegisterError::NativeNotAllowed(sha256.to_owned())),
+        }
+    }
+
+    /// Reads a library that another one needs, if it exists. It must meet the same requirements, except for its size.
+    fn read_sibling(&self, path: &Path) -> Result<Option<Vec<u8>>, RegisterError> {
+        if !path.is_file() {
+            return Ok(None);
+        }
+        let bytes = read_artifact(path, u64::MAX - 1)?;
+        self.opener.sniff(&bytes).map_err(RegisterError::NotAnArtifact)?;
+        self.check_allowed(&digest_of(&bytes))?;
+        let signature = self.options.verifier.as_ref().map(|_| read_bundle(path)).transpose()?.flatten();
+        let origin = Origin::File(path.to_owned());
+        self.check_signature(&bytes, Form::Native, signature.as_deref(), &origin, &Scope::Installed)?;
+        Ok(Some(bytes))
     }
 }
 
@@ -222,11 +246,19 @@ pub(crate) fn registered_name(
 }
 
 /// Reads a whole file after checking its size. It must be a regular file or a link to one, because reading a
-/// pipe would block.
+/// pipe would block. A file that is open for writing may be a mixture of two versions.
 pub(crate) fn read_artifact(path: &Path, limit: u64) -> Result<Vec<u8>, RegisterError> {
     let unreadable = RegisterError::Read;
     let nonblocking = OFlags::NONBLOCK.bits().cast_signed();
     let file = File::options().read(true).custom_flags(nonblocking).open(path).map_err(unreadable)?;
+    // A writer that has finished may not have closed the file yet.
+    let is_being_written = || weir_runtime::is_open_for_writing(&file) == Some(true);
+    for _ in (0..10).take_while(|_| is_being_written()) {
+        std::thread::park_timeout(Duration::from_millis(20));
+    }
+    if is_being_written() {
+        return Err(RegisterError::BeingWritten);
+    }
     let metadata = file.metadata().map_err(unreadable)?;
     if !metadata.is_file() {
         return Err(unreadable(io::Error::new(io::ErrorKind::InvalidInput, "not a regular file")));
@@ -237,6 +269,9 @@ pub(crate) fn read_artifact(path: &Path, limit: u64) -> Result<Vec<u8>, Register
     let mut bytes = Vec::with_capacity(usize::try_from(metadata.len()).unwrap_or(0));
     // The file may grow during the read, so bound the read too.
     (&file).take(limit + 1).read_to_end(&mut bytes).map_err(unreadable)?;
+    if is_being_written() {
+        return Err(RegisterError::BeingWritten);
+    }
     let after = file.metadata().map_err(unreadable)?;
     let times = |metadata: &Metadata| (metadata.ctime(), metadata.ctime_nsec());
     if bytes.len() as u64 != metadata.len() || times(&after) != times(&metadata) {

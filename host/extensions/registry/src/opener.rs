@@ -1,9 +1,10 @@
 //! The interface through which the registry opens artifacts.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::SystemTime;
 
-use weir_runtime::{Description, Limits, LoadedArtifact, Loader, LoaderMetrics, OpenError};
+use weir_runtime::{Description, Limits, LoadedArtifact, Loader, LoaderMetrics, OpenError, Sibling};
 use weir_types::Form;
 
 /// Opens artifacts. [`Loader`] implements it; the trait lets tests exercise the registry without a compiler.
@@ -20,7 +21,19 @@ pub(crate) trait Opener: Send + Sync {
         limits: Limits,
     ) -> Result<Arc<dyn LoadedArtifact>, OpenError>;
 
-    fn native(&self, bytes: &[u8], sha256: &str, from: &Path) -> Result<Arc<dyn LoadedArtifact>, OpenError>;
+    fn native(
+        &self,
+        bytes: &[u8],
+        sha256: &str,
+        from: &Path,
+        siblings: &[Sibling],
+    ) -> Result<Arc<dyn LoadedArtifact>, OpenError>;
+
+    fn compare_dependencies(&self) {}
+
+    fn changed_dependencies(&self) -> Vec<(PathBuf, SystemTime)> {
+        Vec::new()
+    }
 
     /// Reads the description of a component that is not going to run yet.
     fn describe(
@@ -53,8 +66,22 @@ impl Opener for Loader {
         self.component_of(tenant, bytes, sha256, limits)
     }
 
-    fn native(&self, bytes: &[u8], sha256: &str, from: &Path) -> Result<Arc<dyn LoadedArtifact>, OpenError> {
-        self.native(bytes, sha256, from)
+    fn native(
+        &self,
+        bytes: &[u8],
+        sha256: &str,
+        from: &Path,
+        siblings: &[Sibling],
+    ) -> Result<Arc<dyn LoadedArtifact>, OpenError> {
+        self.native(bytes, sha256, from, siblings)
+    }
+
+    fn compare_dependencies(&self) {
+        self.compare_dependencies();
+    }
+
+    fn changed_dependencies(&self) -> Vec<(PathBuf, SystemTime)> {
+        self.changed_dependencies()
     }
 
     fn describe(

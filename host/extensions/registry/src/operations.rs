@@ -24,6 +24,7 @@ pub(crate) mod end_trial;
 pub(crate) mod files;
 pub(crate) mod inspect;
 pub(crate) mod publish;
+pub(crate) mod recovery;
 pub(crate) mod register;
 pub(crate) mod reload;
 pub(crate) mod relocate;

@@ -14,7 +14,7 @@ use crate::builtin::Builtin;
 use crate::candidate::Candidate;
 use crate::checksums::Checksums;
 use crate::configured::ConfiguredExtension;
-use crate::errors::{ConfigError, RegisterError, RemoveError, RollbackError, Unavailable};
+use crate::errors::{ActivateError, ConfigError, RegisterError, RemoveError, RollbackError, Unavailable};
 use crate::info::{ClassConfig, ExtensionInfo, GroupRegistration, Inspection, RejectedFile};
 use crate::loader::ArtifactLoader;
 use crate::opener::Opener;
@@ -23,8 +23,8 @@ use crate::operations::config_check::ConfigCheck;
 use crate::operations::publish::{self, ExtensionStore, Sharing, on_newest};
 use crate::operations::transaction::ClassChanges;
 use crate::operations::{
-    baselines, builtins, candidates, checks, config, config_check, end_trial, files, inspect, register,
-    remove, restore, rollback, status,
+    baselines, builtins, candidates, checks, config, config_check, end_trial, files, inspect, recovery,
+    register, remove, restore, rollback, status,
 };
 use crate::options::{Options, TrialRule};
 use crate::outline::{Outline, Revisions};
@@ -204,6 +204,7 @@ impl Registry {
     ) {
         self.state.outliner.get_or_init(|| Box::new(outliner));
         baselines::complete(&self.state, has_new_settings);
+        recovery::roll_back_crashes(&self.state);
     }
 
     /// Returns whether this instance keeps an earlier version or configuration, because the shared one does not work here.
@@ -258,6 +259,14 @@ impl Registry {
             let accepted = rollback::accept(&self.state, class, |_| true).map_err(RollbackError::Store)?;
             accepted.ok_or_else(|| RollbackError::NothingToAccept(class.clone()))
         })
+    }
+
+    /// Lets this instance call a native library again that has ended an earlier process.
+    ///
+    /// # Errors
+    /// Fails if the active version is not marked as failed, or the mark cannot be removed.
+    pub fn activate(&self, class: &ClassName) -> Result<(), ActivateError> {
+        recovery::activate(&self.state, class)
     }
 
     /// Removes an extension, its previous versions, and any configuration set through the REST API. Calls in

@@ -117,7 +117,7 @@ impl Snapshot {
                 _ => format!("{substitute} could let through what a required binding now holds back"),
             }
         };
-        let reason = if let Some(reason) = registration.revocation() {
+        let reason = if let Some(reason) = registration.revocation().or_else(|| entry.crash()) {
             reason
         } else if let Some(it) = registration.behind.as_ref().filter(|it| pauses(it, None)) {
             format!(

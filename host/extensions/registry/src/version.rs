@@ -69,8 +69,8 @@ impl Version {
 
     /// Returns this version with `config` applied. The same `Arc` is returned while it is in use.
     ///
-    /// The first call runs extension code. A rejection is cached, and a failure is retried immediately or
-    /// after a backoff.
+    /// The first call runs extension code. A component's rejection is cached. A failure, and a native library's
+    /// rejection, is retried immediately or after a backoff.
     pub(crate) fn configured(&self, config: &Value) -> ConfigResult {
         self.configured.get(config, || self.configure(config))
     }
@@ -78,6 +78,11 @@ impl Version {
     /// Like [`configured`](Self::configured), with `{}` if there is no configuration.
     pub(crate) fn configured_or_empty(&self, config: Option<&Value>) -> ConfigResult {
         self.configured(config.unwrap_or(&empty_config()))
+    }
+
+    /// Makes the next use of each configuration that has failed call the extension again.
+    pub(crate) fn end_backoffs(&self) {
+        self.configured.end_backoffs();
     }
 
     /// Checks `config` against the cache or the schema, without calling the extension.
@@ -98,8 +103,25 @@ impl Version {
         check_size(&text).map_err(ConfigRejection::whole)?;
         self.schema.check(config)?;
         let fields = self.code.loaded.configure(&text).map_err(|ConfigureError { failure, crashed }| {
+            let native = self.code.advisory_limits;
+            let is_temporary = match failure.kind {
+                CallFailureKind::Error => native.is_some_and(|limits| limits.temporary_errors),
+                kind => kind == CallFailureKind::Temporary,
+            };
+            if is_temporary {
+                let reason = format!("its constructor has failed, and is tried again: {}", failure.reason);
+                return ConfigRejection {
+                    call_failed: true,
+                    may_pass: true,
+                    is_temporary,
+                    ..ConfigRejection::whole(reason)
+                };
+            }
             if failure.kind == CallFailureKind::Error {
-                return ConfigRejection::whole(failure.reason);
+                return ConfigRejection {
+                    may_pass: native.is_some(),
+                    ..ConfigRejection::whole(failure.reason)
+                };
             }
             let reason = format!("the extension failed while applying its configuration: {failure}");
             ConfigRejection { call_failed: true, crashed, ..ConfigRejection::whole(reason) }

@@ -2,30 +2,32 @@
 //!
 //! File system events only trigger a scan, and the scan determines what has changed. A lost event, a network
 //! mount without events, a replaced directory or a changed link target therefore costs at most one polling
-//! interval. A scan costs two `stat` calls per artifact: one for it and one for its signature.
+//! interval. A scan costs a few `stat` calls per artifact. It also looks after what native libraries depend on: it
+//! retries their constructors, and notices a changed dependency.
 
 use std::collections::{BTreeMap, HashMap};
-use std::ffi::OsStr;
-use std::fs::{self, Metadata};
-use std::io;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
+use std::{fs, io};
 
 use notify::event::{EventKind, ModifyKind, RenameMode};
 use notify::{RecommendedWatcher, RecursiveMode, Watcher as _};
 use tracing::{debug, error, info, warn};
 
+use crate::operations::{files, recovery};
 use crate::registry::Registry;
-use crate::signatures::bundle_path;
+use listing::{ArtifactStamp, Listing, is_artifact};
 use load_tasks::{LoadOutcome, LoadResult, LoadTasks};
+use writers::Writers;
 
+mod listing;
 mod load_tasks;
 #[cfg(test)]
 mod tests;
+mod writers;
 
 /// Maximum number of times that a file's quiet period doubles. A file that is rejected repeatedly is probably
 /// being written slowly.
@@ -87,7 +89,11 @@ struct DirectoryScanner {
     /// The directory that `path` led to at the last scan, and the source of its events.
     events: Option<(PathBuf, Option<RecommendedWatcher>)>,
     files: HashMap<PathBuf, FileState>,
+    listing: Listing,
+    writers: Arc<Writers>,
     loads: LoadTasks,
+    /// The thread that last retried constructors, which can block.
+    retries: Option<JoinHandle<()>>,
     /// The time at which each known file was first found missing.
     missing: HashMap<PathBuf, Instant>,
     readable: bool,
@@ -106,24 +112,6 @@ struct FileState {
     retry_at: Option<Instant>,
     /// Number of consecutive rejections.
     rejections: u32,
-}
-
-/// The state of an artifact and of its signature. A change to either makes the artifact load again.
-#[derive(Clone, Copy, PartialEq, Eq)]
-struct ArtifactStamp {
-    artifact: FileStamp,
-    bundle: Option<FileStamp>,
-}
-
-/// File metadata that changes with every modification: a write updates the change time, and a replacement
-/// changes the inode.
-#[derive(Clone, Copy, PartialEq, Eq)]
-struct FileStamp {
-    device: u64,
-    inode: u64,
-    size: u64,
-    modified: (i64, i64),
-    changed: (i64, i64),
 }
 
 impl Watcher {
@@ -146,7 +134,10 @@ impl Watcher {
             commands: commands.clone(),
             events: None,
             files: HashMap::new(),
+            listing: Listing::default(),
+            writers: Arc::default(),
             loads: LoadTasks::default(),
+            retries: None,
             missing: HashMap::new(),
             readable: true,
             started: false,
@@ -178,9 +169,13 @@ impl Drop for Watcher {
 }
 
 /// Forwards file system events to the watcher thread until the result is dropped.
-fn subscribe_to_events(path: &Path, commands: Sender<Command>) -> Option<RecommendedWatcher> {
+fn subscribe_to_events(
+    path: &Path,
+    commands: Sender<Command>,
+    writers: Arc<Writers>,
+) -> Option<RecommendedWatcher> {
     let forward = move |event: notify::Result<notify::Event>| {
-        let removed = match event {
+        let removed = match event.inspect(|event| writers.record(event)) {
             Ok(event) => match event.kind {
                 EventKind::Access(_) => return,
                 EventKind::Remove(_) | EventKind::Modify(ModifyKind::Name(RenameMode::From)) => event.paths,
@@ -250,7 +245,7 @@ impl DirectoryScanner {
             && let Ok(target) = fs::canonicalize(&self.path)
             && self.events.as_ref().is_none_or(|(watched, _)| *watched != target)
         {
-            let watcher = subscribe_to_events(&target, self.commands.clone());
+            let watcher = subscribe_to_events(&target, self.commands.clone(), Arc::clone(&self.writers));
             self.events = Some((target, watcher));
         }
     }
@@ -258,7 +253,8 @@ impl DirectoryScanner {
     /// Scans the directory and loads each untried file that has been unchanged for `quiet`.
     fn scan(&mut self, quiet: Duration) {
         self.follow_link();
-        let found = match list(&self.path) {
+        self.look_after_libraries();
+        let found = match self.listing.list(&self.path) {
             Ok(found) => found,
             // This is not an empty directory: an unavailable mount must not unregister anything.
             Err(error) => {
@@ -271,12 +267,18 @@ impl DirectoryScanner {
         if !std::mem::replace(&mut self.readable, true) {
             info!(path = %self.path.display(), "the plugin directory is readable again");
         }
-        self.files.retain(|path, _| found.contains_key(path));
         self.collect_results(Instant::now());
+        let is_done = |path: &PathBuf| !found.contains_key(path) && !self.loads.contains(path);
+        for (path, _) in self.files.extract_if(|path, _| is_done(path)) {
+            // It has arrived before the library that needs it, and was rejected as no extension.
+            if self.listing.is_sibling(&path) {
+                self.registry.forget_digest(&path);
+            }
+        }
         // Handle existing files first, so that a renamed file takes over before its old name is found
         // missing.
         for (path, stamp) in &found {
-            self.scan_file(path, *stamp, quiet);
+            self.scan_file(path, stamp, quiet);
         }
         self.started = true;
         if quiet.is_zero() {
@@ -288,6 +290,17 @@ impl DirectoryScanner {
             self.handle_missing(&found, quiet);
         }
         self.retry_blocked();
+    }
+
+    fn look_after_libraries(&mut self) {
+        let state = &self.registry.state;
+        state.loader.iter().for_each(|loader| loader.opener.compare_dependencies());
+        let (failed, registry) = (recovery::failed_constructors(state), Arc::clone(&self.registry));
+        if !failed.is_empty() && self.retries.as_ref().is_none_or(JoinHandle::is_finished) {
+            let retry = move || failed.iter().for_each(|it| recovery::retry_constructor(&registry.state, it));
+            // Without a thread, the next scan tries again.
+            self.retries = std::thread::Builder::new().name("weir-retry".to_owned()).spawn(retry).ok();
+        }
     }
 
     /// Marks files that were blocked by another file, a binding or a configuration for retry if the registry
@@ -304,15 +317,16 @@ impl DirectoryScanner {
         }
     }
 
-    fn scan_file(&mut self, path: &Path, stamp: ArtifactStamp, quiet: Duration) {
+    fn scan_file(&mut self, path: &Path, stamp: &ArtifactStamp, quiet: Duration) {
         let now = Instant::now();
-        let fresh = || FileState { stamp, since: now, tried: false, retry_at: None, rejections: 0 };
-        let before = self.files.get(path).map(|state| state.stamp);
+        let fresh =
+            || FileState { stamp: stamp.clone(), since: now, tried: false, retry_at: None, rejections: 0 };
+        let before = self.files.get(path).map(|state| &state.stamp);
         if before.map_or(self.started, |before| before != stamp) {
             self.registry.file_rewritten(path);
         }
         let state = self.files.entry(path.to_owned()).or_insert_with(fresh);
-        if state.stamp != stamp {
+        if state.stamp != *stamp {
             *state = FileState { rejections: state.rejections, ..fresh() };
         }
         let quiet = quiet * 2u32.pow(state.rejections.min(MAX_QUIET_DOUBLINGS));
@@ -323,6 +337,9 @@ impl DirectoryScanner {
         // Serialize loads of one path, so that the last write wins.
         if self.loads.contains(path) {
             return;
+        }
+        if self.listing.files_of(path).any(|file| self.writers.has(file)) {
+            return files::file_is_being_written(&self.registry.state, path);
         }
         (state.tried, state.retry_at) = (true, None);
         match self.loads.spawn(&self.registry, path) {
@@ -348,6 +365,11 @@ impl DirectoryScanner {
             state.rejections = 0;
             return;
         }
+        if outcome == LoadOutcome::BeingWritten {
+            // Closing the file does not change its stamp.
+            state.retry_at = Some(Instant::now() + self.options.quiet);
+            return;
+        }
         // The registry has logged the reason. If the file is incomplete, writing the rest counts as a change.
         let delay = self.options.retry_delay * 2u32.pow(state.rejections.min(MAX_RETRY_DOUBLINGS));
         state.retry_at = (outcome == LoadOutcome::TransientFailure).then(|| Instant::now() + delay);
@@ -371,43 +393,5 @@ impl DirectoryScanner {
             }
         }
         self.missing = missing;
-    }
-}
-
-/// Lists the artifacts in a directory. Links are followed, because a mounted volume updates its files by
-/// swapping an intermediate link.
-fn list(directory: &Path) -> io::Result<BTreeMap<PathBuf, ArtifactStamp>> {
-    let mut found = BTreeMap::new();
-    for entry in fs::read_dir(directory)? {
-        let path = entry?.path();
-        // Treat a dangling link or a just-deleted file as absent.
-        if is_artifact(&path)
-            && let Ok(metadata) = fs::metadata(&path)
-            && metadata.is_file()
-        {
-            let bundle = fs::metadata(bundle_path(&path)).ok().as_ref().map(FileStamp::of);
-            found.insert(path, ArtifactStamp { artifact: FileStamp::of(&metadata), bundle });
-        }
-    }
-    Ok(found)
-}
-
-/// Returns whether a path has an artifact name: `*.so` or `*.wasm`, and not hidden. This excludes editor
-/// leftovers (`x.so~`, `.x.so.swp`) and temporary names.
-fn is_artifact(path: &Path) -> bool {
-    let hidden = path.file_name().is_none_or(|name| name.as_encoded_bytes().starts_with(b"."));
-    let is = |extension: &OsStr| ["so", "wasm"].iter().any(|one| extension.eq_ignore_ascii_case(one));
-    !hidden && path.extension().is_some_and(is)
-}
-
-impl FileStamp {
-    fn of(metadata: &Metadata) -> Self {
-        Self {
-            device: metadata.dev(),
-            inode: metadata.ino(),
-            size: metadata.size(),
-            modified: (metadata.mtime(), metadata.mtime_nsec()),
-            changed: (metadata.ctime(), metadata.ctime_nsec()),
-        }
     }
 }

@@ -53,6 +53,22 @@ pub trait LoadedArtifact: Send + Sync {
         false
     }
 
+    /// Returns what the artifact's owner should know although it has loaded.
+    fn notes(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// Returns how this native library has ended an earlier process. No instance can be created until that is
+    /// [cleared](Self::clear_crash).
+    fn crash(&self) -> Option<String> {
+        None
+    }
+
+    /// Allows instances again after a [`crash`](Self::crash).
+    fn clear_crash(&self) -> std::io::Result<()> {
+        Ok(())
+    }
+
     /// Passes a schema-validated JSON configuration to the extension and returns the fields that it will
     /// read. The list is empty for a lister.
     ///

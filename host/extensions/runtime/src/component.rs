@@ -125,6 +125,8 @@ impl Runtime {
 /// A loaded component from which instances are created. Shared by all workers.
 pub(crate) struct LoadedComponent {
     description: Description,
+    /// Names the imports that trap.
+    note: Option<String>,
     pub(crate) code: Arc<ComponentCode>,
 }
 
@@ -171,7 +173,8 @@ impl LoadedComponent {
                 ));
             }
         }
-        Ok(Self { description, code: Arc::new(ComponentCode::new(linked, settings)) })
+        let note = imports::describe_trapping(component, limits.grants);
+        Ok(Self { description, note, code: Arc::new(ComponentCode::new(linked, settings)) })
     }
 }
 
@@ -188,6 +191,10 @@ impl LoadedArtifact for LoadedComponent {
         Arc::clone(&self.code.settings.cost)
     }
 
+    fn notes(&self) -> Vec<String> {
+        Vec::from_iter(self.note.clone())
+    }
+
     fn is_component(&self) -> bool {
         true
     }
@@ -198,7 +205,7 @@ impl LoadedArtifact for LoadedComponent {
     }
 
     fn filter(&self, config: &str, fields: &Arc<[Field]>) -> Result<Box<dyn MessageFilter>, CallFailure> {
-        Ok(Box::new(filter::BatchGuest::new(&self.code, Kind::Filter, config, fields)?))
+        Ok(Box::new(filter::Evictable::new(&self.code, Kind::Filter, config, fields)?))
     }
 
     fn transform(
@@ -206,7 +213,7 @@ impl LoadedArtifact for LoadedComponent {
         config: &str,
         fields: &Arc<[Field]>,
     ) -> Result<Box<dyn MessageTransform>, CallFailure> {
-        Ok(Box::new(filter::BatchGuest::new(&self.code, Kind::Transform, config, fields)?))
+        Ok(Box::new(filter::Evictable::new(&self.code, Kind::Transform, config, fields)?))
     }
 
     fn lister(&self, config: &str) -> Result<Box<dyn TopicLister>, CallFailure> {
@@ -289,7 +296,8 @@ fn classify_failure(error: &wasmtime::Error, state: &mut InstanceState) -> CallF
     let (kind, reason) = match error.downcast_ref::<Trap>() {
         _ if denial.is_some() => (CallFailureKind::Memory, denial.unwrap_or_default()),
         Some(Trap::Interrupt) => {
-            return CallFailure::new(CallFailureKind::Deadline, "the call exceeded its deadline");
+            let reason = "the call exceeded its deadline (extensions.CLASS.deadline)";
+            return CallFailure::new(CallFailureKind::Deadline, reason);
         }
         Some(Trap::UnreachableCodeReached) => {
             (CallFailureKind::Trap, "the component panicked or aborted".into())

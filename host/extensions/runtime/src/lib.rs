@@ -39,4 +39,5 @@ pub use guest_log::{
 pub use limits::{Grant, Grants, Limits, SharedLimits};
 pub use loader::{Loader, LoaderMetrics, LoaderOptions};
 pub use name_locks::{NameGuard, NameLocks};
+pub use native::{Sibling, is_open_for_writing, record_native_crashes, siblings};
 pub use subprocess::{CHILD_TASK_ENV, ChildCommand};

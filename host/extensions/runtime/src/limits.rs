@@ -51,9 +51,31 @@ pub struct Limits {
     pub memory: usize,
     /// Granted capabilities. A native library needs none, because it runs with weir's permissions.
     pub grants: Grants,
+    /// Whether every error of a native library is temporary.
+    pub temporary_errors: bool,
 }
 
 impl Limits {
+    /// The default limits.
+    pub const DEFAULT: Self = Self {
+        deadline: Duration::from_millis(50),
+        memory: 64 << 20,
+        grants: Grants::NONE,
+        temporary_errors: false,
+    };
+
+    /// A message gets the deadline once more for each this many bytes.
+    const BYTES_PER_DEADLINE: usize = 64 << 10;
+
+    /// Maximum extra time for a large message. It keeps a call well below the time at which it counts as hung.
+    const SIZE_ALLOWANCE: Duration = Duration::from_secs(5);
+
+    /// Returns the time that a call gets beyond its [deadline](Self::batch_deadline), if its largest input has this size.
+    pub(crate) fn size_allowance(&self, bytes: usize) -> Duration {
+        let times = u32::try_from(bytes / Self::BYTES_PER_DEADLINE).unwrap_or(u32::MAX);
+        self.deadline.saturating_mul(times).min(Self::SIZE_ALLOWANCE)
+    }
+
     /// Maximum extra time for a batch over a single message. Bounds the dispatcher's wait for any batch size.
     const BATCH_ALLOWANCE: Duration = Duration::from_millis(500);
 
@@ -68,14 +90,14 @@ impl std::fmt::Display for Limits {
     /// Formats the limits with their configuration key names. Rollback records store this text and compare
     /// it.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { deadline, memory, grants } = self;
+        let Self { deadline, memory, grants, .. } = self;
         write!(f, "deadline {deadline:?}, memory {memory}, grants {:?}", grants.list())
     }
 }
 
 impl Default for Limits {
     fn default() -> Self {
-        Self { deadline: Duration::from_millis(50), memory: 64 << 20, grants: Grants::NONE }
+        Self::DEFAULT
     }
 }
 
@@ -98,6 +120,13 @@ impl Default for SharedLimits {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn deadline_grows_with_the_largest_input() {
+        let allowances =
+            [65_535, 1 << 20, 5 << 20, usize::MAX].map(|bytes| Limits::DEFAULT.size_allowance(bytes));
+        assert_eq!(allowances, [0, 800, 4000, 5000].map(Duration::from_millis));
+    }
 
     #[test]
     fn batch_deadline_exceeds_message_deadline_by_at_most_500_ms() {

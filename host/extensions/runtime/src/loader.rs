@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use weir_types::Form;
 
@@ -11,7 +11,7 @@ use crate::artifact::{Description, LoadedArtifact, OpenError, sniff};
 use crate::compiled::{CodeCache, Compiler, TierUpWorker};
 use crate::component::{LoadedComponent, Runtime, Tier};
 use crate::limits::{Limits, SharedLimits};
-use crate::native::LibraryLoader;
+use crate::native::{LibraryLoader, Sibling};
 use crate::subprocess::ChildCommand;
 
 /// Options for compiling and loading artifacts.
@@ -158,7 +158,7 @@ impl Loader {
         Ok((extension, tier))
     }
 
-    /// Loads a native library from a private copy of `bytes` at a unique path. It has no limits, because
+    /// Loads a native library from a private copy of `bytes` and of its `siblings`. It has no limits, because
     /// they cannot be enforced on native code.
     ///
     /// # Errors
@@ -169,11 +169,22 @@ impl Loader {
         bytes: &[u8],
         sha256: &str,
         from: &Path,
+        siblings: &[Sibling],
     ) -> Result<Arc<dyn LoadedArtifact>, OpenError> {
         if sniff(bytes).map_err(OpenError::Rejected)? != Form::Native {
             return Err(OpenError::Rejected("found a WebAssembly component, not a native library".into()));
         }
-        Ok(self.libraries.extension(bytes, sha256, from)?)
+        Ok(self.libraries.extension(bytes, sha256, from, siblings)?)
+    }
+
+    /// Compares the dependencies of the native libraries with their files, and logs each change.
+    pub fn compare_dependencies(&self) {
+        self.libraries.compare_dependencies();
+    }
+
+    /// Returns the dependencies that differed from their files at the last comparison, each with the time since when.
+    pub fn changed_dependencies(&self) -> Vec<(PathBuf, SystemTime)> {
+        self.libraries.changed_dependencies()
     }
 
     /// Returns the loading metrics since startup.

@@ -6,16 +6,20 @@
 //! sides before any call, and the SDK catches panics inside the library.
 //!
 //! `library` opens a library, `probe` tests it and each configuration in a child process first, and `loader`
-//! loads each digest once. No `abi_stable` type is used outside this module.
+//! loads each digest once, with its `siblings` and other `dependencies`. `crash` records which library has ended the
+//! process. No `abi_stable` type is used outside this module.
 
 use std::borrow::Cow;
+use std::io;
 use std::sync::Arc;
 
 use abi_stable::std_types::{RResult, RSlice, RSliceMut, RSome, RStr, RString};
 use parking_lot::RwLock;
 use tracing::debug;
 use weir_plugin_api::native::v1_2::TransformBox;
-use weir_plugin_api::native::{Batch, Failure, FilterBox, Host, Payloads, Slot};
+use weir_plugin_api::native::{
+    Batch, Failure, FilterBox, Host, Payloads, Slot, TEMPORARY_ERROR, TEMPORARY_PREFIX,
+};
 use weir_types::message::{Column, ColumnMapping};
 use weir_types::{
     CallFailure, CallFailureKind, Cell, Delay, Field, Kind, MessageFilter, MessageTransform, Messages,
@@ -24,21 +28,29 @@ use weir_types::{
 
 use crate::artifact::calls::{check_same_fields, invalid_response, returned_error, wrong_kind};
 use crate::artifact::{ConfigureError, Description, LoadedArtifact, parse_fields};
-use crate::guest_log::{self, LogSource, truncate_reason};
+use crate::guest_log::{self, LogSource, take_last_warning, truncate_reason};
 
+mod crash;
+mod dependencies;
 mod library;
 mod lister;
 mod loader;
 mod probe;
+mod siblings;
 
 #[cfg(test)]
 mod tests;
 mod transform;
+mod writers;
 
+use crash::Suspect;
+pub use crash::record_native_crashes;
 use library::Library;
 pub(crate) use loader::LibraryLoader;
 use probe::ConfigProbe;
 pub(crate) use probe::{probe_configuration, probe_library};
+pub use siblings::{Sibling, siblings};
+pub use writers::is_open_for_writing;
 
 /// Log identity of each library, indexed by the context value passed to it. Grows by one entry per load.
 static LOG_SOURCES: RwLock<Vec<LogSource>> = RwLock::new(Vec::new());
@@ -52,13 +64,15 @@ extern "C" fn log(context: u64, level: u8, text: RStr<'_>) {
 pub(crate) struct LoadedLibrary {
     description: Description,
     library: Library,
+    suspect: &'static Suspect,
     /// Tests configurations in a child process. `None` inside a child.
     config_probe: Option<ConfigProbe>,
 }
 
 impl LoadedLibrary {
     /// Starts a library and reads its description. `sha256` identifies it in the log.
-    pub(crate) fn open(library: Library, sha256: &str) -> Result<Self, String> {
+    fn open(library: Library, sha256: &str, suspect: &'static Suspect) -> Result<Self, String> {
+        let _running = suspect.enter();
         let context = {
             let mut names = LOG_SOURCES.write();
             names.push(LogSource::unknown());
@@ -69,7 +83,19 @@ impl LoadedLibrary {
         LOG_SOURCES.write()[context] =
             LogSource::new(description.class.as_str(), &description.version).with_digest(sha256);
         debug!(class = %description.class, contract = library.version, "read the description of a native library");
-        Ok(Self { description, library, config_probe: None })
+        Ok(Self { description, library, suspect, config_probe: None })
+    }
+
+    /// Creates an instance, unless the library has crashed.
+    fn create<T>(&self, new: impl FnOnce() -> Result<T, CallFailure>) -> Result<Instance<T>, CallFailure> {
+        if let Some(crash) = self.suspect.crash() {
+            return Err(CallFailure::new(
+                CallFailureKind::Panic,
+                format!("the library ended weir with {crash}"),
+            ));
+        }
+        let _running = self.suspect.enter();
+        Ok(Instance { value: Some(new()?), suspect: self.suspect })
     }
 
     fn new_transform(&self, config: &str) -> Result<TransformBox, CallFailure> {
@@ -98,6 +124,14 @@ impl LoadedArtifact for LoadedLibrary {
         &self.description
     }
 
+    fn crash(&self) -> Option<String> {
+        self.suspect.crash()
+    }
+
+    fn clear_crash(&self) -> io::Result<()> {
+        self.suspect.clear_crash()
+    }
+
     fn configure(&self, config: &str) -> Result<Vec<Field>, ConfigureError> {
         match &self.config_probe {
             Some(config_probe) => config_probe.configure(&self.description.class, config),
@@ -106,8 +140,10 @@ impl LoadedArtifact for LoadedLibrary {
     }
 
     fn filter(&self, config: &str, fields: &Arc<[Field]>) -> Result<Box<dyn MessageFilter>, CallFailure> {
-        let filter = (self.library.filter)(config.into()).into_result().map_err(to_call_failure)?;
-        check_same_fields(&parse_fields(filter.reads().as_str())?, fields)?;
+        let filter = self.create(|| {
+            let filter = (self.library.filter)(config.into()).into_result().map_err(to_call_failure)?;
+            check_same_fields(&parse_fields(filter.reads().as_str())?, fields).map(|()| filter)
+        })?;
         Ok(Box::new(NativeFilter {
             filter,
             fields: fields.clone(),
@@ -123,26 +159,59 @@ impl LoadedArtifact for LoadedLibrary {
         config: &str,
         fields: &Arc<[Field]>,
     ) -> Result<Box<dyn MessageTransform>, CallFailure> {
-        let transform = self.new_transform(config)?;
-        check_same_fields(&parse_fields(transform.reads().as_str())?, fields)?;
+        let transform = self.create(|| {
+            let transform = self.new_transform(config)?;
+            check_same_fields(&parse_fields(transform.reads().as_str())?, fields).map(|()| transform)
+        })?;
         Ok(Box::new(transform::NativeTransform { transform, fields: fields.clone(), mapping: None }))
     }
 
     fn lister(&self, config: &str) -> Result<Box<dyn TopicLister>, CallFailure> {
-        let lister = (self.library.lister)(config.into()).into_result().map_err(to_call_failure)?;
+        let lister =
+            self.create(|| (self.library.lister)(config.into()).into_result().map_err(to_call_failure))?;
         Ok(Box::new(lister::NativeLister { lister, first_failure: None }))
     }
 }
 
+/// A value of a library. A crash in its use or its drop is blamed on that library.
+struct Instance<T> {
+    /// `None` only during the drop.
+    value: Option<T>,
+    suspect: &'static Suspect,
+}
+
+impl<T> Instance<T> {
+    #[inline]
+    fn call<R>(&mut self, call: impl FnOnce(&mut T) -> R) -> R {
+        let _running = self.suspect.enter_batch();
+        call(self.value.as_mut().expect("an instance has its value until it is dropped"))
+    }
+}
+
+impl<T> Drop for Instance<T> {
+    fn drop(&mut self) {
+        let _running = self.suspect.enter();
+        self.value = None;
+    }
+}
+
+/// Returns a temporary failure. Without a reason, the library has logged one.
+fn temporary_failure(reason: &str) -> CallFailure {
+    let logged = reason.is_empty().then(take_last_warning).flatten();
+    CallFailure::new(CallFailureKind::Temporary, logged.unwrap_or_else(|| truncate_reason(reason)))
+}
+
 fn to_call_failure(failure: Failure) -> CallFailure {
     match failure {
-        Failure::Error(reason) => returned_error(&reason),
+        Failure::Error(reason) => {
+            reason.strip_prefix(TEMPORARY_PREFIX).map_or_else(|| returned_error(&reason), temporary_failure)
+        }
         Failure::Panic(reason) => CallFailure::new(CallFailureKind::Panic, truncate_reason(&reason)),
     }
 }
 
 struct NativeFilter {
-    filter: FilterBox,
+    filter: Instance<FilterBox>,
     fields: Arc<[Field]>,
     mapping: Option<ColumnMapping>,
     /// Reused allocation for the columns of a batch.
@@ -177,13 +246,13 @@ impl MessageFilter for NativeFilter {
         let panicked = if mapping.columns().all(|column| borrowed(messages, column).is_some()) {
             let borrowed = mapping.columns().filter_map(|column| borrowed(messages, column));
             columns.extend(borrowed.map(RSlice::from_slice));
-            self.filter.judge(Batch::new(&columns, rows, &payloads), words)
+            self.filter.call(|filter| filter.judge(Batch::new(&columns, rows, &payloads), words))
         } else {
             let slots_by_column: Vec<Cow<'_, [Slot<'_>]>> =
                 mapping.columns().map(|column| borrowed_or_copied(messages, column)).collect();
             let columns: Vec<RSlice<'_, Slot<'_>>> =
                 slots_by_column.iter().map(|slots| (**slots).into()).collect();
-            self.filter.judge(Batch::new(&columns, rows, &payloads), words)
+            self.filter.call(|filter| filter.judge(Batch::new(&columns, rows, &payloads), words))
         };
         self.columns = reused(columns);
         if let RSome(reason) = panicked {
@@ -242,6 +311,9 @@ fn read(words: &[u64], verdicts: &mut Vec<Verdict>) -> Result<(), CallFailure> {
         let accept_or_reject = |word: &u64| if word & 1 == 0 { Verdict::Accept } else { Verdict::Reject };
         verdicts.extend(words.iter().map(accept_or_reject));
         return Ok(());
+    }
+    if words.contains(&TEMPORARY_ERROR) {
+        return Err(temporary_failure(""));
     }
     verdicts.extend(words.iter().map(|word| match word & 0xff {
         0 => Verdict::Accept,

@@ -47,7 +47,7 @@ impl LoaderFixture {
     }
 
     pub(crate) fn native(&self, bytes: &[u8]) -> Result<Arc<dyn LoadedArtifact>, OpenError> {
-        self.loader.native(bytes, &sha256(bytes), "test.so".as_ref())
+        self.loader.native(bytes, &sha256(bytes), "test.so".as_ref(), &[])
     }
 
     /// Loads both forms of a guest, with a deadline long enough for a busy machine.

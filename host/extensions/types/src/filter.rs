@@ -123,12 +123,21 @@ pub enum CallFailureKind {
     Memory,
     /// The response was malformed or too large.
     InvalidResponse,
+    /// Something that a native library needs has failed, such as a service or a file.
+    Temporary,
 }
 
 impl CallFailureKind {
     /// All kinds, in discriminant order.
-    pub const ALL: [Self; 6] =
-        [Self::Error, Self::Trap, Self::Panic, Self::Deadline, Self::Memory, Self::InvalidResponse];
+    pub const ALL: [Self; 7] = [
+        Self::Error,
+        Self::Trap,
+        Self::Panic,
+        Self::Deadline,
+        Self::Memory,
+        Self::InvalidResponse,
+        Self::Temporary,
+    ];
 
     /// Returns the label used in metrics and statistics.
     pub fn as_str(self) -> &'static str {
@@ -139,6 +148,7 @@ impl CallFailureKind {
             Self::Deadline => "deadline",
             Self::Memory => "memory",
             Self::InvalidResponse => "bad-answer",
+            Self::Temporary => "temporary",
         }
     }
 }

@@ -171,6 +171,8 @@ impl DecodedMessages for DecodedEntry {
         view.fill_numbers(&Field::EventTime, first, event_times);
         let sequence_ids = messages().map(|message| Some(signed(message.sequence_id())));
         view.fill_numbers(&Field::SequenceId, first, sequence_ids);
+        view.fill_texts(&Field::ReplicatedFrom, first, messages().map(|_| entry.entry().replicated_from()));
+        view.fill_numbers(&Field::DeliverAtTime, first, messages().map(|_| entry.entry().deliver_at_time()));
         view.fill_payloads(first, messages().map(|message| message.payload()));
         for (encoding, message) in view.encodings_mut(first).iter_mut().zip(messages()) {
             (encoding.is_null, encoding.key_is_base64) = (message.is_null(), message.key_is_base64());

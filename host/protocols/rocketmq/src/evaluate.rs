@@ -40,6 +40,11 @@ impl Disposition {
         matches!(self, Self::Reschedule(_) | Self::Failed(_) | Self::Unreadable(_))
     }
 
+    /// See [`Failure::is_temporary`].
+    pub(crate) fn is_temporary(&self) -> bool {
+        matches!(self, Self::Failed(failure) if failure.is_temporary())
+    }
+
     fn failure(&self) -> Option<String> {
         match self {
             Self::Failed(failure) => Some(failure.to_string()),

@@ -47,6 +47,12 @@ pub struct DecodedMessage {
     pub tombstone: bool,
     /// Whether the key is bytes in base64.
     pub key_is_base64: bool,
+    /// The names of its properties, in the order in which they were sent.
+    pub property_order: Vec<String>,
+    /// The cluster from which it was replicated.
+    pub replicated_from: Option<String>,
+    /// The time until which its producer has delayed it, in milliseconds since the Unix epoch.
+    pub deliver_at_time: Option<i64>,
     /// The payload as JSON text, if it can be decoded.
     pub decoded_payload: Option<String>,
     /// The key as JSON text, if it can be decoded.

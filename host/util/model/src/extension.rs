@@ -19,6 +19,8 @@ pub enum ExtensionStatus {
     NotLoaded,
     /// It refers to an extension that cannot be called.
     Waiting,
+    /// It is a native library that has crashed the server, and is no longer called.
+    Failed,
 }
 
 impl ExtensionStatus {
@@ -30,6 +32,7 @@ impl ExtensionStatus {
             Self::Misconfigured => "rejects its configuration",
             Self::NotLoaded => "not loaded",
             Self::Waiting => "waits",
+            Self::Failed => "failed",
         }
     }
 }

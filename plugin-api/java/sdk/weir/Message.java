@@ -199,4 +199,14 @@ public abstract class Message {
     public final OptionalLong rocketmqOffset() {
         return readNumber(Field.ROCKETMQ_OFFSET);
     }
+
+    /** Returns the cluster from which Pulsar has replicated the message. */
+    public final String replicatedFrom() {
+        return readText(Field.REPLICATED_FROM);
+    }
+
+    /** Returns the time until which a Pulsar message is delayed, in milliseconds since the Unix epoch. */
+    public final OptionalLong deliverAtTime() {
+        return readNumber(Field.DELIVER_AT_TIME);
+    }
 }

@@ -67,6 +67,12 @@ static weir_verdict check_broker_field(weir_message *m, weir_text name) {
     if (weir_equals(name, "rocketmq-offset")) {
         return check_integer(m, weir_rocketmq_offset(m));
     }
+    if (weir_equals(name, "replicated-from")) {
+        return check_text(m, weir_replicated_from(m));
+    }
+    if (weir_equals(name, "deliver-at-time")) {
+        return check_integer(m, weir_deliver_at_time(m));
+    }
     if (weir_equals(name, "schema-type")) {
         return check_text(m, weir_schema_type(m));
     }
@@ -215,6 +221,8 @@ static const char *configure(void) {
     weir_read(WEIR_ROCKETMQ_MESSAGE_ID, NULL);
     weir_read(WEIR_ROCKETMQ_QUEUE, NULL);
     weir_read(WEIR_ROCKETMQ_OFFSET, NULL);
+    weir_read(WEIR_REPLICATED_FROM, NULL);
+    weir_read(WEIR_DELIVER_AT_TIME, NULL);
     if (strcmp(label, "decoded") == 0) {
         weir_read(WEIR_DECODED_PAYLOAD, NULL);
         weir_read(WEIR_DECODED_KEY, NULL);

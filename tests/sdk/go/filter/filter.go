@@ -31,7 +31,7 @@ var filter = weir.Filter[config]{
 		weir.Payload, weir.Subscription, weir.Consumer, weir.Role, weir.RedeliveryCount,
 		weir.SchemaType, weir.SchemaDefinition, weir.SchemaVersion,
 		weir.Properties, weir.SubscriptionProperties, weir.ConsumerProperties,
-		weir.RocketMQMessageID, weir.RocketMQQueue, weir.RocketMQOffset,
+		weir.RocketMQMessageID, weir.RocketMQQueue, weir.RocketMQOffset, weir.ReplicatedFrom, weir.DeliverAtTime,
 	},
 	Configure: func(c *config) ([]weir.Field, error) {
 		if c.Limit < 0 {
@@ -157,6 +157,10 @@ func value(c *config, m *weir.Message, name string) (rendered string, known bool
 		return render(m.RocketMQQueue()), true
 	case "rocketmq-offset":
 		return render(m.RocketMQOffset()), true
+	case "replicated-from":
+		return render(m.ReplicatedFrom()), true
+	case "deliver-at-time":
+		return render(m.DeliverAtTime()), true
 	case "schema-type":
 		return render(m.SchemaType()), true
 	case "schema-definition":

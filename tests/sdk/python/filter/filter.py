@@ -57,6 +57,8 @@ def values(message: weir.Message, config: Config) -> dict[str, str | int | bytes
         "rocketmq-message-id": message.rocketmq_message_id,
         "rocketmq-queue": message.rocketmq_queue,
         "rocketmq-offset": message.rocketmq_offset,
+        "replicated-from": message.replicated_from,
+        "deliver-at-time": message.deliver_at_time,
     }
 
 

@@ -32,6 +32,8 @@ function values(message: Message): Record<string, Value> {
     "rocketmq-message-id": message.rocketmqMessageId,
     "rocketmq-queue": message.rocketmqQueue,
     "rocketmq-offset": message.rocketmqOffset,
+    "replicated-from": message.replicatedFrom,
+    "deliver-at-time": message.deliverAtTime,
   };
 }
 
@@ -72,6 +74,8 @@ export default defineFilter(
       "rocketmqMessageId",
       "rocketmqQueue",
       "rocketmqOffset",
+      "replicatedFrom",
+      "deliverAtTime",
       "key",
       "orderingKey",
       "topic",

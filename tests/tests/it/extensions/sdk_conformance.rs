@@ -138,14 +138,15 @@ fn delivery_cases() -> Vec<Value> {
     cases
 }
 
-/// Cases for the maps of all properties, and for RocketMQ's fields.
+/// Cases for the maps of all properties, and for the fields that only one protocol has.
 fn map_and_rocketmq_cases() -> Vec<Value> {
     let mut cases = vec![reads("consumer-properties", json!({}), "missing")];
     for name in ["properties", "subscription-properties", "consumer-properties"] {
         cases.push(reads(name, json!({name: {"b": "東京", "a b": "1"}}), "a b=1,b=東京"));
         cases.push(reads(name, json!({"consumer": "c"}), ""));
     }
-    let stored = json!({"rocketmq-message-id": "7F01", "rocketmq-queue": 3, "rocketmq-offset": MAX_INTEGER});
+    let stored = json!({"rocketmq-message-id": "7F01", "rocketmq-queue": 3, "rocketmq-offset": MAX_INTEGER,
+        "replicated-from": "west", "deliver-at-time": 1_700_000_000_123_u64});
     for (name, value) in stored.as_object().unwrap() {
         cases.push(reads(name, stored.clone(), value.to_string().trim_matches('"')));
         cases.push(reads(name, json!({}), "missing"));

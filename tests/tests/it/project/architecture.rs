@@ -213,7 +213,9 @@ fn rocketmq_modes_are_independent() {
 fn unsafe_code_is_confined_to_allowed_modules() {
     let allowed = [
         "plugin-api/",
+        "host/extensions/runtime/src/native/crash.rs",
         "host/extensions/runtime/src/native/library.rs",
+        "host/extensions/runtime/src/native/writers.rs",
         "host/extensions/runtime/src/compiled.rs",
     ];
     for (name, text) in

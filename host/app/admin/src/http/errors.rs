@@ -14,7 +14,7 @@ use weir_filter::BindingError;
 use weir_inspect::ToolError;
 use weir_listing::ListError;
 use weir_pulsar_gateway::AdminListError;
-use weir_registry::{ConfigError, RegisterError, RemoveError, RollbackError};
+use weir_registry::{ActivateError, ConfigError, RegisterError, RemoveError, RollbackError};
 use weir_schema::SchemaError;
 use weir_store::StoreError;
 use weir_types::NameError;
@@ -287,6 +287,17 @@ impl From<RollbackError> for ApiError {
             RollbackError::Rejected { .. } => StatusCode::UNPROCESSABLE_ENTITY,
             RollbackError::Store(_) => StatusCode::INTERNAL_SERVER_ERROR,
             _ => StatusCode::CONFLICT,
+        };
+        Self::new(status, error.to_string())
+    }
+}
+
+impl From<ActivateError> for ApiError {
+    fn from(error: ActivateError) -> Self {
+        let status = match &error {
+            ActivateError::Missing(_) => StatusCode::NOT_FOUND,
+            ActivateError::NotFailed(_) => StatusCode::CONFLICT,
+            ActivateError::Store(_) => StatusCode::INTERNAL_SERVER_ERROR,
         };
         Self::new(status, error.to_string())
     }

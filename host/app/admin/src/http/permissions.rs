@@ -63,6 +63,7 @@ const WEIR: &[Row] = &[
     ("GET", "/extensions/{class}/artifact", ClassOwner),
     ("GET", "/extensions/{class}/diff", ClassOwner),
     ("GET", "/extensions/{class}/logs", ClassOwner),
+    ("POST", "/extensions/{class}/activate", ClassOwner),
     ("POST", "/extensions/{class}/promote", ClassOwner),
     ("POST", "/extensions/{class}/replay", ClassOwner),
     ("POST", "/extensions/{class}/rollback", ClassOwner),

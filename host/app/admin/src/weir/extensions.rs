@@ -48,6 +48,10 @@ pub(crate) fn routes() -> Api {
         .route("/extensions/{class}", extension)
         .route("/extensions/{class}/config", config)
         .route("/extensions/{class}/rollback", post(rollback, "Roll back to the previous version"))
+        .route(
+            "/extensions/{class}/activate",
+            post(clear_crash, "Call a native library again that has crashed the server"),
+        )
         .route("/refused", get(rejected_files, "List inactive files in the plugin directory, with reasons"))
         .route("/missing", get(missing, "List classes that are referenced but not registered"))
 }
@@ -285,6 +289,13 @@ async fn rollback(
         false => extensions.rollback(&class, &requester, force),
     };
     audit::change_class(&access, "extension.rollback", describe, roll_back).await.map(Json)
+}
+
+/// Removes the mark of a crash on this instance. Returns 409 if the active version has none.
+async fn clear_crash(access: Access, class: ClassName, _: NoBody) -> ApiResult<StatusCode> {
+    let activate = move |extensions: &Registry| extensions.activate(&class);
+    audit::change_class(&access, "extension.activate", |it| (it.after.clone(), None), activate).await?;
+    Ok(StatusCode::NO_CONTENT)
 }
 
 /// Removes an extension. `?shadow=true` removes only its candidate, and `?scope=TOPIC@GROUP` removes that

@@ -176,6 +176,9 @@ impl Row<'_> {
     fn decode(&self, stored: StoredMessage) -> Found {
         let mut message = DecodedMessage::default();
         message.stored = stored;
+        message.property_order = self.properties.iter().map(|(name, _)| (*name).to_owned()).collect();
+        message.replicated_from = self.text(&Field::ReplicatedFrom);
+        message.deliver_at_time = self.number(&Field::DeliverAtTime);
         let Ok((format, raw)) = self.view.encoded(self.index) else {
             return (message, FormatSpec::default());
         };

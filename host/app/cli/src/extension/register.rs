@@ -79,7 +79,10 @@ impl Register {
             output::line(&format!("compare it with the active version: weir extension diff {class}"));
             return Ok(());
         }
-        if admin.extension(class).await.is_ok_and(|extension| extension.is_unconfigured()) {
+        let extension = admin.extension(class).await.ok();
+        let notes = extension.iter().filter_map(|it| it.other.get("notes")?.as_array()).flatten();
+        notes.filter_map(Value::as_str).for_each(output::note);
+        if extension.is_some_and(|extension| extension.is_unconfigured()) {
             output::line(&format!("{class} is registered ({build})"));
             output::line(&super::configuration_note(class));
             return Ok(());

@@ -141,6 +141,9 @@ fn versions(class: &str, details: &Value) -> Vec<Row> {
         );
         rows.push(("rollback", advice));
     }
+    rows.extend(
+        details["notes"].as_array().into_iter().flatten().map(|note| ("note", text(note).to_owned())),
+    );
     if let candidate @ Value::Object(_) = &details["candidate"] {
         rows.push(("candidate", format!("{}, {}", label(candidate), term(text(&candidate["state"])))));
     }

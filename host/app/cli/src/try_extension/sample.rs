@@ -7,6 +7,7 @@ use std::time::SystemTime;
 
 use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
+use indexmap::IndexMap;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -100,7 +101,7 @@ pub(super) struct Sample {
 struct SampleLine {
     payload: Content,
     payload_base64: Option<String>,
-    properties: BTreeMap<String, String>,
+    properties: IndexMap<String, String>,
     expect: Option<Value>,
     tombstone: bool,
     key: Option<String>,
@@ -111,6 +112,8 @@ struct SampleLine {
     producer: Option<String>,
     publish_time: Option<i64>,
     event_time: Option<i64>,
+    replicated_from: Option<String>,
+    deliver_at_time: Option<i64>,
     sequence_id: Option<i64>,
     schema_type: Option<SchemaKind>,
     schema_definition: Option<Content>,
@@ -201,6 +204,8 @@ fn parse_line(
             .publish_time
             .unwrap_or_else(|| weir_model::timestamp(SystemTime::now()).cast_signed()),
         event_time: line.event_time,
+        replicated_from: line.replicated_from,
+        deliver_at_time: line.deliver_at_time,
         sequence_id: line.sequence_id.unwrap_or(index),
         format: Format::cached(spec),
         schema_version: line.schema_version.unwrap_or(0),
@@ -254,18 +259,28 @@ pub(super) async fn fetch(
         Format::cached(FormatSpec { writer, latest: latest.clone(), has_evolved, settings: settings.clone() })
     };
     let samples = page.messages.into_iter().map(
-        |DecodedMessage { stored: message, tombstone, key_is_base64, .. }| Sample {
+        |DecodedMessage {
+             stored: message,
+             tombstone,
+             key_is_base64,
+             property_order,
+             replicated_from,
+             deliver_at_time,
+             ..
+         }| Sample {
             origin: Origin::Id(message.id),
             expect: None,
             message: MessageFields {
                 payload: message.payload.into(),
-                properties: message.properties,
+                properties: in_order(message.properties, &property_order),
                 key: message.key,
                 ordering_key: message.ordering_key.map(Bytes::from),
                 topic: message.topic,
                 producer: message.producer,
                 publish_time: message.publish_time,
                 event_time: message.event_time,
+                replicated_from,
+                deliver_at_time,
                 sequence_id: message.sequence_id,
                 format: format(message.schema_version),
                 schema_version: message.schema_version.unwrap_or(0),
@@ -277,6 +292,12 @@ pub(super) async fn fetch(
         },
     );
     Ok(samples.collect())
+}
+
+/// Returns properties in the order of `names`. An older server sends no names.
+fn in_order(mut properties: BTreeMap<String, String>, names: &[String]) -> IndexMap<String, String> {
+    let named = Vec::from_iter(names.iter().filter_map(|name| properties.remove_entry(name)));
+    named.into_iter().chain(properties).collect()
 }
 
 impl Sample {
@@ -301,11 +322,12 @@ mod tests {
 
     use super::*;
 
-    const FULL: &str = r#"{"payload-base64": "/wA=", "properties": {"p": "7"}, "key": "k", "ordering-key": "o",
+    const FULL: &str = r#"{"payload-base64": "/wA=", "properties": {"p": "7", "a": ""}, "key": "k", "ordering-key": "o",
         "topic": "t", "producer": "pr", "publish-time": 1, "event-time": 2, "sequence-id": 3, "subscription": "s",
         "subscription-properties": {"p": "sp"}, "consumer": "c", "consumer-properties": {"p": "cp"}, "role": "r",
         "redelivery-count": 4, "schema-type": "AVRO", "schema-definition": {"type": "int"}, "schema-version": 5,
-        "rocketmq-message-id": "AB", "rocketmq-queue": 6, "rocketmq-offset": 7}"#;
+        "rocketmq-message-id": "AB", "rocketmq-queue": 6, "rocketmq-offset": 7, "replicated-from": "west",
+        "deliver-at-time": 8}"#;
 
     fn sample(text: &str) -> anyhow::Result<Sample> {
         Ok(parse(&[InputLine { number: 9, text: text.to_owned() }], "try", None)?.remove(0))
@@ -333,12 +355,14 @@ mod tests {
             (Field::SchemaType, Cell::Text("AVRO")),
             (Field::SchemaDefinition, Cell::Bytes(br#"{"type":"int"}"#)),
             (Field::SchemaVersion, Cell::Number(5)),
-            (Field::Properties, Cell::Text(r#"{"p":"7"}"#)),
+            (Field::Properties, Cell::Text(r#"{"p":"7","a":""}"#)),
             (Field::SubscriptionProperties, Cell::Text(r#"{"p":"sp"}"#)),
             (Field::ConsumerProperties, Cell::Text(r#"{"p":"cp"}"#)),
             (Field::RocketmqMessageId, Cell::Text("AB")),
             (Field::RocketmqQueue, Cell::Number(6)),
             (Field::RocketmqOffset, Cell::Number(7)),
+            (Field::ReplicatedFrom, Cell::Text("west")),
+            (Field::DeliverAtTime, Cell::Number(8)),
         ];
         let samples = ["{}", FULL].map(|text| sample(text).unwrap());
         let mut messages = Messages::new(expected.iter().map(|(field, _)| field.clone()).collect());

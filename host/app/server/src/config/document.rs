@@ -17,6 +17,22 @@ pub(super) fn defaults() -> Table {
 #[derive(Debug, Default)]
 pub struct KeyLines(BTreeMap<String, usize>);
 
+/// Settings of Pulsar and RocketMQ, each with what weir has instead.
+const FOREIGN_KEYS: [(&str, &str); 5] = [
+    ("pulsarResourcesExtendedClassName", "`listing.class`"),
+    ("enableBrokerTopicListWatcher", "`listing.watchers`"),
+    ("entryFilterNames", "`filters` in [[bindings]]"),
+    ("entryFiltersDirectory", "`plugins.directory`"),
+    ("clientUploadFilterClassEnable", "`rocketmq.upload`"),
+];
+
+/// Names weir's key for a broker's setting, however its words are joined.
+fn foreign_key_hint(key: &str) -> Option<String> {
+    let key = key.trim().replace(['-', '_'], "");
+    let (name, own) = FOREIGN_KEYS.iter().find(|(name, _)| name.eq_ignore_ascii_case(&key))?;
+    Some(format!("in place of the broker's {name}, weir has {own}"))
+}
+
 /// Parses TOML text into its values and their line numbers.
 ///
 /// # Errors
@@ -32,7 +48,11 @@ pub fn parse_toml(text: &str) -> Result<(Table, KeyLines), Vec<(usize, String)>>
         {
             reason.push_str(&format!(" (found U+{:04X}, which is not ASCII)", u32::from(c)));
         }
-        (line_at(span.start), reason)
+        // A line from a broker's configuration file has no quotes around its value.
+        let line = line_at(span.start);
+        let key = text.lines().nth(line - 1).and_then(|line| line.split_once('='));
+        reason.extend(key.and_then(|(key, _)| foreign_key_hint(key)).map(|hint| format!("; {hint}")));
+        (line, reason)
     };
     let (table, errors) = DeTable::parse_recoverable(text);
     if !errors.is_empty() {
@@ -228,6 +248,9 @@ pub(super) fn describe_error(path: &[String], message: &str) -> String {
     };
     let names: Vec<&str> = rest.split('`').skip(1).step_by(2).collect();
     let Some((unknown, known)) = names.split_first() else { return format!("is not a known key: {message}") };
+    if let Some(hint) = path.iter().map(String::as_str).chain([*unknown]).find_map(foreign_key_hint) {
+        return format!("is not a known key; {hint}");
+    }
     let suggestion = match nearest(unknown, known) {
         Some(best) => format!("did you mean `{best}`?"),
         None => format!("expected one of {}", known.join(", ")),

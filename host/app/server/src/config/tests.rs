@@ -72,6 +72,20 @@ fn final_failures_are_retried_on_request_or_on_a_chosen_schedule() {
 }
 
 #[test]
+fn broker_settings_lead_to_their_keys() {
+    for (text, key) in [
+        ("pulsarResourcesExtendedClassName=com.example.Lister", "`listing.class`"),
+        ("[broker]\nenableBrokerTopicListWatcher = true", "`listing.watchers`"),
+        ("entryFilterNames = ['a']", "[[bindings]]"),
+        ("[plugins]\nentry-filters-directory = 'a'", "`plugins.directory`"),
+        ("[rocketmq]\nclientUploadFilterClassEnable = true", "`rocketmq.upload`"),
+    ] {
+        assert_rejected(text, &[], &[key]);
+    }
+    assert_rejected("", &["entryFiltersDirectory=a"], &["`plugins.directory`"]);
+}
+
+#[test]
 fn former_key_names_work_in_every_source() {
     let expected = load("[limits]\nfilter-threads = 3", &[], &[]).unwrap();
     assert_eq!(expected.limits.filter_threads, 3);

@@ -16,6 +16,7 @@ use weir_types::{ClassName, TopicName};
 use super::source::{Applicable, Subject};
 use super::{Bindings, Entry, Table};
 use crate::binding::{Binding, FilterRef, Origin, Target};
+use crate::pattern::TopicPattern;
 
 const BUCKETS: u64 = 128;
 
@@ -169,7 +170,7 @@ impl Entry {
     fn prefix(&self) -> Option<&str> {
         match (&self.binding.target, &self.pattern) {
             (Target::Topic(topic), _) => Some(topic.without_domain()),
-            (_, pattern) => pattern.as_ref().map(|pattern| pattern.prefix()),
+            (_, pattern) => pattern.as_ref().map(TopicPattern::prefix),
         }
     }
 

@@ -84,7 +84,7 @@ impl<'a> CallSequence<'a> {
             if let RowResult::Failed(CallFailure { kind, reason }) = result
                 && *kind != CallFailureKind::Deadline
             {
-                if !reason.starts_with(RETURNED_ERROR) {
+                if !reason.starts_with(RETURNED_ERROR) && *kind != CallFailureKind::Temporary {
                     log_failure(class.as_str(), version, reason);
                 }
                 *reason = format!("a required binding hides the reason; see weir extension logs {class}");

@@ -62,6 +62,11 @@ impl Failure {
         matches!(self, Self::Failed { cause, .. } if is_final(cause))
     }
 
+    /// Returns whether the cause is outside the message, which must therefore be neither discarded nor skipped.
+    pub fn is_temporary(&self) -> bool {
+        matches!(self, Self::Failed { cause, .. } if cause.kind == weir_types::CallFailureKind::Temporary)
+    }
+
     /// Returns the filter's class.
     pub fn class(&self) -> &ClassName {
         match self {
@@ -133,6 +138,9 @@ pub enum PauseReason {
          --on-failure withhold to continue without the message"
     )]
     Stopped { message: String, cause: String },
+    /// A consumer that gets no retries waits at a temporary failure.
+    #[error("delivery waits at {message} until a temporary failure ends: {cause}")]
+    Temporary { message: String, cause: String },
     #[error(
         "an orderly consumer waits at {message}: {cause}; without a verdict, the message is dead-lettered after \
          {seconds} seconds"

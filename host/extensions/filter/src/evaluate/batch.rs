@@ -111,11 +111,11 @@ impl Batch {
                     self.tally.record(*row, Exception::Excused);
                     return true;
                 }
-                (RowResult::Failed(cause), OnFailure::Withhold | OnFailure::Pause) => {
-                    tallied(Exception::Failed, Outcome::Withhold(failure(cause)))
-                }
-                (RowResult::Failed(cause), OnFailure::Discard) => {
+                (RowResult::Failed(cause), OnFailure::Discard) if cause.kind != CallFailureKind::Temporary => {
                     tallied(Exception::Failed, Outcome::Discard(failure(cause)))
+                }
+                (RowResult::Failed(cause), OnFailure::Withhold | OnFailure::Pause | OnFailure::Discard) => {
+                    tallied(Exception::Failed, Outcome::Withhold(failure(cause)))
                 }
                 (RowResult::NotEvaluated, _) => {
                     let failure = Failure::NotEvaluated { class: filter.class().clone() };

@@ -329,7 +329,7 @@ impl Lister {
         match result {
             Ok(set) => {
                 self.cache_instance(lister.id(), instance);
-                Ok(Arc::new(ListerResult::new(view, request, &set)))
+                Ok(Arc::new(ListerResult::new(view, request, &set, |text| lister.warn(text))))
             }
             Err(failure) => {
                 let class = lister.class().clone();

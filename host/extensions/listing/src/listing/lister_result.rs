@@ -100,11 +100,12 @@ impl ListerResult {
     }
 
     /// Validates a lister's result. Custom names are kept only if they are well-formed, in the requested
-    /// namespace and mode, and not system topics. IDs are checked when they are used.
-    pub(super) fn new(view: Arc<View>, request: &ListRequest, set: &TopicSet) -> Self {
+    /// namespace and mode, and not system topics. IDs are checked when they are used. `warn` is told
+    /// about the other names.
+    pub(super) fn new(view: Arc<View>, request: &ListRequest, set: &TopicSet, warn: impl Fn(&str)) -> Self {
         let mut ids = Arc::clone(&set.ranks);
         let mut custom_names = Vec::new();
-        let mut dropped = 0;
+        let mut dropped = Vec::new();
         for text in &*set.names {
             match parse_custom_name(text, request) {
                 // A lister may return the same topic both as a rank and as a name.
@@ -112,11 +113,15 @@ impl ListerResult {
                     Some(id) => drop(Arc::make_mut(&mut ids).insert(id)),
                     None => custom_names.push(name),
                 },
-                None => dropped += 1,
+                None => dropped.push(text),
             }
         }
-        if dropped > 0 {
-            tracing::debug!(namespace = %request.namespace, dropped, "dropped lister names that are invalid for this request");
+        if let [first, ..] = dropped[..] {
+            let (count, namespace) = (dropped.len(), &request.namespace);
+            warn(&format!(
+                "the listing leaves out {count} of the lister's names, such as {first:?}; each must be a full name like \
+                 persistent://{namespace}/NAME, in the requested domain, and not that of a system topic"
+            ));
         }
         Self { custom_names: Arc::new(custom_names), ..Self::of(view, Ids::Set(ids)) }
     }

@@ -16,6 +16,9 @@ pub(crate) const LANGUAGE: Language = Language {
     native: None,
 };
 
+/// Leaves out the broker's own classes, which work only inside it. Where weir has no stand-in, using one is a build error.
+const WITHOUT_THE_BROKER: &str = "-DexcludeArtifactIds=pulsar-broker,pulsar-broker-common,managed-ledger";
+
 fn component(build: &Build<'_>) -> Result<PathBuf, Error> {
     let wrapper = build.dir.join("mvnw");
     let maven = if wrapper.is_file() { wrapper } else { "mvn".into() };
@@ -32,11 +35,21 @@ fn component(build: &Build<'_>) -> Result<PathBuf, Error> {
 
     build.step("Compiling with Maven");
     let (dependencies, module) = (build.scratch.join("classpath"), build.scratch.join("module.wasm"));
-    // Maven writes no file if there are no dependencies.
-    files::write(&dependencies, b"")?;
-    let mut command = build.command(maven);
-    command.args(["-q", "-B", "compile", "dependency:build-classpath", "-DincludeScope=runtime"]);
-    build.run(command.arg(format!("-Dmdep.outputFile={}", dependencies.display())))?;
+    let class_path = |arguments: &[&str]| {
+        // Maven writes no file if there are no dependencies.
+        files::write(&dependencies, b"")?;
+        let mut command = build.command(&maven);
+        command.args(["-q", "-B"]).args(arguments).arg("dependency:build-classpath");
+        build.run(command.arg(format!("-Dmdep.outputFile={}", dependencies.display())))?;
+        files::read(&dependencies)
+    };
+    let runtime = class_path(&["compile", "-DincludeScope=runtime"])?;
+    let pom = files::read(&build.dir.join("pom.xml"))?;
+    // No scope of Maven's has both kinds of dependencies, and another run takes seconds.
+    if ["provided", "<parent", "import"].iter().any(|word| String::from_utf8_lossy(&pom).contains(word)) {
+        let provided = class_path(&["-DincludeScope=provided", WITHOUT_THE_BROKER])?;
+        files::write(&dependencies, &[runtime, provided].join(&b':'))?;
+    }
 
     build.step("Compiling to WebAssembly");
     let mut command = compiler.command(&build.scratch, &[]);

@@ -42,6 +42,9 @@ fn component(build: &Build<'_>) -> Result<PathBuf, Error> {
 }
 
 fn native(build: &Build<'_>) -> Result<PathBuf, Error> {
+    if build.probe("cargo", &["--version"]).is_none() {
+        ensure_toolchain(build)?;
+    }
     build.step("Compiling the native library");
     cargo_build(build, &[], DLL_EXTENSION)
 }

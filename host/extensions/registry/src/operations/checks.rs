@@ -90,9 +90,15 @@ pub(crate) fn check_all_configs(
     version: &Version,
     config: Option<&Value>,
 ) -> Result<ConfigResult, RegisterError> {
-    let default = check_class_config(version, config)?;
     let active = state.table.get(key).filter(|_| key.is_installed());
-    let Some(active) = active.and_then(|entry| entry.opened.clone().ok()) else { return Ok(default) };
+    let Some(active) = active.and_then(|entry| entry.opened.clone().ok()) else {
+        // A first version is registered during an outage, and starts when that ends.
+        return match version.configured_or_empty(config) {
+            Err(rejection) if !rejection.is_temporary => check_default(version, config, Err(rejection)),
+            default => Ok(default),
+        };
+    };
+    let default = check_class_config(version, config)?;
     let binding_configs = state.configs_in_use(&key.class);
     for config in binding_configs.into_iter().filter(|config| active.configured(config).is_ok()) {
         if let Err(rejection) = version.configured(&config) {
@@ -110,8 +116,16 @@ pub(crate) fn check_class_config(
     version: &Version,
     config: Option<&Value>,
 ) -> Result<ConfigResult, RegisterError> {
+    check_default(version, config, version.configured_or_empty(config))
+}
+
+fn check_default(
+    version: &Version,
+    config: Option<&Value>,
+    default: ConfigResult,
+) -> Result<ConfigResult, RegisterError> {
     let class = version.class();
-    match version.configured_or_empty(config) {
+    match default {
         Err(rejection) if rejection.crashed => Err(RegisterError::Crashed(rejection.reason)),
         Err(rejection) if rejection.call_failed => Err(RegisterError::Rejected(rejection.reason)),
         // Rejecting `{}` is not an error if the class has no configuration, because bindings may supply

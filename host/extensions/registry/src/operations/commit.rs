@@ -150,9 +150,10 @@ pub(crate) fn commit(
         match revocation {
             Some(reason) => warn!(class = %key, sha256, %origin, reason, "extension is inactive"),
             None => {
-                info!(class = %key, version = description.version, sha256, %origin, "extension activated")
+                info!(class = %key, version = description.version, sha256, %origin, "extension activated");
             }
         }
+        version.code.loaded.notes().iter().for_each(|note| info!(class = %key, "{note}"));
         if let Some(reason) = forced_rejection {
             warn!(class = %key, reason, "extension was activated by force but rejects the configuration of a binding");
         }

@@ -63,6 +63,7 @@ fn apply_config(
             let reason = format!("the extension is not loaded: {reason}");
             reject_config(state, class, ConfigRejection::whole(reason))
         })?;
+        version.end_backoffs();
         let default = version.configured_or_empty(config.as_deref());
         if let Err(rejection) = &default
             && (config.is_some() || state.needs_config(class))

@@ -37,6 +37,20 @@ pub(crate) fn register_file(state: &State, path: &Path) -> Result<Registered, Re
     Ok(registered)
 }
 
+/// Records that a file is pending, because only the watcher knows that it is open for writing.
+pub(crate) fn file_is_being_written(state: &State, path: &Path) {
+    if let Some(loader) = &state.loader {
+        let failure = RegisterFailure { class: None, sha256: None, error: RegisterError::BeingWritten };
+        reject_file(state, loader, state.lock(), path, failure);
+    }
+}
+
+/// Returns whether a file's name is that of Java code.
+pub(crate) fn is_java(path: &Path) -> bool {
+    path.extension()
+        .is_some_and(|it| ["jar", "nar", "java", "class"].iter().any(|java| it.eq_ignore_ascii_case(java)))
+}
+
 /// Logs and records the rejection of a file, and returns its error.
 fn reject_file(
     state: &State,
@@ -107,6 +121,13 @@ fn load_file(
     let without_class = |error| RegisterFailure { class: None, sha256: None, error };
     if path.to_str().is_none() {
         return Err(without_class(RegisterError::Rejected("the path is not valid UTF-8".to_owned())));
+    }
+    if is_java(path) {
+        return Err(without_class(RegisterError::NotAnArtifact(
+            "weir runs Java only as a WebAssembly component; put the source into a project from `weir new NAME --lang \
+             java`, run `weir build NAME`, and copy NAME/dist/NAME.wasm here"
+                .to_owned(),
+        )));
     }
     let bytes = read_artifact(path, loader.options.max_artifact_size).map_err(without_class)?;
     let checksums = Checksums::of(&bytes);
@@ -297,6 +318,13 @@ pub(crate) fn rejected_files(state: &State) -> Vec<RejectedFile> {
     // The watcher will soon notice a deleted file. Check without the lock, so that a stalled disk blocks
     // only this caller.
     files.extend(superseded.into_iter().filter(|file| file.path.exists()));
+    let changed = state.loader.iter().flat_map(|loader| loader.opener.changed_dependencies());
+    files.extend(changed.map(|(path, since)| {
+        let reason =
+            "a native library needs this file, and weir holds its earlier content; a restart is needed"
+                .to_owned();
+        RejectedFile { path, class: None, reason, since }
+    }));
     files.sort_by(|a, b| a.path.cmp(&b.path));
     files
 }

@@ -69,6 +69,7 @@ pub(crate) fn info_of(state: &State, entry: &Entry) -> ExtensionInfo {
             true => Substitute::Configuration,
             false => Substitute::Version,
         }),
+        notes: entry.opened.as_ref().map(|version| version.code.loaded.notes()).unwrap_or_default(),
         counts,
     }
 }

@@ -32,6 +32,7 @@ pub(super) enum LoadOutcome {
     Loaded,
     Rejected,
     TransientFailure,
+    BeingWritten,
 }
 
 impl LoadTasks {
@@ -50,6 +51,7 @@ impl LoadTasks {
         let work = move || {
             let outcome = match registry.register(source) {
                 Ok(_) => LoadOutcome::Loaded,
+                Err(error) if error.is_being_written() => LoadOutcome::BeingWritten,
                 Err(error) if error.may_be_transient() => LoadOutcome::TransientFailure,
                 Err(_) => LoadOutcome::Rejected,
             };

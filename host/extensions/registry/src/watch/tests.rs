@@ -205,6 +205,38 @@ fn swapped_volume_link_is_followed() {
     });
 }
 
+#[test]
+fn file_is_loaded_only_once_its_writer_has_closed_it() {
+    use std::io::Write as _;
+    let watched = WatcherFixture::new(WatchOptions {
+        quiet: Duration::from_millis(20),
+        poll: Duration::from_millis(20),
+        ..WatchOptions::default()
+    });
+    watched.fixture.write("f.wasm", &component("demo.F", "1"));
+    watched.wait_for_version(Some("1"));
+    let mut file = fs::File::options().write(true).open(watched.fixture.plugins().join("f.wasm")).unwrap();
+    file.write_all(&component("demo.F", "2")).unwrap();
+    watched.watcher.rescan();
+    let rejected = watched.fixture.extensions.rejected_files();
+    assert_eq!(watched.fixture.active_version("demo.F").as_deref(), Some("1"));
+    assert!(rejected.iter().all(|it| it.reason.contains("open for writing")), "{rejected:?}");
+    drop(file);
+    watched.wait_for_version(Some("2"));
+}
+
+#[test]
+fn java_files_are_reported_with_the_command_that_builds_them() {
+    let fixture = RegistryFixture::new();
+    ["a.jar", "b.NAR", "C.java", "D.class"].iter().for_each(|name| drop(fixture.write(name, b"PK")));
+    let rejected = WatcherFixture::over(fixture, WatchOptions::default()).fixture.extensions.rejected_files();
+    assert_eq!(
+        rejected.iter().filter(|it| it.reason.contains("`weir build NAME`")).count(),
+        4,
+        "{rejected:?}"
+    );
+}
+
 /// The old version serves until the new file is complete, and the partial file is tried only once.
 #[test]
 fn partial_file_is_never_activated() {

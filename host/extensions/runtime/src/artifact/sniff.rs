@@ -15,7 +15,7 @@ pub const TRUNCATED_PREFIX: &str = "the file is truncated";
 /// Fails if the bytes are truncated, or are neither a component nor a library for this machine. The error
 /// names the detected file type.
 pub fn sniff(bytes: &[u8]) -> Result<Form, String> {
-    let found = match bytes {
+    let found: String = match bytes {
         [] => return Err("the file is empty".into()),
         [0, b'a', b's', b'm', rest @ ..] => return wasm(bytes.len(), rest),
         [0x7f, b'E', b'L', b'F', ..] => return elf(bytes),

@@ -116,6 +116,7 @@ impl CodeCache {
 /// Writes code to a path returned by [`CodeCache::path`].
 pub(super) fn put(path: &Path, code: &[u8]) -> io::Result<()> {
     let (directory, name) = path.parent().zip(path.file_stem()).ok_or(io::ErrorKind::InvalidFilename)?;
+    ensure_private_directory(directory)?;
     let mut file = Staged::new(directory, Readers::Owner)?;
     file.write_all(&checksummed_frame::header(&name.to_string_lossy(), code))?;
     file.write_all(code)?;

@@ -7,13 +7,13 @@ use weir_types::{Messages, Verdict};
 use super::*;
 use crate::artifact::LoadedArtifact;
 use crate::component::LoadedComponent;
-use crate::limits::{Grants, Limits};
+use crate::limits::Limits;
 use crate::subprocess::tests::{shell, shell_wrapping, this_program};
 use crate::testing::guest;
 use crate::tests::{LoaderFixture, filter, sha256, wat_component};
 
 const RELAXED_LIMITS: Limits =
-    Limits { deadline: Duration::from_secs(60), memory: 64 << 20, grants: Grants::NONE };
+    Limits { deadline: Duration::from_secs(60), memory: 64 << 20, ..Limits::DEFAULT };
 
 #[track_caller]
 fn assert_fails(script: &str, timeout: Duration, expected: &str) {

@@ -34,7 +34,7 @@ pub(crate) struct ComponentCode {
 pub(crate) struct InstanceSettings {
     pub(super) limits: Limits,
     pub(crate) cost: Arc<ComponentCost>,
-    account: MemoryAccount,
+    pub(super) account: MemoryAccount,
     /// Identifies the instances in the guest log.
     pub(super) log_source: LogSource,
     /// Keeps the ticker running.

@@ -11,9 +11,9 @@ use super::code::{ComponentCode, InstanceSettings, LinkedComponent};
 use super::columns::BatchEncoder;
 use super::filter::JudgeFunc;
 use super::{Guest, Runtime, Tier};
-use crate::limits::{Grants, Limits};
+use crate::limits::Limits;
 
-const LIMITS: Limits = Limits { deadline: Duration::from_millis(50), memory: 32 << 20, grants: Grants::NONE };
+const LIMITS: Limits = Limits { deadline: Duration::from_millis(50), memory: 32 << 20, ..Limits::DEFAULT };
 
 pub(crate) fn verdicts(response: &[u8], n: usize, verdicts: &mut Vec<Verdict>) -> Result<(), CallFailure> {
     super::verdicts::read(response, n, verdicts)

@@ -277,6 +277,25 @@ fn fill_random(context: &mut Context<'_>, bytes: &mut [u8]) -> wasmtime::Result<
     Ok(())
 }
 
+/// Describes the imports through which a component would reach outside, and that trap when called.
+pub(super) fn describe_trapping(component: &Component, grants: Grants) -> Option<String> {
+    let (ty, engine) = (component.component_type(), component.engine());
+    let imports = |prefix: &str, function: Option<&str>| {
+        ty.imports(engine).any(|(name, import)| {
+            matches!(&import.ty, ComponentItem::ComponentInstance(interface) if name.starts_with(prefix)
+                && function.is_none_or(|function| interface.get_export(engine, function).is_some()))
+        })
+    };
+    let outside = ["wasi:filesystem", "wasi:sockets", "wasi:http"].into_iter().filter(|it| imports(it, None));
+    let outside = Some(Vec::from_iter(outside).join(", "))
+        .filter(|names| !names.is_empty())
+        .map(|names| format!("{names} (only a native library can use files and the network)"));
+    let clock = (!grants.has(Grant::Clock) && imports("wasi:clocks", Some("now")))
+        .then(|| r#"wasi:clocks (the class needs grants = ["clock"])"#.to_owned());
+    let all = Vec::from_iter(outside.into_iter().chain(clock)).join(", and ");
+    (!all.is_empty()).then(|| format!("a call traps if it uses one of these imports of the component: {all}"))
+}
+
 /// Explains the error of a component that called an unavailable clock function. Those that sleep are named
 /// `subscribe-…`.
 pub(super) fn with_clock_hint(reason: String) -> String {

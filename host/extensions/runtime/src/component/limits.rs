@@ -78,7 +78,10 @@ impl Limiter {
     /// recovered; if the call failed, this is the cause.
     pub(super) fn denial(&self) -> Option<String> {
         Some(match self.denied.as_ref().or(self.denied_in_last_call.as_ref())? {
-            Denial::Instance => format!("the component exceeded its memory limit of {} bytes", self.limit()),
+            Denial::Instance => format!(
+                "the component exceeded its memory limit of {} bytes (extensions.CLASS.memory)",
+                self.limit()
+            ),
             Denial::Shared(reason) => (**reason).to_owned(),
         })
     }

@@ -1,6 +1,7 @@
 //! Memory limits that components share: one for each tenant, one for all tenants, and one for all components.
 //!
-//! An instance charges its memories as they are created and grow, and releases them when it is dropped.
+//! An instance charges its memories as they are created and grow, and releases them when it is dropped. If a limit is reached,
+//! idle instances are dropped to make room.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -28,6 +29,14 @@ struct Pool {
     used: AtomicUsize,
     /// The reason for a refusal.
     refusal: Arc<str>,
+    /// The instances that are charged to it, oldest first.
+    instances: Mutex<Vec<Weak<dyn Evict>>>,
+}
+
+/// An instance that can give up its memory.
+pub(super) trait Evict: Send + Sync {
+    /// Releases the memory, unless the instance is in a call or has been called since the last request.
+    fn evict(&self);
 }
 
 /// The limits that apply to one component, narrowest first.
@@ -67,10 +76,24 @@ impl SharedMemory {
 impl Pool {
     fn new(limit: usize, users: &str, key: &str) -> Arc<Self> {
         let refusal = format!("{users} exceeded their memory limit of {limit} bytes ({key})").into();
-        Arc::new(Self { limit, used: AtomicUsize::new(0), refusal })
+        Arc::new(Self { limit, used: AtomicUsize::new(0), refusal, instances: Mutex::default() })
     }
 
     fn charge(&self, bytes: usize) -> bool {
+        self.try_charge(bytes) || self.make_room(bytes)
+    }
+
+    /// Evicts instances until `bytes` can be charged. Those that were used recently go only in the second round.
+    #[cold]
+    fn make_room(&self, bytes: usize) -> bool {
+        let instances = self.instances.lock().clone();
+        instances.iter().chain(&instances).filter_map(Weak::upgrade).any(|instance| {
+            instance.evict();
+            self.try_charge(bytes)
+        })
+    }
+
+    fn try_charge(&self, bytes: usize) -> bool {
         let add = |used: usize| used.checked_add(bytes).filter(|sum| *sum <= self.limit);
         self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok()
     }
@@ -81,6 +104,15 @@ impl Pool {
 }
 
 impl MemoryAccount {
+    /// Lets its limits evict an instance.
+    pub(super) fn offer(&self, instance: &Arc<dyn Evict>) {
+        for pool in &*self.0 {
+            let mut instances = pool.instances.lock();
+            instances.retain(|it| it.strong_count() > 0);
+            instances.push(Arc::downgrade(instance));
+        }
+    }
+
     /// Charges `bytes` to all limits, or to none.
     ///
     /// # Errors

@@ -16,11 +16,11 @@ use super::imports;
 use super::instance_state::InstanceState;
 use super::{ComponentCode, Exports, InstanceSettings, LinkedComponent, LoadedComponent, Runtime, Tier};
 use crate::artifact::LoadedArtifact;
-use crate::limits::{Grant, Grants, Limits};
+use crate::limits::{Grant, Limits};
 use crate::testing::guest;
 use crate::tests::{LoaderFixture, filter};
 
-const LIMITS: Limits = Limits { deadline: Duration::from_millis(50), memory: 32 << 20, grants: Grants::NONE };
+const LIMITS: Limits = Limits { deadline: Duration::from_millis(50), memory: 32 << 20, ..Limits::DEFAULT };
 
 /// Limits for calls that must not hit their deadline, even on a busy machine.
 const RELAXED_LIMITS: Limits = Limits { deadline: Duration::from_secs(60), ..LIMITS };
@@ -74,7 +74,7 @@ fn misbehaving_of(fixture: &LoaderFixture, tenant: Option<&str>) -> Arc<dyn Load
 }
 
 #[test]
-fn tenant_memory_covers_all_instances_and_is_released_with_them() {
+fn tenant_memory_covers_all_instances_and_idle_ones_make_room() {
     let fixture = LoaderFixture::with(|options| {
         options.shared_limits = crate::SharedLimits { tenant_memory: 8 << 20, total_memory: 24 << 20 };
     });
@@ -82,14 +82,34 @@ fn tenant_memory_covers_all_instances_and_is_released_with_them() {
         [Some("red"), Some("red"), Some("blue"), None].map(|tenant| misbehaving_of(&fixture, tenant));
     assert_fails(&*red, "grow", CallFailureKind::Memory, "8388608 bytes (plugins.max-tenant-memory)");
     assert_fails(&*installed, "grow", CallFailureKind::Memory, "25165824 bytes (plugins.max-total-memory)");
-    let instances: Vec<_> = (0..1000).map_while(|_| filter(&*red, "{}").ok()).collect();
-    assert!((1..1000).contains(&instances.len()), "{} instances", instances.len());
-    let refusal = red_too.configure("{}").unwrap_err().failure;
-    assert_eq!(refusal.kind, CallFailureKind::Memory, "{refusal}");
-    assert!(refusal.reason.contains("plugins.max-tenant-memory"), "{refusal}");
-    assert_eq!(run_commands(&*blue, &["accept"]).unwrap(), [Verdict::Accept]);
+    let cost = red.cost();
+    let used = || cost.memory.load(Relaxed);
+    let mut instances = Vec::from_iter((0..50).map(|_| filter(&*red, "{}").unwrap()));
+    assert!((4 << 20..=8 << 20).contains(&used()), "{} bytes", used());
+    for other in [red_too, blue] {
+        assert_eq!(run_commands(&*other, &["accept"]).unwrap(), [Verdict::Accept]);
+    }
+    for (instance, fields) in &mut instances {
+        let (mut messages, mut verdicts) = (Messages::new(Arc::clone(fields)), Vec::new());
+        messages.row().property("do", "accept");
+        instance.evaluate(&messages, &[0], &mut verdicts).unwrap();
+        assert_eq!(verdicts, [Verdict::Accept]);
+    }
     drop(instances);
-    assert_eq!(run_commands(&*red_too, &["accept"]).unwrap(), [Verdict::Accept]);
+    assert_eq!(used(), 0);
+}
+
+#[test]
+fn imports_that_trap_are_named() {
+    let fixture = LoaderFixture::new();
+    let [note] = &misbehaving(&fixture, LIMITS).notes()[..] else { panic!("expected one note") };
+    assert!(note.contains("wasi:filesystem, wasi:sockets") && note.contains("wasi:clocks"), "{note}");
+    let granted = misbehaving(&fixture, Limits { grants: [Grant::Clock].into_iter().collect(), ..LIMITS });
+    assert!(!granted.notes()[0].contains("wasi:clocks"));
+    let plain = guest("even.wasm");
+    assert!(
+        fixture.loader.component(&plain, &crate::tests::sha256(&plain), LIMITS).unwrap().notes().is_empty()
+    );
 }
 
 #[test]
@@ -319,7 +339,7 @@ fn load_as_next_minor(runtime: &Runtime, file: &str) -> LoadedComponent {
     let mut linker = Linker::<InstanceState>::new(engine);
     for (name, import) in component.component_type().imports(engine) {
         let ComponentItem::ComponentInstance(interface) = &import.ty else { panic!("{name}") };
-        imports::define(&mut linker, engine, name, interface, Grants::NONE).unwrap();
+        imports::define(&mut linker, engine, name, interface, crate::Grants::NONE).unwrap();
         if name.starts_with("weir:extension/host@") {
             let mut host = linker.instance(name).unwrap();
             host.func_wrap("batches", |_: StoreContextMut<'_, InstanceState>, (): ()| Ok((1_u64,))).unwrap();
@@ -343,7 +363,7 @@ fn load_as_next_minor(runtime: &Runtime, file: &str) -> LoadedComponent {
     let linked = LinkedComponent { pre, exports, tier: Tier::Cranelift, superseded };
     let settings = InstanceSettings::new(runtime, RELAXED_LIMITS, None);
     let description = linked.describe(&settings).unwrap();
-    LoadedComponent { description, code: Arc::new(ComponentCode::new(linked, settings)) }
+    LoadedComponent { note: None, description, code: Arc::new(ComponentCode::new(linked, settings)) }
 }
 
 #[test]

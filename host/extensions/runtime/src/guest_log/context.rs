@@ -30,6 +30,14 @@ impl LogContext {
         });
     }
 
+    /// Returns the text of the thread's context, which stays valid until another context is entered.
+    #[inline]
+    pub(crate) fn current_text() -> *const str {
+        CURRENT.with_borrow(|current| {
+            current.as_ref().map_or("" as *const str, |context| Arc::as_ptr(&context.0))
+        })
+    }
+
     /// Returns the thread's context, if one was set.
     pub fn current() -> Option<Arc<str>> {
         CURRENT.with_borrow(|current| current.as_ref().map(|context| Arc::clone(&context.0)))

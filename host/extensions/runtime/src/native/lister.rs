@@ -9,7 +9,7 @@ use weir_plugin_api::native::v1_0::TopicSets_TO;
 use weir_plugin_api::native::{Failure, ListerBox, TopicSets};
 use weir_types::{CallFailure, ListRequest, TopicLister, TopicSet, Topics};
 
-use super::to_call_failure;
+use super::{Instance, to_call_failure};
 use crate::artifact::calls::{self, invalid_set, request_json};
 
 /// Maximum number of sets in one listing call.
@@ -19,7 +19,7 @@ const MAX_SETS: usize = 10_000;
 const NO_SET: u32 = u32::MAX;
 
 pub(super) struct NativeLister {
-    pub(super) lister: ListerBox,
+    pub(super) lister: Instance<ListerBox>,
     /// Set after a panic, which may have left the instance in an inconsistent state.
     pub(super) first_failure: Option<CallFailure>,
 }
@@ -32,7 +32,7 @@ impl TopicLister for NativeLister {
         let request = request_json(request)?;
         let sets = SetTable { topics: topics.clone(), slots: RefCell::default() };
         let borrowed = TopicSets_TO::from_ptr(&sets, TD_Opaque);
-        match self.lister.answer(request.as_str().into(), borrowed) {
+        match self.lister.call(|lister| lister.answer(request.as_str().into(), borrowed)) {
             ROk(handle) => sets.get(handle).map_err(invalid_set),
             RErr(failure) => {
                 let panicked = matches!(failure, Failure::Panic(_));

@@ -1,21 +1,22 @@
 //! Native library loader. Each digest is probed in a child process, loaded once, and never unloaded.
 
 use std::collections::HashMap;
-use std::fs::{self, File};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use abi_stable::library::LibHeader;
 use parking_lot::Mutex;
-use tracing::{debug, info, warn};
+use tracing::{debug, error, info};
 
 use super::LoadedLibrary;
+use super::crash::{Suspect, read_note};
+use super::dependencies::Dependencies;
 use super::library::{Library, header};
 use super::probe::{self, ConfigProbe};
+use super::siblings::{Originals, PrivateCopy, Sibling};
 use crate::artifact::OpenError;
 use crate::compiled::ensure_private_directory;
 use crate::name_locks::NameLocks;
@@ -31,12 +32,13 @@ pub(crate) struct LibraryLoader {
     child: ChildCommand,
     pub(crate) limit: usize,
     pub(super) timeout: Duration,
-    /// Number of libraries that are loaded or being loaded.
+    /// Number of libraries that are loaded.
     opened: AtomicUsize,
     /// Loaded libraries by digest, at most `limit`. They are never unloaded, so they are reused.
     by_digest: Mutex<HashMap<String, LoadState>>,
     /// Digests currently being loaded. Only one thread loads each, so no library is loaded twice.
     opening: NameLocks,
+    dependencies: Mutex<Dependencies>,
 }
 
 /// The load state of a digest. No lock is held while library code runs.
@@ -51,8 +53,9 @@ enum LoadState {
 #[derive(Clone)]
 struct MappedLibrary {
     header: &'static LibHeader,
-    /// The file that it was mapped from.
-    file: Arc<Mutex<File>>,
+    /// The files that it was mapped from.
+    files: Arc<Originals>,
+    suspect: &'static Suspect,
 }
 
 impl LibraryLoader {
@@ -68,6 +71,7 @@ impl LibraryLoader {
             opened: AtomicUsize::new(0),
             by_digest: Mutex::default(),
             opening: NameLocks::default(),
+            dependencies: Mutex::default(),
         })
     }
 
@@ -76,8 +80,15 @@ impl LibraryLoader {
         self.opened.load(Ordering::Relaxed)
     }
 
-    /// Loads a library from a private copy, or returns the loaded library with that digest. `from` is used
-    /// only for logging.
+    pub(crate) fn compare_dependencies(&self) {
+        self.dependencies.lock().compare_with_files();
+    }
+
+    pub(crate) fn changed_dependencies(&self) -> Vec<(PathBuf, std::time::SystemTime)> {
+        self.dependencies.lock().changed()
+    }
+
+    /// Loads a library from a private copy, or returns the loaded library with that digest. Nothing is read from `from`.
     ///
     /// # Errors
     /// Fails if the file is not a weir library, has an unsupported major contract version, crashes or hangs
@@ -87,27 +98,32 @@ impl LibraryLoader {
         bytes: &[u8],
         sha256: &str,
         from: &Path,
+        siblings: &[Sibling],
     ) -> Result<Arc<LoadedLibrary>, OpenError> {
         let _guard = self.opening.lock(sha256);
         let open = self.by_digest.lock().get(sha256).cloned();
-        let MappedLibrary { header, file } = match open {
+        let MappedLibrary { header, files, suspect } = match open {
             Some(LoadState::Loaded(extension)) => return Ok(extension),
             Some(LoadState::Rejected(mapped)) => mapped,
             None => {
-                let mapped = self.map(bytes, sha256, from)?;
+                let mapped = self.map(bytes, sha256, from, siblings)?;
                 self.by_digest.lock().insert(sha256.to_owned(), LoadState::Rejected(mapped.clone()));
                 mapped
             }
         };
         let library = Library::from_header(header)?;
         let contract = library.version.clone();
-        let mut extension = LoadedLibrary::open(library, sha256).map_err(OpenError::Rejected)?;
+        let mut extension = LoadedLibrary::open(library, sha256, suspect).map_err(OpenError::Rejected)?;
         extension.config_probe = Some(ConfigProbe {
             command: self.child.clone(),
             directory: self.directory.clone(),
-            file,
+            files,
             timeout: self.timeout,
         });
+        if let Some(crash) = suspect.crash() {
+            let (class, version) = (&extension.description.class, &extension.description.version);
+            error!(%class, version, sha256, "this native library ended weir with {crash}; it is not called again");
+        }
         let extension = Arc::new(extension);
         info!(from = %from.display(), contract, libraries = self.count(), "native library loaded");
         self.by_digest.lock().insert(sha256.to_owned(), LoadState::Loaded(extension.clone()));
@@ -115,53 +131,51 @@ impl LibraryLoader {
     }
 
     /// Probes a library in a child process and then maps it permanently.
-    fn map(&self, bytes: &[u8], sha256: &str, from: &Path) -> Result<MappedLibrary, OpenError> {
-        let copy = self.copy(bytes, sha256)?;
-        let file = File::open(&copy.0)
-            .map_err(|error| format!("cannot read the private copy of the library: {error}"));
-        let file = Arc::new(Mutex::new(file.map_err(OpenError::Rejected)?));
+    fn map(
+        &self,
+        bytes: &[u8],
+        sha256: &str,
+        from: &Path,
+        siblings: &[Sibling],
+    ) -> Result<MappedLibrary, OpenError> {
+        let unusable = |error: io::Error| {
+            OpenError::Rejected(format!(
+                "cannot use {} for a copy of the library: {error}",
+                self.directory.display()
+            ))
+        };
+        // The note is beside the directory, which an operator may delete as a cache.
+        let note = self.directory.with_file_name(format!("crash-{sha256}"));
+        let mut crashes = read_note(&note).map_err(unusable)?;
+        if let [.., _, last] = &crashes[..] {
+            return Err(OpenError::Crashed(format!(
+                "the library ended weir with {last}, although weir no longer called it; replace it, or delete {}",
+                note.display()
+            )));
+        }
+        let files = siblings.iter().map(|it| (&*it.path, &*it.bytes));
+        let copy =
+            PrivateCopy::new(&self.directory, [(from, bytes)].into_iter().chain(files)).map_err(unusable)?;
+        let files = Arc::new(copy.keep_open().map_err(unusable)?);
         // Probe before counting, because a library that fails here was never loaded into weir.
-        probe::probe_in_child(&self.child, &copy.0, self.timeout)?;
-        let count = self.opened.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |open| {
-            (open < self.limit).then_some(open + 1)
-        });
-        if count.is_err() {
+        let needed =
+            Dependencies::of(&copy, &probe::probe_in_child(&self.child, copy.library(), self.timeout)?);
+        // The system maps one library at a time anyway.
+        let mut held = self.dependencies.lock();
+        held.conflict(&needed).map_or(Ok(()), |reason| Err(OpenError::Rejected(reason)))?;
+        if self.count() >= self.limit {
             return Err(OpenError::Rejected(format!(
                 "{} native libraries are loaded, which is the limit (plugins.max-native-libraries); \
                      libraries cannot be unloaded, so restart weir to load others",
                 self.limit
             )));
         }
-        header(&copy.0).map(|header| MappedLibrary { header, file }).map_err(|rejection| {
-            // The system did not map the library, or it was unloaded again.
-            self.opened.fetch_sub(1, Ordering::Relaxed);
+        let header = header(copy.library()).inspect_err(|_| {
             debug!(from = %from.display(), "a library loaded in the child process but failed to load in weir");
-            rejection.into()
-        })
-    }
-
-    /// Writes a private copy of a library. `dlopen` identifies a library by path and inode and keeps
-    /// returning the first match, so each copy gets a path that this process has never used. The inode cannot
-    /// be reused while the library is mapped, which is until the process exits.
-    pub(super) fn copy(&self, bytes: &[u8], sha256: &str) -> Result<PrivateCopy, OpenError> {
-        static NEXT: AtomicU64 = AtomicU64::new(0);
-        let next = NEXT.fetch_add(1, Ordering::Relaxed);
-        let copy = PrivateCopy(self.directory.join(format!("{sha256}-{}-{next}.so", std::process::id())));
-        let file = File::options().write(true).create_new(true).mode(0o600).open(&copy.0);
-        file.and_then(|mut file| file.write_all(bytes)).map_err(|error| {
-            OpenError::Rejected(format!("cannot write the private copy {}: {error}", copy.0.display()))
         })?;
-        Ok(copy)
-    }
-}
-
-/// A private copy of a library, unlinked on drop. A loaded library no longer needs its path.
-pub(super) struct PrivateCopy(pub(super) PathBuf);
-
-impl Drop for PrivateCopy {
-    fn drop(&mut self) {
-        if let Err(error) = fs::remove_file(&self.0) {
-            warn!(path = %self.0.display(), %error, "failed to remove the private copy of a library");
-        }
+        self.opened.fetch_add(1, Ordering::Relaxed);
+        held.add(needed);
+        let suspect = Suspect::new(&note, std::ptr::from_ref(header).cast(), crashes.pop());
+        Ok(MappedLibrary { header, files, suspect })
     }
 }

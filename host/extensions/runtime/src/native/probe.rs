@@ -5,20 +5,21 @@
 //! a thread that a watchdog monitors.
 
 use std::ffi::OsStr;
-use std::fs::File;
-use std::io::{self, Read, Seek};
+use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use rustix::process::{Resource, Signal, getpid, kill_process};
 use weir_types::{CallFailure, CallFailureKind, ClassName, Field};
 
 use super::LoadedLibrary;
+use super::crash::Suspect;
+use super::dependencies::mapped_files;
 use super::library::{Library, LibraryRejection, header};
+use super::siblings::Originals;
 use crate::artifact::{ConfigureError, OpenError, parse_fields};
 use crate::subprocess::{
     self, ChildCanceller, ChildCommand, ChildRequest, ChildTask, EXIT_REJECTED, ExitCause, FinishedChild,
@@ -29,11 +30,11 @@ use crate::subprocess::{
 const MAX_OUTPUT_BYTES: usize = 1 << 20;
 
 /// Runs in the child: loads the library whose path is on standard input, starts it, reads its description and
-/// reports the result.
+/// reports a rejection, or a zero and the files that have been mapped.
 pub(crate) fn probe_library() -> Result<(), String> {
-    let path = read_input()?;
+    let (path, before) = (read_input()?, mapped_files());
     let reply = match open(&path) {
-        Ok(_) => String::new(),
+        Ok(_) => mapped_files().difference(&before).flat_map(|file| ["\0", file]).collect(),
         Err(LibraryRejection { message, report }) => format!("{message}\0{}", report.unwrap_or_default()),
     };
     reply_and_exit(ChildTask::Library, &reply)
@@ -71,7 +72,7 @@ fn read_input() -> Result<Vec<u8>, String> {
 
 fn open(path: &[u8]) -> Result<LoadedLibrary, LibraryRejection> {
     let library = Library::from_header(header(Path::new(OsStr::from_bytes(path)))?)?;
-    Ok(LoadedLibrary::open(library, "")?)
+    Ok(LoadedLibrary::open(library, "", Suspect::new("".as_ref(), std::ptr::null(), None))?)
 }
 
 fn reply_and_exit(task: ChildTask, reply: &str) -> Result<(), String> {
@@ -87,8 +88,7 @@ pub(super) struct ConfigProbe {
     pub(super) command: ChildCommand,
     /// Directory for each child's temporary copy of the library.
     pub(super) directory: PathBuf,
-    /// The unlinked library file. Locked while it is copied.
-    pub(super) file: Arc<Mutex<File>>,
+    pub(super) files: Arc<Originals>,
     pub(super) timeout: Duration,
 }
 
@@ -99,8 +99,8 @@ impl ConfigProbe {
             let reason = format!("cannot run the child process that tests the configuration: {error}");
             CallFailure::new(CallFailureKind::Panic, reason)
         };
-        let copy = self.copy().map_err(spawn_error)?;
-        let input = [copy.as_os_str().as_bytes(), b"\0", config.as_bytes()].concat();
+        let copy = self.files.copy(&self.directory).map_err(spawn_error)?;
+        let input = [copy.library().as_os_str().as_bytes(), b"\0", config.as_bytes()].concat();
         let finished =
             run(&self.command, ChildTask::Configuration, &input, self.timeout).map_err(spawn_error)?;
         let reply = finished.reply(ChildTask::Configuration).map(String::from_utf8_lossy);
@@ -125,28 +125,22 @@ impl ConfigProbe {
             }
         }
     }
-
-    fn copy(&self) -> io::Result<tempfile::TempPath> {
-        let mut copy = tempfile::Builder::new().suffix(".so").tempfile_in(&self.directory)?;
-        let mut file = self.file.lock();
-        file.rewind()?;
-        io::copy(&mut *file, copy.as_file_mut())?;
-        Ok(copy.into_temp_path())
-    }
 }
 
-/// Loads the library in a child process.
+/// Loads the library in a child process, and returns the files that this has mapped.
 pub(super) fn probe_in_child(
     command: &ChildCommand,
     path: &Path,
     timeout: Duration,
-) -> Result<(), OpenError> {
+) -> Result<Vec<PathBuf>, OpenError> {
     let finished =
         run(command, ChildTask::Library, path.as_os_str().as_bytes(), timeout).map_err(|error| {
             OpenError::Rejected(format!("cannot run the child process that probes the library: {error}"))
         })?;
     match finished.reply(ChildTask::Library) {
-        Some([]) => Ok(()),
+        Some(files @ ([] | [0, ..])) => {
+            Ok(files.split(|byte| *byte == 0).skip(1).map(|file| OsStr::from_bytes(file).into()).collect())
+        }
         Some(rejection) => {
             let rejection = String::from_utf8_lossy(rejection);
             let (message, report) = rejection.split_once('\0').unwrap_or((&rejection, ""));

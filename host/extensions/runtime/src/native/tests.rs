@@ -87,7 +87,7 @@ fn panics_in_constructor_and_drop_are_caught() {
 fn constructor_failures_affect_only_the_child_process() {
     let fixture = LoaderFixture::new();
     let libraries = LibraryLoader::open(&fixture.directory.path().join("native"), this_program(), 1).unwrap();
-    let extension = libraries.extension(&guest("misbehaving.so"), "told", "told.so".as_ref()).unwrap();
+    let extension = libraries.extension(&guest("misbehaving.so"), "told", "told.so".as_ref(), &[]).unwrap();
     let reads = extension.configure("{}").unwrap();
     assert_eq!(reads.first(), Some(&Field::Property("do".into())));
     let long = std::time::Duration::from_secs(60);
@@ -158,7 +158,8 @@ fn hosts_and_libraries_of_both_minors_are_compatible() {
     let newer_on_older_host = Library::from_v1_0(next, "1.1.0".into()).unwrap();
     let same_minor = open_as_next_minor(next, "1.1.0".into()).unwrap();
     for library in [newer_on_older_host, same_minor] {
-        let loaded = LoadedLibrary::open(library, "").unwrap();
+        let loaded =
+            LoadedLibrary::open(library, "", Suspect::new("".as_ref(), std::ptr::null(), None)).unwrap();
         assert_eq!(loaded.description().contract, "1.1");
         assert_eq!(run_commands(&loaded, &["accept", "reject"]).unwrap(), [Verdict::Accept, Verdict::Reject]);
     }
@@ -166,7 +167,9 @@ fn hosts_and_libraries_of_both_minors_are_compatible() {
     // one.
     assert!(open_as_next_minor(first, "1.0.0".into()).is_err());
     let older_on_newer_host = Library::from_header(first).unwrap();
-    let loaded = LoadedLibrary::open(older_on_newer_host, "").unwrap();
+    let loaded =
+        LoadedLibrary::open(older_on_newer_host, "", Suspect::new("".as_ref(), std::ptr::null(), None))
+            .unwrap();
     assert_eq!(loaded.description().contract, "1.0");
     let (mut filter, fields) = filter(&loaded, "{}").unwrap();
     let mut messages = Messages::new(fields);
@@ -288,14 +291,14 @@ fn load_failures_affect_only_the_child_process() {
         let timeout_ms = if expected.contains("300ms") { 300 } else { 60_000 };
         libraries.timeout = std::time::Duration::from_millis(timeout_ms);
         let bytes = with_constructor(fixture.directory.path(), name, body);
-        let error = libraries.extension(&bytes, name, name.as_ref()).err().unwrap().to_string();
+        let error = libraries.extension(&bytes, name, name.as_ref(), &[]).err().unwrap().to_string();
         assert!(error.contains(expected), "{name}: {error}");
         assert!(error.len() < 600 && !error.contains('\n'), "{name}: {error}");
     }
     assert_eq!(libraries.count(), 0, "weir itself loaded none of them");
     assert_eq!(fs::read_dir(&directory).unwrap().count(), 0, "copies are not left behind");
     // A valid library still loads afterwards.
-    let even = libraries.extension(&guest("even.so"), "even", "even.so".as_ref()).unwrap();
+    let even = libraries.extension(&guest("even.so"), "even", "even.so".as_ref(), &[]).unwrap();
     assert_eq!(even.description().class.as_str(), "demo.Swap");
 }
 
@@ -314,7 +317,7 @@ fn unresolved_symbol_is_rejected_and_named() {
 fn number_of_loaded_libraries_is_limited() {
     let fixture = LoaderFixture::new();
     let libraries = LibraryLoader::open(&fixture.directory.path().join("native"), this_program(), 2).unwrap();
-    let open = |file: &str| libraries.extension(&guest(file), file, file.as_ref()).map(|_| ());
+    let open = |file: &str| libraries.extension(&guest(file), file, file.as_ref(), &[]).map(|_| ());
     open("even.so").unwrap();
     open("odd.so").unwrap();
     let error = open("misbehaving.so").unwrap_err().to_string();
@@ -334,7 +337,7 @@ fn concurrent_loads_of_one_library_load_it_once() {
     let both = std::sync::Barrier::new(2);
     let open = || {
         both.wait();
-        libraries.extension(&guest("even.so"), "even", "even.so".as_ref()).unwrap()
+        libraries.extension(&guest("even.so"), "even", "even.so".as_ref(), &[]).unwrap()
     };
     std::thread::scope(|scope| {
         let other = scope.spawn(open);
@@ -356,10 +359,11 @@ fn unmapped_library_does_not_count_towards_the_limit() {
         (&b"no library"[..], "the system cannot load the library"),
         (&foreign, "does not export weir's root module"),
     ] {
-        let error = libraries.extension(bytes, "foreign", "foreign.so".as_ref()).err().unwrap().to_string();
+        let error =
+            libraries.extension(bytes, "foreign", "foreign.so".as_ref(), &[]).err().unwrap().to_string();
         assert!(error.contains(expected), "{error}");
         assert_eq!(libraries.count(), 0);
     }
-    libraries.extension(&guest("even.so"), "even", "even.so".as_ref()).unwrap();
+    libraries.extension(&guest("even.so"), "even", "even.so".as_ref(), &[]).unwrap();
     assert_eq!(libraries.count(), 1);
 }

@@ -9,11 +9,11 @@ use weir_plugin_api::native::{Batch, Slot};
 use weir_types::message::ColumnMapping;
 use weir_types::{CallFailure, Field, MessageTransform, Messages, Rewrite};
 
-use super::{BatchPayloads, borrowed_or_copied, to_call_failure};
+use super::{BatchPayloads, Instance, borrowed_or_copied, to_call_failure};
 use crate::artifact::rewrites;
 
 pub(super) struct NativeTransform {
-    pub(super) transform: TransformBox,
+    pub(super) transform: Instance<TransformBox>,
     pub(super) fields: Arc<[Field]>,
     pub(super) mapping: Option<ColumnMapping>,
 }
@@ -28,7 +28,8 @@ impl MessageTransform for NativeTransform {
         let slots: Vec<Cow<'_, [Slot<'_>]>> =
             mapping.columns().map(|column| borrowed_or_copied(messages, column)).collect();
         let columns: Vec<RSlice<'_, Slot<'_>>> = slots.iter().map(|slots| (**slots).into()).collect();
-        let response = self.transform.apply(Batch::new(&columns, rows, &BatchPayloads(messages)));
+        let response =
+            self.transform.call(|it| it.apply(Batch::new(&columns, rows, &BatchPayloads(messages))));
         rewrites::read(response.into_result().map_err(to_call_failure)?.into(), rows.len())
     }
 }

@@ -8,10 +8,10 @@ use weir_types::{CallFailureKind, Messages, Verdict};
 
 use super::{LoaderFixture, filter, wat_component};
 use crate::artifact::LoadedArtifact;
-use crate::limits::{Grants, Limits};
+use crate::limits::Limits;
 use crate::testing::guest;
 
-const LIMITS: Limits = Limits { deadline: Duration::from_millis(50), memory: 64 << 20, grants: Grants::NONE };
+const LIMITS: Limits = Limits { deadline: Duration::from_millis(50), memory: 64 << 20, ..Limits::DEFAULT };
 
 /// Limits for calls that must hit a limit other than the deadline, even on a busy machine.
 const RELAXED_LIMITS: Limits = Limits { deadline: Duration::from_secs(60), ..LIMITS };

@@ -60,6 +60,10 @@ pub enum Field {
     RocketmqQueue,
     /// Its offset in that queue. i64.
     RocketmqOffset,
+    /// The cluster from which Pulsar has replicated the message. Text; missing if it was published here.
+    ReplicatedFrom,
+    /// The time until which the producer has delayed a Pulsar message, in milliseconds since the Unix epoch. i64.
+    DeliverAtTime,
     /// What [`Messages::encoded`](super::Messages::encoded) needs besides the payload and the key. It has no
     /// cells, and is not in the contract.
     Encoding,
@@ -82,7 +86,7 @@ impl std::fmt::Display for Field {
 
 impl Field {
     /// The non-property fields and their names in the contract.
-    pub const NAMED: [(&'static str, Self); 23] = [
+    pub const NAMED: [(&'static str, Self); 25] = [
         ("key", Self::Key),
         ("ordering-key", Self::OrderingKey),
         ("topic", Self::Topic),
@@ -106,6 +110,8 @@ impl Field {
         ("rocketmq-message-id", Self::RocketmqMessageId),
         ("rocketmq-queue", Self::RocketmqQueue),
         ("rocketmq-offset", Self::RocketmqOffset),
+        ("replicated-from", Self::ReplicatedFrom),
+        ("deliver-at-time", Self::DeliverAtTime),
     ];
 
     /// Returns the distinct fields of several filters, in order of first use.
@@ -174,6 +180,7 @@ impl Field {
             | Self::Properties
             | Self::SubscriptionProperties
             | Self::ConsumerProperties
+            | Self::ReplicatedFrom
             | Self::RocketmqMessageId => CellKind::Text,
             Self::Number(_)
             | Self::PublishTime
@@ -182,6 +189,7 @@ impl Field {
             | Self::RedeliveryCount
             | Self::SchemaVersion
             | Self::RocketmqQueue
+            | Self::DeliverAtTime
             | Self::RocketmqOffset => CellKind::Number,
             Self::OrderingKey | Self::Payload | Self::SchemaDefinition | Self::Encoding => CellKind::Bytes,
         }

@@ -1,5 +1,6 @@
 //! Evaluation of the next messages of a queue, which may have to stop at a message without a verdict: under the failure
-//! policy `pause`, and for an orderly consumer. The consumer's offset then stays at that message, and its pulls retry it.
+//! policy `pause`, for an orderly consumer, and at a temporary failure for a consumer without a retry topic. The consumer's
+//! offset then stays at that message, and its pulls retry it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +17,7 @@ const ORDERLY_RETRY_WAIT: Duration = Duration::from_secs(10 * 60);
 
 impl Evaluator {
     /// Like [`evaluate`](Self::evaluate), but the batch ends before a message at which the queue stops, and a batch that
-    /// starts with one pauses. `first` describes where the first message is. `is_orderly` is awaited only if it matters.
+    /// starts with one pauses. `first` describes where the first message is. The futures are awaited only if they matter.
     pub(crate) async fn evaluate_pull<M: Encoded>(
         &self,
         chain: &Arc<Chain>,
@@ -24,6 +25,7 @@ impl Evaluator {
         mut messages: Vec<M>,
         first: String,
         is_orderly: impl Future<Output = bool>,
+        has_retries: impl Future<Output = bool>,
     ) -> Result<Result<EvaluatedBatch<M>, Paused>, Panicked> {
         let stopped = chain.stopped_queues();
         let waited = stopped.waited(&first).filter(|_| !messages.is_empty());
@@ -38,13 +40,21 @@ impl Evaluator {
         };
         let is_orderly = batch.dispositions.iter().any(Disposition::is_undecided) && is_orderly.await;
         let pauses = |it: &Disposition| chain.on_failure() == OnFailure::Pause && it.failure().is_some();
-        match batch.dispositions.iter().position(|it| pauses(it) || (is_orderly && it.is_undecided())) {
+        let waits =
+            batch.dispositions.iter().any(Disposition::is_temporary) && (is_orderly || !has_retries.await);
+        let stops = |it: &Disposition| {
+            pauses(it) || (is_orderly && it.is_undecided()) || (waits && it.is_temporary())
+        };
+        match batch.dispositions.iter().position(stops) {
             None => {}
             Some(0) => {
                 let (head, message) = (&batch.dispositions[0], first.clone());
                 let cause = head.failure().unwrap_or_else(|| "the filter rescheduled the message".to_owned());
                 if pauses(head) {
                     return Ok(Err(stopped.stop(first, PauseReason::Stopped { message, cause })));
+                }
+                if head.is_temporary() {
+                    return Ok(Err(stopped.stop(first, PauseReason::Temporary { message, cause })));
                 }
                 let seconds = orderly_wait(head).as_secs();
                 if waited.is_none_or(|waited| waited.as_secs() < seconds) {

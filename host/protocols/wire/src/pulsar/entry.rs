@@ -212,6 +212,16 @@ impl Entry {
         self.metadata_view.publish_time.unwrap_or(0)
     }
 
+    /// Returns the cluster from which the entry was replicated.
+    pub fn replicated_from(&self) -> Option<&str> {
+        str::from_utf8(self.metadata_view.replicated_from?.slice(self.metadata_bytes())).ok()
+    }
+
+    /// Returns the time until which the producer has delayed it, in milliseconds since the Unix epoch.
+    pub fn deliver_at_time(&self) -> Option<i64> {
+        self.metadata_view.deliver_at_time
+    }
+
     /// Returns the sequence ID. For a batch, it is that of the first message.
     pub fn sequence_id(&self) -> u64 {
         self.single.sequence_id.unwrap_or(0)

@@ -4,6 +4,7 @@ package weir.compiler;
 enum Api {
     FILTER("filter", "weir/Filter", "FilterExports"),
     ROCKETMQ("filter", "org/apache/rocketmq/common/filter/MessageFilter", "RocketmqAdapter"),
+    ROCKETMQ_3("filter", "com/alibaba/rocketmq/common/filter/MessageFilter", "Rocketmq3Adapter"),
     PULSAR("filter", "org/apache/pulsar/broker/service/plugin/EntryFilter", "PulsarAdapter"),
     LISTER("lister", "weir/Lister", "ListerExports");
 

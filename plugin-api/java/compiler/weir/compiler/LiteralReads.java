@@ -160,7 +160,8 @@ final class LiteralReads implements ClassHolderTransformer {
     }
 
     private static String name(InvokeInstruction call) {
-        return call.getMethod().getClassName() + "." + call.getMethod().getName();
+        String type = call.getMethod().getClassName().replace("com.alibaba.rocketmq.", "org.apache.rocketmq.");
+        return type + "." + call.getMethod().getName();
     }
 
     private static MethodReference literals(String name, Class<?>... signature) {

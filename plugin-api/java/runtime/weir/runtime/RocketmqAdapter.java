@@ -11,8 +11,7 @@ final class RocketmqAdapter {
     }
 
     static String start(MessageFilter filter) {
-        FilterContext context = new FilterContext(Current.MESSAGE);
-        FilterExports.Judge judge = () -> Verdict.acceptIf(filter.match(new MessageExt(Current.MESSAGE), context));
-        return FilterExports.start(judge);
+        return FilterExports.start(() ->
+                Verdict.acceptIf(filter.match(new MessageExt(Current.MESSAGE), new FilterContext(Current.MESSAGE))));
     }
 }

@@ -20,7 +20,8 @@ public final class TestMessage extends Message {
     private static final Set<Field> MAPS =
             EnumSet.of(Field.PROPERTIES, Field.SUBSCRIPTION_PROPERTIES, Field.CONSUMER_PROPERTIES);
     private static final Set<Field> NUMBERS = EnumSet.of(Field.PUBLISH_TIME, Field.EVENT_TIME, Field.SEQUENCE_ID,
-            Field.SCHEMA_VERSION, Field.REDELIVERY_COUNT, Field.ROCKETMQ_QUEUE, Field.ROCKETMQ_OFFSET);
+            Field.SCHEMA_VERSION, Field.REDELIVERY_COUNT, Field.ROCKETMQ_QUEUE, Field.ROCKETMQ_OFFSET,
+            Field.DELIVER_AT_TIME);
 
     private final Map<Field, byte[]> values = new EnumMap<>(Field.class);
     private final Map<Field, Long> numbers = new EnumMap<>(Field.class);

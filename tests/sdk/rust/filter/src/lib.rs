@@ -58,6 +58,8 @@ impl Filter {
             "rocketmq-message-id" => show(message.rocketmq().map(|it| it.id)),
             "rocketmq-queue" => show(message.rocketmq().map(|it| it.queue)),
             "rocketmq-offset" => show(message.rocketmq().map(|it| it.offset)),
+            "replicated-from" => show(message.replicated_from()),
+            "deliver-at-time" => show(message.deliver_at_time()),
             _ => return Ok(Verdict::Reject),
         };
         if message.property("want") != Some(&rendered) {
@@ -93,7 +95,9 @@ impl MessageFilter for Filter {
         .and_all_properties()
         .and_all_subscription_properties()
         .and_all_consumer_properties()
-        .and_rocketmq();
+        .and_rocketmq()
+        .and_replicated_from()
+        .and_deliver_at_time();
 
     fn new(config: Self) -> Result<Self, Error> {
         if config.limit < 0 {

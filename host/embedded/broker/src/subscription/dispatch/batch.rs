@@ -260,9 +260,7 @@ fn apply_batch(
     }
     if let Some(chain) = chain.filter(|_| state.epoch() == epoch) {
         state.record_evidence(chain, &results, probe, Instant::now());
-        if chain.on_failure() == OnFailure::Pause {
-            state.halt_at_failure(&mut results, Instant::now());
-        }
+        state.halt_at_failure(&mut results, chain.on_failure() == OnFailure::Pause, Instant::now());
     }
     let read_to = read_to.filter(|_| paused.is_none() && results.len() == parts.len());
     let version = state.version();

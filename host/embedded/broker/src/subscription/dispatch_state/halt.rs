@@ -2,7 +2,8 @@
 //! delivered and redelivered.
 //!
 //! The failure policy `pause` halts at a whole entry. Sending the start of its batch would give the rest an alias,
-//! which a client that acknowledges cumulatively would drop.
+//! which a client that acknowledges cumulatively would drop. A reader halts in the same way at a temporary failure,
+//! because it would drop a message that comes late.
 
 use tokio::time::Instant;
 use weir_filter::PauseReason;
@@ -32,11 +33,16 @@ impl DispatchState {
             Some(Halt { part: Part::of(position), until, reason, attempts: None, failed: Vec::new() });
     }
 
-    /// Halts at the first of the sorted `results` that has a failure, and removes it and all later ones.
-    pub(crate) fn halt_at_failure(&mut self, results: &mut Vec<TaskResult>, now: Instant) {
+    /// Halts at the first of the sorted `results` that has a failure which stops delivery, and removes it and all later
+    /// ones. `pauses` is whether the failure policy is `pause`.
+    pub(crate) fn halt_at_failure(&mut self, results: &mut Vec<TaskResult>, pauses: bool, now: Instant) {
+        if !pauses && self.limits.is_durable {
+            return;
+        }
         let mut candidates =
             results.iter().enumerate().filter(|(_, it)| !self.chunks.is_later_chunk(it.tag.part.position));
-        let found = candidates.find_map(|(at, result)| Some((at, failures(result).next()?)));
+        let stops = |(_, cause): &(u32, &WithholdCause)| pauses || cause.is_temporary();
+        let found = candidates.find_map(|(at, result)| Some((at, failures(result).find(stops)?)));
         let Some((at, (index, cause))) = found else { return };
         let part = results[at].tag.part;
         let cause = match cause {
@@ -53,7 +59,10 @@ impl DispatchState {
         if before.is_none() {
             self.filter_stats.failed_withheld += failed.len() as u64;
         }
-        let reason = PauseReason::Stopped { message, cause }.to_string();
+        let reason = match pauses {
+            true => PauseReason::Stopped { message, cause }.to_string(),
+            false => PauseReason::Temporary { message, cause }.to_string(),
+        };
         self.halt = Some(Halt {
             part,
             until: now + decision.delay,

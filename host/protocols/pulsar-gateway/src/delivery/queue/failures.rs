@@ -290,7 +290,9 @@ impl Queue {
         let rule = FinalFailureRule::new(&retry, retries_final_failures, has_quarantine);
         let evidence = self.evidence(id);
         let decide = |message: &Waiting| {
-            if message.has_failed() && message.is_exhausted {
+            if message.cause.is_temporary() && !has_quarantine {
+                Disposition::Retry
+            } else if message.has_failed() && message.is_exhausted {
                 evidence.disposition()
             } else if message.cause.is_final() {
                 rule.decide(message.attempts.counted, evidence)

@@ -222,8 +222,10 @@ impl Relay {
             let rest = popped.messages[done..].to_vec();
             let evaluated = self.gateway.evaluator.evaluate(Worker::evaluate_slice, chain, topic, rest).await;
             let Ok(Ok(batch)) = evaluated else { break };
-            let count =
-                batch.dispositions.iter().take_while(|it| !matches!(it, Disposition::NotEvaluated)).count();
+            // A message that is not acknowledged reappears.
+            let is_settled =
+                |it: &&Disposition| !matches!(it, Disposition::NotEvaluated) && !it.is_temporary();
+            let count = batch.dispositions.iter().take_while(is_settled).count();
             let selector = class.as_ref().map_or(Selector::Expression, |class| Selector::Class(Some(class)));
             let subscriber = Subscriber { topic, group, selector };
             for (disposition, message) in batch.dispositions[..count].iter().zip(&batch.messages) {

@@ -245,9 +245,11 @@ impl Relay {
         let offset =
             fetched.messages.first().and_then(|it| Message::queue_offset_of(it)).unwrap_or(pull.next);
         let first = format!("offset {offset} of {topic}, queue {queue_id} on {}", proxy.broker.0);
-        let is_orderly =
-            async { self.retry_mode(proxy, &pull.header, pull.request.version).await == RetryMode::InOrder };
-        let evaluated = evaluator.evaluate_pull(chain, topic, fetched.messages, first, is_orderly).await;
+        let (header, version) = (&pull.header, pull.request.version);
+        let is = move |mode| async move { self.retry_mode(proxy, header, version).await == mode };
+        let (is_orderly, has_retries) = (is(RetryMode::InOrder), is(RetryMode::RetryTopic));
+        let evaluated =
+            evaluator.evaluate_pull(chain, topic, fetched.messages, first, is_orderly, has_retries).await;
         let EvaluatedBatch { messages, dispositions, verdicts } = match evaluated {
             Ok(Ok(evaluated)) => evaluated,
             Ok(Err(paused)) => return Err(ScanResult::Blocked(paused.retry_after)),

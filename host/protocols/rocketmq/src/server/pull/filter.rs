@@ -7,7 +7,7 @@ use std::time::Instant;
 use weir_filter::Chain;
 use weir_types::ClassName;
 use weir_wire::rocketmq::Message;
-use weir_wire::rocketmq::body::MessageQueue;
+use weir_wire::rocketmq::body::{ConsumeType, MessageQueue};
 
 use super::collect::ScanResult;
 use super::{BlockReason, Pull};
@@ -122,9 +122,13 @@ impl Peer {
             }
             let first = format!("offset {first} of {}, queue {}", pull.topic, pull.queue_id);
             let entries = LocatedEntry::all(&pull.queue, entries);
+            let has_retries = async {
+                !service.delay.broadcasts(&pull.group)
+                    && service.groups.consume_type(&pull.group) == Some(ConsumeType::Push)
+            };
             let evaluated = service
                 .evaluator
-                .evaluate_pull(&chain, &pull.topic, entries, first, self.is_orderly(pull))
+                .evaluate_pull(&chain, &pull.topic, entries, first, self.is_orderly(pull), has_retries)
                 .await?;
             let EvaluatedBatch { messages, dispositions, verdicts } = match evaluated {
                 Ok(evaluated) => evaluated,

@@ -44,6 +44,8 @@ const FIRST_UNKNOWN_FIELD: u32 = 35;
 pub(super) struct MetadataView {
     pub producer_name: Option<Span>,
     pub publish_time: Option<u64>,
+    pub replicated_from: Option<Span>,
+    pub deliver_at_time: Option<i64>,
     pub highest_sequence_id: Option<u64>,
     pub compression: Option<i32>,
     pub uncompressed_size: u32,
@@ -111,9 +113,13 @@ impl MetadataView {
                 check_utf8("encryption algorithm", name)?;
                 self.is_encrypted = true;
             }
-            (tag::REPLICATED_FROM | tag::REPLICATE_TO, Value::Bytes(name, _)) => {
+            (tag::REPLICATED_FROM | tag::REPLICATE_TO, Value::Bytes(name, range)) => {
                 check_utf8("cluster name", name)?;
+                if number == tag::REPLICATED_FROM {
+                    self.replicated_from = Some(Span::new(&range));
+                }
             }
+            (tag::DELIVER_AT_TIME, Value::Varint(time)) => self.deliver_at_time = Some(time.cast_signed()),
             // Old brokers padded the eight bytes. A producer without a schema sends none.
             (tag::SCHEMA_VERSION, Value::Bytes(version, _)) => {
                 self.schema_version = version.first_chunk().copied().map(i64::from_be_bytes);

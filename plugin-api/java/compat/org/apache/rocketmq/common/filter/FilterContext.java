@@ -5,11 +5,24 @@ import weir.runtime.Current;
 import weir.runtime.View;
 
 /** weir's stand-in for RocketMQ's class. */
-public final class FilterContext {
+public class FilterContext {
+    /** Whether the group is that of the current message, and not {@code consumerGroup}. */
+    private boolean isCurrent;
+    private String consumerGroup;
+
+    public FilterContext() {
+    }
+
     public FilterContext(Current current) {
+        isCurrent = true;
     }
 
     public String getConsumerGroup() {
-        return View.currentText(Field.SUBSCRIPTION);
+        return isCurrent ? View.currentText(Field.SUBSCRIPTION) : consumerGroup;
+    }
+
+    public void setConsumerGroup(String group) {
+        isCurrent = false;
+        consumerGroup = group;
     }
 }

@@ -5,7 +5,7 @@ import weir.Field;
 import weir.runtime.Current;
 
 /** weir's stand-in for RocketMQ's class. */
-public final class MessageExt extends Message {
+public class MessageExt extends Message {
     public MessageExt(Current current) {
     }
 

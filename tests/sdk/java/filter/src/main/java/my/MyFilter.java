@@ -100,6 +100,8 @@ public final class MyFilter implements Filter {
             case "rocketmq-message-id" -> render(message.rocketmqMessageId());
             case "rocketmq-queue" -> render(message.rocketmqQueue());
             case "rocketmq-offset" -> render(message.rocketmqOffset());
+            case "replicated-from" -> render(message.replicatedFrom());
+            case "deliver-at-time" -> render(message.deliverAtTime());
             default -> null;
         };
     }

@@ -84,4 +84,38 @@ public final class MessageMetadata extends View {
     public long getSequenceId() {
         return requiredNumber(Field.SEQUENCE_ID);
     }
+
+    public boolean hasReplicatedFrom() {
+        return has(Field.REPLICATED_FROM);
+    }
+
+    public String getReplicatedFrom() {
+        return hasReplicatedFrom() ? text(Field.REPLICATED_FROM) : "";
+    }
+
+    public boolean hasDeliverAtTime() {
+        return has(Field.DELIVER_AT_TIME);
+    }
+
+    public long getDeliverAtTime() {
+        return number(Field.DELIVER_AT_TIME).orElse(0);
+    }
+
+    /** A marker is the broker's own entry, and never reaches a filter. */
+    public boolean hasMarkerType() {
+        return false;
+    }
+
+    public int getMarkerType() {
+        return 0;
+    }
+
+    /** A filter sees each message as if it had been sent unbatched. */
+    public boolean hasNumMessagesInBatch() {
+        return false;
+    }
+
+    public int getNumMessagesInBatch() {
+        return 1;
+    }
 }
