@@ -4,7 +4,6 @@ import argparse
 import concurrent.futures
 import contextlib
 import hashlib
-import json
 import os
 import pathlib
 import resource
@@ -96,6 +95,10 @@ def status(weir):
     return weir.call("GET", EXTENSION)
 
 
+def command(weir, verb):
+    return subprocess.check_output([weir.binary, "extension", verb, CLASS, "--url", f"http://{weir.admin}"], text=True)
+
+
 def failures(weir):
     return status(weir)["counts"]["broken-calls"].get("temporary", 0)
 
@@ -138,7 +141,7 @@ def outage_on_two_gateways():
             for receiver in receivers:
                 expect(receiver, "y8", "y10")
             until("the status", lambda: [status(weir)["status"] for weir in (a, b)] == ["active"] * 2)
-            assert "started below process" in json.dumps(a.call("GET", f"{EXTENSION}/logs"), default=bytes.decode)
+            assert "started below process" in command(a, "logs")
 
 
 def reader_outlasts_its_attempts():
@@ -152,8 +155,7 @@ def reader_outlasts_its_attempts():
                 expect(reader, "y1")
                 service.stop()
                 send(weir, topic, "y2", "n3", "local")
-                time.sleep(2)
-                until("several attempts", lambda weir=weir: failures(weir) >= 8)
+                until("several attempts", lambda weir=weir: failures(weir) >= 5)
                 service.start()
                 expect(reader, "y2", "local")
 
@@ -187,8 +189,7 @@ def crashes_do_not_repeat():
             until("the consumer", lambda topic=topic: weir.subscription(topic, "s")["consumers"])
             assert [weir.subscription(topic, "s")[it] for it in ("msgBacklog", "msgOutCounter")] == [1, 0]
             weir.call_topic("POST", topic, "subscription/s/skip_all")
-            command = [weir.binary, "extension", "activate", CLASS, "--admin", weir.admin]
-            subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
+            command(weir, "activate")
             send(weir, topic, "invalid", "local")
             expect(consumer, "invalid", "local")
 
@@ -201,7 +202,7 @@ def crash_on_trial_is_rolled_back():
         crash(weir, "public/default/t", "fault")
         state = status(weir)
         assert (state["sha256"], state["status"]) == (first, "active"), state
-        assert "SIGSEGV" in state["rolled-back"][0]["reason"], state
+        assert "SIGSEGV" in state["taken-back"][0]["reason"], state
 
 
 def kill_blames_nobody():

@@ -82,7 +82,6 @@ fn second_failed_version_does_not_resume_a_binding_of_the_file() {
         a.upload(version);
     }
     b.poll().reload(&[bound("own", 2)]);
-    a.registry().set_config(&class(), json!({})).unwrap();
     a.end_trial(true);
     a.poll();
     b.poll().upload(3);
@@ -209,7 +208,7 @@ fn trial_that_fails_on_an_earlier_release_pauses_the_changed_and_required_chains
         a.apply(1, &[bound("same", 1), bound("changed", 1), required("r")]);
         if is_config_only {
             a.registry().set_config(&class(), json!({ "n": 2 })).unwrap();
-            a.put(Binding { required: None, ..required("changed") }).unwrap();
+            a.put(Binding { filters: required("r").filters, ..binding("changed") }).unwrap();
         } else {
             a.apply(2, &[bound("changed", 2)]);
         }

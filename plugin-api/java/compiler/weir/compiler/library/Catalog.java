@@ -36,7 +36,7 @@ final class Catalog {
             "java/nio/(file|channels)/.*",
             "java/text/(\\w*(BreakIterator|Collat)\\w*|Bidi|CompactNumberFormat|ListFormat|Normalizer)",
             "java/time/chrono/(Hijrah|Japanese|Minguo|ThaiBuddhist)\\w+",
-            "java/util/(ArrayPrefixHelpers|ArraysParallelSortHelpers|Currency|JapaneseImperialCalendar|Timer)",
+            "java/util/(ArrayPrefixHelpers|ArraysParallelSortHelpers|JapaneseImperialCalendar|Timer)",
             "java/util/(\\w*ResourceBundle|DualPivotQuicksort\\$(Sorter|\\w*Merger)|Locale\\$(?!Category)\\w+)",
             "java/util/(random/RandomGeneratorFactory|regex/Grapheme|(stream/)?Tripwire)",
             "java/util/concurrent/(ArrayBlockingQueue|LinkedBlockingDeque)",
@@ -45,8 +45,8 @@ final class Catalog {
     /** What applications may use, but the JDK's classes would only use to reach parts of the JDK that are absent. */
     static final Pattern HIDDEN_FROM_JDK = classes(
             "java/lang/(ClassLoader|Runtime|Thread|invoke/\\w+|reflect/(?!Array)\\w+)",
-            "java/net/URL",
-            "java/util/ServiceLoader");
+            "java/net/(InetAddress|URL)",
+            "java/util/(Currency|ServiceLoader)");
 
     /** Methods that do not exist. A call fails the build if it is the application's, and the message if the JDK's. */
     static final Set<String> REMOVED = members(Map.ofEntries(
