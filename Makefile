@@ -78,7 +78,7 @@ test-crate: guests ## run the unit tests of one crate (CRATE=broker [FILTER=curs
 
 # The test dependencies that are downloaded rather than compiled.
 .PHONY: downloads
-downloads: python java rocketmq azure promtool oci helm haproxy browser compilers pulsar-broker pulsar-4.0 $(TOOLS)/linters/.ready
+downloads: python java rocketmq azure promtool oci helm haproxy browser compilers pulsar-broker $(TOOLS)/linters/.ready
 	tests/sdk/java/fetch-jars
 
 TEST := cargo test --locked --workspace --no-fail-fast $(WITHOUT_GUESTS) $(FOR_TESTS)
@@ -87,7 +87,8 @@ TEST := cargo test --locked --workspace --no-fail-fast $(WITHOUT_GUESTS) $(FOR_T
 SDK_REPETITIONS := $(addprefix projects::,python_ typescript_ java_ go_ rust_) cel::rust_component \
 	$(addprefix sdk_conformance::,python_lister typescript_lister java_lister java::class_library java::uploaded_source)
 SERVER_REPETITIONS := rocketmq::gateway::weir_filters_for_two_brokers java_source::consumer_receives_the_same \
-	console::an_operator_runs_the_embedded_broker
+	console::an_operator_runs_the_embedded_broker delivery::guarantees_hold_on_pulsar_4_0 \
+	entry_filters::entry_filter_gives_the_same clients::admin_tool_lists embedded::admin_tool_finds
 # Tests that start a Pulsar of their own. They run in `make full-servers` and `make full-gateway-check`.
 WITH_OWN_PULSAR := proxy_duties::gateway_uses_an_external_listener gateway_check::pulsar::other_cluster
 SKIPPED_TESTS := $(SDK_REPETITIONS) $(SERVER_REPETITIONS) $(WITH_OWN_PULSAR)
@@ -124,7 +125,7 @@ full-sdks: test-dependencies ## build the templates and conformance guests that 
 	WEIR_TESTS_FULL=1 $(TEST) --test it -- $(SDK_REPETITIONS)
 
 .PHONY: full-servers
-full-servers: test-dependencies pulsar-proxy ## run the slow cases with servers, all flights and Pulsar's whole differential test
+full-servers: test-dependencies pulsar-proxy pulsar-4.0 ## run the slow cases with servers, all flights and Pulsar's whole differential test
 	WEIR_TESTS_FULL=1 $(TEST) --test it -- pulsar_gateway extensions::changes $(SERVER_REPETITIONS)
 
 .PHONY: full-embed

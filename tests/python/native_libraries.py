@@ -17,7 +17,15 @@ import time
 import traceback
 
 import pulsar
-from servers import TIMEOUT_SECONDS, Cluster, StepError, Weir, add_arguments, free_address, until
+from servers import (
+    TIMEOUT_SECONDS,
+    Cluster,
+    StepError,
+    Weir,
+    add_arguments,
+    free_address,
+    until,
+)
 
 CLASS = "test.Lookup"
 EXTENSION = f"/weir/v1/extensions/{CLASS}"
@@ -160,6 +168,25 @@ def reader_outlasts_its_attempts():
                 expect(reader, "y2", "local")
 
 
+def outage_during_a_trial_loses_nothing():
+    service = Service()
+    with start(["plugins.trial-minimum=1"]) as weir:
+        for topic, checks in ("public/default/call", False), ("public/default/constructor", True):
+            weir.call("PUT", f"{EXTENSION}/config", config := {"service": service.address, "checks": checks})
+            bind(weir, topic)
+            reader, before = weir.client.create_reader(topic, pulsar.MessageId.earliest), failures(weir)
+            send(weir, topic, "y1")
+            expect(reader, "y1")
+            service.stop()
+            send(weir, topic, "y2", "n3", "local")
+            with contextlib.suppress(pulsar.Timeout):
+                raise AssertionError(reader.read_next(1500).data())
+            assert checks or failures(weir) > before
+            service.start()
+            expect(reader, "y2", "local")
+            assert (status(weir)["config"], bool(status(weir)["trial"])) == (config, True)
+
+
 def crash(weir, topic, name):
     """Lets a message end weir, and starts it again."""
     bind(weir, topic, **{"on-failure": "deliver"})
@@ -174,7 +201,8 @@ def crash(weir, topic, name):
 
 
 def crashes_do_not_repeat():
-    causes = {"fault": "SIGSEGV", "abort": "SIGABRT", "overflow": "SIGSEGV", "exit": "exit", "thread": "SIGSEGV"}
+    on_own_thread = {"thread": "SIGSEGV", "sibling": "SIGSEGV"}
+    causes = {"fault": "SIGSEGV", "abort": "SIGABRT", "overflow": "SIGSEGV", "exit": "exit", **on_own_thread}
     with start() as weir:
         for name, cause in causes.items():
             topic = f"public/default/{name}"
@@ -182,7 +210,7 @@ def crashes_do_not_repeat():
             state = status(weir)
             assert state["status"] == "failed", state
             assert cause in state["state"], state
-            assert name == "thread" or f"{name}, subscription s" in state["state"], state
+            assert name in on_own_thread or f"{name}, subscription s" in state["state"], state
             assert any(CLASS in line and cause in line and "ERROR" in line for line in weir.log.read_text().split("\n"))
             send(weir, other := f"{topic}-other", "x")
             expect(subscribe(weir, other), "x")
@@ -210,6 +238,11 @@ def kill_blames_nobody():
     with start() as weir:
         bind(weir, topic := "public/default/t", {"service": service.address})
         consumer = subscribe(weir, topic)
+        send(weir, topic, "child")
+        expect(consumer, "child")
+        until("the acknowledgement", lambda: weir.subscription(topic, "s")["msgBacklog"] == 0)
+        weir.stop(signal.SIGTERM)
+        weir.start(weir.binary)
         send(weir, topic, "wait")
         for count, how in enumerate([signal.SIGKILL, signal.SIGABRT]):
             until("the call", lambda count=count: len(service.waiting) > count)
@@ -262,6 +295,7 @@ cluster, failed = Cluster(arguments), False
 for scenario in (
     outage_on_two_gateways,
     reader_outlasts_its_attempts,
+    outage_during_a_trial_loses_nothing,
     crashes_do_not_repeat,
     crash_on_trial_is_rolled_back,
     kill_blames_nobody,

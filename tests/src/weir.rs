@@ -145,6 +145,19 @@ impl Weir {
         self.home.take().expect("a running weir has a home")
     }
 
+    /// Waits until it has ended by itself.
+    ///
+    /// # Panics
+    /// Panics if it keeps running.
+    #[track_caller]
+    #[must_use]
+    pub fn wait_for_crash(mut self) -> Home {
+        wait::until("weir to crash", || {
+            self.child.try_wait().ok().flatten().ok_or_else(|| "it is running".to_owned())
+        });
+        self.home.take().expect("a running weir has a home")
+    }
+
     /// Returns the value of an unlabelled metric from `/metrics`.
     ///
     /// # Panics

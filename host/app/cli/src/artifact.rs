@@ -51,7 +51,7 @@ pub(super) fn class_of(bytes: &[u8], file: &Path) -> anyhow::Result<String> {
 fn inspect_bytes(bytes: &[u8], file: &Path) -> anyhow::Result<Inspection> {
     let mut copy = NamedTempFile::new().context("cannot create a temporary file to inspect the artifact")?;
     copy.write_all(bytes).with_context(|| format!("cannot write {}", copy.path().display()))?;
-    inspect_as(file, copy.path())
+    inspect_as(file, &copy.into_temp_path())
 }
 
 /// Returns the name of a class for `--tenant`.

@@ -243,13 +243,22 @@ impl ConfiguredExtension {
 
     /// Creates an instance of a filter, or of a transform as a step of a chain, for the calling worker.
     pub fn filter(self: &Arc<Self>) -> Result<Box<dyn MessageFilter>, CallFailure> {
-        let mut instance = match self.is_transform() {
-            true => Box::new(Transforming::new(self.code.loaded.transform(&self.config, &self.fields)?)),
-            false => self.code.loaded.filter(&self.config, &self.fields)?,
+        let created = match self.is_transform() {
+            true => self
+                .code
+                .loaded
+                .transform(&self.config, &self.fields)
+                .map(|it| Box::new(Transforming::new(it)) as _),
+            false => self.code.loaded.filter(&self.config, &self.fields),
         };
-        if self.code.advisory_limits.is_some_and(|limits| limits.temporary_errors) {
-            instance = Box::new(TemporaryErrors(instance));
-        }
+        let instance =
+            match (created, self.code.advisory_limits.is_some_and(|limits| limits.temporary_errors)) {
+                (Ok(instance), true) => Box::new(TemporaryErrors(instance)),
+                (Err(CallFailure { kind: CallFailureKind::Error, reason }), true) => {
+                    return Err(CallFailure::new(CallFailureKind::Temporary, reason));
+                }
+                (created, _) => created?,
+            };
         let (class, identity) = (self.class().clone(), Arc::clone(self.identity()));
         let report = move |reason: &str| log_failure(class.as_str(), &identity.version, reason);
         Ok(CountedInstance::new(self, Decoding::around(instance, &self.fields, report)))

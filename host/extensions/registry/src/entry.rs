@@ -129,6 +129,14 @@ impl Entry {
         ))
     }
 
+    pub(crate) fn awaits_recovery(&self, config: Option<&Value>) -> bool {
+        let rejection = match (config, &self.opened) {
+            (Some(config), Ok(version)) => version.check_cached(config).err(),
+            _ => self.default.clone().err(),
+        };
+        self.crash().is_some() || rejection.is_some_and(|it| it.is_temporary)
+    }
+
     fn rejected(&self, reason: String) -> Unavailable {
         Unavailable::Rejected { class: self.class().clone(), reason }
     }

@@ -403,13 +403,24 @@ pub enum Unavailable {
         /// The cause.
         reason: String,
     },
+    /// A native library's constructor has failed temporarily.
+    #[error("{class} cannot create an instance at the moment: {reason}")]
+    Temporary {
+        /// The requested class.
+        class: ClassName,
+        /// The cause.
+        reason: String,
+    },
 }
 
 impl Unavailable {
     /// Returns the requested class.
     pub fn class(&self) -> &ClassName {
         match self {
-            Self::Missing { class } | Self::WrongKind { class, .. } | Self::Rejected { class, .. } => class,
+            Self::Missing { class }
+            | Self::WrongKind { class, .. }
+            | Self::Rejected { class, .. }
+            | Self::Temporary { class, .. } => class,
         }
     }
 }

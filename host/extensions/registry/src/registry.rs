@@ -261,6 +261,12 @@ impl Registry {
         })
     }
 
+    /// Returns whether a class is known to be unavailable because of a crash or a temporary failure. Neither is a reason
+    /// not to serve everything else.
+    pub fn awaits_recovery(&self, class: &ClassName, config: Option<&Value>) -> bool {
+        self.state.table.installed(class).is_some_and(|entry| entry.awaits_recovery(config))
+    }
+
     /// Lets this instance call a native library again that has ended an earlier process.
     ///
     /// # Errors

@@ -6,6 +6,7 @@ use std::io::{BufRead as _, BufReader};
 use serde_json::{Value, json};
 use weir_tests::artifacts::{self, Form};
 use weir_tests::http::{self, HttpResponse};
+use weir_tests::pulsar::{Connection, Fields, entry, kind};
 use weir_tests::pulsar_cluster::PulsarCluster;
 use weir_tests::rocketmq::{Remoting, pull_header, send_header, with};
 use weir_tests::security::Secrets;
@@ -344,9 +345,26 @@ fn responses_of_the_embedded_broker_match() {
     );
     api.run(SCHEMAS, &["DELETE /schema"]);
     api.seen.append(&mut sign_in());
+    api.seen.append(&mut after_a_crash());
     let mut unseen = api.unseen();
     unseen.sort();
     assert_eq!(unseen, GATEWAY_ONLY, "only the gateway's test covers these");
+}
+
+/// Checks the routes for a native library that has crashed, and returns the responses seen.
+fn after_a_crash() -> BTreeSet<String> {
+    let home = Home::new();
+    home.install_plugin("f.so", &artifacts::read("misbehaving", Form::Native));
+    let weir = home.start();
+    let _ = weir.put("/weir/v1/bindings", &json!({ "topic": "t", "filters": [CLASS] })).ok();
+    let mut connection = Connection::open(weir.pulsar);
+    let _ = connection.producer("persistent://public/default/t", 1, 1);
+    let _ = connection.publish(1, 0, &entry("p", 0, &[("do", "recurse")], b""));
+    let _ = connection.subscribe("persistent://public/default/t", "s", 1, 2);
+    connection.send(kind::FLOW, Fields::new().int(1, 1).int(2, 1));
+    let mut api = Checker::new(weir.wait_for_crash().start());
+    api.run("/weir/v1/extensions/{class}", &["GET", "POST /activate"]);
+    api.seen
 }
 
 /// Checks the routes that need an issuer, and returns the responses seen.

@@ -20,8 +20,8 @@ static PROJECT: LazyLock<Project> = LazyLock::new(|| {
     let project = Project::new("lookup", "rust", "filter");
     let script = r#"cp -R "$0"/. .
         sed -i 's/^\[dependencies\]$/&\nlog = "0.4"/' Cargo.toml
-        echo 'int rule(void) { return 1; }' | cc -shared -Wl,-soname,librules.so -xc -o librules.so -
-        echo 'int rule(void) { return 2; }' | cc -shared -Wl,-soname,librules.so -xc -o other.so -"#;
+        cc -shared -fPIC -Wl,-soname,librules.so -DRULE=1 -o librules.so rules.c
+        cc -shared -fPIC -Wl,-soname,librules.so -DRULE=2 -o other.so rules.c"#;
     let source = workspace().join("tests/sdk/rust/native");
     succeeded(&project.command("sh").args(["-ec", script]).arg(source).output().unwrap());
     let mut build = project.command(binary());
@@ -78,4 +78,22 @@ fn broadcasting_rocketmq_consumer_waits_for_the_end_of_an_outage() {
     }
     is_up.store(true, Ordering::Relaxed);
     assert_eq!(consumers.map(|consumer| receive(&consumer).body), ["one", "one"]);
+}
+
+#[test]
+fn weir_starts_and_is_ready_after_its_lister_has_crashed() {
+    let project = Project::new("crashing", "rust", "lister");
+    fs::copy(workspace().join("tests/sdk/rust/native-lister/src/lib.rs"), project.path("src/lib.rs"))
+        .unwrap();
+    succeeded(&project.weir(&["build", "--native", "--no-samples"]));
+    let home = Home::new().set("listing.class=test.Crashing");
+    home.install_plugin("crashing.so", &fs::read(project.artifact("so")).unwrap());
+    let weir = home.start();
+    let _lister = python::start(
+        "consume.py",
+        &[&weir.service_url(), "persistent://public/default/.*", "s", "--pattern"],
+    );
+    let weir = weir.wait_for_crash().start();
+    assert_eq!(weir.extension("test.Crashing").unwrap()["status"], "failed");
+    assert_eq!(weir.get("/weir/v1/ready")["ready"], true);
 }

@@ -155,14 +155,12 @@ fn check_slow_copy(form: Form) {
     let (last, first) = chunks.split_last().unwrap();
     for (n, chunk) in first.iter().enumerate() {
         copy.write_all(chunk).unwrap();
-        if n == 3 || n == 4 {
-            // Pause twice during the copy, each time until weir has scanned the partial file.
-            let truncated_message =
-                format!("the file is truncated: it ends at byte {}", (n + 1) * chunk.len());
+        if n == 3 {
+            // Pause during the copy, until weir has scanned the partial file.
             wait::until("the partial file to be rejected", || {
                 match weir.get("/weir/v1/refused").as_array() {
                     Some(refused)
-                        if refused.iter().any(|file| file.to_string().contains(&truncated_message)) =>
+                        if refused.iter().any(|file| file.to_string().contains("is open for writing")) =>
                     {
                         Ok(())
                     }

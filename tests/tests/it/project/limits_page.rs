@@ -13,7 +13,7 @@ const EXCEPTIONS: [(&str, &str, &str, &str); 3] = [
     // `serde_json` fixes the depth. This test accepts it plus `EXTRA_DEPTH`, and the next rejects one more level.
     ("TESTED_JSON_DEPTH", "model/json.rs", "for depth in [0, 1, 127, 128, 131, ", "]"),
     ("DEFAULT_CONCURRENT_LOADS", "registry/options.rs", "    concurrent_loads: ", ","),
-    ("DEFAULT_INSTANCE_MEMORY", "runtime/limits.rs", ", memory: ", ","),
+    ("DEFAULT_INSTANCE_MEMORY", "runtime/limits.rs", "from_millis(50),\n        memory: ", ","),
 ];
 
 /// Rust source text, by `crate-directory/path-below-src`.

@@ -59,8 +59,8 @@ fn tenant_at_its_memory_limit_does_not_affect_another() {
         );
     }
 
-    // Idle instances count too. Each configuration has its own, and the tenant's next one is refused.
-    let refusal = (0..100).find_map(|n| {
+    // Each configuration has its own instance. Together they exceed the limit, so idle ones make room.
+    let refusal = (0..25).find_map(|n| {
         let (name, config) = (format!("s{n}"), json!({ "wanted": n.to_string() }));
         let filters = json!([{ "class": class("red"), "config": config }]);
         let binding =
@@ -80,7 +80,7 @@ fn tenant_at_its_memory_limit_does_not_affect_another() {
             }
         })
     });
-    assert!(refusal.as_ref().is_some_and(|text| text.contains("plugins.max-tenant-memory")), "{refusal:?}");
+    assert_eq!(refusal, None);
     weir.bind(&topic("blue"), "new", &class("blue"), &json!({ "wanted": "new" }), "withhold");
     driver.subscribe(&topic("blue"), "new", "");
     driver.publish(&topic("blue"), "", &["unaffected"]);

@@ -60,6 +60,11 @@ pub(crate) async fn unready_reason(admin: &Admin) -> Option<String> {
         return Some(reason);
     }
     let listing_ready = admin.listing.ready().await;
-    let origin = if admin.listing.choice().is_configured { "listing.class" } else { "weir listing use" };
-    listing_ready.err().map(|error| format!("topic listing is unavailable ({origin}): {error}"))
+    let choice = admin.listing.choice();
+    let origin = if choice.is_configured { "listing.class" } else { "weir listing use" };
+    // A crash or an outage of the lister concerns every instance, so another one could not take over.
+    let error = listing_ready
+        .err()
+        .filter(|_| !admin.extensions.awaits_recovery(&choice.class, choice.config.as_ref()));
+    error.map(|error| format!("topic listing is unavailable ({origin}): {error}"))
 }

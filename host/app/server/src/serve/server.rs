@@ -153,11 +153,14 @@ impl Server {
             .map_err(|(i, error)| anyhow!(error).context(format!("bindings[{i}] of the configuration")))?;
         committer.restored();
         // With shared state the lister may still arrive. weir is not ready until then.
-        if shared_state.is_none() {
-            let class = &config.listing.class;
-            extensions.configured(class, Kind::Lister, config.listing.config.as_ref()).with_context(
-                || format!("cannot start: topic listing is unavailable with listing.class \"{class}\""),
-            )?;
+        let (class, lister_config) = (&config.listing.class, config.listing.config.as_ref());
+        if shared_state.is_none()
+            && let Err(error) = extensions.configured(class, Kind::Lister, lister_config)
+            && !extensions.awaits_recovery(class, lister_config)
+        {
+            let context =
+                format!("cannot start: topic listing is unavailable with listing.class \"{class}\"");
+            return Err(anyhow!(error).context(context));
         }
         let threads = match config.limits.filter_threads {
             0 => available_parallelism().map_or(1, usize::from),

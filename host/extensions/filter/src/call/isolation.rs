@@ -225,9 +225,11 @@ impl<'a> CallSequence<'a> {
 fn instantiate(filter: &Arc<ConfiguredExtension>) -> Result<Box<dyn MessageFilter>, Unavailable> {
     let created =
         catch_unwind(AssertUnwindSafe(|| filter.filter())).unwrap_or_else(|panic| Err(panicked(&*panic)));
-    created.map_err(|cause| Unavailable::Rejected {
-        class: filter.class().clone(),
-        reason: format!("failed to create an instance: {cause}"),
+    created.map_err(|cause| match (cause.kind, filter.class().clone()) {
+        (CallFailureKind::Temporary, class) => Unavailable::Temporary { class, reason: cause.reason },
+        (_, class) => {
+            Unavailable::Rejected { class, reason: format!("failed to create an instance: {cause}") }
+        }
     })
 }
 

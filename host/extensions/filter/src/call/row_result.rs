@@ -60,6 +60,10 @@ impl RowResult {
         })
     }
 
+    pub(crate) fn is_temporary(&self) -> bool {
+        self.failure().is_some_and(|failure| failure.kind == CallFailureKind::Temporary)
+    }
+
     pub(crate) fn is_verdict(&self) -> bool {
         matches!(self, Self::Accept | Self::Rewritten(_) | Self::Reject | Self::Reschedule(_))
     }

@@ -139,7 +139,9 @@ pub enum PauseReason {
     )]
     Stopped { message: String, cause: String },
     /// A consumer that gets no retries waits at a temporary failure.
-    #[error("delivery waits at {message} until a temporary failure ends: {cause}")]
+    #[error(
+        "delivery waits at {message} until a temporary failure ends: {cause}; if the message is at fault, make that a plain error"
+    )]
     Temporary { message: String, cause: String },
     #[error(
         "an orderly consumer waits at {message}: {cause}; without a verdict, the message is dead-lettered after \

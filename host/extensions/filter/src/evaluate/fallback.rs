@@ -1,11 +1,13 @@
 //! Trial fallback: while a version is on trial, the last good version evaluates the rows that it fails on or
 //! is too slow for. In a required binding, it only shows which failures are the new version's fault, because it may hide
 //! less. The same holds if the rest of the chain has changed since that version was active.
+//!
+//! A temporary failure is nobody's fault, so it neither counts nor falls back.
 
 use weir_registry::Unavailable;
-use weir_types::Messages;
+use weir_types::{CallFailure, CallFailureKind, Messages};
 
-use crate::call::{FilterCaller, RowResult, last_failure};
+use crate::call::{FilterCaller, RowResult};
 use crate::chain::CallableFilter;
 
 /// Evaluates rows with one filter and reports to its trial, if it has one. In a time slice, rows beyond the
@@ -24,16 +26,23 @@ pub(super) fn evaluate_with_fallback(
     // A version with a hung call cannot serve as the fallback.
     let Some(last_good) = trial.last_good().filter(|good| good.hung_calls() == 0) else {
         let results = evaluate(filter, rows)?;
-        let failed = results.iter().filter_map(RowResult::failure).count();
-        trial.count(count_verdicts(&results), failed as u64, last_failure(&results));
+        let failures = || results.iter().filter(|it| !it.is_temporary()).filter_map(RowResult::failure);
+        trial.count(count_verdicts(&results), failures().count() as u64, failures().next_back());
         return Ok(results);
     };
     // Failure to create an instance counts as a failure on every row.
     let (mut results, instantiation_error) = match evaluate(filter, rows) {
         Ok(results) => (results, None),
-        Err(unavailable) => (RowResult::fail_all(rows, unavailable.to_string()), Some(unavailable)),
+        Err(unavailable @ Unavailable::Temporary { .. }) => return Err(unavailable),
+        Err(unavailable) => {
+            // No message is at fault, so none may be skipped or discarded.
+            let cause = CallFailure::new(CallFailureKind::Temporary, unavailable.to_string());
+            (Vec::from_iter(rows.iter().map(|_| RowResult::Failed(cause.clone()))), Some(unavailable))
+        }
     };
-    let positions: Vec<usize> = (0..results.len()).filter(|at| !results[*at].is_verdict()).collect();
+    let falls_back =
+        |result: &RowResult| instantiation_error.is_some() || !(result.is_verdict() || result.is_temporary());
+    let positions: Vec<usize> = (0..results.len()).filter(|at| falls_back(&results[*at])).collect();
     let fallback_rows: Vec<u32> = positions.iter().map(|at| rows[*at]).collect();
     let fallback = if positions.is_empty() { Ok(Vec::new()) } else { evaluate(last_good, &fallback_rows) };
     let fallback = match (fallback, instantiation_error) {
@@ -49,6 +58,10 @@ pub(super) fn evaluate_with_fallback(
     let (mut failed, mut last_failure) = (0, None);
     for (position, result) in positions.into_iter().zip(fallback) {
         if !result.is_verdict() {
+            // It is not known yet whether the last good version fails too.
+            if result.is_temporary() {
+                results[position] = result;
+            }
             continue;
         }
         if let Some(before) = results[position].failure() {

@@ -1,16 +1,16 @@
 //! Crashes of native libraries. A signal handler writes a note that names the library, and the next process reads it.
 //!
-//! A library is blamed only if the faulting thread was in a call to it, or has its code on the stack, as a thread that the
-//! library has started does. SIGKILL and a power failure run no handler, and so leave no note.
+//! A library is blamed only if the faulting thread was in a call to it, or has its code or that of its dependencies on
+//! the stack, as a thread that they have started does. SIGKILL and a power failure run no handler, and so leave no note.
 
 #![expect(unsafe_code, reason = "handles fatal signals")]
 
 use std::cell::Cell;
-use std::ffi::{CString, OsStr, c_int, c_void};
+use std::ffi::{CStr, CString, OsStr, c_int, c_void};
 use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::{fs, io, iter, mem, ptr};
 
 use parking_lot::Mutex;
@@ -29,6 +29,9 @@ const SIGNALS: [(c_int, &str); 5] = [
 /// The actions that the handler has replaced, in the order of [`SIGNALS`].
 static PREVIOUS: OnceLock<[libc::sigaction; SIGNALS.len()]> = OnceLock::new();
 
+/// The process that records crashes. A child that a library forks inherits the handlers.
+static PROCESS: AtomicU32 = AtomicU32::new(0);
+
 /// The start of the list of all libraries, which a handler can read without a lock.
 static FIRST: OnceLock<&'static Suspect> = OnceLock::new();
 
@@ -43,6 +46,8 @@ pub(super) struct Suspect {
     note: CString,
     /// The address at which it is mapped.
     base: usize,
+    /// The file names of the libraries that weir holds for it.
+    dependencies: Vec<PathBuf>,
     /// The last line of the note.
     crash: Mutex<Option<String>>,
     next: OnceLock<&'static Suspect>,
@@ -66,9 +71,20 @@ pub(super) fn read_note(note: &Path) -> io::Result<Vec<String>> {
 
 impl Suspect {
     /// Adds the library that contains `address`. `crash` is from its note.
-    pub(super) fn new(note: &Path, address: *const c_void, crash: Option<String>) -> &'static Self {
+    pub(super) fn new(
+        note: &Path,
+        address: *const c_void,
+        dependencies: Vec<PathBuf>,
+        crash: Option<String>,
+    ) -> &'static Self {
         let note = CString::new(note.as_os_str().as_bytes()).unwrap_or_default();
-        let new = Self { note, base: base_of(address), crash: Mutex::new(crash), next: OnceLock::new() };
+        let new = Self {
+            note,
+            base: object_at(address).0,
+            dependencies,
+            crash: Mutex::new(crash),
+            next: OnceLock::new(),
+        };
         let new: &'static Self = Box::leak(Box::new(new));
         let mut link = &FIRST;
         while link.set(new).is_err() {
@@ -103,7 +119,12 @@ impl Suspect {
     fn blame(&self, cause: &str, about: &str) {
         // An overflowing stack raises two signals, and several threads can crash at once.
         static HAS_BLAMED: AtomicBool = AtomicBool::new(false);
+        static HAS_WRITTEN: AtomicBool = AtomicBool::new(false);
         if HAS_BLAMED.swap(true, Ordering::Relaxed) {
+            if !HAS_WRITTEN.load(Ordering::Relaxed) {
+                // SAFETY: `sleep` has no precondition. Returning would end the process before the note exists.
+                unsafe { libc::sleep(1) };
+            }
             return;
         }
         let line = [cause, if about.is_empty() { "" } else { " while it evaluated " }, about, "\n"];
@@ -115,30 +136,40 @@ impl Suspect {
                 line.into_iter().map(|part| (file, part)).chain(log.map(|part| (libc::STDERR_FILENO, part)));
             parts.for_each(|(to, part)| _ = libc::write(to, part.as_ptr().cast(), part.len()));
         }
+        HAS_WRITTEN.store(true, Ordering::Relaxed);
     }
 }
 
-/// Returns the address at which the object that contains `address` is mapped, or zero.
-fn base_of(address: *const c_void) -> usize {
-    // SAFETY: `Dl_info` has only pointers, which may be null. `dladdr` does not dereference the address.
+/// Returns the address at which the object that contains `address` is mapped, or zero, and its file name.
+fn object_at(address: *const c_void) -> (usize, Option<&'static OsStr>) {
+    // SAFETY: `Dl_info` has only pointers, which may be null. `dladdr` does not dereference the address, and gives a path
+    // that ends in a zero and lives as long as the object.
     unsafe {
         let mut info: libc::Dl_info = mem::zeroed();
         libc::dladdr(address, &raw mut info);
-        info.dli_fbase.addr()
+        let path =
+            (!info.dli_fname.is_null()).then(|| OsStr::from_bytes(CStr::from_ptr(info.dli_fname).to_bytes()));
+        (info.dli_fbase.addr(), path.and_then(|path| Path::new(path).file_name()))
     }
 }
 
-/// Returns the innermost library on this thread's stack.
+/// Returns the innermost library on this thread's stack, or else the newest that needs a dependency which is there.
 fn on_stack() -> Option<&'static Suspect> {
     let mut frames = [ptr::null_mut(); 32];
     // SAFETY: The buffer has the given length.
     let count = unsafe { libc::backtrace(frames.as_mut_ptr(), 32) };
     let libraries = || iter::successors(FIRST.get(), |it| it.next.get()).copied();
-    let bases = frames.iter().take(usize::try_from(count).ok()?).map(|frame| base_of(*frame));
-    bases.filter(|base| *base != 0).find_map(|base| libraries().find(|it| it.base == base))
+    let frames = frames.get(..usize::try_from(count).ok()?)?;
+    let objects = || frames.iter().map(|frame| object_at(*frame)).filter(|(base, _)| *base != 0);
+    let needing = |name: &OsStr| libraries().filter(|it| it.dependencies.iter().any(|it| it == name)).last();
+    let own = objects().find_map(|(base, _)| libraries().find(|it| it.base == base));
+    own.or_else(|| objects().find_map(|(_, name)| needing(name?)))
 }
 
 fn blame_this_thread(cause: &str) {
+    if std::process::id() != PROCESS.load(Ordering::Relaxed) {
+        return;
+    }
     if let Some((suspect, about)) = RUNNING.get() {
         // SAFETY: The text is static, or the thread's log context keeps it alive until the call has returned.
         suspect.blame(cause, unsafe { &*about });
@@ -178,6 +209,7 @@ extern "C" fn on_signal(signal: c_int, info: *mut libc::siginfo_t, _: *mut c_voi
 /// the first [`Loader`](crate::Loader) exists: wasmtime then handles the traps of components, and passes on other signals.
 pub fn record_native_crashes() {
     PREVIOUS.get_or_init(|| {
+        PROCESS.store(std::process::id(), Ordering::Relaxed);
         // The first use loads the unwinder, which a handler must not do.
         on_stack();
         // SAFETY: A zeroed `sigaction` is valid, and both handlers have the required signatures.

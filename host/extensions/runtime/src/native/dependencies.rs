@@ -15,12 +15,13 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::siblings::{Linkage, PrivateCopy};
 
-/// Dependencies by the name under which the system knows them.
+/// Dependencies by the name under which the system knows them, and a place where it finds them or looks first.
 #[derive(Default)]
-pub(super) struct Dependencies(BTreeMap<PathBuf, Dependency>);
+pub(super) struct Dependencies(BTreeMap<(PathBuf, PathBuf), Dependency>);
 
 struct Dependency {
-    path: PathBuf,
+    /// The file that was loaded.
+    source: PathBuf,
     digest: u128,
     /// The inode and change time when the file was last compared.
     stamp: Option<(u64, i64, i64)>,
@@ -45,24 +46,35 @@ fn digest_of(path: &Path) -> io::Result<u128> {
 }
 
 impl Dependencies {
-    /// Describes the files that loading `copy` has mapped into a fresh process, other than the library itself.
-    pub(super) fn of(copy: &PrivateCopy, mapped: &[PathBuf]) -> Self {
-        let library = copy.library().canonicalize().unwrap_or_default();
+    /// Describes the files that loading `copy` has mapped into a fresh process, other than the library itself. A file that
+    /// appears in one of the `places` for siblings would be loaded instead of one with the same name.
+    pub(super) fn of(copy: &PrivateCopy, mapped: &[PathBuf], places: &[PathBuf]) -> Self {
+        let (library, mut all) = (copy.library().canonicalize().unwrap_or_default(), Self::default());
         let describe = |path: &PathBuf| {
             let soname = Linkage::of(&object::ReadCache::new(File::open(path).ok()?))?.soname;
-            let (digest, source) = (digest_of(path).ok()?, copy.source_of(path).unwrap_or(path).to_owned());
             let name = soname.or_else(|| path.file_name().map(PathBuf::from))?;
-            Some((name, Dependency { path: source, digest, stamp: None, changed_since: None }))
+            Some((name, digest_of(path).ok()?, copy.source_of(path).unwrap_or(path).to_owned()))
         };
-        Self(mapped.iter().filter(|path| **path != library).filter_map(describe).collect())
+        for (name, digest, source) in mapped.iter().filter(|path| **path != library).filter_map(describe) {
+            for place in places.iter().filter(|place| place.ends_with(&name)).chain([&source]) {
+                let dependency =
+                    Dependency { source: source.clone(), digest, stamp: None, changed_since: None };
+                all.0.insert((name.clone(), place.clone()), dependency);
+            }
+        }
+        all
+    }
+
+    pub(super) fn names(&self) -> Vec<PathBuf> {
+        self.0.keys().map(|(name, _)| name.clone()).collect()
     }
 
     /// Returns why a library that needs `needed` would run with other code than a fresh process gives it.
     pub(super) fn conflict(&self, needed: &Self) -> Option<String> {
-        needed.0.iter().find_map(|(name, new)| {
-            let held = self.0.get(name).filter(|held| held.digest != new.digest)?;
-            let (name, new_path, held_path) = (name.display(), new.path.display(), held.path.display());
-            Some(match held.path == new.path {
+        needed.0.iter().find_map(|((name, _), new)| {
+            let (_, held) = self.0.iter().find(|((other, _), held)| other == name && held.digest != new.digest)?;
+            let (name, new_path, held_path) = (name.display(), new.source.display(), held.source.display());
+            Some(match held.source == new.source {
                 true => format!("the library needs {new_path}, which has changed since weir loaded it; a restart is needed"),
                 false => format!(
                     "the library needs {new_path}, but weir holds a different {name} from {held_path}; a restart is needed, \
@@ -73,15 +85,15 @@ impl Dependencies {
     }
 
     pub(super) fn add(&mut self, loaded: Self) {
-        for (name, dependency) in loaded.0 {
-            self.0.entry(name).or_insert(dependency);
+        for (key, dependency) in loaded.0 {
+            self.0.entry(key).or_insert(dependency);
         }
     }
 
     /// Compares each dependency with its file, if that has been touched.
     pub(super) fn compare_with_files(&mut self) {
-        for Dependency { path, digest, stamp, changed_since } in self.0.values_mut() {
-            let now = fs::metadata(&*path).ok().map(|it| (it.ino(), it.ctime(), it.ctime_nsec()));
+        for ((_, path), Dependency { digest, stamp, changed_since, .. }) in &mut self.0 {
+            let now = fs::metadata(path).ok().map(|it| (it.ino(), it.ctime(), it.ctime_nsec()));
             if std::mem::replace(stamp, now) == now {
                 continue;
             }
@@ -95,6 +107,6 @@ impl Dependencies {
     }
 
     pub(super) fn changed(&self) -> Vec<(PathBuf, SystemTime)> {
-        self.0.values().filter_map(|it| Some((it.path.clone(), it.changed_since?))).collect()
+        self.0.iter().filter_map(|((_, path), it)| Some((path.clone(), it.changed_since?))).collect()
     }
 }

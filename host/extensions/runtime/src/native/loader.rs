@@ -16,7 +16,7 @@ use super::crash::{Suspect, read_note};
 use super::dependencies::Dependencies;
 use super::library::{Library, header};
 use super::probe::{self, ConfigProbe};
-use super::siblings::{Originals, PrivateCopy, Sibling};
+use super::siblings::{Originals, PrivateCopy, Sibling, places};
 use crate::artifact::OpenError;
 use crate::compiled::ensure_private_directory;
 use crate::name_locks::NameLocks;
@@ -158,8 +158,8 @@ impl LibraryLoader {
             PrivateCopy::new(&self.directory, [(from, bytes)].into_iter().chain(files)).map_err(unusable)?;
         let files = Arc::new(copy.keep_open().map_err(unusable)?);
         // Probe before counting, because a library that fails here was never loaded into weir.
-        let needed =
-            Dependencies::of(&copy, &probe::probe_in_child(&self.child, copy.library(), self.timeout)?);
+        let mapped = probe::probe_in_child(&self.child, copy.library(), self.timeout)?;
+        let needed = Dependencies::of(&copy, &mapped, &places(from, bytes, siblings));
         // The system maps one library at a time anyway.
         let mut held = self.dependencies.lock();
         held.conflict(&needed).map_or(Ok(()), |reason| Err(OpenError::Rejected(reason)))?;
@@ -174,8 +174,8 @@ impl LibraryLoader {
             debug!(from = %from.display(), "a library loaded in the child process but failed to load in weir");
         })?;
         self.opened.fetch_add(1, Ordering::Relaxed);
+        let suspect = Suspect::new(&note, std::ptr::from_ref(header).cast(), needed.names(), crashes.pop());
         held.add(needed);
-        let suspect = Suspect::new(&note, std::ptr::from_ref(header).cast(), crashes.pop());
         Ok(MappedLibrary { header, files, suspect })
     }
 }

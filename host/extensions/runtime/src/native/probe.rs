@@ -72,7 +72,7 @@ fn read_input() -> Result<Vec<u8>, String> {
 
 fn open(path: &[u8]) -> Result<LoadedLibrary, LibraryRejection> {
     let library = Library::from_header(header(Path::new(OsStr::from_bytes(path)))?)?;
-    Ok(LoadedLibrary::open(library, "", Suspect::new("".as_ref(), std::ptr::null(), None))?)
+    Ok(LoadedLibrary::open(library, "", Suspect::new("".as_ref(), std::ptr::null(), Vec::new(), None))?)
 }
 
 fn reply_and_exit(task: ChildTask, reply: &str) -> Result<(), String> {

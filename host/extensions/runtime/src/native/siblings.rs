@@ -95,6 +95,16 @@ pub fn siblings<E>(
     Ok(found)
 }
 
+/// Returns the places in which the search for these siblings has looked.
+pub(super) fn places(path: &Path, bytes: &[u8], found: &[Sibling]) -> Vec<PathBuf> {
+    let mut places = Vec::new();
+    let Ok(_) = siblings::<std::convert::Infallible>(path, bytes, |place| {
+        places.push(place.to_owned());
+        Ok(found.iter().find(|it| it.path == place).map(|it| it.bytes.clone()))
+    });
+    places
+}
+
 /// Copies of a library and its siblings, in the same places relative to each other. They are deleted on drop, because a
 /// loaded library no longer needs its path.
 ///

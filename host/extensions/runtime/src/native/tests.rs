@@ -159,7 +159,8 @@ fn hosts_and_libraries_of_both_minors_are_compatible() {
     let same_minor = open_as_next_minor(next, "1.1.0".into()).unwrap();
     for library in [newer_on_older_host, same_minor] {
         let loaded =
-            LoadedLibrary::open(library, "", Suspect::new("".as_ref(), std::ptr::null(), None)).unwrap();
+            LoadedLibrary::open(library, "", Suspect::new("".as_ref(), std::ptr::null(), Vec::new(), None))
+                .unwrap();
         assert_eq!(loaded.description().contract, "1.1");
         assert_eq!(run_commands(&loaded, &["accept", "reject"]).unwrap(), [Verdict::Accept, Verdict::Reject]);
     }
@@ -167,9 +168,12 @@ fn hosts_and_libraries_of_both_minors_are_compatible() {
     // one.
     assert!(open_as_next_minor(first, "1.0.0".into()).is_err());
     let older_on_newer_host = Library::from_header(first).unwrap();
-    let loaded =
-        LoadedLibrary::open(older_on_newer_host, "", Suspect::new("".as_ref(), std::ptr::null(), None))
-            .unwrap();
+    let loaded = LoadedLibrary::open(
+        older_on_newer_host,
+        "",
+        Suspect::new("".as_ref(), std::ptr::null(), Vec::new(), None),
+    )
+    .unwrap();
     assert_eq!(loaded.description().contract, "1.0");
     let (mut filter, fields) = filter(&loaded, "{}").unwrap();
     let mut messages = Messages::new(fields);

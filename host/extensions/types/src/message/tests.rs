@@ -251,7 +251,7 @@ fn named_fields_have_their_cell_kinds() {
     use Cell::{Missing, Number, Text};
     let (ordering_key, sent) = (Cell::Bytes(b"\xfe"), Cell::Bytes(b"\x00\xff"));
     let until_event_time = vec![Text("k"), ordering_key, Missing, Missing, Missing, Number(-1)];
-    let expected = [until_event_time, vec![Missing; 5], vec![sent], vec![Missing; 11]].concat();
+    let expected = [until_event_time, vec![Missing; 5], vec![sent], vec![Missing; 13]].concat();
     assert_eq!(found, expected);
     assert!((0..all.len()).all(|column| messages.cell(1, column) == Missing), "unset cells are missing");
 }

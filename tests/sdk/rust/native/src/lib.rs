@@ -10,6 +10,8 @@ use weir_plugin_api::{Config, Error, Fields, Message, MessageFilter, Verdict, ex
 #[link(name = "rules")]
 unsafe extern "C" {
     safe fn rule() -> i32;
+    safe fn fault_on_a_thread();
+    safe fn exit_in_a_child();
 }
 
 #[derive(Config)]
@@ -70,6 +72,8 @@ impl MessageFilter for Lookup {
             "overflow" => _ = black_box(recurse(0)),
             "exit" => std::process::exit(3),
             "thread" => _ = std::thread::spawn(fault).join(),
+            "sibling" => fault_on_a_thread(),
+            "child" => exit_in_a_child(),
             id => return Ok(Verdict::accept_if(self.ask(id)?)),
         }
         Ok(Verdict::Accept)
