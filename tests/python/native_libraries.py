@@ -233,7 +233,7 @@ def crash_on_trial_is_rolled_back():
         assert "SIGSEGV" in state["taken-back"][0]["reason"], state
 
 
-def kill_blames_nobody():
+def kill_blames_no_library():
     service = Service()
     with start() as weir:
         bind(weir, topic := "public/default/t", {"service": service.address})
@@ -298,7 +298,7 @@ for scenario in (
     outage_during_a_trial_loses_nothing,
     crashes_do_not_repeat,
     crash_on_trial_is_rolled_back,
-    kill_blames_nobody,
+    kill_blames_no_library,
     siblings_are_checked_and_never_outdated,
 ):
     if arguments.only in scenario.__name__:

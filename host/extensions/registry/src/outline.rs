@@ -155,7 +155,7 @@ impl Substitution {
         };
         match place {
             Place::RequiredByFile => true,
-            // Whoever bound or configured the class since then has chosen the substitute.
+            // A binding or configuration from after the rollback was made for the substitute.
             _ if after.as_ref().is_some_and(|after| !after.iter().any(is_step)) => false,
             Place::Required => true,
             Place::Ordinary => {

@@ -2,7 +2,7 @@
 //! is too slow for. In a required binding, it only shows which failures are the new version's fault, because it may hide
 //! less. The same holds if the rest of the chain has changed since that version was active.
 //!
-//! A temporary failure is nobody's fault, so it neither counts nor falls back.
+//! A temporary failure has an outside cause, so it neither counts against the trial nor falls back.
 
 use weir_registry::Unavailable;
 use weir_types::{CallFailure, CallFailureKind, Messages};

@@ -32,7 +32,7 @@ pub(crate) fn register_upload(state: &State, key: &Key, source: Source) -> Resul
         let (_, outcome) = admit(state, loader, &incoming).map_err(|failure| failure.error)?;
         replace_signature(state, loader, key, &incoming).map_err(RegisterError::Store)?;
         if key.is_installed() {
-            // Whoever uploads the version that a failed trial has restored chooses it.
+            // Uploading the version that a failed trial has restored accepts the rollback.
             let is_uploaded = |it: &Substitution| !it.is_config_only && it.sha256 == outcome.sha256;
             accept(state, &key.class, is_uploaded).map_err(RegisterError::Store)?;
         }

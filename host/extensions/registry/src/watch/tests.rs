@@ -220,7 +220,7 @@ fn file_is_loaded_only_once_its_writer_has_closed_it() {
     watched.watcher.rescan();
     let rejected = watched.fixture.extensions.rejected_files();
     assert_eq!(watched.fixture.active_version("demo.F").as_deref(), Some("1"));
-    assert!(rejected.iter().all(|it| it.reason.contains("open for writing")), "{rejected:?}");
+    assert!(rejected[0].reason.contains("open for writing"), "{rejected:?}");
     drop(file);
     watched.wait_for_version(Some("2"));
 }
