@@ -109,6 +109,21 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.class }} fails on more than 1% of messages"
+      # weir compares each step with its own past, which takes the volume and bursts of its topic into account.
+      - alert: WeirFilterRejectsEverything
+        expr: weir_filter_stopped_accepting == 1
+        for: 10m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.class }} used to accept messages of {{ $labels.topic }}, and now rejects all"
+      - alert: WeirRedactionRuleUnmatched
+        expr: max without (subscription) (weir_redaction_rule_stopped_matching) == 1
+        for: 10m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The rule for {{ $labels.rule }} in {{ $labels.required }} no longer matches on {{ $labels.topic }}"
       - alert: WeirFilterHung
         expr: weir_filter_threads_blocked > 0
         for: 5m

@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { button, confirm, finish, look, open, region, row, see, step } from "./browser.js";
 import { TOPIC, dropFile, dropFromQuarantine, filterTopic } from "./tasks.js";
+import { renameField } from "./drift.js";
 import { hideField } from "./required.js";
 import { undoMistake } from "./undo.js";
 import { guestPath, rest, setup } from "./weir.js";
@@ -37,6 +38,7 @@ await step("drop works, and release is explained", async () => {
 
 await undoMistake(namespace);
 await hideField(namespace);
+await renameField(namespace);
 
 await step("listing and groups", async () => {
   await open("listing", { namespace });

@@ -371,3 +371,30 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: weir, instance: bad}
             exp_annotations: {summary: "bad has refused its changed configuration file"}
+
+  # An idle topic and a filter that rarely accepts leave the gauge at 0. A stop of a few minutes raises no alert either.
+  - interval: 1m
+    input_series:
+      - series: 'weir_filter_stopped_accepting{job="weir",instance="bad",topic="orders",subscription="late",class="weir.Cel"}'
+        values: 0+0x20 1+0x40
+      - series: 'weir_filter_stopped_accepting{job="weir",instance="good",topic="orders",subscription="rare",class="weir.Cel"}'
+        values: 0+0x60
+      - series: 'weir_filter_stopped_accepting{job="weir",instance="good",topic="orders",subscription="brief",class="weir.Cel"}'
+        values: 0+0x39 1+0x7 0+0x12
+      - series: 'weir_redaction_rule_stopped_matching{job="weir",instance="bad",topic="orders",subscription="a",required="pii",rule="email"}'
+        values: 0+0x20 1+0x40
+      - series: 'weir_redaction_rule_stopped_matching{job="weir",instance="bad",topic="orders",subscription="b",required="pii",rule="email"}'
+        values: 0+0x60
+      - series: 'weir_redaction_rule_stopped_matching{job="weir",instance="good",topic="orders",subscription="a",required="pii",rule="email"}'
+        values: 0+0x60
+    alert_rule_test:
+      - alertname: WeirFilterRejectsEverything
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: weir, instance: bad, topic: orders, subscription: late, class: weir.Cel}
+            exp_annotations: {summary: "weir.Cel used to accept messages of orders, and now rejects all"}
+      - alertname: WeirRedactionRuleUnmatched
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: weir, instance: bad, topic: orders, required: pii, rule: email}
+            exp_annotations: {summary: "The rule for email in pii no longer matches on orders"}

@@ -1,7 +1,8 @@
 """Redaction test: a stock typed consumer decodes a redacted message to what redacting its decoded original gives.
 
 Usage: payload_redaction.py URL ADMIN-URL NAMESPACE TARGET, for a weir whose hash key is `KEY`. The drivers of
-`payload_filters.py` run their rows twice, once on topics with a required binding. Every disagreement is printed.
+`payload_filters.py` run their rows on plain topics, on topics with rules, and some on topics with an allow list. Every
+disagreement is printed.
 """
 
 import hmac
@@ -40,6 +41,11 @@ ROWS = {
     "go": {"avro": GO_RECORD, "json": GO_RECORD, "protobuf-native": ORDER},
     "python": {"avro": RECORD, "json": [*RECORD, rule("serial", "remove")], "protobuf-native": ORDER},
 }
+ALLOWED = {
+    "java": {"avro": ["note", "lines[*].sku"], "json": ["note", "lines[*].sku"], "protobuf-native": ["customer"]},
+    "go": {"avro": ["note", "tags[*]"], "json": ["note", "counts.**"], "protobuf-native": ["customer"]},
+    "python": {"avro": ["note", "lines[*].sku"], "json": ["note", "lines[*].sku"], "protobuf-native": ["customer"]},
+}
 
 
 def hashed(text):
@@ -76,26 +82,60 @@ def compare(rules, originals, results):
         yield "the row proves nothing, because the rules change no value"
 
 
+def split(value, paths):
+    """Returns what the paths allow of a decoded record, and each other value with its path."""
+    shown, hidden = {}, []
+    for name, member in value.items():
+        leaves = [path.removeprefix(f"{name}[*].") for path in paths if path.startswith(f"{name}[*].")]
+        if {name, f"{name}[*]", f"{name}.**"} & set(paths):
+            shown[name] = member
+        elif leaves:
+            parts = [split(item, leaves) for item in member or []]
+            shown[name] = [part for part, _ in parts]
+            hidden += [(f"{name}[*].{path}", rest) for _, others in parts for path, rest in others]
+        else:
+            hidden.append((name, repr(member)))
+    return shown, hidden
+
+
+def compare_allowed(paths, originals, results):
+    """Hidden values depend on the schema, but must be the same in every message, unless they are absent."""
+    before, after = {}, {}
+    for original, result in zip(originals, results, strict=True):
+        (expected, secret), (shown, rest) = (split(each["decoded-payload"], paths) for each in (original, result))
+        if shown != expected:
+            yield f"message {original['n']} shows {shown}, not {expected}"
+        for values, pairs in (before, secret), (after, rest):
+            for path, value in pairs:
+                values.setdefault(path, set()).update({value} - {"None"})
+    yield from (f"{path} is not hidden: {values}" for path, values in after.items() if len(values) > 1)
+    if all(len(values) < 2 for values in before.values()):
+        yield "the row proves nothing, because no hidden value differs between its messages"
+
+
 def main(url, admin, namespace, target):
     server = servers.Server(*(urllib.parse.urlsplit(each).netloc for each in (url, admin)))
 
-    def run(client, prefix):
+    def run(client, prefix, rows):
         topics = f"persistent://{namespace}/{prefix}-{client}-"
-        command = [*drivers(pathlib.Path(target))[client], url, topics, f"{target}/pulsar/payloads", *ROWS[client]]
+        command = [*drivers(pathlib.Path(target))[client], url, topics, f"{target}/pulsar/payloads", *rows]
         lines = subprocess.check_output(["setpriv", "--pdeathsig", "KILL", *command]).splitlines()
         return {row["topic"].removeprefix(topics): row for row in map(parse, lines)}
 
+    def changed(client, prefix, configs):
+        for name, config in configs.items():
+            local, filters = f"{prefix}-{client}-{name}", [{"class": "weir.Redact", "config": config}]
+            server.call("PUT", "/weir/v1/bindings", {"required": local, "topic": f"{namespace}/{local}", "filters": filters})
+        return run(client, prefix, configs)
+
     def check(client):
-        for name, rules in ROWS[client].items():
-            filters = [{"class": "weir.Redact", "config": {"fields": rules}}]
-            topic = f"{namespace}/redacted-{client}-{name}"
-            server.call("PUT", "/weir/v1/bindings", {"required": f"{client}-{name}", "topic": topic, "filters": filters})
-        originals, results = run(client, "plain"), run(client, "redacted")
-        return [
-            f"{client}-{name}: {problem}"
-            for name, rules in ROWS[client].items()
-            for problem in compare(rules, originals[name]["messages"], results[name]["messages"])
-        ]
+        originals, problems = run(client, "plain", ROWS[client]), []
+        for prefix, key, rows, method in ("redacted", "fields", ROWS, compare), ("allowed", "allow", ALLOWED, compare_allowed):
+            results = changed(client, prefix, {name: {key: rules} for name, rules in rows[client].items()})
+            for name, rules in rows[client].items():
+                found = method(rules, originals[name]["messages"], results[name]["messages"])
+                problems += [f"{prefix}-{client}-{name}: {problem}" for problem in found]
+        return problems
 
     problems = [problem for found in ThreadPoolExecutor().map(check, ROWS) for problem in found]
     print(*problems, sep="\n")

@@ -47,6 +47,12 @@ pub(super) fn measure(broker: &Standalone, proxy: (SocketAddr, u32), weir: &Weir
     let _ = weir
         .put("/weir/v1/bindings", &json!({ "required": "pii", "topic": redacted, "filters": filters }))
         .ok();
+    let allowed = create_topic(broker, "default", "allowed");
+    client("publish", direct, &allowed, ORDERS, "json");
+    let filters = json!([{ "class": "weir.Redact", "config": { "allow": ["id", "priority", "customer.city", "items[*].sku"] } }]);
+    let _ = weir
+        .put("/weir/v1/bindings", &json!({ "required": "allow", "topic": allowed, "filters": filters }))
+        .ok();
     let round = |round: usize| {
         let scan = |topic: &str, name: &str, expression: &str| {
             let subscription = format!("{name}-{round}");
@@ -64,10 +70,11 @@ pub(super) fn measure(broker: &Standalone, proxy: (SocketAddr, u32), weir: &Weir
             all("all", proxy, "proxy"),
             all("all", gateway, "gateway"),
             client("all", gateway, &redacted, ORDERS, &format!("redacted-{round}")),
+            client("all", gateway, &allowed, ORDERS, &format!("allowed-{round}")),
         ]
     };
     let rounds: Vec<_> = (0..=ROUNDS).map(round).collect();
-    let each = |figure: fn(&[Cost; 8]) -> f64| rounds[1..].iter().map(figure);
+    let each = |figure: fn(&[Cost; 9]) -> f64| rounds[1..].iter().map(figure);
     let results = [
         report("orders, thousands per second", each(|it| f64::from(ORDERS) / 1e3 / it[1].time), ..),
         report("orders, rate relative to a consumer that filters", each(|it| it[0].time / it[1].time), 3.0..),
@@ -83,6 +90,11 @@ pub(super) fn measure(broker: &Standalone, proxy: (SocketAddr, u32), weir: &Weir
         ),
         report("orders, redacted rate relative to unfiltered", each(|it| it[6].time / it[7].time), 0.7..),
         report("orders, CPU microseconds to redact each", each(|it| it[7].cpu * 1e6 / f64::from(ORDERS)), ..),
+        report(
+            "orders, CPU for an allow list relative to two rules",
+            each(|it| it[8].cpu / it[7].cpu),
+            ..=1.2,
+        ),
         report(
             "orders, peak resident MiB",
             [weir.peak_resident() as f64 / f64::from(1 << 20)].into_iter(),

@@ -378,7 +378,7 @@ public class Client {
                 consumer.subscriptionTopicsMode(RegexSubscriptionMode.valueOf(given.get("mode")));
             }
         } else {
-            consumer.topic(given.get("topic"));
+            consumer.topic(given.get("topic").split(","));
         }
         CONSUMERS.put(name, consumer.subscribe());
     }

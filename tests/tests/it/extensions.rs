@@ -2,6 +2,7 @@
 
 mod binding_scope;
 mod cel;
+mod cel_patterns;
 mod changes;
 mod configuration;
 mod consumer_filters;

@@ -67,6 +67,8 @@ interface Attention extends Record<"topic" | "subscription" | "group" | "class" 
   kind: string;
   reason: string;
   at: number | null;
+  instance: string | null;
+  command: string | null;
 }
 
 interface Overview {
@@ -196,6 +198,7 @@ interface Rollback {
 interface Step extends Filter, Counts {
   source?: string;
   required?: string;
+  recent?: Counts;
 }
 
 interface Chain extends Counts {
@@ -239,6 +242,8 @@ interface Subscription {
   backlog: number;
   consumers: number;
   connected: Consumer[];
+  role: string | null;
+  attention: Attention[];
   paused: string | null;
   quarantined: number | null;
   chain: Chain | null;

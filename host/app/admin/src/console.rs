@@ -17,7 +17,7 @@ use crate::http::route_builder::Api;
 /// Results whose cost grows with the number of topics, shared between requests.
 #[derive(Default)]
 pub struct ConsoleCache {
-    scan: overview::SharedScan,
+    pub(crate) scan: crate::weir::attention::SharedScan,
     topics: topics::TopicSearchCache,
 }
 

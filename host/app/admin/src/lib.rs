@@ -232,6 +232,7 @@ pub async fn serve(
 /// Opens the startup gate so that requests reach the admin routes.
 pub fn open(start: &StartupGate, admin: Arc<Admin>) {
     start.listing.get_or_init(|| Arc::clone(&admin.listing));
+    weir::attention::share(&admin);
     let admin = Shared(admin);
     start.routes.send_replace(Some((router(admin.clone(), start.budget.clone()), admin)));
 }

@@ -8,6 +8,7 @@ mod candidates;
 mod filters;
 mod format;
 mod series;
+mod steps;
 mod usage;
 
 use std::collections::HashMap;
@@ -61,6 +62,7 @@ pub(super) async fn scrape(admin: Shared, headers: HeaderMap) -> ApiResult<Respo
         admin.authenticator.register_metrics(&mut registry);
         broker(&admin, &mut registry);
         filters::register(&admin, &mut registry);
+        steps::register(&admin, &mut registry);
         let help = "1 while the readiness check passes, 0 otherwise";
         registry.register("weir_ready", help, gauge(matches!(unready, Ok(None)).into()));
         let help = "1 while the last reload of the configuration file has been refused, 0 otherwise";

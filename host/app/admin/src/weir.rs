@@ -1,5 +1,6 @@
 //! weir's own API under `/weir/v1`, which works in both modes.
 
+pub(crate) mod attention;
 pub(crate) mod audit;
 pub(crate) mod bindings;
 pub(crate) mod candidate;

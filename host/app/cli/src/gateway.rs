@@ -4,19 +4,20 @@ mod check;
 
 use anyhow::ensure;
 use clap::Subcommand;
-use weir_client::admin::model::{GatewayDetails, GatewayInit};
+use weir_client::admin::model::{GatewayDetails, GatewayInit, GatewayInstance};
 use weir_server::serve::shared_state;
 
 use super::GlobalOptions;
 use super::config::ConfigArgs;
 use super::output::{self, Table, or_dash};
 use super::serve::ServerArgs;
+use super::subscription::print_notice;
 
 /// Subcommands of `weir gateway`.
 #[derive(Debug, Subcommand)]
 pub(super) enum Gateway {
-    /// Show this instance's brokers, connections and filtered subscriptions, and the state generation of every
-    /// instance.
+    /// Show this instance's brokers, connections and filtered subscriptions, and for every instance its state
+    /// generation and what needs attention.
     #[command(after_help = "Example:\n  weir gateway status")]
     Status,
     /// Check a gateway's configuration against its cluster and its shared state, before it goes live.
@@ -116,6 +117,12 @@ fn print(status: &GatewayDetails) {
     section(["instance", "generation", "error"], instances, |row| {
         [row.name.clone(), text(&row.generation.map(|number| number.to_string())), text(&row.last_error)]
     });
+    for notice in instances.iter().flat_map(GatewayInstance::attention) {
+        let subscription = notice.subscription.as_ref().zip(notice.topic.as_ref());
+        let subject = subscription.map(|(name, topic)| format!("subscription {name} of {topic}"));
+        let subject = subject.or_else(|| notice.group.as_ref().map(|group| format!("group {group}")));
+        print_notice(&subject.or_else(|| notice.path.clone()).unwrap_or_default(), &notice);
+    }
 }
 
 /// Prints a table after an empty line, unless it has no rows.

@@ -1,14 +1,14 @@
 //! `weir subscription`: commands that list, move and delete subscriptions.
 
 use clap::{Args, Subcommand};
-use weir_client::admin::model::{SubscriptionSummary, timestamp};
+use weir_client::admin::model::{Notice, SubscriptionDetails, SubscriptionSummary, timestamp};
 
 use super::output::{self, Table, confirm, or_dash};
 use super::{GlobalOptions, arguments, audit};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Subscription {
-    /// List the subscriptions of a topic, with their backlogs and filters.
+    /// List the subscriptions of a topic, with their backlogs, filters and roles, and what needs attention on any instance.
     #[command(after_help = "Example:\n  weir subscription list orders")]
     List {
         /// Topic name.
@@ -64,7 +64,7 @@ impl Subscription {
         let admin = global.admin()?;
         match self {
             Self::List { topic } => {
-                output::result(global.output, &admin.subscriptions(&topic).await?, |all| print(all))
+                output::result(global.output, &admin.subscription_details(&topic).await?, |all| print(all))
             }
             Self::Rewind { which: Selector { topic, subscription }, to, force } => {
                 admin.rewind_subscription(&topic, &subscription, &to, force).await?;
@@ -99,21 +99,38 @@ fn position(text: &str) -> Result<String, String> {
     })
 }
 
-fn print(subscriptions: &[SubscriptionSummary]) {
-    let mut table = Table::new(&["subscription", "type", "consumers", "backlog", "filters"]);
-    for SubscriptionSummary { name, kind, consumers, backlog, filters, consumer_filter, .. } in subscriptions
-    {
+fn print(subscriptions: &[SubscriptionDetails]) {
+    let mut table = Table::new(&["subscription", "type", "consumers", "backlog", "role", "filters"]);
+    for SubscriptionDetails { summary, role, .. } in subscriptions {
+        let SubscriptionSummary { name, kind, consumers, backlog, filters, consumer_filter, .. } = summary;
         let filters: Vec<&str> = filters.iter().chain(consumer_filter).map(String::as_str).collect();
         table.row([
             name.clone(),
             or_dash(kind),
             consumers.to_string(),
             backlog.to_string(),
+            role.as_deref().map_or("-", |role| if role.is_empty() { "(none)" } else { role }).to_owned(),
             or_dash(&filters.join(", ")),
         ]);
     }
     table.print();
-    for SubscriptionSummary { name, paused, .. } in subscriptions {
-        paused.iter().for_each(|reason| output::paragraph(&format!("{name} is paused: {reason}")));
+    for SubscriptionDetails { summary: SubscriptionSummary { name, paused, .. }, attention, .. } in
+        subscriptions
+    {
+        if let Some(reason) =
+            paused.as_ref().filter(|_| attention.iter().all(|notice| notice.kind != "paused"))
+        {
+            output::paragraph(&format!("{name} is paused: {reason}"));
+        }
+        attention.iter().for_each(|notice| print_notice(name, notice));
     }
+}
+
+/// Prints what needs attention about a subject, such as a subscription.
+pub(super) fn print_notice(subject: &str, Notice { kind, reason, instance, at, command, .. }: &Notice) {
+    let state = if kind == "paused" { " is paused" } else { "" };
+    let place = instance.as_ref().map(|name| format!(" on instance {name}")).unwrap_or_default();
+    let time = at.map(|at| format!(", at {}", output::format_time(at))).unwrap_or_default();
+    output::paragraph(&format!("{subject}{state}{place}{time}: {reason}"));
+    command.iter().for_each(|command| output::line(&format!("  {command}")));
 }

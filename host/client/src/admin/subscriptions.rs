@@ -2,7 +2,7 @@
 
 use reqwest::Method;
 
-use super::model::SubscriptionSummary;
+use super::model::{SubscriptionDetails, SubscriptionSummary};
 use super::{Admin, AdminError};
 
 const PATH: &[&str] = &["weir", "v1", "subscriptions"];
@@ -13,6 +13,14 @@ impl Admin {
     /// # Errors
     /// 404 if the topic does not exist. See [`AdminError`].
     pub async fn subscriptions(&self, topic: &str) -> Result<Vec<SubscriptionSummary>, AdminError> {
+        self.fetch_json(self.call(Method::GET, PATH, &[("topic", topic)])).await
+    }
+
+    /// Like [`subscriptions`](Self::subscriptions), with their roles and what needs attention.
+    ///
+    /// # Errors
+    /// 404 if the topic does not exist. See [`AdminError`].
+    pub async fn subscription_details(&self, topic: &str) -> Result<Vec<SubscriptionDetails>, AdminError> {
         self.fetch_json(self.call(Method::GET, PATH, &[("topic", topic)])).await
     }
 

@@ -5,6 +5,7 @@
 //! name. Schemas are cached only for filters, so the cost of connecting a producer grows linearly with the
 //! number of versions, up to [`MAX_VERSIONS`].
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -13,8 +14,8 @@ use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 use serde::{Deserialize, Serialize};
 use weir_filter::PayloadRules;
-use weir_pipeline::SchemaSource;
-use weir_schema::decode::FormatSpec;
+use weir_pipeline::{MAX_SCHEMA_VERSIONS, SchemaSource};
+use weir_schema::decode::{FormatSpec, has_moved_fields};
 use weir_schema::{Compatibility, Schema, SchemaError};
 use weir_store::Records;
 use weir_types::{NamespaceName, TopicName};
@@ -62,12 +63,17 @@ pub(crate) struct SchemaRegistry {
     change_lock: Mutex<()>,
     /// Versions by `purges` and the key of their record, and the latest by `changes` and the topic's prefix.
     cache: Cache<(u64, String), Option<Arc<Schema>>, SchemaWeighter>,
+    /// Whether a topic's versions have moved their fields, with the same keys as its latest.
+    moved: Cache<(u64, String), bool>,
     /// The number of purges. Only a purge lets a version be used again.
     purges: AtomicU64,
     /// The number of changes of any kind.
     changes: AtomicU64,
     rules: Arc<PayloadRules>,
 }
+
+/// Number of topics for which the comparison of their versions is kept.
+const CACHED_TOPICS: usize = 4096;
 
 #[derive(Clone)]
 struct SchemaWeighter;
@@ -96,8 +102,24 @@ impl SchemaSource for SchemaRegistry {
         let key = (self.changes.load(Ordering::Acquire), prefix(topic));
         let read = || self.read_one(topic, None).map(|found| found.map(|found| Arc::new(found.schema)));
         let latest = self.cache.get_or_insert_with(&key, read).map_err(|error| error.to_string())?;
-        let has_evolved = latest.is_some() && self.get(topic, 0)? != latest;
-        Ok(FormatSpec { writer: None, latest, has_evolved, settings: self.rules.of(topic) })
+        let compare = || {
+            let mut has_moved = false;
+            let moves = |it: &Schema| latest.as_ref().is_some_and(|latest| has_moved_fields(it, latest));
+            self.visit(topic, |_, record| has_moved = has_moved || record.schema.as_ref().is_some_and(moves))
+                .map(|_| has_moved)
+        };
+        let has_moved_fields =
+            latest.is_some() && self.moved.get_or_insert_with(&key, compare).map_err(|it| it.to_string())?;
+        Ok(FormatSpec { writer: None, latest, has_moved_fields, settings: self.rules.of(topic) })
+    }
+
+    fn versions(&self, topic: &TopicName) -> Result<Vec<(u64, Arc<Schema>)>, String> {
+        let mut versions = VecDeque::new();
+        let visited = self.visit(topic, |version, record| {
+            versions.extend(record.schema.map(|schema| (version, Arc::new(schema))));
+            versions.drain(..versions.len().saturating_sub(MAX_SCHEMA_VERSIONS as usize));
+        });
+        visited.map(|_| versions.into()).map_err(|error| error.to_string())
     }
 }
 
@@ -117,6 +139,7 @@ impl SchemaRegistry {
             records,
             change_lock: Mutex::new(()),
             cache,
+            moved: Cache::new(CACHED_TOPICS),
             purges: AtomicU64::new(0),
             changes: AtomicU64::new(0),
             rules,

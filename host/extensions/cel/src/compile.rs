@@ -82,7 +82,7 @@ fn hint(message: &str, rest: &str) -> Option<&'static str> {
         "and" => "use && for AND",
         "or" => "use || for OR",
         "like" => "use startsWith, endsWith, contains or matches",
-        "is" => "use has(...) to test for a field",
+        "is" => "use has(...) to test for a field; `has(x) && …` rejects the messages that lack it",
         _ if rest.starts_with(['=', '>']) => "use == for equality and != for inequality",
         _ => return None,
     })

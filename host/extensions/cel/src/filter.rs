@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use weir_model::Explanation;
-use weir_schema::decode::Format;
+use weir_schema::decode::{Format, PayloadRead};
 use weir_types::clock::Stopwatch;
 use weir_types::message::ColumnMapping;
 use weir_types::{
@@ -15,6 +15,7 @@ use crate::evaluate::{Message, evaluate};
 use crate::explain::Explainer;
 use crate::lint::lint;
 use crate::program::Program;
+use crate::reach::payload_reads;
 
 /// CPU time after which a call starts no further message. The caller then continues with smaller calls.
 const CALL_TIMEOUT: Duration = Duration::from_millis(500);
@@ -86,6 +87,10 @@ impl MessageFilter for CelFilter {
     fn explain(&mut self, messages: &Messages<'_>, row: u32) -> Option<Explanation> {
         let explainer = self.explainer.get_or_insert_with(|| Explainer::new(&self.expression));
         Some(explainer.explain(&self.expression, &self.program, messages, row))
+    }
+
+    fn payload_reads(&self) -> Vec<PayloadRead> {
+        payload_reads(&self.expression)
     }
 
     fn warnings(&self, format: &Format) -> Vec<String> {

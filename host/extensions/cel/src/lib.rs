@@ -15,6 +15,7 @@
 //! | `check`, `rewrite`, `compile` | Turn text into a program |
 //! | `evaluate`, `failure` | Run a program on one message, and describe why it failed |
 //! | `explain`, `lint` | Find the condition that is false, and mistakes that a schema reveals |
+//! | `reach` | Finds the parts of the payload on which the result depends |
 //! | `filter` | Runs a program on a batch |
 
 mod budget;
@@ -30,6 +31,7 @@ mod pattern;
 mod payload;
 mod plan;
 mod program;
+mod reach;
 mod rewrite;
 #[cfg(test)]
 mod tests;

@@ -1,7 +1,10 @@
 //! Regular expressions for `matches`, compiled once and metered.
 //!
 //! `regex-lite` has predictable costs: it has no Unicode tables to expand, and a search is linear in both the
-//! text and the compiled pattern.
+//! text and the compiled pattern. CEL specifies RE2, whose syntax and case folding differ, so `re2` translates a
+//! pattern first. One that only `regex-lite` can read, such as with `(?x)`, stays as it is.
+
+mod re2;
 
 use std::any::Any;
 
@@ -20,6 +23,9 @@ const MAX_GROUPS: usize = 16;
 /// A pattern of this compiled size costs one step for each byte of text.
 const SIZE_UNIT: usize = 512;
 
+/// Factor by which a translation may exceed the size of the pattern as it is written. Only its classes are larger.
+const MAX_GROWTH: usize = 64;
+
 /// A compiled pattern, as a constant of a program.
 #[derive(Clone, Debug)]
 pub(crate) struct Pattern {
@@ -29,8 +35,17 @@ pub(crate) struct Pattern {
 }
 
 impl Pattern {
-    /// Compiles a pattern into at most `max_size` bytes.
+    /// Compiles a pattern into at most `max_size` bytes. The size as it is written counts, so that the translation
+    /// changes neither which patterns fit nor what they cost.
     pub(crate) fn new(text: &str, max_size: usize) -> Result<Self, String> {
+        let written = Self::compile(text, max_size);
+        let Some(translated) = re2::translate(text) else { return written };
+        let Ok(Self { size, .. }) = written else { return Self::compile(&translated, max_size) };
+        let regex = RegexBuilder::new(&translated).size_limit(size * MAX_GROWTH).build();
+        regex.map(|regex| Self { regex, size }).map_err(|error| format!("invalid pattern: {error}"))
+    }
+
+    fn compile(text: &str, max_size: usize) -> Result<Self, String> {
         let mut reason = "the expression has too many patterns".to_owned();
         // The library does not report the size, so find the smallest limit that suffices.
         for size in (0..).map(|doublings| SIZE_UNIT << doublings).take_while(|size| *size <= max_size) {

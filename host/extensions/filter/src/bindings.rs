@@ -26,6 +26,7 @@ use crate::consumer_filter::ConsumerFilter;
 use crate::pattern::TopicPattern;
 use crate::payload_rules::PayloadRules;
 use crate::required::Policy;
+use crate::required::roles::RoleRefusals;
 use crate::retry_topic::{is_named_by, is_retry_topic};
 use crate::shadow::Shadows;
 use change::Change;
@@ -52,6 +53,7 @@ pub struct Bindings {
     pub(crate) live: Arc<LiveChains>,
     payload_rules: Arc<PayloadRules>,
     required_changes: watch::Sender<()>,
+    refusals: RoleRefusals,
 }
 
 #[derive(Clone, Default)]
@@ -86,6 +88,7 @@ impl Bindings {
             store: OnceLock::new(),
             live: Arc::default(),
             required_changes: watch::Sender::default(),
+            refusals: RoleRefusals::default(),
         }
     }
 
@@ -97,6 +100,11 @@ impl Bindings {
     /// Returns the candidates that run in shadow mode.
     pub fn shadows(&self) -> &Arc<Shadows> {
         &self.shadows
+    }
+
+    /// Returns the consumers that required bindings have recently refused.
+    pub fn refusals(&self) -> &RoleRefusals {
+        &self.refusals
     }
 
     /// Sets the binding for a target and subscription, replacing any existing one.
@@ -332,8 +340,11 @@ impl Bindings {
     ) -> Option<Chain> {
         let table = self.table.load();
         let found = table.find(topic, &[Some(subscription), None]).filter(|_| parts != Parts::Required);
-        let is_unrestricted =
-            || policy.applied().next().is_none() && (parts != Parts::All || table.has_policy(topic, policy));
+        let is_unrestricted = || {
+            policy.applied().next().is_none()
+                && (parts != Parts::All
+                    || (table.has_policy(topic, policy) && table.has_sources(topic, policy)))
+        };
         let empty = || Binding {
             subscription: Some(subscription.to_owned()),
             ..Binding::new(Target::Topic(topic.base()), Vec::new())

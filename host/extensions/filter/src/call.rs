@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use weir_registry::{BatchStats, ConfiguredExtension, Unavailable};
 use weir_runtime::LogContext;
-use weir_types::Messages;
+use weir_types::{Messages, RuleMatches};
 
 pub(crate) use activity::CallActivity;
 use batch_size::BatchSizers;
@@ -37,6 +37,8 @@ pub(crate) struct FilterCaller {
     pub(crate) is_confidential: bool,
     /// Whether the reasons for failures are returned even then.
     pub(crate) reveals_reasons: bool,
+    /// The matches of redaction rules, added up until they are taken.
+    pub(crate) matches: Option<RuleMatches>,
     /// Receives the start of each call. `None` if no watchdog monitors the thread.
     pub(crate) activity: Option<Arc<CallActivity>>,
 }
@@ -51,6 +53,7 @@ impl FilterCaller {
             time_slice: TIME_SLICE,
             is_confidential: false,
             reveals_reasons: false,
+            matches: None,
             activity: None,
         }
     }

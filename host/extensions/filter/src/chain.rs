@@ -1,12 +1,15 @@
 //! Filter chains: the ordered filters of a binding, and the versions that evaluate each batch.
 
+mod copies;
+mod hidden;
 mod live;
 mod outcome;
 mod pinned;
 mod stopped_queues;
+pub(crate) mod trends;
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
@@ -17,13 +20,13 @@ use weir_runtime::LogContext;
 use weir_schema::decode::Format;
 use weir_types::{ClassName, Field, Key, Kind, Scope, TopicName};
 
-use crate::binding::{Binding, FilterRef, OnFailure, Origin};
+use crate::binding::{Binding, BindingId, FilterRef, OnFailure, Origin};
 use crate::bindings::outline::ConsumerUse;
 use crate::bindings::source::{Applicable, ChainSource};
 use crate::breaker::SharedBreaker;
 use crate::consumer_filter::ConsumerFilter;
 use crate::required::Policy;
-use crate::retry_topic::{differs_in_copy, sources_of};
+use crate::retry_topic::{differs_in_copy, holds_copies};
 use crate::shadow::{ShadowHandle, Shadows};
 pub(crate) use live::LiveChains;
 pub use live::{ChainCounts, TenantActivity, add_counts};
@@ -99,6 +102,8 @@ pub struct Chain {
     pub(crate) counts: Arc<Mutex<ChainCounts>>,
     /// Set by [`LiveChains::add`].
     membership: Option<live::Membership>,
+    /// One per filter, from the first evaluation on.
+    trends: OnceLock<Vec<trends::SharedTrend>>,
 }
 
 /// Snapshot of the active versions of a chain's filters.
@@ -110,6 +115,10 @@ struct ResolvedFilters {
     filters: Vec<Result<CallableFilter, Unavailable>>,
     versions: Arc<[FilterVersion]>,
     reads: Arc<[Field]>,
+    /// The part of `reads` that a message needs if it brings no bindings along.
+    own_reads: Arc<[Field]>,
+    /// Why filters that are not built in may read what an allow list hides.
+    hidden_reads: Vec<String>,
     all_components: bool,
     transforms: bool,
     /// When to resolve again even if the registry is unchanged. Set if configuring a filter failed.
@@ -170,14 +179,32 @@ impl Chain {
             pass_rate: AtomicU32::new(0),
             counts,
             membership: None,
+            trends: OnceLock::new(),
         }
     }
 
     /// Declares that the first filters are those of the bindings that `policy` applies.
     pub(crate) fn enforce(&mut self, policy: &Policy, topic: &TopicName) {
         self.required = policy.applied().flat_map(|it| it.filters.iter().map(|_| it.on_failure)).collect();
-        self.has_copies = !self.required.is_empty() && !sources_of(topic).is_empty();
+        self.has_copies = holds_copies(topic);
         self.policy = policy.clone();
+    }
+
+    /// Returns the binding that each filter comes from, unless consumers have chosen it.
+    fn bindings_of_steps(&self) -> impl Iterator<Item = Option<BindingId>> {
+        let required = self.policy.applied().flat_map(|it| it.filters.iter().map(|_| Some(it.id())));
+        let last = self.binding.filters.len() - usize::from(self.consumer_filter.is_some());
+        let is_bound = move |step: usize| {
+            self.is_from_table() && step < last && (step > 0 || self.scope == Scope::Installed)
+        };
+        let others = self.required.len()..self.binding.filters.len();
+        required.chain(others.map(move |step| is_bound(step).then(|| self.binding.id())))
+    }
+
+    /// Returns the trend of each filter, or none for a chain that is not listed.
+    fn trends(&self) -> &[trends::SharedTrend] {
+        let adopt = |it: &live::Membership| it.trends(self.bindings_of_steps().zip(&self.binding.filters));
+        self.trends.get_or_init(|| self.membership.as_ref().map(adopt).unwrap_or_default())
     }
 
     /// Returns the policy that the chain was built for.
@@ -371,7 +398,7 @@ impl Chain {
             return cached;
         }
         let (classes, bindings) = self.source.snapshot(&self.extensions);
-        let obstacle = self.obstacle(&classes, &bindings);
+        let mut obstacle = self.obstacle(&classes, &bindings);
         let resolve_filter = |filter: (usize, &FilterRef)| {
             let (key, config) = self.locate(&classes, filter);
             let found = classes.configured(
@@ -399,13 +426,24 @@ impl Chain {
             called.is_waived = may_differ;
         }
         let has_config_error = filters.iter().any(|found| matches!(found, Err(Unavailable::Rejected { .. })));
-        let called =
-            || filters.iter().flatten().filter(|it| !it.is_waived).flat_map(CallableFilter::versions);
+        let names = self.policy.applied().flat_map(|it| it.filters.iter().map(|_| it.required.as_ref()));
+        let own = filters.iter().zip(names.chain(std::iter::repeat(None))).skip(self.covers_copies().into());
+        let own = Vec::from_iter(
+            own.filter_map(|(it, name)| Some((it.as_ref().ok().filter(|it| !it.is_waived)?, name))),
+        );
+        let (certain, possible): (Vec<_>, Vec<_>) =
+            hidden::find(own.iter().map(|(it, name)| (&it.filter, *name)))
+                .into_iter()
+                .partition(|it| it.is_certain);
+        obstacle =
+            obstacle.or(certain.into_iter().next().map(|it| PauseReason::ReadsHidden { reason: it.text }));
+        let called = || own.iter().flat_map(|(it, _)| it.versions());
         // A transform's result replaces the payload, so that must be readable even if the transform ignores it.
         let transforms = called().any(|filter| filter.is_transform());
         let payload = transforms.then_some(&[Field::Payload][..]);
-        let reads = Field::union(called().map(|filter| &**filter.reads()).chain(payload));
-        let all_components = called().all(|filter| filter.is_component());
+        let own_reads = Field::union(called().map(|filter| &**filter.reads()).chain(payload));
+        let reads = Field::union([&*own_reads, self.fields_for_copies()].into_iter());
+        let all_components = !self.covers_copies() && called().all(|filter| filter.is_component());
         let versions = self.binding.filters.iter().zip(&filters).map(|(filter, found)| FilterVersion {
             class: filter.class.clone(),
             identity: found.as_ref().ok().map(|called| Arc::clone(called.filter.identity())),
@@ -415,8 +453,10 @@ impl Chain {
             obstacle,
             versions: versions.collect(),
             reads,
+            own_reads,
+            hidden_reads: possible.into_iter().map(|it| it.text).collect(),
             all_components,
-            transforms,
+            transforms: transforms || self.covers_copies(),
             filters,
             expires: has_config_error.then(|| now + UNAVAILABLE_RETRY_DELAY),
         });

@@ -5,6 +5,7 @@
 
 mod admission;
 mod batch;
+mod copies;
 mod dry_run;
 mod fallback;
 mod tally;
@@ -12,16 +13,16 @@ mod tally;
 mod tests;
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
-use weir_model::Explanation;
+use weir_model::{Explanation, timestamp};
 use weir_registry::Unavailable;
-use weir_types::Messages;
 use weir_types::clock::Stopwatch;
+use weir_types::{Messages, RuleMatches};
 
 use crate::binding::OnFailure;
 use crate::call::{FilterCaller, RowResult};
-use crate::chain::{CallableFilter, Evaluation, PauseReason, Paused, Pinned};
+use crate::chain::{CallableFilter, ChainCounts, Evaluation, PauseReason, Paused, Pinned};
 use crate::rewrites::Rewrites;
 use crate::shadow::ShadowBatch;
 use admission::Admission;
@@ -57,6 +58,9 @@ pub struct Worker {
     shadow_batches: Vec<ShadowBatch>,
     decided_by: Vec<u8>,
     rewrites: Rewrites,
+    /// By the index of their step.
+    matches: Vec<(usize, RuleMatches)>,
+    published: Option<u64>,
     /// Set during [`explaining`](Self::explaining).
     explanations: Option<Vec<Explanation>>,
 }
@@ -83,6 +87,8 @@ impl Worker {
             shadow_batches: Vec::new(),
             decided_by: Vec::new(),
             rewrites: Rewrites::default(),
+            matches: Vec::new(),
+            published: None,
             explanations: None,
         }
     }
@@ -124,6 +130,17 @@ impl Worker {
     /// Takes the changes that transforms have made to the last batch, by the rows of its view.
     pub fn rewrites(&mut self) -> Rewrites {
         std::mem::take(&mut self.rewrites)
+    }
+
+    /// Takes the matches of the redaction rules in the last batch, each with the index of its step.
+    pub fn matches(&mut self) -> Vec<(usize, RuleMatches)> {
+        std::mem::take(&mut self.matches)
+    }
+
+    /// Sets the earliest publish time in the next batch, in milliseconds since the Unix epoch. If a filter stops
+    /// accepting messages, that is the time to rewind to. The default is the time of the evaluation.
+    pub fn set_publish_time(&mut self, millis: Option<u64>) {
+        self.published = millis;
     }
 
     /// Evaluates a batch. Each filter receives the messages that the previous filters accepted. If a call
@@ -171,7 +188,7 @@ impl Worker {
         pass: Pass,
         start: Instant,
     ) -> Result<Evaluation, Paused> {
-        let time_sliced = pass != Pass::Whole;
+        let (time_sliced, published) = (pass != Pass::Whole, self.published.take());
         if let Some(paused) = chain.paused() {
             return Err(paused.clone());
         }
@@ -182,6 +199,7 @@ impl Worker {
         }
         self.shadow_batches.clear();
         self.decided_by.clear();
+        self.matches.clear();
         let mut batch = Batch::new(messages.len(), first, chain);
         let admission = Admission::new(chain, start, pass == Pass::RetrySlice);
         for (filter_index, (callable, breaker)) in (0..).zip(chain.filters()) {
@@ -214,7 +232,8 @@ impl Worker {
             }
             let n_requested = batch.rows.len();
             match self.run_filter(callable, messages, (time_sliced, step.is_required), &mut batch) {
-                Ok((results, lacks_fallback)) => {
+                Ok((mut results, lacks_fallback)) => {
+                    self.matches.extend(self.caller.matches.take().map(|it| (filter_index.into(), it)));
                     let policy =
                         admission.record((filter, step.on_failure), breaker, &results, n_requested)?;
                     // Only the version on trial is at fault, so its messages are neither discarded nor let through.
@@ -223,6 +242,7 @@ impl Worker {
                     } else {
                         policy
                     };
+                    self.cover_copies((chain, filter_index.into()), messages, &batch.rows, &mut results);
                     batch.apply(filter, filter_index, policy, results);
                 }
                 Err(unavailable) => {
@@ -232,7 +252,11 @@ impl Worker {
             }
         }
         chain.clear_pause();
-        batch.add_to(&mut chain.counts());
+        let mut counts = ChainCounts::new(chain.versions().len());
+        batch.add_to(&mut counts);
+        let published =
+            (pass != Pass::RetrySlice).then(|| published.unwrap_or_else(|| timestamp(SystemTime::now())));
+        chain.record(&counts, &self.matches, published, start);
         Ok(batch.finish(&mut self.decided_by, &mut self.rewrites))
     }
 
@@ -248,6 +272,7 @@ impl Worker {
         let CallableFilter { filter, shadow, .. } = callable;
         let shadow = shadow.as_ref().map(|shadow| (shadow, Stopwatch::start(!filter.is_component())));
         let mut lacks_fallback = false;
+        self.caller.matches = None;
         let results = batch.rewrites.view(messages, |view| {
             evaluate_with_fallback(&mut self.caller, callable, view, &batch.rows, manner, &mut lacks_fallback)
         })?;

@@ -1,7 +1,7 @@
 //! Topic patterns of bindings.
 
 use regex::{Regex, RegexBuilder};
-use regex_syntax::hir::literal::Extractor;
+use regex_syntax::hir::literal::{Extractor, Seq};
 use weir_types::{Domain, TopicName};
 
 use crate::binding::{BindingError, MAX_PATTERN_BYTES};
@@ -21,6 +21,8 @@ pub(crate) struct TopicPattern {
     /// The pattern text without the domain.
     expression: String,
     prefix: String,
+    /// Every matching name starts with one of these, unless there are too many.
+    starts: Option<Vec<Vec<u8>>>,
     regex: Regex,
 }
 
@@ -54,11 +56,14 @@ impl TopicPattern {
             text.lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned()
         };
         let regex = compiled.map_err(|error| invalid(last_line(error)))?;
+        let starts = regex_syntax::parse(expression)
+            .map_or(Seq::infinite(), |parsed| Extractor::new().extract(&parsed));
         Ok(Self {
             text: text.to_owned(),
             domain,
             expression: expression.to_owned(),
-            prefix: common_prefix(expression),
+            prefix: common_prefix(&starts),
+            starts: starts.literals().map(|all| all.iter().map(|start| start.as_bytes().to_vec()).collect()),
             regex,
         })
     }
@@ -73,6 +78,12 @@ impl TopicPattern {
         &self.prefix
     }
 
+    /// Returns `false` if no matching name can start with `prefix`, without its domain.
+    pub(crate) fn may_cover(&self, prefix: &str) -> bool {
+        let agrees = |start: &Vec<u8>| start.iter().zip(prefix.as_bytes()).all(|(own, other)| own == other);
+        self.starts.as_ref().is_none_or(|starts| starts.iter().any(agrees))
+    }
+
     /// Returns whether both patterns have the same expression and overlapping domains.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         let disjoint = matches!((self.domain, other.domain), (Some(a), Some(b)) if a != b);
@@ -80,9 +91,7 @@ impl TopicPattern {
     }
 }
 
-fn common_prefix(expression: &str) -> String {
-    let Ok(parsed) = regex_syntax::parse(expression) else { return String::new() };
-    let prefixes = Extractor::new().extract(&parsed);
+fn common_prefix(prefixes: &Seq) -> String {
     // The common bytes may end within a character.
     let text = prefixes.longest_common_prefix().and_then(|bytes| bytes.utf8_chunks().next());
     text.map(|it| it.valid().to_owned()).unwrap_or_default()
@@ -108,6 +117,7 @@ mod tests {
             let pattern = TopicPattern::new(pattern).unwrap();
             assert!(pattern.covers(&TopicName::new(name).unwrap()) && name.starts_with(prefix), "{name}");
             assert_eq!(pattern.prefix(), prefix);
+            assert!(pattern.may_cover(&name[..4]) && !pattern.may_cover("z/"), "{name}");
         }
     }
 }

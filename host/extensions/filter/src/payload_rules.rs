@@ -62,7 +62,6 @@ impl PayloadRules {
         let rule =
             self.0.iter().find(|rule| matches!(&rule.topics, Topics::Rocketmq(named) if named == topic))?;
         Some(Format::cached(FormatSpec {
-            has_evolved: false,
             settings: Some(Arc::clone(&rule.settings)),
             ..FormatSpec::default()
         }))

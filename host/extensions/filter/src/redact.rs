@@ -1,184 +1,157 @@
 //! `weir.Redact`, the built-in transform that hides fields of payloads, and properties.
 
+mod config;
 mod hash;
+mod schemas;
 
-use std::cell::LazyCell;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 use weir_registry::Builtin;
 use weir_runtime::log_failure;
-use weir_schema::decode::{Action, Format, FormatSpec, Redaction, Redactor, Undecodable};
+use weir_schema::decode::{Format, FormatSpec, Hasher, Redactor, Undecodable};
 use weir_types::message::ColumnMapping;
-use weir_types::{CallFailure, CallFailureKind, ClassName, Field, MessageTransform, Messages, Rewrite};
+use weir_types::{
+    CallFailure, CallFailureKind, ClassName, Field, MessagePart, MessageTransform, Messages, Rewrite,
+    RuleMatches, TopicSchemas,
+};
+
+use self::config::Rules;
+use self::schemas::Fitted;
 
 pub use self::hash::HashKey;
 
 pub(crate) const CLASS: &str = "weir.Redact";
-/// Maximum number of fields in a configuration.
-const MAX_FIELDS: usize = 200;
 /// Number of formats for which an instance keeps its fitted rules.
 const MAX_FORMATS: usize = 16;
 
-#[derive(Deserialize)]
-struct Config {
-    fields: Vec<Rule>,
-}
-
-#[derive(Deserialize)]
-struct Rule {
-    path: Option<String>,
-    property: Option<Arc<str>>,
-    action: String,
-    #[serde(default)]
-    value: Value,
-    count: Option<f64>,
-    #[serde(default)]
-    optional: bool,
+pub(crate) fn class() -> ClassName {
+    ClassName::new(CLASS).expect("valid class name")
 }
 
 /// Returns the class. Without a key, it refuses the action `hash`.
 pub(crate) fn builtin(key: Option<HashKey>) -> Builtin {
-    let text = |description: &str| json!({ "type": "string", "minLength": 1, "description": description });
-    let rule = json!({
-        "type": "object",
-        "properties": {
-            "path": text("A field of the payload, such as customer.email or cards[*].number."),
-            "property": text("A property, in place of a path."),
-            "action": { "enum": ["remove", "replace", "keep-last", "hash"] },
-            "optional": { "type": "boolean", "description": "Whether a topic's schema may lack the path." },
-            "value": { "type": ["string", "number", "boolean"], "description": "The new value, for replace." },
-            "count": { "type": "integer", "minimum": 0, "maximum": u32::MAX, "description": "The characters to keep, for keep-last." },
-        },
-        "required": ["action"],
-        "additionalProperties": false,
-    });
-    let schema = json!({
-        "type": "object",
-        "properties": { "fields": { "type": "array", "minItems": 1, "maxItems": MAX_FIELDS, "items": rule } },
-        "required": ["fields"],
-        "additionalProperties": false,
-    });
-    let new = move |config: &Value| {
-        Redact::new(config, key.clone()).map_err(|reason| CallFailure::new(CallFailureKind::Error, reason))
-    };
+    let error = |reason: String| CallFailure::new(CallFailureKind::Error, reason);
+    let new = move |config: &Value| Redact::new(config, key.clone()).map_err(error);
     let for_reads = new.clone();
-    Builtin::transform(ClassName::new(CLASS).expect("valid class name"), move |config| {
-        Ok(Box::new(new(config)?))
-    })
-    .with_reads(move |config| Ok(for_reads(config)?.fields))
-    .with_schema(schema)
-}
-
-impl Rule {
-    fn action(&self, has_key: bool) -> Result<Action, &'static str> {
-        match (self.action.as_str(), &self.value, self.count) {
-            ("remove", Value::Null, None) => Ok(Action::Remove),
-            ("hash", Value::Null, None) if has_key => Ok(Action::Hash),
-            ("hash", Value::Null, None) => {
-                Err("hash needs a key; set plugins.hash-key-file, or for weir try, --hash-key-file")
-            }
-            ("keep-last", Value::Null, Some(count)) => Ok(Action::KeepLast(count as usize)),
-            ("keep-last", _, None) => Err("keep-last needs a count"),
-            ("replace", Value::Null, _) => Err("replace needs a value"),
-            ("replace", value, None) if self.property.is_some() && !value.is_string() => {
-                Err("the value for a property must be a string")
-            }
-            ("replace", value, None) => Ok(Action::Replace(value.clone())),
-            _ => Err("only replace has a value, and only keep-last a count"),
-        }
-    }
+    let reads = move |config: &Value| {
+        let Redact { rules, fields, .. } = for_reads(config)?;
+        let planned = Redactor::new(&rules.payload, Format::schemaless());
+        planned
+            .map(|_| fields)
+            .map_err(|_complex| error("too many paths have .. in them; write some in full".to_owned()))
+    };
+    Builtin::transform(class(), move |config| Ok(Box::new(new(config)?)))
+        .with_reads(reads)
+        .with_schema(config::schema())
 }
 
 struct Redact {
-    payload: Redaction,
-    /// For each path, whether a schema may lack it.
-    optional: Vec<bool>,
-    properties: Vec<(Arc<str>, Action)>,
+    rules: Rules,
     key: Option<HashKey>,
-    /// The properties in their order, the topic, and what decoding needs.
+    /// The topic, then all properties or each one that has a rule, then what decoding needs.
     fields: Vec<Field>,
     mapping: Option<ColumnMapping>,
     /// The most recently added is last.
-    redactors: Vec<(FormatSpec, Result<Redactor, Undecodable>)>,
+    formats: Vec<(FormatSpec, Result<Fitted, Undecodable>)>,
+    /// For each rule, whether it matches the current message.
+    matched: Vec<bool>,
+    matches: Option<RuleMatches>,
 }
 
 impl Redact {
     fn new(config: &Value, key: Option<HashKey>) -> Result<Self, String> {
-        let Config { fields: rules } = Config::deserialize(config).map_err(|error| error.to_string())?;
-        let (mut payload, mut properties) = (Redaction::default(), Vec::<(Arc<str>, Action)>::new());
-        for (index, rule) in rules.iter().enumerate() {
-            let added = rule.action(key.is_some()).map_err(str::to_owned).and_then(|action| {
-                match (&rule.path, &rule.property) {
-                    (Some(path), None) => return payload.add(path, action),
-                    (None, Some(name)) if properties.iter().any(|(other, _)| other == name) => {
-                        return Err(format!("the property {name:?} is listed twice"));
-                    }
-                    (None, Some(name)) => properties.push((Arc::clone(name), action)),
-                    _ => return Err("expected either a path or a property".to_owned()),
-                }
-                Ok(())
-            });
-            added.map_err(|reason| format!("at /fields/{index}: {reason}"))?;
+        let (rules, mut fields) = (Rules::new(config, key.is_some())?, vec![Field::Topic]);
+        match rules.needs_all_properties() {
+            true => fields.push(Field::Properties),
+            false => {
+                fields.extend(rules.properties.iter().map(|rule| Field::Property(Arc::clone(&rule.name))));
+            }
         }
-        let mut fields = Vec::from_iter(properties.iter().map(|(name, _)| Field::Property(Arc::clone(name))));
-        fields.push(Field::Topic);
-        fields
-            .extend(payload.paths().next().map(|_| [Field::Payload, Field::Encoding]).into_iter().flatten());
-        let optional = rules.iter().filter(|rule| rule.path.is_some()).map(|rule| rule.optional).collect();
-        Ok(Self { payload, optional, properties, key, fields, mapping: None, redactors: Vec::new() })
+        if !rules.payload.is_empty() {
+            fields.extend([Field::Payload, Field::Encoding]);
+        }
+        let matched = vec![false; rules.names.len()];
+        Ok(Self { rules, key, fields, mapping: None, formats: Vec::new(), matched, matches: None })
     }
 
-    fn rewrite(&mut self, messages: &Messages<'_>, row: u32) -> Result<Rewrite, Undecodable> {
+    /// Also returns whether the message has a value, so that its matches say something.
+    fn rewrite(&mut self, messages: &Messages<'_>, row: u32) -> Result<(Rewrite, bool), Undecodable> {
         let mapping = ColumnMapping::of(&mut self.mapping, &self.fields, messages.fields());
         let text = |index| messages.text(row, mapping.column(index)?);
-        let topic = text(self.properties.len()).unwrap_or_default();
+        let topic = text(0).unwrap_or_default();
         let hash = |value: &str| self.key.as_ref().map(|key| key.hash(topic, value)).unwrap_or_default();
-        let change = |(index, (name, action)): (usize, &(Arc<str>, Action))| {
-            Some((name.to_string(), action.apply(text(index)?, &hash)))
-        };
-        let properties = self.properties.iter().enumerate().filter_map(change).collect();
-        let mut rewrite = Rewrite { properties, ..Rewrite::default() };
-        if self.payload.paths().next().is_none() {
-            return Ok(rewrite);
+        let (of_paths, of_properties) = self.matched.split_at_mut(self.rules.payload.paths().len());
+        let mut rewrite = Rewrite::default();
+        if self.rules.needs_all_properties() {
+            rewrite = all_properties(&self.rules, text(1).unwrap_or("{}"), &hash, of_properties)?;
+        } else {
+            for (index, rule) in self.rules.properties.iter().enumerate() {
+                let Some(value) = text(1 + index) else { continue };
+                rewrite.properties.push((rule.name.to_string(), rule.action.apply(value, &hash)));
+                of_properties[index] = true;
+            }
+        }
+        if self.rules.payload.is_empty() {
+            return Ok((rewrite, true));
         }
         let (format, _) = messages.encoded(row)?;
-        let known = self.redactors.iter().rposition(|(spec, _)| spec == format.spec());
+        let known = self.formats.iter().rposition(|(spec, _)| spec == format.spec());
         let index = known.unwrap_or_else(|| {
-            self.redactors.drain(..(self.redactors.len() + 1).saturating_sub(MAX_FORMATS));
-            self.redactors.push((format.spec().clone(), fit(&self.payload, &self.optional, format)));
-            self.redactors.len() - 1
+            self.formats.drain(..(self.formats.len() + 1).saturating_sub(MAX_FORMATS));
+            self.formats.push((format.spec().clone(), self.rules.fit(format)));
+            self.formats.len() - 1
         });
         // A message that is marked as a tombstone could still have bytes.
-        if let Some(payload) = messages.payload(row).filter(|payload| !payload.is_empty()) {
-            let redactor = self.redactors[index].1.as_ref().map_err(Clone::clone)?;
-            let redacted = redactor.apply(format, payload, &hash)?;
-            rewrite.payload = (redacted != *payload).then(|| redacted.into());
+        let Some(payload) = messages.payload(row).filter(|it| !it.is_empty()) else {
+            return Ok((rewrite, false));
+        };
+        let Fitted { redactor, unconfirmed } = self.formats[index].1.as_ref().map_err(Clone::clone)?;
+        let Some(redacted) = redactor.apply(format, payload, &hash, of_paths)? else {
+            return Ok((rewrite, false));
+        };
+        if let Some(index) = unconfirmed.iter().find(|index| !of_paths[**index]) {
+            return Err(schemas::missing(&self.rules.names[*index].text));
         }
-        Ok(rewrite)
+        rewrite.payload = (redacted != *payload).then(|| redacted.into());
+        Ok((rewrite, true))
+    }
+
+    /// Counts the matches of the current message, even if it has failed. They show which paths it has.
+    fn count(&mut self, has_value: bool) {
+        let Self { rules, matched, matches, .. } = self;
+        let new = || RuleMatches {
+            rules: Arc::clone(&rules.names),
+            messages: 0,
+            counts: vec![0; rules.names.len()],
+        };
+        let matches = matches.get_or_insert_with(new);
+        matches.messages += u64::from(has_value);
+        for (count, is_matched) in matches.counts.iter_mut().zip(matched) {
+            *count += u64::from(std::mem::take(is_matched));
+        }
     }
 }
 
-/// Fits the rules to a format. If neither the message's schema nor the latest has a path, its field may have been renamed.
-fn fit(rules: &Redaction, optional: &[bool], format: &Format) -> Result<Redactor, Undecodable> {
-    let redactor = Redactor::new(rules, format)?;
-    let latest = LazyCell::new(|| {
-        let spec = FormatSpec { writer: format.spec().latest.clone(), ..format.spec().clone() };
-        Redactor::new(rules, &Format::cached(spec.writer.is_some().then_some(spec)?)).ok()
-    });
-    let is_missing = |(index, _): &(usize, &str)| {
-        !(optional[*index]
-            || redactor.found()[*index]
-            || latest.as_ref().is_some_and(|it| it.found()[*index]))
-    };
-    match rules.paths().enumerate().find(is_missing) {
-        Some((_, path)) => Err(format!(
-            "the schema has no field {path}; correct the path, or set \"optional\": true if a schema may lack it"
-        )
-        .into()),
-        None => Ok(redactor),
-    }
+/// Applies the rules and the allow list to a JSON object of properties.
+fn all_properties(
+    rules: &Rules,
+    json: &str,
+    hash: Hasher<'_>,
+    matched: &mut [bool],
+) -> Result<Rewrite, Undecodable> {
+    let properties: BTreeMap<String, String> =
+        serde_json::from_str(json).map_err(|_invalid| "the properties cannot be read")?;
+    let change =
+        |(name, value): (String, String)| match rules.properties.iter().position(|it| it.selects(&name)) {
+            Some(index) => {
+                matched[index] = true;
+                Some((name, rules.properties[index].action.apply(&value, hash)))
+            }
+            None => rules.hides_property(&name).then_some((name, None)),
+        };
+    Ok(Rewrite { properties: properties.into_iter().filter_map(change).collect(), ..Rewrite::default() })
 }
 
 impl MessageTransform for Redact {
@@ -188,22 +161,34 @@ impl MessageTransform for Redact {
         rows: &[u32],
     ) -> Result<Vec<Option<Rewrite>>, CallFailure> {
         let report = |reason: Undecodable| log_failure(CLASS, env!("CARGO_PKG_VERSION"), &reason.to_string());
-        Ok(rows.iter().map(|row| self.rewrite(messages, *row).map_err(report).ok()).collect())
+        let transform = |row: &u32| {
+            let result = self.rewrite(messages, *row).map_err(report).ok();
+            self.count(matches!(result, Some((_, true))));
+            result.map(|(rewrite, _)| rewrite)
+        };
+        Ok(rows.iter().map(transform).collect())
     }
 
-    /// No schema may contradict a rule, and some topic must be able to have each optional path.
-    fn check_schemas(&self, topics: &[(&str, &Format)]) -> Result<(), String> {
-        let fitted = |(name, format): &(&str, &Format)| {
-            fit(&self.payload, &self.optional, format).map_err(|reason| format!("on {name}, {reason}"))
-        };
-        let redactors = topics.iter().map(fitted).collect::<Result<Vec<_>, _>>()?;
-        let is_unknown = |(index, _): &(usize, &str)| redactors.iter().all(|it| !it.found()[*index]);
-        match (self.payload.paths().enumerate().find(is_unknown), topics) {
-            (None, _) | (_, []) => Ok(()),
-            (Some((_, path)), [(name, _)]) => Err(format!("the schema of {name} has no field {path}")),
-            (Some((_, path)), _) => {
-                Err(format!("none of the {} topics has a field {path} in its schema", topics.len()))
+    fn take_matches(&mut self) -> Option<RuleMatches> {
+        self.matches.take()
+    }
+
+    fn hides(&self, part: MessagePart<'_>) -> bool {
+        let rules = &self.rules;
+        match part {
+            MessagePart::Payload(read) => rules.payload.has_allow_list() && !rules.payload.names(read),
+            MessagePart::Property(None) => rules.allowed_properties.is_some(),
+            MessagePart::Property(Some(name)) => {
+                rules.hides_property(name) && !rules.properties.iter().any(|rule| rule.selects(name))
             }
         }
+    }
+
+    fn check_schemas(&self, topics: &[TopicSchemas]) -> Result<(), String> {
+        self.rules.check(topics)
+    }
+
+    fn warnings(&self, format: &Format) -> Vec<String> {
+        Vec::from_iter(self.rules.warning(format))
     }
 }

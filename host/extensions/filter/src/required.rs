@@ -1,5 +1,8 @@
 //! Required bindings: their names, and which of them apply to a role.
 
+pub(crate) mod copies;
+pub(crate) mod roles;
+
 use std::fmt;
 use std::sync::Arc;
 
@@ -7,6 +10,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use weir_types::{ClassName, TopicName};
 
+use self::copies::Sources;
 use crate::binding::Binding;
 
 /// The name of a required binding. `NAME` belongs to the superusers, and `NAME@TENANT` to a tenant's admins too.
@@ -66,43 +70,84 @@ impl fmt::Display for RequiredName {
 ///
 /// Roles with equal policies may share a subscription. A consumer keeps its policy, and is closed if that changes.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Policy(pub(crate) Vec<(Arc<Binding>, bool)>);
+pub struct Policy {
+    /// In order, each with whether the role is exempt.
+    pub(crate) own: Vec<(Arc<Binding>, bool)>,
+    pub(crate) sources: Sources,
+}
 
 impl Policy {
-    /// Returns the bindings that apply, in order.
+    /// Returns the bindings whose steps a chain has, in order. On a topic with copies, the first stands for those of
+    /// each message's source.
     pub fn applied(&self) -> impl Iterator<Item = &Arc<Binding>> {
-        self.0.iter().filter(|(_, is_exempt)| !is_exempt).map(|(binding, _)| binding)
+        self.sources.have_step.then(|| &*copies::STEP).into_iter().chain(self.own_applied())
     }
 
-    /// Returns the names of those bindings.
+    pub(crate) fn own_applied(&self) -> impl Iterator<Item = &Arc<Binding>> {
+        self.own.iter().filter(|(_, is_exempt)| !is_exempt).map(|(binding, _)| binding)
+    }
+
+    /// Returns the names of the bindings that apply to every message.
     pub fn names(&self) -> impl Iterator<Item = &RequiredName> {
-        self.applied().filter_map(|binding| binding.required.as_ref())
+        self.own_applied().filter_map(|binding| binding.required.as_ref())
+    }
+
+    /// Returns the bindings that keep the role from the stored bytes of the topic. Those of a topic with copies include
+    /// the other bindings of its tenant. Otherwise one tenant's binding would bar all others from their dead letters.
+    pub fn restricting(&self) -> impl Iterator<Item = &Arc<Binding>> {
+        let near = self.sources.all.iter().filter(|source| source.is_near && !source.is_exempt);
+        self.own_applied().chain(near.map(|source| &source.binding))
     }
 
     /// Returns the names of the bindings from which the role is exempt.
     pub(crate) fn exemptions(&self) -> impl Iterator<Item = &RequiredName> {
-        self.0.iter().filter(|(_, is_exempt)| *is_exempt).filter_map(|(binding, _)| binding.required.as_ref())
+        self.own
+            .iter()
+            .filter(|(_, is_exempt)| *is_exempt)
+            .filter_map(|(binding, _)| binding.required.as_ref())
+    }
+
+    /// Returns all bindings that can apply to a message, each with whether the role is exempt.
+    pub(crate) fn all(&self) -> impl Iterator<Item = (&Arc<Binding>, bool)> {
+        let sources = self.sources.all.iter().map(|source| (&source.binding, source.is_exempt));
+        self.own.iter().map(|(binding, is_exempt)| (binding, *is_exempt)).chain(sources)
+    }
+
+    fn update(mut self, is_exempt: impl Fn(&Arc<Binding>, bool) -> bool) -> Self {
+        self.own.iter_mut().for_each(|(binding, flag)| *flag = is_exempt(binding, *flag));
+        self.sources.all.iter_mut().for_each(|it| it.is_exempt = is_exempt(&it.binding, it.is_exempt));
+        self
     }
 
     /// Lifts the bindings whose names satisfy `is_lifted`.
     #[must_use]
-    pub fn lifting(mut self, is_lifted: impl Fn(&RequiredName) -> bool) -> Self {
-        for (binding, is_exempt) in &mut self.0 {
-            *is_exempt |= binding.required.as_ref().is_some_and(&is_lifted);
-        }
-        self
+    pub fn lifting(self, is_lifted: impl Fn(&RequiredName) -> bool) -> Self {
+        self.update(|binding, is_exempt| is_exempt || binding.required.as_ref().is_some_and(&is_lifted))
     }
 
     /// Also applies the bindings that satisfy `applies`.
     #[must_use]
-    pub fn applying(mut self, applies: impl Fn(&Binding) -> bool) -> Self {
-        self.0.iter_mut().for_each(|(binding, is_exempt)| *is_exempt &= !applies(binding));
-        self
+    pub fn applying(self, applies: impl Fn(&Binding) -> bool) -> Self {
+        self.update(|binding, is_exempt| is_exempt && !applies(binding))
     }
 
-    /// Returns whether another role may get other messages, so that a subscription must record whom it serves.
+    /// Returns the policy for two roles whose own bindings are the same, and which share one chain. A copy stays as it
+    /// is only if both are exempt from its bindings.
+    pub fn shared_with(&self, other: &Self) -> Option<Self> {
+        let is_exempt =
+            |binding: &Arc<Binding>| other.all().any(|(own, is_exempt)| is_exempt && own == binding);
+        (self.own == other.own).then(|| self.clone().update(|binding, own| own && is_exempt(binding)))
+    }
+
+    /// Returns whether both give a message the same result.
+    pub fn has_same_effect(&self, other: &Self) -> bool {
+        self.applied().eq(other.applied()) && self.sources == other.sources
+    }
+
+    /// Returns whether another role may get other messages, so that a subscription must record whom it serves. The
+    /// bindings of a copy never acknowledge it, and so need no record.
     pub fn depends_on_role(&self) -> bool {
-        self.0.iter().any(|(binding, _)| !binding.except_roles.is_empty())
+        self.own.iter().any(|(binding, _)| !binding.except_roles.is_empty())
     }
 
     /// Checks that a consumer with this policy may use a subscription that serves `owner`.
@@ -115,7 +160,7 @@ impl Policy {
         topic: &TopicName,
         subscription: &str,
     ) -> Result<(), String> {
-        let differs = self.0.iter().find(|(binding, is_exempt)| *is_exempt != binding.exempts(owner));
+        let differs = self.own.iter().find(|(binding, is_exempt)| *is_exempt != binding.exempts(owner));
         let Some((binding, is_exempt)) = differs else { return Ok(()) };
         let owner = owner.map_or("clients without a role".to_owned(), |role| format!("the role {role:?}"));
         let (theirs, own) =
@@ -136,7 +181,7 @@ impl Policy {
     /// # Errors
     /// Returns the reason if it may not.
     pub fn check_readable(&self, topic: &TopicName) -> Result<(), String> {
-        match self.applied().next().filter(|_| topic.is_system()) {
+        match self.restricting().next().filter(|_| topic.is_system()) {
             Some(binding) => Err(format!(
                 "{topic} holds unchanged messages of a topic under {}, so only exempt roles can read it",
                 binding.id()

@@ -2,7 +2,7 @@
 //!
 //! The original was accepted, so a filter that could judge the copy differently is waived there. Other filters
 //! still apply: they route the copy between consumers, and keep out what was published to the topic directly.
-//! Only the topic's name counts, because any producer can set the properties of a copy.
+//! Only the topic's name counts for that, because any producer can set the properties of a copy.
 
 use weir_types::{Field, TopicName};
 
@@ -17,12 +17,23 @@ pub(crate) fn is_retry_topic(topic: &TopicName, subscription: &str) -> bool {
     source.is_some_and(|source| source.is_empty() || source.ends_with('-'))
 }
 
-/// Returns the base topics from which this one may have copies, by its name: `TOPIC-SUBSCRIPTION-RETRY`, or the same
-/// with `DLQ` or `WEIR-DLQ`. Both names can contain hyphens, so there may be several.
+/// Returns the name of a retry or dead-letter topic without its suffix. `-DLT` is that of Spring for Apache Pulsar.
+fn without_suffix(base: &TopicName) -> Option<&str> {
+    ["-RETRY", TopicName::DEAD_LETTER_SUFFIX, "-DLQ", "-DLT"]
+        .iter()
+        .find_map(|it| base.local().strip_suffix(it))
+}
+
+/// Returns whether a topic or partition has the default name of a retry or dead-letter topic.
+pub fn holds_copies(topic: &TopicName) -> bool {
+    without_suffix(&topic.base()).is_some()
+}
+
+/// Returns the base topics from which this one may have copies, by its name: `TOPIC-SUBSCRIPTION-SUFFIX`. Both names can
+/// contain hyphens, so there may be several.
 pub(crate) fn sources_of(topic: &TopicName) -> Vec<TopicName> {
     let base = topic.base();
-    let suffixes = ["-RETRY", TopicName::DEAD_LETTER_SUFFIX, "-DLQ"];
-    let names = suffixes.iter().find_map(|suffix| base.local().strip_suffix(suffix)).unwrap_or_default();
+    let names = without_suffix(&base).unwrap_or_default();
     let namespace = base.without_domain().strip_suffix(base.local()).unwrap_or_default();
     let sources = names.match_indices('-').flat_map(|(end, _)| {
         ["persistent", "non-persistent"].map(|domain| format!("{domain}://{namespace}{}", &names[..end]))

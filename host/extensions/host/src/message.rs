@@ -248,7 +248,13 @@ impl MessageFields {
         messages.fill_built(&Field::RocketmqMessageId, index, once(self.rocketmq.message_id.clone()));
         messages.fill_all_properties(index, once(self.properties()));
         let Self { is_null, key_is_base64, .. } = *self;
-        messages.encodings_mut(index).fill(Encoding { format: Some(&self.format), is_null, key_is_base64 });
+        let has_key = self.key.is_some() && self.rocketmq.queue.is_none();
+        messages.encodings_mut(index).fill(Encoding {
+            format: Some(&self.format),
+            is_null,
+            key_is_base64,
+            has_key,
+        });
         let delivery = &self.delivery;
         let context = DeliveryContext {
             subscription: Some(&delivery.subscription),

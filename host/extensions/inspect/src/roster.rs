@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use weir_filter::RoleRecord;
 use weir_types::TopicName;
 
 /// The roles that use a subscription. `None` is the role of a client without one.
 #[derive(Clone, Debug, Default)]
 pub struct SubscriptionRoles {
-    /// The role that it serves, if one is recorded.
-    pub recorded: Option<Option<String>>,
+    /// What it has recorded about the role that it serves.
+    pub recorded: Option<RoleRecord>,
     /// The name and role of each consumer that is connected to this instance.
     pub connected: BTreeSet<Member>,
 }

@@ -221,14 +221,15 @@ impl<'a, H: Hooks> Job<'a, H> {
         task: &EntryTask<H::Tag>,
         decoded: &EntryHandle,
     ) -> Result<(), DecodeError> {
+        let reads = chain.reads_for(|| decoded.properties());
         let is_stray_chunk = chain.is_required()
-            && chain.reads().contains(&Field::Payload)
+            && reads.contains(&Field::Payload)
             && matches!(task.chunks, FollowingChunks::None)
             && self.decoder.delivery_metadata(&task.bytes).chunk.is_some();
         if is_stray_chunk {
             return Err(DecodeError("it is a chunk without the rest of its message".to_owned()));
         }
-        decoded.check_fields_readable(chain.reads())
+        decoded.check_fields_readable(reads)
     }
 
     /// Prepares messages that need no evaluation. An entry that cannot be reduced is sent whole: that
@@ -305,6 +306,9 @@ impl<'a, H: Hooks> Job<'a, H> {
             Ok(schemas) => schemas,
             Err(reason) => return Evaluation::Paused(Paused::unavailable(PauseReason::NoSchema { reason })),
         };
+        self.worker.set_publish_time(
+            group.first().and_then(|first| self.decoder.publish_time(&first.task.bytes).ok()),
+        );
         let mut messages = self.worker.view(chain);
         for selection in group {
             selection.decoded().view(&self.context.topic, &mut messages);
@@ -438,7 +442,13 @@ impl<'a, H: Hooks> Job<'a, H> {
     /// Handles an entry that cannot be decoded or rewritten. It is delivered or withheld according to the
     /// failure policy, but never discarded.
     fn handle_unreadable(&mut self, chain: &Pinned, task: EntryTask<H::Tag>, error: &DecodeError) {
+        // The copies of stock clients are neither encrypted nor compressed, so one that cannot be decoded is none of them.
+        let is_uncovered = || match self.decoder.decode(&task.bytes) {
+            Ok(decoded) => !chain.adds_bindings(&decoded.properties()),
+            Err(_undecodable) => self.decoder.delivery_metadata(&task.bytes).chunk.is_none(),
+        };
         let is_delivered = match chain.on_failure() {
+            _ if chain.is_required_only_for_copies() => is_uncovered(),
             OnFailure::Deliver => !chain.has_consumer_filter(),
             // `discard` is for messages on which the filter fails when they are evaluated alone. This entry
             // was not evaluated at all. If its producer encrypts, for example, discarding would lose the

@@ -52,7 +52,7 @@ pub use job::{BatchResult, EvaluationPurpose, Job};
 pub use outbound::{
     BatchExtent, BatchForms, ConsumerEntry, OutboundEntry, PartialBatches, Recipient, RenderedEntry,
 };
-pub use schemas::{SchemaSource, Schemas};
+pub use schemas::{MAX_SCHEMA_VERSIONS, SchemaSource, Schemas};
 pub use selection::Selection;
 pub use stats::{FilterStats, SubscriptionFilterStats};
 pub use task::{EntryTask, TaskAction, TaskResult, WaitReason, WithholdCause};

@@ -18,7 +18,13 @@ pub trait SchemaSource: Send + Sync {
 
     /// Returns the format of a message without a version, which has the latest schema and the operator's settings.
     fn latest(&self, topic: &TopicName) -> Result<FormatSpec, String>;
+
+    /// Returns the stored versions, oldest first, and at most the last [`MAX_SCHEMA_VERSIONS`].
+    fn versions(&self, topic: &TopicName) -> Result<Vec<(u64, Arc<Schema>)>, String>;
 }
+
+/// Maximum number of a topic's schema versions that are compared. With more, they count as having moved their fields.
+pub const MAX_SCHEMA_VERSIONS: u64 = 1000;
 
 /// The schemas of some entries of one topic. A view borrows from them.
 #[derive(Default)]
@@ -27,8 +33,8 @@ pub struct Schemas {
     pub versions: BTreeMap<u64, Option<Arc<Schema>>>,
     /// The topic's latest schema, if payloads are decoded.
     pub latest: Option<Arc<Schema>>,
-    /// See [`FormatSpec::has_evolved`].
-    pub has_evolved: bool,
+    /// See [`FormatSpec::has_moved_fields`].
+    pub has_moved_fields: bool,
     /// The operator's settings, likewise.
     pub settings: Option<Arc<PayloadSettings>>,
     /// The decoders, by the version that an entry names.
@@ -54,7 +60,7 @@ impl Schemas {
         if fields.contains(&Field::Encoding) {
             FormatSpec {
                 latest: schemas.latest,
-                has_evolved: schemas.has_evolved,
+                has_moved_fields: schemas.has_moved_fields,
                 settings: schemas.settings,
                 ..
             } = source.latest(topic)?;
@@ -70,7 +76,7 @@ impl Schemas {
         FormatSpec {
             writer: writer.flatten(),
             latest,
-            has_evolved: self.has_evolved,
+            has_moved_fields: self.has_moved_fields,
             settings: self.settings.clone(),
         }
     }
@@ -99,5 +105,9 @@ impl SchemaSource for Schemas {
 
     fn latest(&self, _: &TopicName) -> Result<FormatSpec, String> {
         Ok(self.spec(None))
+    }
+
+    fn versions(&self, _: &TopicName) -> Result<Vec<(u64, Arc<Schema>)>, String> {
+        Ok(self.versions.iter().filter_map(|(version, schema)| Some((*version, schema.clone()?))).collect())
     }
 }

@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use weir_model::Explanation;
 use weir_runtime::{Limits, LoadedArtifact, log_failure, take_last_warning};
-use weir_schema::decode::Format;
+use weir_schema::decode::{Format, PayloadRead};
 use weir_types::clock::Stopwatch;
 use weir_types::message::Decoding;
 use weir_types::{
-    CallFailure, CallFailureKind, ClassName, Field, Kind, ListRequest, MessageFilter, Messages, Rewrite,
-    TopicLister, TopicSet, Topics, Transforming, Verdict,
+    CallFailure, CallFailureKind, ClassName, Field, Kind, ListRequest, MessageFilter, MessagePart, Messages,
+    Rewrite, RuleMatches, TopicLister, TopicSchemas, TopicSet, Topics, Transforming, Verdict,
 };
 
 use crate::stats::{BatchStats, VersionCounters};
@@ -111,7 +111,19 @@ impl MessageFilter for CountedInstance<dyn MessageFilter> {
         self.instance.take_rewrites()
     }
 
-    fn check_schemas(&self, topics: &[(&str, &Format)]) -> Result<(), String> {
+    fn take_matches(&mut self) -> Option<RuleMatches> {
+        self.instance.take_matches()
+    }
+
+    fn hides(&self, part: MessagePart<'_>) -> bool {
+        self.instance.hides(part)
+    }
+
+    fn payload_reads(&self) -> Vec<PayloadRead> {
+        self.instance.payload_reads()
+    }
+
+    fn check_schemas(&self, topics: &[TopicSchemas]) -> Result<(), String> {
         self.instance.check_schemas(topics)
     }
 

@@ -6,6 +6,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::thread::LocalKey;
 use std::time::Instant;
 
 use tracing::{debug, error, info, trace, warn};
@@ -31,6 +32,7 @@ const MAX_WARNINGS: usize = 1024;
 thread_local! {
     static WARNINGS: RefCell<Warnings> = RefCell::default();
     static IN_SHADOW_MODE: Cell<bool> = const { Cell::new(false) };
+    static IS_CONFIDENTIAL: Cell<bool> = const { Cell::new(false) };
 }
 
 /// The registered class, declared version and digest that a log line comes from.
@@ -112,13 +114,23 @@ pub fn take_failure_reasons(failures: usize) -> VecDeque<String> {
 /// Runs `work` in shadow mode: messages that extensions log on this thread are attributed to the separate
 /// class `CLASS$candidate`, or `CLASS$candidate@TENANT`.
 pub fn in_shadow_mode<T>(work: impl FnOnce() -> T) -> T {
-    struct RestoreGuard(bool);
+    with_flag(&IN_SHADOW_MODE, work)
+}
+
+/// Runs `work`, in which extensions see what a required binding hides. The messages that they log on this thread stay
+/// in their class's log, which only its owner reads, and do not reach the server's.
+pub fn with_confidential_log<T>(work: impl FnOnce() -> T) -> T {
+    with_flag(&IS_CONFIDENTIAL, work)
+}
+
+fn with_flag<T>(flag: &'static LocalKey<Cell<bool>>, work: impl FnOnce() -> T) -> T {
+    struct RestoreGuard(&'static LocalKey<Cell<bool>>, bool);
     impl Drop for RestoreGuard {
         fn drop(&mut self) {
-            IN_SHADOW_MODE.set(self.0);
+            self.0.set(self.1);
         }
     }
-    let _guard = RestoreGuard(IN_SHADOW_MODE.replace(true));
+    let _guard = RestoreGuard(flag, flag.replace(true));
     work()
 }
 
@@ -147,7 +159,11 @@ pub(crate) fn log(source: &LogSource, level: u8, text: &str) {
     let candidate = IN_SHADOW_MODE.get().then(|| source.for_candidate());
     let source = candidate.as_ref().unwrap_or(source);
     let Some(line) = LOG_BUFFER.append(source, level, text, Instant::now()) else { return };
-    let (class, version, about, text) = (&*source.class, &*source.version, line.about.as_deref(), &line.text);
+    let (class, version, about) = (&*source.class, &*source.version, line.about.as_deref());
+    let text = match IS_CONFIDENTIAL.get() {
+        true => &format!("a required binding hides this line; see weir extension logs {class}"),
+        false => &line.text,
+    };
     let digest = source.sha256.get(..8);
     match level {
         0 => trace!(class, version, digest, about, "{text}"),

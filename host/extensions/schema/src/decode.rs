@@ -29,11 +29,13 @@ mod shape;
 mod tests;
 mod value;
 
+pub use avro::layout::has_moved_fields;
 pub use budget::{BYTES_PER_STEP, Budget, MAX_STEPS};
 pub use format::{
     ByteOrder, Format, FormatSpec, PayloadSettings, RawMessage, Redactor, check_descriptor_set,
 };
-pub use redaction::{Action, Hasher, Redaction};
+pub use redaction::planner::Found;
+pub use redaction::{Action, Hasher, PayloadRead, ReadExtent, Redaction, equals_ignoring_case};
 pub use selection::Selection;
 pub use shape::{Shape, ShapeField, Shapes};
 pub use value::{NANOS_PER_MILLI, NANOS_PER_SECOND, Time, Value, Written};

@@ -8,11 +8,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use crossbeam_channel::{Sender, bounded};
+use serde_json::Value;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 use weir_model::{GatewayInit, GatewayInstance};
 use weir_types::TopicName;
 
+use crate::notices::NoticesByInstance;
 use crate::peers::{self, Peer};
 use crate::records::blocking;
 use crate::replica::{Options, Replica};
@@ -22,6 +24,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Interval at which a change reads the reports while it waits for them.
 const CONFIRM_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Time that a request waits for the notices of the other instances.
+const NOTICES_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Time that a shutdown waits for the store.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -155,6 +160,19 @@ impl SharedState {
         all
     }
 
+    /// Shares what `source` returns with the other instances, from now on. It is called about once a second, and may block.
+    pub fn share_notices(&self, source: impl Fn() -> Vec<Value> + Send + Sync + 'static) {
+        self.0.notices.source.get_or_init(|| Box::new(source));
+    }
+
+    /// Returns what the other live instances share in that way. Fails if the store does, or is slow.
+    pub async fn notices(&self) -> io::Result<NoticesByInstance> {
+        if let Some(failure) = self.0.status.borrow().failure.clone() {
+            return Err(io::Error::other(failure));
+        }
+        timeout(NOTICES_TIMEOUT, blocking(&self.0, |replica| Ok(replica.notices.others()?))).await?
+    }
+
     /// Removes another instance from the list, and returns whether it was there. If it runs, its next report adds it
     /// again. Fails if the store does.
     pub async fn forget(&self, name: String) -> io::Result<bool> {
@@ -168,7 +186,8 @@ impl SharedState {
 
     /// Removes this instance from the list, at shutdown. If that fails, the others show it as unreachable.
     pub async fn leave(&self) {
-        let left = timeout(LEAVE_TIMEOUT, blocking(&self.0, |replica| Ok(replica.instances.leave()?))).await;
+        let leave = |replica: &Replica| Ok(replica.instances.leave().and(replica.notices.leave())?);
+        let left = timeout(LEAVE_TIMEOUT, blocking(&self.0, leave)).await;
         if let Err(error) = left.map_err(io::Error::from).flatten() {
             debug!(%error, "cannot withdraw this instance's report");
         }

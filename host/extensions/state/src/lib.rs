@@ -12,7 +12,7 @@
 //! | --- | --- |
 //! | `contents` | The content of a generation |
 //! | `generations` | Finding the newest generation, and writing the next |
-//! | `artifacts`, `instances` | Those two folders |
+//! | `artifacts`, `instances`, `notices` | Those three folders |
 //! | `setup`, `peers`, `status` | What instances compare, and what follows for readiness and warnings |
 //! | `facts`, `outbox`, `gaps`, `records` | The [`Records`] of subscriptions |
 //! | `claims` | Values that the first writer decides, such as the ports of RocketMQ brokers |
@@ -35,6 +35,7 @@ mod generations;
 mod handle;
 mod init;
 mod instances;
+mod notices;
 mod outbox;
 mod overview;
 mod peers;
@@ -51,6 +52,7 @@ mod tests;
 pub use facts::{Mark, Record};
 pub use handle::SharedState;
 pub use init::init;
+pub use notices::NoticesByInstance;
 pub use overview::{Overview, check_writes};
 pub use records::Records;
 pub use replica::Options;

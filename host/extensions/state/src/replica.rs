@@ -25,6 +25,7 @@ use crate::error::StateError;
 use crate::gaps::Gaps;
 use crate::generations::{Generations, object_name};
 use crate::instances::Instances;
+use crate::notices::{self, Notices};
 use crate::outbox::Outbox;
 use crate::peers::{Details, Peer, ensure_not_behind};
 use crate::setup::Setup;
@@ -66,6 +67,7 @@ pub(crate) struct Replica {
     configured: BTreeMap<String, String>,
     pub generations: Generations,
     pub instances: Instances,
+    pub notices: Notices,
     disk: Disk,
     pub committer: Arc<Committer>,
     /// Held while a generation is applied, which includes loading its extensions. Delivery never takes it.
@@ -101,10 +103,12 @@ impl Replica {
         if has_filtered_alone || saved.as_ref().is_some_and(|saved| saved.has_gaps) {
             gaps.note()?;
         }
+        let name = disk.name()?;
         let replica = Arc::new(Self {
             generations: Generations::new(Arc::clone(&bucket), is_required),
             outbox: Outbox::open(disk.bucket())?,
-            instances: Instances::new(Arc::clone(&bucket), disk.name()?),
+            notices: Notices::new(Arc::clone(&bucket), &name),
+            instances: Instances::new(Arc::clone(&bucket), name),
             applied: Mutex::new(Applied { unshared, ..Applied::default() }),
             removed: ArcSwap::default(),
             status: watch::Sender::default(),
@@ -346,6 +350,7 @@ impl Replica {
         artifacts::clean_up(&self.bucket, &newest.extensions, self.extensions(), now)?;
         self.generations.prune(newest.generation, now)?;
         self.instances.prune(now)?;
+        artifacts::delete_old(&self.bucket, notices::FOLDER, now, |_| false)?;
         artifacts::delete_old(&self.bucket, Bucket::TEMPORARY, now, |_| false)
     }
 

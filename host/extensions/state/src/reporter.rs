@@ -45,6 +45,9 @@ impl Reporter {
         if self.status.borrow().failure.is_some() {
             return;
         }
+        if let Err(error) = replica.notices.publish() {
+            debug!(%error, "cannot share what needs attention on this instance");
+        }
         if is_due(self.surveyed, if replica.bucket.is_cloud() { REPORT_INTERVAL } else { SURVEY_INTERVAL }) {
             if let Err(error) = replica.survey() {
                 debug!(%error, "cannot read the reports of the other instances");

@@ -6,6 +6,7 @@
 use std::io;
 
 use weir_bucket::Bucket;
+use weir_filter::{RoleRecord, Successor};
 use weir_types::TopicName;
 
 use crate::claims::{store_is_down, write};
@@ -15,13 +16,15 @@ use crate::records::{Records, WRITE_TIMEOUT, blocking, request};
 /// `None` stands for clients without a role.
 type Role = Option<String>;
 
-fn object(topic: &TopicName, subscription: &str) -> String {
-    format!("subscription-roles/{}", facts::key(&topic.base(), subscription))
+/// Returns the objects of the first role and of its successors. Release 5917f951 reads only the first.
+fn objects(topic: &TopicName, subscription: &str) -> [String; 2] {
+    let key = facts::key(&topic.base(), subscription);
+    ["subscription-roles", "subscription-successors"].map(|folder| format!("{folder}/{key}"))
 }
 
 impl Records {
-    /// Returns the role that a subscription serves. If it has none yet, it gets `claim`, if that is given. While the
-    /// store is down, the answer is the last one that this instance has had.
+    /// Returns the roles that a subscription has recorded. If it has none yet, it gets `claim`, if that is given. While
+    /// the store is down, the answer is the last one that this instance has had.
     ///
     /// # Errors
     /// Fails if there is no such answer, or the data directory cannot be used.
@@ -30,8 +33,28 @@ impl Records {
         topic: &TopicName,
         subscription: &str,
         claim: Option<Role>,
-    ) -> io::Result<Option<Role>> {
-        self.claim(object(topic, subscription), claim).await
+    ) -> io::Result<Option<RoleRecord>> {
+        let [first, successors] = objects(topic, subscription);
+        // An empty list is stored too, so that an outage finds an answer in the data directory.
+        let none = claim.as_ref().map(|_| Vec::new());
+        let (first, successors) = tokio::join!(self.claim(first, claim), self.claim(successors, none));
+        let Some(first) = first? else { return Ok(None) };
+        // A data directory of an earlier release has no list.
+        Ok(Some(RoleRecord { first, successors: successors.ok().flatten().unwrap_or_default() }))
+    }
+
+    /// Replaces the successors of a subscription's role.
+    ///
+    /// # Errors
+    /// Fails if the store or the data directory cannot be written.
+    pub async fn set_successors(
+        &self,
+        topic: &TopicName,
+        subscription: &str,
+        successors: Vec<Successor>,
+    ) -> io::Result<()> {
+        let [_, object] = objects(topic, subscription);
+        self.write_both(move |bucket| write(bucket, &object, Some(&successors))).await
     }
 
     /// Sets the role that a subscription serves, or with `None` leaves it to the next consumer.
@@ -44,8 +67,19 @@ impl Records {
         subscription: &str,
         role: Option<Role>,
     ) -> io::Result<()> {
-        let (_permit, object) = (self.operations.acquire().await, object(topic, subscription));
-        let set = move |bucket: &Bucket| write(bucket, &object, role.as_ref());
+        let [first, successors] = objects(topic, subscription);
+        let set = move |bucket: &Bucket| {
+            bucket.delete(&successors).and_then(|()| write(bucket, &first, role.as_ref()))
+        };
+        self.write_both(set).await
+    }
+
+    /// Writes to the store, and then to the data directory.
+    async fn write_both(
+        &self,
+        set: impl Fn(&Bucket) -> io::Result<()> + Clone + Send + 'static,
+    ) -> io::Result<()> {
+        let _permit = self.operations.acquire().await;
         if let Some(replica) = &self.replica {
             request(replica, WRITE_TIMEOUT, set.clone()).await.ok_or_else(store_is_down)?;
         }

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use weir_model::Explanation;
-use weir_schema::decode::Format;
+use weir_schema::decode::{Format, PayloadRead};
 
-use crate::Rewrite;
 use crate::message::Messages;
+use crate::{MessagePart, Rewrite, RuleMatches, TopicSchemas};
 
 /// A filter's decision about one message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,11 +61,26 @@ pub trait MessageFilter: Send {
         None
     }
 
-    /// Checks the configuration against the names and the latest formats of the topics that a binding covers.
+    /// For a transform with rules, takes their matches since the last call.
+    fn take_matches(&mut self) -> Option<RuleMatches> {
+        None
+    }
+
+    /// Returns whether this is a transform whose allow list hides a part of every message.
+    fn hides(&self, _part: MessagePart<'_>) -> bool {
+        false
+    }
+
+    /// Returns the parts of the payload that a built-in filter reads.
+    fn payload_reads(&self) -> Vec<PayloadRead> {
+        Vec::new()
+    }
+
+    /// Checks the configuration against the schemas of the topics that a binding covers.
     ///
     /// # Errors
     /// Returns why it cannot work for them.
-    fn check_schemas(&self, _topics: &[(&str, &Format)]) -> Result<(), String> {
+    fn check_schemas(&self, _topics: &[TopicSchemas]) -> Result<(), String> {
         Ok(())
     }
 
@@ -74,7 +89,7 @@ pub trait MessageFilter: Send {
         None
     }
 
-    /// Returns likely mistakes in the configuration, for a topic whose latest schema has this format.
+    /// Returns likely mistakes in the configuration, for messages of this format.
     fn warnings(&self, _format: &Format) -> Vec<String> {
         Vec::new()
     }

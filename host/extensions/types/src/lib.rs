@@ -22,6 +22,7 @@ pub mod position;
 mod quarantine;
 mod recent;
 mod ref_counter;
+mod rules;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 mod transform;
@@ -37,4 +38,5 @@ pub use position::{MessagePosition, Position, SeekTo, StoredEntry};
 pub use quarantine::QuarantineRow;
 pub use recent::{ACTIVITY_WINDOW, Recent};
 pub use ref_counter::RefCounter;
+pub use rules::{MessagePart, RuleMatches, RuleName, TopicSchemas};
 pub use transform::{MessageTransform, Rewrite, Transforming};

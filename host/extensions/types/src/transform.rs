@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use weir_schema::decode::Format;
 
-use crate::{CallFailure, MessageFilter, Messages, Verdict};
+use crate::{CallFailure, MessageFilter, MessagePart, Messages, RuleMatches, TopicSchemas, Verdict};
 
 /// Changes the payloads and properties of messages. An instance belongs to one worker.
 ///
@@ -20,9 +20,24 @@ pub trait MessageTransform: Send {
         rows: &[u32],
     ) -> Result<Vec<Option<Rewrite>>, CallFailure>;
 
+    /// See [`MessageFilter::take_matches`].
+    fn take_matches(&mut self) -> Option<RuleMatches> {
+        None
+    }
+
+    /// See [`MessageFilter::hides`].
+    fn hides(&self, _part: MessagePart<'_>) -> bool {
+        false
+    }
+
     /// See [`MessageFilter::check_schemas`].
-    fn check_schemas(&self, _topics: &[(&str, &Format)]) -> Result<(), String> {
+    fn check_schemas(&self, _topics: &[TopicSchemas]) -> Result<(), String> {
         Ok(())
+    }
+
+    /// See [`MessageFilter::warnings`].
+    fn warnings(&self, _format: &Format) -> Vec<String> {
+        Vec::new()
     }
 }
 
@@ -110,7 +125,19 @@ impl MessageFilter for Transforming {
         Some(std::mem::take(&mut self.rewrites))
     }
 
-    fn check_schemas(&self, topics: &[(&str, &Format)]) -> Result<(), String> {
+    fn take_matches(&mut self) -> Option<RuleMatches> {
+        self.transform.take_matches()
+    }
+
+    fn hides(&self, part: MessagePart<'_>) -> bool {
+        self.transform.hides(part)
+    }
+
+    fn check_schemas(&self, topics: &[TopicSchemas]) -> Result<(), String> {
         self.transform.check_schemas(topics)
+    }
+
+    fn warnings(&self, format: &Format) -> Vec<String> {
+        self.transform.warnings(format)
     }
 }

@@ -176,6 +176,7 @@ impl DecodedMessages for DecodedEntry {
         view.fill_payloads(first, messages().map(|message| message.payload()));
         for (encoding, message) in view.encodings_mut(first).iter_mut().zip(messages()) {
             (encoding.is_null, encoding.key_is_base64) = (message.is_null(), message.key_is_base64());
+            encoding.has_key = message.key().is_some();
         }
     }
 

@@ -234,6 +234,9 @@ pub(crate) fn evaluate(
     view.fill_payloads(first, payloads.into_iter());
     let format = chain.rocketmq_format().map(|format| &**format);
     view.encodings_mut(first).iter_mut().for_each(|encoding| encoding.format = format);
+    worker.set_publish_time(
+        stored.first().and_then(|bytes| Message::store_timestamp_of(bytes)?.try_into().ok()),
+    );
     let evaluation = evaluate_fn(worker, chain, &view, 0);
     worker.recycle(view);
     let outcomes = match evaluation {

@@ -19,6 +19,8 @@ pub struct DecodedMessages {
     pub schemas: Vec<SchemaWithProperties>,
     /// The topic's latest schema. Its version is given as -1.
     pub latest_schema: Option<SchemaWithProperties>,
+    /// Whether its Avro versions differ by more than appended fields, so that a message without one cannot be redacted.
+    pub has_moved_fields: bool,
     /// The operator's settings for the topic's payloads.
     pub payload_settings: Option<PayloadSettings>,
     /// The number of messages that were examined.

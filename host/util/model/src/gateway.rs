@@ -3,6 +3,8 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use crate::Notice;
+
 /// The response header with which a change says that it may not be in effect on all instances.
 pub const WARNING_HEADER: &str = "weir-warning";
 
@@ -117,10 +119,21 @@ pub struct GatewayInstance {
 
 impl GatewayInstance {
     const UNREACHABLE: &str = "unreachable";
+    const ATTENTION: &str = "attention";
 
     /// Returns whether its reports have ended without a shutdown. It has crashed, or is cut off from the state.
     pub fn is_unreachable(&self) -> bool {
         self.other.get(Self::UNREACHABLE) == Some(&Value::Bool(true))
+    }
+
+    /// Returns what needs attention on it.
+    pub fn attention(&self) -> Vec<Notice> {
+        self.other.get(Self::ATTENTION).and_then(|all| Vec::deserialize(all).ok()).unwrap_or_default()
+    }
+
+    /// Sets what needs attention on it, in the JSON form of [`Notice`].
+    pub fn set_attention(&mut self, notices: Vec<Value>) {
+        self.other.insert(Self::ATTENTION.to_owned(), notices.into());
     }
 
     /// Marks it as unreachable.

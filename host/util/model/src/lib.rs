@@ -56,7 +56,7 @@ pub use quarantine::{
     MessageView, QuarantineChanged, QuarantinePage, QuarantineReleased, Quarantined, QuarantinedMessage,
 };
 pub use rocketmq::{RocketmqGroup, RocketmqQueue, RocketmqTopic};
-pub use subscription::SubscriptionSummary;
+pub use subscription::{Notice, SubscriptionDetails, SubscriptionSummary};
 
 /// Converts a time to the API's format, milliseconds since the Unix epoch. An earlier time becomes zero.
 pub fn timestamp(time: SystemTime) -> u64 {

@@ -24,6 +24,45 @@ pub struct SubscriptionSummary {
     pub filters: Vec<String>,
     /// The value of `weir.filter` that the subscription or its consumers state.
     pub consumer_filter: Option<String>,
-    /// The reason why delivery is paused on this instance, if it is.
+    /// The reason why delivery is paused, if it is on any instance.
     pub paused: Option<String>,
+}
+
+/// Like [`SubscriptionSummary`], with its role and what needs attention.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", default)]
+#[non_exhaustive]
+pub struct SubscriptionDetails {
+    /// The summary.
+    #[serde(flatten)]
+    pub summary: SubscriptionSummary,
+    /// The role that it serves, if one is recorded. It is empty for clients without a role.
+    pub role: Option<String>,
+    /// What needs attention, on any instance.
+    pub attention: Vec<Notice>,
+}
+
+/// Something that an operator should look at.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", default)]
+#[non_exhaustive]
+pub struct Notice {
+    /// Such as `paused`, `rejects-all`, `rule-unmatched` or `refused-role`.
+    pub kind: String,
+    /// What has happened.
+    pub reason: String,
+    /// The Pulsar topic, without a partition.
+    pub topic: Option<String>,
+    /// Its subscription.
+    pub subscription: Option<String>,
+    /// A RocketMQ `TOPIC@GROUP`.
+    pub group: Option<String>,
+    /// A plugin file.
+    pub path: Option<String>,
+    /// The instance on which it has happened, if instances share their state.
+    pub instance: Option<String>,
+    /// Since when, in milliseconds since the Unix epoch.
+    pub at: Option<u64>,
+    /// The command that delivers the affected messages again.
+    pub command: Option<String>,
 }

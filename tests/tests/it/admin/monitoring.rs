@@ -107,6 +107,9 @@ pub(crate) fn busy_broker() -> (Weir, [Script; 2]) {
     let commit = json!({ "topic": "T", "consumerGroup": "G", "queueId": "0", "commitOffset": "1" });
     let mut connection = weir_tests::rocketmq::Remoting::connect(weir.rocketmq.unwrap());
     assert_eq!(connection.request(15, &commit, b"").code, 0);
+    let rules = json!({ "class": "weir.Redact", "config": { "fields": [{ "property": "phone", "action": "remove" }] } });
+    let _ =
+        weir.put("/weir/v1/bindings", &json!({ "required": "pii", "topic": TOPIC, "filters": [rules] })).ok();
     let consumers = filter_messages(&weir, TOPIC);
     wait_for(
         &weir,

@@ -1,5 +1,8 @@
 //! Required bindings and transforms, with authentication, on the embedded broker and through a gateway.
 
+mod allow_lists;
+mod copies;
+mod drift;
 mod management;
 mod marker;
 mod preview;
@@ -13,6 +16,7 @@ use weir_tests::http::HttpResponse;
 use weir_tests::pulsar_cluster::{PulsarCluster, TOKEN_KEY, sign};
 use weir_tests::security::{Login, SUPERUSER, Secrets, setting};
 use weir_tests::stock::Client;
+use weir_tests::wait;
 use weir_tests::weir::{Home, Weir};
 
 use crate::driver::Driver;
@@ -98,6 +102,44 @@ impl Shop {
         let binding =
             json!({ "required": name, "topic": topic, "except-roles": [BILLING], "filters": [step] });
         let _ = self.weir.put("/weir/v1/bindings", &binding).ok();
+    }
+
+    /// Runs `weir filter bind --required NAME` with a configuration of `weir.Redact`, and returns what it prints.
+    #[track_caller]
+    fn bind(&self, name: &str, options: &[&str], config: &Value, code: i32) -> String {
+        let arguments =
+            ["filter", "bind", "--required", name, "weir.Redact", "--config", &config.to_string()];
+        self.run(&[&arguments, options].concat(), code)
+    }
+
+    /// Runs a command, and returns its output and its warnings on one line.
+    #[track_caller]
+    fn run(&self, arguments: &[&str], code: i32) -> String {
+        let output = self.weir.command(arguments);
+        assert_eq!(output.status.code(), Some(code), "weir {arguments:?}: {output:?}");
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        Vec::from_iter(text.split_whitespace()).join(" ")
+    }
+
+    /// Adds a version of a record's schema to a topic of the namespace.
+    #[track_caller]
+    fn add_schema(&self, topic: &str, kind: &str, fields: &Value) {
+        let definition = json!({ "type": "record", "name": "R", "fields": fields }).to_string();
+        let path = format!("/admin/v2/schemas/{}/live/{topic}/schema", self.tenant);
+        let schema = json!({ "type": kind, "schema": definition, "properties": {} });
+        let _ = self.call(TENANT_ADMIN, "POST", &path, &schema).ok();
+    }
+
+    /// Waits until the quarantine of a subscription has a message whose reason contains a text.
+    #[track_caller]
+    fn expect_quarantined(&self, topic: &str, subscription: &str, reason: &str) {
+        wait::until("the message to be quarantined", || {
+            let list = self
+                .weir
+                .get(&format!("/weir/v1/quarantine?topic={topic}&subscription={subscription}"))
+                .to_string();
+            if list.contains(reason) { Ok(()) } else { Err(list) }
+        });
     }
 
     fn crash_and_restart(self) -> Self {

@@ -33,3 +33,23 @@ export class Rates {
       this.samples.unshift({ ...this.samples[0], at: Math.max(before.at, now.at - HISTORY_MS) });
   }
 }
+
+/** @typedef {Pick<Counts, "messages" | "accepted">} Passed */
+
+const MIN_RECENT_MESSAGES = 100;
+/** @type {Map<string, { at: number, marks: Passed[] }>} */
+const totals = new Map();
+
+/** Returns the last hundred messages or more, as far as this page has seen a total grow by them.
+ * @param {string} key
+ * @param {Passed} now */
+export function recent(key, { messages, accepted }) {
+  const known = totals.get(key);
+  // The totals start again when weir restarts, or when another instance answers.
+  const isUsable = known && Date.now() - known.at < HISTORY_MS && known.marks[1].messages <= messages;
+  const now = { messages, accepted };
+  const [older, newer] = isUsable ? known.marks : [now, now];
+  const marks = messages - newer.messages >= MIN_RECENT_MESSAGES ? [newer, now] : [older, newer];
+  totals.set(key, { at: Date.now(), marks });
+  return { messages: messages - marks[0].messages, accepted: accepted - marks[0].accepted };
+}

@@ -5,6 +5,7 @@ import { count, percent, plural, shortTopic } from "../lib/format.js";
 import { isObject, plain } from "../lib/json.js";
 import { href, targetOf } from "../lib/links.js";
 import { isViewer } from "../lib/session.js";
+import { attentionText } from "./attention.js";
 import { drawing, legend } from "./charts.js";
 import { badge, card, link, notice, padded } from "./content.js";
 
@@ -51,6 +52,11 @@ export function configSummary(config, extent = "clamp") {
   return text && h("code", extent === "clamp" ? { class: "clamp muted", title: text } : "muted", text);
 }
 
+/** @param {Counts} counts
+ * @param {string} label */
+const passRate = ({ accepted, messages }, label) =>
+  messages ? [h("strong", "", percent(accepted, messages)), label] : h("span", "muted", "No messages yet");
+
 /** @param {Counts} totals
  * @param {Step[]} steps */
 export function chainDiagram({ messages, accepted }, steps) {
@@ -83,9 +89,7 @@ export function chainDiagram({ messages, accepted }, steps) {
       h(
         "div",
         "",
-        step.messages
-          ? [h("strong", "", percent(step.accepted, step.messages)), " pass"]
-          : h("span", "muted", "No messages yet"),
+        passRate(step.recent ?? step, step.recent ? " pass lately" : " pass"),
         h(
           "small",
           "row",
@@ -115,8 +119,9 @@ export function describeTarget({ topic, pattern, group, subscription, required }
  * @param {Session} session
  * @param {string} title
  * @param {Subscription | Group} consumer
- * @param {{ target: Target, badges?: Child, links: Child }} parts */
-export function chainCard(session, title, { backlog, paused, chain }, { target, badges, links }) {
+ * @param {{ target: Target, badges?: Child, links: Child, attention?: Attention[] }} parts */
+export function chainCard(session, title, { backlog, paused, chain }, parts) {
+  const { target, badges, links, attention = [] } = parts;
   const binding = chain?.binding;
   const isShared = binding && !binding.group && (binding.pattern || !binding.subscription);
   const note = chain
@@ -132,9 +137,10 @@ export function chainCard(session, title, { backlog, paused, chain }, { target, 
       badges,
       backlog !== null && h("span", "", "Backlog ", h("b", "", count(backlog))),
     ],
-    (paused || chain) &&
+    (paused || chain || attention.length > 0) &&
       padded(
         paused && notice("warn", paused),
+        attention.map((item) => item.kind !== "paused" && notice("warn", attentionText(item))),
         binding?.group && !chain?.messages && notice("plain", GROUP_RULE),
         chain && chainDiagram(chain, chain.steps),
       ),

@@ -2,6 +2,7 @@
 
 import { h, svg } from "../lib/dom.js";
 import { compact, percent, time } from "../lib/format.js";
+import { recent } from "../lib/rates.js";
 
 /** @typedef {import("../lib/rates.js").Sample} Sample */
 
@@ -92,7 +93,7 @@ export const legend = (tone, text) => h("span", `legend ${tone}`, text);
 
 /** @param {number} part
  * @param {number} whole */
-export const share = (part, whole) =>
+const share = (part, whole) =>
   whole
     ? h(
         "span",
@@ -101,3 +102,10 @@ export const share = (part, whole) =>
         h("span", "", percent(part, whole)),
       )
     : "–";
+
+/** @param {string} key
+ * @param {Pick<Counts, "messages" | "accepted">} total */
+export function recentShare(key, total) {
+  const { messages, accepted } = recent(key, total);
+  return messages > 0 ? share(accepted, messages) : "–";
+}

@@ -4,7 +4,7 @@ import { get } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { buildLabel, count, micros } from "../lib/format.js";
 import { href } from "../lib/links.js";
-import { share } from "../ui/charts.js";
+import { recentShare } from "../ui/charts.js";
 import { code, empty, heading, link } from "../ui/content.js";
 import { pagedList, sliceOf, table } from "../ui/lists.js";
 import { describeKind, stateBadges } from "./extension/status.js";
@@ -35,7 +35,10 @@ export const extensionsView = (page) => [
         ],
         ["State", stateBadges],
         ["Version", (row) => code(buildLabel(row))],
-        ["Accepted", ({ counts }) => (counts ? share(counts.accepted, counts.messages) : "–")],
+        [
+          "Accepted lately",
+          ({ class: name, scope, counts }) => (counts ? recentShare(`${name} ${scope}`, counts) : "–"),
+        ],
         ["Messages", ({ counts }) => count(counts?.messages), "number"],
         ["Failed", ({ counts }) => count(counts?.broke), "number"],
         ["p99", ({ counts }) => micros(counts?.["p99-micros"]), "number"],

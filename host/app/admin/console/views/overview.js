@@ -2,10 +2,11 @@
 
 import { get } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { bytes, compact, count, micros, plural, shortTopic, time } from "../lib/format.js";
+import { bytes, compact, count, micros, plural, shortTopic } from "../lib/format.js";
 import { href } from "../lib/links.js";
 import { isViewer } from "../lib/session.js";
-import { SERIES, legend, rateChart, share, sparkline } from "../ui/charts.js";
+import { attentionText } from "../ui/attention.js";
+import { SERIES, legend, rateChart, recentShare, sparkline } from "../ui/charts.js";
 import { badge, card, code, empty, facts, heading, link, notice, padded, stat } from "../ui/content.js";
 import { table } from "../ui/lists.js";
 import { live } from "../ui/live.js";
@@ -13,6 +14,9 @@ import { live } from "../ui/live.js";
 /** @type {Record<string, [string, Tone]>} */
 const KINDS = {
   paused: ["Paused", "bad"],
+  "rejects-all": ["Rejects everything", "bad"],
+  "rule-unmatched": ["Rule finds nothing", "bad"],
+  "refused-role": ["Refused role", "warn"],
   quarantine: ["Quarantine", "warn"],
   warning: ["Warning", "warn"],
   skipped: ["Skipped", "warn"],
@@ -28,6 +32,7 @@ const GATEWAY_REFRESH_MS = 30_000;
 function subject({ kind, topic, subscription, group, class: name, path }) {
   if (path) return code(path);
   if (group) return link(group, href("groups", { search: group }));
+  if (!topic && !name) return h("span", "", "Other instances");
   if (!topic)
     return link(
       name,
@@ -47,9 +52,9 @@ function attentionCard({ attention, "attention-total": total }) {
     const name = subject(item);
     return h(
       "li",
-      { "data-key": label + name.textContent },
+      { "data-key": `${label} ${name.textContent} ${item.instance}` },
       h("div", "spread", name, badge(label, tone)),
-      h("small", "", item.at !== null && `${time(item.at)} · `, item.reason),
+      attentionText(item),
     );
   });
   return card(
@@ -60,7 +65,7 @@ function attentionCard({ attention, "attention-total": total }) {
       : empty(
           "check",
           "Nothing needs attention",
-          "Paused subscriptions, quarantined messages, refused files and rollbacks appear here.",
+          "Pauses, filters and rules that stop matching, quarantined messages, refused files and rollbacks appear here.",
         ),
   );
 }
@@ -82,7 +87,7 @@ function busiestCard(session, extensions) {
     rows.length
       ? table(rows, (row) => row.name + row.scope, [
           ["Class", (row) => link(row.name, href("extension", { class: row.name, scope: row.scope }))],
-          ["Accepted", (row) => share(row.accepted, row.messages)],
+          ["Accepted lately", (row) => recentShare(`${row.name} ${row.scope}`, row)],
           ["Messages", (row) => compact(row.messages), "number"],
           ["p99", (row) => micros(row["p99-micros"]), "number"],
         ])

@@ -14,11 +14,13 @@ import { rewind } from "../ui/rewind.js";
  * @param {string} topic
  * @param {Subscription} subscription */
 function subscriptionCard(session, topic, subscription) {
-  const { name, type, consumers, quarantined, chain } = subscription;
+  const { name, type, consumers, quarantined, chain, role, attention } = subscription;
   const target = { topic, subscription: name };
   return chainCard(session, name, subscription, {
     target,
+    attention,
     badges: [
+      role && badge(`role: ${role}`),
       !!quarantined && badge(`${count(quarantined)} quarantined`, "warn"),
       type && badge(type),
       badge(plural(consumers, "consumer"), consumers ? "good" : "plain"),

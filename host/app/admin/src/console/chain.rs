@@ -35,12 +35,14 @@ struct ChainStep {
     required: Option<String>,
     #[serde(flatten)]
     counts: VerdictCounts,
+    /// The latest verdicts: those of about five seconds, and at least a hundred.
+    recent: VerdictCounts,
 }
 
 impl ChainView {
     /// The caller must own the topic. A pattern that spans tenants is shown only to superusers.
     pub(crate) fn new(access: &Access, activity: ChainActivity) -> Self {
-        let ChainActivity { binding, filters, required, on_failure, counts, .. } = activity;
+        let ChainActivity { binding, filters, required, on_failure, counts, recent, .. } = activity;
         let bound = required.len() + binding.as_ref().map_or(0, |binding| binding.filters.len());
         let is_own = |binding: &&Binding| access.caller.is_superuser || tenant_of(&binding.target).is_some();
         let mut binding = binding.as_deref().filter(is_own).cloned();
@@ -66,6 +68,7 @@ impl ChainView {
             },
             required: required.get(index).map(ToString::to_string),
             counts,
+            recent: recent[index],
         };
         let steps = filters.into_iter().zip(counts.steps).enumerate().map(step).collect();
         Self { binding, on_failure, counts: counts.total, steps }

@@ -12,6 +12,7 @@ use crate::http::access::Access;
 use crate::http::errors::ApiResult;
 use crate::http::extractors::QueryParams;
 use crate::http::route_builder::{Api, get};
+use crate::weir::attention::{self, Attention, AttentionKind};
 use crate::weir::extensions::blocking;
 use crate::weir::rocketmq::describe_topic;
 use crate::{Admin, Shared};
@@ -56,6 +57,10 @@ async fn list(
     QueryParams(GroupSearch { search, offset, limit }): QueryParams<GroupSearch>,
 ) -> ApiResult<Json<GroupPage>> {
     let page = Page::new(search, offset, limit)?;
+    let is_pause = |item: &Attention| item.kind == AttentionKind::Paused && item.group.is_some();
+    let pauses = attention::find(&access, is_pause).await?.1;
+    let pauses =
+        BTreeMap::from_iter(pauses.iter().filter_map(|it| Some((it.group.clone()?, it.reason_on(&admin)))));
     blocking(&admin, move |_| {
         let (total, found) = page.select(backlogs(&access.admin).into_iter(), |(name, _)| name);
         let row = |(name, backlog): (String, _)| {
@@ -65,7 +70,11 @@ async fn list(
                 topic: topic.to_owned(),
                 group: group.to_owned(),
                 backlog,
-                paused: activity.as_ref().and_then(|it| it.paused.as_ref()).map(ToString::to_string),
+                paused: activity
+                    .as_ref()
+                    .and_then(|it| it.paused.as_ref())
+                    .map(ToString::to_string)
+                    .or_else(|| pauses.get(&name).cloned()),
                 chain: activity.map(|activity| ChainView::new(&access, activity)),
             })
         };

@@ -14,6 +14,9 @@ use crate::http::auth;
 use crate::http::errors::ApiResult;
 use crate::weir::required::refuse_if_applied;
 
+/// The topic property that makes a topic a shadow of another.
+const SHADOW_SOURCE: &str = "PULSAR.SHADOW_SOURCE";
+
 /// Refuses a request that reads, copies or reinterprets stored messages, or sets a filter on them, if a required binding
 /// applies to the caller.
 pub(super) async fn check(admin: &Shared, peer: &Peer, parts: &Parts, body: &[u8]) -> ApiResult<()> {
@@ -43,9 +46,11 @@ pub(super) async fn check(admin: &Shared, peer: &Peer, parts: &Parts, body: &[u8
         false => Caller::UNRESTRICTED,
     };
     let access = Access { admin: admin.clone(), peer: peer.clone(), caller, sees_configs: false, may_bind };
+    let is_about_one_topic = is_read || deletes_schema || sets_filter;
+    let copies_own_messages = !is_about_one_topic && copies_own(&segments) && !may_name(body, SHADOW_SOURCE);
     // Pulsar reads a plus sign in a topic's name as a space.
     if let (true, ["admin", "v2", domain, tenant, namespace, name, ..]) =
-        (is_read || deletes_schema || sets_filter, &segments[..])
+        (is_about_one_topic || copies_own_messages, &segments[..])
         && !name.contains(['+', '/'])
         && let domain = if deletes_schema { &"persistent" } else { domain }
         && let Ok(topic) = TopicName::new(&format!("{domain}://{tenant}/{namespace}/{name}"))
@@ -55,17 +60,29 @@ pub(super) async fn check(admin: &Shared, peer: &Peer, parts: &Parts, body: &[u8
             false => access.require_originals(&topic).await,
         };
     }
-    let all = admin.bindings.policy_of_all_topics(access.caller.role.as_deref());
+    // A function, a sink or a shadow topic can read any topic, wherever it is created.
+    let prefix = match segments[..] {
+        ["admin", "v2", "namespaces", tenant, namespace, _] if copies_own_messages => {
+            format!("{tenant}/{namespace}/")
+        }
+        _ => String::new(),
+    };
+    let all = admin.bindings.policy_of_all_topics(&prefix, access.caller.role.as_deref());
     let relevant = all.lifting(|name| name.tenant().is_some_and(|tenant| !segments.contains(&tenant)));
     refuse_if_applied(&access.lift_own(relevant).await?)
+}
+
+/// Returns whether a change makes the cluster copy the messages of the topic or namespace in its path.
+fn copies_own(segments: &[&str]) -> bool {
+    segments.last().is_some_and(|it| ["shadowTopics", "offloadPolicies", "replication"].contains(it))
 }
 
 /// Returns whether a change sets up something in the cluster that reads from the brokers directly.
 fn copies(segments: &[&str], body: &[u8]) -> bool {
     let is_topic = segments.iter().take(3).any(|it| *it == "persistent");
     segments.iter().take(3).any(|it| ["functions", "sinks", "sink"].contains(it))
-        || segments.last().is_some_and(|it| ["shadowTopics", "offloadPolicies", "replication"].contains(it))
-        || (is_topic && may_name(body, "PULSAR.SHADOW_SOURCE"))
+        || copies_own(segments)
+        || (is_topic && may_name(body, SHADOW_SOURCE))
 }
 
 /// Returns whether a JSON body contains a name. What only the cluster can parse may contain it too.

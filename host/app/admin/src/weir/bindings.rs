@@ -157,7 +157,7 @@ async fn require_owner(access: &Access, id: &BindingId) -> ApiResult<Option<Stri
 pub(crate) async fn check(access: &Access, binding: &Binding) -> ApiResult<()> {
     let tenant = require_owner(access, &binding.id()).await?;
     check_ownership(binding)?;
-    required::check_schemas(&access.admin, binding).await?;
+    required::check_schemas(access, binding).await?;
     if access.caller.is_superuser {
         return Ok(());
     }

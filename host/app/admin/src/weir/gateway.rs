@@ -12,6 +12,7 @@ use serde::Deserialize;
 use weir_model::{AuditRecord, GatewayDetails, GatewayInit, WARNING_HEADER};
 use weir_state::SharedState;
 
+use super::attention::{self, AttentionKind};
 use crate::Shared;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
@@ -33,7 +34,8 @@ pub(crate) fn routes() -> Api {
         .route("/gateway/instances", delete(forget, "Remove a stopped instance from the list"))
 }
 
-async fn status(admin: Shared) -> ApiResult<Json<GatewayDetails>> {
+async fn status(access: Access) -> ApiResult<Json<GatewayDetails>> {
+    let admin = &access.admin;
     let mut status = match (admin.backend().gateway_status().await, &admin.shared_state) {
         (Some(status), _) => status,
         (None, Some(_)) => GatewayDetails::default(),
@@ -45,6 +47,13 @@ async fn status(admin: Shared) -> ApiResult<Json<GatewayDetails>> {
     };
     if let Some(state) = &admin.shared_state {
         status.instances = state.instances().await;
+        let (_, items) =
+            attention::find(&access, |item| item.kind != AttentionKind::Warning || item.topic.is_some())
+                .await?;
+        for instance in &mut status.instances {
+            let own = items.iter().filter(|item| item.instance.as_ref() == Some(&instance.name));
+            instance.set_attention(own.map(|item| serde_json::json!(item)).collect());
+        }
     }
     Ok(Json(status))
 }

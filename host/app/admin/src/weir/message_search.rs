@@ -82,6 +82,7 @@ async fn search(
         newest = spec;
     }
     response.schemas = schemas.into_iter().map(|(version, schema)| schema_model(version, &schema)).collect();
+    response.has_moved_fields = newest.has_moved_fields;
     response.latest_schema = newest.latest.map(|schema| schema_model(-1, &schema));
     response.payload_settings = newest.settings.as_deref().map(settings_model);
     (response.scanned, response.unreadable, response.stopped) =

@@ -6,17 +6,22 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use axum::http::StatusCode;
-use weir_filter::{Binding, BindingError, Bindings, Pinned, Policy, Target};
-use weir_schema::decode::Format;
+use weir_filter::{Binding, BindingError, Bindings, Pinned, Policy, Target, Worker, holds_copies};
+use weir_inspect::ReplayBatch;
+use weir_pipeline::SchemaSource;
+use weir_schema::decode::{Format, FormatSpec};
 use weir_types::access::Permission;
-use weir_types::{ClassName, TopicName};
+use weir_types::{ClassName, TopicName, TopicSchemas};
 
 use super::extensions::blocking;
 use super::ownership::owner_of;
 use super::preview::topics::matching_topics;
-use crate::Shared;
+use super::recent::{Item, Scan, with_view};
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
+
+/// Number of a topic's recent messages in which a path is looked for, if its JSON schema lacks it.
+const SAMPLED_MESSAGES: usize = 1000;
 
 /// Who reads stored messages.
 #[derive(Clone)]
@@ -67,7 +72,9 @@ impl Access {
             return Ok(policy);
         }
         let mut own = BTreeSet::new();
-        for tenant in BTreeSet::from_iter(policy.names().filter_map(|name| name.tenant())) {
+        for tenant in
+            BTreeSet::from_iter(policy.restricting().filter_map(|it| it.required.as_ref()?.tenant()))
+        {
             own.extend(
                 self.has(&Permission::TenantAdmin(tenant.to_owned())).await?.then(|| tenant.to_owned()),
             );
@@ -84,12 +91,18 @@ impl Access {
     /// Refuses a request that makes a subscription evaluate for the caller, if that subscription could be exempt.
     pub(crate) async fn require_any_subscription(&self, topic: &TopicName) -> ApiResult<()> {
         let policy = self.policy(topic).await?;
-        if policy.depends_on_role() { refuse_if_applied(&policy) } else { Ok(()) }
+        if policy.depends_on_role() || policy.restricting().any(|it| !it.except_roles.is_empty()) {
+            refuse_if_applied(&policy)
+        } else {
+            Ok(())
+        }
     }
 }
 
 pub(crate) fn refuse_if_applied(policy: &Policy) -> ApiResult<()> {
-    let Some(name) = policy.names().next() else { return Ok(()) };
+    let Some(name) = policy.restricting().find_map(|binding| binding.required.as_ref()) else {
+        return Ok(());
+    };
     let reason = format!(
         "the required binding {name} applies to the caller, and this request could reveal what it hides; ask an \
          exempt role or the binding's owner"
@@ -103,12 +116,13 @@ pub(crate) fn own_table(state: &Bindings, binding: Binding) -> Result<Bindings, 
     table.put(binding, []).map(|()| table)
 }
 
-/// Refuses a required binding that contradicts the latest schemas of its topics. A schema that cannot be read now is no
-/// obstacle, because a message that the binding does not fit is withheld anyway.
-pub(crate) async fn check_schemas(admin: &Shared, binding: &Binding) -> ApiResult<()> {
+/// Refuses a required binding that contradicts the schemas of its topics. A schema that cannot be read now is no obstacle,
+/// because a message that the binding does not fit is withheld anyway.
+pub(crate) async fn check_schemas(access: &Access, binding: &Binding) -> ApiResult<()> {
     if binding.required.is_none() {
         return Ok(());
     }
+    let admin = &access.admin;
     let (state, own) = (Arc::clone(&admin.bindings), binding.clone());
     // Setting the binding reports why it is invalid.
     let Ok(table) = blocking(admin, move |_| own_table(&state, own)).await? else { return Ok(()) };
@@ -117,20 +131,63 @@ pub(crate) async fn check_schemas(admin: &Shared, binding: &Binding) -> ApiResul
         pattern => matching_topics(admin, pattern).await.unwrap_or_default(),
     };
     // A copy need not have the schema of its source.
-    let is_source = |topic: &TopicName| {
-        topics.len() == 1 || !["-RETRY", "-DLQ"].iter().any(|it| topic.local().ends_with(it))
-    };
+    let is_source = |topic: &TopicName| topics.len() == 1 || !holds_copies(topic);
     let sources = BTreeSet::from_iter(topics.iter().map(TopicName::base).filter(is_source));
     let sources = Vec::from_iter(sources.into_iter().map(|topic| (topic, admin.backend().schema_source())));
-    let check = move |_: &_| {
-        let chain =
-            sources.first().and_then(|(topic, _)| table.required_chain(topic, &table.policy(topic, None)));
-        let formats = sources
-            .iter()
-            .filter_map(|(topic, source)| Some((topic, Format::cached(source.latest(topic).ok()?))));
-        let formats = Vec::from_iter(formats);
-        let named = Vec::from_iter(formats.iter().map(|(topic, format)| (topic.as_str(), &**format)));
-        chain.map_or(Ok(()), |chain| chain.pin().check_schemas(&named))
+    let load = move |_: &_| {
+        let (first, _) = sources.first()?;
+        let chain = table.required_chain(first, &table.policy(first, None))?.pin();
+        let schemas =
+            sources.iter().filter_map(|(topic, source)| Some((topic.clone(), schemas_of(&**source, topic)?)));
+        Some((chain, schemas.unzip::<_, _, Vec<_>, Vec<_>>()))
     };
-    blocking(admin, check).await?.map_err(ApiError::invalid)
+    let Some((chain, (topics, mut schemas))) = blocking(admin, load).await? else { return Ok(()) };
+    let check = |schemas: &[TopicSchemas]| {
+        let (chain, schemas) = (chain.clone(), schemas.to_vec());
+        blocking(admin, move |_| chain.check_schemas(&schemas))
+    };
+    if check(&schemas).await?.is_ok() {
+        return Ok(());
+    }
+    for (topic, schemas) in topics.iter().zip(&mut schemas).filter(|(_, it)| it.latest.is_json_with_schema())
+    {
+        schemas.seen = seen_paths(access, topic, &chain).await.unwrap_or_default();
+    }
+    check(&schemas).await?.map_err(ApiError::invalid)
+}
+
+/// Blocks.
+fn schemas_of(source: &dyn SchemaSource, topic: &TopicName) -> Option<TopicSchemas> {
+    let latest = Format::cached(source.latest(topic).ok()?);
+    let versions =
+        earlier_formats(source, topic, &latest).unwrap_or_default().into_iter().map(|(_, format)| format);
+    Some(TopicSchemas { versions: versions.collect(), ..TopicSchemas::new(topic.as_str(), latest) })
+}
+
+/// Returns the formats of a topic's stored versions other than the latest. Blocks.
+pub(crate) fn earlier_formats(
+    source: &dyn SchemaSource,
+    topic: &TopicName,
+    latest: &Format,
+) -> Result<Vec<(u64, Arc<Format>)>, String> {
+    let Some(schema) = &latest.spec().latest else { return Ok(Vec::new()) };
+    let format = |writer| Format::cached(FormatSpec { writer: Some(writer), ..latest.spec().clone() });
+    let earlier = source.versions(topic)?.into_iter().filter(|(_, other)| other != schema);
+    Ok(earlier.map(|(version, writer)| (version, format(writer))).collect())
+}
+
+/// Returns the paths of a chain's rules that recent messages have, as far as the caller may see them.
+async fn seen_paths(access: &Access, topic: &TopicName, chain: &Pinned) -> ApiResult<BTreeSet<String>> {
+    let topics = access.admin.backend().partitions(topic).await?;
+    let reader = Reader::new(access).through(chain.versions().iter().map(|filter| &filter.class));
+    let (scan, chain) =
+        (Scan { topics, count: SAMPLED_MESSAGES, entry: None, reader: Some(reader) }, chain.clone());
+    let select = move |worker: &mut Worker, batch: &ReplayBatch| {
+        let rows = with_view(batch, chain.reads(), |view| worker.evaluate_steps(&chain, view).len())?;
+        let matches = worker.matches();
+        let seen = matches.iter().flat_map(|(_, it)| it.iter()).filter(|(_, count)| *count > 0);
+        let seen = Arc::new(Vec::from_iter(seen.map(|(rule, _)| rule.text.clone())));
+        Ok((0..).take(rows).map(|row| Item { row, bytes: 0, value: Arc::clone(&seen) }).collect())
+    };
+    Ok(scan.run(&access.admin, select).await?.take().iter().flat_map(|seen| seen.iter().cloned()).collect())
 }

@@ -1,6 +1,7 @@
 //! weir's own routes for subscriptions. Unlike Pulsar's, they also work on a gateway.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use axum::Json;
 use axum::http::StatusCode;
@@ -13,6 +14,7 @@ use weir_inspect::{Start, ToolError};
 use weir_model::SubscriptionSummary;
 use weir_types::{Domain, MessagePosition, Position, SeekTo, TopicName};
 
+use super::attention::{self, Attention, AttentionKind};
 use super::audit;
 use super::extensions::blocking;
 use super::quarantine::MessageId;
@@ -29,6 +31,9 @@ const CONCURRENT_PARTITIONS: usize = 8;
 
 /// Maximum number of consumers that are listed for one subscription.
 const MAX_LISTED_CONSUMERS: usize = 1000;
+
+/// Time allowed for reading the recorded roles. A list must work while the shared state is down.
+const ROLES_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) fn routes() -> Api {
     let methods = get(list, "List the subscriptions of a topic, with their backlogs and filters")
@@ -80,6 +85,10 @@ struct SubscriptionRow {
     chain: Option<ChainView>,
     /// The first consumers.
     connected: Vec<Connected>,
+    /// The role that it serves, if one is recorded. It is empty for clients without a role.
+    role: Option<String>,
+    /// Pauses, warnings and refused consumers, on any instance.
+    attention: Vec<Attention>,
 }
 
 /// A consumer of one partition.
@@ -116,7 +125,20 @@ async fn list(
     let admin = &access.admin;
     let partitions = admin.backend().partitions(&topic).await?;
     let mut all = summaries(admin, &partitions).await?;
+    let (mut roles, base) =
+        (recorded_roles(admin, &partitions, Vec::from_iter(all.keys().cloned())).await, topic.base());
+    let is_listed = |item: &Attention| {
+        item.kind != AttentionKind::Quarantine && item.topic.as_deref() == Some(base.as_str())
+    };
+    for item in attention::find(&access, is_listed).await?.1 {
+        let Some(row) = item.subscription.as_ref().and_then(|name| all.get_mut(name)) else { continue };
+        if item.kind == AttentionKind::Paused && topic.partition().is_none() {
+            row.summary.paused.get_or_insert_with(|| item.reason_on(admin));
+        }
+        row.attention.push(item);
+    }
     for (name, row) in &mut all {
+        row.role = roles.remove(name);
         let Some(activity) = admin.bindings.activity(&topic, name) else { continue };
         let required = activity.filters.iter().take(activity.required.len());
         let bound = required.chain(activity.binding.iter().flat_map(|binding| &binding.filters));
@@ -124,6 +146,24 @@ async fn list(
         row.chain = Some(ChainView::new(&access, activity));
     }
     Ok(Json(all.into_values().collect()))
+}
+
+/// Returns the role that each subscription serves, as far as that can be read in time.
+async fn recorded_roles(
+    admin: &Admin,
+    partitions: &[TopicName],
+    names: Vec<String>,
+) -> BTreeMap<String, String> {
+    let Some(topic) = partitions.first() else { return BTreeMap::new() };
+    let requests = Vec::from_iter(names.iter().map(|name| admin.backend().roles(topic, name, true)));
+    let responses = stream::iter(requests).buffered(CONCURRENT_PARTITIONS);
+    let responses: Vec<_> = responses.take_until(tokio::time::sleep(ROLES_TIMEOUT)).collect().await;
+    let policy = admin.bindings.policy(topic, None);
+    let recorded =
+        names.iter().zip(responses).filter_map(|(name, roles)| Some((name, roles.ok()?.recorded?)));
+    recorded
+        .map(|(name, record)| (name.clone(), policy.owner(&record).unwrap_or_default().to_owned()))
+        .collect()
 }
 
 /// Adds up the statistics of each subscription.
@@ -196,7 +236,10 @@ async fn delete(
     }
     let changes =
         partitions.iter().map(|it| admin.backend().delete_subscription(it, &subscription, force)).collect();
-    apply(&access, "subscription.delete", &topic, format!("subscription {subscription:?}"), changes).await
+    let deleted =
+        apply(&access, "subscription.delete", &topic, format!("subscription {subscription:?}"), changes)
+            .await;
+    deleted.inspect(|_| admin.bindings.forget(&topic, &subscription))
 }
 
 async fn assign(
@@ -227,6 +270,7 @@ async fn assign(
         changes,
     )
     .await
+    .inspect(|_| admin.bindings.refusals().forget(&topic, &subscription))
 }
 
 async fn rewind(

@@ -13,7 +13,7 @@ use weir_model::Explanation;
 use weir_registry::ConfiguredExtension;
 use weir_runtime::{CapturedLine, LogCapture, take_last_warning};
 use weir_types::clock::Stopwatch;
-use weir_types::{CallFailure, CallFailureKind, MessageFilter, Messages, Rewrite, Verdict};
+use weir_types::{CallFailure, CallFailureKind, MessageFilter, Messages, Rewrite, TopicSchemas, Verdict};
 
 use super::sample::Sample;
 
@@ -82,9 +82,22 @@ impl Evaluator {
         let mut instance = None;
         let outcomes = (0..self.samples.len()).map(|index| self.evaluate_alone(index, &mut instance));
         let mut outcomes = outcomes.collect::<anyhow::Result<Vec<_>>>()?;
-        let warnings = instance.zip(self.samples.last()).map(|(filter, sample)| {
-            let misfit = filter.check_schemas(&[("the last message", &sample.message.format)]).err();
-            filter.warnings(&sample.message.format).into_iter().chain(misfit).collect()
+        let warnings = instance.zip(self.samples.last()).map(|(mut filter, sample)| {
+            let (format, matches) = (&sample.message.format, filter.take_matches().unwrap_or_default());
+            let mut schemas = TopicSchemas::new("the last message", Arc::clone(format));
+            schemas.versions = self.samples.iter().map(|it| Arc::clone(&it.message.format)).collect();
+            schemas.versions.dedup_by(|one, other| Arc::ptr_eq(one, other));
+            schemas.seen =
+                matches.iter().filter(|(_, count)| *count > 0).map(|(rule, _)| rule.text.clone()).collect();
+            let unmatched = matches.iter().filter(|(_, count)| *count == 0 && matches.messages > 0);
+            let unmatched =
+                unmatched.map(|(rule, _)| format!("the rule for {} matches none of the messages", rule.text));
+            filter
+                .warnings(format)
+                .into_iter()
+                .chain(filter.check_schemas(&[schemas]).err())
+                .chain(unmatched)
+                .collect()
         });
         let cost = self.evaluate_together(&mut outcomes);
         Ok(Evaluation { outcomes, cost, warnings: warnings.unwrap_or_default() })

@@ -180,7 +180,7 @@ fn parse_line(
     let latest =
         writer.clone().map(|writer| Schema { data: latest.map_or(writer.data, Vec::from), ..writer });
     let spec = FormatSpec {
-        has_evolved: writer != latest,
+        has_moved_fields: false,
         writer: writer.map(Arc::new),
         latest: latest.map(Arc::new),
         settings: settings.cloned(),
@@ -251,12 +251,17 @@ pub(super) async fn fetch(
     }
     let schemas = page.schemas.into_iter().map(|schema| Ok((schema.schema.version, schema_of(schema)?)));
     let schemas: BTreeMap<_, _> = schemas.collect::<anyhow::Result<_>>()?;
-    let has_evolved = page.latest_schema.as_ref().is_some_and(|latest| latest.schema.version > 0);
+    let has_moved_fields = page.has_moved_fields;
     let latest = page.latest_schema.map(schema_of).transpose()?;
     let settings = settings.map(Ok).or_else(|| page.payload_settings.map(settings_of)).transpose()?;
     let format = |version: Option<i64>| {
         let writer = version.and_then(|version| schemas.get(&version).cloned());
-        Format::cached(FormatSpec { writer, latest: latest.clone(), has_evolved, settings: settings.clone() })
+        Format::cached(FormatSpec {
+            writer,
+            latest: latest.clone(),
+            has_moved_fields,
+            settings: settings.clone(),
+        })
     };
     let samples = page.messages.into_iter().map(
         |DecodedMessage {

@@ -6,8 +6,9 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use serde::de::IgnoredAny;
 use tokio::time::Instant;
-use weir_filter::Policy;
+use weir_filter::{Policy, RoleRecord};
 use weir_inspect::SubscriptionRoles;
 use weir_store::Records;
 use weir_types::TopicName;
@@ -18,6 +19,9 @@ use crate::error::BrokerError;
 
 /// The role of each durable subscription that a required binding with exemptions has covered.
 const TABLE: &str = "subscription-roles";
+
+/// The [successors](weir_filter::Successor) of those roles.
+const SUCCESSORS: &str = "subscription-successors";
 
 /// Serializes the writes of roles, because each partition has its own change lock. Held across disk I/O.
 static CLAIMS: Mutex<()> = Mutex::new(());
@@ -41,8 +45,9 @@ pub(crate) fn set_role(
     subscription: &str,
     role: &str,
 ) -> Result<(), BrokerError> {
-    let _guard = CLAIMS.lock();
-    Ok(records.put(TABLE, &key(topic, subscription), &role)?)
+    let (_guard, key) = (CLAIMS.lock(), key(topic, subscription));
+    delete(records, SUCCESSORS, &key)?;
+    Ok(records.put(TABLE, &key, &role)?)
 }
 
 pub(crate) fn delete_role(
@@ -50,20 +55,29 @@ pub(crate) fn delete_role(
     topic: &TopicName,
     subscription: &str,
 ) -> Result<(), BrokerError> {
-    let key = key(topic, subscription);
-    if records.get::<Option<String>>(TABLE, &key)?.is_some() {
-        records.delete(TABLE, &key)?;
+    [SUCCESSORS, TABLE].into_iter().try_for_each(|table| delete(records, table, &key(topic, subscription)))
+}
+
+pub(crate) fn delete_roles(records: &Records, topic: &TopicName) -> Result<(), BrokerError> {
+    Ok([SUCCESSORS, TABLE].into_iter().try_for_each(|table| records.delete_all(table, &key(topic, "")))?)
+}
+
+/// Writes only if there is a record, which most subscriptions lack.
+fn delete(records: &Records, table: &'static str, key: &str) -> Result<(), BrokerError> {
+    if records.get::<IgnoredAny>(table, key)?.is_some() {
+        records.delete(table, key)?;
     }
     Ok(())
 }
 
-pub(crate) fn delete_roles(records: &Records, topic: &TopicName) -> Result<(), BrokerError> {
-    Ok(records.delete_all(TABLE, &key(topic, ""))?)
+fn read(records: &Records, key: &str) -> Result<Option<RoleRecord>, BrokerError> {
+    let Some(first) = records.get(TABLE, key)? else { return Ok(None) };
+    Ok(Some(RoleRecord { first, successors: records.get(SUCCESSORS, key)?.unwrap_or_default() }))
 }
 
 impl Subscription {
     pub(crate) fn roles(&self) -> Result<SubscriptionRoles, BrokerError> {
-        let recorded = self.topic.context.records.get(TABLE, &key(&self.topic.name, &self.name))?;
+        let recorded = read(&self.topic.context.records, &key(&self.topic.name, &self.name))?;
         let state = self.state.lock();
         let identities = state.consumers.values().map(|consumer| &consumer.identity);
         let connected =
@@ -76,12 +90,24 @@ impl Subscription {
     pub(crate) fn claim(&self, Audience { role, policy }: &Audience) -> Result<(), BrokerError> {
         let (_guard, records, key) =
             (CLAIMS.lock(), &self.topic.context.records, key(&self.topic.name, &self.name));
-        let Some(owner) = records.get::<Option<String>>(TABLE, &key)? else {
+        let Some(record) = read(records, &key)? else {
             return Ok(records.put(TABLE, &key, &role.as_deref())?);
         };
-        policy
-            .check_shares_with(owner.as_deref(), &self.topic.name, &self.name)
-            .map_err(BrokerError::NotAllowed)
+        self.check_shares((role.as_deref(), policy), policy.owner(&record))?;
+        if let Some(successors) = policy.successors_with(role.as_deref(), &record) {
+            records.put(SUCCESSORS, &key, &successors)?;
+        }
+        Ok(())
+    }
+
+    fn check_shares(
+        &self,
+        (role, policy): (Option<&str>, &Policy),
+        owner: Option<&str>,
+    ) -> Result<(), BrokerError> {
+        let shares = policy.check_shares_with(owner, &self.topic.name, &self.name);
+        let refusals = self.topic.context.bindings.refusals();
+        refusals.record((&self.topic.name, &self.name), role, shares).map_err(BrokerError::NotAllowed)
     }
 
     /// Checks a new consumer against the connected ones. Without any, the subscription takes its policy.
@@ -89,9 +115,14 @@ impl Subscription {
         let old = self.chain_cache.lock().audience.clone();
         if state.consumers.is_empty() {
             self.set_audience(state, new);
-        } else if old.policy != new.policy {
-            let shares = new.policy.check_shares_with(old.role.as_deref(), &self.topic.name, &self.name);
-            shares.map_err(BrokerError::NotAllowed)?;
+        } else if let Some(policy) = new.policy.shared_with(&old.policy) {
+            // What has been prepared for the others may be an original that the new consumer must not get.
+            if policy != old.policy {
+                state.remove_all_consumers();
+                self.set_audience(state, Audience { policy, ..new });
+            }
+        } else {
+            self.check_shares((new.role.as_deref(), &new.policy), old.role.as_deref())?;
             return Err(BrokerError::Closing("the required bindings of the topic are changing".to_owned()));
         }
         Ok(())
@@ -107,7 +138,8 @@ impl Subscription {
         }
         let Audience { role, policy: old } = self.chain_cache.lock().audience.clone();
         let policy = bindings.policy(&self.topic.name, role.as_deref());
-        if policy != old {
+        // Consumers that share the chain may have fewer exemptions for copies than this role.
+        if policy.shared_with(&old).as_ref() != Some(&old) || (policy != old && state.consumers.len() < 2) {
             state.remove_all_consumers();
             self.set_audience(state, Audience { role, policy });
         }

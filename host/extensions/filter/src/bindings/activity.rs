@@ -3,11 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use weir_model::VerdictCounts;
 use weir_registry::Unavailable;
 use weir_types::{Scope, TopicName};
 
 use super::Bindings;
 use crate::binding::{Binding, BindingId, FilterRef, OnFailure, Target};
+use crate::chain::trends::StepReport;
 use crate::chain::{Chain, ChainCounts, PauseReason, TenantActivity};
 use crate::required::RequiredName;
 
@@ -24,24 +26,33 @@ pub struct ChainActivity {
     pub on_failure: OnFailure,
     /// The counts since the chain last changed.
     pub counts: ChainCounts,
+    /// The latest verdicts of each filter: those of about five seconds, and at least a hundred.
+    pub recent: Vec<VerdictCounts>,
     /// The reason why a chain in use cannot evaluate messages.
     pub paused: Option<PauseReason>,
 }
 
 impl ChainActivity {
-    fn new(binding: Option<Arc<Binding>>, filters: Vec<FilterRef>, chains: &[Arc<Chain>]) -> Self {
+    fn new(
+        (table, subscriber): (&Bindings, &(Target, String)),
+        binding: Option<Arc<Binding>>,
+        filters: Vec<FilterRef>,
+        chains: &[Arc<Chain>],
+    ) -> Self {
+        let recent = filters.iter().map(|filter| table.live.trends.recent(subscriber, filter)).collect();
         let mut counts = ChainCounts::new(filters.len());
         chains.iter().for_each(|chain| counts.add(&chain.counts.lock()));
         let on_failure = binding.as_ref().map(|binding| binding.on_failure).unwrap_or_default();
         let paused = chains.iter().find_map(|chain| chain.pause_reason());
-        Self { binding, filters, required: Vec::new(), on_failure, counts, paused }
+        Self { binding, filters, required: Vec::new(), on_failure, counts, recent, paused }
     }
 }
 
 impl Bindings {
     /// Returns the chain of a subscription, or `None` if nothing filters it.
     pub fn activity(&self, topic: &TopicName, subscription: &str) -> Option<ChainActivity> {
-        let mut chains = self.live.of((Target::Topic(topic.base()), subscription.to_owned()));
+        let subscriber = (Target::Topic(topic.base()), subscription.to_owned());
+        let mut chains = self.live.of(subscriber.clone());
         let consumer_filter = chains.iter().find_map(|chain| chain.consumer_filter().cloned());
         let served = chains
             .iter()
@@ -51,7 +62,11 @@ impl Bindings {
         let current = self.chain_with(topic, subscription, &policy, consumer_filter)?;
         chains.retain(|chain| chain.is_same(&current));
         let binding = self.chain(topic, subscription).map(|chain| Arc::clone(chain.binding()));
-        let mut activity = ChainActivity::new(binding, current.binding().filters.clone(), &chains);
+        let mut activity =
+            ChainActivity::new((self, &subscriber), binding, current.binding().filters.clone(), &chains);
+        if current.covers_copies() {
+            activity.filters[0].config = None;
+        }
         activity.required =
             policy.applied().flat_map(|it| it.filters.iter().filter_map(|_| it.required.clone())).collect();
         Some(activity)
@@ -60,7 +75,8 @@ impl Bindings {
     /// Returns the chain of a RocketMQ group, or `None` if it has no class filter.
     pub fn group_activity(&self, topic: &str, group: &str) -> Option<ChainActivity> {
         let name = format!("{topic}@{group}");
-        let mut chains = self.live.of((Target::Group(name.clone()), String::new()));
+        let subscriber = (Target::Group(name.clone()), String::new());
+        let mut chains = self.live.of(subscriber.clone());
         // A group keeps its chain until its next pull, even if the class has been removed.
         let named = || {
             let chain = chains.first().filter(|chain| !chain.is_from_table())?;
@@ -78,7 +94,7 @@ impl Bindings {
             return None;
         }
         chains.retain(|chain| chain.is_bound() && chain.binding().filters == filters);
-        Some(ChainActivity::new(binding, filters, &chains))
+        Some(ChainActivity::new((self, &subscriber), binding, filters, &chains))
     }
 
     /// Returns the RocketMQ groups that have a binding or have pulled through a class filter, as `topic@group`.
@@ -90,6 +106,20 @@ impl Bindings {
             }
         }
         groups
+    }
+
+    /// Returns what each step of each subscription and group has done, as long as it applies there.
+    pub fn step_reports(&self) -> Vec<StepReport> {
+        let table = self.table.load();
+        self.live
+            .trends
+            .reports(|id, filter| table.all.get(id).is_some_and(|it| it.binding.filters.contains(filter)))
+    }
+
+    /// Forgets the past of a subscription that has been deleted.
+    pub fn forget(&self, topic: &TopicName, subscription: &str) {
+        self.live.trends.forget(&(Target::Topic(topic.base()), subscription.to_owned()));
+        self.refusals().forget(topic, subscription);
     }
 
     /// Returns the totals of each tenant. RocketMQ groups have no tenant.

@@ -10,18 +10,40 @@ use super::{Bindings, Entry, Table};
 use crate::binding::{Binding, BindingId, FilterRef, MAX_FILTERS, Target};
 use crate::chain::{Chain, PauseReason};
 use crate::required::Policy;
-use crate::retry_topic::sources_of;
+use crate::required::copies::{Source, Sources};
+use crate::retry_topic::{holds_copies, sources_of};
 
 impl Bindings {
     /// Returns the required bindings that cover a topic or partition, as they apply to a role. A retry or dead-letter
-    /// topic holds copies, so the bindings of their source cover it too.
+    /// topic holds copies, so the bindings of their sources cover it too.
     pub fn policy(&self, topic: &TopicName, role: Option<&str>) -> Policy {
-        Policy::of(self.table.load().required_of(topic).into_iter(), role)
+        let table = self.table.load();
+        let own = Policy::of(table.required_of(topic).into_iter(), role);
+        let has_copies =
+            if topic.is_system() { sources_of(topic).iter().any(holds_copies) } else { holds_copies(topic) };
+        if !has_copies {
+            return own;
+        }
+        let tenant = format!("{}/", topic.namespace().tenant());
+        let others =
+            table.required().filter(|entry| own.own.iter().all(|(it, _)| !Arc::ptr_eq(it, &entry.binding)));
+        let all = Vec::from_iter(others.map(|entry| Source {
+            binding: Arc::clone(&entry.binding),
+            is_exempt: entry.binding.exempts(role),
+            is_near: entry.may_cover(&tenant),
+        }));
+        Policy { sources: Sources { have_step: !all.is_empty() && !topic.is_system(), all }, ..own }
     }
 
-    /// Like [`policy`](Self::policy), with the required bindings of all topics.
-    pub fn policy_of_all_topics(&self, role: Option<&str>) -> Policy {
-        Policy::of(self.table.load().required(), role)
+    /// Like [`policy`](Self::policy), with the required bindings of all topics whose names, without their domain, start
+    /// with `prefix`. The topics need not exist yet.
+    pub fn policy_of_all_topics(&self, prefix: &str, role: Option<&str>) -> Policy {
+        Policy::of(self.table.load().required().filter(|entry| entry.may_cover(prefix)), role)
+    }
+
+    /// Returns the bindings of a copy's source, without those that it could in turn bring along.
+    pub(crate) fn policy_of_source(&self, source: &TopicName) -> Policy {
+        Policy::of(self.table.load().required_of(source).into_iter(), None)
     }
 
     /// Returns a receiver that is notified when any required binding changes. A consumer that is closed only at its
@@ -38,10 +60,20 @@ impl Bindings {
 
 impl Policy {
     fn of<'a>(entries: impl Iterator<Item = &'a Arc<Entry>>, role: Option<&str>) -> Self {
-        let mut all: Vec<(Arc<Binding>, bool)> =
+        let mut own: Vec<(Arc<Binding>, bool)> =
             entries.map(|entry| (Arc::clone(&entry.binding), entry.binding.exempts(role))).collect();
-        all.reverse();
-        Self(all)
+        own.reverse();
+        Self { own, sources: Sources::default() }
+    }
+}
+
+impl Entry {
+    /// Returns whether it can cover a topic whose name, without its domain, starts with `prefix`.
+    fn may_cover(&self, prefix: &str) -> bool {
+        match (&self.binding.target, &self.pattern) {
+            (Target::Topic(topic), _) => topic.without_domain().starts_with(prefix),
+            (_, pattern) => pattern.as_ref().is_some_and(|pattern| pattern.may_cover(prefix)),
+        }
     }
 }
 
@@ -63,11 +95,16 @@ impl Table {
 
     /// Returns whether a policy has the required bindings that this table has for the topic.
     pub(super) fn has_policy(&self, topic: &TopicName, policy: &Policy) -> bool {
-        self.required_of(topic).iter().map(|entry| &entry.binding).eq(policy
-            .0
-            .iter()
-            .rev()
-            .map(|(binding, _)| binding))
+        let own = self.required_of(topic);
+        own.iter().map(|entry| &entry.binding).eq(policy.own.iter().rev().map(|(binding, _)| binding))
+    }
+
+    /// Returns whether a policy has the step for copies if this table has bindings that they can bring along.
+    pub(super) fn has_sources(&self, topic: &TopicName, policy: &Policy) -> bool {
+        policy.sources.have_step
+            || self.required().nth(policy.own.len()).is_none()
+            || !holds_copies(topic)
+            || topic.is_system()
     }
 
     /// Returns the required bindings, last first.
@@ -82,7 +119,7 @@ impl Table {
 
 /// Returns why no message may be evaluated with a chain that has these `filters`.
 pub(super) fn obstacle(policy: &Policy, topic: &TopicName, filters: &[FilterRef]) -> Option<PauseReason> {
-    let steps: usize = policy.applied().map(|binding| binding.filters.len()).sum();
+    let steps: usize = policy.own_applied().map(|binding| binding.filters.len()).sum();
     let lifted = policy.exemptions().find(|name| name.tenant().is_none());
     // The tenant's code could remember the originals, or log them.
     let reason = match (

@@ -6,9 +6,10 @@ use arc_swap::ArcSwap;
 use weir_registry::{Registry, Snapshot};
 use weir_types::{Scope, TopicName};
 
-use super::{Entry, Table, key};
+use super::{Bindings, Entry, Table, key};
 use crate::binding::{Binding, Target};
 use crate::chain::Chain;
+use crate::shadow::Shadows;
 
 /// The table that has built a chain, and for whom.
 pub(crate) struct ChainSource {
@@ -37,6 +38,11 @@ pub(crate) struct Applicable<'a> {
 }
 
 impl ChainSource {
+    /// Returns a handle to the table, whose chains are not listed.
+    pub(crate) fn bindings(&self, shadows: &Arc<Shadows>) -> Bindings {
+        Bindings { table: Arc::clone(&self.table), ..Bindings::with_shadows(Arc::clone(shadows)) }
+    }
+
     /// Returns the classes and the bindings of one and the same commit.
     pub(crate) fn snapshot(&self, extensions: &Registry) -> (Snapshot, Applicable<'_>) {
         extensions.snapshot_with(|| Applicable { table: self.table.load_full(), subject: &self.subject })
@@ -52,6 +58,7 @@ impl Applicable<'_> {
                 (*parts == Parts::Required
                     || chain.entry_address() == ordinary.map(|it| Arc::as_ptr(it).addr()))
                     && (*parts == Parts::Ordinary || self.table.has_policy(topic, chain.policy()))
+                    && (*parts != Parts::All || self.table.has_sources(topic, chain.policy()))
             }
             (Subject::Group(..), Some(bound)) if chain.is_from_table() => {
                 let mut expected = Binding::clone(chain.binding());

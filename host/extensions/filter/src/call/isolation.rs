@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use weir_registry::{BatchStats, ConfiguredExtension, Unavailable};
-use weir_runtime::{LogContext, log_failure, take_failure_reasons, take_last_warning};
+use weir_runtime::{LogContext, log_failure, take_failure_reasons, take_last_warning, with_confidential_log};
 use weir_types::{CallFailure, CallFailureKind, MessageFilter, Messages, Verdict, yield_cpu};
 
 use super::FilterCaller;
@@ -53,6 +53,19 @@ impl<'a> CallSequence<'a> {
     /// Returns the results for as many leading rows as the time budget allows, and at least one. No batched
     /// call starts once successful calls have taken `turn`.
     pub(super) fn run(&mut self, rows: &[u32], turn: Duration) -> Result<Vec<RowResult>, Unavailable> {
+        if self.may_quote_hidden() {
+            with_confidential_log(|| self.run_calls(rows, turn))
+        } else {
+            self.run_calls(rows, turn)
+        }
+    }
+
+    /// Returns whether the filter's texts could quote what a required binding hides. Those of built-in ones quote no message.
+    fn may_quote_hidden(&self) -> bool {
+        self.caller.is_confidential && !self.filter.is_built_in()
+    }
+
+    fn run_calls(&mut self, rows: &[u32], turn: Duration) -> Result<Vec<RowResult>, Unavailable> {
         self.results.reserve_exact(rows.len());
         let has_time = |budget: &TimeBudget| !budget.is_exhausted() && budget.success_time() < turn;
         while self.results.len() < rows.len()
@@ -95,6 +108,9 @@ impl<'a> CallSequence<'a> {
     /// Adds a transform's changes to the results from `first` on.
     fn add_rewrites(&mut self, instance: &mut dyn MessageFilter, first: usize) {
         let Some(rewrites) = instance.take_rewrites() else { return };
+        if let Some(matches) = instance.take_matches() {
+            self.caller.matches.get_or_insert_default().add(&matches);
+        }
         let accepted = self.results[first..].iter_mut().filter(|result| matches!(result, RowResult::Accept));
         for (result, rewrite) in accepted.zip(rewrites) {
             self.rewritten_bytes += rewrite.size();
@@ -132,7 +148,8 @@ impl<'a> CallSequence<'a> {
         }
         drop(instance);
         tracing::debug!(
-            class = %filter.class(), about = LogContext::current().as_deref(), %cause, rows = rows.len(),
+            class = %filter.class(), about = LogContext::current().as_deref(), kind = %cause.kind, rows = rows.len(),
+            reason = (!self.may_quote_hidden()).then_some(&cause.reason),
             "call failed; evaluating its messages individually"
         );
         let before = self.results.len();

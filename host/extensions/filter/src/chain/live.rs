@@ -9,7 +9,8 @@ use parking_lot::Mutex;
 use weir_model::VerdictCounts;
 
 use super::Chain;
-use crate::binding::Target;
+use super::trends::{SharedTrend, Trends};
+use crate::binding::{BindingId, FilterRef, Target};
 
 /// Numbers of evaluations. A message that is retried counts each time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -54,7 +55,10 @@ pub(crate) type Subscriber = (Target, String);
 
 /// The chains of one binding table.
 #[derive(Default)]
-pub(crate) struct LiveChains(Mutex<Directory>);
+pub(crate) struct LiveChains {
+    directory: Mutex<Directory>,
+    pub(crate) trends: Trends,
+}
 
 #[derive(Default)]
 struct Directory {
@@ -82,7 +86,7 @@ impl LiveChains {
     pub(crate) fn add(self: &Arc<Self>, subscriber: Subscriber, mut chain: Chain) -> Arc<Chain> {
         Arc::new_cyclic(|weak| {
             let (tenant, counts) = (chain.tenant.clone(), Arc::clone(&chain.counts));
-            let mut directory = self.0.lock();
+            let mut directory = self.directory.lock();
             directory.last_serial += 1;
             let key = (subscriber, directory.last_serial);
             directory.chains.insert(key.clone(), Listed { chain: weak.clone(), tenant, counts });
@@ -94,7 +98,13 @@ impl LiveChains {
     /// Returns the chains of a subscriber, newest first. Each partition has its own.
     pub(crate) fn of(&self, subscriber: Subscriber) -> Vec<Arc<Chain>> {
         let range = (subscriber.clone(), 0)..(subscriber, u64::MAX);
-        self.0.lock().chains.range(range).rev().filter_map(|(_, listed)| listed.chain.upgrade()).collect()
+        self.directory
+            .lock()
+            .chains
+            .range(range)
+            .rev()
+            .filter_map(|(_, listed)| listed.chain.upgrade())
+            .collect()
     }
 
     /// Returns `topic@group` for each chain of a RocketMQ group.
@@ -103,11 +113,11 @@ impl LiveChains {
             Target::Group(name) => Some(name.clone()),
             Target::Topic(_) | Target::Pattern(_) => None,
         };
-        self.0.lock().chains.keys().filter_map(name).collect()
+        self.directory.lock().chains.keys().filter_map(name).collect()
     }
 
     pub(crate) fn by_tenant(&self) -> BTreeMap<Option<Arc<str>>, TenantActivity> {
-        let directory = self.0.lock();
+        let directory = self.directory.lock();
         let (mut tenants, mut previous) = (directory.retired.clone(), None);
         for ((subscriber, _), listed) in &directory.chains {
             let tenant = tenants.entry(listed.tenant.clone()).or_default();
@@ -118,9 +128,19 @@ impl LiveChains {
     }
 }
 
+impl Membership {
+    /// See [`Trends::adopt`].
+    pub(super) fn trends<'a>(
+        &self,
+        steps: impl Iterator<Item = (Option<BindingId>, &'a FilterRef)>,
+    ) -> Vec<SharedTrend> {
+        self.directory.trends.adopt(&self.key.0, steps)
+    }
+}
+
 impl Drop for Membership {
     fn drop(&mut self) {
-        let mut directory = self.directory.0.lock();
+        let mut directory = self.directory.directory.lock();
         let Some(Listed { tenant, counts, .. }) = directory.chains.remove(&self.key) else { return };
         let total = counts.lock().total;
         // Clients of a gateway can name any tenant, but only real ones have messages.

@@ -130,6 +130,9 @@ pub enum PauseReason {
     /// A required binding cannot be enforced.
     #[error("{reason}")]
     Required { reason: String },
+    /// A built-in filter reads what an earlier allow list hides.
+    #[error("{reason}")]
+    ReadsHidden { reason: String },
     /// The subscription's stored `weir.filter` cannot be used.
     #[error("{reason}")]
     BadConsumerFilter { reason: String },

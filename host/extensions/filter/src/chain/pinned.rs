@@ -1,19 +1,21 @@
 //! A chain whose filter versions are fixed for one batch.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use parking_lot::MutexGuard;
 use weir_registry::{ConfiguredExtension, Unavailable, VersionIdentity};
 use weir_runtime::LogContext;
 use weir_schema::decode::Format;
-use weir_types::{ClassName, Field, MessageFilter, Messages};
+use weir_types::{ClassName, Field, MessageFilter, Messages, RuleMatches, TopicSchemas};
 
 use super::outcome::{PauseReason, Paused};
+use super::trends::Sample;
 use super::{CallableFilter, Chain, ChainCounts, FilterVersion, MAX_HUNG_CALLS, ResolvedFilters};
 use crate::binding::OnFailure;
 use crate::breaker::{Evidence, SharedBreaker};
+use crate::required::copies::SOURCE_PROPERTY;
 
 /// A chain with its filter versions pinned for one batch. The message view is built for the fields that these
 /// versions read. A version that is replaced in the meantime still finishes the batch.
@@ -57,6 +59,41 @@ impl Pinned {
     /// them.
     pub fn reads(&self) -> &Arc<[Field]> {
         &self.resolved.reads
+    }
+
+    /// Returns the fields that must be readable in an entry whose messages have these properties. Only a copy that
+    /// brings required bindings along needs all of [`reads`](Self::reads).
+    pub fn reads_for<'a>(&self, properties: impl FnOnce() -> Vec<Vec<(&'a str, &'a str)>>) -> &[Field] {
+        if self.chain.covers_copies() && self.adds_bindings(&properties()) {
+            &self.resolved.reads
+        } else {
+            &self.resolved.own_reads
+        }
+    }
+
+    /// Returns whether a message with one of these lists of properties is a copy that brings required bindings along.
+    pub fn adds_bindings(&self, properties: &[Vec<(&str, &str)>]) -> bool {
+        let sources = properties.iter().flatten().filter(|(name, _)| *name == SOURCE_PROPERTY);
+        let sources = BTreeSet::from_iter(sources.map(|(_, source)| *source));
+        self.chain.covers_copies()
+            && sources.into_iter().any(|source| self.chain.added_policy(source).is_some())
+    }
+
+    /// Returns whether the chain is required only because of copies, and would otherwise deliver an entry that cannot
+    /// be read.
+    pub fn is_required_only_for_copies(&self) -> bool {
+        let Chain { binding, required, consumer_filter, .. } = &*self.chain;
+        let delivers = binding.on_failure == OnFailure::Deliver && consumer_filter.is_none();
+        self.chain.covers_copies() && required.len() == 1 && (binding.filters.len() == 1 || delivers)
+    }
+
+    /// Returns warnings about filters that may read what an allow list hides. A built-in one pauses the chain instead.
+    pub fn hidden_reads(&self) -> &[String] {
+        &self.resolved.hidden_reads
+    }
+
+    pub(crate) fn chain(&self) -> &Chain {
+        &self.chain
     }
 
     /// Returns an empty view with the fields that the filters read, in the layout that suits them.
@@ -118,7 +155,7 @@ impl Pinned {
         Step {
             on_failure: self.chain.on_failure_of(index),
             is_required,
-            is_confidential: is_required || self.chain.policy.exemptions().next().is_some(),
+            is_confidential: is_required || self.chain.policy.all().any(|(_, is_exempt)| is_exempt),
             keeps_rejected: is_required && self.chain.has_copies,
         }
     }
@@ -133,7 +170,7 @@ impl Pinned {
         self.chain.rocketmq_format.as_ref()
     }
 
-    /// Returns likely mistakes in the built-in filters, for a topic whose latest schema has this format. Blocks.
+    /// Returns likely mistakes in the built-in filters, for messages of this format. Blocks.
     pub fn warnings(&self, format: &Format) -> Vec<String> {
         self.built_in().flat_map(|instance| instance.warnings(format)).collect()
     }
@@ -143,11 +180,11 @@ impl Pinned {
         self.built_in().any(|instance| instance.reads_unknown_field(format))
     }
 
-    /// Checks the built-in classes against the names and latest formats of the topics that they will run on. Blocks.
+    /// Checks the built-in classes against the schemas of the topics that they will run on. Blocks.
     ///
     /// # Errors
     /// Returns why one of them cannot work there.
-    pub fn check_schemas(&self, topics: &[(&str, &Format)]) -> Result<(), String> {
+    pub fn check_schemas(&self, topics: &[TopicSchemas]) -> Result<(), String> {
         self.built_in().try_for_each(|instance| instance.check_schemas(topics))
     }
 
@@ -340,8 +377,22 @@ impl Pinned {
         Some(&then.versions[changed].class)
     }
 
-    pub(crate) fn counts(&self) -> MutexGuard<'_, ChainCounts> {
-        self.chain.counts.lock()
+    /// Adds a batch to the counts and the trends. `published` is its earliest publish time, unless it is a retry.
+    pub(crate) fn record(
+        &self,
+        counts: &ChainCounts,
+        matches: &[(usize, RuleMatches)],
+        published: Option<u64>,
+        at: Instant,
+    ) {
+        self.chain.counts.lock().add(counts);
+        let published = published.filter(|_| !self.chain.has_copies);
+        let steps =
+            self.chain.trends().iter().zip(&counts.steps).enumerate().skip(self.chain.covers_copies().into());
+        for (index, (trend, verdicts)) in steps.filter(|(_, (_, verdicts))| verdicts.messages > 0) {
+            let matches = matches.iter().find(|(step, _)| *step == index).map(|(_, matches)| matches);
+            trend.lock().record(Sample { verdicts: *verdicts, matches, published, at });
+        }
     }
 
     pub(crate) fn tenant(&self) -> Option<&Arc<str>> {

@@ -102,7 +102,7 @@ impl Worker {
             // Later filters may see only what a required one lets through.
             if step.is_required {
                 batch.rows.drain(..batch.rows.len().saturating_sub(MAX_STEP_ROWS));
-                let results = self.call_uncounted(filter, messages, &batch);
+                let results = self.call_uncounted((chain, index), filter, messages, &batch);
                 batch.apply(filter, index, OnFailure::Withhold, results);
             }
         }
@@ -112,11 +112,15 @@ impl Worker {
     /// Calls a filter with the rows of a batch, as earlier transforms have left them.
     fn call_uncounted(
         &mut self,
+        (chain, index): (&Pinned, u8),
         filter: &Arc<ConfiguredExtension>,
         messages: &Messages<'_>,
         batch: &Batch,
     ) -> Vec<RowResult> {
-        batch.rewrites.view(messages, |view| self.caller.evaluate_uncounted(filter, view, &batch.rows).0)
+        let call = |view: &Messages<'_>| self.caller.evaluate_uncounted(filter, view, &batch.rows).0;
+        let mut results = batch.rewrites.view(messages, call);
+        self.cover_copies((chain, index.into()), messages, &batch.rows, &mut results);
+        results
     }
 
     /// Tries messages from the last one backwards. A missed deadline ends the search, which would be slow.
@@ -137,11 +141,11 @@ impl Worker {
         chain.log_context().enter();
         let mut steps = vec![Vec::new(); messages.len()];
         let mut rows: Vec<u32> = (0..).take(messages.len()).collect();
-        self.rewrites = Rewrites::default();
+        (self.rewrites, self.matches) = (Rewrites::default(), Vec::new());
         for (index, (callable, _breaker)) in chain.filters().enumerate() {
             let step = chain.step(index);
-            self.caller.is_confidential = step.is_confidential;
-            let results = match callable {
+            (self.caller.is_confidential, self.caller.matches) = (step.is_confidential, None);
+            let mut results = match callable {
                 _ if rows.is_empty() => break,
                 Ok(called) if called.is_waived => rows.iter().map(|_| RowResult::Accept).collect(),
                 Err(unavailable) => RowResult::fail_all(&rows, unavailable.to_string()),
@@ -153,6 +157,8 @@ impl Worker {
                     rows.chunks(MAX_STEP_ROWS).flat_map(call).collect()
                 }),
             };
+            self.matches.extend(self.caller.matches.take().map(|matches| (index, matches)));
+            self.cover_copies((chain, index), messages, &rows, &mut results);
             for (row, result) in std::mem::take(&mut rows).into_iter().zip(results) {
                 let is_excused = result.failure().is_some() && step.on_failure == OnFailure::Deliver;
                 rows.extend(
@@ -203,7 +209,7 @@ impl Worker {
                 Err(unavailable) => batch.skip_unavailable(unavailable),
                 Ok(CallableFilter { filter, .. }) if chain.is_disabled(filter) => batch.skip_hung(filter),
                 Ok(CallableFilter { filter, .. }) => {
-                    let results = self.call_uncounted(filter, messages, &batch);
+                    let results = self.call_uncounted((chain, filter_index), filter, messages, &batch);
                     if let Some(explanations) = self.explanations.as_mut().filter(|_| filter.is_built_in()) {
                         explanations.extend(
                             batch

@@ -20,16 +20,16 @@ pub(super) enum Exception {
 pub(super) struct Tally {
     /// The index of the filter that is running.
     pub(super) step: u8,
-    /// The number of messages that each filter did not pass on. Required bindings may precede those of a
-    /// binding, and a consumer filter may follow.
-    pub(super) stopped: [u32; 2 * MAX_FILTERS + 1],
+    /// The number of messages that each filter did not pass on. The step for copies and required bindings may
+    /// precede those of a binding, and a consumer filter may follow.
+    pub(super) stopped: [u32; 2 * MAX_FILTERS + 2],
     /// Each with its row and step.
     exceptions: Vec<(u32, u8, Exception)>,
 }
 
 impl Tally {
     pub(super) fn new() -> Self {
-        Self { step: 0, stopped: [0; 2 * MAX_FILTERS + 1], exceptions: Vec::new() }
+        Self { step: 0, stopped: [0; 2 * MAX_FILTERS + 2], exceptions: Vec::new() }
     }
 
     pub(super) fn record(&mut self, row: u32, exception: Exception) {

@@ -5,6 +5,8 @@
 //!
 //! Source: the Avro specification, 1.12.
 
+pub(super) mod encode;
+pub(super) mod layout;
 pub(super) mod redact;
 
 use std::collections::HashSet;

@@ -57,8 +57,9 @@ pub struct FormatSpec {
     pub writer: Option<Arc<Schema>>,
     /// The topic's latest schema. It is the reader's schema, and also the writer's if the message names none.
     pub latest: Option<Arc<Schema>>,
-    /// Whether the topic has had another schema before that one.
-    pub has_evolved: bool,
+    /// Whether an earlier version [has its fields elsewhere](super::has_moved_fields). It matters only for redacting a
+    /// message that names no version.
+    pub has_moved_fields: bool,
     /// The operator's settings for the topic.
     pub settings: Option<Arc<PayloadSettings>>,
 }
@@ -72,6 +73,16 @@ pub struct RawMessage<'a> {
     pub key: Option<&'a str>,
     /// Whether the key is bytes in base64.
     pub key_is_base64: bool,
+    /// Whether it is a Pulsar message with a key, even if `key` has not been read.
+    pub has_key: bool,
+}
+
+impl RawMessage<'_> {
+    /// Returns whether compaction and table views take the message for the deletion of its key, although it is not
+    /// marked as null. Where an empty payload is a value, such as an empty string, consumers still read it as that.
+    fn is_empty_tombstone(&self) -> bool {
+        self.has_key && self.payload.is_some_and(<[u8]>::is_empty)
+    }
 }
 
 /// A decoder for the messages of one [`FormatSpec`].
@@ -171,6 +182,7 @@ impl Format {
             None => Ok(Value::Null),
         });
         match (decoded, message.payload) {
+            (Err(_), _) if message.is_empty_tombstone() => Ok(Value::Null),
             (Err(error), Some(data)) if self.is_assumed() && budget.spent <= MAX_STEPS => {
                 // A topic with a schema also takes messages from producers without one.
                 let plain = Self::schemaless().value.decode(data, selection, budget, "payload").ok();
@@ -192,6 +204,7 @@ impl Format {
             Codec::Text(charset) => primitive::text(charset.as_deref(), data),
             Codec::Json(..) => primitive::text(None, data),
             _ if self.is_assumed() && is_json_container(data) => primitive::text(None, data),
+            _ if message.is_empty_tombstone() => return Ok(None),
             _ => Err("its schema has a binary encoding".into()),
         };
         text.map(Some).map_err(|error| format!("cannot read the payload as text: {error}").into())
@@ -208,6 +221,7 @@ impl Format {
     ) -> Result<Value<'a>, Undecodable> {
         let codec = self.key.as_ref().map(|(codec, _)| codec);
         match (&self.key, message.key) {
+            (Some((_, true)), _) if message.is_empty_tombstone() => Ok(Value::Null),
             (Some((_, true)), _) => match message.payload.map(split_inline).transpose()? {
                 Some([Some(key), _]) => decode_key(codec, key, budget),
                 _ => Ok(Value::Null),
@@ -224,6 +238,11 @@ impl Format {
     /// Returns the types of the payload, and those of the key, as far as a schema gives them.
     pub fn shapes(&self) -> [Option<Shapes>; 2] {
         [self.value.shapes(), self.key.as_ref().and_then(|(key, _)| key.shapes())]
+    }
+
+    /// Returns whether payloads have a JSON schema, whose names they need not have.
+    pub fn is_json_with_schema(&self) -> bool {
+        matches!(self.value, Codec::Json(Some(_), _))
     }
 
     /// Returns the reason if no payload can be decoded, whatever its bytes.
@@ -247,6 +266,7 @@ impl Format {
     #[inline]
     fn value_bytes<'a>(&self, message: &RawMessage<'a>) -> Decoded<Option<&'a [u8]>> {
         match (&self.key, message.payload) {
+            (Some((_, true)), _) if message.is_empty_tombstone() => Ok(None),
             (Some((_, true)), Some(payload)) => split_inline(payload).map(|[_, value]| value),
             (_, payload) => Ok(payload),
         }

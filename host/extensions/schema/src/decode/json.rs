@@ -6,7 +6,9 @@
 //!
 //! Source: RFC 8259.
 
-pub(super) mod redact;
+pub(super) mod declared;
+pub(super) mod plan;
+mod redact;
 mod scanner;
 
 use std::borrow::Cow;

@@ -72,3 +72,19 @@ pub(super) fn text<'a>(charset: Option<&str>, data: &'a [u8]) -> Decoded<Cow<'a,
         (other, _) => Err(format!("the character set {other:.40} is not supported").into()),
     }
 }
+
+/// Appends a text in the character set that is not UTF-8, and with the byte order, in which [`text`] has read `original`.
+pub(super) fn put_text(charset: &str, original: &[u8], text: &str, output: &mut Vec<u8>) -> Decoded<()> {
+    if charset == "ISO-8859-1" {
+        let bytes = text.chars().map(u8::try_from).collect::<Result<Vec<_>, _>>();
+        output.extend(bytes.map_err(|_wide| "a new value has a character that ISO-8859-1 lacks")?);
+        return Ok(());
+    }
+    let mark = original
+        .first_chunk()
+        .filter(|mark| charset == "UTF-16" && matches!(mark, [0xff, 0xfe] | [0xfe, 0xff]));
+    let is_little = charset == "UTF-16LE" || mark == Some(&[0xff, 0xfe]);
+    output.extend(mark.into_iter().flatten());
+    output.extend(text.encode_utf16().flat_map(if is_little { u16::to_le_bytes } else { u16::to_be_bytes }));
+    Ok(())
+}

@@ -4,7 +4,9 @@
 //! Sources: Protobuf's encoding guide, and CEL's language definition for well-known types and unset fields.
 
 pub(super) mod descriptors;
-pub(super) mod redact;
+mod encode;
+pub(super) mod plan;
+mod redact;
 mod wire;
 
 use self::descriptors::{Content, Field, Message, Repetition, Special, Types};

@@ -1,11 +1,17 @@
-//! Redaction rules: which values of a payload to hide, and how.
+//! Redaction rules: which values of a payload to hide or to show, and how.
+//!
+//! `path` parses a rule's path, and `place` follows all paths through a payload at once. With a `planner`, the `redact`
+//! module of each encoding turns that into a plan for one schema.
+
+mod path;
+pub(super) mod place;
+pub(super) mod planner;
 
 use serde_json::Value as Json;
 
-use super::{Budget, Decoded, Undecodable};
+use self::path::Step;
 
-/// Maximum number of steps in a path.
-const MAX_PATH_STEPS: usize = 32;
+pub use self::path::equals_ignoring_case;
 
 /// What to do with a value. A null, and a value that is absent, stay so.
 #[derive(Clone, Debug, PartialEq)]
@@ -43,166 +49,168 @@ impl Action {
     }
 }
 
-/// Paths with their actions.
+/// Paths with their actions, and an optional allow list.
 #[derive(Debug, Default)]
 pub struct Redaction {
-    pub(super) root: Option<Node>,
-    rules: Vec<(String, Action)>,
+    rules: Vec<Rule>,
+    has_allow_list: bool,
 }
 
-/// The rules that share the start of their paths.
 #[derive(Debug)]
-pub(super) enum Node {
-    /// The index of the rule that ends here.
-    Leaf(usize),
-    /// Every item of a list, or every value of a map.
-    Each(Box<Node>),
-    Fields(Vec<(String, Node)>),
+pub(super) struct Rule {
+    text: String,
+    steps: Vec<Step>,
+    /// `None` for an allowed path.
+    action: Option<Action>,
+    ignores_case: bool,
+}
+
+impl Rule {
+    /// Returns whether a name in this rule's path selects a field that has the name `actual`.
+    pub(super) fn selects(&self, name: &str, actual: &str) -> bool {
+        name == actual || (self.ignores_case && equals_ignoring_case(name, actual))
+    }
+
+    pub(super) fn ignores_case(&self) -> bool {
+        self.ignores_case
+    }
+
+    /// Returns whether it has an action. Only such a rule follows a field's former names, which can only hide more.
+    pub(super) fn hides(&self) -> bool {
+        self.action.is_some()
+    }
+
+    /// Returns whether it is unclear which of two rules applies to some value. A path without `..` takes precedence
+    /// over one with it.
+    fn overlaps(&self, other: &Self) -> bool {
+        let is_same = |one: &str, another: &str| self.selects(one, another) || other.selects(one, another);
+        for pair in self.steps.iter().zip(&other.steps) {
+            match pair {
+                (Step::Name(one), Step::Name(another)) | (Step::Deep(one), Step::Deep(another))
+                    if is_same(one, another) => {}
+                (Step::Each, Step::Each) => {}
+                (Step::Each, Step::Name(_)) | (Step::Name(_), Step::Each) => return true,
+                _ => return false,
+            }
+        }
+        true
+    }
+}
+
+/// A part of a payload on which a filter's verdict depends.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PayloadRead {
+    /// The names that lead to it, with `None` for any item or key.
+    pub path: Vec<Option<String>>,
+    /// How much of it counts.
+    pub extent: ReadExtent,
+}
+
+/// How much of a value a filter reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReadExtent {
+    /// Whether it is present or null.
+    Presence,
+    /// Its length, or the number of its items.
+    Size,
+    /// The value with everything in it.
+    Whole,
+}
+
+/// Formats the path as a rule writes it. The whole payload is `**`.
+impl std::fmt::Display for PayloadRead {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let text = self.path.iter().fold(String::new(), |text, name| path::join(&text, name.as_deref()));
+        f.write_str(if text.is_empty() { "**" } else { &text })
+    }
 }
 
 impl Redaction {
-    /// Adds a path such as `cards[*].number` or `labels["a.b"]`.
+    /// Adds a path such as `cards[*].number`, `labels["a.b"]` or `..email`.
     ///
     /// # Errors
     /// Fails if it is malformed, or overlaps with an earlier one.
-    pub fn add(&mut self, path: &str, action: Action) -> Result<(), String> {
-        let steps = parse(path).map_err(|reason| format!("invalid path {path:?}: {reason}"))?;
-        let new = Node::of(&steps, self.rules.len());
-        match &mut self.root {
-            None => self.root = Some(new),
-            Some(root) => root
-                .merge(new)
-                .map_err(|other| format!("the paths {:?} and {path:?} overlap", self.rules[other].0))?,
+    pub fn add(&mut self, path: &str, action: Action, ignores_case: bool) -> Result<(), String> {
+        let rule =
+            Rule { text: path.to_owned(), steps: path::parse(path)?, action: Some(action), ignores_case };
+        if rule.steps.contains(&Step::Rest) {
+            return Err(format!(
+                "invalid path {path:?}: ** is only for allow; an action applies to the whole field"
+            ));
         }
-        self.rules.push((path.to_owned(), action));
+        if let Some(other) = self.rules.iter().find(|other| other.hides() && other.overlaps(&rule)) {
+            return Err(format!("the paths {:?} and {path:?} overlap", other.text));
+        }
+        self.rules.push(rule);
         Ok(())
     }
 
+    /// Hides every value that has no rule and is not among `paths`.
+    ///
+    /// # Errors
+    /// Returns the index of a malformed path, and the reason.
+    pub fn allow_only(&mut self, paths: &[String], ignores_case: bool) -> Result<(), (usize, String)> {
+        self.has_allow_list = true;
+        for (index, path) in paths.iter().enumerate() {
+            let steps = path::parse(path).map_err(|reason| (index, reason))?;
+            if steps.iter().any(|step| matches!(step, Step::Deep(_))) {
+                let reason = "an allowed path cannot have .., which would show fields that are added later";
+                return Err((index, format!("invalid path {path:?}: {reason}; write each path in full")));
+            }
+            self.rules.push(Rule { text: path.clone(), steps, action: None, ignores_case });
+        }
+        Ok(())
+    }
+
+    /// Returns whether payloads stay as they are.
+    pub fn is_empty(&self) -> bool {
+        self.rules.is_empty() && !self.has_allow_list
+    }
+
+    /// Returns whether every value that no path names is hidden.
+    pub fn has_allow_list(&self) -> bool {
+        self.has_allow_list
+    }
+
     /// Returns the paths in the order in which they were added.
-    pub fn paths(&self) -> impl Iterator<Item = &str> {
-        self.rules.iter().map(|(path, _)| path.as_str())
+    pub fn paths(&self) -> impl ExactSizeIterator<Item = &str> {
+        self.rules.iter().map(|rule| rule.text.as_str())
     }
-}
 
-/// Returns the names in a path, with `None` for `[*]`.
-fn parse(path: &str) -> Result<Vec<Option<String>>, &'static str> {
-    let (mut steps, mut rest) = (Vec::new(), path);
-    while !rest.is_empty() || steps.is_empty() {
-        if let Some(after) = rest.strip_prefix("[*]") {
-            steps.push(None);
-            rest = after;
-        } else if let Some(quoted) = rest.strip_prefix('[') {
-            let mut strings = serde_json::Deserializer::from_str(quoted).into_iter::<String>();
-            let name = strings
-                .next()
-                .and_then(Result::ok)
-                .ok_or("brackets must hold * or a name in double quotes")?;
-            rest = quoted[strings.byte_offset()..].strip_prefix(']').ok_or("a closing bracket is missing")?;
-            steps.push(Some(name));
-        } else {
-            let start = if steps.is_empty() { Some(rest) } else { rest.strip_prefix('.') };
-            let start = start.ok_or("a dot must follow a closing bracket")?;
-            let name;
-            (name, rest) = start.split_at(start.find(['.', '[']).unwrap_or(start.len()));
-            if name.is_empty()
-                || name == "$"
-                || name.contains(|c: char| c.is_whitespace() || "*]\"'".contains(c))
-            {
-                return Err(
-                    "expected names with dots between them, such as customer.email, [*] for all items, and [\"…\"] for any other name",
-                );
+    /// Returns whether a rule's action applies to the value at a path, or the allow list shows what is read of it.
+    pub fn names(&self, read: &PayloadRead) -> bool {
+        let mut place = self.root();
+        for name in &read.path {
+            if self.action(&place).is_some() || self.is_open(&place) {
+                return true;
             }
-            steps.push(Some(name.to_owned()));
-        }
-    }
-    if steps.len() > MAX_PATH_STEPS { Err("it has more than 32 steps") } else { Ok(steps) }
-}
-
-impl Node {
-    fn of(steps: &[Option<String>], rule: usize) -> Self {
-        steps.iter().rfold(Self::Leaf(rule), |inner, step| match step {
-            Some(name) => Self::Fields(vec![(name.clone(), inner)]),
-            None => Self::Each(Box::new(inner)),
-        })
-    }
-
-    /// Adds one path, or returns a rule that it overlaps with.
-    fn merge(&mut self, new: Self) -> Result<(), usize> {
-        match (self, new) {
-            (Self::Each(known), Self::Each(new)) => known.merge(*new),
-            (Self::Fields(known), Self::Fields(mut new)) => {
-                let (name, new) = new.remove(0);
-                match known.iter().position(|(other, _)| *other == name) {
-                    Some(at) => return known[at].1.merge(new),
-                    None => known.push((name, new)),
-                }
-                Ok(())
+            place =
+                self.step(&place, true, |rule, own| name.as_ref().is_some_and(|it| rule.selects(own, it)));
+            if self.is_hidden(&place) {
+                return false;
             }
-            (known, _) => Err(known.first_rule()),
         }
-    }
-
-    fn first_rule(&self) -> usize {
-        match self {
-            Self::Leaf(rule) => *rule,
-            Self::Each(inner) => inner.first_rule(),
-            Self::Fields(fields) => fields[0].1.first_rule(),
+        let is_end = !self.ending(&place).is_empty();
+        match read.extent {
+            _ if is_end || !self.has_allow_list => is_end,
+            ReadExtent::Presence => true,
+            ReadExtent::Size => !self.is_hidden(&self.item(&place)),
+            ReadExtent::Whole => false,
         }
     }
 }
 
-/// The state of fitting rules to one schema.
-pub(super) struct Planner<'a> {
-    redaction: &'a Redaction,
-    /// For each rule, whether the schema has its path or allows any.
-    pub(super) is_found: Vec<bool>,
-    budget: Budget,
+/// What the editing of one payload needs besides its plan.
+pub(super) struct Edits<'a> {
+    pub(super) hash: Hasher<'a>,
+    /// For each rule, whether the payload has a value at its path that is not null.
+    pub(super) matched: &'a mut [bool],
 }
 
-impl<'a> Planner<'a> {
-    pub(super) fn new(redaction: &'a Redaction) -> Self {
-        Self { redaction, is_found: vec![false; redaction.rules.len()], budget: Budget::default() }
-    }
-
-    /// Pays for a part of the plan. A schema with many unions could otherwise make it grow exponentially.
-    pub(super) fn charge(&mut self, parts: usize) -> Decoded<()> {
-        self.budget.charge(parts).map_err(|_exhausted| "the schema is too complex for these paths".into())
-    }
-
-    pub(super) fn action(&self, rule: usize) -> &'a Action {
-        &self.redaction.rules[rule].1
-    }
-
-    /// Returns the action of a rule whose path the schema has.
-    pub(super) fn found(&mut self, rule: usize) -> &'a Action {
-        self.is_found[rule] = true;
-        self.action(rule)
-    }
-
-    /// Returns the error for a path that continues, or ends with an action, where the schema has `found`.
-    pub(super) fn misfit(&self, node: &Node, found: &str) -> Undecodable {
-        let (path, action) = &self.redaction.rules[node.first_rule()];
-        let needs = match (node, action) {
-            (Node::Each(_), _) => "[*] needs a list or a map".to_owned(),
-            (Node::Fields(fields), _) => format!("the name {:?} needs a record or a map", fields[0].0),
-            (_, Action::Remove | Action::Replace(Json::Null)) => {
-                "only a field that may be null or absent can be removed (use replace with a value)".to_owned()
-            }
-            (_, Action::Replace(value)) => format!("the value {value} must have the field's type"),
-            (_, Action::KeepLast(_) | Action::Hash) => "keep-last and hash need a plain string".to_owned(),
-        };
-        format!("{path} does not fit the schema: {needs}, but the schema has {found}").into()
-    }
-}
-
-/// Returns the only rules of `fields` for which `is_meant` holds. A field with aliases has several names.
-pub(super) fn named(fields: &[(String, Node)], is_meant: impl Fn(&str) -> bool) -> Decoded<Option<&Node>> {
-    let mut found = fields.iter().filter(|(name, _)| is_meant(name));
-    match (found.next(), found.next()) {
-        (Some((one, _)), Some((other, _))) => {
-            Err(format!("{one} and {other} are names of the same field").into())
-        }
-        (first, _) => Ok(first.map(|(_, node)| node)),
+impl Edits<'_> {
+    #[inline]
+    pub(super) fn mark(&mut self, rules: &[usize]) {
+        rules.iter().for_each(|rule| self.matched[*rule] = true);
     }
 }
 

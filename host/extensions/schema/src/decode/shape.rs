@@ -1,6 +1,6 @@
 //! The fields and types that a schema allows, whichever its encoding.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use super::hints::{Definition, Meaning, Type};
 use super::protobuf::descriptors::{Content, Repetition, Special, Types};
@@ -55,6 +55,26 @@ pub struct ShapeField {
 }
 
 impl Shapes {
+    /// Returns the paths of the leaves nearest to the root, with `None` for the items of a list or map. It visits at most
+    /// `limit` places, because types can be recursive.
+    pub fn leaves(&self, limit: usize) -> Vec<Vec<Option<String>>> {
+        let (mut pending, mut leaves) = (VecDeque::from([(Vec::new(), self.root)]), Vec::new());
+        for _ in 0..limit {
+            let Some((path, index)) = pending.pop_front() else { break };
+            let below = |name: Option<&String>, shape: usize| ([&path[..], &[name.cloned()]].concat(), shape);
+            match &self.all[index] {
+                Shape::Record(fields) => {
+                    let room = limit.saturating_sub(pending.len());
+                    pending
+                        .extend(fields.iter().take(room).map(|(name, field)| below(Some(name), field.shape)));
+                }
+                Shape::List(item) | Shape::Map(item) => pending.push_back(below(None, *item)),
+                _ => leaves.push(path),
+            }
+        }
+        leaves
+    }
+
     pub(super) fn single(shape: Shape) -> Self {
         Self { root: 0, all: vec![shape] }
     }

@@ -1,5 +1,7 @@
+mod allow;
 mod avro;
 mod json;
+mod paths;
 mod protobuf;
 mod redact;
 
@@ -137,7 +139,7 @@ fn key_value_messages_have_the_value_as_their_payload() {
     (0..payload.len()).for_each(|length| assert_fails(whole(&inline, &payload[..length]), "past the end"));
     assert_fails(whole(&inline, b"\x7f\xff\xff\xffSecret"), "as KEY_VALUE");
 
-    let tombstone = RawMessage { payload: None, key: Some("AAAAAAEO"), key_is_base64: true };
+    let tombstone = RawMessage { payload: None, key: Some("AAAAAAEO"), key_is_base64: true, has_key: true };
     assert_eq!(key(&separated, &tombstone).unwrap(), r#"{"id":7}"#);
     assert_eq!(
         separated.payload(&tombstone, &Selection::Whole, &mut Budget::default()),

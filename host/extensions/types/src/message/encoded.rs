@@ -13,6 +13,8 @@ pub struct Encoding<'a> {
     pub is_null: bool,
     /// Whether the key is bytes in base64.
     pub key_is_base64: bool,
+    /// Whether it is a Pulsar message with a key.
+    pub has_key: bool,
 }
 
 impl<'a> Messages<'a> {
@@ -35,6 +37,7 @@ impl<'a> Messages<'a> {
             payload: (!encoding.is_null).then_some(payload),
             key: self.projection.key_column.and_then(|column| self.text(row, column)),
             key_is_base64: encoding.key_is_base64,
+            has_key: encoding.has_key,
         };
         Ok((encoding.format.unwrap_or_else(|| Format::schemaless()), message))
     }

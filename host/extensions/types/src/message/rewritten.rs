@@ -28,8 +28,18 @@ impl Messages<'_> {
         &'b self,
         rows: impl IntoIterator<Item = (u32, &'b Rewrite), IntoIter: Clone>,
     ) -> Messages<'b> {
+        self.rewritten_with(&self.fields, rows)
+    }
+
+    /// Like [`rewritten`](Self::rewritten), with other fields. One that this view lacks is missing, unless it is a
+    /// property that the changes set.
+    pub fn rewritten_with<'b>(
+        &'b self,
+        fields: &Arc<[Field]>,
+        rows: impl IntoIterator<Item = (u32, &'b Rewrite), IntoIter: Clone>,
+    ) -> Messages<'b> {
         let rows = rows.into_iter();
-        let mut view = Messages::new(Arc::clone(&self.fields));
+        let mut view = Messages::new(Arc::clone(fields));
         view.append(rows.clone().count());
         for (new, (row, rewrite)) in rows.clone().enumerate() {
             if let Some(payload) = view.payloads.get_mut(new) {
@@ -40,8 +50,12 @@ impl Messages<'_> {
                 encoding.is_null &= rewrite.payload.as_ref().is_none_or(Bytes::is_empty);
             }
         }
-        for ((column, field), source) in view.columns.iter_mut().zip(&*self.fields).zip(&self.columns) {
-            let cells = rows.clone().map(|(row, rewrite)| (source.cell(row as usize), rewrite));
+        for (index, (column, field)) in view.columns.iter_mut().zip(&**fields).enumerate() {
+            let is_same = self.fields.get(index) == Some(field);
+            let source = if is_same { Some(index) } else { self.fields.iter().position(|own| own == field) };
+            let cell =
+                |row: u32| source.map_or(Cell::Missing, |source| self.columns[source].cell(row as usize));
+            let cells = rows.clone().map(|(row, rewrite)| (cell(row), rewrite));
             *column = match field {
                 Field::Properties => Column::Built(cells.map(all_properties).collect()),
                 _ => Column::Slots(cells.map(|(cell, rewrite)| slot(field, cell, rewrite)).collect()),

@@ -9,9 +9,9 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use weir_filter::{PayloadRules, Pinned};
-use weir_pipeline::{SchemaSource, Schemas};
+use weir_pipeline::{MAX_SCHEMA_VERSIONS, SchemaSource, Schemas};
 use weir_pulsar_common::RequestError;
-use weir_schema::decode::{Format, FormatSpec};
+use weir_schema::decode::{Format, FormatSpec, has_moved_fields};
 use weir_schema::{Schema, SchemaKind};
 use weir_types::{Field, TopicName};
 use weir_wire::pulsar::ServerError;
@@ -51,13 +51,29 @@ pub(crate) struct SchemaCache {
 
 struct Latest {
     schema: Option<Arc<Schema>>,
-    has_evolved: bool,
+    version: u64,
+    /// See [`FormatSpec::has_moved_fields`]. `None` until it is needed, because it costs a request for each version.
+    has_moved_fields: Option<bool>,
     fetched: Instant,
     /// The fields of the filters that it was fetched for. Other filters have another list, and may read a new field.
     reads: Arc<[Field]>,
     /// Whether those filters read a field that it lacks, once that is known. A new version could give the field a
     /// default at any moment, so every batch then fetches the schema again.
     lacks_field: Option<bool>,
+}
+
+/// Whether messages without a schema version are to be redacted.
+#[derive(Clone, Copy, PartialEq)]
+enum Unversioned {
+    Ignored,
+    /// By a tool, for which a recent answer will do.
+    Inspected,
+    /// For delivery. Avro data could be of a version that has just been added, so the answer must be new.
+    Delivered,
+}
+
+fn may_be_avro(schema: Option<&Schema>) -> bool {
+    schema.is_some_and(|schema| matches!(schema.kind, SchemaKind::Avro | SchemaKind::KeyValue))
 }
 
 impl Latest {
@@ -84,10 +100,12 @@ impl SchemaCache {
     pub(crate) async fn fetch_for(
         &self,
         topic: &TopicName,
-        versions: BTreeSet<u64>,
+        (versions, lacks_version): (BTreeSet<u64>, bool),
         chain: &Pinned,
     ) -> Result<Schemas, String> {
-        let schemas = self.fetch(topic, versions, chain.reads()).await?;
+        let unversioned =
+            if lacks_version && chain.transforms() { Unversioned::Delivered } else { Unversioned::Ignored };
+        let schemas = self.fetch(topic, versions, (chain.reads(), unversioned)).await?;
         let is_unchecked = self.latest.lock().as_ref().is_some_and(|latest| latest.lacks_field.is_none());
         if is_unchecked && schemas.latest.is_some() {
             let (spec, pinned) = (schemas.latest(topic)?, chain.clone());
@@ -108,7 +126,7 @@ impl SchemaCache {
         &self,
         topic: &TopicName,
         versions: BTreeSet<u64>,
-        reads: &Arc<[Field]>,
+        (reads, unversioned): (&Arc<[Field]>, Unversioned),
     ) -> Result<Schemas, String> {
         let mut schemas = Schemas::default();
         let cached = |version| (version, self.cached.lock().get(&version).cloned());
@@ -118,15 +136,13 @@ impl SchemaCache {
         if reads.contains(&Field::Encoding) {
             schemas.settings = self.rules.of(topic);
             // A version that has not been seen may be a new one.
-            match self.current_latest(reads).filter(|_| wanted.is_empty()) {
-                Some(latest) => (schemas.latest, schemas.has_evolved) = latest,
+            match self.current_latest(reads, unversioned).filter(|_| wanted.is_empty()) {
+                Some(latest) => (schemas.latest, schemas.has_moved_fields) = latest,
                 None => wanted.push(None),
             }
         }
         if !wanted.is_empty() {
-            let fetched =
-                tokio::time::timeout(TIMEOUT, self.fetch_wanted(topic, wanted, reads, &mut schemas)).await;
-            fetched.map_err(|_elapsed| "the cluster did not answer in time")?.map_err(|error| error.text)?;
+            in_time(self.fetch_wanted(topic, wanted, (reads, unversioned), &mut schemas)).await?;
         }
         Ok(schemas)
     }
@@ -137,20 +153,66 @@ impl SchemaCache {
         else {
             return false;
         };
-        self.fetch(topic, BTreeSet::new(), reads).await.is_ok_and(|schemas| schemas.latest != old.schema)
+        self.fetch(topic, BTreeSet::new(), (reads, Unversioned::Ignored))
+            .await
+            .is_ok_and(|schemas| schemas.latest != old.schema)
     }
 
-    fn current_latest(&self, reads: &Arc<[Field]>) -> Option<(Option<Arc<Schema>>, bool)> {
+    fn current_latest(
+        &self,
+        reads: &Arc<[Field]>,
+        unversioned: Unversioned,
+    ) -> Option<(Option<Arc<Schema>>, bool)> {
         let is_current = |latest: &&Latest| {
+            let suffices = match unversioned {
+                _ if !may_be_avro(latest.schema.as_deref()) => true,
+                Unversioned::Ignored => true,
+                Unversioned::Inspected => latest.has_moved_fields.is_some(),
+                Unversioned::Delivered => false,
+            };
             Arc::ptr_eq(&latest.reads, reads)
                 && latest.fetched.elapsed() < MAX_LATEST_AGE
                 && latest.lacks_field != Some(true)
+                && suffices
         };
-        self.latest
-            .lock()
-            .as_ref()
-            .filter(is_current)
-            .map(|latest| (latest.schema.clone(), latest.has_evolved))
+        let latest = self.latest.lock();
+        latest.as_ref().filter(is_current).map(|it| (it.schema.clone(), it.has_moved_fields.unwrap_or(true)))
+    }
+
+    /// Returns whether a version before `version` has its fields elsewhere.
+    async fn compare_versions(
+        &self,
+        connection: &mut Option<SideConnection>,
+        topic: &TopicName,
+        (latest, version): (&Schema, u64),
+    ) -> Result<bool, RequestError> {
+        if version > MAX_SCHEMA_VERSIONS {
+            return Ok(true);
+        }
+        for earlier in (0..version).rev() {
+            if self
+                .request(connection, topic, Some(earlier))
+                .await?
+                .is_some_and(|(it, _)| has_moved_fields(&it, latest))
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    async fn fetch_versions(&self, topic: &TopicName) -> Result<Vec<(u64, Arc<Schema>)>, RequestError> {
+        let (_permit, mut connection) = (self.fetches.acquire().await, None);
+        let Some((latest, last)) = self.request(&mut connection, topic, None).await? else {
+            return Ok(Vec::new());
+        };
+        let mut versions = Vec::new();
+        for version in last.saturating_sub(MAX_SCHEMA_VERSIONS - 1)..last {
+            let found = self.request(&mut connection, topic, Some(version)).await?;
+            versions.extend(found.map(|(schema, _)| (version, Arc::new(schema))));
+        }
+        versions.push((last, Arc::new(latest)));
+        Ok(versions)
     }
 
     /// `None` stands for the latest version.
@@ -158,31 +220,39 @@ impl SchemaCache {
         &self,
         topic: &TopicName,
         wanted: Vec<Option<u64>>,
-        reads: &Arc<[Field]>,
+        (reads, unversioned): (&Arc<[Field]>, Unversioned),
         schemas: &mut Schemas,
     ) -> Result<(), RequestError> {
         let _permit = self.fetches.acquire().await;
         let mut connection = self.kept.lock().take();
         let mut keeps_connection = false;
-        for version in wanted {
-            let found = self.request(&mut connection, topic, version).await?;
-            let has_evolved = found.as_ref().is_some_and(|(_, is_first)| !is_first);
-            match (version, found.map(|(schema, _)| Arc::new(schema))) {
+        for wanted in wanted {
+            let found = self.request(&mut connection, topic, wanted).await?;
+            let version = found.as_ref().map_or(0, |(_, version)| *version);
+            match (wanted, found.map(|(schema, _)| Arc::new(schema))) {
                 (None, schema) => {
-                    (schemas.latest, schemas.has_evolved) = (schema.clone(), has_evolved);
-                    let mut latest = self.latest.lock();
-                    let lacks_field = latest
+                    let old = self
+                        .latest
+                        .lock()
                         .take()
-                        .filter(|old| old.is(schema.as_ref(), reads))
-                        .and_then(|old| old.lacks_field);
-                    keeps_connection = lacks_field == Some(true);
-                    *latest = Some(Latest {
-                        schema,
-                        has_evolved,
-                        fetched: Instant::now(),
-                        reads: Arc::clone(reads),
-                        lacks_field,
-                    });
+                        .filter(|old| old.schema == schema && old.version == version);
+                    let mut has_moved_fields = old.as_ref().and_then(|old| old.has_moved_fields);
+                    let is_needed = unversioned != Unversioned::Ignored && may_be_avro(schema.as_deref());
+                    if let Some(latest) =
+                        schema.as_deref().filter(|_| is_needed && has_moved_fields.is_none())
+                    {
+                        has_moved_fields =
+                            Some(self.compare_versions(&mut connection, topic, (latest, version)).await?);
+                    }
+                    let lacks_field =
+                        old.filter(|old| old.is(schema.as_ref(), reads)).and_then(|old| old.lacks_field);
+                    keeps_connection =
+                        lacks_field == Some(true) || (is_needed && unversioned == Unversioned::Delivered);
+                    (schemas.latest, schemas.has_moved_fields) =
+                        (schema.clone(), has_moved_fields.unwrap_or(true));
+                    let (fetched, reads) = (Instant::now(), Arc::clone(reads));
+                    *self.latest.lock() =
+                        Some(Latest { schema, version, has_moved_fields, fetched, reads, lacks_field });
                 }
                 (Some(version), Some(schema)) => {
                     let mut cached = self.cached.lock();
@@ -205,7 +275,7 @@ impl SchemaCache {
         connection: &mut Option<SideConnection>,
         topic: &TopicName,
         version: Option<u64>,
-    ) -> Result<Option<(Schema, bool)>, RequestError> {
+    ) -> Result<Option<(Schema, u64)>, RequestError> {
         if let Some(open) = connection
             && let Ok(schema) = request(open, topic, version).await
         {
@@ -220,22 +290,35 @@ impl SchemaCache {
 /// For replays, dry runs and shadow mode, which have threads of their own.
 impl SchemaSource for SchemaCache {
     fn get(&self, topic: &TopicName, version: u64) -> Result<Option<Arc<Schema>>, String> {
-        self.runtime.block_on(self.fetch(topic, [version].into(), &Arc::default()))?.get(topic, version)
+        self.runtime
+            .block_on(self.fetch(topic, [version].into(), (&Arc::default(), Unversioned::Ignored)))?
+            .get(topic, version)
     }
 
     fn latest(&self, topic: &TopicName) -> Result<FormatSpec, String> {
         let used = self.latest.lock().as_ref().map(|latest| Arc::clone(&latest.reads));
         let reads = used.unwrap_or_else(|| [Field::Encoding].into());
-        self.runtime.block_on(self.fetch(topic, BTreeSet::new(), &reads))?.latest(topic)
+        self.runtime
+            .block_on(self.fetch(topic, BTreeSet::new(), (&reads, Unversioned::Inspected)))?
+            .latest(topic)
+    }
+
+    fn versions(&self, topic: &TopicName) -> Result<Vec<(u64, Arc<Schema>)>, String> {
+        self.runtime.block_on(in_time(self.fetch_versions(topic)))
     }
 }
 
-/// Returns a schema, and whether it is the first version.
+async fn in_time<T>(fetch: impl Future<Output = Result<T, RequestError>>) -> Result<T, String> {
+    let fetched = tokio::time::timeout(TIMEOUT, fetch).await;
+    fetched.map_err(|_elapsed| "the cluster did not answer in time")?.map_err(|error| error.text)
+}
+
+/// Returns a schema and its version.
 async fn request(
     connection: &mut SideConnection,
     topic: &TopicName,
     version: Option<u64>,
-) -> Result<Option<(Schema, bool)>, RequestError> {
+) -> Result<Option<(Schema, u64)>, RequestError> {
     let schema_version = version.map(|version| Bytes::copy_from_slice(&version.to_be_bytes()));
     let request = CommandGetSchema { request_id: 0, topic: topic.to_string(), schema_version };
     let response = match connection.request(request).await? {
@@ -249,8 +332,9 @@ async fn request(
             .map(|kind| {
                 let properties =
                     schema.properties.iter().map(|pair| (pair.key.clone(), pair.value.clone())).collect();
-                let is_first = response.schema_version.iter().flatten().all(|byte| *byte == 0);
-                (Schema { kind, data: schema.schema_data.to_vec(), properties }, is_first)
+                let bytes = response.schema_version.iter().flatten();
+                let version = bytes.fold(0, |version: u64, byte| version << 8 | u64::from(*byte));
+                (Schema { kind, data: schema.schema_data.to_vec(), properties }, version)
             })),
         (ServerError::TopicNotFound, None) => Ok(None),
         // A gateway needs no right to schemas for JSON. Without it, any other payload fails.

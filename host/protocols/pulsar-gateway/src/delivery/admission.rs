@@ -130,7 +130,7 @@ impl Admission {
     /// it takes a new one, unless its queue may hold the results of other bindings.
     pub(crate) fn keeps(&mut self, current: Policy, has_queue: bool) -> bool {
         let is_alone = self.is_exclusive && !self.has_record;
-        if is_alone && (!has_queue || current.applied().eq(self.policy.applied())) {
+        if is_alone && (!has_queue || current.has_same_effect(&self.policy)) {
             self.policy = current;
             return true;
         }
@@ -140,13 +140,7 @@ impl Admission {
     /// Checks the role, reads the record, and finds the filter that applies.
     pub(crate) async fn after_subscribe(self, gateway: Arc<Gateway>, stated: Filter) -> Admitted {
         if self.needs_role() {
-            let claim = Some(self.role.as_deref().map(str::to_owned));
-            let owner = gateway.records.role(&self.topic, &self.subscription, claim).await;
-            let owner = owner.and_then(|owner| owner.ok_or_else(|| std::io::ErrorKind::NotFound.into()));
-            let owner = owner
-                .map_err(|error| unavailable(format!("cannot record the subscription's role: {error}")))?;
-            let shares = self.policy.check_shares_with(owner.as_deref(), &self.topic, &self.subscription);
-            shares.map_err(RequestError::not_allowed)?;
+            self.check_role(&gateway).await?;
         }
         if !self.has_record {
             return Ok((stated, None));
@@ -154,6 +148,27 @@ impl Admission {
         let record = gateway.records.read(&self.topic, &self.subscription).await;
         let filter = if self.reads_stored { self.compare(&gateway, stated, &record).await? } else { stated };
         Ok((filter, Some(record)))
+    }
+
+    /// Records the consumer's role, or checks it against the one that the subscription serves.
+    async fn check_role(&self, gateway: &Gateway) -> Result<(), RequestError> {
+        let (Self { topic, subscription, policy, .. }, role) = (self, self.role.as_deref());
+        let record = gateway.records.role(topic, subscription, Some(role.map(str::to_owned))).await;
+        let record = record.and_then(|record| record.ok_or_else(|| std::io::ErrorKind::NotFound.into()));
+        let record =
+            record.map_err(|error| unavailable(format!("cannot record the subscription's role: {error}")))?;
+        let shares = policy.check_shares_with(policy.owner(&record), topic, subscription);
+        gateway
+            .bindings
+            .refusals()
+            .record((topic, subscription), role, shares)
+            .map_err(RequestError::not_allowed)?;
+        if let Some(successors) = policy.successors_with(role, &record)
+            && let Err(error) = gateway.records.set_successors(topic, subscription, successors).await
+        {
+            warn!(%topic, subscription, role, %error, "cannot record a further role of a subscription");
+        }
+        Ok(())
     }
 
     /// Compares the stated filter with the stored one, and returns the one that applies.

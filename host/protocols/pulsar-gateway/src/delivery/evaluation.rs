@@ -176,7 +176,7 @@ impl Evaluator {
             let version = |task: &Task| Entry::parse(&task.bytes).ok()?.schema_version();
             let versions = work.tasks.iter().chain(&work.probe).map(version);
             let versions = versions.inspect(|version| lacks_version |= version.is_none()).flatten().collect();
-            let schemas = self.schemas.fetch_for(&context.topic, versions, &chain).await;
+            let schemas = self.schemas.fetch_for(&context.topic, (versions, lacks_version), &chain).await;
             context.schemas =
                 Arc::new(schemas.map_err(|reason| Paused::unavailable(PauseReason::NoSchema { reason }))?);
         }

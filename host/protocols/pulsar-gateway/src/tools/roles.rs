@@ -53,7 +53,8 @@ impl Gateway {
         if !strictest.depends_on_role() {
             return strictest;
         }
-        let role = self.records.role(topic, subscription, None).await.unwrap_or_default().flatten();
-        self.bindings.policy(topic, role.as_deref())
+        let record =
+            self.records.role(topic, subscription, None).await.unwrap_or_default().unwrap_or_default();
+        self.bindings.policy(topic, strictest.owner(&record))
     }
 }

@@ -36,7 +36,7 @@ fn binding_that_cannot_hold_is_refused() {
         (json!({ "filters": [replace("emial", "x")] }), "has no field emial"),
         (json!({ "filters": [replace("age", "x")] }), "must have the field's type"),
         (json!({ "filters": [redact(&json!([{ "path": "email", "action": "remove" }]))] }), "null or absent"),
-        (json!({ "filters": [replace("email..x", "x")] }), "invalid path"),
+        (json!({ "filters": [replace("email...x", "x")] }), "invalid path"),
     ] {
         let mut binding = valid.clone();
         binding.as_object_mut().unwrap().extend(change.as_object().unwrap().clone());

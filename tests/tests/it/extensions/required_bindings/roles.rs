@@ -37,6 +37,9 @@ fn subscription_serves_one_kind_of_role(mode: Mode) {
     analyst.consume("some", &["eu-1"]);
     assert_refused(&mut analyst, &topic, "all");
     assert_refused(&mut billing, &topic, "some");
+    let listed = shop.weir.get(&format!("/weir/v1/subscriptions?topic={topic}"));
+    assert_eq!([&listed[0]["role"], &listed[0]["attention"][0]["kind"]], [BILLING, "refused-role"]);
+    assert!(command(&shop.weir, &["subscription", "list", &topic], 0).contains("was refused"));
     analyst.run(&format!("read\tas=reader\ttopic={topic}"));
     analyst.expect("reader", &["eu-1"]);
     billing.publish(&topic, "", &["marker\t.region=eu"]);
@@ -57,6 +60,25 @@ fn subscription_serves_one_kind_of_role(mode: Mode) {
     assert_refused(&mut billing, &topic, "all");
     analyst.subscribe(&topic, "all", "\ttype=shared");
     analyst.expect("all", &["eu-1"]);
+    renamed_role_keeps_its_subscription(&shop, analyst, billing);
+}
+
+/// The exempt role [`BILLING`] becomes [`ANALYST`] in the usual steps.
+fn renamed_role_keeps_its_subscription(shop: &Shop, mut new: Driver, mut old: Driver) {
+    let (topic, config) = (shop.topic("invoices"), json!({ "allow-properties": [] }));
+    let exempt = |roles: &[&str]| {
+        let options = roles.iter().flat_map(|role| ["--except-role", role]).chain(["--topic", &topic]);
+        shop.bind("invoices", &Vec::from_iter(options), &config, 0)
+    };
+    exempt(&[BILLING]);
+    old.subscribe(&topic, "s", "\ttype=shared");
+    old.run("close\tas=s");
+    exempt(&[BILLING, ANALYST]);
+    new.subscribe(&topic, "s", "\ttype=shared");
+    assert!(!exempt(&[ANALYST]).contains("would be refused"));
+    assert_refused(&mut old, &topic, "s");
+    old.publish(&topic, "", &["invoice\t.iban=kept"]);
+    assert_eq!(new.receive("s")[".iban"], "kept");
 }
 
 fn later_filters_and_copies_see_only_the_result(mode: Mode) {

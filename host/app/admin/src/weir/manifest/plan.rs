@@ -46,7 +46,7 @@ pub(super) async fn draft(access: &Access, options: Options, wanted: Wanted) -> 
         let is_own = options.covers(owner_of(&binding.id()).as_deref()) && check_ownership(binding).is_ok();
         if is_new
             && is_own
-            && let Err(error) = check_schemas(&access.admin, binding).await
+            && let Err(error) = check_schemas(access, binding).await
         {
             problems.add(&format!("bindings[{i}]"), error.reason);
         }

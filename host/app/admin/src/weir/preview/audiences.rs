@@ -183,7 +183,8 @@ impl<'a> Finder<'a> {
     /// use a subscription that serves none.
     fn roles(&self, subscription: &Subscription) -> Vec<Option<String>> {
         let SubscriptionRoles { recorded, connected } = &subscription.roles;
-        let mut roles = Vec::from_iter(connected.iter().map(|(_, role)| role).chain(recorded).cloned());
+        let owner = recorded.as_ref().map(|record| self.strictest[1].owner(record).map(str::to_owned));
+        let mut roles = Vec::from_iter(connected.iter().map(|(_, role)| role.clone()).chain(owner));
         if roles.is_empty() {
             let exempt = self.strictest.iter().flat_map(Policy::applied).flat_map(|it| &it.except_roles);
             roles.extend([None].into_iter().chain(exempt.cloned().map(Some)));
@@ -298,7 +299,7 @@ impl<'a> Finder<'a> {
         let SubscriptionRoles { recorded, connected } = &subscription.roles;
         let own = self.exemptions(role);
         let differs = |other: &Option<String>| self.exemptions(other.as_deref())[1] != own[1];
-        let of_role = match recorded {
+        let of_role = match &recorded.as_ref().map(|record| self.strictest[1].owner(record).map(str::to_owned)) {
             Some(owner) => differs(owner).then(|| {
                 let owner = owner.as_ref().map_or("clients without a role".to_owned(), |it| format!("the role {it}"));
                 format!("the subscription serves {owner}, which the required bindings would treat differently")

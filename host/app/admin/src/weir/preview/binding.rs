@@ -7,18 +7,19 @@ use std::sync::Arc;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use serde::de::IgnoredAny;
 use weir_filter::chain::add_counts;
-use weir_filter::{Binding, BindingId, Pinned, Rewrites, StepVerdict, Target};
+use weir_filter::{Binding, BindingId, Pinned, Rewrites, StepVerdict, Target, holds_copies};
 use weir_inspect::{ReplayBatch, ToolError};
 use weir_model::{FilterPreview, PreviewFailure, VerdictCounts};
 use weir_pipeline::SchemaSource;
 use weir_schema::decode::Format;
-use weir_types::{Cell, Field, TopicName};
+use weir_types::{Cell, Field, RuleMatches, TopicName};
 
 use super::effects::Fate;
 use super::{CONCURRENCY, Comparison};
 use crate::http::errors::{ApiError, ApiResult};
 use crate::weir::bindings::overridden;
 use crate::weir::recent::with_view;
+use crate::weir::required::earlier_formats;
 
 /// Maximum number of bindings that get the checks that need no message.
 const MAX_REVIEWED_BINDINGS: usize = 1000;
@@ -88,18 +89,28 @@ fn reads_consumer(chain: &Pinned) -> bool {
     chain.reads().iter().any(Field::is_consumer_field)
 }
 
-/// Returns what the filters find when they compare themselves with the latest schema of a topic. Blocks.
+/// Returns what the filters find when they compare themselves with the latest schema of a topic, and the transforms with
+/// all its versions. Blocks.
 pub(super) fn schema_warnings(source: &dyn SchemaSource, topic: &TopicName, chain: &Pinned) -> Vec<String> {
+    let check = || -> Result<_, String> {
+        let (general, latest) = (chain.warnings(Format::schemaless()), Format::cached(source.latest(topic)?));
+        let mut known = chain.warnings(&latest);
+        let mut warnings = Vec::from_iter(known.iter().filter(|it| !general.contains(it)).cloned());
+        let earlier = if chain.transforms() { earlier_formats(source, topic, &latest)? } else { Vec::new() };
+        for (version, format) in earlier.iter().rev() {
+            for warning in chain.warnings(format) {
+                if !known.contains(&warning) {
+                    warnings.push(format!("schema version {version}: {warning}"));
+                    known.push(warning);
+                }
+            }
+        }
+        Ok(warnings)
+    };
     if !chain.reads().contains(&Field::Encoding) {
         return Vec::new();
     }
-    let general = chain.warnings(Format::schemaless());
-    match source.latest(topic) {
-        Ok(spec) => {
-            chain.warnings(&Format::cached(spec)).into_iter().filter(|it| !general.contains(it)).collect()
-        }
-        Err(reason) => vec![format!("the schema could not be checked: {reason}")],
-    }
+    check().unwrap_or_else(|reason| vec![format!("the schema could not be checked: {reason}")])
 }
 
 /// What a binding does with a message that reaches it.
@@ -127,13 +138,33 @@ pub(super) struct Tally {
     last_failure: Option<String>,
     is_changed: bool,
     presence: Vec<Presence>,
-    /// The warnings about each topic's schema.
-    schemas: BTreeMap<String, Vec<String>>,
+    topics: BTreeMap<TopicName, TopicTally>,
+}
+
+/// What is known of a binding on one topic, which the other topics must not drown out.
+#[derive(Default)]
+struct TopicTally {
+    schema_warnings: Vec<String>,
+    counts: VerdictCounts,
+    last_failure: Option<String>,
+    /// By the index of their step in the binding.
+    matches: BTreeMap<usize, RuleMatches>,
 }
 
 impl Tally {
-    pub(super) fn new(topic: &str, schema_warnings: Vec<String>) -> Self {
-        Self { schemas: [(topic.to_owned(), schema_warnings)].into(), ..Self::default() }
+    pub(super) fn new(topic: &TopicName, schema_warnings: Vec<String>) -> Self {
+        Self {
+            topics: [(topic.clone(), TopicTally { schema_warnings, ..TopicTally::default() })].into(),
+            ..Self::default()
+        }
+    }
+
+    /// Completes the tally of one topic.
+    pub(super) fn finish(&mut self, matches: &BTreeMap<usize, RuleMatches>) {
+        for topic in self.topics.values_mut() {
+            (topic.counts, topic.last_failure, topic.matches) =
+                (self.counts, self.last_failure.clone(), matches.clone());
+        }
     }
 
     pub(super) fn add(&mut self, topic: &str, id: &str, observation: &Observation) {
@@ -163,7 +194,7 @@ impl Tally {
             }
         }
         self.last_failure = other.last_failure.or(self.last_failure.take());
-        self.schemas.extend(other.schemas);
+        self.topics.extend(other.topics);
     }
 
     fn widen(&mut self, steps: usize, is_changed: bool, presence: &[Presence]) {
@@ -187,10 +218,12 @@ impl Tally {
     /// `chain` has only the binding's own filters.
     pub(super) fn warnings(&self, chain: &Pinned) -> Vec<String> {
         let mut warnings = Vec::new();
-        for (topic, found) in &self.schemas {
-            let prefix = if self.schemas.len() > 1 { format!("{topic}: ") } else { String::new() };
-            warnings.extend(found.iter().map(|warning| format!("{prefix}{warning}")));
+        for (topic, tally) in &self.topics {
+            let prefix = if self.topics.len() > 1 { format!("{topic}: ") } else { String::new() };
+            let found = tally.schema_warnings.iter().cloned().chain(self.topic_warnings(topic, tally));
+            warnings.extend(found.map(|warning| format!("{prefix}{warning}")));
         }
+        warnings.extend(self.unmatched_anywhere());
         for (name, presence) in properties_read(chain).iter().zip(&self.presence) {
             warnings.extend(property_warning(name, *presence, self.counts.messages));
         }
@@ -199,6 +232,42 @@ impl Tally {
             warnings.extend(self.verdict_warning(chain));
         }
         warnings
+    }
+
+    /// Warns if every message of one topic fails, or a rule finds nothing there. Copies are no fair sample.
+    fn topic_warnings(&self, topic: &TopicName, tally: &TopicTally) -> Vec<String> {
+        let (VerdictCounts { messages, failed, .. }, mut warnings) = (tally.counts, Vec::new());
+        if holds_copies(topic) && self.topics.len() > 1 {
+            return warnings;
+        }
+        if let Some(reason) =
+            tally.last_failure.as_ref().filter(|_| failed == messages && self.counts.accepted > 0)
+        {
+            warnings.push(format!(
+                "the binding fails on all of the recent messages ({messages}); the last failure: {reason}"
+            ));
+        }
+        let rules = tally.matches.values().filter(|it| it.messages > 0).flat_map(RuleMatches::iter);
+        for (rule, _) in rules.filter(|(rule, count)| *count == 0 && !rule.is_optional) {
+            let advice = if self.topics.len() > 1 {
+                ", or set \"optional\": true if only other topics have it"
+            } else {
+                ""
+            };
+            warnings.push(format!("{}{advice}", unmatched(&rule.text, messages)));
+        }
+        warnings
+    }
+
+    /// Warns of each optional rule and allowed path that finds nothing on any topic.
+    fn unmatched_anywhere(&self) -> Vec<String> {
+        let mut sums = BTreeMap::<usize, RuleMatches>::new();
+        for (step, matches) in self.topics.values().flat_map(|topic| &topic.matches) {
+            sums.entry(*step).or_default().add(matches);
+        }
+        let rules = sums.values().filter(|it| it.messages > 0).flat_map(RuleMatches::iter);
+        let rules = rules.filter(|(rule, count)| *count == 0 && rule.is_optional);
+        rules.map(|(rule, _)| unmatched(&rule.text, self.counts.messages)).collect()
     }
 
     /// Warns if the filters reject or fail every message, or the transforms change none.
@@ -221,6 +290,12 @@ impl Tally {
             Some(reason) => format!("the binding rejects or fails on {all}; the last failure: {reason}"),
         })
     }
+}
+
+fn unmatched(rule: &str, messages: u64) -> String {
+    format!(
+        "{rule} matches none of the recent messages ({messages}); use the name that `weir message peek` shows"
+    )
 }
 
 fn most_frequent(failures: BTreeMap<String, PreviewFailure>) -> Vec<PreviewFailure> {

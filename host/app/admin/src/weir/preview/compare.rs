@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use weir_filter::{
     BindingId, MessageLocation, Pinned, Policy, Rewrites, StepVerdict, Target, Viewable as _, Worker,
 };
 use weir_inspect::{ReplayBatch, ToolError};
-use weir_types::{Domain, Field, TopicName};
+use weir_types::{Domain, Field, RuleMatches, TopicName};
 
 use super::Comparison;
 use super::audiences::{Audience, Finder, Subscription, survey};
@@ -35,6 +36,8 @@ struct Probe {
     /// The required bindings before it, and those up to and including it.
     around: [Option<Pinned>; 2],
     properties: BTreeSet<Arc<str>>,
+    /// The matches of its redaction rules in all batches that have been read, by the index of their step in the binding.
+    matches: Mutex<BTreeMap<usize, RuleMatches>>,
 }
 
 /// What is kept of a message.
@@ -46,8 +49,8 @@ struct Evaluated {
     observations: Vec<(usize, Observation)>,
 }
 
-/// The verdicts of each step on each message of a batch, and the changes of transforms.
-type Pass = (Vec<Vec<StepVerdict>>, Rewrites);
+/// The verdicts of each step on each message of a batch, the changes of transforms, and the matches of their rules.
+type Pass = (Vec<Vec<StepVerdict>>, Rewrites, Vec<(usize, RuleMatches)>);
 
 pub(super) async fn topic(comparison: &Arc<Comparison>, topic: &TopicName) -> ApiResult<Examined> {
     let (admin, name) = (&comparison.access.admin, topic.clone());
@@ -115,11 +118,11 @@ impl Chains {
                         steps,
                         around: [before, through].map(pin),
                         properties: properties_read(own),
+                        matches: Mutex::default(),
                     });
-                    examined.tallies.push((
-                        id.clone(),
-                        Tally::new(topic.as_str(), schema_warnings(&*schemas, topic, own)),
-                    ));
+                    examined
+                        .tallies
+                        .push((id.clone(), Tally::new(topic, schema_warnings(&*schemas, topic, own))));
                 }
             }
         }
@@ -155,6 +158,9 @@ impl Chains {
                 .for_each(|(message, effect)| message.effects[index] = Some(effect));
             for (number, probe) in self.probes.iter().enumerate().filter(|(_, probe)| probe.audience == index)
             {
+                for (step, matches) in passes[1].2.iter().filter(|(step, _)| probe.steps.contains(step)) {
+                    probe.matches.lock().entry(step - probe.steps.start).or_default().add(matches);
+                }
                 let (input, output) = (run(&probe.around[0])?.1, run(&probe.around[1])?.1);
                 for (row, presence) in
                     find_properties(&probe.properties, batch, &input)?.into_iter().enumerate()
@@ -209,6 +215,11 @@ impl Chains {
                 examined.tallies[probe].1.add(&location.topic, &location.id, &observation);
             }
         }
+        examined
+            .tallies
+            .iter_mut()
+            .zip(&self.probes)
+            .for_each(|((_, tally), probe)| tally.finish(&probe.matches.lock()));
     }
 }
 
@@ -219,14 +230,14 @@ fn pass(
     chain: Option<&Pinned>,
 ) -> Result<Pass, ToolError> {
     let mut steps = Vec::from_iter((0..batch.messages()).map(|_| Vec::new()));
-    let Some(chain) = chain else { return Ok((steps, Rewrites::default())) };
+    let Some(chain) = chain else { return Ok((steps, Rewrites::default(), Vec::new())) };
     let Subscription { name, properties, .. } = &*audience.subscription;
     batch
         .view_for(name.as_deref(), properties, &audience.target, chain.reads(), &mut |view| {
             steps = worker.evaluate_steps(chain, view);
         })
         .map_err(ToolError::Invalid)?;
-    Ok((steps, worker.rewrites()))
+    Ok((steps, worker.rewrites(), worker.matches()))
 }
 
 /// `visible` makes the messages what the caller may see. Comparing with more would confirm a guess at a hidden value.

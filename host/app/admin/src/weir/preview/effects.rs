@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use weir_filter::consumer_filter::ConsumerFilter;
-use weir_filter::{BindingId, Bindings, Chain, OnFailure, Pinned, Policy, StepVerdict};
+use weir_filter::{BindingId, Bindings, Chain, OnFailure, PauseReason, Pinned, Policy, StepVerdict};
 use weir_model::{MessageSample, SubscriptionChange, VerdictCounts};
 use weir_types::{ClassName, Field, TopicName};
 
@@ -19,6 +19,8 @@ pub(super) struct Side {
     pub(super) policy: Policy,
     pub(super) steps: Vec<Step>,
     pub(super) paused: Option<String>,
+    /// Why a filter reads what an allow list hides, or may do so.
+    hidden_reads: Vec<String>,
     chain: Option<Arc<Chain>>,
     /// Set by [`Self::pin`], if there are filters to call.
     pub(super) pinned: Option<Pinned>,
@@ -68,7 +70,11 @@ impl Side {
     pub(super) fn pin(self) -> Self {
         let Some(pinned) = self.chain.as_ref().map(Chain::pin) else { return self };
         let paused = pinned.paused().map(|paused| paused.reason.to_string());
-        Self { pinned: paused.is_none().then_some(pinned), paused, ..self }
+        let certain =
+            pinned.paused().filter(|paused| matches!(paused.reason, PauseReason::ReadsHidden { .. }));
+        let mut hidden_reads = pinned.hidden_reads().to_vec();
+        hidden_reads.extend(certain.map(|paused| format!("delivery would pause: {}", paused.reason)));
+        Self { pinned: paused.is_none().then_some(pinned), paused, hidden_reads, ..self }
     }
 
     pub(super) fn reads_consumer(&self) -> bool {
@@ -245,6 +251,11 @@ pub(super) fn summarize<'a>(
     }
     if let Some(reason) = row.paused.as_ref().filter(|_| row.exists && sides[0].paused.is_none()) {
         warnings.push(format!("delivery would pause: {reason}"));
+    }
+    for warning in sides[1].hidden_reads.iter().filter(|warning| !sides[0].hidden_reads.contains(warning)) {
+        if !warnings.contains(warning) {
+            warnings.push(warning.clone());
+        }
     }
     warnings.extend(row.refused.iter().cloned());
     let steps = sides.iter().flat_map(|side| &side.steps).filter(|step| changes.owns(step));

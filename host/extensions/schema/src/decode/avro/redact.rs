@@ -1,88 +1,182 @@
-//! Redaction of Avro data. What no rule names is copied byte for byte.
+//! Redaction of Avro data. What stays is copied byte for byte.
+
+use std::collections::HashMap;
 
 use serde_json::Value as Json;
 
-use super::{BASE_VALUES, Input, VALUES_PER_BYTE};
-use crate::avro::{NodeType, Primitive};
-use crate::decode::hints::{Definition, Meaning, Type};
-use crate::decode::redaction::{Action, Hasher, Node, Planner, named, put_varint, to_zigzag};
-use crate::decode::{Budget, Decoded, json, utf8};
+use super::encode::{empty, encode, is_plain_string};
+use super::{BASE_VALUES, Counterpart, Input, VALUES_PER_BYTE};
+use crate::avro::{Field, NodeId, NodeType};
+use crate::decode::hints::{Definition, Type};
+use crate::decode::redaction::place::{Form, Place, Treatment};
+use crate::decode::redaction::planner::{ByName, Planner};
+use crate::decode::redaction::{Action, Edits, put_varint};
+use crate::decode::{Budget, Decoded, Undecodable, deeper, utf8};
+
+/// The edits of one schema. They refer to each other by index, because types can be recursive.
+#[derive(Debug)]
+pub(in crate::decode) struct Plan {
+    /// Each with the rules that match its value. The first is for the root.
+    edits: Vec<(Edit, Vec<usize>)>,
+}
 
 /// What to do with a value of one type.
 #[derive(Debug)]
-pub(in crate::decode) enum Plan {
+enum Edit {
     Keep,
     /// Leaves out an item of an array or map.
     Drop,
+    /// Writes these bytes, or leaves out an item.
+    Hide(Vec<u8>),
     /// Writes these bytes, unless the value is null.
     Constant(Vec<u8>),
     Text(Action),
-    /// One for each branch.
-    Union(Vec<Plan>),
+    /// One for each branch, and the bytes that replace a hidden one with its index.
+    Union(Vec<usize>, Vec<u8>),
     /// One for each field.
-    Record(Vec<Plan>),
-    /// For the entries of a map with these keys, and for all other items.
-    Items(Vec<(String, Plan)>, Box<Plan>),
+    Record(Vec<usize>),
+    Items(ByName<usize>),
+    Fail(Undecodable),
 }
 
-impl Plan {
-    /// `reader` adds the names that the topic's latest schema has for a field.
-    pub(in crate::decode) fn new(
-        planner: &mut Planner<'_>,
-        node: &Node,
-        (writer, reader): (Type<'_>, Option<Type<'_>>),
-    ) -> Decoded<Self> {
-        planner.charge(1 + writer.fields().len())?;
-        if let Node::Leaf(rule) = node
-            && let action @ (Action::Remove | Action::Replace(_)) = planner.found(*rule)
-        {
+/// A type of the message's schema, and its counterpart in the topic's latest one, which may have other names.
+type Types<'a> = (Type<'a>, Option<Type<'a>>);
+
+pub(in crate::decode) fn form_of(declared: Type<'_>) -> Form {
+    match declared.kind() {
+        NodeType::Array(_) => Form::List,
+        NodeType::Map(_) => Form::Map,
+        NodeType::Record { .. } => Form::Record,
+        _ => Form::Leaf,
+    }
+}
+
+struct Builder<'a, 'b> {
+    planner: &'a mut Planner<'b>,
+    edits: Vec<(Edit, Vec<usize>)>,
+    known: HashMap<(Place, NodeId, Option<NodeId>), usize>,
+}
+
+impl Builder<'_, '_> {
+    fn add(&mut self, edit: Edit, rules: Vec<usize>) -> usize {
+        self.edits.push((edit, rules));
+        self.edits.len() - 1
+    }
+
+    /// Returns the index of a value's edit. If the rules contradict its type, that edit fails.
+    fn value(&mut self, place: &Place, types: Types<'_>) -> Decoded<usize> {
+        let key = (place.clone(), types.0.id, types.1.map(|it| it.id));
+        if let Some(index) = self.known.get(&key) {
+            return Ok(*index);
+        }
+        self.planner.enter()?;
+        let index = self.add(Edit::Keep, Vec::new());
+        self.known.insert(key, index);
+        let planned = self.plan(place, types);
+        self.planner.leave();
+        self.planner.charge(0)?;
+        self.edits[index] = planned.unwrap_or_else(|reason| (Edit::Fail(reason), Vec::new()));
+        Ok(index)
+    }
+
+    /// Fails if an edit does for every value.
+    fn require(&self, index: usize) -> Decoded<usize> {
+        if let Edit::Fail(reason) = &self.edits[index].0 { Err(reason.clone()) } else { Ok(index) }
+    }
+
+    fn plan(&mut self, place: &Place, (writer, reader): Types<'_>) -> Decoded<(Edit, Vec<usize>)> {
+        let rules = self.planner.rules;
+        if rules.is_hidden(place) {
+            return Ok((Edit::Hide(empty(self.planner, writer, 0)?), Vec::new()));
+        }
+        if place.len() == 0 {
+            return Ok((Edit::Keep, Vec::new()));
+        }
+        if let Some((rule, action @ (Action::Remove | Action::Replace(_)))) = rules.action(place) {
+            let matching = self.planner.find(place, Form::Leaf);
             let value = if let Action::Replace(value) = action { value } else { &Json::Null };
-            return encode(writer, value)
-                .map(Self::Constant)
-                .ok_or_else(|| planner.misfit(node, &writer.describe()));
+            let bytes = encode(writer, value).ok_or_else(|| self.planner.misfit(rule, &writer.describe()))?;
+            return Ok((Edit::Constant(bytes), matching));
         }
         if let NodeType::Union(_) = writer.kind() {
-            let branches = writer.branches().map(|branch| Self::new(planner, node, (branch, reader)));
-            return branches.collect::<Decoded<_>>().map(Self::Union);
+            return Ok((self.union(place, (writer, reader))?, Vec::new()));
+        }
+        if writer.is_null() {
+            return Ok((Edit::Keep, Vec::new()));
         }
         let reader =
             reader.map(|reader| reader.reading(writer, &mut Budget::default())).transpose()?.flatten();
-        let item = |planner: &mut Planner<'_>, node: &Node, item| match node {
-            Node::Leaf(rule) if *planner.found(*rule) == Action::Remove => Ok(Self::Drop),
-            _ => Self::new(planner, node, (writer.at(item), reader.and_then(Type::items))),
-        };
-        Ok(match (node, writer.kind()) {
-            _ if writer.is_null() => Self::Keep,
-            (Node::Leaf(rule), _) if is_plain_string(writer) => Self::Text(planner.found(*rule).clone()),
-            (Node::Each(inner), NodeType::Array(id) | NodeType::Map(id)) => {
-                Self::Items(Vec::new(), Box::new(item(planner, inner, *id)?))
-            }
-            (Node::Fields(keys), NodeType::Map(id)) => {
-                let plans = keys.iter().map(|(key, inner)| Ok((key.clone(), item(planner, inner, *id)?)));
-                Self::Items(plans.collect::<Decoded<_>>()?, Box::new(Self::Keep))
-            }
-            (Node::Fields(rules), NodeType::Record { fields, .. }) => {
-                let mut plans = Vec::with_capacity(fields.len());
-                for field in fields {
-                    let read = reader.and_then(|reader| reader.field(&field.name));
-                    let is_meant = |name: &str| {
-                        writer.field(name).is_some_and(|it| it.name == field.name)
-                            || reader
-                                .and_then(|it| it.field(name))
-                                .zip(read)
-                                .is_some_and(|(a, b)| a.name == b.name)
-                    };
-                    let types =
-                        (writer.at(field.schema), reader.zip(read).map(|(it, read)| it.at(read.schema)));
-                    plans.push(
-                        named(rules, is_meant)?
-                            .map_or(Ok(Self::Keep), |node| Self::new(planner, node, types))?,
-                    );
+        let matching = self.planner.find(place, form_of(writer));
+        let edit = match self.planner.treat(place, form_of(writer), || writer.describe())? {
+            Treatment::Keep => Edit::Keep,
+            Treatment::Hide => Edit::Hide(empty(self.planner, writer, 0)?),
+            Treatment::Apply(_, action) if is_plain_string(writer) => Edit::Text(action.clone()),
+            Treatment::Apply(rule, _) => return Err(self.planner.misfit(rule, &writer.describe())),
+            Treatment::Enter => match writer.items() {
+                Some(item) => self.items(place, form_of(writer), (item, reader.and_then(Type::items)))?,
+                None => {
+                    self.planner.charge_parts(place, writer.fields().len())?;
+                    let fields =
+                        writer.fields().iter().map(|field| self.field(place, field, (writer, reader)));
+                    Edit::Record(fields.collect::<Decoded<_>>()?)
                 }
-                Self::Record(plans)
+            },
+        };
+        Ok((edit, matching))
+    }
+
+    /// A branch that contradicts a rule fails only the messages that have it, unless no branch fits.
+    fn union(&mut self, place: &Place, (writer, reader): Types<'_>) -> Decoded<Edit> {
+        let edits = writer
+            .branches()
+            .map(|branch| self.value(place, (branch, reader)))
+            .collect::<Decoded<Vec<_>>>()?;
+        let values = writer.branches().zip(&edits).filter(|(branch, _)| !branch.is_null());
+        values.map(|(_, edit)| self.require(*edit)).reduce(Result::or).transpose()?;
+        let hides = edits.iter().any(|edit| matches!(self.edits[*edit].0, Edit::Hide(_)));
+        Ok(Edit::Union(edits, if hides { empty(self.planner, writer, 0)? } else { Vec::new() }))
+    }
+
+    fn field(&mut self, place: &Place, field: &Field, (writer, reader): Types<'_>) -> Decoded<usize> {
+        let read = Counterpart::of(field, writer, reader);
+        let shown = [Some(&field.name), read.new_name];
+        let former =
+            [Some(writer), reader].into_iter().flatten().flat_map(|record| record.names_of(&field.name));
+        let former = Vec::from_iter(former);
+        let place = self.planner.rules.step(place, false, |rule, name| {
+            shown.iter().flatten().any(|own| rule.selects(name, own))
+                || (rule.hides() && former.iter().any(|own| rule.selects(name, own)))
+        });
+        let index = self.value(&place, (writer.at(field.schema), read.read_as))?;
+        self.require(index)
+    }
+
+    fn items(&mut self, place: &Place, form: Form, types: Types<'_>) -> Decoded<Edit> {
+        let rules = self.planner.rules;
+        let places = match form {
+            Form::Map => self.planner.entries(place)?,
+            _ => ByName::new(Vec::new(), Vec::new(), rules.item(place)),
+        };
+        let edits = places.try_map(|place, is_named| {
+            if matches!(rules.action(&place), Some((_, Action::Remove))) {
+                let matching = self.planner.find(&place, Form::Leaf);
+                return Ok(self.add(Edit::Drop, matching));
             }
-            _ => return Err(planner.misfit(node, &writer.describe())),
-        })
+            let index = self.value(&place, types)?;
+            // A search does not expect every map to have its name as a key.
+            if is_named && place.is_searched() { Ok(index) } else { self.require(index) }
+        });
+        edits.map(Edit::Items)
+    }
+}
+
+impl Plan {
+    pub(in crate::decode) fn new(planner: &mut Planner<'_>, types: Types<'_>) -> Decoded<Self> {
+        let root = planner.rules.root();
+        let mut builder = Builder { planner, edits: Vec::new(), known: HashMap::new() };
+        let index = builder.value(&root, types)?;
+        builder.require(index)?;
+        Ok(Self { edits: builder.edits })
     }
 
     /// Appends the redacted form of exactly one value. See [`decode`](super::decode) for `may_end_early`.
@@ -90,12 +184,12 @@ impl Plan {
         &self,
         writer: &Definition,
         (data, may_end_early): (&[u8], bool),
-        hash: Hasher<'_>,
+        edits: &mut Edits<'_>,
         output: &mut Vec<u8>,
     ) -> Decoded<()> {
         let values_left = BASE_VALUES + data.len() * VALUES_PER_BYTE;
         let mut input = Input { rest: data, values_left, may_end_early, budget: &mut Budget::default() };
-        input.redact(writer.root(), self, (hash, output), 0)?;
+        input.redact(writer.root(), (self, 0), (edits, output), 0)?;
         match input.rest.len() {
             0 => Ok(()),
             bytes => Err(format!("bytes after the end of the value: {bytes}").into()),
@@ -103,122 +197,88 @@ impl Plan {
     }
 }
 
-pub(in crate::decode) fn is_plain_string(declared: Type<'_>) -> bool {
-    *declared.kind() == NodeType::Primitive(Primitive::String) && declared.meaning() == Meaning::Plain
-}
-
-/// Returns a value in the encoding of a type, or `None` if it does not have that type.
-pub(in crate::decode) fn encode(declared: Type<'_>, value: &Json) -> Option<Vec<u8>> {
-    let long = |number: i64| {
-        let mut bytes = Vec::new();
-        put_varint(&mut bytes, to_zigzag(number));
-        bytes
-    };
-    let is_valid_text = |text: &str| match declared.meaning() {
-        Meaning::Plain => true,
-        Meaning::NumberText => json::number_in(text).is_some(),
-        Meaning::Uuid => {
-            text.split('-').map(str::len).eq([8, 4, 4, 4, 12])
-                && text.chars().all(|c| c == '-' || c.is_ascii_hexdigit())
-        }
-        _ => false,
-    };
-    Some(match (declared.kind(), value) {
-        (NodeType::Union(_), _) => {
-            return (0..)
-                .zip(declared.branches())
-                .find_map(|(index, it)| Some([long(index), encode(it, value)?].concat()));
-        }
-        (NodeType::Primitive(Primitive::Null), Json::Null) => Vec::new(),
-        (NodeType::Primitive(Primitive::Boolean), Json::Bool(flag)) => vec![u8::from(*flag)],
-        (NodeType::Primitive(Primitive::Int), _) => long(i32::try_from(value.as_i64()?).ok()?.into()),
-        (NodeType::Primitive(Primitive::Long), _) => long(value.as_i64()?),
-        (NodeType::Primitive(Primitive::Float), _) => (value.as_f64()? as f32).to_le_bytes().to_vec(),
-        (NodeType::Primitive(Primitive::Double), _) => value.as_f64()?.to_le_bytes().to_vec(),
-        (NodeType::Primitive(Primitive::String | Primitive::Bytes), Json::String(text))
-            if is_valid_text(text) =>
-        {
-            [long(text.len().try_into().ok()?), text.as_bytes().to_vec()].concat()
-        }
-        (NodeType::Enum { symbols, .. }, Json::String(text)) => {
-            long((0..).zip(symbols).find(|it| it.1 == text)?.0)
-        }
-        // Zero has the same bytes at every scale.
-        (kind, _) if matches!(declared.meaning(), Meaning::Decimal { .. }) && value.as_f64() == Some(0.0) => {
-            match kind {
-                NodeType::Fixed { size: size @ ..=64, .. } => vec![0; *size as usize],
-                NodeType::Primitive(Primitive::Bytes) => [long(1), vec![0]].concat(),
-                _ => return None,
-            }
-        }
-        _ => return None,
-    })
-}
-
 impl<'a> Input<'a, '_> {
     fn redact(
         &mut self,
         declared: Type<'a>,
-        plan: &Plan,
-        (hash, output): (Hasher<'_>, &mut Vec<u8>),
+        (plan, index): (&Plan, usize),
+        (edits, output): (&mut Edits<'_>, &mut Vec<u8>),
         depth: usize,
     ) -> Decoded<()> {
-        let start = self.rest;
+        let (start, (edit, rules)) = (self.rest, &plan.edits[index]);
         let copy = |input: &Self, output: &mut Vec<u8>| {
             output.extend_from_slice(&start[..start.len() - input.rest.len()]);
         };
-        match plan {
-            Plan::Keep => self.skip(declared, depth).map(|()| copy(self, output))?,
-            Plan::Drop => self.skip(declared, depth)?,
-            Plan::Constant(bytes) => {
+        match edit {
+            Edit::Keep => self.skip(declared, depth).map(|()| copy(self, output))?,
+            Edit::Drop => self.skip(declared, depth)?,
+            Edit::Hide(bytes) => self.skip(declared, depth).map(|()| output.extend_from_slice(bytes))?,
+            Edit::Constant(bytes) => {
                 let branch = self.begin(declared)?;
                 self.skip_branch(branch, depth)?;
-                if branch.is_null() { copy(self, output) } else { output.extend_from_slice(bytes) }
+                if branch.is_null() {
+                    copy(self, output);
+                    return Ok(());
+                }
+                output.extend_from_slice(bytes);
             }
-            Plan::Text(action) => {
-                let text = action.apply(utf8(self.bytes()?)?, hash).unwrap_or_default();
+            Edit::Text(action) => {
+                let text = action.apply(utf8(self.bytes()?)?, edits.hash).unwrap_or_default();
                 put_varint(output, (text.len() as u64) << 1);
                 output.extend_from_slice(text.as_bytes());
             }
-            Plan::Union(plans) => {
+            Edit::Union(branches, hidden) => {
                 let index = usize::try_from(self.long()?).unwrap_or(usize::MAX);
-                let found = declared.branches().nth(index).zip(plans.get(index));
-                let (branch, plan) = found.ok_or("the index of a union branch is out of range")?;
+                let found = declared.branches().nth(index).zip(branches.get(index));
+                let (branch, &inner) = found.ok_or("the index of a union branch is out of range")?;
+                if let Edit::Hide(_) = plan.edits[inner].0 {
+                    return self.skip(branch, depth).map(|()| output.extend_from_slice(hidden));
+                }
                 copy(self, output);
-                self.redact(branch, plan, (hash, output), depth)?;
+                self.redact(branch, (plan, inner), (edits, output), depth)?;
             }
-            Plan::Record(plans) => {
-                self.begin(declared)?;
-                for (field, plan) in declared.fields().iter().zip(plans) {
-                    if !self.lacks(field, depth + 1) {
-                        self.redact(declared.at(field.schema), plan, (hash, output), depth + 1)?;
+            Edit::Record(fields) => {
+                let depth = self.begin(declared).and_then(|_| deeper(depth))?;
+                for (field, inner) in declared.fields().iter().zip(fields) {
+                    if !self.lacks(field, depth) {
+                        self.redact(declared.at(field.schema), (plan, *inner), (edits, output), depth)?;
                     }
                 }
             }
-            Plan::Items(keys, others) => {
-                let (item, mut block, mut count) = (declared.items().unwrap_or(declared), Vec::new(), 0_u64);
-                self.blocks(|input| {
-                    let (start, mut plan) = (input.rest, &**others);
-                    if let NodeType::Map(_) = declared.kind() {
-                        let key = input.bytes()?;
-                        plan = keys
-                            .iter()
-                            .find(|(name, _)| name.as_bytes() == key)
-                            .map_or(plan, |(_, plan)| plan);
-                    }
-                    if !matches!(plan, Plan::Drop) {
-                        block.extend_from_slice(&start[..start.len() - input.rest.len()]);
-                        count += 1;
-                    }
-                    input.redact(item, plan, (hash, &mut block), depth + 1)
-                })?;
-                if count > 0 {
-                    put_varint(output, count << 1);
-                    output.append(&mut block);
-                }
-                output.push(0);
+            Edit::Items(items) => {
+                self.redact_items(declared, (plan, items), (edits, output), deeper(depth)?)?;
             }
+            Edit::Fail(reason) => return Err(reason.clone()),
         }
+        edits.mark(rules);
+        Ok(())
+    }
+
+    fn redact_items(
+        &mut self,
+        declared: Type<'a>,
+        (plan, items): (&Plan, &ByName<usize>),
+        (edits, output): (&mut Edits<'_>, &mut Vec<u8>),
+        depth: usize,
+    ) -> Decoded<()> {
+        let (item, mut block, mut count) = (declared.items().unwrap_or(declared), Vec::new(), 0_u64);
+        self.blocks(|input| {
+            let start = input.rest;
+            let inner =
+                if let NodeType::Map(_) = declared.kind() { *items.get(input.bytes()?) } else { items.other };
+            if let (Edit::Drop | Edit::Hide(_), rules) = &plan.edits[inner] {
+                edits.mark(rules);
+                return input.skip(item, depth);
+            }
+            block.extend_from_slice(&start[..start.len() - input.rest.len()]);
+            count += 1;
+            input.redact(item, (plan, inner), (edits, &mut block), depth)
+        })?;
+        if count > 0 {
+            put_varint(output, count << 1);
+            output.append(&mut block);
+        }
+        output.push(0);
         Ok(())
     }
 }

@@ -3,26 +3,27 @@
 use super::{Format, is_json_container, split_inline};
 use crate::decode::codec::Codec;
 use crate::decode::hints::Definition;
-use crate::decode::json::redact::Declared;
-use crate::decode::redaction::{Hasher, Planner, Redaction};
-use crate::decode::{Decoded, Undecodable, avro, json, protobuf};
+use crate::decode::json::declared::Declared;
+use crate::decode::redaction::planner::{Found, Planner};
+use crate::decode::redaction::{Edits, Hasher, Redaction};
+use crate::decode::{Decoded, Undecodable, avro, json, primitive, protobuf};
 
 /// A [`Redaction`] that has been fitted to one [`Format`].
 #[derive(Debug)]
 pub struct Redactor {
     plan: Plan,
     /// For a producer without a schema, if the topic's schema is only assumed.
-    plain_json: Option<json::redact::Plan>,
-    is_found: Vec<bool>,
+    plain_json: Option<json::plan::Plan>,
+    found: Vec<Found>,
 }
 
 #[derive(Debug)]
 enum Plan {
     /// The payload has no fields, or no rule is about it.
     Keep,
-    Json(json::redact::Plan),
+    Json(json::plan::Plan),
     Avro(avro::redact::Plan),
-    Protobuf(protobuf::redact::Plan),
+    Protobuf(protobuf::plan::Plan),
 }
 
 impl Redactor {
@@ -31,85 +32,120 @@ impl Redactor {
     /// # Errors
     /// Fails if a path or an action contradicts the schema, or payloads cannot be decoded.
     pub fn new(redaction: &Redaction, format: &Format) -> Result<Self, Undecodable> {
-        let Some(root) = &redaction.root else {
-            return Ok(Self { plan: Plan::Keep, plain_json: None, is_found: Vec::new() });
-        };
+        if redaction.is_empty() {
+            return Ok(Self { plan: Plan::Keep, plain_json: None, found: Vec::new() });
+        }
         let mut planner = Planner::new(redaction);
         let schemaless =
-            |planner: &mut Planner<'_>| json::redact::Plan::new(planner, root, &Declared::root(None, None));
+            |planner: &mut Planner<'_>| json::plan::Plan::new(planner, &Declared::root(None, None));
         let plan = match &format.value {
             Codec::Json(writer, reader) => {
                 let [writer, reader] = [writer, reader].map(|it| it.as_ref().map(Definition::root));
-                Plan::Json(json::redact::Plan::new(&mut planner, root, &Declared::root(writer, reader))?)
-            }
-            Codec::Text(Some(charset)) if !matches!(charset.as_str(), "UTF-8" | "US-ASCII") => {
-                return Err(format!("JSON in the character set {charset:.40} cannot be redacted").into());
+                Plan::Json(json::plan::Plan::new(&mut planner, &Declared::root(writer, reader))?)
             }
             Codec::Text(_) => Plan::Json(schemaless(&mut planner)?),
             Codec::Avro { writer, reader, .. } => {
                 let types = (writer.root(), reader.as_ref().map(Definition::root));
-                Plan::Avro(avro::redact::Plan::new(&mut planner, root, types)?)
+                Plan::Avro(avro::redact::Plan::new(&mut planner, types)?)
             }
-            Codec::Protobuf(types) => {
-                Plan::Protobuf(protobuf::redact::Plan::new(&mut planner, root, types, 0)?)
+            Codec::Protobuf(types) => Plan::Protobuf(protobuf::plan::Plan::new(&mut planner, types)?),
+            Codec::Primitive(kind, _) if redaction.has_allow_list() => {
+                return Err(format!("the schema type {kind} has no fields to allow").into());
             }
             Codec::Primitive(..) => Plan::Keep,
             Codec::Unusable(reason) => return Err(reason.clone().into()),
         };
         // Neither does `[[payloads]]` prove what a message without a schema version is.
-        let plain_json = format.spec.writer.is_none().then(|| schemaless(&mut Planner::new(redaction)));
-        let plain_json =
-            plain_json.filter(|_| !matches!(plan, Plan::Json(_)) || format.is_assumed()).transpose()?;
-        Ok(Self { plan, plain_json, is_found: planner.is_found })
+        let may_be_json =
+            format.spec.writer.is_none() && (!matches!(plan, Plan::Json(_)) || format.is_assumed());
+        let plain_json = may_be_json.then(|| schemaless(&mut Planner::new(redaction))).transpose()?;
+        Ok(Self { plan, plain_json, found: planner.found })
     }
 
-    /// Returns for each path whether the schema has it, or allows any.
-    pub fn found(&self) -> &[bool] {
-        &self.is_found
+    /// Returns for each path what the schema has there.
+    pub fn found(&self) -> &[Found] {
+        &self.found
     }
 
-    /// Returns the redacted payload of a message with the `format` that this was made for.
+    /// Returns whether a payload can have fields that its schema lacks.
+    pub fn is_json(&self) -> bool {
+        matches!(self.plan, Plan::Json(_))
+    }
+
+    /// Returns the redacted payload of a message with the `format` that this was made for, or `None` if it has no value.
+    /// Sets the element of `matched` for each path at which the payload itself has something other than null.
     ///
     /// # Errors
     /// Fails if the payload does not fit its schema, or has a value that a rule cannot be applied to.
-    pub fn apply(&self, format: &Format, payload: &[u8], hash: Hasher<'_>) -> Result<Vec<u8>, Undecodable> {
-        let mut output = Vec::with_capacity(payload.len() + payload.len() / 4);
+    pub fn apply(
+        &self,
+        format: &Format,
+        payload: &[u8],
+        hash: Hasher<'_>,
+        matched: &mut [bool],
+    ) -> Result<Option<Vec<u8>>, Undecodable> {
+        // Clients send a tombstone of a compacted topic as an empty payload.
+        if payload.is_empty() {
+            return Ok(None);
+        }
+        let (mut output, edits) =
+            (Vec::with_capacity(payload.len() + payload.len() / 4), &mut Edits { hash, matched });
         // This comes first, because JSON can be valid in a binary encoding too, and would then pass unchanged.
         if let Some(plan) =
             self.plain_json.as_ref().filter(|_| is_json_container(payload) && json::is_valid(payload))
         {
-            return plan.apply(payload, hash, &mut output).map(|()| output);
+            return plan.apply(payload, edits, &mut output).map(|()| Some(output));
         }
         if !matches!(format.key, Some((_, true))) {
-            return self.value(format, payload, hash, &mut output).map(|()| output);
+            return self.value(format, payload, edits, &mut output).map(|()| Some(output));
         }
         let [key, value] = split_inline(payload)?;
         let start = 8 + key.map_or(0, <[u8]>::len);
+        let Some(value) = value.filter(|value| !value.is_empty()) else {
+            return if payload.len() == start {
+                Ok(None)
+            } else {
+                Err("bytes follow the end of the value".into())
+            };
+        };
         output.extend_from_slice(&payload[..start]);
-        if let Some(value) = value {
-            self.value(format, value, hash, &mut output)?;
-            let length = (output.len() - start) as u32;
-            output[start - 4..start].copy_from_slice(&length.to_be_bytes());
-        }
-        Ok(output)
+        self.value(format, value, edits, &mut output)?;
+        let length = (output.len() - start) as u32;
+        output[start - 4..start].copy_from_slice(&length.to_be_bytes());
+        Ok(Some(output))
     }
 
-    fn value(&self, format: &Format, data: &[u8], hash: Hasher<'_>, output: &mut Vec<u8>) -> Decoded<()> {
+    fn value(
+        &self,
+        format: &Format,
+        data: &[u8],
+        edits: &mut Edits<'_>,
+        output: &mut Vec<u8>,
+    ) -> Decoded<()> {
         let (name, result) = match (&self.plan, &format.value) {
-            // Clients send a tombstone of a compacted topic as an empty payload.
-            _ if data.is_empty() => return Ok(()),
-            (Plan::Json(plan), _) => ("JSON", plan.apply(data, hash, output)),
-            (Plan::Protobuf(plan), _) => ("Protobuf", plan.apply(data, hash, output)),
-            // Another version may have the fields in another order, and a rule would then hit the wrong one.
-            (Plan::Avro(_), _) if format.spec.writer.is_none() && format.spec.has_evolved => {
-                let reason = "the message names no schema version, and the topic has had several; the Go client names one \
-                              only with batching";
+            (Plan::Json(plan), Codec::Text(Some(charset)))
+                if !matches!(charset.as_str(), "UTF-8" | "US-ASCII") =>
+            {
+                let mut redacted = Vec::new();
+                let result = primitive::text(Some(charset), data)
+                    .and_then(|text| plan.apply(text.as_bytes(), edits, &mut redacted))
+                    .and_then(|()| {
+                        primitive::put_text(charset, data, &String::from_utf8_lossy(&redacted), output)
+                    });
+                ("JSON", result)
+            }
+            (Plan::Json(plan), _) => ("JSON", plan.apply(data, edits, output)),
+            (Plan::Protobuf(plan), _) => ("Protobuf", plan.apply(data, edits, output)),
+            (Plan::Avro(_), _) if format.spec.writer.is_none() && format.spec.has_moved_fields => {
+                let reason = "the message names no schema version, and the topic's versions differ by more than \
+                              appended fields, so a rule could hit the wrong field; the Go client names a version only \
+                              in a batch, which excludes delayed messages and retries, so move such producers to a new topic";
                 ("Avro", Err(reason.into()))
             }
             (Plan::Avro(plan), Codec::Avro { writer, offset, may_be_older, .. }) => {
                 let (header, data) = data.split_at(data.len().min(*offset));
                 output.extend_from_slice(header);
-                ("Avro", plan.apply(writer, (data, *may_be_older && !is_json_container(data)), hash, output))
+                ("Avro", plan.apply(writer, (data, *may_be_older && !is_json_container(data)), edits, output))
             }
             (Plan::Avro(_), _) => return Err("the rules were fitted to another schema".into()),
             // The longest primitive is a `LocalDateTime`.

@@ -46,6 +46,8 @@ pub(in crate::decode) struct Message {
     pub(in crate::decode) fields: Vec<Field>,
     /// Indexes into `fields`. A renamed field has two names.
     pub(in crate::decode) names: BTreeMap<String, usize>,
+    /// The writer's names. The reader may have given one of them to another field, and a rule must cover both.
+    pub(super) written_names: Vec<(String, usize)>,
     pub(super) oneofs: usize,
 }
 
@@ -66,6 +68,7 @@ pub(in crate::decode) struct Field {
     pub(in crate::decode) content: Content,
     pub(in crate::decode) repetition: Repetition,
     pub(in crate::decode) has_presence: bool,
+    /// Whether a consumer with either schema needs it.
     pub(super) is_required: bool,
     pub(super) oneof: Option<usize>,
     /// Whether it has two names, and so may be decoded twice.
@@ -215,6 +218,7 @@ impl Builder {
             }
             if let Some(written) = &written {
                 message.names.entry(written.name().to_owned()).or_insert(index);
+                message.written_names.push((written.name().to_owned(), index));
             }
             let oneof = field.containing_oneof().filter(|oneof| !oneof.is_synthetic()).map(|oneof| {
                 let next = oneofs.len();
@@ -225,6 +229,7 @@ impl Builder {
         let texts = message
             .names
             .keys()
+            .chain(message.written_names.iter().map(|(name, _)| name))
             .map(String::len)
             .chain(message.fields.iter().map(|it| it.default.own_bytes()));
         self.types.bytes += message.fields.len() * MEMBER_BYTES + texts.sum::<usize>();
@@ -238,6 +243,7 @@ impl Builder {
         oneof: Option<usize>,
     ) -> Field {
         let is_renamed = written.is_some_and(|written| written.name() != field.name());
+        let is_required = [Some(field), written].into_iter().flatten().any(FieldDescriptor::is_required);
         let written = written.map(FieldDescriptor::kind);
         let content = match field.kind() {
             Kind::Bool => Content::Bool,
@@ -274,7 +280,7 @@ impl Builder {
             content,
             repetition,
             has_presence: field.supports_presence(),
-            is_required: field.cardinality() == prost_reflect::Cardinality::Required,
+            is_required,
             oneof,
             is_renamed,
             default,

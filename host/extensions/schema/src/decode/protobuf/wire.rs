@@ -14,11 +14,11 @@ pub(super) enum Wire<'a> {
     Group(&'a [u8]),
 }
 
-const VARINT: u64 = 0;
+pub(super) const VARINT: u64 = 0;
 const FIXED_64: u64 = 1;
 pub(super) const BYTES: u64 = 2;
-const GROUP_START: u64 = 3;
-const GROUP_END: u64 = 4;
+pub(super) const GROUP_START: u64 = 3;
+pub(super) const GROUP_END: u64 = 4;
 const FIXED_32: u64 = 5;
 
 /// Removes a record, and returns its field number and data.

@@ -113,7 +113,7 @@ fn a_descriptor_set_covers_payloads_without_field_numbers() {
         let format = Format::new(FormatSpec {
             writer,
             latest: None,
-            has_evolved: false,
+            has_moved_fields: false,
             settings: Some(Arc::new(settings("shop.Order"))),
         });
         assert_eq!(whole(&format, b"\x13\x18\x01\x14\x23\x24").unwrap(), r#"{"g":{"m":1},"n":null}"#);

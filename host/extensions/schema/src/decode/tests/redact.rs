@@ -39,12 +39,17 @@ fn hash(text: &str) -> String {
     format!("#{}", text.len())
 }
 
-fn redact(format: &Format, rules: &[(&str, Action)], payload: &[u8]) -> Result<Vec<u8>, String> {
+pub(super) fn apply(redaction: &Redaction, format: &Format, payload: &[u8]) -> Result<Vec<u8>, String> {
+    let mut matched = vec![false; redaction.paths().len()];
+    let redacted =
+        Redactor::new(redaction, format).and_then(|it| it.apply(format, payload, &hash, &mut matched));
+    redacted.map(|it| it.unwrap_or_else(|| payload.to_vec())).map_err(|it| it.to_string())
+}
+
+pub(super) fn redact(format: &Format, rules: &[(&str, Action)], payload: &[u8]) -> Result<Vec<u8>, String> {
     let mut redaction = Redaction::default();
-    rules.iter().try_for_each(|(path, action)| redaction.add(path, action.clone()))?;
-    Redactor::new(&redaction, format)
-        .and_then(|it| it.apply(format, payload, &hash))
-        .map_err(|it| it.to_string())
+    rules.iter().try_for_each(|(path, action)| redaction.add(path, action.clone(), false))?;
+    apply(&redaction, format, payload)
 }
 
 /// Redacts a decoded value. Returns whether it remains.
@@ -102,9 +107,12 @@ fn any_rules() -> impl Strategy<Value = Vec<Rule>> {
             rules("customer", &["customer"], vec![Action::Remove]),
             rules("customer.email", &["customer", "email"], changes()),
             rules("customer.age", &["customer", "age"], numbers()),
+            rules("..email", &["customer", "email"], changes()),
         ]
         .concat(),
-        rules("cards[*].number", &["cards", "*", "number"], texts()),
+        ["cards[*].number", "..number", "cards..number"]
+            .map(|path| rules(path, &["cards", "*", "number"], texts()))
+            .concat(),
         rules("cards[*].valid", &["cards", "*", "valid"], vec![Action::Replace(json!(false))]),
         [
             rules("labels[*]", &["labels", "*"], texts()),
@@ -154,7 +162,7 @@ fn from_avro(mut data: &[u8]) -> apache_avro::types::Value {
 }
 
 /// Returns a field in Protobuf's text format.
-fn as_text(name: &str, value: &Json) -> String {
+pub(super) fn as_text(name: &str, value: &Json) -> String {
     match value {
         Json::Null => String::new(),
         Json::Array(items) => items.iter().map(|item| as_text(name, item)).collect(),
@@ -290,12 +298,22 @@ fn fuzz_redacted_payloads_stay_decodable() {
     ];
     let (protobuf, message) = protobuf();
     let seeds = [order.to_string().into_bytes(), to_avro(&order), to_protobuf(&message, &order)];
-    let formats = [format(None, None), avro(), protobuf];
+    let formats = [format(None, None), avro(), protobuf, format(schema(SchemaKind::Json, AVRO, &[]), None)];
+    let mut allowing = Redaction::default();
+    allowing.add("..email", Action::KeepLast(1), true).unwrap();
+    allowing
+        .allow_only(&["id", "customer.**", "cards[*].valid", "labels.b"].map(str::to_owned), false)
+        .unwrap();
     weir_fuzz::fuzz(&seeds, |payload, _| {
         for format in &formats {
             if let Ok(redacted) = redact(format, &rules, payload) {
                 assert!(whole(format, payload).is_err() || whole(format, &redacted).is_ok());
                 assert_eq!(redact(format, &rules, &redacted), Ok(redacted));
+            }
+            if let Ok(redacted) = apply(&allowing, format, payload) {
+                assert!(whole(format, payload).is_err() || whole(format, &redacted).is_ok());
+                assert_eq!(redacted.is_empty(), payload.is_empty());
+                assert_eq!(apply(&allowing, format, &redacted), Ok(redacted));
             }
         }
     });
@@ -303,11 +321,14 @@ fn fuzz_redacted_payloads_stay_decodable() {
 
 #[test]
 fn fuzz_paths() {
-    weir_fuzz::fuzz(&[br#"cards[*].number"#.into(), br#"["a\u002e"]["b"].c[*]"#.into()], |path, _| {
-        let (mut redaction, path) = (Redaction::default(), String::from_utf8_lossy(path));
-        match redaction.add(&path, Action::Remove) {
-            Ok(()) => assert_fails(redaction.add(&path, Action::Hash), "overlap"),
-            Err(reason) => assert!(reason.starts_with("invalid path"), "{reason}"),
-        }
-    });
+    weir_fuzz::fuzz(
+        &[br#"cards[*].number"#.into(), br#"["a\u002e"]["b"].c[*]"#.into(), br#"..a..["b"].**"#.into()],
+        |path, _| {
+            let (mut redaction, path) = (Redaction::default(), String::from_utf8_lossy(path));
+            match redaction.add(&path, Action::Remove, false) {
+                Ok(()) => assert_fails(redaction.add(&path, Action::Hash, true), "overlap"),
+                Err(reason) => assert!(reason.starts_with("invalid path"), "{reason}"),
+            }
+        },
+    );
 }

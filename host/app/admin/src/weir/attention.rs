@@ -1,0 +1,312 @@
+//! What needs attention on this instance and on the others. Finding it reads no messages and loads no topic.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime};
+
+use parking_lot::Mutex;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use weir_filter::chain::TenantActivity;
+use weir_filter::{BindingId, RoleRefusal, StepReport, Stop, Target};
+use weir_model::timestamp;
+use weir_types::TopicName;
+
+use super::extensions::blocking;
+use crate::Admin;
+use crate::backend::Findings;
+use crate::http::access::Access;
+use crate::http::errors::ApiResult;
+
+/// A scan is reused for this multiple of the time that it took, which limits its share of a CPU.
+const REUSE_FACTOR: u32 = 10;
+const MAX_REUSE: Duration = Duration::from_secs(10);
+
+/// The most urgent comes first.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum AttentionKind {
+    #[default]
+    Paused,
+    RejectsAll,
+    RuleUnmatched,
+    MissingClass,
+    RefusedRole,
+    Warning,
+    Quarantine,
+    Skipped,
+    RefusedFile,
+    Rollback,
+}
+
+/// Something that an operator should look at. Fields that do not apply to its kind are null.
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct Attention {
+    pub(crate) kind: AttentionKind,
+    pub(crate) reason: String,
+    pub(crate) topic: Option<String>,
+    pub(crate) subscription: Option<String>,
+    /// A RocketMQ `TOPIC@GROUP`.
+    pub(crate) group: Option<String>,
+    pub(crate) class: Option<String>,
+    pub(crate) path: Option<String>,
+    /// The number of messages.
+    pub(crate) count: Option<u64>,
+    /// In milliseconds since the Unix epoch.
+    pub(crate) at: Option<u64>,
+    /// The instance on which it has happened, if instances share their state.
+    pub(crate) instance: Option<String>,
+    /// The required binding.
+    pub(crate) required: Option<String>,
+    /// Its redaction rule, if the caller may see its configuration.
+    pub(crate) rule: Option<String>,
+    /// The command that delivers the affected messages again.
+    pub(crate) command: Option<String>,
+}
+
+impl Attention {
+    pub(crate) fn new(kind: AttentionKind, reason: String) -> Self {
+        Self { kind, reason, ..Self::default() }
+    }
+
+    fn of_subscription(kind: AttentionKind, reason: String, topic: &TopicName, name: &str) -> Self {
+        Self {
+            topic: Some(topic.to_string()),
+            subscription: Some(name.to_owned()),
+            ..Self::new(kind, reason)
+        }
+    }
+
+    /// Returns the tenant whose admins may see it.
+    pub(crate) fn tenant(&self) -> Option<String> {
+        match &self.topic {
+            Some(topic) => topic.split('/').nth(2),
+            None => self
+                .class
+                .as_ref()
+                .filter(|_| self.group.is_none())
+                .and_then(|it| Some(it.split_once('@')?.1)),
+        }
+        .map(str::to_owned)
+    }
+
+    /// Returns the reason, with the instance if that is another one.
+    pub(crate) fn reason_on(&self, admin: &Admin) -> String {
+        match self.instance.as_ref().filter(|name| Some(*name) != own_name(admin).as_ref()) {
+            Some(name) => format!("{} (on instance {name})", self.reason),
+            None => self.reason.clone(),
+        }
+    }
+}
+
+fn own_name(admin: &Admin) -> Option<String> {
+    admin.shared_state.as_ref().map(|state| state.instance().name)
+}
+
+/// The result of visiting this instance's chains, subscriptions and groups.
+pub(crate) struct Scan {
+    pub(crate) at: u64,
+    pub(crate) activity: BTreeMap<Option<Arc<str>>, TenantActivity>,
+    /// Sorted by kind.
+    items: Vec<Attention>,
+}
+
+impl Scan {
+    fn new(admin: &Admin) -> Self {
+        let (at, activity) = (timestamp(SystemTime::now()), admin.bindings.activity_by_tenant());
+        let mut items = subscriptions(admin);
+        items.extend(paused_groups(admin).chain(refused_files(admin)));
+        items.extend(admin.bindings.step_reports().iter().flat_map(stops));
+        items.extend(admin.bindings.refusals().recent().iter().map(refusal));
+        items.sort_by_key(|item| item.kind);
+        let instance = own_name(admin);
+        items.iter_mut().for_each(|item| item.instance.clone_from(&instance));
+        Self { at, activity, items }
+    }
+}
+
+/// The last scan, which all callers share, and its expiry.
+#[derive(Default)]
+pub(crate) struct SharedScan(Mutex<Option<(Arc<Scan>, Instant)>>);
+
+impl SharedScan {
+    /// Blocks while another caller scans.
+    fn get(&self, admin: &Admin) -> Arc<Scan> {
+        let mut last = self.0.lock();
+        let start = Instant::now();
+        if let Some((scan, _)) = last.as_ref().filter(|(_, expiry)| start < *expiry) {
+            return Arc::clone(scan);
+        }
+        let scan = Arc::new(Scan::new(admin));
+        *last = Some((Arc::clone(&scan), Instant::now() + (start.elapsed() * REUSE_FACTOR).min(MAX_REUSE)));
+        scan
+    }
+}
+
+/// Lets the other instances show this one's items.
+pub(crate) fn share(admin: &Arc<Admin>) {
+    let (Some(state), admin) = (&admin.shared_state, Arc::downgrade(admin)) else { return };
+    state.share_notices(move || {
+        let scan = admin.upgrade().map(|admin| admin.console.scan.get(&admin));
+        scan.iter().flat_map(|scan| &scan.items).map(|item| serde_json::json!(item)).collect()
+    });
+}
+
+/// Returns this instance's scan, and the items of all instances for which `is_wanted` holds. The caller must check that
+/// it may show them.
+pub(crate) async fn find(
+    access: &Access,
+    is_wanted: impl Fn(&Attention) -> bool,
+) -> ApiResult<(Arc<Scan>, Vec<Attention>)> {
+    let admin = access.admin.clone();
+    let scan = blocking(&access.admin, move |_| admin.console.scan.get(&admin)).await?;
+    let mut items = Vec::from_iter(scan.items.iter().filter(|item| is_wanted(item)).cloned());
+    if let Some(state) = &access.admin.shared_state {
+        let others = match state.notices().await {
+            // A later release may have further kinds.
+            Ok(all) => {
+                all.iter().flat_map(|(_, it)| it).filter_map(|it| Attention::deserialize(it).ok()).collect()
+            }
+            Err(error) => {
+                let reason = format!("what needs attention on other instances is unknown: {error}");
+                vec![Attention {
+                    instance: own_name(&access.admin),
+                    ..Attention::new(AttentionKind::Warning, reason)
+                }]
+            }
+        };
+        items.extend(others.into_iter().filter(is_wanted));
+    }
+    for item in &mut items {
+        let is_own =
+            access.caller.is_superuser || item.required.as_ref().is_some_and(|name| name.contains('@'));
+        item.rule.take_if(|_| !(access.sees_configs && is_own));
+        if let Some(rule) = &item.rule {
+            item.reason = item.reason.replacen(A_RULE, &format!("the rule for {rule}"), 1);
+        }
+    }
+    items.sort_by_key(|item| item.kind);
+    Ok((scan, items))
+}
+
+/// Stands for a rule in a reason, unless the caller may know its path.
+const A_RULE: &str = "a rule";
+
+/// Returns the items for a filter that has stopped accepting, and for rules that have stopped matching.
+fn stops(step: &StepReport) -> Vec<Attention> {
+    let required =
+        if let Some(BindingId::Required(name)) = &step.binding { Some(name.to_string()) } else { None };
+    let place = required.as_ref().map(|name| format!(" in the required binding {name}")).unwrap_or_default();
+    let item = |kind, reason, Stop { messages, since }| {
+        let item = match &step.target {
+            Target::Topic(topic) => Attention::of_subscription(kind, reason, topic, &step.subscription),
+            Target::Group(name) | Target::Pattern(name) => {
+                Attention { group: Some(name.clone()), ..Attention::new(kind, reason) }
+            }
+        };
+        let (class, command) = (Some(step.class.to_string()), rewind_command(step, since));
+        Attention {
+            class,
+            count: Some(messages),
+            at: Some(since),
+            required: required.clone(),
+            command,
+            ..item
+        }
+    };
+    let filter = step.stop.map(|stop| {
+        let reason = format!(
+            "{}{place} used to accept messages, and has rejected the last {}; if a producer has changed a field, correct \
+             the filter, and then rewind",
+            step.class, stop.messages
+        );
+        item(AttentionKind::RejectsAll, reason, stop)
+    });
+    let rules = step.matches.rules.iter().zip(&step.rule_stops).filter_map(|(rule, stop)| {
+        let reason = format!(
+            "{A_RULE}{place} used to match, and has found nothing in the last {} messages; if its field has been renamed, \
+             that is now delivered, or hidden by an allow list. Correct the rule, and rewind if consumers need the field",
+            stop.as_ref()?.messages
+        );
+        Some(Attention { rule: Some(rule.text.clone()), ..item(AttentionKind::RuleUnmatched, reason, (*stop)?) })
+    });
+    filter.into_iter().chain(rules).collect()
+}
+
+fn rewind_command(step: &StepReport, since: u64) -> Option<String> {
+    let quote = |word: &str| match word.chars().all(|c| c.is_ascii_alphanumeric() || "_-.:/%@".contains(c)) {
+        true => word.to_owned(),
+        false => format!("'{}'", word.replace('\'', r"'\''")),
+    };
+    match &step.target {
+        Target::Topic(topic) => {
+            let time =
+                humantime::format_rfc3339_seconds(SystemTime::UNIX_EPOCH + Duration::from_millis(since));
+            Some(format!(
+                "weir subscription rewind {} -s {} --to {time}",
+                quote(topic.as_str()),
+                quote(&step.subscription)
+            ))
+        }
+        Target::Group(name) | Target::Pattern(name) => {
+            let (topic, group) = name.split_once('@')?;
+            Some(format!("mqadmin resetOffsetByTime -t {} -g {} -s {since}", quote(topic), quote(group)))
+        }
+    }
+}
+
+fn refusal(RoleRefusal { topic, subscription, reason, role, at }: &RoleRefusal) -> Attention {
+    let role = role.as_ref().map_or("without a role".to_owned(), |role| format!("with the role {role:?}"));
+    let reason = format!("a consumer {role} was refused: {reason}");
+    Attention {
+        at: Some(timestamp(*at)),
+        ..Attention::of_subscription(AttentionKind::RefusedRole, reason, topic, subscription)
+    }
+}
+
+/// Returns the subscriptions that have findings, with their partitions merged.
+fn subscriptions(admin: &Admin) -> Vec<Attention> {
+    let mut found = BTreeMap::<(TopicName, String), Findings>::new();
+    let mut add = |topic: &TopicName, name: &str, findings: Findings| {
+        if findings != Findings::default() {
+            let merged = found.entry((topic.base(), name.to_owned())).or_default();
+            merged.paused = merged.paused.take().or(findings.paused);
+            merged.warning = merged.warning.take().or(findings.warning);
+            merged.quarantined += findings.quarantined;
+            merged.skipped += findings.skipped;
+        }
+    };
+    admin.backend().visit_subscriptions(&mut add);
+    let state = admin.backend().quarantine().counted();
+    let mut items = Vec::new();
+    for ((topic, subscription), Findings { paused, warning, quarantined, skipped }) in found {
+        let item = |kind, reason| Attention::of_subscription(kind, reason, &topic, &subscription);
+        items.extend(paused.map(|reason| item(AttentionKind::Paused, reason)));
+        items.extend(warning.map(|reason| item(AttentionKind::Warning, reason)));
+        let counts = [
+            (AttentionKind::Quarantine, quarantined, state),
+            (AttentionKind::Skipped, skipped, "skipped because a filter failed"),
+        ];
+        for (kind, count, state) in counts.into_iter().filter(|(_, count, _)| *count > 0) {
+            let reason = format!("{count} {} {state}", if count == 1 { "message" } else { "messages" });
+            items.push(Attention { count: Some(count), ..item(kind, reason) });
+        }
+    }
+    items
+}
+
+fn paused_groups(admin: &Admin) -> impl Iterator<Item = Attention> {
+    admin.bindings.filtered_groups().into_iter().filter_map(|name| {
+        let (topic, group) = name.split_once('@')?;
+        let reason = admin.bindings.group_activity(topic, group)?.paused?.to_string();
+        Some(Attention { group: Some(name), ..Attention::new(AttentionKind::Paused, reason) })
+    })
+}
+
+fn refused_files(admin: &Admin) -> impl Iterator<Item = Attention> {
+    admin.extensions.rejected_files().into_iter().map(|file| Attention {
+        path: Some(file.path.display().to_string()),
+        at: Some(timestamp(file.since)),
+        ..Attention::new(AttentionKind::RefusedFile, file.reason)
+    })
+}

@@ -1,0 +1,217 @@
+//! The parts of the payload on which an expression's result depends, followed through loops and variables.
+
+use cel::IdedExpr;
+use cel::common::ast::{CallExpr, ComprehensionExpr, EntryExpr, Expr, LiteralValue, operators};
+use weir_schema::decode::{PayloadRead, ReadExtent};
+
+use crate::compile::parse;
+use crate::rewrite::tree::{is_lookup, literal, variable};
+
+/// Maximum number of parts that one subexpression stands for. Further ones count as read whole, which keeps nested
+/// variables from multiplying them.
+const MAX_PARTS: usize = 32;
+
+/// A part of the payload that a subexpression may stand for.
+#[derive(Clone, PartialEq)]
+struct Part {
+    path: Vec<Option<String>>,
+    /// The number of lists that the expression has built around it.
+    lists: usize,
+}
+
+type Parts = Vec<Part>;
+
+struct Tracer {
+    /// Innermost last.
+    variables: Vec<(String, Parts)>,
+    reads: Vec<PayloadRead>,
+}
+
+/// Traces an expression that has been compiled.
+pub(crate) fn payload_reads(expression: &str) -> Vec<PayloadRead> {
+    let root = |name: &str| (name.to_owned(), vec![Part { path: Vec::new(), lists: 0 }]);
+    let mut tracer = Tracer { variables: vec![root("payload"), root("payload_text")], reads: Vec::new() };
+    if let Ok(tree) = parse(expression) {
+        tracer.consume(&tree, ReadExtent::Whole);
+    }
+    tracer.reads
+}
+
+/// Steps to the field or item with a name, or to any of them.
+fn inner(parts: Parts, name: Option<&str>) -> Parts {
+    let step = |Part { mut path, lists }| {
+        path.extend((lists == 0).then(|| name.map(str::to_owned)));
+        Part { path, lists: usize::saturating_sub(lists, 1) }
+    };
+    parts.into_iter().map(step).collect()
+}
+
+/// Returns a literal key or index as a path writes it.
+fn key(node: &IdedExpr) -> Option<String> {
+    match literal(node)? {
+        LiteralValue::String(text) => Some(text.inner().to_owned()),
+        LiteralValue::Int(number) => Some(number.inner().to_string()),
+        _ => None,
+    }
+}
+
+impl Tracer {
+    fn read(&mut self, parts: Parts, extent: ReadExtent) {
+        for Part { path, lists } in parts {
+            let extent = if lists > 0 && extent == ReadExtent::Size { ReadExtent::Presence } else { extent };
+            let read = PayloadRead { path, extent };
+            if !self.reads.contains(&read) {
+                self.reads.push(read);
+            }
+        }
+    }
+
+    fn consume(&mut self, node: &IdedExpr, extent: ReadExtent) {
+        let parts = self.visit(node);
+        self.read(parts, extent);
+    }
+
+    fn either<'a>(&mut self, nodes: impl IntoIterator<Item = &'a IdedExpr>) -> Parts {
+        let mut all = Parts::new();
+        for node in nodes {
+            all.extend(self.visit(node));
+        }
+        let surplus = all.split_off(all.len().min(MAX_PARTS));
+        self.read(surplus, ReadExtent::Whole);
+        all
+    }
+
+    fn visit_with(&mut self, variables: Vec<(String, Parts)>, node: &IdedExpr) -> Parts {
+        let outer = self.variables.len();
+        self.variables.extend(variables);
+        let parts = self.visit(node);
+        self.variables.truncate(outer);
+        parts
+    }
+
+    fn visit(&mut self, node: &IdedExpr) -> Parts {
+        match &node.expr {
+            Expr::Ident(name) => {
+                let found = self.variables.iter().rfind(|(known, _)| known == name);
+                return found.map(|(_, parts)| parts.clone()).unwrap_or_default();
+            }
+            Expr::Select(select) => {
+                let field = inner(self.visit(&select.operand), Some(&select.field));
+                if !select.test {
+                    return field;
+                }
+                self.read(field, ReadExtent::Presence);
+            }
+            Expr::List(list) => {
+                return self
+                    .either(&list.elements)
+                    .into_iter()
+                    .map(|it| Part { lists: it.lists + 1, ..it })
+                    .collect();
+            }
+            Expr::Map(map) => {
+                for entry in &map.entries {
+                    let EntryExpr::MapEntry(entry) = &entry.expr else { continue };
+                    self.consume(&entry.key, ReadExtent::Whole);
+                    self.consume(&entry.value, ReadExtent::Whole);
+                }
+            }
+            Expr::Call(call) => return self.call(call),
+            Expr::Comprehension(each) => return self.comprehension(each),
+            Expr::Literal(_) | Expr::Struct(_) | Expr::Unspecified => {}
+        }
+        Parts::new()
+    }
+
+    fn comprehension(&mut self, each: &ComprehensionExpr) -> Parts {
+        let (range, mut result) = (self.visit(&each.iter_range), self.visit(&each.accu_init));
+        self.read(range.clone(), ReadExtent::Size);
+        let names = [Some(&each.iter_var), each.iter_var2.as_ref()].into_iter().flatten();
+        let mut variables = Vec::from_iter(names.map(|name| (name.clone(), inner(range.clone(), None))));
+        variables.push((each.accu_var.clone(), Parts::new()));
+        result.extend(self.visit_with(variables, &each.loop_step));
+        self.visit_with(vec![(each.accu_var.clone(), result)], &each.result)
+    }
+
+    fn call(&mut self, call: &CallExpr) -> Parts {
+        use operators::{ADD, CONDITIONAL, EQUALS, IN, NOT_EQUALS};
+        let is_null = |node: &IdedExpr| matches!(literal(node), Some(LiteralValue::Null));
+        let (name, target) = (call.func_name.as_str(), call.target.as_deref());
+        match (name, target, &call.args[..]) {
+            ("bind", Some(_), [name, value, result])
+            | ("optMap" | "optFlatMap", Some(value), [name, result]) => {
+                let parts = self.visit(value);
+                self.read(parts.clone(), ReadExtent::Presence);
+                return self.visit_with(vec![(variable(name).unwrap_or_default().to_owned(), parts)], result);
+            }
+            (_, _, [container, index]) if is_lookup(name) => {
+                // In a loop over a map, the variable is a key, and reads none of its value.
+                self.consume(
+                    index,
+                    if variable(index).is_some() { ReadExtent::Presence } else { ReadExtent::Whole },
+                );
+                return inner(self.visit(container), key(index).as_deref());
+            }
+            (CONDITIONAL, _, [condition, branches @ ..]) => {
+                self.consume(condition, ReadExtent::Whole);
+                return self.either(branches);
+            }
+            (ADD | "dyn" | "or" | "orValue" | "value", _, operands) => {
+                return self.either(target.into_iter().chain(operands));
+            }
+            (IN, _, [item, container]) => {
+                self.consume(item, ReadExtent::Whole);
+                let entry = inner(self.visit(container), key(item).as_deref());
+                self.read(entry, ReadExtent::Presence);
+            }
+            (EQUALS | NOT_EQUALS, _, [value, null] | [null, value]) if is_null(null) => {
+                self.consume(value, ReadExtent::Presence);
+            }
+            (_, _, operands) => {
+                let extent = match name {
+                    "size" => ReadExtent::Size,
+                    "hasValue" | "type" => ReadExtent::Presence,
+                    _ => ReadExtent::Whole,
+                };
+                target.into_iter().chain(operands).for_each(|operand| self.consume(operand, extent));
+            }
+        }
+        Parts::new()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use weir_schema::decode::{Action, Redaction};
+
+    use super::*;
+
+    #[test]
+    fn only_reads_beyond_an_allow_list_are_found() {
+        let mut rules = Redaction::default();
+        rules.add("email", Action::Hash, false).unwrap();
+        rules
+            .allow_only(&["id", "items[*].sku", "tags[*]", "meta.**", "labels.a"].map(str::to_owned), false)
+            .unwrap();
+        for (expression, hidden) in [
+            ("payload == null || payload.id > 1 && payload.email != '' && payload.meta.x[0].y == 1", ""),
+            ("payload.items.exists(i, i.sku == 'a') && size(payload.items) > 0 && 'x' in payload.tags", ""),
+            ("payload.items.filter(i, has(i.sku)).map(j, j.sku).exists_one(s, s.startsWith('a'))", ""),
+            ("cel.bind(first, payload.items[0], first.?sku.orValue('') == payload.labels['a'])", ""),
+            ("payload.tags.all(payload, payload == 'x') && decoded_key.amount > 1", ""),
+            ("payload.id > 1 && payload.amount > 100", "amount"),
+            ("has(payload.amount)", "amount"),
+            ("payload.items.filter(i, i.sku == 'a').exists(j, j.price > 1)", "items[*].price"),
+            ("cel.bind(p, payload.id > 1 ? payload : payload.meta, p.amount > 1)", "amount"),
+            ("payload.?labels.optMap(l, l.b == 1).orValue(false)", "labels.b"),
+            ("'b' in payload.labels", "labels.b"),
+            ("payload.labels[properties.k] == 1", "labels[*]"),
+            ("size(payload.labels) > 1", "labels"),
+            ("payload.items[0] == {'sku': 'a'}", "items.0"),
+            ("payload_text.contains('x')", "**"),
+        ] {
+            let found = payload_reads(expression).into_iter().find(|read| !rules.names(read));
+            assert_eq!(found.map(|read| read.to_string()).unwrap_or_default(), hidden, "{expression}");
+        }
+    }
+}

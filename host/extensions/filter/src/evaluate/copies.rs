@@ -1,0 +1,81 @@
+//! The step that runs the required bindings of each copy's source; see [`crate::required::copies`].
+//!
+//! Any producer can name any source. So those bindings can only change a message or fail it, and their failures open no
+//! circuit breaker. Their reasons are not shown, because they may be another tenant's.
+
+use std::collections::BTreeMap;
+
+use weir_types::{CallFailure, CallFailureKind, Field, Messages, Rewrite};
+
+use super::{StepVerdict, Worker};
+use crate::call::RowResult;
+use crate::chain::Pinned;
+use crate::required::copies::SOURCE_PROPERTY;
+
+fn failure(reason: &str) -> RowResult {
+    let reason =
+        format!("the required bindings of the topic in its property {SOURCE_PROPERTY} apply, and {reason}");
+    RowResult::Failed(CallFailure::new(CallFailureKind::Error, reason))
+}
+
+fn text<'a>(messages: &'a Messages<'_>, row: u32, field: &Field) -> Option<&'a str> {
+    messages.text(row, messages.fields().iter().position(|own| own == field)?)
+}
+
+impl Worker {
+    /// Replaces the `results` of a chain's step with this index, if that is the one for copies.
+    pub(super) fn cover_copies(
+        &mut self,
+        (chain, index): (&Pinned, usize),
+        messages: &Messages<'_>,
+        rows: &[u32],
+        results: &mut [RowResult],
+    ) {
+        if index > 0 || !chain.chain().covers_copies() {
+            return;
+        }
+        let (mut by_source, property) =
+            (BTreeMap::<_, Vec<_>>::new(), Field::Property(SOURCE_PROPERTY.into()));
+        for (row, result) in rows.iter().zip(results).filter(|(_, result)| result.is_verdict()) {
+            *result = RowResult::Accept;
+            if let Some(source) = text(messages, *row, &property) {
+                by_source.entry(source).or_default().push((*row, result));
+            }
+        }
+        for (source, copies) in by_source {
+            match chain.chain().added_chain(source) {
+                Ok(None) => {}
+                Ok(Some(added)) => self.evaluate_copies(&added, messages, copies),
+                Err(reason) => copies.into_iter().for_each(|(_, result)| *result = failure(&reason)),
+            }
+        }
+        chain.log_context().enter();
+    }
+
+    fn evaluate_copies(
+        &mut self,
+        added: &Pinned,
+        messages: &Messages<'_>,
+        copies: Vec<(u32, &mut RowResult)>,
+    ) {
+        // The view has all properties in one field, and the chain may read each by its name.
+        let with_properties = |row: u32| {
+            let json = text(messages, row, &Field::Properties).unwrap_or_default();
+            let all = serde_json::from_str::<BTreeMap<String, Option<String>>>(json).unwrap_or_default();
+            Rewrite { properties: all.into_iter().collect(), ..Rewrite::default() }
+        };
+        let inputs = Vec::from_iter(copies.iter().map(|(row, _)| (*row, with_properties(*row))));
+        let view =
+            messages.rewritten_with(added.reads(), inputs.iter().map(|(row, rewrite)| (*row, rewrite)));
+        let outer = (self.rewrites(), self.matches());
+        let (verdicts, rewrites) = (self.evaluate_steps(added, &view), self.rewrites());
+        (self.rewrites, self.matches) = outer;
+        for (index, ((_, result), steps)) in copies.into_iter().zip(verdicts).enumerate() {
+            *result = match steps.iter().find(|verdict| **verdict != StepVerdict::Accepted) {
+                None => RowResult::Rewritten(Box::new(rewrites.of(index).clone())),
+                Some(StepVerdict::Failed(_)) => failure("they fail on it"),
+                Some(_) => failure("they do not accept it"),
+            };
+        }
+    }
+}

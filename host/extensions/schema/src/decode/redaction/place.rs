@@ -1,0 +1,202 @@
+//! Places in a payload, and what the rules do there. A place knows how far each path has come, and nothing else, so
+//! even a recursive schema has few of them.
+
+use super::path::Step;
+use super::{Action, Redaction, Rule};
+
+/// The progress of the paths that can still match.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(in crate::decode) struct Place(Vec<Cursor>);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub(in crate::decode) struct Cursor {
+    /// Whether the path only searches here, as after `..`. A value of another shape then contradicts nothing. This
+    /// comes first, so that an exact path takes precedence.
+    is_searching: bool,
+    rule: usize,
+    /// The number of steps that have matched.
+    step: usize,
+}
+
+/// The shape of a value that is not null.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::decode) enum Form {
+    Leaf,
+    List,
+    /// A map, or any JSON object.
+    Map,
+    Record,
+}
+
+pub(in crate::decode) enum Treatment<'a> {
+    Keep,
+    /// The allow list does not have the value.
+    Hide,
+    Apply(usize, &'a Action),
+    /// It depends on the parts of the value.
+    Enter,
+}
+
+/// A rule whose path cannot continue in a value, and what the value would have to be.
+pub(in crate::decode) struct Contradiction {
+    pub(in crate::decode) rule: usize,
+    pub(in crate::decode) needs: String,
+}
+
+impl Place {
+    fn of(cursors: impl IntoIterator<Item = Cursor>) -> Self {
+        let mut cursors = Vec::from_iter(cursors);
+        cursors.sort_unstable();
+        cursors.dedup();
+        Self(cursors)
+    }
+
+    pub(in crate::decode) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Returns whether only paths with `..` have come here.
+    pub(in crate::decode) fn is_searched(&self) -> bool {
+        self.0.iter().all(|cursor| cursor.is_searching)
+    }
+}
+
+impl Redaction {
+    pub(in crate::decode) fn root(&self) -> Place {
+        Place::of((0..self.rules.len()).map(|rule| Cursor { is_searching: false, rule, step: 0 }))
+    }
+
+    /// Returns the paths at a place, each with its next step unless it ends there.
+    fn paths_at<'a>(&'a self, place: &Place) -> impl Iterator<Item = (Cursor, &'a Rule, Option<&'a Step>)> {
+        place.0.iter().map(|cursor| {
+            let rule = &self.rules[cursor.rule];
+            (*cursor, rule, rule.steps.get(cursor.step))
+        })
+    }
+
+    /// Returns the place of a part. `[*]` selects it if it `is_entry` of a list or map, and a name if `has_name` says so.
+    pub(in crate::decode) fn step(
+        &self,
+        place: &Place,
+        is_entry: bool,
+        has_name: impl Fn(&Rule, &str) -> bool,
+    ) -> Place {
+        let next = self.paths_at(place).flat_map(|(cursor, rule, step)| {
+            let passed = Cursor { step: cursor.step + 1, ..cursor };
+            match step {
+                Some(Step::Name(name)) => [has_name(rule, name).then_some(passed), None],
+                Some(Step::Each) => [is_entry.then_some(passed), None],
+                Some(Step::Deep(name)) => [has_name(rule, name).then_some(passed), Some(cursor)]
+                    .map(|next| Some(Cursor { is_searching: true, ..next? })),
+                Some(Step::Rest) => [Some(cursor), None],
+                None => [None, None],
+            }
+        });
+        Place::of(next.flatten())
+    }
+
+    /// Returns the place of a list's items, and of those values of a map whose keys no path names.
+    pub(in crate::decode) fn item(&self, place: &Place) -> Place {
+        self.step(place, true, |_, _| false)
+    }
+
+    /// Returns the place of a field that stands for its whole message, such as the map in a Protobuf `Struct`. A rule
+    /// with an action may also spell out such fields. `is_this` tells whether a name is this one, if it is any of them.
+    pub(in crate::decode) fn unwrap(&self, place: &Place, is_this: impl Fn(&str) -> Option<bool>) -> Place {
+        let next = self.paths_at(place).flat_map(|(cursor, rule, step)| match step {
+            Some(Step::Name(name)) if let Some(is_this) = is_this(name).filter(|_| rule.hides()) => [
+                is_this.then_some(Cursor { step: cursor.step + 1, ..cursor }),
+                Some(Cursor { is_searching: true, ..cursor }),
+            ],
+            _ => [Some(cursor), None],
+        });
+        Place::of(next.flatten())
+    }
+
+    /// Returns the names that paths look for next.
+    pub(in crate::decode) fn names_at<'a>(&'a self, place: &Place) -> Vec<(&'a Rule, &'a str)> {
+        let names = self.paths_at(place).filter_map(|(_, rule, step)| match step {
+            Some(Step::Name(name) | Step::Deep(name)) => Some((rule, name.as_str())),
+            _ => None,
+        });
+        names.collect()
+    }
+
+    /// Returns the rules that end here.
+    pub(in crate::decode) fn ending(&self, place: &Place) -> Vec<usize> {
+        let ending = self.paths_at(place).filter(|(.., step)| matches!(step, None | Some(Step::Rest)));
+        ending.map(|(cursor, ..)| cursor.rule).collect()
+    }
+
+    /// Returns the rules that match a value of this form. An allowed path without `**` matches only a leaf.
+    pub(in crate::decode) fn matching(&self, place: &Place, form: Form) -> Vec<usize> {
+        let mut rules = self.ending(place);
+        if form != Form::Leaf && self.action(place).is_none() {
+            rules.retain(|rule| self.rules[*rule].steps.last() == Some(&Step::Rest));
+        }
+        rules
+    }
+
+    pub(in crate::decode) fn action(&self, place: &Place) -> Option<(usize, &Action)> {
+        self.paths_at(place).find_map(|(cursor, rule, step)| {
+            rule.action.as_ref().filter(|_| step.is_none()).map(|action| (cursor.rule, action))
+        })
+    }
+
+    /// Returns whether an exact path with an action continues from here.
+    pub(in crate::decode) fn continues(&self, place: &Place) -> bool {
+        self.paths_at(place)
+            .any(|(cursor, rule, step)| rule.hides() && !cursor.is_searching && step.is_some())
+    }
+
+    /// Returns whether everything here is shown, unless a rule has an action for it.
+    pub(in crate::decode) fn is_open(&self, place: &Place) -> bool {
+        self.has_allow_list && self.paths_at(place).any(|(.., step)| step == Some(&Step::Rest))
+    }
+
+    /// Returns whether parts that no path names stay.
+    pub(in crate::decode) fn keeps_others(&self, place: &Place) -> bool {
+        !self.has_allow_list || self.is_open(place)
+    }
+
+    /// Returns whether any value is hidden here, even a null. A search shows nothing on its way, because the keys of a
+    /// map can be personal data.
+    pub(in crate::decode) fn is_hidden(&self, place: &Place) -> bool {
+        self.has_allow_list
+            && self.paths_at(place).all(|(cursor, _, step)| cursor.is_searching && step.is_some())
+    }
+
+    /// Returns what becomes of a value.
+    pub(in crate::decode) fn treat(&self, place: &Place, form: Form) -> Result<Treatment<'_>, Contradiction> {
+        if let Some((rule, action)) = self.action(place) {
+            return Ok(Treatment::Apply(rule, action));
+        }
+        let (mut is_entered, mut is_searched, mut is_allowed) = (false, false, false);
+        for (cursor, rule, step) in self.paths_at(place) {
+            let needs = match (step, form) {
+                (None, _) => {
+                    is_allowed |= form == Form::Leaf;
+                    continue;
+                }
+                (Some(Step::Rest), _) => continue,
+                (Some(Step::Name(name)), Form::Leaf | Form::List) => {
+                    format!("the name {name:?} needs a record or a map")
+                }
+                (Some(Step::Each), Form::Leaf | Form::Record) => "[*] needs a list or a map".to_owned(),
+                (Some(Step::Deep(name)), Form::Leaf) => format!("..{name} needs a record, a map or a list"),
+                _ => {
+                    *(if cursor.is_searching { &mut is_searched } else { &mut is_entered }) = true;
+                    continue;
+                }
+            };
+            if rule.hides() && !cursor.is_searching {
+                return Err(Contradiction { rule: cursor.rule, needs });
+            }
+        }
+        Ok(match self.keeps_others(place) || is_allowed {
+            is_shown if is_entered || (is_shown && is_searched) => Treatment::Enter,
+            true => Treatment::Keep,
+            false => Treatment::Hide,
+        })
+    }
+}

@@ -1,0 +1,71 @@
+//! What the host can learn from `weir.Redact` about its rules.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use weir_schema::decode::{Format, PayloadRead};
+
+/// A rule, as reports name it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RuleName {
+    /// Its path, or `property NAME`.
+    pub text: String,
+    /// Whether some topics of its binding may lack it.
+    pub is_optional: bool,
+}
+
+/// How often each rule has found a value in some messages.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RuleMatches {
+    /// The rules.
+    pub rules: Arc<[RuleName]>,
+    /// The number of messages, apart from tombstones.
+    pub messages: u64,
+    /// For each rule, the messages in which it has found a value other than null.
+    pub counts: Vec<u64>,
+}
+
+impl RuleMatches {
+    /// Adds the matches in further messages. Those of other rules take the place of these.
+    pub fn add(&mut self, other: &Self) {
+        if self.rules != other.rules {
+            return self.clone_from(other);
+        }
+        self.messages += other.messages;
+        self.counts.iter_mut().zip(&other.counts).for_each(|(sum, count)| *sum += count);
+    }
+
+    /// Returns each rule with its count.
+    pub fn iter(&self) -> impl Iterator<Item = (&RuleName, u64)> {
+        self.rules.iter().zip(self.counts.iter().copied())
+    }
+}
+
+/// A part of a message that an allow list can hide.
+#[derive(Clone, Copy, Debug)]
+pub enum MessagePart<'a> {
+    /// A part of the payload.
+    Payload(&'a PayloadRead),
+    /// One property, or with `None` any of them.
+    Property(Option<&'a str>),
+}
+
+/// What is known of the payloads of a topic.
+#[derive(Clone, Debug)]
+pub struct TopicSchemas {
+    /// The name for error messages.
+    pub name: String,
+    /// The format of a message without a schema version.
+    pub latest: Arc<Format>,
+    /// The formats of the stored versions.
+    pub versions: Vec<Arc<Format>>,
+    /// The paths that recent messages are known to have. JSON can have other names than its schema.
+    pub seen: BTreeSet<String>,
+}
+
+impl TopicSchemas {
+    /// Describes a topic of which only the latest format is known.
+    pub fn new(name: impl Into<String>, latest: Arc<Format>) -> Self {
+        Self { name: name.into(), latest, versions: Vec::new(), seen: BTreeSet::new() }
+    }
+}
