@@ -30,6 +30,12 @@ await step("a change warns of an unreachable instance", async () => {
 
 await filterTopic(namespace, "demo.Swap");
 
+await step("the overview searches the gateway's subscriptions", async () => {
+  await open("", { "gateway-search": "orders" });
+  await row(TOPIC).waitFor();
+  await see("1–1 of 1", region("Subscriptions on this instance"));
+});
+
 await step("drop works, and release is explained", async () => {
   await dropFromQuarantine(`persistent://${namespace}/invoices`);
   await see("A gateway cannot release messages");

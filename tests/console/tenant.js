@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { button, field, finish, follow, look, open, page, row, see, signIn, step } from "./browser.js";
+import { searchLists } from "./lists.js";
 import { filterTopic } from "./tasks.js";
 import { rest, setup } from "./weir.js";
 
@@ -46,6 +47,8 @@ await step("what belongs to others is left out or explained", async () => {
   await see("only a superuser can change it");
   await look("installed-class");
 });
+
+await searchLists("acme/shop");
 
 await step(
   "a link to another tenant's topic is refused",

@@ -86,7 +86,8 @@ function signInFailed(error) {
 
 addEventListener("keydown", (event) => {
   if (event.key !== "/" || document.activeElement?.matches("input, textarea, select")) return;
-  const box = document.querySelector("main input[type=search]") ?? document.querySelector("main input");
+  const box =
+    document.querySelector("main input[type=search]:not([hidden] *)") ?? document.querySelector("main input");
   if (!(box instanceof HTMLElement)) return;
   event.preventDefault();
   box.focus();

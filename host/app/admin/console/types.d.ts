@@ -83,10 +83,18 @@ interface Overview {
   "attention-total": number;
 }
 
+interface GatewaySubscription extends Record<"consumers" | "accepted" | "rejected", number> {
+  topic: string;
+  subscription: string;
+  paused?: string;
+  warning?: string;
+}
+
 interface Gateway {
   connections: number;
   "held-bytes": number;
   brokers: { address: string }[];
+  subscriptions: GatewaySubscription[];
   instances: { name: string; "last-error": string | null }[];
 }
 

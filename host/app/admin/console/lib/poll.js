@@ -2,12 +2,13 @@
 
 /** Runs a task now, and again `interval` milliseconds after each run. It rests while the tab is hidden.
  * @param {AbortSignal} signal
- * @param {number} interval
+ * @param {number | (() => number)} interval
  * @param {() => unknown} task */
 export async function poll(signal, interval, task) {
   await task();
   for (;;) {
-    await new Promise((resolve) => setTimeout(resolve, interval));
+    const pause = typeof interval === "number" ? interval : interval();
+    await new Promise((resolve) => setTimeout(resolve, pause));
     if (signal.aborted) return;
     if (!document.hidden) await task();
   }

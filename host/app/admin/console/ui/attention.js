@@ -1,7 +1,10 @@
-// The text of something that needs attention.
+// Things that need attention.
 
 import { h } from "../lib/dom.js";
 import { time } from "../lib/format.js";
+
+/** The most items of one kind that the overview has. */
+export const MAX_PER_KIND = 20;
 
 /** @param {Attention} item */
 export const attentionText = ({ at, instance, reason, command }) => [

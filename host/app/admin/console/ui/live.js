@@ -9,26 +9,38 @@ export const REFRESH_MS = 2000;
 
 export const loading = () => h("div", { class: "loading", role: "progressbar", "aria-label": "Loading" });
 
-/** A region that renders now, after each change, and at an interval unless that is zero. If rendering fails, the
- * error appears above the previous content.
+/** A region that loads a value now, after each change, and at an interval unless that is zero. `show` updates its
+ * children, which may have form fields. If loading fails, the error appears above the previous content.
+ * @template T
  * @param {Page} page
- * @param {() => Promise<Child>} render */
-export function live({ signal }, render, interval = REFRESH_MS) {
-  const error = h("div");
-  const content = h("div", "stack", loading());
+ * @param {object} source
+ * @param {() => Promise<T>} source.load
+ * @param {(value: T, content: HTMLElement) => void} source.show
+ * @param {number | (() => number)} [source.interval]
+ * @param {Child[]} children */
+export function updating({ signal }, { load, show, interval = REFRESH_MS }, ...children) {
+  const error = h("div", "", loading());
+  const content = h("div", { class: "stack", hidden: true }, children);
   let latest = 0;
 
   async function refresh() {
     const turn = ++latest;
-    const [result] = await Promise.allSettled([render()]);
+    const [result] = await Promise.allSettled([load()]);
     if (turn !== latest || signal.aborted) return;
     patch(error, result.status === "rejected" && failure(result.reason));
-    if (result.status === "fulfilled") patch(content, result.value);
-    content.querySelector(".loading")?.remove();
     content.classList.toggle("stale", result.status === "rejected");
+    if (result.status === "rejected") return;
+    content.hidden = false;
+    show(result.value, content);
   }
 
   events.addEventListener("changed", refresh, { signal });
   void (interval ? poll(signal, interval, refresh) : refresh());
   return Object.assign(h("div", "stack", error, content), { refresh });
 }
+
+/** An updating region that renders all its content each time.
+ * @param {Page} page
+ * @param {() => Promise<Child>} render */
+export const live = (page, render, interval = REFRESH_MS) =>
+  updating(page, { load: render, show: (value, content) => patch(content, value), interval });

@@ -4,8 +4,11 @@ import { get } from "../lib/api.js";
 import { fill, h } from "../lib/dom.js";
 import { splitTopic } from "../lib/format.js";
 import { field, param, select, uniqueId } from "./controls.js";
+import { sliceOf } from "./lists.js";
 
 const TYPING_PAUSE_MS = 250;
+const MAX_SUGGESTIONS = 20;
+const SUGGESTIONS_LIFETIME_MS = 30_000;
 const DEFAULT_NAMESPACE = "public/default";
 
 const namespaces = async () => (await get("tenants")).flatMap((tenant) => tenant.namespaces);
@@ -51,7 +54,7 @@ async function topicNames(typed, known) {
     ? splitTopic(typed)
     : { namespace: preferred(known), local: typed };
   const topics = known.includes(namespace)
-    ? (await get("topics", { namespace, search: local, limit: 20 })).topics
+    ? (await get("topics", { namespace, search: local, limit: MAX_SUGGESTIONS })).topics
     : [];
   return [...topics.map(({ name }) => name), ...known.map((name) => `persistent://${name}/`)];
 }
@@ -59,6 +62,20 @@ async function topicNames(typed, known) {
 /** @param {string} topic */
 export const subscriptionNames = async (topic) =>
   topic ? (await get("subscriptions", { topic })).map(({ name }) => name) : [];
+
+/** Returns a source of suggestions: the subscriptions of a topic that contain the typed text. It reuses the names,
+ * because weir asks every partition for them.
+ * @param {() => string} currentTopic */
+export function subscriptionSuggestions(currentTopic) {
+  /** @type {{ topic: string, at: number, names: Promise<string[]> } | undefined} */
+  let known;
+  return async (/** @type {string} */ typed) => {
+    const topic = currentTopic();
+    if (known?.topic !== topic || Date.now() - known.at > SUGGESTIONS_LIFETIME_MS)
+      known = { topic, at: Date.now(), names: subscriptionNames(topic) };
+    return sliceOf(await known.names, { search: typed, offset: 0, limit: MAX_SUGGESTIONS }, String).rows;
+  };
+}
 
 /** Returns the fields for the parameters `topic` and `subscription`.
  * @param {Page} page
@@ -71,7 +88,11 @@ export function topicFields(page, needed) {
   topicField.classList.add("wide");
   return [
     topicField,
-    suggesting("Subscription", control("subscription"), () => subscriptionNames(topic.value)),
+    suggesting(
+      "Subscription",
+      control("subscription"),
+      subscriptionSuggestions(() => topic.value),
+    ),
   ];
 }
 

@@ -7,7 +7,7 @@ import { href, targetOf } from "../lib/links.js";
 import { isViewer } from "../lib/session.js";
 import { configSummary, describeTarget } from "../ui/chain.js";
 import { badge, empty, heading, link } from "../ui/content.js";
-import { pagedList, sliceOf, table } from "../ui/lists.js";
+import { table, wholeList } from "../ui/lists.js";
 
 /** @param {Binding} binding */
 const searchText = (binding) =>
@@ -21,10 +21,11 @@ export const bindingsView = (page) => [
     link("Look up a history", href("binding/history"), "button"),
     !isViewer(page.session) && link("New binding", href("binding"), "button primary"),
   ),
-  pagedList(page, {
+  wholeList(page, {
     noun: "bindings",
     interval: 10_000,
-    load: async (slice) => sliceOf(await get("bindings"), slice, searchText),
+    load: () => get("bindings", {}, page.signal),
+    text: searchText,
     none: () =>
       empty(
         "bindings",

@@ -4,7 +4,7 @@ import { get } from "../lib/api.js";
 import { count, fullTopic, shortTopic, time } from "../lib/format.js";
 import { href } from "../lib/links.js";
 import { code, empty, heading, link, notice } from "../ui/content.js";
-import { pagedList, sliceOf, table } from "../ui/lists.js";
+import { table, wholeList } from "../ui/lists.js";
 
 /** The most consumers that weir lists for a subscription. */
 const MAX_CONSUMERS = 1000;
@@ -31,15 +31,16 @@ export function consumersView(page) {
     ]),
     page.session.mode === "gateway" &&
       notice("plain", "A consumer that connects through a gateway has the gateway's address."),
-    pagedList(page, {
+    wholeList(page, {
       noun: "consumers",
-      async load(slice) {
+      async load() {
         const all = await get("subscriptions", { topic }, page.signal);
         const connected = all.find(({ name }) => name === subscription)?.connected;
         if (!connected) throw new Error(`The topic has no subscription ${subscription}.`);
         isCut = connected.length >= MAX_CONSUMERS;
-        return sliceOf(connected, slice, (row) => `${identify(row)} ${row["client-version"]}`);
+        return connected;
       },
+      text: (row) => `${identify(row)} ${row["client-version"]}`,
       none: () => empty("groups", "No consumer is connected", "Consumers appear here when they subscribe."),
       render: (rows) => [
         isCut && notice("plain", `Only the first ${count(MAX_CONSUMERS)} are shown and searched.`),

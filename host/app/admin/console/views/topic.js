@@ -7,7 +7,7 @@ import { isViewer } from "../lib/session.js";
 import { chainCard } from "../ui/chain.js";
 import { badge, empty, heading, link } from "../ui/content.js";
 import { button } from "../ui/controls.js";
-import { pagedList, sliceOf } from "../ui/lists.js";
+import { wholeList } from "../ui/lists.js";
 import { rewind } from "../ui/rewind.js";
 
 /** @param {Session} session
@@ -51,10 +51,10 @@ export function topicView(page) {
         link("Filter this topic", href("binding", { topic }), "button primary"),
       ],
     ),
-    pagedList(page, {
+    wholeList(page, {
       noun: "subscriptions",
-      load: async (slice) =>
-        sliceOf(await get("subscriptions", { topic }, page.signal), slice, ({ name }) => name),
+      load: () => get("subscriptions", { topic }, page.signal),
+      text: ({ name }) => name,
       none: () =>
         empty(
           "topics",

@@ -3,13 +3,13 @@
 import { call, get } from "../../lib/api.js";
 import { fill, h } from "../../lib/dom.js";
 import { plural, shortTopic, time } from "../../lib/format.js";
-import { go, href, targetOf } from "../../lib/links.js";
+import { go, href, remember, targetOf } from "../../lib/links.js";
 import { lacksToken } from "../../lib/session.js";
 import { describeTarget } from "../../ui/chain.js";
 import { author, badge, card, empty, facts, heading, needsToken, notice, padded } from "../../ui/content.js";
 import { actionForm, button, submit } from "../../ui/controls.js";
 import { confirm } from "../../ui/dialogs.js";
-import { table } from "../../ui/lists.js";
+import { localList, table } from "../../ui/lists.js";
 import { live } from "../../ui/live.js";
 import { rewind } from "../../ui/rewind.js";
 import { addressedTarget, bindingSummary, bindingTabs, findBinding, isStale, revisionOf } from "./stored.js";
@@ -28,8 +28,36 @@ function retention({ oldest }, since) {
   ];
 }
 
-/** @param {Rollback} rollback */
-const rollbackCard = ({ since, rewinds, warnings }) =>
+/** @param {Page} page
+ * @param {Rollback} rollback */
+function rewindList(page, { since, rewinds }) {
+  const identify = (/** @type {Rollback["rewinds"][0]} */ row) => `${row.topic} ${row.subscription}`;
+  // A search in the result of an earlier rollback must not hide subscriptions of this one.
+  remember(page, { search: "", page: "" });
+  const list = localList(page, {
+    noun: "subscriptions",
+    text: identify,
+    none: () => null,
+    render: (rows) =>
+      table(rows, identify, [
+        ["Subscription", (row) => row.subscription],
+        ["Topic", (row) => shortTopic(row.topic)],
+        ["Messages", (row) => retention(row, since)],
+        [
+          "Action",
+          (row) =>
+            row.oldest === null ? "–" : button("Rewind", () => rewind(row, row.to), { style: "small" }),
+          "fit",
+        ],
+      ]),
+  });
+  list.show(rewinds);
+  return list;
+}
+
+/** @param {Page} page
+ * @param {Rollback} rollback */
+const rollbackCard = (page, { since, rewinds, warnings }) =>
   card(
     "Rolled back",
     null,
@@ -44,18 +72,7 @@ const rollbackCard = ({ since, rewinds, warnings }) =>
       ),
       warnings.map((warning) => notice("warn", warning)),
     ),
-    rewinds.length > 0 &&
-      table(rewinds, (row) => `${row.topic} ${row.subscription}`, [
-        ["Subscription", (row) => row.subscription],
-        ["Topic", (row) => shortTopic(row.topic)],
-        ["Messages", (row) => retention(row, since)],
-        [
-          "Action",
-          (row) =>
-            row.oldest === null ? "–" : button("Rewind", () => rewind(row, row.to), { style: "small" }),
-          "fit",
-        ],
-      ]),
+    rewinds.length > 0 && rewindList(page, { since, rewinds, warnings }),
   );
 
 /** Undoes a change and all later ones.
@@ -142,7 +159,7 @@ export function historyView(page) {
 
   /** @param {Rollback} result */
   function report(result) {
-    fill(outcome, rollbackCard(result));
+    fill(outcome, rollbackCard(page, result));
     // Closing the dialog scrolls to the button that opened it.
     requestAnimationFrame(() => outcome.scrollIntoView({ block: "nearest" }));
   }

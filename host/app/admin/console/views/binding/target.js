@@ -4,7 +4,7 @@ import { h } from "../../lib/dom.js";
 import { fullTopic } from "../../lib/format.js";
 import { GROUP_RULE } from "../../ui/chain.js";
 import { field, input, select } from "../../ui/controls.js";
-import { subscriptionNames, suggesting, topicSuggestions } from "../../ui/pickers.js";
+import { subscriptionSuggestions, suggesting, topicSuggestions } from "../../ui/pickers.js";
 
 /** @type {[kind: "topic" | "pattern" | "group", label: string, example: string][]} */
 const KINDS = [
@@ -44,8 +44,10 @@ export function targetEditor(params, isFixed) {
   const hint = h("small");
   const isTopic = () => kind.value === "topic";
   const nameField = suggesting("Name", name, async (typed) => (isTopic() ? topicNames(typed) : []));
-  const subscriptionField = suggesting("Subscription", subscription, async () =>
-    isTopic() ? subscriptionNames(name.value) : [],
+  const subscriptionField = suggesting(
+    "Subscription",
+    subscription,
+    subscriptionSuggestions(() => (isTopic() ? name.value : "")),
   );
 
   function adapt() {

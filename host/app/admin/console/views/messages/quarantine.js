@@ -5,13 +5,16 @@ import { h } from "../../lib/dom.js";
 import { count, plural, shortTopic, time } from "../../lib/format.js";
 import { href, whyHref } from "../../lib/links.js";
 import { isViewer } from "../../lib/session.js";
+import { MAX_PER_KIND } from "../../ui/attention.js";
 import { card, code, empty, link, notice } from "../../ui/content.js";
 import { button, queryForm } from "../../ui/controls.js";
 import { confirm, dialog } from "../../ui/dialogs.js";
-import { PAGE_SIZE, table } from "../../ui/lists.js";
+import { PAGE_SIZE, table, wholeList } from "../../ui/lists.js";
 import { live } from "../../ui/live.js";
 import { messageContent } from "../../ui/message.js";
 import { topicFields } from "../../ui/pickers.js";
+
+const REFRESH_MS = 5000;
 
 const RELEASE = {
   path: "release",
@@ -124,23 +127,41 @@ async function list(page) {
 
 /** Lists the subscriptions that are known to have quarantined messages.
  * @param {Page} page */
-async function affected(page) {
-  const rows = (await get("overview")).attention.filter(({ kind, topic }) => kind === "quarantine" && topic);
+function affected(page) {
   const address = (/** @type {Attention} */ { topic, subscription }) =>
     href(page.path, { topic, subscription });
-  if (!rows.length)
-    return empty(
-      "messages",
-      "Choose a Pulsar topic",
-      "RocketMQ groups have no quarantine. Look in their dead-letter topic, ",
-      code("%DLQ%GROUP"),
-      ".",
-    );
-  return table(rows, address, [
-    ["Subscription", (row) => link(row.subscription, address(row))],
-    ["Topic", (row) => shortTopic(row.topic ?? "")],
-    ["State", (row) => row.reason],
-  ]);
+  let isCut = false;
+  return wholeList(page, {
+    noun: "subscriptions",
+    interval: REFRESH_MS,
+    async load() {
+      const { attention, "attention-total": total } = await get("overview", {}, page.signal);
+      const all = attention.filter(({ kind, topic }) => kind === "quarantine" && topic);
+      isCut = all.length >= MAX_PER_KIND && total > attention.length;
+      return all;
+    },
+    text: (row) => `${row.topic} ${row.subscription}`,
+    none: () =>
+      empty(
+        "messages",
+        "Choose a Pulsar topic",
+        "RocketMQ groups have no quarantine. Look in their dead-letter topic, ",
+        code("%DLQ%GROUP"),
+        ".",
+      ),
+    render: (rows) => [
+      isCut &&
+        notice(
+          "plain",
+          `Only the first ${MAX_PER_KIND} are shown and searched. Enter a topic to see another.`,
+        ),
+      table(rows, address, [
+        ["Subscription", (row) => link(row.subscription, address(row))],
+        ["Topic", (row) => shortTopic(row.topic ?? "")],
+        ["State", (row) => row.reason],
+      ]),
+    ],
+  });
 }
 
 /** @param {Page} page */
@@ -155,5 +176,5 @@ export const quarantineTab = (page) => [
       code("weir quarantine release --to TOPIC"),
       ".",
     ),
-  live(page, () => (page.params.topic ? list(page) : affected(page)), 5000),
+  page.params.topic ? live(page, () => list(page), REFRESH_MS) : affected(page),
 ];
