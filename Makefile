@@ -516,3 +516,13 @@ bench-gateway: guests python pulsar-broker pulsar-proxy ## compare the gateway w
 .PHONY: bench-flights
 bench-flights: python pulsar-broker $(if $(WEIR_BIN),,release) ## only the last rows of bench-gateway: the cost of corrupt payloads ([WEIR_BIN=…])
 	$(TARGET)/python/bin/python tests/python/gateway_flights.py --weir $(or $(WEIR_BIN),$(TARGET)/release/weir) --rounds 5 $(ARGS)
+
+.PHONY: bench-scale
+bench-scale: python pulsar-broker $(if $(WEIR_BIN),,release) ## measure the gateway at two sizes, ten times apart (ARGS="--only REGEX --size TOPICS" [WEIR_BIN=…])
+	PYTHONPATH=tests/python:tests/benches $(TARGET)/python/bin/python -B -m scale --weir $(or $(WEIR_BIN),$(TARGET)/release/weir) $(ARGS)
+
+# `lint-sdks` installs the type checker.
+.PHONY: lint-bench-scale
+lint: lint-bench-scale
+lint-bench-scale: lint-sdks
+	tests/benches/scale/lint target/tools/python-lint/bin

@@ -1,0 +1,1 @@
+"""The cases. Each prints one table, and fails if the gateway returns a wrong result."""
