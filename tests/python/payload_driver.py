@@ -10,6 +10,7 @@ import decimal
 import enum
 import json
 import math
+import os
 import pathlib
 import queue
 import sys
@@ -106,6 +107,7 @@ class Row:
             if callable(condition)
             else {"filter": cel, "failure": condition}
             for cel, condition in self.conditions.items()
+            if "PAYLOADS_WITHOUT_CONDITIONS" not in os.environ
         ]
         return {"topic": topic, "evolves": len(self.writers) > 1, "messages": messages, "conditions": conditions}
 

@@ -119,6 +119,8 @@ def main(url, admin, namespace, target):
     def run(client, prefix, rows):
         topics = f"persistent://{namespace}/{prefix}-{client}-"
         command = [*drivers(pathlib.Path(target))[client], url, topics, f"{target}/pulsar/payloads", *rows]
+        # The drivers' conditions would fail on hidden fields.
+        command = ["env", "PAYLOADS_WITHOUT_CONDITIONS=1", *command]
         lines = subprocess.check_output(["setpriv", "--pdeathsig", "KILL", *command]).splitlines()
         return {row["topic"].removeprefix(topics): row for row in map(parse, lines)}
 

@@ -14,6 +14,7 @@ mod proxy_duties;
 mod quarantine;
 mod reading;
 mod routing;
+mod scale;
 mod soak;
 mod state;
 mod tools;

@@ -16,7 +16,7 @@ use weir_broker::{Broker, BrokerMetrics, Measured};
 use weir_filter::Binding;
 use weir_inspect::{BacklogAnalysis, Diagnosis, Inspector, Replay, Start, SubscriptionRoles, ToolError};
 use weir_listing::{AcceptedQuery, ListResponse, Listing};
-use weir_model::GatewayDetails;
+use weir_model::GatewayReport;
 use weir_pipeline::{SchemaSource, SubscriptionFilterStats};
 use weir_pulsar_gateway::Gateway;
 use weir_types::access::Permission;
@@ -60,7 +60,7 @@ pub(crate) trait Backend: Send + Sync {
     fn unready_reason(&self) -> BoxFuture<'_, Option<String>>;
 
     /// Returns the status of a gateway's brokers, connections and subscriptions.
-    fn gateway_status(&self) -> BoxFuture<'_, Option<GatewayDetails>>;
+    fn gateway_status(&self) -> BoxFuture<'_, Option<GatewayReport>>;
 
     /// Returns whether a role that is not a superuser has a permission.
     fn is_granted<'a>(

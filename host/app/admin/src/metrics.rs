@@ -97,6 +97,13 @@ fn shared_state(state: Option<&SharedState>, registry: &mut Registry) {
     registry.register("weir_gateway_state_generation", help, gauge(instance.generation.unwrap_or(0)));
     let help = "1 while this instance cannot read the shared state or apply all of it, or its local files differ from another's";
     registry.register("weir_gateway_state_failing", help, gauge(instance.last_error.is_some().into()));
+    let help =
+        "Facts about subscriptions that wait in the data directory until the shared state accepts them";
+    registry.register(
+        "weir_gateway_state_unsent_facts",
+        help,
+        gauge(state.map_or(0, SharedState::unsent_facts) as u64),
+    );
 }
 
 fn broker(admin: &Admin, registry: &mut Registry) {

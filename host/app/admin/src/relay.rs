@@ -88,7 +88,14 @@ async fn relay_and_audit(admin: Shared, gateway: &Gateway, parts: Parts, body: B
     if let Some((topic, subscription, rest)) = subscription_in(&parts)
         && (&parts.method, rest.is_empty(), response.status().is_success()) == (&Method::DELETE, true, true)
     {
-        gateway.forget_role(&topic, &subscription).await;
+        gateway.subscription_deleted(&topic, &subscription).await;
+    }
+    // Creating a topic also sets its properties.
+    if let Some((topic, rest)) =
+        topic_in(&parts).filter(|_| !parts.method.is_safe() && response.status().is_success())
+        && matches!(&*rest.join("/"), "" | "properties" | "partitions")
+    {
+        gateway.topic_changed(&topic).await;
     }
     if let Some((topic, subscription, filter)) =
         stored_filter(&parts, &body).filter(|_| response.status().is_success())
@@ -179,17 +186,19 @@ fn stored_filter(parts: &Parts, body: &[u8]) -> Option<(TopicName, String, Optio
     Some((topic, subscription, filter.map(str::to_owned)))
 }
 
-/// Returns the topic and the subscription that a path names, and its further segments.
-fn subscription_in(parts: &Parts) -> Option<(TopicName, String, Vec<String>)> {
+/// Returns the topic that a path names, and its further segments.
+fn topic_in(parts: &Parts) -> Option<(TopicName, Vec<String>)> {
     let path = parts.uri.path().strip_prefix("/admin/v2/")?;
     let segments = path.trim_end_matches('/').split('/').map(decode).collect::<Option<Vec<_>>>()?;
-    let [domain, tenant, namespace, topic, word, name, rest @ ..] = &segments[..] else { return None };
-    let topic = TopicName::new(&format!("{domain}://{tenant}/{namespace}/{topic}")).ok();
-    Some((
-        topic.filter(|_| word == "subscription")?,
-        decode(name).unwrap_or_else(|| name.clone()),
-        rest.to_vec(),
-    ))
+    let [domain, tenant, namespace, topic, rest @ ..] = &segments[..] else { return None };
+    Some((TopicName::new(&format!("{domain}://{tenant}/{namespace}/{topic}")).ok()?, rest.to_vec()))
+}
+
+/// Returns the topic and the subscription that a path names, and its further segments.
+fn subscription_in(parts: &Parts) -> Option<(TopicName, String, Vec<String>)> {
+    let (topic, segments) = topic_in(parts)?;
+    let [word, name, rest @ ..] = &segments[..] else { return None };
+    (word == "subscription").then(|| (topic, decode(name).unwrap_or_else(|| name.clone()), rest.to_vec()))
 }
 
 #[cfg(test)]

@@ -1,23 +1,23 @@
 //! `weir gateway`: commands that inspect a gateway and manage its shared state.
 
 mod check;
+mod status;
 
 use anyhow::ensure;
 use clap::Subcommand;
-use weir_client::admin::model::{GatewayDetails, GatewayInit, GatewayInstance};
+use weir_client::admin::model::GatewayInit;
 use weir_server::serve::shared_state;
 
 use super::GlobalOptions;
 use super::config::ConfigArgs;
-use super::output::{self, Table, or_dash};
+use super::output;
 use super::serve::ServerArgs;
-use super::subscription::print_notice;
 
 /// Subcommands of `weir gateway`.
 #[derive(Debug, Subcommand)]
 pub(super) enum Gateway {
-    /// Show this instance's brokers, connections and filtered subscriptions, and for every instance its state
-    /// generation and what needs attention.
+    /// Show what needs attention on any instance, and then this instance's brokers, filtered subscriptions and listed
+    /// namespaces.
     #[command(after_help = "Example:\n  weir gateway status")]
     Status,
     /// Check a gateway's configuration against its cluster and its shared state, before it goes live.
@@ -45,7 +45,9 @@ pub(super) enum Gateway {
 impl Gateway {
     pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
         match self {
-            Self::Status => output::result(global.output, &global.admin()?.gateway_details().await?, print),
+            Self::Status => {
+                output::result(global.output, &global.admin()?.gateway_report().await?, status::print)
+            }
             Self::Check(args) => check::run(args.sources()?, global.output).await,
             Self::Init(_) if super::env_var("WEIR_SKIP_INIT").is_some_and(|value| value == "true") => {
                 output::confirm(global.output, "left the store as it is, because WEIR_SKIP_INIT is set")
@@ -75,62 +77,4 @@ async fn init(args: &ConfigArgs, global: &GlobalOptions) -> anyhow::Result<Gatew
         ensure!(!args.is_given(), "this configuration has no gateway.state");
     }
     Ok(global.admin()?.init_gateway_state().await?)
-}
-
-fn print(status: &GatewayDetails) {
-    let GatewayDetails { connections, held_bytes, cluster_error, brokers, subscriptions, instances } = status;
-    let text = |text: &Option<String>| or_dash(text.as_deref().unwrap_or_default());
-    output::line(&format!("Pulsar client connections: {connections}; bytes held for them: {held_bytes}"));
-    cluster_error.iter().for_each(|error| output::line(error));
-    section(["broker", "connections"], brokers, |row| [row.address.clone(), row.connections.to_string()]);
-    let headings = [
-        "topic",
-        "subscription",
-        "consumers",
-        "accepted",
-        "rejected",
-        "withheld",
-        "quarantined",
-        "skipped",
-        "paused",
-    ];
-    section(headings, subscriptions, |details| {
-        let row = &details.summary;
-        let counts = [row.consumers, row.accepted, row.rejected, row.withheld, row.quarantined];
-        let [consumers, accepted, rejected, withheld, quarantined] = counts.map(|count| count.to_string());
-        [
-            row.topic.clone(),
-            row.subscription.clone(),
-            consumers,
-            accepted,
-            rejected,
-            withheld,
-            quarantined,
-            details.skipped.to_string(),
-            text(&row.paused),
-        ]
-    });
-    let warned = Vec::from_iter(subscriptions.iter().filter(|details| details.warning.is_some()));
-    section(["topic", "subscription", "warning"], &warned, |details| {
-        [details.summary.topic.clone(), details.summary.subscription.clone(), text(&details.warning)]
-    });
-    section(["instance", "generation", "error"], instances, |row| {
-        [row.name.clone(), text(&row.generation.map(|number| number.to_string())), text(&row.last_error)]
-    });
-    for notice in instances.iter().flat_map(GatewayInstance::attention) {
-        let subscription = notice.subscription.as_ref().zip(notice.topic.as_ref());
-        let subject = subscription.map(|(name, topic)| format!("subscription {name} of {topic}"));
-        let subject = subject.or_else(|| notice.group.as_ref().map(|group| format!("group {group}")));
-        print_notice(&subject.or_else(|| notice.path.clone()).unwrap_or_default(), &notice);
-    }
-}
-
-/// Prints a table after an empty line, unless it has no rows.
-fn section<T, const N: usize>(headings: [&str; N], rows: &[T], cells: impl Fn(&T) -> [String; N]) {
-    if !rows.is_empty() {
-        let mut table = Table::new(&headings);
-        rows.iter().for_each(|row| table.row(cells(row)));
-        output::line("");
-        table.print();
-    }
 }

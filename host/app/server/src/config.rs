@@ -239,6 +239,28 @@ impl Default for PropertiesRefresh {
     }
 }
 
+/// The value of `gateway.pulsar-properties-rate`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(crate) struct PropertiesRate(pub(crate) u32);
+
+impl Default for PropertiesRate {
+    fn default() -> Self {
+        Self(200)
+    }
+}
+
+/// The value of `gateway.pulsar-index-memory`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(crate) struct IndexMemory(pub(crate) ByteSize);
+
+impl Default for IndexMemory {
+    fn default() -> Self {
+        Self(ByteSize(512 << 20))
+    }
+}
+
 /// The `[gateway]` section.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
@@ -261,6 +283,10 @@ pub(crate) struct Gateway {
     pub(crate) pulsar_listener_name: String,
     /// Interval at which the properties of listed topics are fetched again.
     pub(crate) pulsar_properties_refresh: PropertiesRefresh,
+    /// Maximum number of requests a second for those properties, from all instances together.
+    pub(crate) pulsar_properties_rate: PropertiesRate,
+    /// Maximum memory for the names and properties of listed topics.
+    pub(crate) pulsar_index_memory: IndexMemory,
     /// Name servers of an external RocketMQ cluster, each as `host:port`. If set, weir filters for that
     /// cluster's brokers and does not run its own RocketMQ broker.
     pub(crate) rocketmq_name_servers: Vec<String>,

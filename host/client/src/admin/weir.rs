@@ -6,8 +6,8 @@ use serde_json::Value;
 
 use super::json_lines::Lines;
 use super::model::{
-    Binding, BindingDetails, Extension, GatewayDetails, GatewayInit, GatewayStatus, LogEntry, LogLine,
-    MissingClass, RefusedFile, Registered, RocketmqTopic, RolledBack,
+    Binding, BindingDetails, Extension, GatewayDetails, GatewayInit, GatewayReport, GatewayStatus, LogEntry,
+    LogLine, MissingClass, RefusedFile, Registered, RocketmqTopic, RolledBack,
 };
 use super::pulsar::namespace;
 use super::{Admin, AdminError, Call, REGISTER_TIMEOUT};
@@ -101,6 +101,14 @@ impl Admin {
     /// # Errors
     /// 404 if the server is not a gateway. See [`AdminError`].
     pub async fn gateway_details(&self) -> Result<GatewayDetails, AdminError> {
+        self.fetch_json(self.call(Method::GET, &["weir", "v1", "gateway"], &[])).await
+    }
+
+    /// Like [`gateway_details`](Self::gateway_details), with the namespaces that are indexed for listings.
+    ///
+    /// # Errors
+    /// 404 if the server is not a gateway. See [`AdminError`].
+    pub async fn gateway_report(&self) -> Result<GatewayReport, AdminError> {
         self.fetch_json(self.call(Method::GET, &["weir", "v1", "gateway"], &[])).await
     }
 

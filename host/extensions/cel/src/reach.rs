@@ -46,11 +46,10 @@ fn inner(parts: Parts, name: Option<&str>) -> Parts {
     parts.into_iter().map(step).collect()
 }
 
-/// Returns a literal key or index as a path writes it.
+/// Returns a literal key. A number is most likely an index, for which a path has `[*]`.
 fn key(node: &IdedExpr) -> Option<String> {
     match literal(node)? {
         LiteralValue::String(text) => Some(text.inner().to_owned()),
-        LiteralValue::Int(number) => Some(number.inner().to_string()),
         _ => None,
     }
 }
@@ -207,7 +206,7 @@ mod tests {
             ("'b' in payload.labels", "labels.b"),
             ("payload.labels[properties.k] == 1", "labels[*]"),
             ("size(payload.labels) > 1", "labels"),
-            ("payload.items[0] == {'sku': 'a'}", "items.0"),
+            ("payload.items[0] == {'sku': 'a'}", "items[*]"),
             ("payload_text.contains('x')", "**"),
         ] {
             let found = payload_reads(expression).into_iter().find(|read| !rules.names(read));

@@ -1,7 +1,7 @@
 //! Filter chains: the ordered filters of a binding, and the versions that evaluate each batch.
 
 mod copies;
-mod hidden;
+pub(crate) mod hidden;
 mod live;
 mod outcome;
 mod pinned;

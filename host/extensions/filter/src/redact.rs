@@ -55,7 +55,7 @@ struct Redact {
     mapping: Option<ColumnMapping>,
     /// The most recently added is last.
     formats: Vec<(FormatSpec, Result<Fitted, Undecodable>)>,
-    /// For each rule, whether it matches the current message.
+    /// For the current message, whether each path matches, whether it is no leaf, and whether each property matches.
     matched: Vec<bool>,
     matches: Option<RuleMatches>,
 }
@@ -72,7 +72,7 @@ impl Redact {
         if !rules.payload.is_empty() {
             fields.extend([Field::Payload, Field::Encoding]);
         }
-        let matched = vec![false; rules.names.len()];
+        let matched = vec![false; rules.payload.paths().len() + rules.names.len()];
         Ok(Self { rules, key, fields, mapping: None, formats: Vec::new(), matched, matches: None })
     }
 
@@ -82,7 +82,7 @@ impl Redact {
         let text = |index| messages.text(row, mapping.column(index)?);
         let topic = text(0).unwrap_or_default();
         let hash = |value: &str| self.key.as_ref().map(|key| key.hash(topic, value)).unwrap_or_default();
-        let (of_paths, of_properties) = self.matched.split_at_mut(self.rules.payload.paths().len());
+        let (of_paths, of_properties) = self.matched.split_at_mut(2 * self.rules.payload.paths().len());
         let mut rewrite = Rewrite::default();
         if self.rules.needs_all_properties() {
             rewrite = all_properties(&self.rules, text(1).unwrap_or("{}"), &hash, of_properties)?;
@@ -114,6 +114,10 @@ impl Redact {
         if let Some(index) = unconfirmed.iter().find(|index| !of_paths[**index]) {
             return Err(schemas::missing(&self.rules.names[*index].text));
         }
+        let paths = self.rules.payload.paths().zip(&of_paths[of_paths.len() / 2..]);
+        rewrite
+            .hidden_paths
+            .extend(paths.filter(|(_, is_hidden)| **is_hidden).map(|(path, _)| path.to_owned()));
         rewrite.payload = (redacted != *payload).then(|| redacted.into());
         Ok((rewrite, true))
     }
@@ -128,9 +132,13 @@ impl Redact {
         };
         let matches = matches.get_or_insert_with(new);
         matches.messages += u64::from(has_value);
-        for (count, is_matched) in matches.counts.iter_mut().zip(matched) {
-            *count += u64::from(std::mem::take(is_matched));
+        let paths = rules.payload.paths().len();
+        for (count, is_matched) in
+            matches.counts.iter_mut().zip(matched[..paths].iter().chain(&matched[2 * paths..]))
+        {
+            *count += u64::from(*is_matched);
         }
+        matched.fill(false);
     }
 }
 
@@ -176,10 +184,13 @@ impl MessageTransform for Redact {
     fn hides(&self, part: MessagePart<'_>) -> bool {
         let rules = &self.rules;
         match part {
-            MessagePart::Payload(read) => rules.payload.has_allow_list() && !rules.payload.names(read),
+            MessagePart::Payload(read) => rules.payload.has_allow_list() && !rules.payload.shows(read),
             MessagePart::Property(None) => rules.allowed_properties.is_some(),
             MessagePart::Property(Some(name)) => {
-                rules.hides_property(name) && !rules.properties.iter().any(|rule| rule.selects(name))
+                match rules.properties.iter().find(|rule| rule.selects(name)) {
+                    Some(rule) => rules.allowed_properties.is_some() && !rule.action.depends_on_value(),
+                    None => rules.hides_property(name),
+                }
             }
         }
     }

@@ -2,7 +2,8 @@
 
 use weir_types::{Messages, Rewrite};
 
-static UNCHANGED: Rewrite = Rewrite { payload: None, clears_properties: false, properties: Vec::new() };
+static UNCHANGED: Rewrite =
+    Rewrite { payload: None, clears_properties: false, properties: Vec::new(), hidden_paths: Vec::new() };
 
 /// The changes to each row of a view. It takes no memory until a transform has run.
 #[derive(Clone, Debug, Default)]

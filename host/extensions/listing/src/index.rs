@@ -2,6 +2,7 @@
 
 mod arena;
 mod bits;
+mod listed;
 mod postings;
 mod segment;
 mod snapshot;
@@ -9,7 +10,7 @@ pub(crate) mod view;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use parking_lot::{Mutex, RwLock};
@@ -21,6 +22,7 @@ use crate::properties::Properties;
 use segment::{SegmentBuilder, TopicMetadata};
 use view::View;
 
+pub use listed::ListedIndex;
 pub(crate) use segment::is_astral;
 pub(crate) use snapshot::{Part, Snapshot};
 
@@ -42,6 +44,18 @@ pub struct Index {
     /// Lock order: this lock, then one namespace's `changes`.
     namespaces: RwLock<HashMap<NamespaceName, Arc<Namespace>>>,
     irregular: Option<Arc<IrregularNames>>,
+    properties: PropertyUse,
+}
+
+/// What happens when a listing reads properties.
+#[derive(Default)]
+enum PropertyUse {
+    #[default]
+    Free,
+    /// The index has only names.
+    Missing,
+    /// The flag is set, because properties are kept fresh only while they are used.
+    Noted(Arc<AtomicBool>),
 }
 
 /// The names of the base topics that a partition count cannot describe, because some partitions do not exist.
@@ -63,21 +77,12 @@ struct Namespace {
 }
 
 impl Index {
-    /// Builds an index of another broker's topics, which must not be changed afterwards. Each base topic comes
-    /// with the distinct names that the broker lists for it, sorted by partition. Listings return exactly those.
-    pub fn of_listed<'t>(
-        topics: impl IntoIterator<Item = (&'t TopicName, &'t [TopicName], Properties)>,
-    ) -> Self {
-        let (index, mut irregular) = (Self::default(), IrregularNames::new());
-        index.load(topics.into_iter().map(|(base, names, properties)| {
-            let is_partitioned = names != std::slice::from_ref(base);
-            if is_partitioned && !names.iter().zip(0..).all(|(name, n)| name.partition() == Some(n)) {
-                irregular.insert(base.as_str().into(), names.to_vec());
-            }
-            let count = u32::try_from(names.len()).unwrap_or(u32::MAX);
-            (base.clone(), is_partitioned.then_some(count), properties)
-        }));
-        Self { irregular: Some(Arc::new(irregular)), ..index }
+    /// Notes that a listing depends on properties, and returns whether the index has them.
+    pub(crate) fn use_properties(&self) -> bool {
+        if let PropertyUse::Noted(was_read) = &self.properties {
+            was_read.store(true, Ordering::Relaxed);
+        }
+        !matches!(self.properties, PropertyUse::Missing)
     }
 
     /// Adds a base topic, or replaces its partition count and properties. `partitions` is `None` for a

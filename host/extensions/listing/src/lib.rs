@@ -29,7 +29,7 @@ mod listing;
 
 pub use client::Client;
 pub use config::{Config, Rule};
-pub use index::Index;
+pub use index::{Index, ListedIndex};
 pub use listing::{
     AcceptedQuery, ChangeSignal, Choice, ListChange, ListError, ListResponse, ListUpdate, Listing,
     PreparedListing, Query, Watch, WatchRequest,

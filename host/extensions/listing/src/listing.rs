@@ -54,7 +54,7 @@ pub struct Query {
 }
 
 /// A query that is within the limits, with the properties of the rule that applies to it.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct AcceptedQuery {
     query: Query,
     /// The name, if the query requests one topic by name. The lister is then not called.
@@ -74,7 +74,8 @@ impl AcceptedQuery {
         &self.query.request
     }
 
-    /// Returns whether the response can depend on the properties of topics.
+    /// Returns whether the response is known to depend on the properties of topics. For other listers than the
+    /// built-in one, only their call shows that.
     pub fn needs_properties(&self) -> bool {
         self.needs_properties
     }
@@ -250,8 +251,8 @@ impl Listing {
             }
         };
         let choice = self.choice();
-        let lists_all = choice.is_builtin && query.request.properties.is_empty();
-        Ok(AcceptedQuery { needs_properties: named.is_none() && !lists_all, query, named, choice })
+        let needs_properties = named.is_none() && choice.needs_properties(&query.request);
+        Ok(AcceptedQuery { needs_properties, query, named, choice })
     }
 
     /// Runs the lister stage on the topics of `index`.
@@ -416,6 +417,9 @@ impl Inner {
         pattern: Option<&Pattern>,
     ) -> Result<Arc<ListerResult>, ListError> {
         let lister = self.lister.current(choice).await?;
+        if choice.needs_properties(&request) && !index.use_properties() {
+            return Err(ListError::NeedsProperties);
+        }
         if let Some(lister_result) = self.lister.try_builtin(&lister, index, &request, pattern) {
             return Ok(Arc::new(lister_result));
         }

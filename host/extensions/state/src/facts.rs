@@ -9,14 +9,16 @@ use weir_bucket::{Bucket, ListedObject};
 use weir_registry::digest_of;
 use weir_types::TopicName;
 
+use crate::forget::is_fenced;
+
 pub(crate) const FOLDER: &str = "subscriptions";
 
 /// The object with the stored `weir.filter` as a JSON string. It is empty if there is none, which saves a read.
-const FILTER: &str = "filter";
+pub(crate) const FILTER: &str = "filter";
 
 pub(crate) const MAX_BYTES: u64 = 1 << 20;
 
-/// Something that has happened on a subscription. It is never removed.
+/// Something that has happened on a subscription. It is removed only after the subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mark {
     /// It may get rewritten batches.
@@ -35,7 +37,7 @@ impl Mark {
     const ALL: [Self; 5] =
         [Self::Rewritten, Self::IndexAcks, Self::NoIndexAcks, Self::Transactions, Self::FilterOfConsumer];
 
-    fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Rewritten => "rewritten",
             Self::IndexAcks => "index-acks",
@@ -93,9 +95,12 @@ pub(crate) fn list(bucket: &Bucket, key: &str) -> io::Result<Vec<ListedObject>> 
     bucket.list(&format!("{FOLDER}/{key}"))
 }
 
-/// Returns the marks and the filter. A corrupt filter is unknown.
-pub(crate) fn read(bucket: &Bucket, key: &str) -> io::Result<Record> {
+/// Returns the marks and the filter, or `None` while the record is being deleted. A corrupt filter is unknown.
+pub(crate) fn read(bucket: &Bucket, key: &str) -> io::Result<Option<Record>> {
     let objects = list(bucket, key)?;
+    if is_fenced(&objects) {
+        return Ok(None);
+    }
     let size = |name| objects.iter().find(|object| object.name == name).map(|object| object.size);
     let filter = match size(FILTER) {
         None => None,
@@ -105,7 +110,7 @@ pub(crate) fn read(bucket: &Bucket, key: &str) -> io::Result<Record> {
             .and_then(|bytes| serde_json::from_slice(&bytes).ok().map(Some)),
     };
     let marks = Mark::ALL.into_iter().filter(|mark| size(mark.name()).is_some()).collect();
-    Ok(Record { marks, filter, ..Record::default() })
+    Ok(Some(Record { marks, filter, ..Record::default() }))
 }
 
 /// Returns the marks of `record` that `other` lacks.

@@ -136,6 +136,11 @@ impl SharedState {
         self.0.status.borrow().has_older_peers
     }
 
+    /// Returns the number of facts about subscriptions that wait in the data directory for the store.
+    pub fn unsent_facts(&self) -> usize {
+        self.0.outbox.depth()
+    }
+
     /// Applies the newest generation. Blocks, and fails if the store cannot be read.
     pub fn refresh(&self) -> io::Result<()> {
         self.0.refresh()

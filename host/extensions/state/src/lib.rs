@@ -5,7 +5,9 @@
 //! generations/<number>.json   the whole state; a change creates the next number, unless it exists
 //! artifacts/<sha256>          an uploaded component, stored before a generation names it
 //! instances/<name>.json       an instance's latest report
+//! notices/<name>.json         what needs attention on an instance
 //! subscriptions/<key>/<fact>  the record of a Pulsar subscription
+//! topic-properties/           the properties that listings need
 //! ```
 //!
 //! | Module | Contents |
@@ -14,7 +16,8 @@
 //! | `generations` | Finding the newest generation, and writing the next |
 //! | `artifacts`, `instances`, `notices` | Those three folders |
 //! | `setup`, `peers`, `status` | What instances compare, and what follows for readiness and warnings |
-//! | `facts`, `outbox`, `gaps`, `records` | The [`Records`] of subscriptions |
+//! | `facts`, `outbox`, `gaps`, `records`, `forget` | The [`Records`] of subscriptions, and their deletion |
+//! | `property_log` | The [`PropertyLog`] |
 //! | `claims` | Values that the first writer decides, such as the ports of RocketMQ brokers |
 //! | `disk` | What an instance keeps in its data directory |
 //! | `replica` | Follows the generations |
@@ -30,6 +33,7 @@ mod contents;
 mod disk;
 mod error;
 mod facts;
+mod forget;
 mod gaps;
 mod generations;
 mod handle;
@@ -39,6 +43,7 @@ mod notices;
 mod outbox;
 mod overview;
 mod peers;
+mod property_log;
 mod publish;
 mod records;
 mod replica;
@@ -54,5 +59,6 @@ pub use handle::SharedState;
 pub use init::init;
 pub use notices::NoticesByInstance;
 pub use overview::{Overview, check_writes};
+pub use property_log::{LogSurvey, Needs, PropertyLog};
 pub use records::Records;
 pub use replica::Options;

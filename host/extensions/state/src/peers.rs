@@ -27,6 +27,8 @@ pub(crate) struct Details {
     pub format: u64,
     /// Whether it activates the classes and the bindings of a generation in one step.
     pub is_atomic: bool,
+    /// Whether it expects that records are deleted.
+    pub heeds_fences: bool,
 }
 
 /// Another instance, as it last reported itself.

@@ -19,13 +19,17 @@ use crate::facts::{self, Fact, Mark, Record, missing_marks};
 use crate::handle::SharedState;
 use crate::replica::Replica;
 
-const READ_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Longer than a read, because other instances do not see a fact that goes to the outbox.
 pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Interval between attempts to write a mark that neither the store nor the data directory accepts.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+
+/// How often and at which interval a reader looks whether the deletion of a record is over.
+const FENCE_CHECKS: usize = 25;
+const FENCE_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Maximum number of concurrent operations. Each uses a thread.
 const MAX_OPERATIONS: usize = 64;
@@ -53,8 +57,18 @@ impl Records {
     }
 
     /// Reads a record from the store. If the store is known to be down, or does not answer within two seconds, returns
-    /// what this instance has read or written before.
-    pub async fn read(&self, topic: &TopicName, subscription: &str) -> Record {
+    /// what this instance has read or written before. Returns `None` if the record stays in the middle of its deletion.
+    pub async fn read(&self, topic: &TopicName, subscription: &str) -> Option<Record> {
+        for _ in 0..FENCE_CHECKS {
+            if let Some(record) = self.try_read(topic, subscription).await {
+                return Some(record);
+            }
+            sleep(FENCE_INTERVAL).await;
+        }
+        None
+    }
+
+    async fn try_read(&self, topic: &TopicName, subscription: &str) -> Option<Record> {
         let _permit = self.operations.acquire().await;
         let key = facts::key(topic, subscription);
         let read = {
@@ -63,23 +77,29 @@ impl Records {
         };
         let known = blocking(&self.local, read.clone()).await.unwrap_or_else(|error| {
             warn!(%topic, subscription, %error, "cannot read a subscription's record in storage.data");
-            Record { is_stale: true, ..Record::default() }
-        });
-        let Some(replica) = &self.replica else { return known };
-        let Some(mut record) = request(replica, READ_TIMEOUT, read).await else {
-            return Record { is_stale: true, ..known };
+            Some(Record { is_stale: true, ..Record::default() })
+        })?;
+        let Some(replica) = &self.replica else { return Some(known) };
+        let has_unsent_filter = replica.outbox.has(&key, facts::FILTER);
+        let mut record = match request(replica, READ_TIMEOUT, read).await {
+            Some(record) => record?,
+            None => Record { is_stale: true, ..Record::default() },
         };
+        // The filter of a deleted subscription must not come back from the copy.
+        if record.is_stale || has_unsent_filter {
+            record.filter.clone_from(&known.filter);
+        }
         let marks = missing_marks(&record, &known).into_iter().map(|mark| Fact::mark(&key, mark));
         let filter = record.filter.as_ref().filter(|_| record.filter != known.filter);
         self.copy(marks.chain(filter.map(|text| Fact::filter(&key, text.as_deref()))).collect()).await;
-        // The store may have been restored from a backup.
+        // The store may have been restored from a backup, or have deleted the record of an earlier subscription.
         for mark in missing_marks(&known, &record) {
             record.marks.push(mark);
             if let Err(error) = self.write(Fact::mark(&key, mark)).await {
                 warn!(%topic, subscription, %error, "cannot restore a subscription's record");
             }
         }
-        Record { filter: record.filter.or(known.filter), is_complete: !replica.gaps.exist(), ..record }
+        Some(Record { is_complete: !record.is_stale && !replica.gaps.exist(), ..record })
     }
 
     /// Adds a mark, and returns when it is durable in the store. While the store is down, returns when it is durable in
@@ -107,7 +127,10 @@ impl Records {
     async fn write(&self, fact: Fact) -> io::Result<()> {
         let put = |fact: Fact| move |bucket: &Bucket| fact.put(bucket);
         let Some(replica) = &self.replica else { return blocking(&self.local, put(fact)).await };
-        if request(replica, WRITE_TIMEOUT, put(fact.clone())).await.is_none() {
+        // A fact must not overtake its predecessor.
+        if replica.outbox.has(&fact.key, &fact.name)
+            || request(replica, WRITE_TIMEOUT, put(fact.clone())).await.is_none()
+        {
             let fact = fact.clone();
             blocking(replica, move |replica| replica.outbox.add(&fact)).await?;
         }

@@ -210,7 +210,10 @@ impl Replica {
     pub(crate) fn report(&self) -> Result<(), StateError> {
         self.instances.report(|| {
             let status = self.status.borrow();
-            (self.describe(&status), Details { format: FORMAT, is_atomic: true, ..status.details.clone() })
+            (
+                self.describe(&status),
+                Details { format: FORMAT, is_atomic: true, heeds_fences: true, ..status.details.clone() },
+            )
         })
     }
 

@@ -20,6 +20,8 @@ pub(crate) struct Status {
     pub is_behind: bool,
     /// Whether a live peer runs release 33351de.
     pub has_older_peers: bool,
+    /// Whether another instance, even an unreachable one, runs a release that expects records to stay.
+    pub has_peers_without_fences: bool,
     /// Until when the instance may serve without another successful poll. `None` without a limit.
     pub deadline: Option<Instant>,
     /// How the local setup differs, by the name of the other instance.
@@ -88,6 +90,8 @@ impl Status {
     /// Compares the local setup with those of the live peers, and returns whether the result has changed.
     pub(crate) fn compare(&mut self, peers: &[Peer]) -> bool {
         self.has_older_peers = peers.iter().any(|peer| peer.is_live() && peer.details.is_none());
+        self.has_peers_without_fences =
+            peers.iter().any(|peer| !peer.details.as_ref().is_some_and(|details| details.heeds_fences));
         let disagreement = |Peer { instance, details, .. }: &Peer| {
             // An upload hides a file of the same class, so only equal generations can be compared.
             let differences = match instance.generation == self.generation {

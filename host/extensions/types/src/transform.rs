@@ -50,6 +50,8 @@ pub struct Rewrite {
     pub clears_properties: bool,
     /// Properties to set, or with `None` to remove. The last one with a name counts.
     pub properties: Vec<(String, Option<String>)>,
+    /// The allowed paths that are hidden nevertheless, because the message has a record or a list there.
+    pub hidden_paths: Vec<String>,
 }
 
 impl Rewrite {
@@ -59,6 +61,7 @@ impl Rewrite {
             (self.clears_properties, self.properties) = (true, Vec::new());
         }
         self.properties.append(&mut later.properties);
+        self.hidden_paths.append(&mut later.hidden_paths);
         self.payload = later.payload.or(self.payload.take());
     }
 

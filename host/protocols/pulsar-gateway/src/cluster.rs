@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | `allow_list`, `probe` | Which brokers may be reached, and whether one answers |
 //! | `credentials` | What brokers are told about the gateway and its clients |
-//! | `side_connection`, `side_producer`, `reader`, `rest`, `lookup`, `schemas` | The gateway's own requests |
+//! | `side_connection`, `side_producer`, `reader`, `rest`, `lookup`, `schema_lookups`, `schemas` | The gateway's own requests |
 //! | `broker_settings`, `index_acks` | The brokers' settings that matter |
 
 pub(crate) mod allow_list;
@@ -15,6 +15,7 @@ pub(crate) mod lookup;
 pub(crate) mod probe;
 pub(crate) mod reader;
 pub(crate) mod rest;
+pub(crate) mod schema_lookups;
 pub(crate) mod schemas;
 pub(crate) mod side_connection;
 pub(crate) mod side_producer;

@@ -6,6 +6,7 @@
 //! | `queue`, `numbering`, `batch_form`, `acks` | Acknowledgements, held entries and permits of a filtered consumer, without I/O |
 //! | `subscriptions`, `stored_filter`, `evaluation`, `witness`, `advice`, `dead_letter`, `tail` | The jobs that a filtered consumer needs |
 //! | `admission`, `filtered`, `consumer` | A consumer |
+//! | `departures` | Forgetting subscriptions that have been deleted |
 
 pub(crate) mod acks;
 pub(crate) mod admission;
@@ -13,6 +14,7 @@ pub(crate) mod advice;
 pub(crate) mod batch_form;
 pub(crate) mod consumer;
 pub(crate) mod dead_letter;
+pub(crate) mod departures;
 mod evaluation;
 pub(crate) mod filtered;
 pub(crate) mod memory;

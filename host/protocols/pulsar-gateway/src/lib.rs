@@ -8,7 +8,7 @@
 //!
 //! | Module | Purpose |
 //! | --- | --- |
-//! | `stream` | Relaying bytes |
+//! | `stream`, `shared` | Relaying bytes, and sharing requests |
 //! | `cluster` | Connections to the brokers, and the gateway's own requests to them |
 //! | `delivery` | Consumers: admission, filtering, acknowledgements and quarantine |
 //! | `listing` | Topic listings and watches |
@@ -23,6 +23,7 @@ mod delivery;
 mod listing;
 mod login;
 mod relay;
+mod shared;
 mod stream;
 #[cfg(test)]
 mod tests;
@@ -35,13 +36,14 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 use tracing::{Instrument as _, info_span};
 use weir_auth::Authenticator;
 use weir_filter::consumer_filter::{Allowed, ConsumerFilters};
 use weir_filter::{Bindings, RetryPolicy, Workers};
 use weir_inspect::{Inspector, RemoteEvaluator};
 use weir_listing::Listing;
-use weir_model::GatewayDetails;
+use weir_model::{GatewayDetails, IndexedNamespace};
 use weir_net::{Limits, Listener, Metrics};
 use weir_pipeline::SubscriptionFilterStats;
 use weir_pulsar_common::PulsarEntryDecoder;
@@ -56,10 +58,13 @@ pub use cluster::allow_list::{AllowList, AllowedBroker};
 pub use cluster::credentials::OwnIdentity;
 pub use cluster::rest::AdminUrl;
 use cluster::rest::Rest;
+use cluster::schema_lookups::SchemaLookups;
 pub use cluster::{ClusterAccess, ClusterTls, ServiceUrl};
 use delivery::subscriptions::Subscriptions;
 pub use listing::admin_listing::AdminListError;
+pub use listing::topic_cache::IndexOptions;
 use listing::topic_cache::TopicCache;
+use listing::topic_properties::ClusterSource;
 pub use tools::admin_relay::{RelayError, Relayed};
 pub use tools::backlog::Origin;
 use tools::grants::GrantCache;
@@ -76,8 +81,8 @@ pub struct Options {
     pub authenticator: Arc<Authenticator>,
     /// `gateway.pulsar-verifies-tokens`.
     pub brokers_verify_tokens: bool,
-    /// `gateway.pulsar-properties-refresh`.
-    pub properties_refresh: Duration,
+    /// The settings for the topics of listed namespaces.
+    pub index: IndexOptions,
     /// Resource limits for peers.
     pub limits: Limits,
     /// The metrics to update.
@@ -118,6 +123,11 @@ pub struct Gateway {
     unverified: parking_lot::Mutex<Option<String>>,
     grants: GrantCache,
     topics: Arc<TopicCache>,
+    watches: listing::topic_watch::SharedWatches,
+    schemas: Arc<SchemaLookups>,
+    /// The durable subscriptions that have consumers, by topic and name.
+    stored_properties: shared::InUse<(TopicName, String), delivery::stored_filter::StoredProperties>,
+    departures: Arc<delivery::departures::Departures>,
     limits: Limits,
     metrics: Metrics,
     failures: FailureOptions,
@@ -143,10 +153,10 @@ pub struct Gateway {
     large_commands: Semaphore,
     /// One permit for each operator's request that may read from the cluster.
     tool_requests: Semaphore,
-    /// One permit for each fetch of schemas.
-    schema_fetches: Arc<Semaphore>,
     /// One permit for each request for the filter that a new consumer's subscription stores.
     filter_lookups: Semaphore,
+    /// The same for connected consumers, which must not hold up new ones.
+    filter_refreshes: Semaphore,
 }
 
 impl Gateway {
@@ -157,9 +167,14 @@ impl Gateway {
         let rest = Arc::new(rest);
         Arc::new(Self {
             topics: TopicCache::new(
-                options.properties_refresh,
-                listing::topic_properties::fetcher(Arc::clone(&rest)),
+                options.index,
+                Box::new(ClusterSource(Arc::clone(&cluster), Arc::clone(&rest))),
+                options.records.clone(),
             ),
+            watches: listing::topic_watch::SharedWatches::default(),
+            schemas: Arc::new(SchemaLookups::new(Arc::clone(&cluster))),
+            stored_properties: shared::InUse::default(),
+            departures: Arc::default(),
             rest,
             cluster,
             logins: Arc::new(login::Policy {
@@ -192,7 +207,7 @@ impl Gateway {
             reached_limits: tools::broker_advice::ReachedLimits::default(),
             skipped: AtomicUsize::new(0),
             large_commands: Semaphore::new(MAX_LARGE_COMMAND_BYTES),
-            schema_fetches: Arc::new(Semaphore::new(cluster::schemas::MAX_FETCHES)),
+            filter_refreshes: Semaphore::new(delivery::admission::MAX_LOOKUPS),
             filter_lookups: Semaphore::new(delivery::admission::MAX_LOOKUPS),
             has_admin_url,
             tool_requests: Semaphore::new(tools::MAX_TOOL_REQUESTS),
@@ -211,6 +226,7 @@ impl Gateway {
                 connection::run(socket, peer, Arc::clone(&self), stop.clone())
                     .instrument(info_span!("pulsar", %peer))
             };
+            let _departures = AbortOnDropHandle::new(tokio::spawn(Arc::clone(&self).follow_departures()));
             acceptor.run(listeners, &stop, serve).await;
             acceptor.drain().await;
         })
@@ -239,7 +255,7 @@ impl Gateway {
 
     /// Returns the subscriptions of a topic or partition that are paused on this instance, with the reasons.
     pub fn pauses(&self, topic: &TopicName) -> Vec<(String, String)> {
-        let own = self.subscriptions.all().into_iter().filter(|subscription| subscription.topic == *topic);
+        let own = self.subscriptions.of(topic).into_iter();
         own.filter_map(|it| Some((it.name.to_string(), it.status().summary.paused?))).collect()
     }
 
@@ -251,6 +267,16 @@ impl Gateway {
     /// Returns the age of the oldest topic properties that are cached for listings, or zero.
     pub fn properties_age(&self) -> Duration {
         self.topics.properties_age()
+    }
+
+    /// Returns the namespaces whose topics' properties are held for listings.
+    pub fn indexed_namespaces(&self) -> Vec<IndexedNamespace> {
+        self.topics.status()
+    }
+
+    /// Has a topic's properties fetched again, because a client may have changed them.
+    pub async fn topic_changed(&self, topic: &TopicName) {
+        self.topics.topic_changed(topic).await;
     }
 
     /// Returns the decision logs, traces and dry-run threads of the subscriptions.

@@ -8,10 +8,13 @@
 //!
 //! | Module | Purpose |
 //! | --- | --- |
-//! | `topic_table`, `topic_cache`, `topic_properties` | The topics of listed namespaces, and their properties |
+//! | `answer`, `topic_table`, `topic_cache` | The topics of listed namespaces, and their properties |
+//! | `topic_properties`, `limits` | The requests for properties, and the limits on those and on memory |
 //! | `topic_watch`, `admin_listing` | Watches for clients, and listings for the admin API |
 
 pub(crate) mod admin_listing;
+mod answer;
+mod limits;
 pub(crate) mod topic_cache;
 pub(crate) mod topic_properties;
 mod topic_table;
@@ -23,12 +26,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
-use weir_listing::{AcceptedQuery, Client};
+use weir_listing::{AcceptedQuery, Client, ListError, PreparedListing};
 use weir_pulsar_common::{ConnectionError, RequestError, frames, topic_list};
 use weir_wire::pulsar::ServerError;
 use weir_wire::pulsar::command::{CommandGetTopicsOfNamespace, CommandGetTopicsOfNamespaceResponse};
 
-use self::topic_cache::NamesRequest;
+use self::topic_cache::{Listed, NamesRequest};
 use crate::Gateway;
 
 /// Limit on the memory of one connection's pending listings, in bytes.
@@ -121,10 +124,10 @@ impl Listings {
         response: CommandGetTopicsOfNamespaceResponse,
         max_frame_bytes: usize,
     ) -> impl Future<Output = ListingEvent> + Send + use<> {
-        let index = gateway.topics.index(names, response, query.needs_properties());
+        let listed = gateway.topics.apply(names, response);
         let (gateway, responding) = (Arc::clone(gateway), Arc::clone(&self.responding));
         async move {
-            let prepared = async { Ok(gateway.listing.prepare(&index.await?, query).await?) }.await;
+            let prepared = async { gateway.prepare_listing(&listed.await?, &query).await }.await;
             let (sender, written) = oneshot::channel();
             let guard = (responding.acquire_owned().await.ok(), memory, sender);
             let frame = match topic_list::finish(prepared, has_pattern, max_frame_bytes, &gateway.metrics)
@@ -135,6 +138,17 @@ impl Listings {
             };
             ListingEvent::Response(frame.head, written)
         }
+    }
+}
+
+impl Gateway {
+    async fn prepare_listing<E: From<ListError> + From<RequestError>>(
+        &self,
+        listed: &Listed,
+        query: &AcceptedQuery,
+    ) -> Result<PreparedListing, E> {
+        let prepare = |index| async move { self.listing.prepare(&index, query.clone()).await };
+        listed.serve(query.needs_properties(), prepare).await
     }
 }
 

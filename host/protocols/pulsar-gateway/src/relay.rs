@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, oneshot};
 use tokio::task::JoinSet;
 use tracing::{info, warn};
 use weir_listing::Client;
@@ -88,6 +88,8 @@ pub(super) struct Relay {
     held_answers: HashSet<u64>,
     /// The new consumers that wait for a job, by serial number.
     admitting: HashMap<u64, (Consumer, HeldFrame)>,
+    /// The admissions that wait for the gateway's own lookups, by the ids of those.
+    permissions: HashMap<u64, oneshot::Sender<Result<(), RequestError>>>,
     consumers: HashMap<u64, Consumer>,
     /// The filtered consumers that may have something to do.
     changed: HashSet<u64>,
@@ -123,6 +125,7 @@ impl Relay {
             answering: 0,
             held_answers: HashSet::new(),
             admitting: HashMap::new(),
+            permissions: HashMap::new(),
             consumers: HashMap::new(),
             changed: HashSet::new(),
             side_connections: Arc::new(Semaphore::new(MAX_SIDE_CONNECTIONS)),
@@ -342,6 +345,7 @@ impl Relay {
 
     fn broker_command(&mut self, command: Command, bytes: &[u8]) {
         let Some(command) = self.offer_to_watches(command) else { return };
+        let Some(command) = self.offer_to_admissions(command) else { return };
         match command {
             Command::ActiveConsumerChange(change) => {
                 if let Some(filtered) = self.filtered(change.consumer_id) {

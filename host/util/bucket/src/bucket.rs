@@ -94,7 +94,13 @@ impl Bucket {
 
     fn write(&self, name: &str, bytes: &[u8], may_replace: bool) -> io::Result<bool> {
         match &self.0 {
-            Backend::Directory(directory) => directory.write(name, bytes, may_replace),
+            Backend::Directory(directory) => match directory.write(name, bytes, may_replace) {
+                // The folder may have been deleted while it was empty.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                    directory.write(name, bytes, may_replace)
+                }
+                written => written,
+            },
             Backend::Cloud(cloud) => cloud.write(name, bytes, may_replace),
         }
     }
@@ -106,6 +112,13 @@ impl Bucket {
                 directory.if_found(fs::remove_file(directory.0.join(name))).map(drop)
             }
             Backend::Cloud(cloud) => cloud.delete(name),
+        }
+    }
+
+    /// Removes what an empty folder takes up in a directory.
+    pub fn delete_empty_folder(&self, folder: &str) {
+        if let Backend::Directory(directory) = &self.0 {
+            let _not_empty = fs::remove_dir(directory.0.join(folder));
         }
     }
 

@@ -34,6 +34,39 @@ pub struct GatewayStatusOf<S: Default> {
     pub instances: Vec<GatewayInstance>,
 }
 
+/// All of one instance's view of the gateway.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(rename = "GatewayStatus"))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct GatewayReport {
+    /// Its brokers, subscriptions and instances.
+    #[serde(flatten)]
+    pub status: GatewayDetails,
+    /// The namespaces whose topics' properties it holds for listings.
+    pub namespaces: Vec<IndexedNamespace>,
+}
+
+/// What an instance knows of the properties of a namespace's topics.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+#[serde(default, rename_all = "kebab-case")]
+#[non_exhaustive]
+pub struct IndexedNamespace {
+    /// Its name. It can appear more than once, because lists with non-persistent topics are kept for each broker.
+    pub namespace: String,
+    /// Its topics, counting a partitioned one once.
+    pub topics: u64,
+    /// The topics whose properties are unknown. Listings that need properties wait for them, or fail.
+    pub unknown: u64,
+    /// The age of the oldest properties, in seconds.
+    pub age_seconds: u64,
+    /// The age at which properties become unknown, in seconds.
+    pub max_age_seconds: u64,
+    /// Whether another instance fetches them.
+    pub supplied: bool,
+}
+
 /// A broker behind the gateway.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
@@ -114,7 +147,19 @@ pub struct GatewayInstance {
     pub reported_at: u64,
     /// Fields from a newer server.
     #[serde(flatten)]
+    #[cfg_attr(feature = "schemars", schemars(with = "AddedInstanceFields"))]
     pub other: Map<String, Value>,
+}
+
+/// The fields that this version has in [`GatewayInstance::other`].
+#[cfg(feature = "schemars")]
+#[derive(schemars::JsonSchema)]
+#[expect(dead_code, reason = "it only describes them")]
+struct AddedInstanceFields {
+    /// Whether its reports have ended without a shutdown.
+    unreachable: Option<bool>,
+    /// What needs attention on it.
+    attention: Option<Vec<Map<String, Value>>>,
 }
 
 impl GatewayInstance {

@@ -38,8 +38,8 @@ pub use extension::{
     build_label,
 };
 pub use gateway::{
-    GatewayBroker, GatewayDetails, GatewayInit, GatewayInstance, GatewayStatus, GatewayStatusOf,
-    GatewaySubscription, GatewaySubscriptionDetails, WARNING_HEADER,
+    GatewayBroker, GatewayDetails, GatewayInit, GatewayInstance, GatewayReport, GatewayStatus,
+    GatewayStatusOf, GatewaySubscription, GatewaySubscriptionDetails, IndexedNamespace, WARNING_HEADER,
 };
 pub use history::{BindingChange, BindingRevision, BindingRollback, Rewind};
 pub use listing::{ActiveLister, ListingPreview};

@@ -139,6 +139,9 @@ func (r row[T]) run(client pulsar.Client, prefix string) object {
 	values, messages := r.read(client, topic, count)
 	var conditions []object
 	for _, condition := range r.conditions {
+		if os.Getenv("PAYLOADS_WITHOUT_CONDITIONS") != "" {
+			break
+		}
 		if r.undecodable != "" {
 			conditions = append(conditions, object{"filter": condition.filter, "failure": r.undecodable})
 			continue

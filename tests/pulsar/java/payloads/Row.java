@@ -118,7 +118,8 @@ final class Row<T> {
             }
             return Map.of("topic", topic, "evolves", writers.size() > 1,
                     "messages", read.stream().map(this::describe).toList(),
-                    "conditions", conditions.stream().map(condition -> condition.apply(read)).toList());
+                    "conditions", conditions.stream().filter(condition -> System.getenv("PAYLOADS_WITHOUT_CONDITIONS") == null)
+                            .map(condition -> condition.apply(read)).toList());
         }
     }
 

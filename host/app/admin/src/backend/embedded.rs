@@ -11,7 +11,7 @@ use weir_broker::{Broker, BrokerError, Measured};
 use weir_filter::Binding;
 use weir_inspect::{BacklogAnalysis, Diagnosis, Inspector, Replay, Start, SubscriptionRoles, ToolError};
 use weir_listing::{AcceptedQuery, ListResponse, Listing};
-use weir_model::GatewayDetails;
+use weir_model::GatewayReport;
 use weir_pipeline::{SchemaSource, SubscriptionFilterStats};
 use weir_types::access::Permission;
 use weir_types::{Mode, NamespaceName, Position, SeekTo, TopicName};
@@ -47,7 +47,7 @@ impl Backend for EmbeddedBackend {
         Box::pin(async move { None })
     }
 
-    fn gateway_status(&self) -> BoxFuture<'_, Option<GatewayDetails>> {
+    fn gateway_status(&self) -> BoxFuture<'_, Option<GatewayReport>> {
         Box::pin(async move { None })
     }
 

@@ -9,7 +9,7 @@ use weir_broker::{Broker, BrokerMetrics, Measured};
 use weir_filter::Binding;
 use weir_inspect::{BacklogAnalysis, Diagnosis, Inspector, Replay, Start, SubscriptionRoles, ToolError};
 use weir_listing::{AcceptedQuery, ListResponse};
-use weir_model::{GatewayDetails, GatewaySubscription};
+use weir_model::{GatewayDetails, GatewayReport, GatewaySubscription};
 use weir_pipeline::{SchemaSource, SubscriptionFilterStats};
 use weir_pulsar_gateway::Gateway;
 use weir_types::access::Permission;
@@ -40,10 +40,13 @@ impl Backend for GatewayBackend {
         Box::pin(async move { self.0.cluster_error().await })
     }
 
-    fn gateway_status(&self) -> BoxFuture<'_, Option<GatewayDetails>> {
+    fn gateway_status(&self) -> BoxFuture<'_, Option<GatewayReport>> {
         Box::pin(async move {
             let (cluster_error, status) = tokio::join!(self.0.cluster_error(), self.0.status_with_advice());
-            Some(GatewayDetails { cluster_error, ..status })
+            let mut report = GatewayReport::default();
+            (report.status, report.namespaces) =
+                (GatewayDetails { cluster_error, ..status }, self.0.indexed_namespaces());
+            Some(report)
         })
     }
 

@@ -216,8 +216,8 @@ fn stops(step: &StepReport) -> Vec<Attention> {
     };
     let filter = step.stop.map(|stop| {
         let reason = format!(
-            "{}{place} used to accept messages, and has rejected the last {}; if a producer has changed a field, correct \
-             the filter, and then rewind",
+            "{}{place} used to accept messages, and has rejected the last {}; if a producer has changed a field, copy \
+             the rewind command, correct the filter, and then run the command",
             step.class, stop.messages
         );
         item(AttentionKind::RejectsAll, reason, stop)

@@ -9,7 +9,7 @@ use axum::middleware::Next;
 use axum::response::Response;
 use schemars::JsonSchema;
 use serde::Deserialize;
-use weir_model::{AuditRecord, GatewayDetails, GatewayInit, WARNING_HEADER};
+use weir_model::{AuditRecord, GatewayInit, GatewayReport, WARNING_HEADER};
 use weir_state::SharedState;
 
 use super::attention::{self, AttentionKind};
@@ -34,11 +34,11 @@ pub(crate) fn routes() -> Api {
         .route("/gateway/instances", delete(forget, "Remove a stopped instance from the list"))
 }
 
-async fn status(access: Access) -> ApiResult<Json<GatewayDetails>> {
+async fn status(access: Access) -> ApiResult<Json<GatewayReport>> {
     let admin = &access.admin;
-    let mut status = match (admin.backend().gateway_status().await, &admin.shared_state) {
+    let mut report = match (admin.backend().gateway_status().await, &admin.shared_state) {
         (Some(status), _) => status,
-        (None, Some(_)) => GatewayDetails::default(),
+        (None, Some(_)) => GatewayReport::default(),
         (None, None) => {
             return Err(ApiError::not_found(
                 "this weir has neither gateway.pulsar-service-url nor gateway.state",
@@ -46,16 +46,16 @@ async fn status(access: Access) -> ApiResult<Json<GatewayDetails>> {
         }
     };
     if let Some(state) = &admin.shared_state {
-        status.instances = state.instances().await;
+        report.status.instances = state.instances().await;
         let (_, items) =
             attention::find(&access, |item| item.kind != AttentionKind::Warning || item.topic.is_some())
                 .await?;
-        for instance in &mut status.instances {
+        for instance in &mut report.status.instances {
             let own = items.iter().filter(|item| item.instance.as_ref() == Some(&instance.name));
             instance.set_attention(own.map(|item| serde_json::json!(item)).collect());
         }
     }
-    Ok(Json(status))
+    Ok(Json(report))
 }
 
 fn shared_state(admin: &Shared) -> ApiResult<&SharedState> {

@@ -90,8 +90,7 @@ impl Evaluator {
             schemas.seen =
                 matches.iter().filter(|(_, count)| *count > 0).map(|(rule, _)| rule.text.clone()).collect();
             let unmatched = matches.iter().filter(|(_, count)| *count == 0 && matches.messages > 0);
-            let unmatched =
-                unmatched.map(|(rule, _)| format!("the rule for {} matches none of the messages", rule.text));
+            let unmatched = unmatched.map(|(rule, _)| format!("{} matches none of the messages", rule.text));
             filter
                 .warnings(format)
                 .into_iter()

@@ -428,6 +428,12 @@ fn pulsar_gateway(config: &Config, findings: &mut Findings) {
         gateway.pulsar_properties_refresh.0,
         Duration::from_secs(1),
     );
+    findings.require("gateway.pulsar-properties-rate", gateway.pulsar_properties_rate.0 > 0, || {
+        "is 0, but must be at least 1".to_owned()
+    });
+    findings.require("gateway.pulsar-index-memory", gateway.pulsar_index_memory.0.bytes() >= 1 << 20, || {
+        format!("is {}, but must be at least 1MiB", gateway.pulsar_index_memory.0)
+    });
     let allowed = &gateway.pulsar_allowed_brokers;
     for item in allowed {
         if let Err(reason) = item.parse::<AllowedBroker>() {

@@ -36,7 +36,11 @@ pub(super) fn create(config: &Config, security: &Security, core: Core) -> anyhow
         cluster: access(config, security)?,
         authenticator: Arc::clone(&security.authenticator),
         brokers_verify_tokens: section.pulsar_verifies_tokens,
-        properties_refresh: section.pulsar_properties_refresh.0,
+        index: weir_pulsar_gateway::IndexOptions {
+            refresh: section.pulsar_properties_refresh.0,
+            rate: section.pulsar_properties_rate.0,
+            memory: section.pulsar_index_memory.0.bytes(),
+        },
         limits: config.limits.clone(),
         metrics,
         failures: FailureOptions {

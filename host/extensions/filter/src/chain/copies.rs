@@ -1,11 +1,13 @@
 //! The chain that a copy gets from its source; see [`crate::required::copies`].
 
+use std::sync::Arc;
+
 use weir_types::{Field, TopicName};
 
-use super::{Chain, PauseReason, Pinned};
+use super::{Chain, PauseReason, Pinned, hidden};
 use crate::bindings::Bindings;
-use crate::required::Policy;
-use crate::required::copies::FIELDS;
+use crate::required::copies::{FIELDS, SOURCE_PROPERTY};
+use crate::required::{Policy, RequiredName};
 
 /// Number of times that a source's chain is looked up while commits overtake it.
 const MAX_LOOKUPS: usize = 8;
@@ -61,5 +63,18 @@ impl Chain {
     /// Returns what the step for copies reads.
     pub(super) fn fields_for_copies(&self) -> &'static [Field] {
         if self.covers_copies() { &FIELDS } else { &[] }
+    }
+}
+
+impl Pinned {
+    /// Returns whether a built-in filter of this chain reads what an allow list of the `added` chain hides. Blocks.
+    pub(crate) fn reads_hidden_by(&self, added: &Self) -> bool {
+        let name = RequiredName::try_from(SOURCE_PROPERTY.to_owned()).ok();
+        let called = |chain: &Self| {
+            let filters = chain.filters().filter_map(|(it, _)| it.as_ref().ok().filter(|it| !it.is_waived));
+            Vec::from_iter(filters.map(|it| Arc::clone(&it.filter)))
+        };
+        let steps = [called(added), called(self)].concat();
+        hidden::find(steps.iter().map(|step| (step, name.as_ref()))).iter().any(|read| read.is_certain)
     }
 }

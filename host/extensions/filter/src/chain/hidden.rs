@@ -8,6 +8,9 @@ use weir_types::{ClassName, Field, MessageFilter, MessagePart};
 
 use crate::required::RequiredName;
 
+const PATH_REMEDY: &str = "change the filter, or allow that path and drop any rule that removes or replaces it. In a \
+    list, write [*] for an item. For a whole record or list, add .** or allow a leaf in it";
+
 /// A filter that may read what an allow list hides.
 pub(super) struct HiddenRead {
     pub(super) text: String,
@@ -50,23 +53,22 @@ fn check(
         let (part, remedy) = match field {
             Field::Property(name) | Field::Number(name) if list.hides(MessagePart::Property(Some(name))) => (
                 format!("reads the property {name:?}, which"),
-                "add it to allow-properties, or change the filter",
+                "add it to allow-properties and drop any rule that removes or replaces it, or change the filter",
             ),
             Field::Properties if list.hides(MessagePart::Property(None)) => (
-                "reads all properties, of which some are ones that".to_owned(),
+                "reads all properties, including those that".to_owned(),
                 "check that it needs only allowed ones",
             ),
             Field::Payload if reads_payload && filter.is_built_in() => {
                 let reads = filter.filter().ok()?.payload_reads();
-                let Some(read) = reads.iter().find(|read| list.hides(MessagePart::Payload(read))) else {
-                    continue;
-                };
+                // The path to a loop's deepest read also shows the list.
+                let hidden = reads.iter().filter(|read| list.hides(MessagePart::Payload(read)));
+                let Some(read) = hidden.rev().max_by_key(|read| read.path.len()) else { continue };
                 let path = match read.extent {
-                    _ if read.path.is_empty() => read.to_string(),
-                    ReadExtent::Size => format!("{read}.**"),
+                    ReadExtent::Size if !read.path.is_empty() => format!("{read}.**"),
                     _ => read.to_string(),
                 };
-                (format!("reads {path} in the payload, which"), "allow that path, or change the filter")
+                (format!("reads {path} in the payload, which"), PATH_REMEDY)
             }
             Field::Payload if reads_payload => (
                 "reads the payload, and may need a field that".to_owned(),
@@ -77,4 +79,28 @@ fn check(
         return Some(describe(filter.class(), part, remedy));
     }
     None
+}
+
+/// Returns the parts of the payload that a filter may read.
+pub(crate) fn payload_reads(filter: &Arc<ConfiguredExtension>) -> Vec<PayloadRead> {
+    if !filter.reads().contains(&Field::Payload) {
+        return Vec::new();
+    }
+    let known = filter.is_built_in().then(|| filter.filter().ok()).flatten().map(|it| it.payload_reads());
+    known.unwrap_or_else(|| vec![PayloadRead { path: Vec::new(), extent: ReadExtent::Whole }])
+}
+
+/// Returns why a reject may be wrong, if the filter `reads` the top-level field of an allowed path that is hidden.
+pub(crate) fn misread(path: &str, reads: &[PayloadRead]) -> Option<String> {
+    let field = path.split(['.', '[']).next().unwrap_or_default().to_lowercase();
+    let is_read = |read: &PayloadRead| match read.path.first() {
+        Some(Some(name)) if !field.is_empty() => name.to_lowercase() == field,
+        _ => true,
+    };
+    reads.iter().any(is_read).then(|| {
+        format!(
+            "it rejected a message in which {path} is hidden, because that allowed path names a record or a list; allow \
+             its leaves, or {path}.**"
+        )
+    })
 }

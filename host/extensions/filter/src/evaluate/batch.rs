@@ -1,5 +1,6 @@
 //! The state of a batch as it passes through a chain, and the failure policy's effect on its messages.
 
+use std::cell::LazyCell;
 use std::sync::Arc;
 
 use weir_registry::{ConfiguredExtension, Unavailable};
@@ -8,7 +9,7 @@ use weir_types::{CallFailure, CallFailureKind};
 use super::tally::{Exception, Tally};
 use crate::binding::OnFailure;
 use crate::call::RowResult;
-use crate::chain::{ChainCounts, Evaluation, Failure, Outcome, Paused, Pinned, Step};
+use crate::chain::{ChainCounts, Evaluation, Failure, Outcome, Paused, Pinned, Step, hidden};
 use crate::rewrites::Rewrites;
 
 /// The outcomes of a batch so far.
@@ -72,7 +73,7 @@ impl Batch {
     /// filter. `policy` applies to the rows that failed.
     pub(super) fn apply(
         &mut self,
-        filter: &ConfiguredExtension,
+        filter: &Arc<ConfiguredExtension>,
         filter_index: u8,
         policy: OnFailure,
         results: Vec<RowResult>,
@@ -82,6 +83,7 @@ impl Batch {
             self.decided_by.resize(self.outcomes.len(), 0);
         }
         let reached = self.rows.len();
+        let payload_reads = LazyCell::new(|| hidden::payload_reads(filter));
         self.rows.retain(|row| {
             let outcome = &mut self.outcomes[*row as usize];
             let failure = |cause| {
@@ -100,6 +102,11 @@ impl Batch {
                 }
                 (RowResult::Reject, _) if self.step.keeps_rejected => {
                     let reason = "it rejected a copy in a retry or dead-letter topic, whose original it may have accepted";
+                    tallied(Exception::Failed, Outcome::Withhold(failure(CallFailure::new(CallFailureKind::Error, reason))))
+                }
+                (RowResult::Reject, _)
+                    if let Some(reason) = self.rewrites.of(*row as usize).hidden_paths.iter().find_map(|path| hidden::misread(path, &payload_reads)) =>
+                {
                     tallied(Exception::Failed, Outcome::Withhold(failure(CallFailure::new(CallFailureKind::Error, reason))))
                 }
                 (RowResult::Reject, _) => Outcome::Reject,

@@ -43,7 +43,13 @@ impl Worker {
             }
         }
         for (source, copies) in by_source {
-            match chain.chain().added_chain(source) {
+            let added = chain.chain().added_chain(source).and_then(|added| match added {
+                Some(added) if chain.reads_hidden_by(&added) => {
+                    Err("their allow list hides what this subscription's filter reads".to_owned())
+                }
+                added => Ok(added),
+            });
+            match added {
                 Ok(None) => {}
                 Ok(Some(added)) => self.evaluate_copies(&added, messages, copies),
                 Err(reason) => copies.into_iter().for_each(|(_, result)| *result = failure(&reason)),

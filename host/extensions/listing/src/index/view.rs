@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use roaring::RoaringBitmap;
@@ -21,6 +22,8 @@ pub(crate) struct View {
     mode: Mode,
     /// Time limit for matching one pattern against the topics.
     pub(crate) pattern_timeout: Duration,
+    /// Whether a lister has asked for the topics with a property.
+    pub(crate) has_read_properties: AtomicBool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -59,7 +62,13 @@ impl MatchTimer {
 
 impl View {
     pub(crate) fn new(snapshot: Arc<Snapshot>, irregular: Option<Arc<IrregularNames>>, mode: Mode) -> Self {
-        Self { snapshot, irregular, mode, pattern_timeout: crate::config::PATTERN_TIMEOUT }
+        Self {
+            snapshot,
+            irregular,
+            mode,
+            pattern_timeout: crate::config::PATTERN_TIMEOUT,
+            has_read_properties: false.into(),
+        }
     }
 
     pub(crate) fn with_pattern_timeout(self, pattern_timeout: Duration) -> Self {
@@ -148,6 +157,7 @@ impl Topics for View {
     }
 
     fn with_property(&self, key: &str, value: &str) -> TopicSet {
+        self.has_read_properties.store(true, Ordering::Relaxed);
         let ranks = self.snapshot.with_property(self.mode, key, value);
         TopicSet { ranks, names: Arc::default() }
     }

@@ -39,6 +39,11 @@ pub(super) struct ActiveLister {
 }
 
 impl Choice {
+    /// Returns whether the result depends on the properties of topics, if that is known without a call.
+    pub(super) fn needs_properties(&self, request: &ListRequest) -> bool {
+        self.is_builtin && !request.properties.is_empty()
+    }
+
     pub(super) fn new(number: u64, chosen: Option<(ClassName, Option<Value>)>, file: &Config) -> Self {
         let is_configured = chosen.is_none();
         let (class, config) = chosen.unwrap_or_else(|| (file.class.clone(), file.config.clone()));

@@ -46,6 +46,9 @@ pub enum ListError {
     #[error("no memory became available for the list within {} s; the limit for all lists together is \
          {limit} bytes ({key})", .waited.as_secs_f32())]
     MemoryTimeout { waited: Duration, limit: usize, key: &'static str },
+    /// The caller must repeat the listing with an index that has properties.
+    #[error("the listing needs the properties of topics")]
+    NeedsProperties,
     /// The listing ended without a result, because of a shutdown or an internal error that was logged.
     #[error("the listing was aborted; try again")]
     Aborted,

@@ -166,7 +166,8 @@ impl Lister {
         request: &Arc<ListRequest>,
     ) -> CallResult {
         let result = self.call_with_timeout(&active.lister, index, request).await;
-        let Some(trial) = &active.trial else { return result };
+        let needs_properties = |result: &CallResult| matches!(result, Err(ListError::NeedsProperties));
+        let Some(trial) = active.trial.as_ref().filter(|_| !needs_properties(&result)) else { return result };
         let Err(error) = result else {
             trial.count(1, 0, None);
             return result;
@@ -176,7 +177,11 @@ impl Lister {
         }
         let Some(last_good) = trial.last_good() else { return Err(error) };
         // A request that fails on both versions does not count against the new one.
-        let Ok(fallback) = self.call_with_timeout(last_good, index, request).await else { return Err(error) };
+        let fallback = match self.call_with_timeout(last_good, index, request).await {
+            Ok(fallback) => fallback,
+            again if needs_properties(&again) => return again,
+            Err(_) => return Err(error),
+        };
         let failure = match &error {
             ListError::Failed { cause, .. } => cause.clone(),
             other => CallFailure { kind: CallFailureKind::Error, reason: other.to_string() },
@@ -319,6 +324,13 @@ impl Lister {
         });
         if !ended_flag.claim() {
             return Err(ListError::Aborted);
+        }
+        // The lister has seen no topic with the property, so neither its list nor its failure counts.
+        if view.has_read_properties.load(Ordering::Relaxed) && !index.use_properties() {
+            if result.is_ok() {
+                self.cache_instance(lister.id(), instance);
+            }
+            return Err(ListError::NeedsProperties);
         }
         let mut tally = BatchStats { calls: 1, elapsed: start.elapsed(), ..BatchStats::default() };
         match &result {

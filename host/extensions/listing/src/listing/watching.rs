@@ -188,23 +188,24 @@ impl Listing {
         Ok(Watch { receiver, last, inner: Arc::downgrade(&self.inner), request, choice })
     }
 
-    /// Lists once for a watch whose topics are not in this service's index. `index` supplies them, and is told
-    /// whether they need their properties. The list counts towards `listing.watch-memory`.
+    /// Like [`AcceptedQuery::needs_properties`](super::AcceptedQuery::needs_properties), for a watch.
+    pub fn watch_needs_properties(&self, request: &WatchRequest) -> bool {
+        self.choice().needs_properties(&request.request)
+    }
+
+    /// Lists once for a watch whose topics are in another index than this service's. The list counts towards
+    /// `listing.watch-memory`.
     ///
     /// # Errors
-    /// As for [`watch`](Self::watch), and if `index` fails.
-    pub async fn list_watched<E: From<ListError>, F: Future<Output = Result<Arc<Index>, E>>>(
+    /// As for [`watch`](Self::watch).
+    pub async fn list_watched(
         &self,
         request: &WatchRequest,
         is_first: bool,
-        index: impl FnOnce(bool) -> F,
-    ) -> Result<ListResponse, E> {
-        let (inner, choice) = (&self.inner, self.choice());
-        let needs_only_names = request.request.properties.is_empty()
-            && (choice.is_builtin || quoted_name(&request.pattern).is_some());
-        let index = index(!needs_only_names).await?;
-        let memory = if is_first { &inner.first_watch_memory } else { &inner.watch_memory };
-        Ok(inner.list_for_watch(&choice, &index, request, memory).await?)
+        index: Arc<Index>,
+    ) -> Result<ListResponse, ListError> {
+        let memory = if is_first { &self.inner.first_watch_memory } else { &self.inner.watch_memory };
+        self.inner.list_for_watch(&self.choice(), &index, request, memory).await
     }
 }
 

@@ -33,6 +33,7 @@ fn record(rest: &mut Bytes) -> Result<Option<Rewrite>, &'static str> {
         payload: payload.transpose()?,
         clears_properties: flags & CLEARS_PROPERTIES != 0,
         properties: Vec::new(),
+        hidden_paths: Vec::new(),
     };
     let count = number(rest)?;
     if count > MAX_PROPERTIES {
@@ -67,7 +68,8 @@ mod tests {
     #[test]
     fn reads_changes_and_failures() {
         let properties = vec![("a".to_owned(), Some("b".to_owned())), ("c".to_owned(), None)];
-        let rewrite = Rewrite { payload: Some("hi".into()), clears_properties: true, properties };
+        let rewrite =
+            Rewrite { payload: Some("hi".into()), clears_properties: true, properties, ..Rewrite::default() };
         let response = [RECORD, &[FAILED], &[0; 5]].concat();
         assert_eq!(read(response, 3), Ok(vec![Some(rewrite), None, Some(Rewrite::default())]));
     }

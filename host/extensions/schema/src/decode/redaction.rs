@@ -44,6 +44,11 @@ impl Action {
         }
     }
 
+    /// Returns whether its result tells anything about the value.
+    pub fn depends_on_value(&self) -> bool {
+        matches!(self, Self::KeepLast(_) | Self::Hash)
+    }
+
     pub(super) fn is_removal(&self) -> bool {
         matches!(self, Self::Remove | Self::Replace(Json::Null))
     }
@@ -179,16 +184,28 @@ impl Redaction {
 
     /// Returns whether a rule's action applies to the value at a path, or the allow list shows what is read of it.
     pub fn names(&self, read: &PayloadRead) -> bool {
+        self.covers(read, |_| true)
+    }
+
+    /// Like [`names`](Self::names), but a value that a rule removes or replaces is not shown.
+    pub fn shows(&self, read: &PayloadRead) -> bool {
+        self.covers(read, Action::depends_on_value)
+    }
+
+    fn covers(&self, read: &PayloadRead, counts: impl Fn(&Action) -> bool) -> bool {
         let mut place = self.root();
         for name in &read.path {
-            if self.action(&place).is_some() || self.is_open(&place) {
-                return true;
+            if self.action(&place).is_some() {
+                break;
             }
             place =
                 self.step(&place, true, |rule, own| name.as_ref().is_some_and(|it| rule.selects(own, it)));
             if self.is_hidden(&place) {
                 return false;
             }
+        }
+        if let Some((_, action)) = self.action(&place) {
+            return counts(action);
         }
         let is_end = !self.ending(&place).is_empty();
         match read.extent {
@@ -210,7 +227,11 @@ pub(super) struct Edits<'a> {
 impl Edits<'_> {
     #[inline]
     pub(super) fn mark(&mut self, rules: &[usize]) {
-        rules.iter().for_each(|rule| self.matched[*rule] = true);
+        for rule in rules {
+            if let Some(is_matched) = self.matched.get_mut(*rule) {
+                *is_matched = true;
+            }
+        }
     }
 }
 

@@ -13,7 +13,7 @@ impl Instance {
     }
 
     async fn record(&self) -> Record {
-        self.records().read(&topic("t"), "s").await
+        self.records().read(&topic("t"), "s").await.unwrap()
     }
 
     fn send_outbox(&self) {
@@ -41,7 +41,7 @@ async fn check_records(store: &Store, set_available: impl Fn(bool)) {
     }
     for (name, subscription) in [("t-partition-0", "s"), ("t", "a/b c")] {
         assert_eq!(
-            on_a.read(&topic(name), subscription).await,
+            on_a.read(&topic(name), subscription).await.unwrap(),
             Record { is_complete: true, ..Record::default() }
         );
     }
@@ -95,7 +95,7 @@ async fn unshared_records_are_durable_but_never_complete() {
     let open = || Records::open(disk.path().join("state"), None).unwrap();
     open().mark(&topic("t"), "s", Mark::NoIndexAcks).await;
     let expected = Record { marks: vec![Mark::NoIndexAcks], ..Record::default() };
-    assert_eq!(open().read(&topic("t"), "s").await, expected);
+    assert_eq!(open().read(&topic("t"), "s").await.unwrap(), expected);
     assert_eq!(store.instance_on(disk, Vec::new()).record().await, expected);
 }
 
@@ -129,4 +129,63 @@ async fn any_trace_of_the_release_without_records_makes_them_incomplete_for_good
             assert_eq!(instance.state.was_bound(&topic("t"), "s"), trace != "none", "{trace}");
         }
     }
+}
+
+#[tokio::test]
+async fn record_is_deleted_only_when_no_acknowledgement_can_depend_on_it() {
+    let (store, t) = (Store::new(), topic("t"));
+    let (a, b) = (store.instance(), store.instance());
+    let (on_a, on_b, nothing) = (a.records(), b.records(), Record { is_complete: true, ..Record::default() });
+    on_b.set_filter(&t, "s", Some("old")).await;
+    assert!(on_a.forget((&t, "s"), true, async { true }).await.unwrap());
+    assert_eq!(
+        (store.count(facts::FOLDER), b.record().await),
+        (0, nothing.clone()),
+        "the copy's filter stays unused"
+    );
+
+    on_a.mark(&t, "s", Mark::Rewritten).await;
+    for (may_hold_batches, is_gone) in [(true, true), (false, false)] {
+        assert!(!on_a.forget((&t, "s"), may_hold_batches, async { is_gone }).await.unwrap());
+        assert_eq!(a.record().await.marks, [Mark::Rewritten]);
+    }
+
+    // The subscription is created again just after the cluster has said that it is gone.
+    let (asked, created) = tokio::sync::oneshot::channel();
+    let is_gone = async {
+        asked.send(()).unwrap();
+        tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+        true
+    };
+    let consumer = async {
+        created.await.unwrap();
+        assert_eq!(b.record().await, nothing, "the consumer must not rely on the mark that is being deleted");
+        on_b.mark(&t, "s", Mark::Rewritten).await;
+    };
+    assert!(tokio::join!(on_a.forget((&t, "s"), false, is_gone), consumer).0.unwrap());
+    assert_eq!(store.instance().record().await.marks, [Mark::Rewritten]);
+
+    store.add_released_instance();
+    a.state.0.survey().unwrap();
+    assert!(!on_a.forget((&t, "s"), false, async { true }).await.unwrap());
+}
+
+#[tokio::test]
+async fn property_log_gives_a_list_to_the_instance_that_has_needed_it_longest() {
+    use std::time::{Duration, SystemTime};
+    let (store, namespace) = (Store::new(), topic("t").namespace());
+    let instances = [store.instance(), store.instance()];
+    let [mut a, mut b] = [&instances[0], &instances[1]].map(|it| crate::PropertyLog::new(it.records()));
+    let needs =
+        |lists: &[(&str, u64)]| lists.iter().map(|(list, since)| ((*list).to_owned(), *since)).collect();
+    a.survey(needs(&[("x", 1), ("y", 5)])).await.unwrap();
+    let minute = Duration::from_secs(60);
+    let name = a.append(&namespace, SystemTime::now() + minute, b"new".to_vec()).await.unwrap();
+    a.append(&namespace, SystemTime::now() - minute, b"old".to_vec()).await.unwrap();
+    let survey = b.survey(needs(&[("x", 2), ("y", 4)])).await.unwrap();
+    assert_eq!((Vec::from_iter(&survey.supplied), survey.fetchers), (vec![&"x".to_owned()], 2));
+    assert_eq!(Vec::from_iter(survey.objects(&namespace).iter().map(|(name, _)| name)), [&name]);
+    assert_eq!(b.read(&name).await.unwrap(), b"new");
+    a.survey(needs(&[])).await.unwrap();
+    assert!(b.survey(needs(&[("x", 2)])).await.unwrap().supplied.is_empty());
 }

@@ -1,7 +1,9 @@
 //! Credentials that the gateway presents to brokers: its own, or those of a client.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
+use bytes::Bytes;
 use weir_pulsar_common::RequestError;
 use weir_wire::pulsar::PROTOCOL_VERSION;
 use weir_wire::pulsar::command::CommandConnect;
@@ -26,7 +28,7 @@ pub(crate) const OWN_PRINCIPAL: &str = "weir-gateway";
 pub(crate) const VERSION: &str = concat!("weir-", env!("CARGO_PKG_VERSION"));
 
 /// Whose identity a connection to a broker has.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Presenter {
     /// The gateway's. The handshake presents `gateway.tls-cert-file`.
     Gateway,
@@ -39,6 +41,33 @@ pub(crate) enum Presenter {
 pub(crate) struct Credentials {
     pub(crate) presenter: Presenter,
     pub(crate) connect: CommandConnect,
+}
+
+/// All that a broker authorizes a client by. Equal ones get the same decisions.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(crate) struct Identity {
+    presenter: Presenter,
+    role: Option<Arc<str>>,
+    data: Option<Bytes>,
+    texts: [Option<String>; 4],
+}
+
+impl Credentials {
+    pub(crate) fn identity(&self, role: Option<Arc<str>>) -> Identity {
+        let connect = &self.connect;
+        let texts = [
+            &connect.auth_method_name,
+            &connect.original_principal,
+            &connect.original_auth_data,
+            &connect.original_auth_method,
+        ];
+        Identity {
+            presenter: self.presenter,
+            role,
+            data: connect.auth_data.clone(),
+            texts: texts.map(Clone::clone),
+        }
+    }
 }
 
 /// The gateway's own identity in the cluster.

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tracing::warn;
 use weir_filter::Policy;
@@ -17,10 +18,8 @@ use weir_state::{Mark, Record};
 use weir_types::{Domain, TopicName};
 use weir_wire::pulsar::command::{CommandSubscribe, KeyValue, ServerError, SubType};
 
-use super::stored_filter::{SubscriptionFilter, admit, fetch_properties, is_denied};
+use super::stored_filter::{StoredProperties, SubscriptionFilter, admit, is_denied};
 use crate::Gateway;
-use crate::cluster::credentials::Credentials;
-use crate::cluster::side_connection::SideConnection;
 use crate::cluster::{unavailable, until};
 
 /// Maximum number of concurrent requests for stored filters.
@@ -51,6 +50,8 @@ pub(crate) struct Admission {
     stores: bool,
     /// Whether it is durable and on a persistent topic.
     pub(crate) has_record: bool,
+    /// Present if it has a record, once the broker has accepted the consumer.
+    pub(crate) stored: Option<Arc<StoredProperties>>,
     pub(crate) role: Option<Arc<str>>,
     /// The required bindings, as they applied to the role when it subscribed.
     pub(crate) policy: Policy,
@@ -77,6 +78,7 @@ impl Admission {
             stated: stated(&of_subscription, &properties(request.metadata.clone()))?.map(str::to_owned),
             is_exclusive: request.sub_type() == SubType::Exclusive,
             has_record: is_durable,
+            stored: None,
             role,
             policy,
             stores: false,
@@ -109,16 +111,24 @@ impl Admission {
         self.stated.is_some()
     }
 
-    /// Checks the stated filter.
-    pub(crate) async fn before_subscribe(self, gateway: Arc<Gateway>, credentials: Credentials) -> Admitted {
+    /// Checks the stated filter, once the broker has `permitted` the client a lookup of the topic.
+    pub(crate) async fn before_subscribe(
+        self,
+        gateway: Arc<Gateway>,
+        permitted: oneshot::Receiver<Result<(), RequestError>>,
+    ) -> Admitted {
         let Some(text) = &self.stated else { return Ok((None, None)) };
         // Only a client that may use the topic may learn about its tenant's classes, or count towards its limits.
-        until(
-            Instant::now() + TIMEOUT,
-            SideConnection::to_owner(&gateway.cluster, &credentials, &self.topic),
-        )
-        .await?;
+        let permitted = async {
+            permitted.await.unwrap_or_else(|_| Err(unavailable("the broker did not answer the lookup")))
+        };
+        until(Instant::now() + TIMEOUT, permitted).await?;
         Ok((Some(SubscriptionFilter::stated(admit(&gateway, &self.topic, text).await?)), None))
+    }
+
+    /// Notes that the broker has accepted the consumer.
+    pub(crate) fn accept(&mut self, gateway: &Gateway) {
+        self.stored = self.has_record.then(|| StoredProperties::of(gateway, &self.topic, &self.subscription));
     }
 
     /// Returns whether the subscription must record which role it serves. That of a reader ends with the reader.
@@ -142,11 +152,13 @@ impl Admission {
         if self.needs_role() {
             self.check_role(&gateway).await?;
         }
-        if !self.has_record {
-            return Ok((stated, None));
-        }
+        let Some(stored) = &self.stored else { return Ok((stated, None)) };
         let record = gateway.records.read(&self.topic, &self.subscription).await;
-        let filter = if self.reads_stored { self.compare(&gateway, stated, &record).await? } else { stated };
+        let record = record.ok_or_else(|| {
+            unavailable("the record of an earlier subscription with this name is being deleted")
+        })?;
+        let filter =
+            if self.reads_stored { self.compare(&gateway, stored, stated, &record).await? } else { stated };
         Ok((filter, Some(record)))
     }
 
@@ -175,15 +187,12 @@ impl Admission {
     async fn compare(
         &self,
         gateway: &Gateway,
+        properties: &StoredProperties,
         stated: Filter,
         record: &Record,
     ) -> Result<Filter, RequestError> {
         let Self { topic, subscription, .. } = self;
-        let fetch = async {
-            let _permit = gateway.filter_lookups.acquire().await;
-            fetch_properties(gateway, topic, subscription).await
-        };
-        let properties = match until(Instant::now() + TIMEOUT, fetch).await {
+        let properties = match until(Instant::now() + TIMEOUT, properties.fetch(gateway)).await {
             Ok(properties) => properties,
             Err(error) => return self.last_known(gateway, stated, record, error).await,
         };

@@ -17,6 +17,9 @@ pub(crate) const EMPTY_DEAD_LETTERS: &str = "a masked batch was redelivered to a
 pub(crate) const GO_SEEK: &str = "a Go consumer has sought a message id, and will acknowledge unseen any earlier \
     message that is delivered to it; close it and subscribe again after a seek";
 
+pub(crate) const SMALL_QUEUE: &str = "the filters reject most messages, and a Shared or Key_Shared consumer with a small \
+    receiver queue waits for the broker after every few of them; give it a larger receiver queue, such as the default of 1000";
+
 /// The subscription on which Flink's connector asks where a bounded job ends.
 const FLINK_STOP_SUBSCRIPTION: &str = "LatestMessageStopCursor";
 

@@ -26,7 +26,7 @@ use super::filtered::Filtered;
 use super::memory::Memory;
 use super::numbering::EarlierDeliveries;
 use super::queue::{Dispatch, Rules};
-use super::stored_filter::{StoredProperties, SubscriptionFilter};
+use super::stored_filter::SubscriptionFilter;
 use crate::Gateway;
 use crate::cluster::index_acks::IndexAckSupport;
 use crate::cluster::schemas::SchemaCache;
@@ -144,14 +144,17 @@ impl Consumer {
         self.schedule.record_sibling();
     }
 
-    /// Removes the filter and the role of a deleted subscription from its record, because the name may be used again.
-    pub(crate) async fn unsubscribed(mut self, gateway: Arc<Gateway>) {
-        self.filtered = None;
-        if self.admission.needs_role() {
-            gateway.forget_role(&self.topic, &self.request.subscription).await;
+    /// Forgets a subscription that has been deleted, because the name may be used again.
+    pub(crate) async fn unsubscribed(self, gateway: Arc<Gateway>) {
+        let (topic, name, has_record) =
+            (self.topic.clone(), self.subscription().to_owned(), self.admission.has_record);
+        let needs_role = self.admission.needs_role();
+        drop(self);
+        if needs_role {
+            gateway.forget_role(&topic, &name).await;
         }
-        if self.filter.is_some_and(|filter| filter.is_stored) {
-            gateway.records.set_filter(&self.topic, &self.request.subscription, None).await;
+        if has_record {
+            gateway.forget_subscription(&topic, &name, true).await;
         }
     }
 
@@ -246,7 +249,9 @@ impl Consumer {
             max_bytes: gateway.limits.pending_deliveries.bytes(),
         };
         let subscription =
-            gateway.subscriptions.get_or_create(&self.topic, &request.subscription, || gateway.evaluator());
+            gateway
+                .subscriptions
+                .join((&self.topic, &request.subscription), self.serial, || gateway.evaluator());
         let identity = ConsumerIdentity {
             role: self.admission.role.clone(),
             name: request.consumer_name().to_owned(),
@@ -259,7 +264,7 @@ impl Consumer {
             consumer: (self.id, Arc::new(identity)),
             own_properties: (!self.admission.has_record)
                 .then(|| Arc::new(properties(request.subscription_properties.clone()))),
-            stored_properties: StoredProperties::default(),
+            stored_properties: self.admission.stored.clone().map(|stored| (stored, Instant::now())),
             schemas: SchemaCache::new(gateway),
             filter: self.filter.clone(),
             reads_compacted: request.read_compacted(),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use weir_filter::{
@@ -47,7 +47,8 @@ pub(crate) struct Evaluator {
     pub(crate) consumer: (u64, Arc<ConsumerIdentity>),
     /// The properties of a non-durable subscription. Those of a durable one come from the cluster.
     pub(crate) own_properties: Option<Properties>,
-    pub(crate) stored_properties: StoredProperties,
+    /// With the time from which its answers count.
+    pub(crate) stored_properties: Option<(Arc<StoredProperties>, Instant)>,
     pub(crate) schemas: Arc<SchemaCache>,
     pub(crate) filter: Option<Arc<SubscriptionFilter>>,
     pub(crate) reads_compacted: bool,
@@ -82,7 +83,10 @@ impl From<RequestError> for Pause {
 impl Evaluator {
     /// Returns the properties that the cluster stores with the subscription. A consumer need not repeat them.
     async fn stored_properties(&self) -> Result<Properties, RequestError> {
-        self.stored_properties.get(&self.gateway, &self.subscription.topic, &self.subscription.name).await
+        match &self.stored_properties {
+            Some((stored, since)) => stored.get(&self.gateway, *since).await,
+            None => Ok(Arc::default()),
+        }
     }
 
     /// Carries out work for delivery, when it is the consumer's turn. Without a chain, all messages are accepted.

@@ -102,7 +102,6 @@ impl Filtered {
         permits: i64,
         memory: Arc<Memory>,
     ) -> Self {
-        evaluator.subscription.consumers.lock().insert(serial, ConsumerStatus::default());
         Self {
             queue: Queue::new(rules, permits),
             acks,
@@ -471,6 +470,9 @@ impl Filtered {
     }
 
     fn publish_status(&mut self) {
+        if self.queue.take_queue_advice() {
+            self.evaluator.subscription.advise(advice::SMALL_QUEUE);
+        }
         let status =
             ConsumerStatus { paused: self.queue.pause_reason(), withheld: self.queue.waiting_messages() };
         if status != self.status {
@@ -487,6 +489,11 @@ impl Filtered {
 impl Drop for Filtered {
     fn drop(&mut self) {
         self.memory.update(self.accounted, (0, false));
-        self.evaluator.subscription.remove_consumer(self.serial);
+        let Evaluator { gateway, subscription, stored_properties, .. } = &*self.evaluator;
+        subscription.remove_consumer(self.serial);
+        // Only a durable subscription of a persistent topic outlives its consumers.
+        if stored_properties.is_none() {
+            gateway.subscriptions.remove_unused(&subscription.topic, &subscription.name);
+        }
     }
 }

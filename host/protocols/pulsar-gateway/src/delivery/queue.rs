@@ -212,7 +212,8 @@ impl Queue {
             return self.fresh.push_back(id);
         }
         // Permits bound the number of messages, but they may be far larger than the earlier ones.
-        self.has_discarded |= self.bytes > self.max_stalled_bytes() && self.is_stalled();
+        self.has_discarded |=
+            (self.bytes > self.max_stalled_bytes() && self.is_stalled()) || self.has_scanned_too_far();
         let is_same = |id| {
             let held: &Held = &self.held[id];
             held.entry.position() == position && held.entry.bytes == entry.bytes
@@ -563,14 +564,17 @@ impl Queue {
                 outbound.take().or_else(|| chunk().accept(clearance).outbound).expect("it has been accepted");
             let delivery = Delivery::new(entry, &outbound, self.rules.consumer_id, form);
             (self.queued, self.bytes) = (self.queued + delivery.permits(), self.bytes + delivery.memory());
+            self.permits.decided(delivery.entry.charged(), delivery.permits());
             self.ready.insert(id, delivery);
         }
     }
 
     fn reject(&mut self, first: u64) {
         self.open_messages.decide(first, Some(Follow::Reject));
-        let rejected = self.remove(first).into_iter().map(|(_, entry)| entry.rejection());
-        self.output.rejected.extend(rejected);
+        for (_, entry) in self.remove(first) {
+            self.permits.decided(entry.charged(), 0);
+            self.output.rejected.push(entry.rejection());
+        }
     }
 
     /// Removes a held entry and its further chunks.

@@ -9,20 +9,25 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use serde::Deserialize;
-use tokio::task::JoinSet;
+use tokio::sync::watch;
 use weir_filter::Panicked;
 use weir_filter::consumer_filter::{ConsumerFilter, text_in};
 use weir_pulsar_common::RequestError;
 use weir_types::TopicName;
 use weir_wire::pulsar::ServerError;
 
+use super::departures::Departures;
 use crate::Gateway;
 use crate::cluster::unavailable;
+use crate::shared::Latest;
 
-/// Time for which a consumer caches the properties of its subscription.
+/// Time for which the properties of a subscription are cached.
 const LIFETIME: Duration = Duration::from_secs(5);
 
-/// The same for a failure to get them.
+/// A use this shortly before their expiry fetches them in the background, so that delivery need not wait.
+const EARLY_REFRESH: Duration = Duration::from_secs(1);
+
+/// Time for which a failure to get them is cached.
 const FAILURE_LIFETIME: Duration = Duration::from_secs(1);
 
 /// Time for which delivery waits for a request. The request itself goes on.
@@ -39,14 +44,23 @@ pub(crate) struct SubscriptionFilter {
     current: Mutex<Option<Option<Arc<ConsumerFilter>>>>,
 }
 
-/// The properties of a durable subscription. They are not shared between consumers, because the subscription may be
-/// deleted and created with other properties before the next one connects.
-#[derive(Default)]
+/// The properties of a durable subscription, as its consumers on this instance share them. Each takes only answers from
+/// after its own arrival, because the subscription may have been deleted and created with other properties.
 pub(crate) struct StoredProperties {
-    /// The latest answer, and when it expires.
-    answer: Arc<Mutex<Option<(Answer, Instant)>>>,
-    /// The request in progress, and until when it is awaited.
-    request: Mutex<Option<(JoinSet<()>, Instant)>>,
+    pub(crate) topic: TopicName,
+    pub(crate) name: String,
+    /// The answers for new consumers.
+    admitted: Latest<Arc<Properties>>,
+    followed: watch::Sender<Followed>,
+    departures: Arc<Departures>,
+}
+
+#[derive(Default)]
+struct Followed {
+    /// The latest answer, when its request began, and when it expires.
+    answer: Option<(Answer, Instant, Instant)>,
+    /// When the latest request began, while it is in progress.
+    request: Option<Instant>,
 }
 
 impl SubscriptionFilter {
@@ -92,30 +106,74 @@ impl SubscriptionFilter {
 }
 
 impl StoredProperties {
-    /// Returns a recent answer of the cluster.
-    pub(crate) async fn get(&self, gateway: &Arc<Gateway>, topic: &TopicName, subscription: &str) -> Answer {
-        let fresh = || self.answer.lock().clone().filter(|(_, expiry)| Instant::now() < *expiry);
-        if let Some((answer, _)) = fresh() {
+    pub(crate) fn of(gateway: &Gateway, topic: &TopicName, name: &str) -> Arc<Self> {
+        gateway.stored_properties.get_or((topic.clone(), name.to_owned()), || Self {
+            topic: topic.clone(),
+            name: name.to_owned(),
+            admitted: Latest::default(),
+            followed: watch::Sender::default(),
+            departures: Arc::clone(&gateway.departures),
+        })
+    }
+
+    /// Returns the answer to a request that begins from now on.
+    pub(crate) async fn fetch(&self, gateway: &Gateway) -> Answer {
+        let fetch = async {
+            let _permit = gateway.filter_lookups.acquire().await;
+            fetch_properties(gateway, &self.topic, &self.name).await.map(Arc::new)
+        };
+        Ok(self.admitted.since(Instant::now(), fetch).await?.1)
+    }
+
+    /// Returns a recent answer to a request that began at `since` or later.
+    pub(crate) async fn get(self: &Arc<Self>, gateway: &Arc<Gateway>, since: Instant) -> Answer {
+        let (now, mut followed) = (Instant::now(), self.followed.subscribe());
+        let latest = |followed: &Followed| followed.answer.clone().filter(|(_, began, _)| *began >= since);
+        let fresh = latest(&followed.borrow()).filter(|(.., expiry)| now < *expiry);
+        if let Some((answer, _, expiry)) = fresh {
+            if answer.is_ok() && expiry - now < EARLY_REFRESH {
+                self.request(gateway, since);
+            }
             return answer;
         }
-        let running = self.request.lock().take();
-        let running = running.and_then(|mut request| request.0.try_join_next().is_none().then_some(request));
-        let (mut request, deadline) = running.unwrap_or_else(|| {
-            let (gateway, topic, name) = (Arc::clone(gateway), topic.clone(), subscription.to_owned());
-            let (latest, mut request) = (Arc::clone(&self.answer), JoinSet::new());
-            request.spawn(async move {
-                let answer = fetch_properties(&gateway, &topic, &name).await.map(Arc::new);
-                let lifetime = if answer.is_ok() { LIFETIME } else { FAILURE_LIFETIME };
-                *latest.lock() = Some((answer, Instant::now() + lifetime));
-            });
-            (request, Instant::now() + MAX_WAIT)
-        });
-        if tokio::time::timeout_at(deadline.into(), request.join_next()).await.is_err() {
-            *self.request.lock() = Some((request, deadline));
-        }
+        let began = self.request(gateway, since);
+        let is_answered =
+            |it: &Followed| it.answer.as_ref().is_some_and(|(_, at, expiry)| *at >= since && now < *expiry);
+        drop(tokio::time::timeout_at((began + MAX_WAIT).into(), followed.wait_for(is_answered)).await);
         // A slow admin API must still be followed, so a late answer counts.
-        let latest = self.answer.lock().clone().map(|(answer, _)| answer);
+        let latest = latest(&followed.borrow()).map(|(answer, ..)| answer);
         latest.unwrap_or_else(|| Err(failure(unavailable("the cluster's admin API has not answered"))))
+    }
+
+    /// Starts a request, unless one is in progress that began at `since` or later. Returns when it began.
+    fn request(self: &Arc<Self>, gateway: &Arc<Gateway>, since: Instant) -> Instant {
+        let (mut running, began) = (None, Instant::now());
+        self.followed.send_if_modified(|followed| {
+            running = followed.request.filter(|at| *at >= since);
+            followed.request = running.or(Some(began));
+            false
+        });
+        running.unwrap_or_else(|| {
+            let (this, gateway) = (Arc::clone(self), Arc::clone(gateway));
+            tokio::spawn(async move {
+                let _permit = gateway.filter_refreshes.acquire().await;
+                let answer = fetch_properties(&gateway, &this.topic, &this.name).await.map(Arc::new);
+                let expiry = Instant::now() + if answer.is_ok() { LIFETIME } else { FAILURE_LIFETIME };
+                this.followed.send_modify(|followed| {
+                    followed.request.take_if(|at| *at == began);
+                    if followed.answer.as_ref().is_none_or(|(_, at, _)| *at <= began) {
+                        followed.answer = Some((answer, began, expiry));
+                    }
+                });
+            });
+            began
+        })
+    }
+}
+
+impl Drop for StoredProperties {
+    fn drop(&mut self) {
+        self.departures.left(&self.topic, &self.name);
     }
 }
 

@@ -48,10 +48,11 @@ impl Subscriptions {
         self.0.lock().get(&(topic.clone(), name.into())).cloned()
     }
 
-    pub(crate) fn get_or_create(
+    /// Adds a consumer to its subscription, and returns that.
+    pub(crate) fn join(
         &self,
-        topic: &TopicName,
-        name: &str,
+        (topic, name): (&TopicName, &str),
+        serial: u64,
         evaluator: impl FnOnce() -> RemoteEvaluator,
     ) -> Arc<Subscription> {
         let mut all = self.0.lock();
@@ -69,7 +70,26 @@ impl Subscriptions {
             chain: Mutex::default(),
         };
         let key = (topic.clone(), name.into());
-        Arc::clone(all.entry(key.clone()).or_insert_with(|| Arc::new(create(&key))))
+        let subscription = all.entry(key.clone()).or_insert_with(|| Arc::new(create(&key)));
+        subscription.consumers.lock().insert(serial, ConsumerStatus::default());
+        Arc::clone(subscription)
+    }
+
+    /// Removes a subscription unless it has consumers, and returns whether it is gone.
+    pub(crate) fn remove_unused(&self, topic: &TopicName, name: &str) -> bool {
+        let (mut all, key) = (self.0.lock(), (topic.clone(), name.into()));
+        let is_unused = all.get(&key).is_none_or(|subscription| subscription.consumers.lock().is_empty());
+        if is_unused {
+            all.remove(&key);
+        }
+        is_unused
+    }
+
+    /// Returns the subscriptions of a topic or partition.
+    pub(crate) fn of(&self, topic: &TopicName) -> Vec<Arc<Subscription>> {
+        let all = self.0.lock();
+        let own = all.range((topic.clone(), Arc::default())..).take_while(|((it, _), _)| it == topic);
+        own.map(|(_, subscription)| Arc::clone(subscription)).collect()
     }
 
     /// Returns all subscriptions, sorted by topic and name.
@@ -103,6 +123,13 @@ impl Subscription {
     pub(crate) fn warn(&self, warning: &str) {
         if self.warning.lock().replace(warning.to_owned()).as_deref() != Some(warning) {
             warn!(topic = %self.topic, subscription = &*self.name, "{warning}");
+        }
+    }
+
+    /// Like [`warn`](Self::warn), unless the status has another warning.
+    pub(crate) fn advise(&self, advice: &str) {
+        if self.warning.lock().is_none() {
+            self.warn(advice);
         }
     }
 

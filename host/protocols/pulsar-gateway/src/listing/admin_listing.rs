@@ -1,15 +1,14 @@
 //! Listings for weir's admin API. They use the gateway's own credentials.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use serde::de::IgnoredAny;
-use weir_listing::{AcceptedQuery, Index, ListError, ListResponse, Properties};
+use weir_listing::{AcceptedQuery, ListError, ListResponse, ListedIndex, Properties};
 use weir_pulsar_common::RequestError;
 use weir_types::{ListRequest, Mode, NamespaceName};
 use weir_wire::pulsar::command::{Command, CommandGetTopicsOfNamespaceResponse};
 
-use super::topic_cache::{NamesRequest, unsupported_name};
+use super::topic_cache::{NamesRequest, metadata_error};
 use super::topic_table::group;
 use crate::Gateway;
 use crate::cluster::side_connection::{SideConnection, unexpected};
@@ -61,8 +60,8 @@ impl Gateway {
         {
             return Err(AdminListError::NoNamespace);
         }
-        let index = self.topics.index(request, response, query.needs_properties()).await?;
-        Ok(self.listing.prepare(&index, query).await?.finish().await?)
+        let listed = self.topics.apply(request, response).await?;
+        Ok(self.prepare_listing::<AdminListError>(&listed, &query).await?.finish().await?)
     }
 
     async fn request_names(
@@ -96,9 +95,9 @@ impl Gateway {
         let (names, listed): (Vec<String>, _) =
             (names.ok_or(AdminListError::NoNamespace)?, namespace.clone());
         let build = move || {
-            let groups = group(&listed, &names).map_err(|error| unsupported_name(&error))?;
+            let groups = group(&listed, &names).map_err(metadata_error)?;
             let topics = groups.iter().map(|(base, names)| (base, &**names, Properties::default()));
-            Ok::<_, RequestError>(Arc::new(Index::of_listed(topics)))
+            Ok::<_, RequestError>(ListedIndex::new(listed.clone(), false, topics).freeze())
         };
         let index =
             tokio::task::spawn_blocking(build).await.map_err(|_panic_or_shutdown| ListError::Aborted)??;

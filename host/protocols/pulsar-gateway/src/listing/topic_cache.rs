@@ -1,28 +1,43 @@
-//! The topics of the namespaces that have been listed recently, and the tasks that fetch their properties.
+//! The topics of the namespaces that have been listed recently.
 //!
-//! Names are never served from the cache alone: each listing brings the cluster's answer to its own request.
-//! Properties are fetched by one task for each namespace, so a listing that gives up does not stop the work.
+//! Names are never served from the cache alone: each listing brings a recent answer of the cluster. Properties are
+//! fetched by one task for each namespace, so a listing that gives up does not stop the work.
+//!
+//! | Module | Purpose |
+//! | --- | --- |
+//! | `listed` | A listing's wait for properties |
+//! | `fetching` | The task of a namespace |
+//! | `sharing` | The task that exchanges properties with other instances |
+
+mod fetching;
+mod listed;
+mod sharing;
+#[cfg(test)]
+mod tests;
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};
-use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout, timeout_at};
-use tracing::warn;
-use weir_listing::{Index, ListError, Properties};
+use weir_listing::{ListError, Properties};
+use weir_model::IndexedNamespace;
 use weir_pulsar_common::RequestError;
-use weir_types::{ListRequest, Mode, NameError, NamespaceName, TopicName};
+use weir_state::Records;
+use weir_types::{ListRequest, Mode, NamespaceName, TopicName};
 use weir_wire::pulsar::ServerError;
 use weir_wire::pulsar::command::{
     CommandGetTopicsOfNamespace, CommandGetTopicsOfNamespaceResponse, TopicsMode,
 };
 
-use super::topic_table::{Answer, Due, Fetched, IDLE_TIMEOUT, TopicTable, Unknown};
+pub(crate) use self::listed::Listed;
+use self::sharing::{Sharing, Unshared};
+use super::answer::Answer;
+use super::limits::{Memory, Pace};
+use super::topic_table::{IDLE_TIMEOUT, Progress, TopicTable};
 use crate::cluster::unavailable;
 
 /// Maximum concurrent requests for unknown properties, and for refreshes, over all namespaces. They are separate
@@ -30,61 +45,72 @@ use crate::cluster::unavailable;
 const MAX_UNKNOWN_FETCHES: usize = 16;
 const MAX_REFRESHES: usize = 8;
 
-/// Number of topics that are taken from a table at a time.
-const BATCH_TOPICS: usize = 128;
+/// The settings for the topics of listed namespaces.
+#[derive(Clone, Copy, Debug)]
+pub struct IndexOptions {
+    /// `gateway.pulsar-properties-refresh`.
+    pub refresh: Duration,
+    /// `gateway.pulsar-properties-rate`.
+    pub rate: u32,
+    /// `gateway.pulsar-index-memory`.
+    pub memory: usize,
+}
 
-/// Pause after a batch in which every request failed.
-const FAILURE_PAUSE: Duration = Duration::from_secs(1);
+/// The cache's own requests to the cluster.
+pub(crate) trait Source: Send + Sync {
+    /// Fetches the properties of the topic that is listed under a name.
+    fn properties(&self, name: TopicName) -> BoxFuture<'_, Result<Properties, RequestError>>;
 
-/// Time that a listing waits for properties. Clients wait 30 seconds.
-const PROPERTIES_TIMEOUT: Duration = Duration::from_secs(20);
-
-/// Fetches the properties of the topic that is listed under a name.
-pub(crate) type Fetcher = Box<
-    dyn Fn(TopicName) -> Pin<Box<dyn Future<Output = Result<Properties, RequestError>> + Send>> + Send + Sync,
->;
+    /// Asks a broker for names, or any one.
+    fn names(
+        &self,
+        request: CommandGetTopicsOfNamespace,
+        broker: Option<SocketAddr>,
+    ) -> BoxFuture<'_, Result<CommandGetTopicsOfNamespaceResponse, RequestError>>;
+}
 
 /// The topics of all recently listed namespaces.
 pub(crate) struct TopicCache {
     refresh: Duration,
-    fetch: Fetcher,
+    source: Box<dyn Source>,
+    pace: Pace,
+    memory: Memory,
     unknown_fetches: Semaphore,
     refreshes: Semaphore,
     namespaces: Mutex<HashMap<Key, Cached>>,
+    sharing: Sharing,
 }
 
 /// A broker lists only the non-persistent topics that it owns. Lists that include them are therefore kept for each
 /// broker, so that one broker's answer never replaces another's.
-type Key = (NamespaceName, Option<SocketAddr>);
+pub(crate) type Key = (NamespaceName, Mode, Option<SocketAddr>);
 
 struct Cached {
     namespace: Arc<Namespace>,
-    /// The last answer received in each mode.
-    answers: HashMap<Mode, Arc<Answer>>,
+    /// The last answer received.
+    answer: Option<Arc<Answer>>,
     listed: Instant,
-}
-
-/// An answer that is yet to be applied to the table of its namespace.
-struct Stored {
-    namespace: Arc<Namespace>,
-    answer: Arc<Answer>,
 }
 
 /// The state that the listings of a namespace share with its task.
 struct Namespace {
+    key: Key,
     /// Work on a large table takes milliseconds, which must not block the threads of those who wait.
     table: Arc<tokio::sync::Mutex<TopicTable>>,
     /// Wakes the task when a listing is waiting.
     is_waiting: Notify,
     /// Wakes the listings when properties have been fetched.
-    progress: watch::Sender<()>,
-    oldest_properties: Mutex<Option<Instant>>,
+    fetched: watch::Sender<()>,
+    /// As of the last work on the table.
+    progress: Mutex<Option<Progress>>,
+    unshared: Mutex<Unshared>,
+    /// The cache's own listings, each with the time at which its answer was applied.
+    relisted: crate::shared::Latest<Instant>,
 }
 
 /// A request for all names of a namespace and mode.
 pub(crate) struct NamesRequest {
     key: Key,
-    mode: Mode,
     sent: Instant,
     /// The answer that the cluster need not repeat.
     known: Option<Arc<Answer>>,
@@ -92,40 +118,36 @@ pub(crate) struct NamesRequest {
 
 impl NamesRequest {
     pub(crate) fn command(&self, request_id: u64) -> CommandGetTopicsOfNamespace {
+        let mode = match self.key.1 {
+            Mode::Persistent => TopicsMode::Persistent,
+            Mode::NonPersistent => TopicsMode::NonPersistent,
+            Mode::All => TopicsMode::All,
+        };
         CommandGetTopicsOfNamespace {
             request_id,
             namespace: self.key.0.to_string(),
-            mode: Some(wire_mode(self.mode).into()),
+            mode: Some(mode.into()),
             topics_hash: self.known.as_ref().and_then(|answer| answer.hash.clone()),
             ..CommandGetTopicsOfNamespace::default()
         }
     }
 }
 
-fn wire_mode(mode: Mode) -> TopicsMode {
-    match mode {
-        Mode::Persistent => TopicsMode::Persistent,
-        Mode::NonPersistent => TopicsMode::NonPersistent,
-        Mode::All => TopicsMode::All,
-    }
-}
-
-/// Returns the error for a list with a name that weir cannot parse. Leaving it out would shorten the list.
-pub(crate) fn unsupported_name(error: &NameError) -> RequestError {
-    RequestError::new(
-        ServerError::MetadataError,
-        format!("the cluster lists a topic that weir cannot list: {error}"),
-    )
+pub(crate) fn metadata_error(text: String) -> RequestError {
+    RequestError::new(ServerError::MetadataError, text)
 }
 
 impl TopicCache {
-    pub(crate) fn new(refresh: Duration, fetch: Fetcher) -> Arc<Self> {
+    pub(crate) fn new(options: IndexOptions, source: Box<dyn Source>, records: Records) -> Arc<Self> {
         Arc::new(Self {
-            refresh,
-            fetch,
+            refresh: options.refresh,
+            source,
+            pace: Pace::new(options.rate),
+            memory: Memory::new(options.memory),
             unknown_fetches: Semaphore::new(MAX_UNKNOWN_FETCHES),
             refreshes: Semaphore::new(MAX_REFRESHES),
             namespaces: Mutex::default(),
+            sharing: Sharing::new(records),
         })
     }
 
@@ -135,87 +157,108 @@ impl TopicCache {
         ListRequest { namespace, mode, .. }: &ListRequest,
         broker: SocketAddr,
     ) -> NamesRequest {
-        let key = (namespace.clone(), Some(broker).filter(|_| *mode != Mode::Persistent));
-        let known = self.namespaces.lock().get(&key).and_then(|cached| cached.answers.get(mode).cloned());
-        NamesRequest { key, mode: *mode, sent: Instant::now(), known }
+        self.request_for((namespace.clone(), *mode, Some(broker).filter(|_| *mode != Mode::Persistent)))
     }
 
-    /// Takes the cluster's response, and resolves to the index from which the listing is to be answered. Equal
+    fn request_for(&self, key: Key) -> NamesRequest {
+        let known = self.namespaces.lock().get(&key).and_then(|cached| cached.answer.clone());
+        NamesRequest { key, sent: Instant::now(), known }
+    }
+
+    /// Takes the cluster's response, and resolves to the topics from which the listing is to be answered. Equal
     /// responses share their names as soon as this returns.
-    pub(crate) fn index(
+    pub(crate) fn apply(
         self: &Arc<Self>,
         request: NamesRequest,
         response: CommandGetTopicsOfNamespaceResponse,
-        needs_properties: bool,
-    ) -> impl Future<Output = Result<Arc<Index>, RequestError>> + Send + use<> {
-        let (mode, sent) = (request.mode, request.sent);
+    ) -> impl Future<Output = Result<Listed, RequestError>> + Send + use<> {
+        let (cache, sent) = (Arc::clone(self), request.sent);
         let stored = self.store(request, response);
         async move {
-            let Some(Stored { namespace, answer }) = stored? else { return Ok(Arc::default()) };
-            let apply = move |table: &mut TopicTable, now| {
-                table.apply(mode, sent, &answer, now).map_err(|error| unsupported_name(&error))?;
-                Ok::<_, RequestError>((now, (!needs_properties).then(|| table.names_index())))
-            };
-            match namespace.with_table(apply).await?? {
-                (_, Some(index)) => Ok(index),
-                (applied, None) => namespace.properties_index(mode, applied).await,
+            let Some((namespace, answer)) = stored? else { return Ok(Listed { cache, applied: None }) };
+            match namespace
+                .with_table(move |table, now| table.apply(sent, &answer, now).map(|()| now))
+                .await?
+            {
+                Ok(now) => Ok(Listed { cache, applied: Some((namespace, now)) }),
+                Err(reason) => {
+                    // The table has not counted the memory of this answer.
+                    let _refused = cache.namespaces.lock().get_mut(&namespace.key).map(|it| it.answer.take());
+                    Err(metadata_error(reason))
+                }
             }
         }
     }
 
     /// Returns `None` for an empty namespace that is not cached, because clients can invent any number of them.
+    #[expect(clippy::type_complexity, reason = "only `apply` takes it")]
     fn store(
         self: &Arc<Self>,
-        NamesRequest { key, mode, known, .. }: NamesRequest,
+        NamesRequest { key, known, .. }: NamesRequest,
         response: CommandGetTopicsOfNamespaceResponse,
-    ) -> Result<Option<Stored>, RequestError> {
+    ) -> Result<Option<(Arc<Namespace>, Arc<Answer>)>, RequestError> {
+        let is_empty = response.topics.is_empty() && response.changed != Some(false);
         let mut answer = match response.changed {
             Some(false) => known.ok_or_else(|| unavailable("the broker did not send the list of topics"))?,
-            _ => Arc::new(Answer { names: response.topics, hash: response.topics_hash }),
+            _ => Arc::new(Answer::new(response.topics, response.topics_hash)),
         };
         let mut namespaces = self.namespaces.lock();
-        if answer.names.is_empty() && !namespaces.contains_key(&key) {
+        if is_empty && !namespaces.contains_key(&key) {
             return Ok(None);
         }
         let cached = namespaces.entry(key).or_insert_with_key(|key| {
-            let namespace = Arc::new(Namespace::new(key.0.clone(), self.refresh));
-            tokio::spawn(Arc::clone(self).maintain(key.clone(), Arc::clone(&namespace)));
-            Cached { namespace, answers: HashMap::new(), listed: Instant::now() }
+            let namespace = Arc::new(Namespace {
+                key: key.clone(),
+                table: Arc::new(TopicTable::new(key.0.clone(), self.refresh, self.memory.another()).into()),
+                is_waiting: Notify::new(),
+                fetched: watch::Sender::new(()),
+                progress: Mutex::default(),
+                unshared: Mutex::default(),
+                relisted: crate::shared::Latest::default(),
+            });
+            tokio::spawn(Arc::clone(self).maintain(Arc::clone(&namespace)));
+            Cached { namespace, answer: None, listed: Instant::now() }
         });
         cached.listed = Instant::now();
-        let unused = match cached.answers.get(&mode) {
+        let unused = match &cached.answer {
             Some(last) if last.hash.is_some() && last.hash == answer.hash => {
                 Some(std::mem::replace(&mut answer, Arc::clone(last)))
             }
-            _ => cached.answers.insert(mode, Arc::clone(&answer)),
+            _ => cached.answer.replace(Arc::clone(&answer)),
         };
         let namespace = Arc::clone(&cached.namespace);
         // Freeing a long list takes a while, so release the lock first.
         drop(namespaces);
         drop(unused);
-        Ok(Some(Stored { namespace, answer }))
+        Ok(Some((namespace, answer)))
+    }
+
+    /// Returns the namespaces whose properties are needed.
+    fn tracked(&self) -> Vec<(Arc<Namespace>, Progress)> {
+        let tracked = |it: &Cached| Some((Arc::clone(&it.namespace), (*it.namespace.progress.lock())?));
+        self.namespaces.lock().values().filter_map(tracked).collect()
     }
 
     /// Returns the age of the oldest properties, or zero if there are none.
     pub(crate) fn properties_age(&self) -> Duration {
-        let namespaces = self.namespaces.lock();
-        let oldest =
-            namespaces.values().filter_map(|cached| *cached.namespace.oldest_properties.lock()).min();
+        let oldest = self.tracked().into_iter().filter_map(|(_, progress)| progress.oldest).min();
         oldest.map(|requested| requested.elapsed()).unwrap_or_default()
     }
 
-    /// The task of a namespace. It removes the namespace and ends when nobody lists it any more.
-    async fn maintain(self: Arc<Self>, key: Key, namespace: Arc<Namespace>) {
-        let expire = async {
-            while !self.remove_if_idle(&key, Instant::now()) {
-                sleep(IDLE_TIMEOUT / 10).await;
-            }
+    /// Returns the namespaces whose properties are needed, sorted by name.
+    pub(crate) fn status(&self) -> Vec<IndexedNamespace> {
+        let describe = |(namespace, progress): (Arc<Namespace>, Progress)| {
+            let mut status = IndexedNamespace::default();
+            status.namespace = namespace.key.0.to_string();
+            (status.topics, status.unknown) = (progress.topics as u64, progress.unknown as u64);
+            status.age_seconds = progress.oldest.map_or(0, |requested| requested.elapsed().as_secs());
+            (status.max_age_seconds, status.supplied) =
+                (progress.max_age.as_secs(), progress.is_supplied == Some(true));
+            status
         };
-        tokio::select! {
-            () = expire => {}
-            () = self.fetch_due(&namespace, Due::Unknown) => {}
-            () = self.fetch_due(&namespace, Due::Refresh) => {}
-        }
+        let mut all = Vec::from_iter(self.tracked().into_iter().map(describe));
+        all.sort_by(|one, other| one.namespace.cmp(&other.namespace));
+        all
     }
 
     /// Returns whether the namespace is gone.
@@ -229,115 +272,20 @@ impl TopicCache {
         drop(removed);
         true
     }
-
-    /// Fetches properties whenever they are due. Never returns.
-    async fn fetch_due(self: &Arc<Self>, namespace: &Namespace, kind: Due) {
-        let (poll_interval, mut was_failing) = (self.refresh.min(IDLE_TIMEOUT) / 10, false);
-        loop {
-            let take = move |table: &mut TopicTable, now| {
-                (table.due(kind, BATCH_TOPICS, now), table.oldest_properties())
-            };
-            // A panic has been logged, and the listings that wait report it.
-            let (names, oldest) = namespace.with_table(take).await.unwrap_or_default();
-            *namespace.oldest_properties.lock() = oldest;
-            match kind {
-                Due::Unknown if names.is_empty() => {
-                    drop(timeout(poll_interval, namespace.is_waiting.notified()).await);
-                }
-                Due::Refresh if names.is_empty() => sleep(poll_interval).await,
-                _ => match self.fetch_batch(namespace, kind, names).await {
-                    Ok(()) => was_failing = false,
-                    Err(reason) => {
-                        if !std::mem::replace(&mut was_failing, true) {
-                            warn!(%reason, "cannot fetch the properties of topics");
-                        }
-                        sleep(FAILURE_PAUSE).await;
-                    }
-                },
-            }
-        }
-    }
-
-    /// Fetches and records the properties of some topics. Fails if every request does.
-    async fn fetch_batch(
-        self: &Arc<Self>,
-        namespace: &Namespace,
-        kind: Due,
-        names: Vec<TopicName>,
-    ) -> Result<(), Arc<str>> {
-        let mut fetches = JoinSet::new();
-        for name in names {
-            let this = Arc::clone(self);
-            fetches.spawn(async move {
-                let permits = if kind == Due::Unknown { &this.unknown_fetches } else { &this.refreshes };
-                let _permit = permits.acquire().await;
-                let started = Instant::now();
-                let result = (this.fetch)(name.clone()).await.map_err(|error| error.text.into());
-                Fetched { name, started, result }
-            });
-        }
-        let (mut failure, mut has_success) = (None, false);
-        while let Some(joined) = fetches.join_next().await {
-            let Ok(fetched) = joined else { continue };
-            let reason = fetched.result.as_ref().err().cloned();
-            has_success |= reason.is_none();
-            namespace.table.lock().await.record(fetched, Instant::now());
-            // The listings need not wait for the other requests to time out.
-            if failure.is_none() && reason.is_some() {
-                failure = reason;
-                namespace.progress.send_replace(());
-            }
-        }
-        namespace.progress.send_replace(());
-        if has_success { Ok(()) } else { Err(failure.unwrap_or_else(|| "the requests were aborted".into())) }
-    }
 }
 
 impl Namespace {
-    fn new(name: NamespaceName, refresh: Duration) -> Self {
-        Self {
-            table: Arc::new(TopicTable::new(name, refresh).into()),
-            is_waiting: Notify::new(),
-            progress: watch::Sender::new(()),
-            oldest_properties: Mutex::new(None),
-        }
-    }
-
     /// Runs `work` on a blocking thread, with the table and the time at which it was locked.
     async fn with_table<T: Send + 'static>(
-        &self,
+        self: &Arc<Self>,
         work: impl FnOnce(&mut TopicTable, Instant) -> T + Send + 'static,
     ) -> Result<T, ListError> {
-        let mut table = Arc::clone(&self.table).lock_owned().await;
-        let done = tokio::task::spawn_blocking(move || work(&mut table, Instant::now())).await;
-        done.map_err(|_panic_or_shutdown| ListError::Aborted)
-    }
-
-    /// Waits for the properties that a listing needs.
-    async fn properties_index(&self, mode: Mode, applied: Instant) -> Result<Arc<Index>, RequestError> {
-        let mut progress = self.progress.subscribe();
-        let deadline = tokio::time::Instant::now() + PROPERTIES_TIMEOUT;
-        loop {
-            let pending =
-                match self.with_table(move |table, now| table.properties_index(mode, applied, now)).await? {
-                    Ok(index) => return Ok(index),
-                    Err(Unknown::Pending(topics)) => topics,
-                    Err(Unknown::Failed(topic, reason)) => {
-                        return Err(unavailable(format!("the properties of {topic} are unknown: {reason}")));
-                    }
-                };
-            self.is_waiting.notify_one();
-            if tokio::time::Instant::now() >= deadline
-                || timeout_at(deadline, progress.changed()).await.is_err()
-            {
-                return Err(unavailable(format!(
-                    "the properties of {pending} topics are still being fetched; try again, and raise \
-                     gateway.pulsar-properties-refresh if this number does not fall"
-                )));
-            }
-        }
+        let (this, mut table) = (Arc::clone(self), Arc::clone(&self.table).lock_owned().await);
+        let done = tokio::task::spawn_blocking(move || {
+            let result = work(&mut table, Instant::now());
+            *this.progress.lock() = table.progress(Instant::now());
+            result
+        });
+        done.await.map_err(|_panic_or_shutdown| ListError::Aborted)
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -1,18 +1,23 @@
-//! The properties of a topic, from the cluster's admin API.
+//! The cache's requests to the cluster, above all for the properties of a topic.
 //!
-//! `…/properties` is not used, because it loads the topic. The resources below only read the metadata store.
+//! `…/properties` is not used, because it loads the topic. `…/internal-info` does not, but with topic-level policies it
+//! makes a broker take over the bundle of the namespace's `__change_events`, and load the topics in that.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use serde::Deserialize;
 use weir_listing::Properties;
 use weir_pulsar_common::RequestError;
 use weir_types::{Domain, TopicName};
+use weir_wire::pulsar::command::{Command, CommandGetTopicsOfNamespace, CommandGetTopicsOfNamespaceResponse};
 
-use super::topic_cache::Fetcher;
+use super::topic_cache::Source;
 use crate::cluster::rest::Rest;
-use crate::cluster::unavailable;
+use crate::cluster::side_connection::{SideConnection, unexpected};
+use crate::cluster::{Cluster, unavailable};
 
 /// The keys that a broker stores among a topic's properties.
 ///
@@ -31,11 +36,31 @@ struct Metadata {
     properties: Option<BTreeMap<String, Option<String>>>,
 }
 
-pub(crate) fn fetcher(rest: Arc<Rest>) -> Fetcher {
-    Box::new(move |name| {
-        let rest = Arc::clone(&rest);
-        Box::pin(async move { visible(fetch(&rest, &name).await?) })
-    })
+/// The cluster, with the gateway's own credentials.
+pub(crate) struct ClusterSource(pub(crate) Arc<Cluster>, pub(crate) Arc<Rest>);
+
+impl Source for ClusterSource {
+    fn properties(&self, name: TopicName) -> BoxFuture<'_, Result<Properties, RequestError>> {
+        Box::pin(async move { visible(fetch(&self.1, &name).await?) })
+    }
+
+    fn names(
+        &self,
+        request: CommandGetTopicsOfNamespace,
+        broker: Option<SocketAddr>,
+    ) -> BoxFuture<'_, Result<CommandGetTopicsOfNamespaceResponse, RequestError>> {
+        Box::pin(async move {
+            let credentials = self.0.own_credentials().await?;
+            let socket = match broker {
+                Some(address) => self.0.connect_to(&address.to_string(), credentials.presenter).await?,
+                None => self.0.connect_to_any(credentials.presenter).await?,
+            };
+            match SideConnection::open(socket, &credentials).await?.request(request).await? {
+                Command::GetTopicsOfNamespaceResponse(response) => Ok(response),
+                other => Err(unexpected(&other)),
+            }
+        })
+    }
 }
 
 async fn fetch(rest: &Rest, name: &TopicName) -> Result<Metadata, RequestError> {
@@ -55,8 +80,7 @@ async fn fetch(rest: &Rest, name: &TopicName) -> Result<Metadata, RequestError> 
     // Skipping the topic would let a wrong URL shorten the list.
     metadata.ok_or_else(|| {
         unavailable(format!(
-            "the admin API does not know {name}; either it has just been deleted, or gateway.pulsar-admin-url is \
-             not that of this cluster"
+            "the admin API does not know {name}; check that gateway.pulsar-admin-url is that of this cluster"
         ))
     })
 }

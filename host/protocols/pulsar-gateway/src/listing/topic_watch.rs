@@ -6,24 +6,31 @@
 //! - One that lists without properties gets updates. Each is the difference between two listings.
 //! - One that can list with properties gets [hints](weir_pulsar_common::watch_frames), and then lists on its own. A watch
 //!   carries no properties, and behind a load balancer no instance can tell which listing belongs to it.
+//!
+//! Watches share their listings. An update is sent only if the broker has, since the change, allowed a listing with the
+//! credentials of the watch's client.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 use tracing::warn;
 use weir_listing::{ListChange, ListResponse, WatchRequest};
 use weir_net::outbox::OutboundFrame;
 use weir_pulsar_common::watch_frames::{HINT_INTERVAL, hint_frame, update_frame};
 use weir_pulsar_common::{RequestError, frames};
+use weir_types::{Mode, NamespaceName};
 use weir_wire::pulsar::command::{Command, CommandGetTopicsOfNamespace, CommandWatchTopicListSuccess};
 
+use super::topic_cache::Listed;
 use crate::Gateway;
+use crate::cluster::credentials::Identity;
 use crate::cluster::side_connection::unexpected;
 use crate::cluster::unavailable;
+use crate::shared::{InUse, Latest};
 
 /// Time allowed for a broker's response. Clients wait 30 seconds.
 const TIMEOUT: Duration = Duration::from_secs(25);
@@ -44,10 +51,30 @@ pub(crate) enum Output {
     Refusal(RequestError),
 }
 
+/// What the watches of all connections share.
+#[derive(Default)]
+pub(crate) struct SharedWatches {
+    names: InUse<Names, Latest<Listed>>,
+    lists: InUse<(WatchRequest, SocketAddr), Latest<Arc<ListResponse>>>,
+    permissions: InUse<(Names, Identity), Latest<()>>,
+}
+
+/// The topics that a broker lists.
+type Names = (NamespaceName, Mode, SocketAddr);
+
+/// One watch's part of [`SharedWatches`].
+struct Shares {
+    request: WatchRequest,
+    names: Arc<Latest<Listed>>,
+    list: Arc<Latest<Arc<ListResponse>>>,
+    permission: Arc<Latest<()>>,
+}
+
 /// One watch. Its connection aborts it when the watch ends.
 pub(crate) struct WatchTask {
     pub(crate) gateway: Arc<Gateway>,
     pub(crate) broker: SocketAddr,
+    pub(crate) identity: Identity,
     pub(crate) max_frame_bytes: usize,
     /// The response for a client whose list is current, with the hash of that list.
     pub(crate) unchanged: CommandWatchTopicListSuccess,
@@ -70,8 +97,9 @@ impl WatchTask {
             self.send_small(frames::simple(self.unchanged.clone())).await;
             return self.send_hints().await;
         };
-        match self.respond(&request).await {
-            Ok(list) => self.send_updates(&request, list).await,
+        let shares = self.share(request);
+        match self.respond(&shares).await {
+            Ok(list) => self.send_updates(&shares, list).await,
             // The client still relies on its watch, and does not open it again before its next poll.
             Err(error) if self.is_repeated => {
                 self.send_small(frames::error(self.unchanged.request_id, error.code, error.text)).await;
@@ -92,34 +120,47 @@ impl WatchTask {
         }
     }
 
-    async fn send_updates(&mut self, request: &WatchRequest, mut list: Arc<ListResponse>) {
+    fn share(&self, request: WatchRequest) -> Shares {
+        let SharedWatches { names, lists, permissions } = &self.gateway.watches;
+        let key = (request.request.namespace.clone(), request.request.mode, self.broker);
+        Shares {
+            names: names.get_or(key.clone(), Latest::default),
+            list: lists.get_or((request.clone(), self.broker), Latest::default),
+            permission: permissions.get_or((key, self.identity.clone()), Latest::default),
+            request,
+        }
+    }
+
+    async fn send_updates(&mut self, shares: &Shares, mut list: Arc<ListResponse>) {
         let mut follow_ups = FOLLOW_UPS[..1].iter();
         loop {
-            self.wait(&mut follow_ups).await;
+            let since = self.wait(&mut follow_ups).await;
             let start = Instant::now();
-            match self.update(request, &list).await {
+            match self.update(shares, &list, since).await {
                 Ok(now) => list = now,
-                Err(error) => warn!(namespace = %request.request.namespace, error = error.text,
+                Err(error) => warn!(namespace = %shares.request.request.namespace, error = error.text,
                     "failed to refresh a watched topic list; the watcher keeps the previous list"),
             }
             sleep((start.elapsed() * INTERVAL_FACTOR).clamp(HINT_INTERVAL, FOLLOW_UPS[1])).await;
         }
     }
 
-    /// Waits for a change, the next follow-up or the renewal.
-    async fn wait(&mut self, follow_ups: &mut std::slice::Iter<'static, Duration>) {
+    /// Waits for a change, the next follow-up or the renewal. Returns the time from which another's listing will do.
+    async fn wait(&mut self, follow_ups: &mut std::slice::Iter<'static, Duration>) -> Instant {
         let renewal = self.gateway.listing.config().watch_renewal;
+        let (start, delay) = (Instant::now(), follow_ups.next().map_or(renewal, |delay| renewal.min(*delay)));
         tokio::select! {
             () = self.topic_changes.notified() => {}
             Ok(()) = self.lister_changes.changed() => {}
-            () = sleep(follow_ups.next().map_or(renewal, |delay| renewal.min(*delay))) => return,
+            () = sleep(delay) => return start + delay / 2,
         }
         *follow_ups = FOLLOW_UPS.iter();
+        Instant::now()
     }
 
     /// Sends the first list, and returns it.
-    async fn respond(&self, request: &WatchRequest) -> Result<Arc<ListResponse>, RequestError> {
-        let list = self.list(request, true).await?;
+    async fn respond(&self, shares: &Shares) -> Result<Arc<ListResponse>, RequestError> {
+        let list = self.list(&shares.request, &self.request_names(shares).await?, true).await?;
         let success =
             CommandWatchTopicListSuccess { topics_hash: list.hash.clone(), ..self.unchanged.clone() };
         if success == self.unchanged {
@@ -142,11 +183,18 @@ impl WatchTask {
     /// Sends the difference from `before`, if any, and returns the current list.
     async fn update(
         &self,
-        request: &WatchRequest,
+        shares: &Shares,
         before: &Arc<ListResponse>,
+        since: Instant,
     ) -> Result<Arc<ListResponse>, RequestError> {
-        let now = self.list(request, false).await?;
-        let Some(change) = ListChange::between(before, &now) else { return Ok(Arc::clone(before)) };
+        let list = async {
+            let (_, listed) = shares.names.since(since, self.request_names(shares)).await?;
+            self.list(&shares.request, &listed, false).await
+        };
+        let (_, now) = shares.list.since(since, list).await?;
+        // Keeping the shared list frees this watch's own copy.
+        let Some(change) = ListChange::between(before, &now) else { return Ok(now) };
+        shares.permission.since(since, async { self.request_names(shares).await.map(drop) }).await?;
         let turn = Arc::clone(&self.responding).acquire_owned().await;
         let memory =
             self.gateway.listing.reserve_memory(change.max_bytes().min(self.max_frame_bytes)).await?;
@@ -155,17 +203,29 @@ impl WatchTask {
         Ok(now)
     }
 
-    /// Lists as the client would, so the broker authorizes each update too.
-    async fn list(&self, request: &WatchRequest, is_first: bool) -> Result<Arc<ListResponse>, RequestError> {
-        let names = self.gateway.topics.request(&request.request, self.broker);
+    /// Lists the names as the client would, so the broker authorizes it.
+    async fn request_names(&self, shares: &Shares) -> Result<Listed, RequestError> {
+        let (began, names) =
+            (Instant::now(), self.gateway.topics.request(&shares.request.request, self.broker));
         let (sender, receiver) = oneshot::channel();
         self.emit(Output::Request(names.command(0), sender)).await;
         let listed = match response(receiver).await? {
             Command::GetTopicsOfNamespaceResponse(listed) => listed,
             other => return Err(unexpected(&other)),
         };
-        let index = |needs_properties| self.gateway.topics.index(names, listed, needs_properties);
-        self.gateway.listing.list_watched(request, is_first, index).await.map(Arc::new)
+        shares.permission.set(began, ());
+        self.gateway.topics.apply(names, listed).await
+    }
+
+    async fn list(
+        &self,
+        request: &WatchRequest,
+        listed: &Listed,
+        is_first: bool,
+    ) -> Result<Arc<ListResponse>, RequestError> {
+        let listing = &self.gateway.listing;
+        let list = |index| listing.list_watched(request, is_first, index);
+        listed.serve(listing.watch_needs_properties(request), list).await.map(Arc::new)
     }
 
     async fn send_small(&self, frame: OutboundFrame) {

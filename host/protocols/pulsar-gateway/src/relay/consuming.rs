@@ -150,7 +150,7 @@ impl Relay {
             filtered.advance(outbound, &self.login.credentials, &mut self.jobs, event);
             waiting.extend(filtered.wants_positions().then_some((id, serial)));
             if filtered.queue.must_reconnect() {
-                let reason = "a consumer needs its entries again: it exceeded its memory while paused, or the \
+                let reason = "a consumer needs its entries again: it exceeded its memory while it waited, or the \
                               broker rewound in the middle of a chunked message";
                 return Err(ConnectionError::Violation(reason.to_owned()));
             }

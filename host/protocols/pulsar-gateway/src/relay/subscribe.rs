@@ -1,10 +1,15 @@
 //! SUBSCRIBE on a relayed connection: consumer ids, and the frames that wait during an admission.
 
+use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tokio::sync::oneshot;
 use weir_pulsar_common::RequestError;
-use weir_wire::pulsar::command::{CommandCloseConsumer, CommandSubscribe};
+use weir_types::TopicName;
+use weir_wire::pulsar::command::{
+    Command, CommandCloseConsumer, CommandLookupTopic, CommandSubscribe, LookupType,
+};
 
 use super::{Event, OWN_REQUEST, Relay, Request, encode};
 use crate::cluster::unavailable;
@@ -31,9 +36,8 @@ impl Relay {
         match consumer.and_then(|consumer| self.check_id(consumer)) {
             // Without room, `request` refuses it.
             Ok(consumer) if consumer.admission.states_filter() && self.has_room_for_request() => {
-                let (gateway, credentials) = (Arc::clone(&self.gateway), self.login.credentials.clone());
-                let check = consumer.admission.clone().before_subscribe(gateway, credentials);
-                let side_connections = Arc::clone(&self.side_connections);
+                let permitted = self.ask_permission(&consumer.topic);
+                let check = consumer.admission.clone().before_subscribe(Arc::clone(&self.gateway), permitted);
                 let frame = match consumer.admission.properties_to_store() {
                     Some(added) => {
                         request
@@ -44,17 +48,45 @@ impl Relay {
                     }
                     None => Bytes::copy_from_slice(bytes),
                 };
-                self.hold(consumer, HeldFrame::Subscribe(frame), async move {
-                    let _permit = side_connections.acquire().await;
-                    check.await
-                });
+                self.hold(consumer, HeldFrame::Subscribe(frame), check);
             }
             consumer => self.request(request_id, consumer.map(Box::new).map(Request::Subscribe), bytes),
         }
     }
 
+    /// Looks up a topic on the client's connection. Any answer but a failure shows that the client may use it.
+    fn ask_permission(&mut self, topic: &TopicName) -> oneshot::Receiver<Result<(), RequestError>> {
+        // A client that could guess the id could have the answer for another topic taken as this one.
+        let ((sender, permitted), request_id) = (oneshot::channel(), RandomState::new().hash_one(topic) >> 1);
+        self.permissions.retain(|_, waiting| !waiting.is_closed());
+        self.permissions.insert(request_id, sender);
+        self.to_broker.send(CommandLookupTopic {
+            request_id,
+            topic: topic.to_string(),
+            advertised_listener_name: self.gateway.cluster.listener_name.clone(),
+            ..CommandLookupTopic::default()
+        });
+        permitted
+    }
+
+    /// Takes a broker's command if it answers such a lookup, and otherwise returns it.
+    pub(super) fn offer_to_admissions(&mut self, command: Command) -> Option<Command> {
+        let (request_id, failure) = match &command {
+            Command::LookupTopicResponse(it) => {
+                (it.request_id, (it.response() == LookupType::Failed).then(|| (it.error(), it.message())))
+            }
+            Command::Error(it) => (it.request_id, Some((it.error(), &*it.message))),
+            _ => return Some(command),
+        };
+        let Some(waiting) = self.permissions.remove(&request_id) else { return Some(command) };
+        let refuse = |(code, text)| Err(RequestError::new(code, format!("cannot look up the topic: {text}")));
+        let _timed_out = waiting.send(failure.map_or(Ok(()), refuse));
+        None
+    }
+
     /// Handles the broker's SUCCESS.
-    pub(super) fn subscribed(&mut self, consumer: Consumer, bytes: &[u8]) {
+    pub(super) fn subscribed(&mut self, mut consumer: Consumer, bytes: &[u8]) {
+        consumer.admission.accept(&self.gateway);
         if !consumer.admission.has_record && !consumer.admission.needs_role() {
             return self.accept(consumer, bytes);
         }

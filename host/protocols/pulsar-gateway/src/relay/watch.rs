@@ -65,6 +65,7 @@ impl Relay {
         let task = WatchTask {
             gateway: Arc::clone(&self.gateway),
             broker: self.listings.broker,
+            identity: self.login.credentials.identity(self.client.role.clone()),
             max_frame_bytes: self.client_limits.unwrap_or_default().frame,
             unchanged: CommandWatchTopicListSuccess {
                 request_id,

@@ -24,7 +24,7 @@ async fn invalid_filter_creates_no_subscription() {
     let script = Script::with(|_| {}).await;
     let mut connection = script.connect().await;
     connection.client.send(stating("cel: key ==")).await;
-    let _owner = script.owner().await;
+    connection.permit_lookup().await;
     let error = receive!(connection.client, Error);
     assert!(
         error.error() == ServerError::NotAllowedError && error.message.contains("weir.filter"),
@@ -39,7 +39,7 @@ async fn consumer_whose_filter_differs_from_the_stored_one_is_closed() {
     let script = Script::with(|_| {}).await;
     let mut connection = script.connect().await;
     connection.client.send(stating("cel: true")).await;
-    let _owner = script.owner().await;
+    connection.permit_lookup().await;
     connection.accept().await;
     let request = script.answer_admin(200, &json!({ "weir.filter": WANTED }).to_string()).await;
     assert_eq!(request, "GET /admin/v2/persistent/public/default/t/subscription/s/properties HTTP/1.1");

@@ -163,6 +163,12 @@ impl Connection {
         receive!(self.broker, Ping);
     }
 
+    /// Answers the lookup with which the gateway checks the client's right to a topic.
+    pub(super) async fn permit_lookup(&mut self) {
+        let request_id = receive!(self.broker, LookupTopic).request_id;
+        self.broker.send(found(request_id, LookupType::Redirect, "pulsar://elsewhere:6650")).await;
+    }
+
     /// Passes a SUBSCRIBE to the broker, which accepts it.
     pub(super) async fn accept(&mut self) {
         let request_id = receive!(self.broker, Subscribe).request_id;
@@ -245,7 +251,7 @@ impl Script {
             },
             authenticator: Arc::default(),
             brokers_verify_tokens: false,
-            properties_refresh: PATIENCE,
+            index: crate::IndexOptions { refresh: PATIENCE, rate: 200, memory: 1 << 20 },
             limits: weir_net::Limits::default(),
             metrics: weir_net::Metrics::default(),
             failures: FailureOptions {

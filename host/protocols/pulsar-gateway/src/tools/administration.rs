@@ -108,7 +108,7 @@ impl Gateway {
         if !self.rest.change(Method::DELETE, topic, &path, query, None).await? {
             return Err(ToolError::SubscriptionNotFound(subscription.to_owned()));
         }
-        self.forget_role(topic, subscription).await;
+        self.subscription_deleted(topic, subscription).await;
         Ok(())
     }
 

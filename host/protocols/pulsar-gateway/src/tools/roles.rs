@@ -41,7 +41,7 @@ impl Gateway {
     }
 
     /// Forgets the role of a subscription that has been deleted.
-    pub async fn forget_role(&self, topic: &TopicName, subscription: &str) {
+    pub(crate) async fn forget_role(&self, topic: &TopicName, subscription: &str) {
         if let Err(error) = self.records.set_role(topic, subscription, None).await {
             warn!(%topic, subscription, %error, "cannot forget the role of a deleted subscription");
         }

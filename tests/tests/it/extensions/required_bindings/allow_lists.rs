@@ -38,7 +38,7 @@ fn check(mode: Mode) {
     );
     let _ =
         shop.weir.register("demo.UrgentPayload", &artifacts::read("urgent-payload", Form::Component)).ok();
-    assert!(filter("urgent", &["demo.UrgentPayload"]).contains("may need a field that the allow list"));
+    assert!(filter("urgent", &["demo.UrgentPayload"]).contains("could reject every message"));
     assert!(
         filter("large", &["--cel", "has(payload.amount) && payload.amount > 100"]).contains("would pause")
     );
@@ -50,6 +50,20 @@ fn check(mode: Mode) {
     // Nothing has been rejected meanwhile.
     bind(&["amount"], 0);
     analyst.expect("large", &[r#"{"amount":120,"email":"*b"}"#]);
+
+    // The allowed path is no leaf, so the filter does not see it.
+    bind(&["address"], 0);
+    filter("located", &["--cel", "has(payload.address)"]);
+    analyst.subscribe(&topic, "located", "");
+    analyst.publish(&topic, "", &[json!({ "address": { "city": "Ulm" } }).to_string()]);
+    shop.expect_quarantined(&topic, "located", "allow its leaves, or address.**");
+
+    // A copy brings the allow list of its source.
+    let letters = shop.topic("other-s-DLQ");
+    shop.run(&["filter", "bind", "--topic", &letters, "--cel", "has(payload.amount)"], 0);
+    analyst.subscribe(&letters, "letters", "");
+    analyst.publish(&letters, "", &[format!("{order}\t.REAL_TOPIC={topic}")]);
+    shop.expect_quarantined(&letters, "letters", "hides what this subscription's filter reads");
 
     let typed = shop.topic("typed");
     analyst.subscribe(&typed, "typed", "");

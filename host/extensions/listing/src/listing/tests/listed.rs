@@ -1,7 +1,7 @@
 //! Listings from an index of another broker's topics.
 
 use super::*;
-use crate::Properties;
+use crate::{ListedIndex, Properties};
 
 /// Builds an index from groups of local names, each belonging to one base topic.
 fn index(groups: &[&[&str]]) -> Arc<Index> {
@@ -9,7 +9,7 @@ fn index(groups: &[&[&str]]) -> Arc<Index> {
     let groups: Vec<Vec<TopicName>> = groups.iter().map(names).collect();
     let bases: Vec<TopicName> = groups.iter().map(|names| names[0].base()).collect();
     let topics = bases.iter().zip(&groups).map(|(base, names)| (base, &**names, Properties::default()));
-    Arc::new(Index::of_listed(topics))
+    ListedIndex::new(bases[0].namespace(), false, topics).freeze()
 }
 
 fn client() -> Client {
@@ -59,10 +59,42 @@ fn properties_are_needed_only_if_the_response_can_depend_on_them() {
         (&builtin, query(Mode::All, &[("env", "prod")]), true),
         (&ruled, with_pattern(".*"), true),
         (&ruled, by_name(), false),
-        (&custom, with_pattern(".*"), true),
+        (&custom, with_pattern(".*"), false),
         (&custom, by_name(), false),
     ] {
         let accepted = listing.accept(Some(&client()), query).unwrap();
         assert_eq!(accepted.needs_properties(), expected, "{accepted:?}");
+    }
+}
+
+#[tokio::test]
+async fn lister_that_reads_properties_gets_no_answer_from_names_alone() {
+    let topic = [TopicName::new("a").unwrap()];
+    let listed = |has_properties| {
+        let topics = [(&topic[0], &topic[..], properties(&[("env", "prod")]).into())];
+        ListedIndex::new(topic[0].namespace(), has_properties, topics)
+    };
+    let custom = listing_by(|_, topics| Ok(topics.with_property("env", "prod")));
+    for listing in [custom, listing(Config::default())] {
+        let prod = || query(Mode::All, &[("env", "prod")]);
+        let refused = listing.prepare(&listed(false).freeze(), listing.accept(None, prod()).unwrap()).await;
+        assert_eq!(refused.err(), Some(ListError::NeedsProperties));
+        let mut index = listed(true);
+        assert_eq!(list_in(&listing, &index.freeze(), prod()).await, ["a"]);
+        assert!(index.take_was_read() && !index.take_was_read());
+    }
+}
+
+#[tokio::test]
+async fn frozen_index_keeps_its_partitions_after_a_change() {
+    let [base, first, second] = ["p", "p-partition-1", "p-partition-2"].map(|it| TopicName::new(it).unwrap());
+    let (listing, mut index) = (listing(Config::default()), ListedIndex::new(base.namespace(), false, []));
+    index.put(&base, &[first], Properties::default());
+    let before = index.freeze();
+    index.put(&base, &[second], Properties::default());
+    let after = index.freeze();
+    index.remove(&base);
+    for (index, expected) in [(before, "p-partition-1"), (after, "p-partition-2"), (index.freeze(), "")] {
+        assert_eq!(list_in(&listing, &index, query(Mode::All, &[])).await.concat(), expected);
     }
 }

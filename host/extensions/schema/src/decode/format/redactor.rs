@@ -73,7 +73,8 @@ impl Redactor {
     }
 
     /// Returns the redacted payload of a message with the `format` that this was made for, or `None` if it has no value.
-    /// Sets the element of `matched` for each path at which the payload itself has something other than null.
+    /// Sets the element of `matched` for each path at which the payload itself has something other than null. If it is
+    /// twice as long, its second half tells which allowed paths name a record or a list, and so are hidden.
     ///
     /// # Errors
     /// Fails if the payload does not fit its schema, or has a value that a rule cannot be applied to.

@@ -1,6 +1,8 @@
 //! What the schemas of a JSON payload say about one of its values. The data need not follow them: serializers such as
 //! Jackson even write other names.
 
+use std::collections::{BTreeSet, HashSet};
+
 use serde_json::{Map, Value as Json};
 
 use crate::avro::{Field, NodeId, NodeType, Primitive};
@@ -70,6 +72,22 @@ impl<'a> Declared<'a> {
         self.records().flat_map(Type::fields).map(|field| field.name.as_str())
     }
 
+    /// Returns the names of the fields at any depth.
+    pub(super) fn all_field_names(&self) -> BTreeSet<String> {
+        let (mut names, mut seen) = (BTreeSet::new(), HashSet::new());
+        for roots in [&self.types, &self.latest] {
+            let mut open = roots.clone();
+            seen.clear();
+            while let Some(next) = open.pop() {
+                for it in next.branches().filter(|it| seen.insert(it.id)) {
+                    names.extend(it.fields().iter().map(|field| field.name.clone()));
+                    open.extend(it.fields().iter().map(|field| it.at(field.schema)).chain(it.items()));
+                }
+            }
+        }
+        names
+    }
+
     /// Returns all names and aliases of the field that has this one.
     pub(super) fn aliases(&self, name: &str) -> Vec<&'a str> {
         self.records().flat_map(|it| it.names_of(name)).collect()
@@ -122,6 +140,11 @@ impl<'a> Declared<'a> {
             }
     }
 
+    /// Returns whether a hidden value cannot be absent, and is a time or a decimal.
+    pub(super) fn needs_zero(&self) -> bool {
+        self.is_required && self.branches().any(|it| !matches!(it.meaning(), Meaning::Plain | Meaning::Uuid))
+    }
+
     /// Returns the text that replaces a hidden value, or `None` if it may be absent.
     pub(super) fn placeholder(&self, planner: &mut Planner<'_>) -> Decoded<Option<String>> {
         let required = self.types.first().filter(|_| self.is_required);
@@ -143,7 +166,8 @@ fn empty(planner: &mut Planner<'_>, declared: Type<'_>, depth: usize) -> Decoded
     Ok(match (declared.kind(), declared.meaning()) {
         (NodeType::Union(_), _) => empty(planner, empty_branch(declared)?.1, depth)?,
         (_, Meaning::Uuid) => NIL_UUID.into(),
-        (_, meaning) if meaning != Meaning::Plain => 0.into(),
+        // See `Edit::Zero`. Here the form is unknown.
+        (_, meaning) if meaning != Meaning::Plain => Json::Null,
         _ if declared.is_null() || is_java(declared) => Json::Null,
         (NodeType::Record { fields, .. }, _) => {
             let required = fields.iter().filter(|field| field.default.is_none());

@@ -28,6 +28,9 @@ pub(super) enum Edit {
     Remove,
     /// Writes this JSON text.
     Constant(String),
+    /// Writes 0 for a number, and otherwise null. Producers write a time or a decimal in forms of their own, and their
+    /// consumers read no other.
+    Zero,
     Text(Action),
     Items(usize),
     Members {
@@ -41,13 +44,17 @@ pub(super) enum Edit {
 struct Builder<'a, 'b> {
     planner: &'a mut Planner<'b>,
     nodes: Vec<Node>,
+    /// The names of all fields in the schemas.
+    declared_names: BTreeSet<String>,
     known: HashMap<(Place, DeclaredKey), usize>,
 }
 
 impl Plan {
     pub(in crate::decode) fn new(planner: &mut Planner<'_>, declared: &Declared<'_>) -> Decoded<Self> {
         let root = planner.rules.root();
-        let mut builder = Builder { planner, nodes: vec![Node::default()], known: HashMap::new() };
+        let declared_names = declared.all_field_names();
+        let mut builder =
+            Builder { planner, nodes: vec![Node::default()], declared_names, known: HashMap::new() };
         let mut node = builder.node(&root, declared, true)?;
         // A payload cannot be left out.
         let fails = Edit::Fail("it is neither an object nor a list, so it has no fields to allow".into());
@@ -122,6 +129,7 @@ impl Builder<'_, '_> {
                 Edit::Fail(format!("a value has another shape: {needs}").into())
             }
             Ok(Treatment::Keep) => Edit::Keep,
+            Ok(Treatment::Hide) if declared.needs_zero() => Edit::Zero,
             Ok(Treatment::Hide) => declared.placeholder(self.planner)?.map_or(Edit::Remove, Edit::Constant),
             Ok(Treatment::Apply(_, Action::Remove)) => Edit::Remove,
             Ok(Treatment::Apply(_, Action::Replace(value))) => Edit::Constant(value.to_string()),
@@ -143,13 +151,17 @@ impl Builder<'_, '_> {
         }
         self.planner.charge_parts(place, names.len() + wanted.len())?;
         self.planner.charge(wanted.len() * fields.len() / 16)?;
+        // Where the schema has a list or a record, an allowed `[*]` must not show the members of an object.
+        let is_map = rules.keeps_others(place)
+            || declared.is_free()
+            || declared.branches().any(|it| form_of(it) == Form::Map);
         let mut member = |name: &str, is_exact: bool| {
             let aliases = declared.aliases(name);
             let has_name = |rule: &Rule, own: &str| {
                 ((is_exact || rule.ignores_case()) && rule.selects(own, name))
                     || (is_exact && rule.hides() && aliases.iter().any(|alias| rule.selects(own, alias)))
             };
-            let inner = rules.step(place, true, has_name);
+            let inner = rules.step(place, is_map, has_name);
             let is_plain = inner.len() == 0 && !rules.has_allow_list();
             let types = if is_plain { Declared::default() } else { declared.inner(Some(name)) };
             // A search does not expect every map to have its name as a key.
@@ -164,6 +176,11 @@ impl Builder<'_, '_> {
         for (_, name) in wanted.iter().filter(|(rule, _)| rule.hides() && rules.keeps_others(place)) {
             guarded.extend(fields.iter().any(|field| is_similar(field, name)).then(|| (*name).to_owned()));
         }
+        // An object that the schema does not know may be one of its records under another spelling.
+        if declared.types.is_empty() && rules.keeps_others(place) {
+            let is_declared = |name: &&str| self.declared_names.iter().any(|field| is_similar(field, name));
+            guarded.extend(rules.searched_names(place).filter(is_declared).map(str::to_owned));
+        }
         // A field that the schema declares beside the rule's own is another one.
         exact.retain(|(name, _)| {
             wanted
@@ -171,7 +188,7 @@ impl Builder<'_, '_> {
                 .any(|(rule, own)| rule.selects(own, name) || declared.aliases(own).contains(&name.as_str()))
                 || !guarded.iter().any(|own| is_similar(own, name) && !fields.contains(own.as_str()))
         });
-        let other = self.index(&rules.item(place), &declared.inner(None), true)?;
+        let other = self.index(&rules.step(place, is_map, |_, _| false), &declared.inner(None), true)?;
         Ok(Edit::Members { nodes: ByName::new(exact, folded, other), guarded })
     }
 }

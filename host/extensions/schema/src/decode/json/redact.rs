@@ -1,5 +1,9 @@
 //! Redaction of JSON. What stays keeps its text, so that no number is rounded.
 
+use std::collections::BTreeMap;
+
+use serde::de::IgnoredAny;
+
 use super::declared::is_similar;
 use super::plan::{Edit, Node, Plan};
 use super::scanner::Scanner;
@@ -89,6 +93,15 @@ impl<'b> Editor<'_, 'b, '_> {
                 self.output.extend_from_slice(text.as_bytes());
                 Ok(())
             }
+            Edit::Zero => {
+                self.replace(start);
+                self.output.extend_from_slice(if matches!(first, b'-' | b'0'..=b'9') {
+                    b"0"
+                } else {
+                    b"null"
+                });
+                Ok(())
+            }
             Edit::Constant(_) => Err("the result is too large".into()),
             Edit::Fail(reason) => Err(reason.clone()),
             _ => Err("a value is not a string, which keep-last and hash need".into()),
@@ -99,6 +112,9 @@ impl<'b> Editor<'_, 'b, '_> {
         let mut has_more = self.scanner.open(bracket + 2);
         // The end of the previous item, if one has been kept.
         let mut previous = None;
+        // Beside a rule's own name, such as `id`, a name like `_id` is another field.
+        let mut prefixed = Vec::new();
+        let object = self.scanner.offset();
         while has_more {
             let start = self.scanner.offset();
             let node = match edit {
@@ -107,6 +123,10 @@ impl<'b> Editor<'_, 'b, '_> {
                     match nodes.listed(name.as_bytes()) {
                         Some(node) => *node,
                         None => match guarded.iter().find(|own| is_similar(own, &name)) {
+                            Some(own) if name.starts_with('_') != own.starts_with('_') => {
+                                prefixed.push((own, name.to_string()));
+                                nodes.other
+                            }
                             Some(own) => return Err(other_spelling(own, &name)),
                             None => nodes.other,
                         },
@@ -129,12 +149,25 @@ impl<'b> Editor<'_, 'b, '_> {
                 self.done -= usize::from(!has_more);
             }
         }
-        Ok(())
+        match prefixed.into_iter().find(|(own, _)| !self.has_member(object, own)) {
+            Some((own, name)) => Err(other_spelling(own, &name)),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns whether the object that has just been scanned, from `start`, has a member with this name.
+    #[cold]
+    fn has_member(&self, start: usize, name: &str) -> bool {
+        let members = [b"{", &self.text[start..self.scanner.offset()]].concat();
+        serde_json::from_slice::<BTreeMap<String, IgnoredAny>>(&members).is_ok_and(|it| it.contains_key(name))
     }
 }
 
 /// The name is the rule's own in another spelling, so it reveals nothing of the message.
 #[cold]
 fn other_spelling(own: &str, name: &str) -> Undecodable {
-    format!("a rule has the name {own:?}, but the message spells it {name:.100?}; use the message's name in the path").into()
+    format!(
+        "a rule has the name {own:?}, but the message spells it {name:.100?}; add a rule for that spelling"
+    )
+    .into()
 }

@@ -1,6 +1,8 @@
 //! Places in a payload, and what the rules do there. A place knows how far each path has come, and nothing else, so
 //! even a recursive schema has few of them.
 
+use std::cmp::Reverse;
+
 use super::path::Step;
 use super::{Action, Redaction, Rule};
 
@@ -122,25 +124,39 @@ impl Redaction {
         names.collect()
     }
 
+    /// Returns the names that rules search for from here.
+    pub(in crate::decode) fn searched_names(&self, place: &Place) -> impl Iterator<Item = &str> {
+        self.paths_at(place).filter_map(|(.., step)| match step {
+            Some(Step::Deep(name)) => Some(name.as_str()),
+            _ => None,
+        })
+    }
+
     /// Returns the rules that end here.
     pub(in crate::decode) fn ending(&self, place: &Place) -> Vec<usize> {
         let ending = self.paths_at(place).filter(|(.., step)| matches!(step, None | Some(Step::Rest)));
         ending.map(|(cursor, ..)| cursor.rule).collect()
     }
 
-    /// Returns the rules that match a value of this form. An allowed path without `**` matches only a leaf.
+    /// Returns the rules that match a value of this form. An allowed path without `**` matches only a leaf. If
+    /// it is hidden for not being one, its index follows those of all rules.
     pub(in crate::decode) fn matching(&self, place: &Place, form: Form) -> Vec<usize> {
         let mut rules = self.ending(place);
         if form != Form::Leaf && self.action(place).is_none() {
-            rules.retain(|rule| self.rules[*rule].steps.last() == Some(&Step::Rest));
+            match self.treat(place, form) {
+                Ok(Treatment::Hide) => rules.iter_mut().for_each(|rule| *rule += self.rules.len()),
+                _ => rules.retain(|rule| self.rules[*rule].steps.last() == Some(&Step::Rest)),
+            }
         }
         rules
     }
 
+    /// Of several searches that end here, the one with the longest path counts.
     pub(in crate::decode) fn action(&self, place: &Place) -> Option<(usize, &Action)> {
-        self.paths_at(place).find_map(|(cursor, rule, step)| {
-            rule.action.as_ref().filter(|_| step.is_none()).map(|action| (cursor.rule, action))
-        })
+        let ending = self.paths_at(place).filter(|(_, rule, step)| step.is_none() && rule.hides());
+        let (cursor, rule, _) =
+            ending.min_by_key(|(cursor, ..)| (cursor.is_searching, Reverse(cursor.step)))?;
+        Some((cursor.rule, rule.action.as_ref()?))
     }
 
     /// Returns whether an exact path with an action continues from here.

@@ -218,3 +218,28 @@ fn protobuf_rule_covers_a_name_that_moved_to_another_number() {
     let redacted = apply(&rules("e", false), &format(native(&written), native(&latest)), b"\x0a\x02ab");
     assert_eq!(redacted.unwrap(), b"\x0a\x02*b");
 }
+
+#[test]
+fn json_that_departs_from_its_schema_shows_no_more() {
+    let zip = json!({ "type": "record", "name": "A", "fields": [{ "name": "zipCode", "type": "string" }] });
+    let fields = json!([
+        { "name": "id", "type": "string" },
+        { "name": "homeAddress", "type": ["null", zip] },
+        { "name": "tags", "type": ["null", { "type": "array", "items": "string" }] },
+        { "name": "at", "type": { "type": "long", "logicalType": "timestamp-micros" } },
+    ]);
+    let format = format(schema(SchemaKind::Json, record(&fields), &[]), None);
+    let run = |paths, text: &str| {
+        apply(&rules(paths, false), &format, text.as_bytes()).map(|it| String::from_utf8(it).unwrap())
+    };
+    for (paths, payload, expected) in [
+        ("+tags[*]", r#"{"tags":{"email":"ab"}}"#, r#"{"tags":{}}"#),
+        ("+id", r#"{"at":"2020-01-01T00:00:00Z","at":5}"#, r#"{"at":null,"at":0}"#),
+        ("id", r#"{"_id":"ab","id":"cd"}"#, r#"{"_id":"ab","id":"*d"}"#),
+        ("..e -kid..e", r#"{"e":"ab","kid":{"e":"cd"}}"#, r#"{"e":"*b","kid":{}}"#),
+    ] {
+        assert_eq!(run(paths, payload).as_deref(), Ok(expected), "{paths}");
+    }
+    assert_fails(run("id", r#"{"_id":"ab"}"#), "add a rule for that spelling");
+    assert_fails(run("..zipCode", r#"{"home_address":{"zip_code":"ab"}}"#), "zip_code");
+}

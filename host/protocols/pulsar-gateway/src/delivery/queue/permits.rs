@@ -3,8 +3,11 @@
 //! The client's permits are not relayed. The gateway asks the broker for as many messages as the client can
 //! still take, less those on their way. This refunds the permits of rejected messages, and bounds memory
 //! without leaving the socket unread.
+//!
+//! A consumer that has its subscription to itself also asks for the messages that its filters will probably reject, so
+//! that it does not wait for the broker after each. On other types, that would take work from idle consumers.
 
-use super::Queue;
+use super::{Dispatch, Queue};
 use crate::delivery::memory::Shortage;
 
 /// A consumer asks for entries until it holds this fraction of [`max_bytes`](super::Rules::max_bytes).
@@ -16,6 +19,12 @@ const ONE_MESSAGE: usize = 1;
 /// The message size that is assumed until an entry has arrived.
 const INITIAL_MESSAGE_BYTES: usize = 16 << 10;
 
+/// Reading ahead asks for at most as many messages as the clients' default receiver queue.
+const MAX_SCAN_AHEAD: i64 = 1000;
+
+/// A larger receiver queue is recommended if the client has at most this many permits, and accepts a tenth or less.
+const SMALL_QUEUE: i64 = 50;
+
 /// The messages that a queue wants from the broker. `bytes` is the memory for them, rounded up to whole messages.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Demand {
@@ -24,6 +33,7 @@ pub(super) enum Demand {
     ForClient {
         queued: i64,
         bytes: usize,
+        scans_ahead: bool,
     },
     /// Those that fit, even if the client has no permits for them.
     Ahead {
@@ -41,6 +51,13 @@ pub(super) struct Permits {
     /// An estimate of the size of a message, which rises quickly and falls slowly.
     message_bytes: usize,
     is_measured: bool,
+    /// Recent numbers of decided and of accepted messages. Both are halved now and then.
+    decided: i64,
+    accepted: i64,
+    /// The most permits that the client has had.
+    largest: i64,
+    has_scanned_ahead: bool,
+    has_advised: bool,
 }
 
 impl Queue {
@@ -48,7 +65,9 @@ impl Queue {
     pub(super) fn demand(&self) -> Demand {
         let window = self.rules.max_bytes / WINDOW_DIVISOR;
         let (active, is_stalled) = (self.bytes - self.waiting_bytes(), self.is_stalled());
-        let for_client = |bytes| Demand::ForClient { queued: self.queued, bytes };
+        let scans_ahead =
+            self.rules.dispatch == Dispatch::Single && self.shortage == Shortage::None && !self.is_waiting();
+        let for_client = |bytes| Demand::ForClient { queued: self.queued, bytes, scans_ahead };
         let least = if active == 0 { ONE_MESSAGE } else { 0 };
         match self.shortage {
             _ if self.is_sampling() => Demand::Ahead { bytes: ONE_MESSAGE },
@@ -68,16 +87,54 @@ impl Queue {
             _ => for_client(window.saturating_sub(active).max(least)),
         }
     }
+
+    /// Returns whether the messages that were read ahead have turned out too large to wait for the client's permits.
+    pub(super) fn has_scanned_too_far(&self) -> bool {
+        let divisor = if self.shortage == Shortage::Total { WINDOW_DIVISOR } else { 1 };
+        self.permits.has_scanned_ahead
+            && !self.permits.may_deliver()
+            && !self.ready.is_empty()
+            && !self.is_assembling()
+            && self.bytes > self.rules.max_bytes / divisor
+    }
+
+    /// Returns, once, that a larger receiver queue would save many round trips.
+    pub(crate) fn take_queue_advice(&mut self) -> bool {
+        let permits = &mut self.permits;
+        self.rules.dispatch != Dispatch::Single
+            && permits.largest <= SMALL_QUEUE
+            && permits.decided >= 10 * permits.accepted.max(10)
+            && !std::mem::replace(&mut permits.has_advised, true)
+    }
 }
 
 impl Permits {
     /// Starts with the permits that were relayed while the consumer was not filtered.
     pub(super) fn new(relayed: i64) -> Self {
-        Self { client: relayed, broker: relayed, message_bytes: INITIAL_MESSAGE_BYTES, is_measured: false }
+        Self {
+            client: relayed,
+            broker: relayed,
+            message_bytes: INITIAL_MESSAGE_BYTES,
+            is_measured: false,
+            decided: 0,
+            accepted: 0,
+            largest: relayed,
+            has_scanned_ahead: false,
+            has_advised: false,
+        }
     }
 
     pub(super) fn grant(&mut self, permits: u32) {
         self.client = self.client.saturating_add(permits.into());
+        self.largest = self.largest.max(self.client);
+    }
+
+    /// Records the verdicts on an entry for which the broker has charged `permits`.
+    pub(super) fn decided(&mut self, permits: u32, accepted: i64) {
+        (self.decided, self.accepted) = (self.decided + i64::from(permits), self.accepted + accepted);
+        if self.accepted >= 32 || self.decided >= 32 * MAX_SCAN_AHEAD {
+            (self.decided, self.accepted) = (self.decided / 2, self.accepted / 2);
+        }
     }
 
     /// Records an entry for which the broker has charged `permits`, which is at least 1.
@@ -113,7 +170,14 @@ impl Permits {
             |bytes: usize| i64::try_from(bytes.div_ceil(self.message_bytes.max(1))).unwrap_or(i64::MAX);
         let wanted = match demand {
             Demand::Nothing | Demand::ForClient { bytes: 0, .. } | Demand::Ahead { bytes: 0 } => return 0,
-            Demand::ForClient { queued, bytes } => self.client.saturating_sub(queued).min(fitting(bytes)),
+            Demand::ForClient { queued, bytes, scans_ahead } => {
+                let needed = self.client.saturating_sub(queued);
+                let rejects_each = (self.decided / self.accepted.max(1) - 1).max(0);
+                let ahead = needed.saturating_mul(rejects_each).min(MAX_SCAN_AHEAD.saturating_sub(needed));
+                let ahead = if scans_ahead { ahead.max(0) } else { 0 };
+                self.has_scanned_ahead |= ahead > 0;
+                (needed + ahead).min(fitting(bytes))
+            }
             Demand::Ahead { bytes } => fitting(bytes),
         };
         // Pulsar reads the number as a signed integer.

@@ -336,3 +336,34 @@ fn rewind_inside_a_chunked_message_waits_for_the_running_evaluation() {
     queue.evaluated(Evaluated { results, ..Evaluated::default() }, now);
     assert!(queue.work(now).is_none() && queue.output(now).rejected.is_empty() && queue.must_reconnect());
 }
+
+#[test]
+fn only_a_single_consumer_reads_ahead_by_its_pass_rate() {
+    for (dispatch, max_round_trips) in [(Dispatch::Single, 20), (Dispatch::Shared, 500)] {
+        let (mut queue, now) = (Queue::new(rules(dispatch), 0), Instant::now());
+        let (mut sent, mut round_trips, mut got) = (0, 0, Vec::new());
+        while got.len() < 5 {
+            queue.grant(1);
+            loop {
+                if let [entry] = delivered(&mut queue)[..] {
+                    break got.push(entry);
+                }
+                let permits = queue.output(now).permits;
+                assert!(permits == 1 || (permits > 0 && dispatch == Dispatch::Single));
+                for _ in 0..permits {
+                    sent += 1;
+                    let fate = if sent % 100 == 0 { Fate::Accept } else { Fate::Reject };
+                    queue.receive(received(sent, batch(&[fate]), Vec::new()), None, REWRITTEN, now);
+                }
+                evaluate(&mut queue, now);
+                round_trips += 1;
+            }
+        }
+        assert_eq!(got, [100, 200, 300, 400, 500]);
+        assert!(
+            round_trips <= max_round_trips && sent <= 700,
+            "{round_trips} round trips for {sent} messages"
+        );
+        assert_eq!(queue.take_queue_advice(), dispatch == Dispatch::Shared);
+    }
+}

@@ -1,20 +1,51 @@
 use std::collections::BTreeMap;
 
+use tempfile::TempDir;
 use tokio::sync::{mpsc, oneshot};
+use weir_listing::Index;
 
+use super::fetching::BATCH_TOPICS;
 use super::*;
 
 type Reply = oneshot::Sender<Result<Properties, RequestError>>;
 
-/// Returns a cache, and its requests for properties.
-fn cache() -> (Arc<TopicCache>, mpsc::UnboundedReceiver<Reply>) {
-    let (sender, requests) = mpsc::unbounded_channel();
-    let fetch: Fetcher = Box::new(move |_name| {
+/// Passes on the requests for properties, and lists two topics.
+struct Scripted(mpsc::UnboundedSender<Reply>);
+
+impl Source for Scripted {
+    fn properties(&self, _: TopicName) -> BoxFuture<'_, Result<Properties, RequestError>> {
         let (reply, replied) = oneshot::channel();
-        sender.send(reply).unwrap();
+        self.0.send(reply).unwrap();
         Box::pin(async { replied.await.unwrap_or_else(|_dropped| Err(unavailable("refused"))) })
-    });
-    (TopicCache::new(Duration::from_secs(3600), fetch), requests)
+    }
+
+    fn names(
+        &self,
+        _: CommandGetTopicsOfNamespace,
+        _: Option<SocketAddr>,
+    ) -> BoxFuture<'_, Result<CommandGetTopicsOfNamespaceResponse, RequestError>> {
+        Box::pin(async { Ok(response(2)) })
+    }
+}
+
+/// Returns a cache, its requests for properties, and its data directory.
+fn cache() -> (Arc<TopicCache>, mpsc::UnboundedReceiver<Reply>, TempDir) {
+    let ((sender, requests), data) = (mpsc::unbounded_channel(), TempDir::new().unwrap());
+    let options = IndexOptions { refresh: Duration::from_secs(3600), rate: 200, memory: 1 << 20 };
+    let records = Records::open(data.path().to_owned(), None).unwrap();
+    (TopicCache::new(options, Box::new(Scripted(sender)), records), requests, data)
+}
+
+impl TopicCache {
+    fn index(
+        self: &Arc<Self>,
+        request: NamesRequest,
+        response: CommandGetTopicsOfNamespaceResponse,
+        needs_properties: bool,
+    ) -> impl Future<Output = Result<Arc<Index>, RequestError>> + use<> {
+        let listed = self.apply(request, response);
+        async move { listed.await?.serve(needs_properties, |index| std::future::ready(Ok(index))).await }
+    }
 }
 
 fn namespace() -> NamespaceName {
@@ -49,7 +80,7 @@ fn count(index: Result<Arc<Index>, RequestError>) -> usize {
 
 #[tokio::test]
 async fn unchanged_refers_to_the_list_whose_hash_was_sent() {
-    let (cache, mut requests) = cache();
+    let (cache, mut requests, _data) = cache();
     assert!(cache.index(request(&cache), unchanged(), false).await.is_err());
     assert_eq!(count(cache.index(request(&cache), response(2), false).await), 2);
     let (earlier, later) = (request(&cache), request(&cache));
@@ -62,7 +93,7 @@ async fn unchanged_refers_to_the_list_whose_hash_was_sent() {
 #[tokio::test]
 async fn fetching_is_bounded_and_outlives_the_listing() {
     const TOPICS: usize = 2 * BATCH_TOPICS;
-    let (cache, mut requests) = cache();
+    let (cache, mut requests, _data) = cache();
     let listing = tokio::spawn(cache.index(request(&cache), response(TOPICS), true));
     let mut open = Vec::new();
     while open.len() < MAX_UNKNOWN_FETCHES {
@@ -81,30 +112,39 @@ async fn fetching_is_bounded_and_outlives_the_listing() {
 }
 
 #[tokio::test]
-async fn one_failure_fails_the_listing_while_other_requests_hang() {
-    let (cache, mut requests) = cache();
+async fn failure_fails_the_listing_only_if_the_topic_is_still_there() {
+    let (cache, mut requests, _data) = cache();
     let listing = tokio::spawn(cache.index(request(&cache), response(3), true));
+    // The last name is fetched first. The cluster no longer lists it.
     drop(requests.recv().await);
-    let error = listing.await.unwrap().err().unwrap();
+    for _ in 0..2 {
+        requests.recv().await.unwrap().send(Ok(Properties::default())).unwrap();
+    }
+    assert_eq!(count(listing.await.unwrap()), 2);
+
+    cache.topic_changed(&TopicName::new("t/n/0").unwrap()).await;
+    let listing = cache.index(request(&cache), response(2), true);
+    tokio::spawn(async move { while requests.recv().await.is_some() {} });
+    let error = listing.await.err().unwrap();
     assert_eq!(error, unavailable("the properties of persistent://t/n/0 are unknown: refused"));
-    assert_eq!(count(cache.index(request(&cache), unchanged(), false).await), 3);
+    assert_eq!(count(cache.index(request(&cache), unchanged(), false).await), 2);
 }
 
 #[tokio::test]
 async fn empty_and_idle_namespaces_are_not_kept() {
-    let (cache, _requests) = cache();
+    let (cache, _requests, _data) = cache();
     assert_eq!(count(cache.index(request(&cache), response(0), true).await), 0);
     assert!(cache.namespaces.lock().is_empty());
     assert_eq!(count(cache.index(request(&cache), response(1), false).await), 1);
-    assert!(!cache.remove_if_idle(&(namespace(), None), Instant::now()));
-    assert!(cache.remove_if_idle(&(namespace(), None), Instant::now() + IDLE_TIMEOUT));
+    assert!(!cache.remove_if_idle(&(namespace(), Mode::Persistent, None), Instant::now()));
+    assert!(cache.remove_if_idle(&(namespace(), Mode::Persistent, None), Instant::now() + IDLE_TIMEOUT));
     assert_eq!(request(&cache).command(1).topics_hash, None);
 }
 
 #[tokio::test]
 async fn only_persistent_lists_are_shared_between_brokers() {
     for (mode, expected) in [(Mode::Persistent, 1), (Mode::All, 2)] {
-        let (cache, _requests) = cache();
+        let (cache, _requests, _data) = cache();
         let earlier = request_to(&cache, 1, mode);
         let later =
             NamesRequest { sent: earlier.sent + Duration::from_secs(1), ..request_to(&cache, 2, mode) };
