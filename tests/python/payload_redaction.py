@@ -102,7 +102,8 @@ def compare_allowed(paths, originals, results):
     """Hidden values depend on the schema, but must be the same in every message, unless they are absent."""
     before, after = {}, {}
     for original, result in zip(originals, results, strict=True):
-        (expected, secret), (shown, rest) = (split(each["decoded-payload"], paths) for each in (original, result))
+        part = "decoded-payload" if "decoded-payload" in original else "value"
+        (expected, secret), (shown, rest) = (split(each[part], paths) for each in (original, result))
         if shown != expected:
             yield f"message {original['n']} shows {shown}, not {expected}"
         for values, pairs in (before, secret), (after, rest):

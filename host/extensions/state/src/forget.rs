@@ -6,6 +6,7 @@
 //! subscription, or the consumer finds the fence and waits, or the deletion is over.
 
 use std::io;
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use weir_bucket::{Bucket, ListedObject};
@@ -14,7 +15,7 @@ use weir_types::TopicName;
 use crate::claims::store_is_down;
 use crate::contents::is_within;
 use crate::facts::{self, FOLDER, Mark};
-use crate::records::{Records, blocking};
+use crate::records::{READ_TIMEOUT, Records, blocking};
 
 /// The start of a fence's name. Each deleter has its own.
 const FENCE: &str = "deleting-";
@@ -68,6 +69,9 @@ impl Records {
         }
         let (key, store) =
             (facts::key(topic, subscription), self.replica.as_ref().map_or(&self.local, |it| &it.bucket));
+        if self.replica.as_ref().is_some_and(|it| it.outbox.has_any(&key)) {
+            return Ok(false);
+        }
         let list = async |bucket| {
             let key = key.clone();
             let objects = blocking(bucket, move |bucket: &Bucket| facts::list(bucket, &key)).await?;
@@ -76,38 +80,48 @@ impl Records {
         };
         let (mut stored, mut copied) = (list(store).await?, list(&self.local).await?);
         let has = |wanted: &dyn Fn(&str) -> bool| stored.iter().chain(&copied).any(|name| wanted(name));
-        let keeps_marks = may_hold_batches && has(&|name| name == Mark::Rewritten.name());
+        let mut keeps_marks = may_hold_batches && has(&|name| name == Mark::Rewritten.name());
         let needs_fence = !keeps_marks && has(&|name| name != facts::FILTER);
         if keeps_marks {
             [&mut stored, &mut copied]
                 .into_iter()
                 .for_each(|names| names.retain(|name| name == facts::FILTER));
         }
+        let (deadline, mut fence) = (Instant::now() + DELETION_TIME, None);
         // Without its filter, a record says that the filter is unknown. That is always safe.
-        let fence = format!("{FOLDER}/{key}/{FENCE}{:016x}", getrandom::u64()?);
-        let deadline = Instant::now() + DELETION_TIME;
-        let deleted = async {
-            if needs_fence {
-                let fence = fence.clone();
-                blocking(store, move |store| store.put(&fence, b"")).await?;
-                if !tokio::time::timeout_at(deadline.into(), is_gone).await.unwrap_or(false) {
-                    return Ok(false);
-                }
-            }
-            // The copy goes first, because a reader would restore the store's marks from it.
-            for (bucket, names) in [(&self.local, copied), (store, stored)] {
-                let key = key.clone();
-                blocking(bucket, move |bucket| delete(bucket, &key, &names, deadline)).await?;
-            }
-            io::Result::Ok(!keeps_marks)
-        }
-        // After a failure the fence stays until it expires, because a deletion may still be on its way.
-        .await?;
         if needs_fence {
-            let folder = format!("{FOLDER}/{key}");
-            blocking(store, move |store| store.delete(&fence).map(|()| store.delete_empty_folder(&folder)))
-                .await?;
+            let name = format!("{FOLDER}/{key}/{FENCE}{:016x}", getrandom::u64()?);
+            let mut unused = UnusedFence(Some((Arc::clone(store), name.clone())));
+            fence = Some(name.clone());
+            blocking(store, move |store| store.put(&name, b"")).await?;
+            if !tokio::time::timeout_at(deadline.into(), is_gone).await.unwrap_or(false) {
+                (copied, stored, keeps_marks) = (Vec::new(), Vec::new(), true);
+            }
+            unused.0 = None;
         }
-        Ok(deleted)
+        // One blocking task does the rest, so that a shutdown does not interrupt it.
+        let local = Arc::clone(&self.local);
+        blocking(store, move |store| {
+            // The copy goes first, because a reader would restore the store's marks from it. After a failure the fence
+            // stays until it expires, because a deletion may still be on its way.
+            delete(&local, &key, &copied, deadline)?;
+            delete(store, &key, &stored, deadline)?;
+            fence.iter().try_for_each(|fence| store.delete(fence))?;
+            store.delete_empty_folder(&format!("{FOLDER}/{key}"));
+            Ok(!keeps_marks)
+        })
+        .await
+    }
+}
+
+/// A fence behind which nothing has been deleted yet. It is removed if the deleter is cancelled, as at a shutdown.
+struct UnusedFence(Option<(Arc<Bucket>, String)>);
+
+impl Drop for UnusedFence {
+    fn drop(&mut self) {
+        let Some((store, name)) = self.0.take() else { return };
+        let (done, finished) = std::sync::mpsc::channel();
+        let _detached = std::thread::Builder::new().spawn(move || drop(done.send(store.delete(&name))));
+        let _expires_anyway = finished.recv_timeout(READ_TIMEOUT);
     }
 }

@@ -49,6 +49,10 @@ impl Outbox {
         self.waiting.lock().contains(&format!("{key}.{name}"))
     }
 
+    pub(crate) fn has_any(&self, key: &str) -> bool {
+        self.waiting.lock().iter().any(|name| name.starts_with(key))
+    }
+
     /// Blocks.
     pub(crate) fn add(&self, fact: &Fact) -> io::Result<()> {
         let (local, name) = (self.local.lock(), format!("{}.{}", fact.key, fact.name));

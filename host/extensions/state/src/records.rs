@@ -65,6 +65,7 @@ impl Records {
             }
             sleep(FENCE_INTERVAL).await;
         }
+        warn!(%topic, subscription, "a consumer waits, because the record of an earlier subscription is being deleted");
         None
     }
 

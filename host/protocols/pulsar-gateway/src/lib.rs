@@ -155,8 +155,6 @@ pub struct Gateway {
     tool_requests: Semaphore,
     /// One permit for each request for the filter that a new consumer's subscription stores.
     filter_lookups: Semaphore,
-    /// The same for connected consumers, which must not hold up new ones.
-    filter_refreshes: Semaphore,
 }
 
 impl Gateway {
@@ -207,7 +205,6 @@ impl Gateway {
             reached_limits: tools::broker_advice::ReachedLimits::default(),
             skipped: AtomicUsize::new(0),
             large_commands: Semaphore::new(MAX_LARGE_COMMAND_BYTES),
-            filter_refreshes: Semaphore::new(delivery::admission::MAX_LOOKUPS),
             filter_lookups: Semaphore::new(delivery::admission::MAX_LOOKUPS),
             has_admin_url,
             tool_requests: Semaphore::new(tools::MAX_TOOL_REQUESTS),

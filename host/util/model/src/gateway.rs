@@ -157,8 +157,10 @@ pub struct GatewayInstance {
 #[expect(dead_code, reason = "it only describes them")]
 struct AddedInstanceFields {
     /// Whether its reports have ended without a shutdown.
+    #[serde(skip_serializing_if = "Option::is_none")]
     unreachable: Option<bool>,
     /// What needs attention on it.
+    #[serde(skip_serializing_if = "Option::is_none")]
     attention: Option<Vec<Map<String, Value>>>,
 }
 

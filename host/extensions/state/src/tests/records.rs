@@ -150,6 +150,17 @@ async fn record_is_deleted_only_when_no_acknowledgement_can_depend_on_it() {
         assert_eq!(a.record().await.marks, [Mark::Rewritten]);
     }
 
+    let fenced = tokio::sync::Notify::new();
+    let never = async {
+        fenced.notify_one();
+        std::future::pending().await
+    };
+    tokio::select! {
+        _ = on_a.forget((&t, "s"), false, never) => unreachable!(),
+        () = fenced.notified() => {}
+    }
+    assert_eq!(a.record().await.marks, [Mark::Rewritten], "a cancelled deletion leaves no fence");
+
     // The subscription is created again just after the cluster has said that it is gone.
     let (asked, created) = tokio::sync::oneshot::channel();
     let is_gone = async {

@@ -94,9 +94,9 @@ impl Gateway {
             .inspect_err(|error| debug!(%topic, name, %error, "cannot delete a subscription's record"));
         let mut all = self.departures.0.lock();
         // An evaluation that was still running may have kept the status.
-        if forgotten.unwrap_or(false)
-            && self.subscriptions.remove_unused(topic, name)
-            && all.get(&key).is_some_and(|departure| departure.left == left)
+        let is_done = forgotten.unwrap_or(false) && self.subscriptions.remove_unused(topic, name);
+        if all.len() > MAX_DEPARTURES
+            || (is_done && all.get(&key).is_some_and(|departure| departure.left == left))
         {
             all.remove(&key);
         }

@@ -51,6 +51,9 @@ const MAX_IMMEDIATE_RETURNS: u32 = 16;
 /// The memory that a paused consumer may use however short memory is.
 const RESERVED_BYTES: usize = 16 << 10;
 
+/// Clients group their acknowledgements for 100 ms, and a reconnect would drop those.
+const RECONNECT_GRACE: Duration = Duration::from_secs(1);
+
 /// How the broker dispatches a subscription's entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Dispatch {
@@ -158,6 +161,9 @@ pub(crate) struct Queue {
     queued: i64,
     bytes: usize,
     has_discarded: bool,
+    /// The end of the time for acknowledgements before a reconnect that reading ahead has caused. `Some(None)` once
+    /// it is over.
+    grace: Option<Option<Instant>>,
     output: Output,
 }
 
@@ -185,6 +191,7 @@ impl Queue {
             queued: 0,
             bytes: 0,
             has_discarded: false,
+            grace: None,
             output: Output::default(),
         }
     }
@@ -355,13 +362,20 @@ impl Queue {
         self.output.permits = self.permits.request(self.demand());
         self.open_messages.tick(now, self.permits.may_receive() && !self.has_discarded);
         self.output.rewinds = self.rewinds.deadline.take_if(|deadline| *deadline <= now).is_some();
+        if self.permits.has_scanned_ahead && self.lacks_entries() {
+            self.grace.get_or_insert(Some(now + RECONNECT_GRACE)).take_if(|end| *end <= now);
+        }
         std::mem::take(&mut self.output)
     }
 
     /// Returns when the queue next has something to do, if that depends on a timer.
     pub(crate) fn next_timer(&self) -> Option<Instant> {
         let work = self.pause.as_ref().map(|_| self.resume_at).or(self.timers.first().map(|(due, _)| *due));
-        work.filter(|_| !self.is_evaluating()).into_iter().chain(self.rewinds.deadline).min()
+        work.filter(|_| !self.is_evaluating())
+            .into_iter()
+            .chain(self.rewinds.deadline)
+            .chain(self.grace.flatten().filter(|_| self.lacks_entries()))
+            .min()
     }
 
     /// Returns whether a job is running that will soon free memory.
@@ -387,6 +401,10 @@ impl Queue {
     /// Returns whether entries were discarded, and the consumer needs them now. The broker sends them again when
     /// it reconnects.
     pub(crate) fn must_reconnect(&self) -> bool {
+        self.lacks_entries() && (!self.permits.has_scanned_ahead || self.grace == Some(None))
+    }
+
+    fn lacks_entries(&self) -> bool {
         self.has_discarded
             && !self.is_stalled()
             && !self.is_busy()

@@ -156,7 +156,7 @@ impl StoredProperties {
         running.unwrap_or_else(|| {
             let (this, gateway) = (Arc::clone(self), Arc::clone(gateway));
             tokio::spawn(async move {
-                let _permit = gateway.filter_refreshes.acquire().await;
+                // Under a common limit, slow subscriptions would leave the others with outdated filters.
                 let answer = fetch_properties(&gateway, &this.topic, &this.name).await.map(Arc::new);
                 let expiry = Instant::now() + if answer.is_ok() { LIFETIME } else { FAILURE_LIFETIME };
                 this.followed.send_modify(|followed| {

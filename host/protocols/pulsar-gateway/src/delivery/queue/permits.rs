@@ -56,7 +56,7 @@ pub(super) struct Permits {
     accepted: i64,
     /// The most permits that the client has had.
     largest: i64,
-    has_scanned_ahead: bool,
+    pub(super) has_scanned_ahead: bool,
     has_advised: bool,
 }
 
@@ -65,8 +65,11 @@ impl Queue {
     pub(super) fn demand(&self) -> Demand {
         let window = self.rules.max_bytes / WINDOW_DIVISOR;
         let (active, is_stalled) = (self.bytes - self.waiting_bytes(), self.is_stalled());
-        let scans_ahead =
-            self.rules.dispatch == Dispatch::Single && self.shortage == Shortage::None && !self.is_waiting();
+        // What was read too far ahead is discarded, and only a persistent topic sends it again.
+        let scans_ahead = self.rules.dispatch == Dispatch::Single
+            && self.rules.is_persistent
+            && self.shortage == Shortage::None
+            && !self.is_waiting();
         let for_client = |bytes| Demand::ForClient { queued: self.queued, bytes, scans_ahead };
         let least = if active == 0 { ONE_MESSAGE } else { 0 };
         match self.shortage {

@@ -367,3 +367,23 @@ fn only_a_single_consumer_reads_ahead_by_its_pass_rate() {
         assert_eq!(queue.take_queue_advice(), dispatch == Dispatch::Shared);
     }
 }
+
+#[test]
+fn entries_that_were_read_too_far_ahead_come_again_after_a_reconnect() {
+    let (mut queue, now) =
+        (Queue::new(Rules { max_bytes: 4096, ..rules(Dispatch::Single) }, 0), Instant::now());
+    queue.grant(1);
+    for entry in 0..100 {
+        let fate = if entry < 10 { Fate::Reject } else { Fate::Accept };
+        queue.receive(received(entry, batch(&[fate]), Vec::new()), None, REWRITTEN, now);
+        evaluate(&mut queue, now);
+        assert_eq!(delivered(&mut queue), Vec::from_iter((entry == 10).then_some(10)));
+        queue.output(now);
+    }
+    queue.grant(100);
+    let rest = delivered(&mut queue);
+    assert!(rest.len() < 89 && rest.iter().copied().eq((11..).take(rest.len())), "{rest:?}");
+    for (time, must_reconnect) in [(now, false), (now + RECONNECT_GRACE, true)] {
+        assert_eq!((queue.output(time).permits, queue.must_reconnect()), (0, must_reconnect));
+    }
+}

@@ -17,7 +17,7 @@ use weir_state::{LogSurvey, Needs, PropertyLog, Records};
 use weir_types::{NamespaceName, TopicName};
 
 use super::{Namespace, TopicCache};
-use crate::listing::topic_table::{Due, Progress};
+use crate::listing::topic_table::{Due, IDLE_TIMEOUT, Progress};
 
 /// Minimum interval between two rounds.
 const MIN_INTERVAL: Duration = Duration::from_millis(200);
@@ -181,12 +181,21 @@ impl TopicCache {
         let survey =
             survey.inspect_err(|error| debug!(%error, "cannot read the shared properties of topics")).ok();
         let changes = std::mem::take(&mut *self.sharing.changes.lock());
-        for (namespace, entries) in changes {
+        for (namespace, mut entries) in changes {
             // The notice must outlive every object that it corrects. Without any, there is nothing to correct.
             let objects = survey.iter().flat_map(|survey| survey.objects(&namespace));
             let is_needed = survey.as_ref().is_some_and(|survey| survey.fetchers > 0).then(SystemTime::now);
-            if let Some(last) = objects.map(|(_, expiry)| *expiry).chain(is_needed).max() {
-                append(log, &namespace, last + Duration::from_secs(60), &entries).await;
+            let is_done = match objects.map(|(_, expiry)| *expiry).chain(is_needed).max() {
+                Some(last) => {
+                    append(log, &namespace, last + Duration::from_secs(60), &entries).await.is_some()
+                }
+                None => survey.is_some(),
+            };
+            // After a long outage, the others have fetched for themselves.
+            let oldest = timestamp(SystemTime::now() - IDLE_TIMEOUT);
+            entries.retain(|(_, time, _)| !is_done && *time > oldest);
+            if !entries.is_empty() {
+                self.sharing.changes.lock().entry(namespace).or_default().append(&mut entries);
             }
         }
         let rate = self.pace.share_with(survey.as_ref().map_or(1, |survey| survey.fetchers));

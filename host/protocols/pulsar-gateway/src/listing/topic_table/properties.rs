@@ -94,6 +94,10 @@ impl Tracking {
     pub(super) fn add(&mut self, base: &TopicName, topic: &Topic, is_new: bool) {
         if is_new {
             self.unknown.insert((topic.at, base.clone()));
+            // The log may have had the new topics before this table did.
+            if self.unknown.len() == MAX_OWN_TOPICS + 1 && self.is_supplied == Some(true) {
+                self.read_objects.clear();
+            }
         } else if let Some((index, properties)) = self.index.as_mut().zip(topic.properties.clone()) {
             index.put(base, topic.names(base), properties);
         }
@@ -200,7 +204,12 @@ impl TopicTable {
                 .is_none_or(|(at, _)| now - *at >= self.refresh || (kind == Due::Unknown && at < needed))
         };
         let name = |(_, base): &(Instant, TopicName)| self.topics[base].names(base)[0].clone();
-        let age = if *is_supplied { tracking.shareable_age() } else { self.refresh };
+        let age = match *is_supplied {
+            true => tracking.shareable_age(),
+            // The first sweep comes first, because no listing is answered before its end.
+            false if tracking.index.is_none() && !unknown.is_empty() => tracking.max_age(self.refresh) / 2,
+            false => self.refresh,
+        };
         match kind {
             Due::Unknown if *is_supplied && unknown.len() > MAX_OWN_TOPICS && !tracking.is_neglected(now) => {
                 Vec::new()

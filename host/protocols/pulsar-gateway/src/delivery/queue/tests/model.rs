@@ -360,6 +360,10 @@ proptest! {
         world.settle();
         prop_assert_eq!(&world.unacked, &BTreeSet::new());
         prop_assert_eq!((world.queue.bytes(), world.queue.queued), (0, 0));
-        prop_assert_eq!((world.client_permits, world.broker_permits), (receiver_queue.into(), receiver_queue.into()));
+        prop_assert_eq!(world.client_permits, i64::from(receiver_queue));
+        // Only a consumer that has the subscription to itself reads ahead, and only if something is rejected.
+        let reads_ahead = dispatch == Dispatch::Single && world.fates.concat().iter().any(|fate| *fate != Fate::Accept);
+        let most = if reads_ahead { 1000 } else { world.client_permits };
+        prop_assert!((world.client_permits..=most).contains(&world.broker_permits), "{}", world.broker_permits);
     }
 }
