@@ -96,7 +96,7 @@ fn check(mode: Mode) {
     });
     // Its ciphertext would not show the marker.
     assert!(quarantined.to_string().contains("encrypted"), "{quarantined}");
-    walk.read_routes(quarantined[0]["id"].as_str().unwrap());
+    restricted.wait_for(|| walk.read_routes(quarantined[0]["id"].as_str().unwrap()));
 
     // The class is missing for a moment, and then has two other versions.
     for salt in 0..2 {
@@ -108,7 +108,7 @@ fn check(mode: Mode) {
         }
         shop.weir.home().install_plugin("mask.wasm", &version);
         producers[1].publish(&topic, "\tbatch=3", &[(); 3].map(|()| order(&mut ids)));
-        shop.weir.wait_until_active(MASK, &version);
+        restricted.wait_for(|| shop.weir.wait_until_active(MASK, &version));
         let on_trial = [format!("{}\t.mask=fail", marked("on trial")), order(&mut ids)];
         producers[1].publish(&topic, "\tbatch=2", &on_trial);
         restricted.receive(&ids[known..]);

@@ -1,6 +1,8 @@
 //! A consumer that keeps every byte that it receives, including those that a stock client would not show.
 
 use std::io::Read as _;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
 
 use weir_tests::pulsar::{Connection, Fields, Message, kind};
 
@@ -29,6 +31,20 @@ impl Recorder {
         assert_eq!(subscribed.kind, kind::SUCCESS, "{}", subscribed.body.text(3));
         connection.send(kind::FLOW, Fields::new().int(1, 1).int(2, 100_000));
         Self { connection, seen: String::new() }
+    }
+
+    /// Keeps the connection open during work that can take longer than two pings.
+    pub(super) fn wait_for(&mut self, work: impl FnOnce()) {
+        let (running, finished) = mpsc::channel::<()>();
+        std::thread::scope(|scope| {
+            scope.spawn(move || {
+                while finished.recv_timeout(Duration::from_secs(5)) == Err(RecvTimeoutError::Timeout) {
+                    self.connection.send(kind::PONG, Fields::new());
+                }
+            });
+            let _running = running;
+            work();
+        });
     }
 
     /// Receives until each of the texts has arrived, from now on.
