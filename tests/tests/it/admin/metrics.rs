@@ -34,7 +34,11 @@ fn check_conventions(scraped: &[Value]) {
     const LABELS: [&str; 7] = ["reason", "cluster", "class", "version", "form", "outcome", "le"];
     // These have Pulsar's and RocketMQ's names. `monitoring.rs` tests the limit on their series.
     let is_borrowed = |name: &str| name.starts_with("pulsar_") || name.starts_with("rocketmq_");
-    let is_limited = |name: &str| is_borrowed(name) || name.starts_with("weir_subscription_");
+    // These have the same limit, and `weir_steps_left_out` counts what exceeds it.
+    let is_of_step =
+        |name: &str| name == "weir_filter_stopped_accepting" || name.starts_with("weir_redaction_rule_");
+    let is_limited =
+        |name: &str| is_borrowed(name) || is_of_step(name) || name.starts_with("weir_subscription_");
     let mut names = BTreeSet::new();
     for family in scraped.iter().filter(|line| line["name"].is_string()) {
         let (name, unit) = (family["name"].as_str().unwrap(), family["unit"].as_str().unwrap_or_default());
