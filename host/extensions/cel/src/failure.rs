@@ -19,7 +19,7 @@ pub(crate) fn describe(error: &ExecutionError, program: &Program) -> String {
         ExecutionError::NoSuchKey(name) if program.selected_names.contains(name.as_str()) => {
             missing(&format!("the field `{name}`"))
         }
-        ExecutionError::NoSuchKey(_) => "a map lacks the computed key; test for it with `in`, but `k in m && …` rejects such messages for good".to_owned(),
+        ExecutionError::NoSuchKey(_) => "a map lacks the computed key; test for it with `in`, but `k in m && …` rejects such messages permanently".to_owned(),
         ExecutionError::NoSuchOverload(call) => {
             wrong_types(call.function(), &call.argument_types().join(" and "))
         }
@@ -47,7 +47,7 @@ pub(crate) fn describe(error: &ExecutionError, program: &Program) -> String {
 pub(crate) fn missing(what: &str) -> String {
     format!(
         "{what} is missing; if it has been renamed, read the new name too. Test for it with has(...) only if it is \
-         optional, because `has(x) && …` rejects such messages for good"
+         optional, because `has(x) && …` rejects such messages permanently"
     )
 }
 

@@ -84,7 +84,7 @@ impl Notices {
         self.bucket.put(&self.object, json.as_bytes()).map_err(StateError::store("write", &self.object))
     }
 
-    /// Withdraws this instance's notices for good.
+    /// Withdraws this instance's notices permanently.
     pub(crate) fn leave(&self) -> Result<(), StateError> {
         let mut written = self.written.lock();
         written.has_left = true;

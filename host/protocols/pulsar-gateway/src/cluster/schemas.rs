@@ -123,7 +123,7 @@ impl SchemaCache {
         Ok(schemas)
     }
 
-    /// Returns these versions, and the latest if `reads` needs it. With `is_suspect`, that is asked for anew.
+    /// Returns these versions, and the latest if `reads` needs it. With `is_suspect`, that is fetched again.
     async fn fetch(
         &self,
         topic: &TopicName,

@@ -148,7 +148,7 @@ impl TopicTable {
             |name: &&TopicName| gone.binary_search_by_key(&name.partition(), TopicName::partition).is_err();
         names.extend(old.iter().flat_map(|old| old.names(base)).filter(is_left).cloned());
         names.sort_by_cached_key(TopicName::partition);
-        // A topic that has become partitioned, or the reverse, has been created anew.
+        // A topic that has become partitioned, or the reverse, has been recreated.
         let is_partitioned = |names: &[TopicName]| names.first().map(|name| name.partition().is_some());
         let ended = old.take_if(|old| is_partitioned(old.names(base)) != is_partitioned(&names));
         if let Some(ended) = &ended {

@@ -242,7 +242,7 @@ impl TopicTable {
     pub(crate) fn record(&mut self, Fetched { name, started, result }: Fetched, now: Instant) {
         let (base, Some(tracking)) = (name.base(), &mut self.tracking) else { return };
         let Some((base, topic)) = self.topics.range_mut(&base..=&base).next() else { return };
-        // The topic may have been created anew, changed or fetched again since the attempt started.
+        // The topic may have been recreated, changed or fetched again since the attempt started.
         if topic.valid_from.is_some_and(|from| started < from)
             || (topic.properties.is_some() && started < topic.at)
             || topic.names(base)[0].partition().is_some() != name.partition().is_some()
