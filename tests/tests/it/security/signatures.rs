@@ -161,11 +161,8 @@ fn files_and_uploads_need_a_bundle() {
     assert!(weir.extension(CLASS).is_none());
     weir.home().install_plugin("swap.so.sigstore.json", &fs::read(&bundle).unwrap());
     weir.wait_until_active(CLASS, &library);
-    let record: Value = wait::until("the audit record", || {
-        let mut files = weir_tests::s3::files(&weir.home().data().join("audit")).into_iter();
-        let file = files.find(|file| file.extension().is_some_and(|extension| extension == "json"));
-        file.map(|file| serde_json::from_slice(&fs::read(file).unwrap()).unwrap()).ok_or("no record")
-    });
+    let record =
+        wait::until("the audit record", || weir.get("/weir/v1/audit").get(0).cloned().ok_or("no record"));
     assert_eq!(
         [&record["target"], &record["sha256"]],
         [&json!(CLASS), &weir.extension(CLASS).unwrap()["sha256"]]
