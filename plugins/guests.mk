@@ -5,7 +5,7 @@
 # There is one cargo call per artifact type. Both are cheap when nothing has changed. An artifact is copied
 # only if its content differs, because weir reloads a changed file.
 
-guest_samples := late-flights tenant-lister
+guest_samples := catalogue-lister late-flights tenant-lister
 # Components that only the benchmarks need. They are slow to build.
 guest_benches := bulky
 # Guests that only the tests need. Their packages have the prefix guest-, but their artifacts do not.

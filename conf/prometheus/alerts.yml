@@ -41,6 +41,13 @@ groups:
 
   - name: weir-security
     rules:
+      - alert: WeirTableUnusable
+        expr: weir_table_unusable == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The table {{ $labels.table }} has expired or is missing on {{ $labels.instance }}"
       - alert: WeirConfigReloadFailing
         expr: weir_config_reload_failing == 1
         for: 5m

@@ -29,6 +29,24 @@ typedef struct {
     list value;
 } call_result;
 
+/// A result<option<string>, string>.
+typedef struct {
+    bool failed;
+    union {
+        list error;
+        struct {
+            bool present;
+            list text;
+        } found;
+    };
+} lookup_result;
+
+/// Memory that is freed after a message.
+typedef struct owned {
+    struct owned *next;
+    char *data;
+} owned;
+
 typedef struct {
     uint16_t slot;
     uint8_t type, flags;
@@ -48,10 +66,15 @@ struct weir_row {
     const column_header *const *columns;
     size_t index;
     call_result fetched_payload;
+    owned *lookups;
 };
 
 IMPORT("log") void weir_host_log(uint32_t level, const char *text, size_t length);
 IMPORT("payload") void weir_host_payload(size_t index, call_result *result);
+IMPORT("declare-table") void weir_host_declare(const char *, size_t, const char *, size_t, call_result *);
+IMPORT("table-row") void weir_host_row(const char *, size_t, const char *, size_t, lookup_result *);
+IMPORT("table-cell")
+void weir_host_cell(const char *, size_t, const char *, size_t, const char *, size_t, lookup_result *);
 
 EXPORT("cabi_realloc") void *weir_export_allocate(void *old, size_t old_size, size_t alignment, size_t size);
 EXPORT("weir:extension/meta@1.0.0#describe") const list *weir_export_describe(void);
@@ -102,6 +125,44 @@ bool weir_row_fetch_payload(weir_row *row, weir_bytes *result) {
     }
     *result = (weir_bytes){(const uint8_t *)fetched->value.data, fetched->value.length};
     return !fetched->failed;
+}
+
+const char *weir_declare_table(const char *table, const char *columns) {
+    static call_result result;
+    free(result.value.data);
+    result = (call_result){0};
+    weir_host_declare(table, strlen(table), columns ? columns : "", columns ? strlen(columns) : 0, &result);
+    if (result.failed) {
+        result.value.data[result.value.length] = '\0';
+    }
+    return result.value.data;
+}
+
+bool weir_row_look_up(weir_row *row, const char *table, weir_text key, const char *column, weir_text *result) {
+    lookup_result lookup = {0};
+    if (column) {
+        weir_host_cell(table, strlen(table), key.data, key.length, column, strlen(column), &lookup);
+    } else {
+        weir_host_row(table, strlen(table), key.data, key.length, &lookup);
+    }
+    if (lookup.failed || lookup.found.present) {
+        list text = lookup.failed ? lookup.error : lookup.found.text;
+        owned *kept = weir_allocated(malloc(sizeof *kept));
+        *kept = (owned){row->lookups, text.data};
+        row->lookups = kept;
+        *result = (weir_text){text.data, text.length};
+    }
+    return !lookup.failed;
+}
+
+static void free_row(weir_row *row) {
+    free(row->fetched_payload.value.data);
+    while (row->lookups) {
+        owned *kept = row->lookups;
+        row->lookups = kept->next;
+        free(kept->data);
+        free(kept);
+    }
 }
 
 /// Ends a call. It takes ownership of `value`, which the host copies before the next call.
@@ -163,7 +224,7 @@ static list evaluate_batch(const batch_header *batch) {
     for (size_t i = 0; i < count; i++) {
         weir_row row = {.batch = (const uint8_t *)batch, .columns = columns, .index = i};
         weir_verdict verdict = weir_evaluate(&row);
-        free(row.fetched_payload.value.data);
+        free_row(&row);
         encoded.data[i] = (char)verdict.outcome;
         if (verdict.outcome == WEIR_RESCHEDULED) {
             memcpy(encoded.data + encoded.length, &verdict.delay_ms, sizeof verdict.delay_ms);

@@ -1,5 +1,6 @@
 // Declared fields, the evaluation of one message, and logging.
 
+#include <inttypes.h>
 #include <stdarg.h>
 #include <stdlib.h>
 #include <string.h>
@@ -157,4 +158,24 @@ weir_integer weir_integer_at(weir_message *message, weir_field_kind kind, const 
         return (weir_integer){0};
     }
     return weir_row_integer(message->row, slot);
+}
+
+weir_text weir_table_text_at(weir_message *message, const char *table, weir_text key, const char *column,
+                             const char *location) {
+    weir_text found = {0};
+    if (!key.data) {
+        weir_fail_at(message, location, "the key for the table %s is missing", table);
+    } else if (!weir_row_look_up(message->row, table, key, column, &found)) {
+        weir_fail_at(message, location, "%.*s", WEIR_PRINT(found));
+        found = (weir_text){0};
+    }
+    return found;
+}
+
+weir_text weir_table_integer_at(weir_message *message, const char *table, weir_integer key, const char *column,
+                                const char *location) {
+    char digits[sizeof "-9223372036854775808"];
+    snprintf(digits, sizeof digits, "%" PRId64, key.value);
+    weir_text text = {key.present ? digits : NULL, strlen(digits)};
+    return weir_table_text_at(message, table, text, column, location);
 }

@@ -1,4 +1,4 @@
-// Messages and logging in unit tests, where there is no host.
+// Messages, tables and logging in unit tests, where there is no host.
 
 #include <ctype.h>
 #include <errno.h>
@@ -44,6 +44,34 @@ weir_integer weir_row_integer(const weir_row *row, size_t slot) {
 bool weir_row_fetch_payload(weir_row *row, weir_bytes *result) {
     (void)row;
     *result = (weir_bytes){(const uint8_t *)"", 0};
+    return true;
+}
+
+static const weir_test_cell *cells;
+
+void weir_test_tables(const weir_test_cell *all) { cells = all; }
+
+const char *weir_declare_table(const char *table, const char *columns) {
+    (void)table;
+    (void)columns;
+    return cells ? NULL : "the filter declares a table: call weir_test_tables first";
+}
+
+static bool is_in_column(const weir_test_cell *cell, const char *column) {
+    if (!column) {
+        return !cell->column;
+    }
+    return !*column || (cell->column && strcmp(cell->column, column) == 0);
+}
+
+bool weir_row_look_up(weir_row *row, const char *table, weir_text key, const char *column, weir_text *result) {
+    (void)row;
+    for (const weir_test_cell *cell = cells; cell && cell->table; cell++) {
+        if (strcmp(cell->table, table) == 0 && weir_equals(key, cell->key) && is_in_column(cell, column)) {
+            const char *text = column && !*column ? "" : cell->value;
+            *result = (weir_text){text, text ? strlen(text) : 0};
+        }
+    }
     return true;
 }
 

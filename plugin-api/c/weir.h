@@ -124,6 +124,29 @@ typedef struct weir_message weir_message;
 #define weir_ordering_key(m) weir_bytes_at(m, WEIR_ORDERING_KEY, NULL, WEIR_HERE)
 #define weir_schema_definition(m) weir_bytes_at(m, WEIR_SCHEMA_DEFINITION, NULL, WEIR_HERE)
 
+// --- Lookup tables ---
+
+/// Declares that the filter reads a table, and needs some columns, which are separated by line feeds. Call it only
+/// from `configure`. Returns NULL, or the reason to refuse the configuration.
+const char *weir_declare_table(const char *table, const char *columns);
+
+// In these macros, `key` is a `weir_text`, or a `weir_integer`, which stands for its decimal text. A missing key fails
+// the message, whatever `judge` returns.
+
+// clang-format off
+/// Returns a cell as `weir_text`: its text, or the JSON of another value. It is missing if there is no such row, or
+/// the cell is null.
+#define weir_table_get(m, table, key, column) _Generic((key), \
+    weir_text: weir_table_text_at,                            \
+    weir_integer: weir_table_integer_at)(m, table, key, column, WEIR_HERE)
+// clang-format on
+
+/// Returns whether a row has the key.
+#define weir_table_has(m, table, key) (weir_table_get(m, table, key, "").data != NULL)
+
+/// Returns a row as a `weir_text` of JSON, or a missing one.
+#define weir_table_row(m, table, key) weir_table_get(m, table, key, NULL)
+
 // --- Verdicts ---
 
 typedef enum { WEIR_ACCEPTED, WEIR_REJECTED, WEIR_RESCHEDULED, WEIR_FAILED } weir_outcome;
@@ -226,6 +249,10 @@ void weir_read(weir_field_kind kind, const char *name);
 weir_text weir_text_at(weir_message *message, weir_field_kind kind, const char *name, const char *location);
 weir_bytes weir_bytes_at(weir_message *message, weir_field_kind kind, const char *name, const char *location);
 weir_integer weir_integer_at(weir_message *message, weir_field_kind kind, const char *name, const char *location);
+weir_text weir_table_text_at(weir_message *message, const char *table, weir_text key, const char *column,
+                             const char *location);
+weir_text weir_table_integer_at(weir_message *message, const char *table, weir_integer key, const char *column,
+                                const char *location);
 __attribute__((format(printf, 3, 4))) weir_verdict weir_fail_at(weir_message *message, const char *location,
                                                                 const char *format, ...);
 

@@ -19,6 +19,9 @@ weir_bytes weir_row_bytes(const weir_row *row, size_t slot);
 weir_integer weir_row_integer(const weir_row *row, size_t slot);
 /// Gets a payload that the row lacks. If that fails, `result` is the reason.
 bool weir_row_fetch_payload(weir_row *row, weir_bytes *result);
+/// Gets a cell, or without a column a row, which is valid until the message has been evaluated. If that fails,
+/// `result` is the reason.
+bool weir_row_look_up(weir_row *row, const char *table, weir_text key, const char *column, weir_text *result);
 /// May modify the text.
 void weir_write_log(weir_level level, char *text);
 

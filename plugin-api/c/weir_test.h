@@ -14,6 +14,14 @@ typedef struct {
     size_t length;
 } weir_sample;
 
+/// One cell of a lookup table. With a NULL column, the value is what `weir_table_row` returns.
+typedef struct {
+    const char *table, *key, *column, *value;
+} weir_test_cell;
+
+/// Sets the cells of all tables. The array ends with `{0}`, and must stay valid.
+void weir_test_tables(const weir_test_cell *all);
+
 /// Restores the defaults and applies a configuration. Returns NULL, or the reason why it was refused.
 const char *weir_test_configure(const char *json);
 

@@ -5,7 +5,6 @@ package weir
 import (
 	"encoding/json"
 	"runtime"
-	"strings"
 	"structs"
 	"unsafe"
 )
@@ -38,9 +37,6 @@ func hostPayload(index uint32, out *result)
 func pauseClocks(paused bool)
 
 func writeLog(level uint32, text string) { hostLog(level, validText(text)) }
-
-// validText replaces invalid UTF-8, on which the host would trap.
-func validText(text string) string { return strings.ToValidUTF8(text, "\uFFFD") }
 
 func fetchPayload(index uint32) ([]byte, error) {
 	var out result

@@ -1,7 +1,7 @@
 //! WebAssembly component support: a hand-written implementation of the canonical ABI for `wit/weir.wit`.
 //!
 //! Generated guest bindings cost twice as much per message, because they copy data and repeat checks that the
-//! host guarantees. The hand-written code is small: three exports, two imports, and one byte list in each
+//! host guarantees. The hand-written code is small: three exports, a few imports, and one byte list in each
 //! direction.
 
 #![expect(unsafe_code, reason = "the canonical ABI passes raw pointers")]
@@ -15,6 +15,8 @@ mod exports;
 #[cfg(target_family = "wasm")]
 mod imports;
 #[cfg(target_family = "wasm")]
+pub(crate) mod tables;
+#[cfg(target_family = "wasm")]
 mod topics;
 
 #[cfg(target_family = "wasm")]
@@ -27,6 +29,8 @@ pub(crate) use imports::log;
 pub use imports::v1_1;
 #[cfg(target_family = "wasm")]
 pub use imports::{Imports, v1_0};
+#[cfg(target_family = "wasm")]
+pub(crate) use topics::in_table;
 
 /// The component type of a filter, as encoded by `wit-component`. The linker uses it to build the component.
 #[cfg(any(target_family = "wasm", test))]

@@ -41,12 +41,14 @@ macro_rules! export {
                 weir::describe_lister::<$type>(env!("CARGO_PKG_VERSION"), "1.0")
             }
             $crate::__native_root!(
-                v1_0,
-                weir::v1_0::Root {
+                v1_3,
+                weir::v1_3::Root {
                     start: weir::start,
                     describe,
                     filter: weir::no_filter,
                     lister: weir::lister::<$type>,
+                    transform: weir::no_transform,
+                    start_tables: weir::start_tables,
                 }
             );
         };
@@ -88,13 +90,14 @@ macro_rules! export {
                 weir::describe_transform::<$($path)::+>(env!("CARGO_PKG_VERSION"), "1.2")
             }
             $crate::__native_root!(
-                v1_2,
-                weir::v1_2::Root {
+                v1_3,
+                weir::v1_3::Root {
                     start: weir::start,
                     describe,
                     filter: weir::no_filter,
                     lister: weir::no_lister,
                     transform: weir::transform::<$($path)::+>,
+                    start_tables: weir::start_tables,
                 }
             );
         };
@@ -154,12 +157,14 @@ macro_rules! export {
                 weir::describe_filter::<$type>(env!("CARGO_PKG_VERSION"), "1.0")
             }
             $crate::__native_root!(
-                v1_0,
-                weir::v1_0::Root {
+                v1_3,
+                weir::v1_3::Root {
                     start: weir::start,
                     describe,
                     filter: weir::filter::<$type>,
                     lister: weir::no_lister,
+                    transform: weir::no_transform,
+                    start_tables: weir::start_tables,
                 }
             );
         };

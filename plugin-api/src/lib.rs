@@ -42,7 +42,7 @@
 //! `export!(lister MyLister)`. A transform implements [`MessageTransform`].
 //!
 //! [`Message::json`] decodes a payload into your own type, and so does `Message::avro` with the feature `avro`.
-//! The module `testing` runs filters and listers in unit tests.
+//! A [`Table`] has data from outside the message. The module `testing` runs filters and listers in unit tests.
 
 // The modules are listed in reading order.
 mod config;
@@ -52,6 +52,7 @@ mod lister;
 pub mod log;
 mod message;
 mod schema;
+mod table;
 #[cfg(not(target_family = "wasm"))]
 pub mod testing;
 mod transform;
@@ -74,6 +75,7 @@ pub use filter::MessageFilter;
 pub use lister::{Mode, Request, Set, TopicLister, Topics};
 pub use message::{Message, RocketmqMessage};
 pub use schema::MessageSchema;
+pub use table::{Table, TableKey};
 pub use transform::{Changes, MessageTransform};
 pub use verdict::{Error, Verdict};
 pub use weir_plugin_derive::Config;

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use crate::config::Config;
+use crate::table::Table;
 use crate::verdict::Error;
 
 /// A lister that decides which topics a client sees in a topic listing.
@@ -112,6 +113,9 @@ pub(crate) trait Host {
     fn unite(&self, one: u32, other: u32) -> Result<u32, Error>;
     fn without(&self, one: u32, other: u32) -> Result<u32, Error>;
     fn forget(&self, set: u32);
+    /// A component calls its import directly, so that it has that import only if it reads a table.
+    #[cfg(not(target_family = "wasm"))]
+    fn in_table(&self, table: &str, column: &str, value: &str, topic_column: &str) -> Result<u32, Error>;
 }
 
 /// A snapshot of the topics in the request's namespace and mode, from which a lister builds [`Set`]s.
@@ -175,6 +179,25 @@ impl<'a> Topics<'a> {
             joined.push_str(name.as_ref());
         }
         Ok(self.set(self.host.named(&joined)?))
+    }
+
+    /// Returns the existing topics that a table names in `topic_column`, in the rows that have `value` in `column`. A
+    /// name without a slash is in the requested namespace. The table is not scanned.
+    ///
+    /// # Errors
+    /// Fails if the table lacks one of the columns.
+    pub fn in_table(
+        &self,
+        table: &Table,
+        column: &str,
+        value: &str,
+        topic_column: &str,
+    ) -> Result<Set<'a>, Error> {
+        #[cfg(target_family = "wasm")]
+        let handle = crate::component::in_table(&table.name, column, value, topic_column);
+        #[cfg(not(target_family = "wasm"))]
+        let handle = self.host.in_table(&table.name, column, value, topic_column);
+        Ok(self.set(handle?))
     }
 
     fn set(&self, handle: u32) -> Set<'a> {

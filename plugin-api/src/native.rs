@@ -15,9 +15,11 @@ pub mod v1_0;
 #[cfg(feature = "next-minor")]
 pub mod v1_1;
 pub mod v1_2;
+pub mod v1_3;
 
 mod library;
 mod row;
+pub(crate) mod tables;
 mod temporary;
 
 pub use v1_0::{
@@ -29,8 +31,10 @@ pub(crate) use library::log;
 #[doc(hidden)]
 pub use library::{
     constructed, describe_filter, describe_lister, describe_transform, filter, lister, no_filter, no_lister,
-    start, transform,
+    no_transform, start, transform,
 };
 pub(crate) use row::Row;
+#[doc(hidden)]
+pub use tables::start_tables;
 pub(crate) use temporary::is_outside_failure;
 pub use temporary::{TEMPORARY_ERROR, TEMPORARY_PREFIX};

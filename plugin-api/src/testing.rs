@@ -26,8 +26,10 @@
 
 mod listing;
 mod message;
+mod table;
 #[cfg(test)]
 mod tests;
 
 pub use listing::TestListing;
 pub use message::TestMessage;
+pub use table::TestTable;

@@ -37,6 +37,12 @@ await step("what belongs to others is left out or explained", async () => {
   await follow("Bindings");
   await row("acme/shop").waitFor();
   assert.equal(await row("").count(), 1);
+  for (const name of ["hidden", "plans@acme"])
+    await rest("PUT", `/weir/v1/tables/${name}?key=id`, Buffer.from("id,tier\n7,gold\n"));
+  await follow("Tables");
+  await see("id, tier", row("plans@acme"));
+  assert.equal(await row("").count(), 1);
+  await look("tables");
   await follow("Audit log");
   await see(/^alice/, row("binding.set"));
   assert.equal(await row("secret").count(), 0);

@@ -361,6 +361,19 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: 'weir_table_unusable{job="weir",instance="bad",table="plans"}'
+        values: 0+0x40 1+0x20
+      - series: 'weir_table_unusable{job="weir",instance="good",table="plans"}'
+        values: 0+0x60
+    alert_rule_test:
+      - alertname: WeirTableUnusable
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: weir, instance: bad, table: plans}
+            exp_annotations: {summary: "The table plans has expired or is missing on bad"}
+
+  - interval: 1m
+    input_series:
       - series: 'weir_config_reload_failing{job="weir",instance="bad"}'
         values: 1+0x60
       - series: 'weir_config_reload_failing{job="weir",instance="good"}'

@@ -121,10 +121,15 @@ impl Project {
     #[track_caller]
     #[must_use]
     pub fn try_artifact(&self, extension: &str, config: &Value) -> Vec<Value> {
+        self.try_artifact_with(extension, config, &[])
+    }
+
+    /// Like [`try_artifact`](Self::try_artifact), with further arguments.
+    pub fn try_artifact_with(&self, extension: &str, config: &Value, arguments: &[&str]) -> Vec<Value> {
         let mut command = self.command(binary());
         command.args(["try", &self.artifact(extension), "--input", "messages.jsonl", "-o", "json"]);
         // A busy machine can exceed the default deadline.
-        command.args(["--config", &config.to_string(), "--deadline", "10s"]);
+        command.args(["--config", &config.to_string(), "--deadline", "10s"]).args(arguments);
         let printed = succeeded(&command.output().expect("weir starts"));
         printed.lines().map(|line| serde_json::from_str(line).expect("each line is JSON")).collect()
     }

@@ -19,6 +19,7 @@ mod pulsar;
 mod quarantine;
 mod required;
 mod subscriptions;
+mod tables;
 mod weir;
 
 pub use audit::AuditOptions;

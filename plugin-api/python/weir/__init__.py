@@ -3,6 +3,7 @@
 from ._filter import ACCEPT, REJECT, Filter, Verdict, filter, reschedule
 from ._lister import Lister, Mode, Request, Topics, TopicSet, lister
 from ._message import DecodedField, Field, Message, Schema, UndeclaredFieldError
+from ._table import Table
 from ._transform import Changes, Transform, transform
 
 __all__ = [
@@ -17,6 +18,7 @@ __all__ = [
     "Mode",
     "Request",
     "Schema",
+    "Table",
     "TopicSet",
     "Topics",
     "Transform",

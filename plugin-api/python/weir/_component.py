@@ -9,7 +9,7 @@ from typing import Any
 from componentize_py_types import Err
 from wit_world.imports import host
 
-from . import _columns, _files, _filter, _lister, _sandbox, _transform, _unavailable
+from . import _columns, _files, _filter, _lister, _sandbox, _table, _transform, _unavailable
 from ._extension import Extension
 from ._message import Message, Slot
 from ._traceback import Formatter
@@ -81,6 +81,7 @@ class Meta:
         global _config, _slots
         _sandbox.start_instance()
         try:
+            _table.connect(host)
             _config = _extension.config_type.convert(json.loads(config))
             _slots = _extension.slots(_config) if isinstance(_extension, _filter.Reading) else []
             _unavailable.check()

@@ -6,6 +6,7 @@ from itertools import count
 from typing import Any, Literal, Protocol, Self, TypeAlias
 
 from ._extension import Extension
+from ._table import Table
 
 Mode = Literal["PERSISTENT", "NON_PERSISTENT", "ALL"]
 
@@ -41,6 +42,7 @@ class Host(Protocol):
     def matching(self, pattern: str) -> Handle: ...
     def named(self, names: bytes) -> Handle: ...
     def names(self, of: Any, start: int, limit: int) -> bytes: ...
+    def in_table(self, table: str, column: str, value: str, topic_column: str) -> Handle: ...
 
 
 class TopicSet:
@@ -98,6 +100,14 @@ class Topics:
         Never build the pattern from client input.
         """
         return TopicSet(self._host, self._host.matching(_text(pattern)))
+
+    def in_table(self, table: Table, column: str, value: str, topic_column: str) -> TopicSet:
+        """Returns the existing topics named in `topic_column` of the rows that have `value` in `column`.
+
+        A name without a slash is in the requested namespace. The table is not scanned.
+        """
+        arguments = map(_text, (table.name, column, value, topic_column))
+        return TopicSet(self._host, self._host.in_table(*arguments))
 
     def named(self, names: Iterable[str]) -> TopicSet:
         """Returns a set of full topic names. The topics do not have to exist."""

@@ -4,15 +4,16 @@ import json
 import os
 import re
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any, Self, TypedDict, Unpack
 
+from . import _table
 from ._filter import Filter, Reading, Verdict, to_verdict
 from ._lister import Lister, Mode, Request, TopicSet
 from ._message import SCHEMA_FIELDS, Message, Schema, Slot
 from ._transform import Changes, Transform, to_changes
 
-__all__ = ["MessageValues", "apply", "evaluate", "list_topics"]
+__all__ = ["MessageValues", "apply", "evaluate", "list_topics", "put_table"]
 
 # The local time zone of every extension.
 if hasattr(time, "tzset"):
@@ -149,3 +150,45 @@ class _Host:
 
     def names(self, of: _Names, start: int, limit: int) -> bytes:
         return "\n".join(sorted(of)[start : start + limit]).encode()
+
+    def in_table(self, table: str, column: str, value: str, topic_column: str) -> _Names:
+        keys = [key for key in _tables.rows(table) if _tables.table_cell(table, key, column) == value]
+        named = {(_tables.table_cell(table, key, topic_column) or "") for key in keys}
+        spellings = {name: {name, name.partition("://")[2], name.rpartition("/")[2]} for name in self._topics}
+        return _Names(name for name in self._topics if named & spellings[name])
+
+
+def put_table(name: str, rows: Iterable[Mapping[str, object]], *, key: str) -> None:
+    """Sets the rows of a table. `key` names the key column."""
+    lower = [{column.lower(): cell for column, cell in row.items()} for row in rows]
+    _tables.all[name] = {str(row[key.lower()]): row for row in lower}
+
+
+class _Tables:
+    def __init__(self) -> None:
+        self.all: dict[str, dict[str, dict[str, object]]] = {}
+
+    def rows(self, table: str) -> dict[str, dict[str, object]]:
+        if table not in self.all:
+            raise LookupError(f"the table {table} does not exist; call weir.testing.put_table")
+        return self.all[table]
+
+    def declare_table(self, table: str, columns: str) -> None:
+        """A test puts its tables after it has imported the extension."""
+
+    def table_row(self, table: str, key: str) -> str | None:
+        row = self.rows(table).get(key)
+        return None if row is None else json.dumps(row)
+
+    def table_cell(self, table: str, key: str, column: str) -> str | None:
+        rows = self.rows(table)
+        if column and rows and all(column.lower() not in row for row in rows.values()):
+            raise LookupError(f"the table {table} has no column {column!r}")
+        if key not in rows:
+            return None
+        cell = rows[key].get(column.lower()) if column else ""
+        return cell if cell is None or isinstance(cell, str) else json.dumps(cell, separators=(",", ":"))
+
+
+_tables = _Tables()
+_table.connect(_tables)

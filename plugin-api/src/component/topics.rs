@@ -16,6 +16,18 @@ unsafe extern "C" {
     fn import_named(names: *const u8, len: usize, result: *mut u32);
     #[link_name = "names"]
     fn import_names(of: u32, start: u32, limit: u32, result: *mut u32);
+    #[link_name = "in-table"]
+    fn import_in_table(
+        table: *const u8,
+        table_len: usize,
+        column: *const u8,
+        column_len: usize,
+        value: *const u8,
+        value_len: usize,
+        topic_column: *const u8,
+        topic_column_len: usize,
+        result: *mut u32,
+    );
     #[link_name = "[method]set.intersect"]
     fn import_intersect(one: u32, other: u32, result: *mut u32);
     #[link_name = "[method]set.unite"]
@@ -75,6 +87,13 @@ impl crate::lister::Host for Sets {
         // SAFETY: this instance owns the handle and does not use it again.
         unsafe { import_drop(set) };
     }
+}
+
+pub(crate) fn in_table(table: &str, column: &str, value: &str, topics: &str) -> Result<u32, Error> {
+    let [(a, a_len), (b, b_len), (c, c_len), (d, d_len)] =
+        [table, column, value, topics].map(|it| (it.as_ptr(), it.len()));
+    // SAFETY: the host reads the strings only during the call, and `result` has space for the result.
+    set(|result| unsafe { import_in_table(a, a_len, b, b_len, c, c_len, d, d_len, result) })
 }
 
 /// Calls an import that returns `result<set, string>`: a discriminant followed by a handle or a string.

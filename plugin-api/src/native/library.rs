@@ -100,6 +100,11 @@ pub extern "C" fn no_lister(_config: RStr<'_>) -> RResult<ListerBox, Failure> {
     RResult::RErr(Failure::Error("the extension is not a lister".into()))
 }
 
+/// Implements `Root::transform` for an extension that is not a transform.
+pub extern "C" fn no_transform(_config: RStr<'_>) -> RResult<TransformBox, Failure> {
+    RResult::RErr(Failure::Error("the extension is not a transform".into()))
+}
+
 /// Wraps an author's value and catches a panic in its drop, which would otherwise cross the boundary.
 struct Guarded<T>(ManuallyDrop<T>);
 
@@ -217,6 +222,9 @@ impl crate::lister::Host for Sets<'_> {
     }
     fn forget(&self, set: u32) {
         self.0.forget(set);
+    }
+    fn in_table(&self, table: &str, column: &str, value: &str, topic_column: &str) -> Result<u32, Error> {
+        super::tables::topics(table, column, value, topic_column)
     }
 }
 

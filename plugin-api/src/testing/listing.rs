@@ -128,6 +128,16 @@ impl Host for Sets<'_> {
         Ok(self.add(&self.get(one) - &self.get(other)))
     }
     fn forget(&self, _set: u32) {}
+    fn in_table(&self, table: &str, column: &str, value: &str, topic_column: &str) -> Result<u32, Error> {
+        let cells = super::TestTable::with(table, |table| table.matches(column, value, topic_column))?;
+        let namespace = format!("{}/", self.listing.request.namespace);
+        let names = |name: &str| {
+            let short = name.strip_prefix("persistent://");
+            [Some(name), short, short.and_then(|it| it.strip_prefix(&namespace))]
+                .map(|it| it.map(str::to_owned))
+        };
+        Ok(self.select(|name, _| names(name).iter().flatten().any(|it| cells.contains(it))))
+    }
 }
 
 fn without_domain(name: &str) -> &str {

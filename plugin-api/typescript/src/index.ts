@@ -4,3 +4,4 @@ export type { ConfigOf, Setting, Settings } from "./config.ts";
 export { defineFilter, type Filter, type FilterOptions, reschedule, type Verdict } from "./filter.ts";
 export { defineLister, type Lister, type Request, type Topics, type TopicSet } from "./lister.ts";
 export type { DecodedField, Field, Message, Schema } from "./message.ts";
+export { Table, type TableKey } from "./table.ts";

@@ -2,6 +2,7 @@
 
 import type { ConfigOf, Settings } from "./config.ts";
 import { defineExtension, type Extension, type Options, typeName } from "./extension.ts";
+import { type Table, text } from "./table.ts";
 
 const PAGE_SIZE = 1000;
 
@@ -30,6 +31,7 @@ export interface Host {
   matching(pattern: string): Handle;
   named(names: Uint8Array): Handle;
   names(of: Handle, start: number, limit: number): Uint8Array;
+  inTable(table: string, column: string, value: string, topicColumn: string): Handle;
 }
 
 /** A set of topics that the host holds during one request. */
@@ -99,17 +101,20 @@ export class Topics {
     return new TopicSet(this.host, this.host.matching(text(pattern)));
   }
 
+  /**
+   * Returns the existing topics named in `topicColumn` of the rows that have `value` in `column`. A name without a
+   * slash is in the requested namespace. The table is not scanned.
+   */
+  inTable(table: Table, column: string, value: string, topicColumn: string): TopicSet {
+    const handle = this.host.inTable(text(table.name), text(column), text(value), text(topicColumn));
+    return new TopicSet(this.host, handle);
+  }
+
   /** Returns a set of full topic names. The topics do not have to exist. */
   named(names: readonly string[]): TopicSet {
     if (!Array.isArray(names)) throw new TypeError(`expected an array of names, not ${typeName(names)}`);
     return new TopicSet(this.host, this.host.named(encodeNames(names)));
   }
-}
-
-// The generated bindings trap on a value of the wrong type, which would lose the stack trace.
-function text(value: unknown): string {
-  if (typeof value !== "string") throw new TypeError(`expected a string, not ${typeName(value)}`);
-  return value;
 }
 
 export function encodeNames(names: readonly string[]): Uint8Array {

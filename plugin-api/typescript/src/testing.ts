@@ -12,6 +12,7 @@ import {
   TopicSet,
 } from "./lister.ts";
 import { Cursor, type Field, type Message, type Properties, type Slot } from "./message.ts";
+import { connectTables } from "./table.ts";
 
 // The local time zone of every extension.
 process.env["TZ"] = "UTC";
@@ -101,6 +102,12 @@ export function listTopics<Config>(
     },
     named: (names) => new Names(decodeNames(names)),
     names: (of: Names, start, limit) => encodeNames([...of].sort().slice(start, start + limit)),
+    inTable(table, column, value, topicColumn) {
+      const keys = [...rowsOf(table).keys()].filter((key) => tableCell(table, key, column) === value);
+      const named = new Set(keys.map((key) => tableCell(table, key, topicColumn)));
+      const spellings = (full: string) => [full, full.replace(/^.*?:\/\//, ""), full.replace(/^.*\//, "")];
+      return all.where((full) => spellings(full).some((name) => named.has(name)));
+    },
   };
   const answer = lister.instantiate(config)({ ...request, namespace, mode, properties }, host);
   return [...new TopicSet(host, answer)].filter(inScope).map(asGiven).sort();
@@ -123,3 +130,42 @@ class Names extends Set<string> implements Handle {
     return this.where((name) => !other.has(name));
   }
 }
+
+type Row = Readonly<Record<string, unknown>>;
+
+const tables = new Map<string, Map<string, Row>>();
+
+/** Sets the rows of a table. `key` names the key column. */
+export function putTable(name: string, key: string, rows: readonly Row[]): void {
+  const lower = (row: Row) =>
+    Object.fromEntries(Object.entries(row).map(([column, value]) => [column.toLowerCase(), value]));
+  tables.set(name, new Map(rows.map(lower).map((row) => [String(row[key.toLowerCase()]), row])));
+}
+
+function rowsOf(table: string): Map<string, Row> {
+  const rows = tables.get(table);
+  if (!rows) throw new Error(`the table ${table} does not exist; call putTable`);
+  return rows;
+}
+
+function tableCell(table: string, key: string, column: string): string | undefined {
+  const rows = rowsOf(table);
+  const name = column.toLowerCase();
+  if (name && rows.size > 0 && ![...rows.values()].some((row) => Object.hasOwn(row, name))) {
+    throw new Error(`the table ${table} has no column ${JSON.stringify(column)}`);
+  }
+  const row = rows.get(key);
+  const value = row && (name ? row[name] : "");
+  if (value === undefined || value === null) return undefined;
+  return typeof value === "string" ? value : stringifyExact(value);
+}
+
+connectTables({
+  // A test puts its tables after it has imported the extension.
+  declareTable: () => undefined,
+  tableCell,
+  tableRow(table, key) {
+    const row = rowsOf(table).get(key);
+    return row && stringifyExact(row);
+  },
+});

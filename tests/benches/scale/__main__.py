@@ -9,7 +9,7 @@ import time
 import servers
 
 from .bench import DEFAULT_SIZE, Bench
-from .cases import consumers, fan_out, instances, listing, small_queue
+from .cases import consumers, fan_out, instances, listing, small_queue, tables
 
 # Pulsar starts with the first case that needs it. The cases that leave it with the most work come last.
 CASES = {
@@ -18,6 +18,7 @@ CASES = {
     "consumers-stand-in": consumers.on_stand_in,
     "small-queue-pulsar": small_queue.on_pulsar,
     "fan-out-pulsar": fan_out.on_pulsar,
+    "tables-pulsar": tables.on_pulsar,
     "consumers-pulsar": consumers.on_pulsar,
     "listing-pulsar": listing.on_pulsar,
 }

@@ -28,4 +28,5 @@ mod sdk_conformance;
 pub(crate) mod shadow;
 mod shared_state;
 #[cfg(target_arch = "x86_64")]
+pub(crate) mod tables;
 mod tier_up;

@@ -17,6 +17,7 @@ mod routing;
 mod scale;
 mod soak;
 mod state;
+mod tables;
 mod tools;
 mod watch;
 mod withholding;

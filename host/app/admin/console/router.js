@@ -14,6 +14,7 @@ import { groupsView } from "./views/groups.js";
 import { listingView } from "./views/listing.js";
 import { messagesView } from "./views/messages.js";
 import { overviewView } from "./views/overview.js";
+import { tablesView } from "./views/tables.js";
 import { topicView } from "./views/topic.js";
 import { topicsView } from "./views/topics.js";
 
@@ -31,6 +32,7 @@ const VIEWS = {
   extensions: extensionsView,
   extension: extensionView,
   messages: messagesView,
+  tables: tablesView,
   listing: listingView,
   audit: auditView,
 };

@@ -20,6 +20,7 @@ const SECTIONS = [
   ["Messages", "messages", "messages"],
   ["Extensions", "extensions", "extensions", "extension"],
   ["Bindings", "bindings", "bindings", "binding"],
+  ["Tables", "tables", "tables"],
   ["Listing", "listing", "listing"],
   ["Audit log", "history", "audit"],
 ];

@@ -69,6 +69,7 @@ interface Attention extends Record<"topic" | "subscription" | "group" | "class" 
   at: number | null;
   instance: string | null;
   command: string | null;
+  table: string | null;
 }
 
 interface Overview {
@@ -317,6 +318,24 @@ interface Diagnosis extends MessageRef {
   decisions: Decision[];
   again?: { decision?: Decision; reason?: string };
   explanations?: Explanation[];
+  tables?: TableRead[];
+}
+
+interface TableRead {
+  table: string;
+  sha256: string;
+  at: number | null;
+  key: string | null;
+  found: boolean | null;
+}
+
+interface LookupTable {
+  name: string;
+  active: { sha256: string; rows: number; columns: string[] };
+  "renewed-at": number;
+  "max-age": number | null;
+  problem: string | null;
+  memory: number;
 }
 
 interface Quarantined extends Required<MessageRef> {
@@ -339,6 +358,7 @@ interface Responses {
   session: Session;
   "sign-in": Issuer;
   audit: AuditRecord[];
+  tables: { tables: LookupTable[] };
   tenants: Tenant[];
   overview: Overview;
   gateway: Gateway;

@@ -54,7 +54,7 @@ use http::{auth, browser_guard, drain_body, errors, query_validation, responses,
 use pulsar::{brokers, embedded, namespaces, schemas, topics, unsupported};
 use weir::{
     audit, bindings, candidate, extensions, gateway, history, lister, logs, manifest, message_diagnosis,
-    message_search, preview, quarantine, rocketmq, status, subscription_tools, topic_lists, trace,
+    message_search, preview, quarantine, rocketmq, status, subscription_tools, tables, topic_lists, trace,
 };
 
 /// The configuration values that the admin API applies or reports.
@@ -261,6 +261,7 @@ fn extension_routes() -> Api {
     extensions::routes()
         .merge(candidate::routes())
         .merge(logs::routes())
+        .merge(tables::routes())
         .merge(bindings::routes())
         .merge(preview::routes::routes())
         .merge(history::routes())

@@ -9,6 +9,7 @@ mod filters;
 mod format;
 mod series;
 mod steps;
+mod tables;
 mod usage;
 
 use std::collections::HashMap;
@@ -78,6 +79,7 @@ pub(super) async fn scrape(admin: Shared, headers: HeaderMap) -> ApiResult<Respo
             usage::register_rocketmq(&usage, &mut registry);
         }
         extensions(&admin.extensions, &mut registry);
+        tables::register(&admin.extensions.tables(), &mut registry);
         candidates::register(admin.bindings.shadows(), &mut registry);
         shared_state(admin.shared_state.as_ref(), &mut registry);
         let followers = MAX_FOLLOWERS - admin.permits.followers.available_permits();

@@ -23,6 +23,8 @@ pub(crate) mod required;
 pub(crate) mod rocketmq;
 pub(crate) mod status;
 pub(crate) mod subscription_tools;
+pub(crate) mod table_uses;
+pub(crate) mod tables;
 pub(crate) mod topic_lists;
 pub(crate) mod trace;
 pub(crate) mod upload;

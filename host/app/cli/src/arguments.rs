@@ -7,6 +7,19 @@ pub(super) fn class(text: &str) -> Result<String, String> {
     ClassName::new(text).map(|class| class.to_string())
 }
 
+pub(super) fn table(text: &str) -> Result<String, String> {
+    weir_table::TableName::new(text).map(|table| table.to_string())
+}
+
+/// Parses the maximum age of a table into seconds. `none` is 0, which removes the limit.
+pub(super) fn max_age(text: &str) -> Result<u64, String> {
+    if text == "none" {
+        return Ok(0);
+    }
+    let seconds = weir_units::duration::parse(text).map_err(|error| error.to_string())?.as_secs();
+    if seconds == 0 { Err("expected at least 1s, or none".to_owned()) } else { Ok(seconds) }
+}
+
 /// Validates a short or fully qualified topic name and returns it unchanged.
 pub(super) fn topic(text: &str) -> Result<String, String> {
     full_topic(text).map(|_full_name| text.to_owned())

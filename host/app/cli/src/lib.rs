@@ -36,6 +36,7 @@ mod reference;
 mod rocketmq;
 mod serve;
 mod subscription;
+mod table;
 mod token;
 mod topic;
 mod trace;
@@ -115,7 +116,10 @@ enum Command {
     /// Bind filters to topics and subscriptions.
     #[command(subcommand)]
     Filter(filter::Filter),
-    /// Write the uploaded extensions, configurations, bindings and lister to a directory.
+    /// Put, list and remove the lookup tables that extensions read.
+    #[command(subcommand)]
+    Table(table::Table),
+    /// Write the uploaded extensions, configurations, tables, bindings and lister to a directory.
     Export(manifest::Export),
     /// Show what applying a directory would change. Exits with 1 if anything would, and with 2 on an error.
     Diff(manifest::Diff),
@@ -223,6 +227,7 @@ pub fn main(version: &'static str) -> ExitCode {
         Command::Audit(audit) => on_runtime(audit.run(&global)),
         Command::Extension(extension) => on_runtime(extension.run(&global)),
         Command::Filter(filter) => on_runtime(filter.run(&global)),
+        Command::Table(table) => on_runtime(table.run(&global)),
         Command::Export(export) => on_runtime(export.run(&global)),
         Command::Diff(diff) => match on_runtime(diff.run(&global)) {
             Ok(true) => return ExitCode::FAILURE,

@@ -24,7 +24,7 @@ struct Location {
     /// Directory of the manifest, which consists of its *.toml files.
     #[arg(value_name = "DIR")]
     directory: PathBuf,
-    /// Manage only this tenant's classes and bindings. A tenant's admin needs it.
+    /// Manage only this tenant's classes, tables and bindings. A tenant's admin needs it.
     #[arg(long)]
     tenant: Option<String>,
 }
@@ -41,13 +41,14 @@ pub(super) struct Export {
 pub(super) struct Apply {
     #[command(flatten)]
     location: Location,
-    /// Remove the extensions, configurations, bindings and lister that the manifest lacks.
+    /// Remove the extensions, configurations, bindings and lister that the manifest lacks, and the tables that an earlier one has put.
     #[arg(long)]
     prune: bool,
     /// Fail, and change nothing, if the preview has warnings or is incomplete.
     #[arg(long)]
     strict: bool,
-    /// Activate new versions without a trial, even if they were rolled back or reject a binding's present configuration.
+    /// Activate new versions without a trial, even if they were rolled back or reject a binding's present configuration,
+    /// and accept tables as weir table put --force does.
     #[arg(long)]
     force: bool,
     /// Apply even if an instance of an earlier release would filter with a mixture of the old and the new state.
@@ -74,7 +75,9 @@ impl Export {
             let classes = pluralize(manifest.extensions.len() as u64, "extension", "extensions");
             let bindings = pluralize(manifest.bindings.len() as u64, "binding", "bindings");
             let lister = if manifest.lister.is_some() { "the lister, " } else { "" };
-            output::line(&format!("wrote {lister}{classes} and {bindings} to {}", file.display()));
+            let tables = Some(manifest.tables.len() as u64).filter(|count| *count > 0);
+            let tables = tables.map(|count| pluralize(count, "table", "tables") + ", ").unwrap_or_default();
+            output::line(&format!("wrote {lister}{tables}{classes} and {bindings} to {}", file.display()));
         })
     }
 }
@@ -100,7 +103,8 @@ impl Apply {
         (options.tenant, options.prune, options.force, options.count) =
             (self.location.tenant, self.prune, self.force, count);
         options.allow_mixed_state = self.allow_mixed_state;
-        let artifacts = files.load_artifacts(&admin, options.tenant.as_deref(), global.output).await?;
+        let mut artifacts = files.load_artifacts(&admin, options.tenant.as_deref(), global.output).await?;
+        artifacts.extend(files.load_tables(&admin).await?);
         let sent = match count {
             Some(_) => admin.diff_manifest(&files.manifest, &artifacts, &options).await,
             None => {
@@ -131,13 +135,7 @@ impl Diff {
     pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<bool> {
         let is_strict = self.apply.strict;
         let plan = self.apply.send(global, Some(self.count)).await?;
-        output::result(global.output, &plan, |plan| {
-            print(plan);
-            if plan.changes.is_empty() {
-                output::line("nothing would change");
-            }
-        })?;
-        warn(&plan);
+        print_diff(global, &plan)?;
         match &plan.preview {
             None if is_strict => anyhow::bail!("{NO_PREVIEW}"),
             Some(preview) if is_strict && preview.objections().next().is_some() => {
@@ -146,6 +144,17 @@ impl Diff {
             _ => Ok(!plan.changes.is_empty()),
         }
     }
+}
+
+pub(super) fn print_diff(global: &GlobalOptions, plan: &Plan) -> anyhow::Result<()> {
+    output::result(global.output, plan, |plan| {
+        print(plan);
+        if plan.changes.is_empty() {
+            output::line("nothing would change");
+        }
+    })?;
+    warn(plan);
+    Ok(())
 }
 
 /// Returns whether an older server has refused the parameter that asks for a preview.
@@ -176,7 +185,7 @@ fn print(Plan { changes, kept, verdicts, preview, .. }: &Plan) {
             let text = binding
                 .as_ref()
                 .map(describe_filters)
-                .or(value.as_str().filter(|_| kind == "extension").map(str::to_owned));
+                .or(value.as_str().filter(|_| kind == "extension" || kind == "table").map(str::to_owned));
             output::line(&format!("  {sign} {}", text.unwrap_or_else(|| value.to_string())));
         }
     }

@@ -1,7 +1,9 @@
 //! `weir message`: stored messages, and delivery diagnosis for one of them.
 
 use clap::Subcommand;
-use weir_client::admin::model::{Decision, ExplainedDiagnosis, Explanation, MessageDiagnosis, build_label};
+use weir_client::admin::model::{
+    Decision, ExplainedDiagnosis, Explanation, MessageDiagnosis, TableRead, build_label,
+};
 
 use super::message_search::{Conditions, Peek};
 use super::output::{self, Table};
@@ -66,7 +68,7 @@ fn message_id(text: &str) -> Result<String, String> {
     }
 }
 
-fn print(ExplainedDiagnosis { diagnosis, explanations, .. }: &ExplainedDiagnosis) {
+fn print(ExplainedDiagnosis { diagnosis, explanations, tables, .. }: &ExplainedDiagnosis) {
     let MessageDiagnosis { topic, subscription, id, reason, stored, decisions, again, .. } = diagnosis;
     output::line(&format!("message {id} of {topic} {reason} (subscription {subscription})"));
     if id.split(':').count() == 4 && !diagnosis.filters.is_empty() {
@@ -101,6 +103,17 @@ fn print(ExplainedDiagnosis { diagnosis, explanations, .. }: &ExplainedDiagnosis
         output::line("");
         output::line(&format!("the expression is now: {}", one_line(&explanation.expression)));
         explanation_lines(explanation).iter().for_each(|line| output::line(&format!("    {line}")));
+    }
+    for (i, TableRead { table, sha256, at, key, found, .. }) in tables.iter().enumerate() {
+        let version = format!("version {} of the table {table}", crate::table::version_label(sha256));
+        let line = match (at, key) {
+            (Some(at), _) => format!("the decision at {} used {version}", output::format_time(*at)),
+            (None, key) => {
+                let verb = if *found == Some(true) { "has" } else { "lacks" };
+                format!("now, {version} {verb} the key {:?}", key.as_deref().unwrap_or_default())
+            }
+        };
+        if i == 0 { output::paragraph(&line) } else { output::line(&line) }
     }
 }
 

@@ -284,6 +284,9 @@ fn rejection_hint(path: &str, status: u16, reason: &str) -> Option<String> {
         (403, ["weir", "v1", route, ..]) if route.starts_with("manifest") && reason.ends_with("requires a superuser") => {
             Some("a tenant's admin manages its part with --tenant TENANT".to_owned())
         }
+        (403, ["weir", "v1", "tables", ..]) if reason.ends_with("requires a superuser") => {
+            Some("a table without a tenant belongs to the superusers; a tenant's tables are named NAME@TENANT".to_owned())
+        }
         (403, _) if reason.contains("is not authorized") => Some(PERMISSION_HINT.to_owned()),
         (429, _) => Some(
             "wait before trying again; the server's auth.failures-per-minute and auth.uploads-per-minute set \
@@ -296,6 +299,7 @@ fn rejection_hint(path: &str, status: u16, reason: &str) -> Option<String> {
         (404, ["weir", "v1", "quarantine", ..]) if reason.contains("quarantine") => {
             Some("weir quarantine list TOPIC shows the quarantined messages".to_owned())
         }
+        (404, ["weir", "v1", "tables", ..]) if reason.ends_with("does not exist") => Some("weir table list shows the tables".to_owned()),
         (404, ["weir", "v1", "bindings"]) => Some("weir filter list shows the bindings".to_owned()),
         (404, ["admin", ..]) if is_missing_namespace(reason) => Some(NAMESPACE_HINT.to_owned()),
         (404, ["admin", "v2", _, tenant, namespace, ..]) => {

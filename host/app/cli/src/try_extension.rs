@@ -1,7 +1,8 @@
 //! `weir try`: runs an extension on sample input, in this process, in the same host as the server's.
 //!
 //! For a filter, `sample` reads the messages, `formats` says how to decode them, `evaluate` calls it and `filter`
-//! prints the results. `transform` adds what a transform makes of them. `lister` does all that for a lister. `report` has the output that both kinds share.
+//! prints the results. `transform` adds what a transform makes of them. `lister` does all that for a lister. `tables` loads
+//! the lookup tables, and `report` has the output that both kinds share.
 
 mod evaluate;
 mod filter;
@@ -9,6 +10,7 @@ mod formats;
 mod lister;
 mod report;
 mod sample;
+mod tables;
 mod transform;
 
 use std::fs::File;
@@ -33,6 +35,7 @@ use weir_types::{ClassName, Kind};
 use weir_units::{ByteSize, duration};
 
 use self::formats::PayloadOptions;
+use self::tables::TableFile;
 use super::config_argument::read_config;
 use super::{GlobalOptions, arguments};
 
@@ -70,6 +73,9 @@ pub(super) struct Try {
     /// Configuration: inline JSON or the path of a JSON file.
     #[arg(long, value_name = "FILE|JSON")]
     config: Option<String>,
+    /// A lookup table, with its key column and its file. May be repeated. With --topic, other tables come from the server.
+    #[arg(long = "table", value_name = "NAME:KEY=FILE")]
+    tables: Vec<TableFile>,
     /// Time limit for each message or listing. Defaults to the server's default.
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     deadline: Option<Duration>,
@@ -125,6 +131,7 @@ impl Try {
                     extension.class
                 );
             }
+            extension.fetch_tables(&global.admin()?).await?;
             return filter::run(&extension, samples, global.output).await;
         };
         let lines = read_lines(input)?;
@@ -161,6 +168,7 @@ impl Try {
         let host = Opening::start(Settings { hash_key: key.transpose()?, ..Settings::new(options) })
             .map(Opening::finish)
             .with_context(|| format!("cannot use {}", directory.path().display()))?;
+        self.tables.iter().try_for_each(|table| table.load(Parts::of(&host)))?;
         let log = LogCapture::start();
         let class = activate(&Parts::of(&host).registry, artifact, &config);
         report::print_startup_log(log);
@@ -186,7 +194,7 @@ impl LocalExtension {
         [Kind::Filter, Kind::Transform].into_iter().find(|kind| self.implements(*kind))
     }
 
-    fn configured(&self, kind: Kind) -> anyhow::Result<Arc<ConfiguredExtension>> {
+    fn without_tables(&self, kind: Kind) -> anyhow::Result<Arc<ConfiguredExtension>> {
         match self.parts().registry.configured(&self.class, kind, Some(&self.config)) {
             Err(error) if self.config == json!({}) => bail!("{error}; pass a configuration with --config"),
             result => Ok(result?),

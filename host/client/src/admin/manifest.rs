@@ -51,7 +51,8 @@ impl Admin {
         self.send(self.call(Method::GET, &["weir", "v1", "extensions", class, "artifact"], &[])).await
     }
 
-    /// Validates a manifest, and returns what applying it would do. `artifacts` are those whose `size` it gives.
+    /// Validates a manifest, and returns what applying it would do. `artifacts` are those whose `size` it gives,
+    /// followed by the files of such tables.
     ///
     /// # Errors
     /// 422 if it is invalid. Each line of the reason then starts with an item, as in `bindings[2]: `.

@@ -45,6 +45,17 @@ impl CelFilter {
     pub fn fields(&self) -> &[Field] {
         &self.program.fields
     }
+
+    /// Declares the tables that the expression reads.
+    ///
+    /// # Errors
+    /// Fails if there are too many.
+    pub fn declare_tables(&self) -> Result<(), String> {
+        let mut tables = self.program.tables.iter();
+        tables.try_for_each(|(name, columns)| {
+            weir_table::scope::declare(name.as_str(), columns.iter().map(String::as_str))
+        })
+    }
 }
 
 impl MessageFilter for CelFilter {

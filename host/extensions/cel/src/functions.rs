@@ -5,6 +5,7 @@ mod compare;
 mod convert;
 mod lookup;
 mod strings;
+mod table;
 
 use std::sync::{Arc, LazyLock};
 
@@ -36,12 +37,18 @@ pub(crate) const MATCHES: &str = "@matches";
 pub(crate) const METHOD: &str = "@method";
 /// `(value)`: the timestamp or duration on which a calendar function is called.
 pub(crate) const CALENDAR: &str = "@calendar";
+/// `(name, key)`: whether a table has a key.
+pub(crate) const TABLE_HAS: &str = "@table.has";
+/// `(name, key, column?)`: a table's row, as a map.
+pub(crate) const TABLE_ROW: &str = "@table.row";
+/// `(name, key, column?)`: the same, as an optional.
+pub(crate) const OPTIONAL_TABLE_ROW: &str = "@table.row?";
 
 type Args<'b, 'v> = Vec<CowVal<'b, 'v>>;
 type CallResult<'b, 'v> = Result<CowVal<'b, 'v>, ExecutionError>;
 
 /// Names and numbers of arguments. A name such as `@_+_` or `@int` replaces the library's operator or function.
-const OWN: [(&str, &[usize], Function); 32] = [
+const OWN: [(&str, &[usize], Function); 35] = [
     (METER, &[1], meter),
     (LOOP, &[2], begin_loop),
     (HAS, &[2], lookup::has),
@@ -51,6 +58,9 @@ const OWN: [(&str, &[usize], Function); 32] = [
     (MATCHES, &[2], strings::matches),
     (METHOD, &[2, 3, 4, 5], strings::metered_method),
     (CALENDAR, &[1], convert::calendar),
+    (TABLE_HAS, &[2], table::has),
+    (TABLE_ROW, &[2, 3], table::row::<false>),
+    (OPTIONAL_TABLE_ROW, &[2, 3], table::row::<true>),
     ("@@in", &[2], lookup::member),
     ("@size", &[1], lookup::size),
     ("@_==_", &[2], compare::equals::<true>),

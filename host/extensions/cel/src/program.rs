@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use cel::common::ast::Expr;
 use cel::common::value::Val;
 use weir_schema::decode::Selection;
+use weir_table::scope::Declarations;
 use weir_types::Field;
 
 use crate::check::VARIABLES;
@@ -21,6 +22,7 @@ pub(crate) struct Program {
     /// The names that the tree selects from computed values. A failure may quote only these, because any other
     /// key can come from the message.
     pub(crate) selected_names: BTreeSet<String>,
+    pub(crate) tables: Declarations,
     /// Whether the expression has `int(timestamp)`, which is not standard.
     pub(crate) converts_timestamp: bool,
 }

@@ -6,6 +6,7 @@
 mod calls;
 mod literals;
 mod reads;
+mod tables;
 pub(crate) mod tree;
 
 use std::mem::take;
@@ -114,7 +115,7 @@ impl Rewriter {
         if self.depth > MAX_DEPTH {
             return Err(too_deep().into());
         }
-        if let Some(read) = self.read(&expr, usage) {
+        if let Some(read) = self.read(&expr, usage).or_else(|| self.table(&expr)) {
             return read;
         }
         match expr {

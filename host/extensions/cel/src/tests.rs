@@ -1,4 +1,5 @@
 mod schemas;
+mod tables;
 mod tools;
 
 use std::cell::RefCell;

@@ -25,6 +25,8 @@ pub(crate) enum Note {
     Exact(Digits, Origin),
     /// The number is an enum member whose symbol is unknown.
     UnnamedMember,
+    /// The string is a cell of a table, which may look like a number.
+    Cell,
     /// The value can also be read as this one.
     Also(Arc<dyn Val>),
     /// The field is null or has its default because it is not set, so `has` is false.

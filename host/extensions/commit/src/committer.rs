@@ -290,5 +290,6 @@ impl Committer {
             self.bindings.install(bindings);
             self.listing.choose(lister.cloned().map(|it| (it.class, it.config)));
         });
+        self.bindings.release_replaced_tables();
     }
 }

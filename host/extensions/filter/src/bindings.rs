@@ -189,7 +189,10 @@ impl Bindings {
                 )));
             }
             match self.extensions().configured(class, kind, config) {
-                Ok(_) | Err(Unavailable::Missing { .. }) => {}
+                // A table can be put only once the server runs.
+                Ok(it) if entry.binding.origin == Origin::File => it.check_reader(&entry.binding.reader())?,
+                Ok(it) => self.extensions().snapshot().check_tables(&it, &entry.binding.reader())?,
+                Err(Unavailable::Missing { .. }) => {}
                 Err(Unavailable::Rejected { .. })
                     if entry.binding.origin == Origin::File
                         && !matches!(
@@ -401,6 +404,12 @@ impl Bindings {
     /// Returns how the bindings use a class: its kind and configurations.
     pub fn usage(&self, class: &ClassName) -> Option<ClassUsage> {
         usage_in(self.table.load().all.values().map(|entry| &*entry.binding), class)
+    }
+
+    /// Frees the replaced versions of lookup tables that idle chains still hold.
+    pub fn release_replaced_tables(&self) {
+        let classes = self.extensions().snapshot();
+        self.live.all().iter().for_each(|chain| chain.release_replaced_tables(&classes));
     }
 
     /// Replaces the current table. The caller must hold `write_lock`.

@@ -110,8 +110,10 @@ fn cel() -> Builtin {
         "additionalProperties": false,
     });
     builtin(CLASS, schema, CelFilter::fields, |ExpressionConfig { expression }| {
-        CelFilter::new(&expression, |reason| log_failure(CLASS, env!("CARGO_PKG_VERSION"), reason))
-            .map_err(error)
+        let filter =
+            CelFilter::new(&expression, |reason| log_failure(CLASS, env!("CARGO_PKG_VERSION"), reason))
+                .map_err(error)?;
+        filter.declare_tables().map_err(error).map(|()| filter)
     })
 }
 

@@ -6,6 +6,7 @@ mod live;
 mod outcome;
 mod pinned;
 mod stopped_queues;
+mod tables;
 pub(crate) mod trends;
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -121,7 +122,7 @@ struct ResolvedFilters {
     hidden_reads: Vec<String>,
     all_components: bool,
     transforms: bool,
-    /// When to resolve again even if the registry is unchanged. Set if configuring a filter failed.
+    /// When to resolve again even if the registry is unchanged. Set if configuring a filter failed, or a table can expire.
     expires: Option<Instant>,
 }
 
@@ -321,6 +322,7 @@ impl Chain {
         match cached
             .as_ref()
             .map_or_else(|| self.obstacle(&classes, &bindings), |cached| cached.obstacle.clone())
+            .or_else(|| self.table_obstacle(&classes).map(PauseReason::from))
         {
             Some(PauseReason::Outdated) => return None,
             Some(reason) => return Some(reason),
@@ -421,6 +423,8 @@ impl Chain {
         if let (Some(_), Some(Ok(last))) = (&self.consumer_filter, filters.last_mut()) {
             (last.trial, last.shadow) = (None, None);
         }
+        let (tables_expire, lacks_table) = self.add_tables(&classes, &mut filters, now);
+        obstacle = obstacle.or(lacks_table.map(PauseReason::from));
         for called in filters.iter_mut().skip(self.waivable_from.unwrap_or(usize::MAX)).flatten() {
             let may_differ = called.versions().any(|filter| filter.reads().iter().any(differs_in_copy));
             called.is_waived = may_differ;
@@ -458,7 +462,11 @@ impl Chain {
             all_components,
             transforms: transforms || self.covers_copies(),
             filters,
-            expires: has_config_error.then(|| now + UNAVAILABLE_RETRY_DELAY),
+            expires: has_config_error
+                .then(|| now + UNAVAILABLE_RETRY_DELAY)
+                .into_iter()
+                .chain(tables_expire)
+                .min(),
         });
         // A later commit may restore the bindings, and the owner then keeps this chain.
         if resolved.obstacle != Some(PauseReason::Outdated) {

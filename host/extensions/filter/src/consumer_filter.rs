@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use weir_registry::{Registry, Unavailable, check_config_limits};
+use weir_registry::{Reader, Registry, Unavailable, check_config_limits};
 use weir_types::{ClassName, Kind, TopicName};
 
 use crate::binding::FilterRef;
@@ -141,7 +141,10 @@ impl ConsumerFilters {
             )));
         }
         let configured = self.extensions.configured(&class, Kind::Filter, config.as_ref());
-        configured.map(|_| filter).map_err(|error| Refusal(error.to_string()))
+        configured
+            .and_then(|it| it.check_reader(&Reader::Consumer))
+            .map(|()| filter)
+            .map_err(|error| Refusal(error.to_string()))
     }
 
     /// Returns the filter in a subscription's stored properties. Calls no extension.

@@ -69,5 +69,5 @@ pub use retry::RetryPolicy;
 pub use retry_topic::holds_copies;
 pub use rewrites::Rewrites;
 pub use shadow::{MessageLocation, ShadowBatch, ShadowReplay, Shadows, Viewable};
-pub use tenant::tenant_of;
+pub use tenant::{owner_of, tenant_of, tenant_of_target};
 pub use workers::{EvaluationHandle, HungCall, Panicked, SubscriptionSchedule, TopicSchedule, Workers};

@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use tracing::{error, warn};
 use weir_model::{ComparedVersion, Diff};
-use weir_registry::{Candidate, Registry};
+use weir_registry::{Candidate, Reader, Registry, Snapshot};
 use weir_runtime::in_shadow_mode;
 use weir_types::clock::thread_cpu_time;
 use weir_types::{ClassName, Field, Messages, Rewrite, Verdict};
@@ -110,6 +110,8 @@ pub(crate) struct ShadowHandle {
     shadow: Arc<Shadow>,
     /// The binding's own configuration.
     config: Option<Arc<Value>>,
+    /// The state from which the active version has its tables, and on whose behalf it reads them.
+    tables: Option<Arc<(Snapshot, Reader)>>,
 }
 
 /// The active filter's verdicts for one batch, to be offered to its candidate along with the messages.
@@ -184,7 +186,7 @@ impl Shadows {
             return None;
         }
         let shadow = self.shadow(&candidate)?;
-        Some(ShadowHandle { shadow, config: config.cloned().map(Arc::new) })
+        Some(ShadowHandle { shadow, config: config.cloned().map(Arc::new), tables: None })
     }
 
     fn shadow(&self, candidate: &Arc<Candidate>) -> Option<Arc<Shadow>> {
@@ -302,8 +304,7 @@ impl Shadow {
     fn evaluate(&self, evaluator: &mut CandidateEvaluator, batch: &ShadowBatch, messages: &dyn Viewable) {
         let rows: Vec<u32> = batch.verdicts.iter().map(|(row, ..)| *row).collect();
         evaluator.set_confidential(batch.is_confidential);
-        let (results, took) =
-            evaluator.evaluate(batch.handle.config.as_deref(), (messages, &batch.inputs), &rows);
+        let (results, took) = evaluator.evaluate(&batch.handle, (messages, &batch.inputs), &rows);
         let mut comparison = self.comparison.lock();
         comparison.record_cost(batch.verdicts.len(), batch.took, took);
         for ((row, verdict, rewrite), result) in batch.verdicts.iter().zip(&results) {
@@ -316,6 +317,11 @@ impl Shadow {
 }
 
 impl ShadowHandle {
+    /// Lets the candidate read the same versions of tables as the active version.
+    pub(crate) fn reading(self, classes: &Snapshot, reader: Reader) -> Self {
+        Self { tables: Some(Arc::new((classes.clone(), reader))), ..self }
+    }
+
     /// Records the active filter's verdicts, if the candidate has capacity for the batch.
     pub(crate) fn record(
         &self,

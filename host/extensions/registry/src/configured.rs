@@ -1,11 +1,14 @@
 //! A version with one configuration applied, and the instances created from it.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 
+use parking_lot::Mutex;
 use weir_model::Explanation;
 use weir_runtime::{Limits, LoadedArtifact, log_failure, take_last_warning};
 use weir_schema::decode::{Format, PayloadRead};
+use weir_table::TableName;
+use weir_table::scope::{self, Declarations, Tables};
 use weir_types::clock::Stopwatch;
 use weir_types::message::Decoding;
 use weir_types::{
@@ -36,6 +39,8 @@ pub struct VersionIdentity {
     pub version: String,
     /// SHA-256 of the artifact, in hex. Empty for a built-in.
     pub sha256: String,
+    /// The tables that it reads, each with the SHA-256 of its version.
+    pub tables: Vec<(TableName, String)>,
 }
 
 impl std::fmt::Display for VersionIdentity {
@@ -53,6 +58,11 @@ pub struct ConfiguredExtension {
     fields: Arc<[Field]>,
     /// Those fields, and the ones that they are decoded from.
     reads: Arc<[Field]>,
+    declared: Declarations,
+    /// Set if it has been given [versions of its tables](Self::reading). It keeps the original in its version's cache.
+    tables: Option<(Arc<Tables>, Arc<Self>)>,
+    /// What [`reading`](Self::reading) has last returned.
+    with_tables: Mutex<Weak<Self>>,
     hung_calls: AtomicU64,
     /// Number of running calls that are so slow that their worker threads were replaced.
     slow_calls: AtomicU64,
@@ -67,6 +77,8 @@ struct CountedInstance<T: ?Sized> {
     counters: Arc<VersionCounters>,
     /// The class and advisory limits of a native instance.
     advisory_limits: Option<(ClassName, Limits)>,
+    /// Weak, so that an idle instance does not keep a replaced table in memory.
+    tables: Weak<Tables>,
 }
 
 impl<T: ?Sized> CountedInstance<T> {
@@ -74,7 +86,17 @@ impl<T: ?Sized> CountedInstance<T> {
         extension.code.counters.instances.fetch_add(1, Ordering::Relaxed);
         let advisory_limits =
             extension.code.advisory_limits.map(|limits| (extension.class().clone(), limits));
-        Box::new(Self { counters: Arc::clone(&extension.code.counters), advisory_limits, instance })
+        let tables = extension.tables.as_ref().map(|(tables, _)| Arc::downgrade(tables)).unwrap_or_default();
+        Box::new(Self { counters: Arc::clone(&extension.code.counters), advisory_limits, tables, instance })
+    }
+
+    /// Makes a call in which the extension can read its tables.
+    #[inline]
+    fn call<R>(&mut self, call: impl FnOnce(&mut T) -> R) -> R {
+        match self.tables.upgrade() {
+            Some(tables) => scope::reading(tables, || call(&mut self.instance)),
+            None => call(&mut self.instance),
+        }
     }
 }
 
@@ -91,16 +113,18 @@ impl MessageFilter for CountedInstance<dyn MessageFilter> {
         rows: &[u32],
         verdicts: &mut Vec<Verdict>,
     ) -> Result<(), CallFailure> {
-        let Some((class, limits)) = &self.advisory_limits else {
-            return self.instance.evaluate(messages, rows, verdicts);
+        let Some(deadline) =
+            self.advisory_limits.as_ref().map(|(_, limits)| limits.batch_deadline(rows.len()))
+        else {
+            return self.call(|instance| instance.evaluate(messages, rows, verdicts));
         };
-        let (mut stopwatch, deadline) = (Stopwatch::start(true), limits.batch_deadline(rows.len()));
-        let result = self.instance.evaluate(messages, rows, verdicts);
+        let mut stopwatch = Stopwatch::start(true);
+        let result = self.call(|instance| instance.evaluate(messages, rows, verdicts));
         let elapsed = stopwatch.lap();
         if elapsed > deadline {
             let late = self.counters.late_calls.fetch_add(1, Ordering::Relaxed) + 1;
             // Log only at powers of two, because every call may be late.
-            if late.is_power_of_two() {
+            if let Some((class, _)) = self.advisory_limits.as_ref().filter(|_| late.is_power_of_two()) {
                 tracing::warn!(%class, ?elapsed, ?deadline, rows = rows.len(), late, "native filter exceeded its deadline");
             }
         }
@@ -128,7 +152,7 @@ impl MessageFilter for CountedInstance<dyn MessageFilter> {
     }
 
     fn explain(&mut self, messages: &Messages<'_>, row: u32) -> Option<Explanation> {
-        self.instance.explain(messages, row)
+        self.call(|instance| instance.explain(messages, row))
     }
 
     fn warnings(&self, format: &Format) -> Vec<String> {
@@ -142,7 +166,7 @@ impl MessageFilter for CountedInstance<dyn MessageFilter> {
 
 impl TopicLister for CountedInstance<dyn TopicLister> {
     fn answer(&mut self, request: &ListRequest, topics: &Arc<dyn Topics>) -> Result<TopicSet, CallFailure> {
-        self.instance.answer(request, topics)
+        self.call(|instance| instance.answer(request, topics))
     }
 }
 
@@ -171,13 +195,21 @@ impl MessageFilter for TemporaryErrors {
 }
 
 impl ConfiguredExtension {
-    pub(crate) fn new(code: VersionCode, config: String, fields: Arc<[Field]>) -> Self {
+    pub(crate) fn new(
+        code: VersionCode,
+        config: String,
+        fields: Arc<[Field]>,
+        declared: Declarations,
+    ) -> Self {
         Self {
             id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
             code,
             config,
             reads: Decoding::batch_fields(&fields),
             fields,
+            declared,
+            tables: None,
+            with_tables: Mutex::default(),
             hung_calls: AtomicU64::new(0),
             slow_calls: AtomicU64::new(0),
             has_verdict: AtomicBool::new(false),
@@ -185,7 +217,27 @@ impl ConfiguredExtension {
         }
     }
 
-    /// Returns an id that is unique to this version and configuration. Workers key their instances by it.
+    /// Returns the same configuration with one version of each declared table. Callers with the same versions share it,
+    /// and so its instances.
+    pub(crate) fn reading(self: &Arc<Self>, tables: Tables, versions: Vec<(TableName, String)>) -> Arc<Self> {
+        let mut last = self.with_tables.lock();
+        last.upgrade().filter(|last| last.identity().tables == versions).unwrap_or_else(|| {
+            let identity =
+                Arc::new(VersionIdentity { tables: versions, ..VersionIdentity::clone(self.identity()) });
+            let code = VersionCode { identity, ..self.code.clone() };
+            let new = Self::new(code, self.config.clone(), Arc::clone(&self.fields), self.declared.clone());
+            let new = Arc::new(Self { tables: Some((Arc::new(tables), Arc::clone(self))), ..new });
+            *last = Arc::downgrade(&new);
+            new
+        })
+    }
+
+    /// Returns the tables that it has declared. It can read them only through [`Snapshot::with_tables`](crate::Snapshot::with_tables).
+    pub fn tables(&self) -> &Declarations {
+        &self.declared
+    }
+
+    /// Returns an id that is unique to this version, configuration and tables. Workers key their instances by it.
     pub fn id(&self) -> u64 {
         self.id
     }

@@ -10,7 +10,7 @@
 //! 5. The parts that own state: `loader` (with `opener` and `load_permits`), `plugin_files`, `crashes`,
 //!    `trial_policy` and `version_metrics`. `state` joins them and holds the writer lock. `shared` is the
 //!    part that several instances can share.
-//! 6. `operations`: one module for each kind of change.
+//! 6. `operations`: one module for each kind of change. `lookup` has the tables that extensions read.
 //! 7. The entry points: [`Registry`], and [`Watcher`] for the plugin directory.
 
 mod audit;
@@ -28,6 +28,7 @@ mod info;
 mod intent;
 mod load_permits;
 mod loader;
+mod lookup;
 mod opener;
 mod operations;
 mod options;
@@ -67,6 +68,9 @@ pub use info::{
     RolledBackVersion, Substitute, TrialInfo,
 };
 pub use intent::{Intent, announce_generation, announcing};
+pub use lookup::draft::{NewTable, TableError};
+pub use lookup::reading::Reader;
+pub use lookup::record::SharedTables;
 pub use operations::adopt::FetchArtifact;
 pub use operations::config_check::ConfigCheck;
 pub use operations::draft::Draft;

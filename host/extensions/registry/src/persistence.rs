@@ -4,6 +4,8 @@
 //! artifacts/<sha256>         the artifact, unmodified
 //! registrations/<name>.json  one per key: the active and previous versions
 //! configs/<name>.json        one per class whose configuration was set through the REST API
+//! tables/<digest>.json       one per lookup table: the active and previous versions
+//! table-contents/<id>        the rows of one such version
 //! files.json                 for each file in the plugin directory, the digest last loaded from it
 //! commit.json                a change of several files, until they are written
 //! ```
@@ -12,6 +14,7 @@
 //! registration, however many exist. `files.json` grows with the plugin directory, which operators fill manually.
 
 pub(crate) mod journal;
+mod tables;
 
 use std::collections::{BTreeMap, HashSet};
 use std::fs;
@@ -29,6 +32,7 @@ use weir_files::{Readers, Staged, if_found, sync_directory};
 use weir_types::{ClassName, Key, yielding_chunks};
 
 use crate::checksums::Checksums;
+use crate::lookup::record::TableRecord;
 use crate::records::Registration;
 use crate::schema::ClassConfigs;
 use journal::{Journal, Write};
@@ -52,6 +56,7 @@ pub(crate) struct StoredState {
     pub registrations: Vec<Registration>,
     pub configs: ClassConfigs,
     pub files: StoredFiles,
+    pub tables: Vec<TableRecord>,
 }
 
 /// The digest and class of the artifact in a file.
@@ -132,7 +137,8 @@ impl RegistryStore {
             }
         }
         let configs = configs.into_iter().map(|stored| (stored.class, Arc::new(stored.config))).collect();
-        Ok((store, StoredState { registrations, configs, files }))
+        let tables = store.open_tables()?;
+        Ok((store, StoredState { registrations, configs, files, tables }))
     }
 
     /// Copies `original` to `directory` for [`open`](Self::open). Small files are copied and artifacts are
@@ -146,7 +152,7 @@ impl RegistryStore {
         let list = |name: &str| -> io::Result<Vec<_>> {
             if_found(fs::read_dir(original.join(name)))?.into_iter().flatten().collect()
         };
-        for name in ["registrations", "configs"] {
+        for name in ["registrations", "configs", tables::RECORDS] {
             fs::create_dir_all(directory.join(name))?;
             for entry in list(name)? {
                 if entry.path().extension().is_some_and(|extension| extension == "json") {
@@ -158,10 +164,12 @@ impl RegistryStore {
         for name in [FILES_JSON, journal::FILE_NAME] {
             if_found(fs::copy(original.join(name), directory.join(name)))?;
         }
-        fs::create_dir_all(directory.join("artifacts"))?;
-        for entry in list("artifacts")? {
-            let to = directory.join("artifacts").join(entry.file_name());
-            std::os::unix::fs::symlink(std::path::absolute(entry.path())?, to)?;
+        for name in ["artifacts", tables::CONTENTS] {
+            fs::create_dir_all(directory.join(name))?;
+            for entry in list(name)? {
+                let to = directory.join(name).join(entry.file_name());
+                std::os::unix::fs::symlink(std::path::absolute(entry.path())?, to)?;
+            }
         }
         Ok(())
     }

@@ -75,7 +75,7 @@ impl Registry {
         builtins: Vec<Builtin>,
         opener: Arc<dyn Opener>,
     ) -> io::Result<Arc<Self>> {
-        let (store, StoredState { registrations, mut configs, files }) =
+        let (store, StoredState { registrations, mut configs, files, tables }) =
             RegistryStore::open(&options.directory)?;
         // The configuration file overrides the REST API.
         for (class, options) in options.classes.0.load().iter() {
@@ -83,6 +83,7 @@ impl Registry {
         }
         let loader = ArtifactLoader::new(options, store, opener);
         let registry = Self::new(Some(loader), configs, files, builtins);
+        crate::lookup::loading::restore(&registry.state, tables);
         for registration in registrations {
             restore::restore(&registry.state, registration);
         }

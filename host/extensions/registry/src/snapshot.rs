@@ -81,6 +81,14 @@ impl Snapshot {
         Ok((configured, trial))
     }
 
+    /// Returns the active version with a configuration, if it has accepted that before. Calls no extension.
+    pub fn cached(&self, key: &Key, config: Option<&Value>) -> Option<Arc<ConfiguredExtension>> {
+        let entry = self.table.get(key)?;
+        config
+            .map_or_else(|| Some(entry.default.clone()), |config| entry.opened.as_ref().ok()?.cached(config))?
+            .ok()
+    }
+
     /// Checks that someone has chosen the active version and configuration for this step of `chain`. Calls no extension.
     ///
     /// # Errors

@@ -17,6 +17,7 @@ use crate::crashes::Crashes;
 use crate::entry::{Entry, LastError};
 use crate::errors::{RegisterError, Unavailable};
 use crate::loader::ArtifactLoader;
+use crate::lookup::loading::TableCache;
 use crate::operations::publish::Sharing;
 use crate::outline::Outliner;
 use crate::persistence::StoredFiles;
@@ -65,6 +66,7 @@ pub(crate) struct State {
     pub sharing: OnceLock<Sharing>,
     /// Why the classes that groups have uploaded as source are not registered.
     pub unbuilt: Mutex<HashMap<Key, String>>,
+    pub table_cache: TableCache,
 }
 
 /// The current table. A reader needs one atomic load and never blocks. Only a [`Writer`] can replace it.
@@ -135,6 +137,7 @@ impl State {
             outliner: OnceLock::new(),
             sharing: OnceLock::new(),
             unbuilt: Mutex::default(),
+            table_cache: TableCache::default(),
         }
     }
 

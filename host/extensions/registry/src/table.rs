@@ -14,6 +14,7 @@ use crate::checksums::Checksums;
 use crate::entry::Entry;
 use crate::errors::RegisterError;
 use crate::info::GroupRegistration;
+use crate::lookup::{TableChange, TableEntries};
 use crate::options::{MAX_GROUP_BYTES, MAX_GROUPS};
 use crate::outline::revision;
 use crate::records::Registration;
@@ -25,9 +26,16 @@ pub(crate) struct Table {
     entries: HashMap<Key, Arc<Entry>>,
     /// The class that each group registered last, keyed by `topic@group`.
     groups: HashMap<String, ClassName>,
+    pub lookup: Arc<TableEntries>,
 }
 
 impl Table {
+    pub(crate) fn apply_lookup(&mut self, TableChange { name, after, .. }: &TableChange) {
+        let lookup = Arc::make_mut(&mut self.lookup);
+        lookup.remove(name);
+        lookup.extend(after.clone().map(|entry| (name.clone(), entry)));
+    }
+
     pub(crate) fn put(&mut self, entry: Entry) {
         let Registration { key, active, .. } = &entry.registration;
         if let Some(group) = key.scope.group() {

@@ -37,7 +37,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 #[derive(Clone)]
 pub struct Trial {
     state: Arc<RunningTrial>,
-    last_good: Option<Arc<ConfiguredExtension>>,
+    pub(crate) last_good: Option<Arc<ConfiguredExtension>>,
     pub(crate) may_fall_back: bool,
 }
 

@@ -35,7 +35,7 @@ impl Version {
         }
         let schema = Schema::compile(&loaded.description().schema)?;
         let version = loaded.description().version.clone();
-        let identity = Arc::new(VersionIdentity { version, sha256: sha256.to_owned() });
+        let identity = Arc::new(VersionIdentity { version, sha256: sha256.to_owned(), tables: Vec::new() });
         let counters = Arc::new(VersionCounters::new(loaded.cost()));
         let class = loaded.description().class.clone();
         let code = VersionCode { class, loaded, identity, advisory_limits, counters };
@@ -85,6 +85,10 @@ impl Version {
         self.configured.end_backoffs();
     }
 
+    pub(crate) fn cached(&self, config: &Value) -> Option<ConfigResult> {
+        self.configured.cached(config)
+    }
+
     /// Checks `config` against the cache or the schema, without calling the extension.
     pub(crate) fn check_cached(&self, config: &Value) -> Result<(), ConfigRejection> {
         match self.configured.cached(config) {
@@ -102,7 +106,8 @@ impl Version {
         let text = config.to_string();
         check_size(&text).map_err(ConfigRejection::whole)?;
         self.schema.check(config)?;
-        let fields = self.code.loaded.configure(&text).map_err(|ConfigureError { failure, crashed }| {
+        let (fields, tables) = weir_table::scope::recording(|| self.code.loaded.configure(&text));
+        let fields = fields.map_err(|ConfigureError { failure, crashed }| {
             let native = self.code.advisory_limits;
             let is_temporary = match failure.kind {
                 CallFailureKind::Error => native.is_some_and(|limits| limits.temporary_errors),
@@ -126,6 +131,6 @@ impl Version {
             let reason = format!("the extension failed while applying its configuration: {failure}");
             ConfigRejection { call_failed: true, crashed, ..ConfigRejection::whole(reason) }
         })?;
-        Ok(Arc::new(ConfiguredExtension::new(self.code.clone(), text, fields.into())))
+        Ok(Arc::new(ConfiguredExtension::new(self.code.clone(), text, fields.into(), tables)))
     }
 }

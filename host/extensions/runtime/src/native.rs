@@ -37,6 +37,7 @@ mod lister;
 mod loader;
 mod probe;
 mod siblings;
+mod tables;
 
 #[cfg(test)]
 mod tests;
@@ -79,6 +80,7 @@ impl LoadedLibrary {
             names.len() - 1
         };
         (library.start)(Host { context: context as u64, log });
+        library.start_tables.inspect(|start| start(tables::FUNCTIONS));
         let description = Description::parse((library.describe)().as_str())?;
         LOG_SOURCES.write()[context] =
             LogSource::new(description.class.as_str(), &description.version).with_digest(sha256);

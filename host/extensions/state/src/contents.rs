@@ -6,14 +6,16 @@ use std::time::{Duration, SystemTime};
 use serde::{Deserialize, Serialize};
 use weir_commit::{ChosenLister, HISTORY};
 use weir_filter::{Binding, OnFailure, Target};
-use weir_registry::SharedExtensions;
+use weir_registry::{SharedExtensions, SharedTables};
 use weir_types::{ClassName, millis};
 
 use crate::error::StateError;
 
 /// Version of the format. An older instance drops the fields that it does not know when it writes the next generation, and
 /// stops following a newer format. Raise it for a field whose loss is worse than that.
-pub(crate) const FORMAT: u64 = 5;
+pub(crate) const FORMAT: u64 = 6;
+/// The format of a generation without lookup tables, which an older instance would drop.
+pub(crate) const FORMAT_WITHOUT_TABLES: u64 = 5;
 /// The format of a generation without required bindings, which an older instance would take for ordinary ones.
 const FORMAT_WITHOUT_REQUIRED: u64 = 4;
 
@@ -41,6 +43,8 @@ pub(crate) struct Contents {
     /// Random ids of this generation and those before it, newest first.
     history: Vec<u64>,
     pub extensions: SharedExtensions,
+    #[serde(default, skip_serializing_if = "SharedTables::is_empty")]
+    pub tables: SharedTables,
     pub bindings: Vec<Binding>,
     /// Oldest first. Only a store whose records have gaps needs them.
     pub removed_bindings: Vec<RemovedBinding>,
@@ -99,7 +103,8 @@ impl Contents {
             contents: &'a Contents,
         }
         let format = match self.lister {
-            _ if self.required_bindings().next().is_some() => FORMAT,
+            _ if !self.tables.is_empty() => FORMAT,
+            _ if self.required_bindings().next().is_some() => FORMAT_WITHOUT_TABLES,
             _ if self.exceeds_released_format() => FORMAT_WITHOUT_REQUIRED,
             Some(_) => RELEASED_FORMAT,
             None => FORMAT_WITHOUT_LISTER,

@@ -45,6 +45,11 @@ pub(crate) enum StateError {
          upgrade it first, run `weir gateway forget {instance}` if it has stopped, or accept that with --allow-mixed-state"
     )]
     NotAtomic { instance: String, class: String },
+    #[error(
+        "instance {0} has not confirmed that it supports lookup tables; upgrade it, or if it has stopped, run \
+         `weir gateway forget {0}`"
+    )]
+    LacksTables(String),
     #[error("the state would have {size} bytes; the limit is {limit}")]
     TooLarge { size: usize, limit: u64 },
     #[error("the store overwrites an object despite If-None-Match, so concurrent changes would be lost")]

@@ -23,7 +23,7 @@ use crate::reporter::Reporter;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Interval at which a change reads the reports while it waits for them.
-const CONFIRM_INTERVAL: Duration = Duration::from_millis(100);
+pub(crate) const CONFIRM_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Time that a request waits for the notices of the other instances.
 const NOTICES_TIMEOUT: Duration = Duration::from_secs(3);

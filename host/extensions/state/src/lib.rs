@@ -4,6 +4,7 @@
 //! ```text
 //! generations/<number>.json   the whole state; a change creates the next number, unless it exists
 //! artifacts/<sha256>          an uploaded component, stored before a generation names it
+//! tables/<id>                 the rows of a lookup table's version, likewise
 //! instances/<name>.json       an instance's latest report
 //! notices/<name>.json         what needs attention on an instance
 //! subscriptions/<key>/<fact>  the record of a Pulsar subscription
@@ -14,7 +15,7 @@
 //! | --- | --- |
 //! | `contents` | The content of a generation |
 //! | `generations` | Finding the newest generation, and writing the next |
-//! | `artifacts`, `instances`, `notices` | Those three folders |
+//! | `artifacts`, `tables`, `instances`, `notices` | Those four folders |
 //! | `setup`, `peers`, `status` | What instances compare, and what follows for readiness and warnings |
 //! | `facts`, `outbox`, `gaps`, `records`, `forget` | The [`Records`] of subscriptions, and their deletion |
 //! | `property_log` | The [`PropertyLog`] |
@@ -51,6 +52,7 @@ mod reporter;
 mod roles;
 mod setup;
 mod status;
+mod tables;
 #[cfg(test)]
 mod tests;
 

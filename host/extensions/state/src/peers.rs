@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use serde::{Deserialize, Serialize};
 use weir_model::GatewayInstance;
 
-use crate::contents::{Contents, FORMAT};
+use crate::contents::{Contents, FORMAT_WITHOUT_TABLES};
 use crate::error::StateError;
 use crate::setup::Setup;
 
@@ -13,7 +13,7 @@ use crate::setup::Setup;
 pub(crate) const LIVE_PERIOD: Duration = Duration::from_secs(35);
 
 /// Maximum number of instances that one part of a warning names.
-const MAX_NAMED: usize = 20;
+pub(crate) const MAX_NAMED: usize = 20;
 
 /// The part of a report that only other instances read.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -29,6 +29,9 @@ pub(crate) struct Details {
     pub is_atomic: bool,
     /// Whether it expects that records are deleted.
     pub heeds_fences: bool,
+    /// The lookup tables of the applied generation that it could not load.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub lacking_tables: Vec<String>,
 }
 
 /// Another instance, as it last reported itself.
@@ -55,7 +58,7 @@ impl Peer {
     }
 
     pub(crate) fn supports_required_bindings(&self) -> bool {
-        self.details.as_ref().is_some_and(|details| details.format >= FORMAT)
+        self.details.as_ref().is_some_and(|details| details.format >= FORMAT_WITHOUT_TABLES)
     }
 
     pub(crate) fn is_atomic(&self) -> bool {

@@ -9,10 +9,10 @@ use weir_filter::{Binding, BindingStore};
 use weir_registry::{ExtensionStore, SharedExtensions};
 use weir_types::ClassName;
 
-use crate::artifacts;
 use crate::contents::Contents;
 use crate::error::StateError;
 use crate::replica::Replica;
+use crate::{artifacts, tables};
 
 impl SharedStore for Replica {
     fn refresh(&self) -> io::Result<()> {
@@ -25,13 +25,23 @@ impl SharedStore for Replica {
             Self::refresh(self)?;
         }
         proposal.classes.artifacts().try_for_each(|(sha256, bytes)| self.put_artifact(sha256, bytes))?;
+        proposal
+            .classes
+            .new_contents()
+            .try_for_each(|(id, content)| tables::put(&self.bucket, id, content))?;
         let mut is_current = false;
         let change = |contents: &mut Contents| {
             // In this order, because a generation counts as applied only after it is active.
-            is_current = contents.has_same_choices(&self.generations.applied()) && proposal.is_current();
+            is_current = contents.has_same_choices(&self.generations.applied())
+                && proposal.is_current()
+                && proposal.classes.fits_tables(&contents.tables);
             if is_current { self.change(contents, proposal) } else { Ok(()) }
         };
         let stored = self.generations.update_announced(change, announce)?;
+        match is_current {
+            true => tables::delete(&self.bucket, proposal.classes.stale_contents()),
+            false => tables::delete(&self.bucket, proposal.classes.new_contents().map(|(id, _)| id)),
+        }
         self.apply(stored).map(|()| is_current).map_err(|error| match is_current {
             true => io::Error::other(format!(
                 "the change was stored, but is not active on this instance yet: {error}"
@@ -62,6 +72,11 @@ impl Replica {
         }
         contents.lister.clone_from(&proposal.lister);
         proposal.classes.apply_to(&mut contents.extensions)?;
+        let had_tables = !contents.tables.is_empty();
+        proposal.classes.apply_tables_to(&mut contents.tables);
+        if !had_tables && !contents.tables.is_empty() {
+            self.ensure_tables_are_supported()?;
+        }
 
         if changes
             .iter()

@@ -246,15 +246,18 @@ impl Replica {
         }
 
         let fetch = |sha256: &str, size| Ok(artifacts::get(&self.bucket, sha256, size)?);
-        let mut problems = loop {
-            let (classes, mut problems) = extensions.adopt(generation, &contents.extensions, &fetch)?;
+        let fetch_table = |id: &str, size| Ok(crate::tables::get(&self.bucket, id, size)?);
+        let (mut problems, lacking_tables) = loop {
+            let (mut classes, mut problems) = extensions.adopt(generation, &contents.extensions, &fetch)?;
+            let lacking = extensions.adopt_tables(&contents.tables, &fetch_table, &mut classes)?;
+            problems.extend(lacking.iter().map(|(name, reason)| format!("the table {name}: {reason}")));
             match self.follow(&contents, classes, applied.saved == Some(generation)) {
                 Ok(()) => applied.saved = Some(generation),
                 Err(FollowError::Outdated) => continue,
                 Err(FollowError::Malformed(error)) => return Err(malformed(&contents, &error).into()),
                 Err(FollowError::Unsaved(error)) => problems.insert(0, StateError::Disk(error).to_string()),
             }
-            break problems;
+            break (problems, lacking.into_iter().map(|(name, _)| name).collect());
         };
         debug!(generation, "shared state applied");
         applied.last = Some((generation, counter, Instant::now()));
@@ -271,6 +274,7 @@ impl Replica {
         let details = Details {
             generation_id: contents.id_of(generation),
             setup: Some(self.setup()),
+            lacking_tables,
             ..Details::default()
         };
         self.status.send_if_modified(|status| {
@@ -321,7 +325,7 @@ impl Replica {
         followed
     }
 
-    /// Adds the uploads, configurations and bindings that this instance had without shared state, so that they are
+    /// Adds the uploads, configurations, tables and bindings that this instance had without shared state, so that they are
     /// not lost. Where the shared state has its own, that wins.
     fn join(&self, newest: &Contents, Choices { bindings, lister }: &Choices) -> io::Result<Arc<Contents>> {
         let extensions = self.extensions();
@@ -332,7 +336,13 @@ impl Replica {
                 .artifact(sha256)
                 .map_or(Ok(()), |bytes| artifacts::put(&self.bucket, sha256, &bytes))?;
         }
+        let own_tables = extensions.shared_tables().missing_from(&newest.tables);
+        self.store_contents(own_tables.contents())?;
         let joined = self.generations.update(|contents| {
+            if contents.tables.is_empty() && !own_tables.is_empty() {
+                self.ensure_tables_are_supported()?;
+            }
+            contents.tables.extend(own_tables.missing_from(&contents.tables));
             contents.extensions.extend(own.missing_from(&contents.extensions));
             let taken: HashSet<_> = contents.bindings.iter().map(Binding::id).collect();
             let added = Vec::from_iter(bindings.iter().filter(|it| !taken.contains(&it.id())).cloned());
@@ -351,6 +361,7 @@ impl Replica {
     pub(crate) fn clean_up(&self, now: SystemTime) -> Result<(), StateError> {
         let newest = self.generations.newest()?;
         artifacts::clean_up(&self.bucket, &newest.extensions, self.extensions(), now)?;
+        self.clean_up_tables(&newest.tables, now)?;
         self.generations.prune(newest.generation, now)?;
         self.instances.prune(now)?;
         artifacts::delete_old(&self.bucket, notices::FOLDER, now, |_| false)?;

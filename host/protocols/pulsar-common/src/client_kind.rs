@@ -45,6 +45,8 @@ pub enum Masking {
 pub struct BatchSupport {
     /// When it completes a masked batch.
     pub masking: Masking,
+    /// Whether it skips the messages that an `ack_set` hides.
+    pub skips_hidden: bool,
     /// Whether it returns a permit for each message that an `ack_set` hides.
     pub counts_empty_slots: bool,
     /// Whether it is the Java client.
@@ -122,7 +124,12 @@ impl ClientKind {
             (Self::Java(_) | Self::Go(_), _) if skips => Masking::WithIndexAcks,
             _ => Masking::Never,
         };
-        Ok(BatchSupport { masking, counts_empty_slots, is_java: matches!(self, Self::Java(_)) })
+        Ok(BatchSupport {
+            masking,
+            skips_hidden: skips,
+            counts_empty_slots,
+            is_java: matches!(self, Self::Java(_)),
+        })
     }
 }
 

@@ -105,6 +105,9 @@ pub struct ExplainedDiagnosis {
     /// may not read it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub explanations: Vec<Explanation>,
+    /// The versions of tables that the recorded decisions used, and the lookups that the filters make now.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub tables: Vec<crate::TableRead>,
 }
 
 /// Why a CEL expression has its result for a message.
@@ -121,4 +124,8 @@ pub struct Explanation {
     pub condition: Option<String>,
     /// What that part reads, or else the whole expression: pairs of a name and the start of a value.
     pub values: Vec<(String, String)>,
+    /// The lookups in tables. The server moves them to [`ExplainedDiagnosis::tables`].
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub lookups: Vec<crate::TableRead>,
 }

@@ -23,6 +23,7 @@ mod progress;
 mod quarantine;
 mod rocketmq;
 mod subscription;
+mod table;
 
 use std::time::SystemTime;
 
@@ -57,6 +58,7 @@ pub use quarantine::{
 };
 pub use rocketmq::{RocketmqGroup, RocketmqQueue, RocketmqTopic};
 pub use subscription::{Notice, SubscriptionDetails, SubscriptionSummary};
+pub use table::{ManifestTable, TableChange, TableDetails, TableList, TableOptions, TableRead, TableVersion};
 
 /// Converts a time to the API's format, milliseconds since the Unix epoch. An earlier time becomes zero.
 pub fn timestamp(time: SystemTime) -> u64 {

@@ -3,12 +3,13 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::{BindingDetails, ChangePreview};
+use crate::{BindingDetails, ChangePreview, ManifestTable};
 
-/// The header that gives the length of a manifest in a request. The artifacts follow it, in its order.
+/// The header that gives the length of a manifest in a request. The artifacts follow it, in its order, and then the
+/// files of its tables.
 pub const MANIFEST_BYTES_HEADER: &str = "X-Weir-Manifest-Bytes";
 
-/// The extensions, bindings and lister that are managed through the API.
+/// The extensions, tables, bindings and lister that are managed through the API.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
@@ -20,6 +21,9 @@ pub struct Manifest {
     pub bindings: Vec<BindingDetails>,
     /// The lister that replaces `listing.class`.
     pub lister: Option<ManifestLister>,
+    /// The lookup tables.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub tables: Vec<ManifestTable>,
 }
 
 /// A class in a [`Manifest`].
@@ -76,7 +80,7 @@ pub struct Plan {
 #[serde(rename_all = "kebab-case", default)]
 #[non_exhaustive]
 pub struct PlannedChange {
-    /// `extension`, `config`, `binding` or `lister`.
+    /// `extension`, `config`, `table`, `binding` or `lister`.
     pub kind: String,
     /// The class, or the subscriptions of the binding.
     pub name: String,

@@ -23,4 +23,14 @@ public interface Topics {
      * @throws IllegalArgumentException if a name is invalid
      */
     TopicSet named(Collection<String> names);
+
+    /**
+     * Returns the existing topics named in {@code topicColumn} of the rows that have {@code value} in {@code column}.
+     * A name without a slash is in the requested namespace. The table is not scanned.
+     *
+     * @throws IllegalArgumentException if the table lacks a column
+     */
+    default TopicSet inTable(Table table, String column, String value, String topicColumn) {
+        throw new UnsupportedOperationException("these topics have no lookup tables");
+    }
 }

@@ -3,6 +3,9 @@
 declare module "weir:extension/host@1.0.0" {
   export function log(level: number, text: string): void;
   export function payload(index: number): Uint8Array;
+  export function declareTable(table: string, columns: string): void;
+  export function tableRow(table: string, key: string): string | null | undefined;
+  export function tableCell(table: string, key: string, column: string): string | null | undefined;
 }
 
 declare module "weir:extension/topics@1.0.0" {

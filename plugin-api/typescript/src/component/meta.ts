@@ -1,6 +1,9 @@
 /** The interface `meta` of weir.wit. */
 
+import * as host from "weir:extension/host@1.0.0";
+
 import type { Extension } from "../extension.ts";
+import { connectTables } from "../table.ts";
 import { describeError } from "./format.ts";
 import { connect, reporting } from "./log.ts";
 
@@ -28,9 +31,10 @@ export function createMeta<Instance>(
       describe: () => extension.description,
       configure(config) {
         connect();
-        return reporting(() =>
-          JSON.stringify(configured(extension.instantiate(JSON.parse(config) as object))),
-        );
+        return reporting(() => {
+          connectTables(host);
+          return JSON.stringify(configured(extension.instantiate(JSON.parse(config) as object)));
+        });
       },
     };
   } catch (error) {

@@ -57,6 +57,21 @@ static weir_verdict check_pairs(weir_message *m, weir_text json) {
     return check_text(m, (weir_text){json.data ? text : NULL, strlen(text)});
 }
 
+static weir_verdict check_table(weir_message *m, weir_text name) {
+    if (weir_equals(name, "table-has")) {
+        return check_integer(m, (weir_integer){true, weir_table_has(m, "plans", weir_property(m, "text"))});
+    }
+    if (weir_equals(name, "table-cell")) {
+        return check_text(m, weir_table_get(m, "plans", weir_number(m, "number"), "tier"));
+    }
+    weir_text row = weir_table_row(m, "plans", weir_property(m, "text"));
+    char copy[256];
+    char tier[64] = "";
+    snprintf(copy, sizeof copy, "%.*s", WEIR_PRINT(row));
+    bool found = sscanf(copy, "{\"id\":\"%*[^\"]\",\"tier\":\"%63[^\"]", tier) == 1;
+    return check_text(m, (weir_text){found ? tier : NULL, strlen(tier)});
+}
+
 static weir_verdict check_broker_field(weir_message *m, weir_text name) {
     if (weir_equals(name, "rocketmq-message-id")) {
         return check_text(m, weir_rocketmq_message_id(m));
@@ -82,7 +97,7 @@ static weir_verdict check_broker_field(weir_message *m, weir_text name) {
     if (weir_equals(name, "schema-version")) {
         return check_integer(m, weir_schema_version(m));
     }
-    return weir_reject();
+    return strcmp(label, "table") == 0 ? check_table(m, name) : weir_reject();
 }
 
 static weir_verdict check_value(weir_message *m, weir_text name) {
@@ -226,6 +241,9 @@ static const char *configure(void) {
     if (strcmp(label, "decoded") == 0) {
         weir_read(WEIR_DECODED_PAYLOAD, NULL);
         weir_read(WEIR_DECODED_KEY, NULL);
+    }
+    if (strcmp(label, "table") == 0) {
+        return weir_declare_table("plans", "tier");
     }
     return limit < 0 ? "limit must not be negative" : NULL;
 }

@@ -18,6 +18,7 @@ import (
 type config struct {
 	Label string `json:"label"`
 	Limit int64  `json:"limit"`
+	plans weir.Table
 }
 
 var filter = weir.Filter[config]{
@@ -36,6 +37,11 @@ var filter = weir.Filter[config]{
 	Configure: func(c *config) ([]weir.Field, error) {
 		if c.Limit < 0 {
 			return nil, errors.New("limit must not be negative")
+		}
+		if c.Label == "table" {
+			var err error
+			c.plans, err = weir.DeclareTable("plans", "tier")
+			return nil, err
 		}
 		if c.Label == "decoded" {
 			return []weir.Field{weir.DecodedPayload, weir.DecodedKey}, nil
@@ -87,6 +93,12 @@ func judge(c *config, m *weir.Message) (weir.Verdict, error) {
 	case "open":
 		_, err := os.ReadFile("weir.toml")
 		return weir.AcceptIf(err == nil), nil
+	case "table-has", "table-cell", "table-row":
+		got, err := lookUp(c.plans, m, action)
+		if want, _ := m.Property("want"); err == nil && got != want {
+			err = fmt.Errorf("got %s", got)
+		}
+		return weir.Accept, err
 	case "exit":
 		os.Exit(1)
 	default:
@@ -97,6 +109,27 @@ func judge(c *config, m *weir.Message) (weir.Verdict, error) {
 		return weir.AcceptIf(known), nil
 	}
 	return weir.Accept, nil
+}
+
+func lookUp(plans weir.Table, m *weir.Message, name string) (string, error) {
+	var key any
+	if text, present := m.Property("text"); present {
+		key = text
+	}
+	if number, present := m.Number("number"); present {
+		key = number
+	}
+	switch name {
+	case "table-has":
+		found, err := plans.Has(key)
+		return map[bool]string{true: "1", false: "0"}[found], err
+	case "table-cell":
+		cell, found, err := plans.Get(key, "tier")
+		return render(cell, found), err
+	}
+	var row struct{ Tier string }
+	found, err := plans.Row(key, &row)
+	return render(row.Tier, found), err
 }
 
 func value(c *config, m *weir.Message, name string) (rendered string, known bool) {

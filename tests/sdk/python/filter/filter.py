@@ -21,6 +21,15 @@ class Config:
     def __post_init__(self) -> None:
         if self.limit < 0:
             raise ValueError("limit must not be negative")
+        if self.label == "table":
+            self.plans = weir.Table("plans", ["tier"])
+
+
+def look_up(plans: weir.Table, name: str, message: weir.Message) -> str | int | None:
+    key: Any = message.number("number") if name == "table-cell" else message.property("text")
+    if name == "table-has":
+        return int(key in plans)
+    return plans.get(key, "tier") if name == "table-cell" else (plans.row(key) or {}).get("tier")
 
 
 def values(message: weir.Message, config: Config) -> dict[str, str | int | bytes | None]:
@@ -107,6 +116,8 @@ def conform(message: weir.Message, config: Config) -> bool | weir.Verdict:
             return result
         case name:
             known = values(message, config)
+            if name and name.startswith("table-"):
+                known[name] = look_up(config.plans, name, message)
             if name not in known:
                 return False
             if (got := render(known[name])) != message.property("want"):

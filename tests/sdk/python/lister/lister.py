@@ -9,6 +9,10 @@ import weir
 class Config:
     key: str = "team"
 
+    def __post_init__(self) -> None:
+        if self.key == "table":
+            self.catalogue = weir.Table("catalogue", ["team", "topic"])
+
 
 @weir.lister("conformance.Lister")
 def conform(request: weir.Request, topics: weir.Topics, config: Config) -> weir.TopicSet:
@@ -29,6 +33,8 @@ def conform(request: weir.Request, topics: weir.Topics, config: Config) -> weir.
             return topics.matching(arg)
         case "page":
             return topics.named(topics.all().names(1, 2))
+        case "table":
+            return topics.in_table(config.catalogue, "team", arg, "topic")
         case "request":
             role = request.role or "missing"
             return topics.with_property("request", f"{request.namespace} {request.mode} {role}")

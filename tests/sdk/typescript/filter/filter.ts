@@ -1,6 +1,6 @@
 /** The conformance filter, which does what the property `do` says. */
 
-import { defineFilter, type Message, reschedule, type Verdict } from "weir";
+import { defineFilter, type Message, reschedule, Table, type TableKey, type Verdict } from "weir";
 
 type Value = string | number | bigint | Uint8Array | null | undefined;
 
@@ -37,6 +37,15 @@ function values(message: Message): Record<string, Value> {
   };
 }
 
+let plans: Table | undefined;
+
+function lookUp(table: Table, name: string, message: Message): Value {
+  const key: unknown = name === "table-cell" ? message.number("number") : message.property("text");
+  if (name === "table-has") return Number(table.has(key as TableKey));
+  if (name === "table-cell") return table.get(key as TableKey, "tier");
+  return table.row(key as TableKey)?.tier as Value;
+}
+
 function pairs(all: Message["consumerProperties"]): string | undefined {
   if (!all) return undefined;
   const shown = Object.entries(all).filter(([name]) => name !== "do" && name !== "want");
@@ -58,6 +67,7 @@ export default defineFilter(
     config: { label: { type: "string", default: "none" }, limit: { type: "integer", default: 5 } },
     setup(config) {
       if (config.limit < 0) throw new RangeError("limit must not be negative");
+      if (config.label === "table") plans = new Table("plans", ["tier"]);
       return config;
     },
     properties: ["do", "want", "text", "größe"],
@@ -123,6 +133,7 @@ export default defineFilter(
       known["decoded-payload"] = message.decodedPayload() as Value;
       known["decoded-key"] = message.decodedKey() as Value;
     }
+    if (plans) known[action] = lookUp(plans, action, message);
     if (!Object.hasOwn(known, action)) return false;
     const got = render(known[action]);
     if (got !== message.property("want")) throw new Error(`got ${got}`);

@@ -1,13 +1,18 @@
 /** The conformance lister, which does what the request's property `do` says. */
 
-import { defineLister } from "weir";
+import { defineLister, Table } from "weir";
 
 export default defineLister(
-  { class: "conformance.Lister", config: { key: { type: "string", default: "team" } } },
+  {
+    class: "conformance.Lister",
+    config: { key: { type: "string", default: "team" } },
+    setup: ({ key }) => ({ key, catalogue: key === "table" ? new Table("catalogue", ["team"]) : undefined }),
+  },
   ({ namespace, mode, role = "missing", properties }, topics, config) => {
     const { arg = "" } = properties;
     const selected = topics.withProperty(config.key, arg);
     const gold = topics.withProperty("tier", "gold");
+    if (config.catalogue) return topics.inTable(config.catalogue, "team", arg, "topic");
     switch (properties.do) {
       case "all":
         return topics.all();

@@ -4,6 +4,7 @@
 
 mod compiled;
 mod java;
+mod tables;
 
 use std::fs;
 
@@ -22,9 +23,13 @@ const TEXT: &str = "Zürich 東京 🚀 \"q\" \\ %s";
 const MAX_INTEGER: i64 = (1 << 53) - 1;
 
 fn run(project: &Project, lines: &[Value], config: &Value) -> Vec<Value> {
+    run_with(project, lines, config, &[])
+}
+
+fn run_with(project: &Project, lines: &[Value], config: &Value, arguments: &[&str]) -> Vec<Value> {
     let input = String::from_iter(lines.iter().map(|line| format!("{line}\n")));
     fs::write(project.path("messages.jsonl"), input).unwrap();
-    let results = project.try_artifact("wasm", config);
+    let results = project.try_artifact_with("wasm", config, arguments);
     assert_eq!(results.len(), lines.iter().filter(|line| line.get("expect").is_some()).count());
     assert!(results.iter().all(|result| result["matches"] == true), "{results:#?}");
     results
@@ -192,6 +197,7 @@ fn check_filter(language: &str) -> Project {
         check_interpreter(&project);
     }
     check_decoded(&project);
+    tables::check_filter(&project);
     check_filter_in_server(&project);
     project
 }
@@ -274,7 +280,9 @@ fn check_lister(language: &str) {
             "expect": ["persistent://shop/eu/e"],
         }),
     ];
-    let results = run(&Project::guest(language, "lister"), &lines, &json!({"key": "owner"}));
+    let project = Project::guest(language, "lister");
+    tables::check_lister(&project);
+    let results = run(&project, &lines, &json!({"key": "owner"}));
     let (thrown, bad_pattern) = (&results[0]["failure"], &results[1]["failure"]);
     assert_eq!([&thrown["kind"], &bad_pattern["kind"]], ["error"; 2], "{thrown} {bad_pattern}");
     assert!(thrown["reason"].to_string().contains("thrown on purpose"), "{thrown}");

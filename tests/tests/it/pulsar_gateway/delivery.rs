@@ -36,6 +36,11 @@ fn late_flights_arrive_and_corrupted_ones_are_quarantined() {
     run("gateway_flights.py", if is_full_run() { &[] } else { &["--count", "30000"] });
 }
 
+#[test]
+fn flights_filtered_by_a_changing_table_equal_the_join_in_sqlite() {
+    run("gateway_tables.py", if is_full_run() { &[] } else { &["--count", "12000"] });
+}
+
 /// `make full-pulsar-versions` has the other cases and versions.
 #[test]
 fn guarantees_hold_on_pulsar_4_0() {

@@ -13,6 +13,7 @@ use weir_tests::weir::{Home, Weir};
 use weir_tests::workspace;
 
 use crate::extensions::instances::run;
+use crate::extensions::tables;
 use crate::rocketmq::gateway::{gateway_to, messages, send};
 
 const CREATE_TOPIC: i64 = 17;
@@ -28,9 +29,11 @@ fn bind(weir: &Weir, group: &str, flag: &str) {
 /// Checks consumers that pull, and that one which bypasses a binding is logged.
 fn check_pulls(weir: &Weir) {
     produce(weir, "5.4.0", "T", "one", &lines(0..10));
-    for group in ["tags", "sql", "old"] {
+    for group in ["tags", "old"] {
         bind(weir, group, " --all-consumers");
     }
+    tables::put(weir, "n\n6\n7\n8\n9\n", " --key n").unwrap();
+    run(weir, "filter bind --group T@sql --all-consumers --cel (properties.n)in(table('out'))").unwrap();
     bind(weir, "bypassing", "");
     for (version, group, kind, expression, expected) in [
         ("5.4.0", "tags", "TAG", "TagA", vec![6, 8]),

@@ -1,5 +1,7 @@
 //! Tenants' own extensions and bindings, and their separation from other tenants.
 
+mod tables;
+
 use serde_json::{Value, json};
 use weir_tests::artifacts::{self, Form};
 use weir_tests::http::HttpResponse;

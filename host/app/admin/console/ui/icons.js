@@ -10,6 +10,7 @@ const PATHS = {
   groups: "M7.5 2.5h5v5h-5zM2.5 13h5v4.5h-5zM12.5 13h5v4.5h-5zM10 7.5V10M5 13v-3h10v3",
   bindings: "M3 4h14l-5.5 6.5V15l-3 2v-6.5z",
   messages: "M2.5 4.5h15v11h-15zM3 5.5l7 5.5 7-5.5",
+  tables: "M2.5 3.5h15v13h-15zM2.5 8h15M2.5 12.25h15M7.5 3.5v13",
   listing: "M7 5h10M7 10h10M7 15h10M3 5h.5M3 10h.5M3 15h.5",
   history: `${CIRCLE}M10 6v4l2.5 2`,
   search: "M3 8.5a5.5 5.5 0 1 0 11 0a5.5 5.5 0 1 0-11 0M12.5 12.5L17 17",

@@ -14,6 +14,7 @@ import { updating } from "../ui/live.js";
 /** @type {Record<string, [string, Tone]>} */
 const KINDS = {
   paused: ["Paused", "bad"],
+  "unusable-table": ["Unusable table", "bad"],
   "rejects-all": ["Rejects everything", "bad"],
   "rule-unmatched": ["Rule finds nothing", "bad"],
   "refused-role": ["Refused role", "warn"],
@@ -29,7 +30,8 @@ const BUSIEST = 6;
 const GATEWAY_REFRESH_MS = 30_000;
 
 /** @param {Attention} item */
-function subject({ kind, topic, subscription, group, class: name, path }) {
+function subject({ kind, topic, subscription, group, class: name, path, table: lookup }) {
+  if (lookup) return link(lookup, href("tables", { search: lookup }));
   if (path) return code(path);
   if (group) return link(group, href("groups", { search: group }));
   if (!topic && !name) return h("span", "", "Other instances");

@@ -1,7 +1,7 @@
 //! Authenticates each request, and checks the permission of its route.
 //!
 //! While authentication is off, every client may do everything, except that an admin token guards the changes
-//! through weir's own routes, and the reading of configurations, stored messages and the audit log.
+//! through weir's own routes, and the reading of configurations, stored messages, rows of tables and the audit log.
 
 use axum::extract::{ConnectInfo, FromRequestParts as _, MatchedPath, Request};
 use axum::http::request::Parts;
@@ -10,6 +10,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use serde::Deserialize;
 use weir_auth::{Caller, Credentials};
+use weir_table::TableName;
 use weir_types::access::Permission;
 use weir_types::{ClassName, NamespaceName, TopicName};
 
@@ -147,6 +148,7 @@ async fn permission(need: Need, access: &Access, parts: &mut Parts) -> ApiResult
             Permission::TenantAdmin(PathNames::from_request_parts(parts, admin).await?.tenant)
         }
         Need::ClassOwner => owner(ClassName::from_request_parts(parts, admin).await?.tenant()),
+        Need::TableOwner => owner(TableName::from_request_parts(parts, admin).await?.tenant()),
         Need::TopicOwner => {
             let QueryParams(TopicParam { topic, .. }) = QueryParams::from_request_parts(parts, admin).await?;
             owner(topic.map(|topic| topic.namespace()).as_ref().map(NamespaceName::tenant))
@@ -181,7 +183,7 @@ fn check_admin_token(admin: Shared, peer: Peer, route: &str, parts: &Parts) -> A
         return Ok(access);
     }
     let is_guarded = !parts.method.is_safe()
-        || ["/config", "/audit", "/messages", "/history", "/manifest", "/artifact"]
+        || ["/config", "/audit", "/messages", "/history", "/manifest", "/artifact", "/row", "/rows"]
             .iter()
             .any(|it| route.ends_with(it));
     match token(&parts.headers).map(|token| authenticator.authenticate_admin(token, access.peer.address.ip()))
@@ -191,7 +193,7 @@ fn check_admin_token(admin: Shared, peer: Peer, route: &str, parts: &Parts) -> A
         Some(Err(error)) if is_guarded || route.ends_with("/session") => return Err(error.into()),
         _ if !is_guarded => access.sees_configs = false,
         _ => {
-            let reason = "making changes, and reading configurations, messages or the audit log, requires the \
+            let reason = "making changes, and reading configurations, messages, rows or the audit log, requires the \
                  admin token (\"Authorization: Bearer TOKEN\")";
             return Err(ApiError::new(StatusCode::UNAUTHORIZED, reason));
         }

@@ -1,7 +1,7 @@
 //! Axum extractors for names, query parameters and request bodies.
 //!
-//! A handler's argument of type [`TopicName`], [`NamespaceName`], [`PolicyScope`] or [`ClassName`] comes from the
-//! path. After normalization by [`paths`](super::paths), each name is one path segment, percent-encoded once.
+//! A handler's argument of type [`TopicName`], [`NamespaceName`], [`PolicyScope`], [`ClassName`] or [`TableName`]
+//! comes from the path. After normalization by [`paths`](super::paths), each name is one path segment, percent-encoded once.
 
 use axum::body::Bytes;
 use axum::extract::{FromRequest, FromRequestParts, Path, Query, Request};
@@ -12,6 +12,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use weir_broker::PolicyScope;
+use weir_table::TableName;
 use weir_types::{ClassName, Domain, NamespaceName, TopicName};
 
 use super::errors::{ApiError, ApiResult};
@@ -30,6 +31,7 @@ pub(crate) struct PathNames {
     pub(crate) subscription: String,
     pub(crate) role: String,
     class: String,
+    table: String,
 }
 
 impl PathNames {
@@ -126,6 +128,13 @@ impl FromRequestParts<Shared> for ClassName {
     type Rejection = ApiError;
     async fn from_request_parts(parts: &mut Parts, admin: &Shared) -> ApiResult<Self> {
         Self::new(&PathNames::from_request_parts(parts, admin).await?.class).map_err(ApiError::bad_request)
+    }
+}
+
+impl FromRequestParts<Shared> for TableName {
+    type Rejection = ApiError;
+    async fn from_request_parts(parts: &mut Parts, admin: &Shared) -> ApiResult<Self> {
+        Self::new(&PathNames::from_request_parts(parts, admin).await?.table).map_err(ApiError::bad_request)
     }
 }
 

@@ -19,6 +19,8 @@ pub(crate) enum Need {
     TenantAdmin,
     /// Admin of the tenant in `CLASS@TENANT`. Superuser for any other class.
     ClassOwner,
+    /// The same for `TABLE@TENANT`.
+    TableOwner,
     /// Admin of the tenant of the query parameter `topic`. Superuser without one.
     TopicOwner,
     /// `consume` on the query parameters `topic` and `subscription`.
@@ -32,7 +34,7 @@ pub(crate) enum Need {
 
 use Need::{
     ClassOwner, Consume, List, Lookup, Metrics, Nothing, OwnTenants, Produce, Role, Subscriber, Superuser,
-    TenantAdmin, TopicOwner,
+    TableOwner, TenantAdmin, TopicOwner,
 };
 
 /// Methods separated by spaces, a path below the group's prefix, and what they need.
@@ -69,6 +71,11 @@ const WEIR: &[Row] = &[
     ("POST", "/extensions/{class}/rollback", ClassOwner),
     ("GET", "/refused", OwnTenants),
     ("GET", "/missing", OwnTenants),
+    ("GET", "/tables", OwnTenants),
+    ("GET PUT DELETE", "/tables/{table}", TableOwner),
+    ("POST", "/tables/{table}/rollback", TableOwner),
+    ("GET", "/tables/{table}/row", TableOwner),
+    ("GET", "/tables/{table}/rows", TableOwner),
     ("GET PUT POST DELETE", "/bindings", OwnTenants),
     ("GET", "/bindings/history", OwnTenants),
     ("POST", "/bindings/rollback", OwnTenants),
@@ -200,8 +207,10 @@ const SCHEMA: &[Row] = &[
     ("POST", "/version", Lookup),
 ];
 
-/// weir's routes whose responses are about the content of messages.
+/// weir's routes whose responses are about the content of messages or tables.
 const CONTENT: &[&str] = &[
+    "/tables/{table}/row",
+    "/tables/{table}/rows",
     "/messages",
     "/message/why",
     "/quarantine/message",
@@ -301,6 +310,7 @@ mod tests {
             Metrics => "A role in `auth.metrics-roles`",
             Superuser => "Superuser",
             TenantAdmin => "Tenant admin",
+            TableOwner => "Admin of the tenant in `TABLE@TENANT`; superuser for any other table",
             ClassOwner => "Admin of the class's tenant; superuser for an installed class",
             TopicOwner => "Admin of the tenant of `topic`; superuser for RocketMQ or without `topic`",
             Subscriber => "`consume` on `topic`, with the rules of `subscription`; superuser for RocketMQ",

@@ -92,6 +92,11 @@ impl PathOperations {
         self.accepts(description, Content::Component, false)
     }
 
+    /// Declares that the request body of the last method is a file.
+    pub(crate) fn file(self, description: &'static str) -> Self {
+        self.accepts(description, Content::Bytes, true)
+    }
+
     fn accepts(self, description: &'static str, content: Content, is_required: bool) -> Self {
         self.change_last(|last| last.signature.body = Body::Declared { description, content, is_required })
     }

@@ -10,6 +10,7 @@ use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde_json::Value;
 use weir_broker::PolicyScope;
+use weir_table::TableName;
 use weir_types::{ClassName, NamespaceName, TopicName};
 
 use super::access::Access;
@@ -152,6 +153,7 @@ impl Describe for Response {}
 impl Describe for Shared {}
 
 impl Describe for Embedded {}
+impl Describe for TableName {}
 impl Describe for TopicName {}
 
 impl<T: JsonSchema> Describe for PathParams<T> {

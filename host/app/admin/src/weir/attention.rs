@@ -28,6 +28,7 @@ const MAX_REUSE: Duration = Duration::from_secs(10);
 pub(crate) enum AttentionKind {
     #[default]
     Paused,
+    UnusableTable,
     RejectsAll,
     RuleUnmatched,
     MissingClass,
@@ -49,6 +50,7 @@ pub(crate) struct Attention {
     /// A RocketMQ `TOPIC@GROUP`.
     pub(crate) group: Option<String>,
     pub(crate) class: Option<String>,
+    pub(crate) table: Option<String>,
     pub(crate) path: Option<String>,
     /// The number of messages.
     pub(crate) count: Option<u64>,
@@ -84,6 +86,7 @@ impl Attention {
             None => self
                 .class
                 .as_ref()
+                .or(self.table.as_ref())
                 .filter(|_| self.group.is_none())
                 .and_then(|it| Some(it.split_once('@')?.1)),
         }
@@ -115,7 +118,7 @@ impl Scan {
     fn new(admin: &Admin) -> Self {
         let (at, activity) = (timestamp(SystemTime::now()), admin.bindings.activity_by_tenant());
         let mut items = subscriptions(admin);
-        items.extend(paused_groups(admin).chain(refused_files(admin)));
+        items.extend(paused_groups(admin).chain(refused_files(admin)).chain(unusable_tables(admin)));
         items.extend(admin.bindings.step_reports().iter().flat_map(stops));
         items.extend(admin.bindings.refusals().recent().iter().map(refusal));
         items.sort_by_key(|item| item.kind);
@@ -308,5 +311,14 @@ fn refused_files(admin: &Admin) -> impl Iterator<Item = Attention> {
         path: Some(file.path.display().to_string()),
         at: Some(timestamp(file.since)),
         ..Attention::new(AttentionKind::RefusedFile, file.reason)
+    })
+}
+
+fn unusable_tables(admin: &Admin) -> impl Iterator<Item = Attention> {
+    admin.extensions.tables().into_iter().filter_map(|table| {
+        Some(Attention {
+            table: Some(table.name),
+            ..Attention::new(AttentionKind::UnusableTable, table.problem?)
+        })
     })
 }

@@ -16,6 +16,7 @@ use super::extensions::blocking;
 use super::ownership::{check_ownership, check_quota, owner_of, tenant_of};
 use super::recorder::Recorder;
 use super::required;
+use super::table_uses::check_own_tables;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::{NoBody, QueryParams, RequestBody, from_json};
@@ -157,6 +158,7 @@ async fn require_owner(access: &Access, id: &BindingId) -> ApiResult<Option<Stri
 pub(crate) async fn check(access: &Access, binding: &Binding) -> ApiResult<()> {
     let tenant = require_owner(access, &binding.id()).await?;
     check_ownership(binding)?;
+    check_own_tables(access, binding).await?;
     required::check_schemas(access, binding).await?;
     if access.caller.is_superuser {
         return Ok(());

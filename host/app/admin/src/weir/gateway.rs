@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::{MatchedPath, Request};
-use axum::http::{HeaderValue, StatusCode};
+use axum::http::{HeaderValue, Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::Response;
 use schemars::JsonSchema;
@@ -104,7 +104,9 @@ fn changes_shared_state(route: &str) -> bool {
 /// A request that changes nothing waits too, because it may repeat one that ended with the warning.
 pub(crate) async fn confirm_changes(admin: Shared, request: Request, next: Next) -> Response {
     let route = request.extensions().get::<MatchedPath>().map(MatchedPath::as_str);
-    let is_change = !request.method().is_safe() && route.is_some_and(changes_shared_state);
+    // The other changes of a table fail unless all instances confirm them.
+    let removes_table = request.method() == Method::DELETE && route == Some("/weir/v1/tables/{table}");
+    let is_change = removes_table || (!request.method().is_safe() && route.is_some_and(changes_shared_state));
     let access = request.extensions().get::<Access>().filter(|_| is_change).cloned();
     let is_apply = route.is_some_and(|route| route.ends_with("/manifest/apply"));
     let limit = if is_apply { APPLY_CONFIRM_TIMEOUT } else { CONFIRM_TIMEOUT };

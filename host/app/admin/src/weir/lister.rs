@@ -1,15 +1,16 @@
 //! Admin routes that choose the lister, and that preview a client's listing.
 
 use axum::Json;
-use axum::http::StatusCode;
 use schemars::JsonSchema;
 use serde::Deserialize;
+use serde_json::Value;
 use weir_auth::Caller;
 use weir_commit::{ChosenLister, Proposal};
 use weir_listing::{Client, Query};
 use weir_model::{ActiveLister, AuditRecord, ListingPreview};
+use weir_registry::Reader;
 use weir_types::access::Permission;
-use weir_types::{Kind, ListRequest, Mode, NamespaceName};
+use weir_types::{ClassName, Kind, ListRequest, Mode, NamespaceName};
 
 use super::audit;
 use super::commit::in_turn;
@@ -67,12 +68,24 @@ async fn switch(access: &Access, chosen: Option<ChosenLister>, request: Option<&
         let file = caller.admin.listing.config();
         let (class, config) =
             chosen.as_ref().map_or((&file.class, &file.config), |it| (&it.class, &it.config));
-        let usable = proposal.classes.registry().configured(class, Kind::Lister, config.as_ref());
-        usable.map_err(|error| ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, error.to_string()))?;
+        check_usable(proposal, class, config.as_ref()).map_err(ApiError::invalid)?;
         proposal.lister.clone_from(&chosen);
         Ok(((), Recorder::new(&caller, vec![record.clone()], proposal, None)))
     };
     in_turn(&access.admin, |committer| committer.commit(plan)).await?
+}
+
+/// Checks that a class can list topics in the state of a proposal. Blocks.
+pub(crate) fn check_usable(
+    proposal: &Proposal,
+    class: &ClassName,
+    config: Option<&Value>,
+) -> Result<(), String> {
+    let classes = proposal.classes.registry();
+    let lister = classes.configured(class, Kind::Lister, config);
+    lister
+        .and_then(|it| classes.snapshot().check_tables(&it, &Reader::Operator(None)))
+        .map_err(|error| error.to_string())
 }
 
 /// Returns the audit record of a switch.

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `request` | Reads a manifest and its artifacts |
 //! | `difference` | Finds its changes |
+//! | `tables` | The same for its lookup tables, and their export |
 //! | `plan` | Makes them in a proposal, which validates them |
 //! | `structure` | Lists them without a proposal, for read-only roles |
 //! | `apply` | Commits the proposal |
@@ -13,6 +14,7 @@ mod difference;
 mod plan;
 mod request;
 mod structure;
+mod tables;
 
 use std::collections::BTreeMap;
 
@@ -39,10 +41,12 @@ use crate::http::route_builder::{Api, get, post};
 use crate::http::signature::Content;
 use crate::{Admin, Shared};
 
-const BODY: &str = "a manifest; with X-Weir-Manifest-Bytes, the artifacts whose size it gives follow it";
+const BODY: &str =
+    "a manifest; with X-Weir-Manifest-Bytes, the artifacts and then the tables whose size it gives follow it";
 
 pub(crate) fn routes() -> Api {
-    let export = get(export, "Get the extensions, bindings and lister that are managed through this API");
+    let export =
+        get(export, "Get the extensions, tables, bindings and lister that are managed through this API");
     let diff =
         post(diff, "Validate a manifest, and list what applying it would change").body::<Manifest>(BODY);
     let apply = post(apply, "Validate a manifest and apply it").body::<Manifest>(BODY);
@@ -64,7 +68,7 @@ struct Options {
     tenant: Option<String>,
     /// Removes what the manifest lacks.
     prune: bool,
-    /// Activates new versions without a trial, even if they were rolled back.
+    /// Activates new versions without a trial, even if they were rolled back, and accepts tables that look incomplete.
     force: bool,
     /// Accepts that instances of an earlier release filter with a mixture of the old and the new state for a moment.
     allow_mixed_state: bool,
@@ -81,6 +85,13 @@ struct Options {
 impl Options {
     fn covers(&self, tenant: Option<&str>) -> bool {
         self.tenant.is_none() || self.tenant.as_deref() == tenant
+    }
+
+    fn check_tenant(&self, tenant: Option<&str>, remedy: &str) -> Result<(), String> {
+        let own = self.tenant.as_ref().filter(|_| !self.covers(tenant));
+        own.map_or(Ok(()), |own| {
+            Err(format!("it does not belong to tenant {own}{}", remedy.replace("TENANT", own)))
+        })
     }
 
     fn extent(&self) -> ApiResult<Extent> {
@@ -147,6 +158,7 @@ async fn export(access: Access, QueryParams(options): QueryParams<Options>) -> A
             upload.map_or((None, None), |(sha256, signature)| (Some(sha256), signature));
         manifest.extensions.push(entry);
     }
+    manifest.tables = tables::export(&access.admin, &options);
     manifest.bindings = bindings.iter().map(bindings::details).collect();
     manifest.lister = lister.map(|chosen| {
         let mut lister = ManifestLister::default();
@@ -210,5 +222,10 @@ async fn apply(
     let mut drafted = plan::draft(&access, options.clone(), wanted.clone()).await?;
     add_preview(&access, &options, drafted.proposal.bindings(), &mut drafted.plan).await?;
     access.peer.activity.enter("storing the change");
-    apply::commit(&access, options, wanted, drafted).await.map(Json)
+    let with_rows =
+        Vec::from_iter(wanted.tables.iter().filter(|it| it.rows.is_some()).map(|it| it.name.clone()));
+    let plan = apply::commit(&access, options, wanted, drafted).await?;
+    super::tables::confirm(&access, &with_rows, "has been applied with the rest of the manifest")
+        .await
+        .map(|()| Json(plan))
 }

@@ -1,15 +1,19 @@
 //! Delivery diagnosis: the admin route that explains why a message was not delivered.
 
+use std::collections::BTreeSet;
+
 use axum::Json;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use weir_inspect::{Decision, Diagnosis, Reevaluation};
-use weir_model::{ExplainedDiagnosis, Explanation, FilterVerdict, MessageDiagnosis};
+use weir_model::{ExplainedDiagnosis, Explanation, FilterVerdict, MessageDiagnosis, TableRead};
 use weir_rocketmq::server::is_message_id as is_rocketmq_id;
+use weir_table::TableName;
 use weir_types::TopicName;
 use weir_types::access::Permission;
 
 use super::quarantine::MessageId;
+use super::tables::tenant_of;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::QueryParams;
@@ -46,23 +50,38 @@ async fn diagnose(
     if params.again {
         originals?;
     }
-    let (diagnosis, mut explanations) = find(&admin, &access, &params, params.again).await?;
+    let Found { diagnosis, mut explanations, mut tables } =
+        find(&admin, &access, &params, params.again).await?;
+    let can_explain = !tables.is_empty() || diagnosis.filters.iter().any(|class| class == "weir.Cel");
     // An explanation quotes the message and the expression, so it needs the rights for both.
     if !access.sees_configs
         || !sees_originals
         || !access.has(&Permission::TenantAdmin(params.topic.namespace().tenant().to_owned())).await?
     {
         explanations.clear();
-    } else if !params.again && diagnosis.stored && diagnosis.filters.iter().any(|class| class == "weir.Cel") {
+    } else if !params.again && diagnosis.stored && can_explain {
         // The diagnosis is useful without them. With `again`, a failure is reported.
-        explanations = find(&admin, &access, &params, true).await.map(|(_, found)| found).unwrap_or_default();
+        explanations =
+            find(&admin, &access, &params, true).await.map(|it| it.explanations).unwrap_or_default();
     }
+    let lookups = Vec::from_iter(explanations.iter_mut().flat_map(|it| std::mem::take(&mut it.lookups)));
+    // One table's cell can be the key in another.
+    let (count, own) = (lookups.len(), access.own(lookups, |it| tenant_of(&it.table)).await?);
+    if own.len() == count && !admin.authenticator.is_read_only(&access.caller) {
+        tables.extend(own);
+    }
+    explanations.retain(|it| !it.expression.is_empty());
     let mut response = ExplainedDiagnosis::default();
-    (response.diagnosis, response.explanations) = (diagnosis, explanations);
+    (response.diagnosis, response.explanations, response.tables) = (diagnosis, explanations, tables);
     Ok(Json(response))
 }
 
-type Found = (MessageDiagnosis, Vec<Explanation>);
+struct Found {
+    diagnosis: MessageDiagnosis,
+    explanations: Vec<Explanation>,
+    /// The versions of tables that the recorded decisions have used.
+    tables: Vec<TableRead>,
+}
 
 async fn find(
     admin: &Admin,
@@ -119,7 +138,21 @@ fn to_model(topic: String, subscription: String, id: String, mut diagnosis: Diag
         remembered_since: diagnosis.oldest_decision_at,
         again: diagnosis.reevaluation.map(reevaluation_model),
     };
-    (model, explanations)
+    Found {
+        diagnosis: model,
+        explanations,
+        tables: diagnosis.decisions.iter().flat_map(table_versions).collect(),
+    }
+}
+
+fn table_versions(decision: &Decision) -> Vec<TableRead> {
+    let versions = decision.verdicts().flat_map(|(filter, _)| &filter.identity).flat_map(|it| &it.tables);
+    let read = |(table, sha256): &(TableName, String)| {
+        let mut read = TableRead::default();
+        (read.table, read.sha256, read.at) = (table.to_string(), sha256.clone(), Some(decision.at));
+        read
+    };
+    BTreeSet::from_iter(versions).into_iter().map(read).collect()
 }
 
 pub(crate) fn decision_model(decision: &Decision) -> weir_model::Decision {

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use axum::http::StatusCode;
-use regex_syntax::hir::{HirKind, Literal};
-use weir_filter::{Binding, BindingId, FilterRef, MAX_PATTERN_BYTES, Target};
+use weir_filter::{Binding, FilterRef};
+pub(crate) use weir_filter::{owner_of, tenant_of_target as tenant_of};
 use weir_types::ClassName;
 
 use crate::http::errors::{ApiError, ApiResult};
@@ -18,30 +18,6 @@ const MAX_CONFIG_BYTES: usize = 1 << 20;
 /// Maximum number of different configurations with which a tenant binds installed classes. Each needs instances, whose
 /// memory does not count against the tenant's limit.
 const MAX_INSTALLED_CONFIGS: usize = 32;
-
-/// Returns the only tenant whose topics a target can cover. A pattern must start with the literal text `TENANT/`.
-pub(crate) fn tenant_of(target: &Target) -> Option<String> {
-    let pattern = match target {
-        Target::Topic(topic) => return Some(topic.namespace().tenant().to_owned()),
-        Target::Pattern(pattern) if pattern.len() <= MAX_PATTERN_BYTES => pattern,
-        Target::Pattern(_) | Target::Group(_) => return None,
-    };
-    let pattern = pattern.strip_prefix('^').unwrap_or(pattern);
-    let expression = pattern.split_once("://").map_or(pattern, |(_domain, rest)| rest);
-    // The parsed form, because `a/.*|b/.*` and `a/?.*` also start with `a/`.
-    let parsed = regex_syntax::parse(expression).ok()?;
-    let first = if let HirKind::Concat(parts) = parsed.kind() { parts.first()? } else { &parsed };
-    let HirKind::Literal(Literal(prefix)) = first.kind() else { return None };
-    Some(str::from_utf8(prefix).ok()?.split_once('/')?.0.to_owned())
-}
-
-/// Returns the tenant whose admins may change a binding. That of a required binding is in its name.
-pub(crate) fn owner_of(id: &BindingId) -> Option<String> {
-    match id {
-        BindingId::Ordinary(target, _) => tenant_of(target),
-        BindingId::Required(name) => name.tenant().map(str::to_owned),
-    }
-}
 
 /// Checks that a binding covers only its owner's topics, and that nobody else can replace its classes.
 pub(crate) fn check_ownership(binding: &Binding) -> ApiResult<()> {
@@ -106,6 +82,8 @@ pub(crate) fn check_quota(bindings: &[Binding], is_built_in: impl Fn(&ClassName)
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+
+    use weir_filter::Target;
 
     use super::*;
 

@@ -110,10 +110,10 @@ pub(crate) fn refuse_if_applied(policy: &Policy) -> ApiResult<()> {
     Err(ApiError::new(StatusCode::FORBIDDEN, reason))
 }
 
-/// Validates a binding, and returns a table with only that and the classes of `state`. Blocks.
+/// Returns a table with only one binding and the classes of `state`. The lookup tables that it reads need not exist.
 pub(crate) fn own_table(state: &Bindings, binding: Binding) -> Result<Bindings, BindingError> {
     let table = Bindings::with_shadows(Arc::clone(state.shadows()));
-    table.put(binding, []).map(|()| table)
+    table.restore([binding]).remove(0).map(|()| table)
 }
 
 /// Refuses a required binding that contradicts the schemas of its topics. A schema that cannot be read now is no obstacle,

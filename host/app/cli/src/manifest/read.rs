@@ -9,13 +9,13 @@ use bytes::Bytes;
 use serde_json::Value as Json;
 use toml::{Table, Value};
 use weir_client::admin::model::{
-    Binding, BindingDetails, Filter, Manifest, ManifestExtension, ManifestLister,
+    Binding, BindingDetails, Filter, Manifest, ManifestExtension, ManifestLister, ManifestTable,
 };
 use weir_client::{Admin, AdminError};
 use weir_oci::Reference;
 use weir_server::config::{ConfigError, ConfigIssue, KeyLines, parse_toml};
 
-use crate::{Format, artifact, output};
+use crate::{Format, arguments, artifact, output};
 
 const EXTENSION_KEYS: &[&str] = &["class", "artifact", "signature", "config", "config-json"];
 const BINDING_KEYS: &[&str] = &[
@@ -29,6 +29,7 @@ const BINDING_KEYS: &[&str] = &[
     "required",
     "except-roles",
 ];
+const TABLE_KEYS: &[&str] = &["name", "file", "key", "max-age"];
 const CLASS_KEYS: &[&str] = &["class", "config", "config-json"];
 
 /// A manifest without its artifacts.
@@ -37,6 +38,8 @@ pub(super) struct Files {
     pub(super) manifest: Manifest,
     /// The artifact and the signature of each extension.
     sources: Vec<(Option<PathBuf>, Option<PathBuf>)>,
+    /// The file of each lookup table.
+    table_files: Vec<Option<PathBuf>>,
     /// Where each item is written, by the name that the server gives it. The reasons are empty.
     places: BTreeMap<String, ConfigIssue>,
     issues: Vec<ConfigIssue>,
@@ -119,14 +122,14 @@ impl Files {
         self.has_content |= !table.is_empty();
         for (section, value) in &table {
             let items = match (section.as_str(), value) {
-                ("extensions" | "bindings", Value::Array(items)) => {
+                ("extensions" | "tables" | "bindings", Value::Array(items)) => {
                     items.iter().enumerate().map(|(i, it)| (format!("{section}[{i}]"), it)).collect()
                 }
                 ("lister", _) => vec![(section.clone(), value)],
                 _ => {
                     self.issues.push(issue((
                         section.clone(),
-                        "is not part of a manifest; expected [[extensions]], [[bindings]] or [lister]"
+                        "is not part of a manifest; expected [[extensions]], [[tables]], [[bindings]] or [lister]"
                             .to_owned(),
                     )));
                     continue;
@@ -150,7 +153,7 @@ impl Files {
         value: &Value,
         directory: &Path,
     ) -> Result<String, Problem> {
-        let Manifest { extensions, bindings, lister, .. } = &mut self.manifest;
+        let Manifest { extensions, tables, bindings, lister, .. } = &mut self.manifest;
         match section {
             "extensions" => {
                 let (item, mut extension) =
@@ -164,6 +167,24 @@ impl Files {
                 self.sources.push((source, signature.map(|file| directory.join(file))));
                 extensions.push(extension);
                 Ok(format!("extensions[{}]", extensions.len() - 1))
+            }
+            "tables" => {
+                let (item, mut table) = (Item::new(key, value, TABLE_KEYS)?, ManifestTable::default());
+                (table.name, table.key) = (
+                    item.text("name")?.ok_or_else(|| item.problem("name", "is missing"))?,
+                    item.text("key")?,
+                );
+                let max_age = item.text("max-age")?.as_deref().map(arguments::max_age).transpose();
+                table.max_age =
+                    max_age.map_err(|reason| item.problem("max-age", &format!("is invalid: {reason}")))?;
+                let file = item.text("file")?;
+                // Otherwise the manifest would work only on a server that has the table already.
+                if file.is_some() && table.key.is_none() {
+                    return Err(item.problem("key", "is missing; a table with a file needs it"));
+                }
+                self.table_files.push(file.map(|file| directory.join(file)));
+                tables.push(table);
+                Ok(format!("tables[{}]", tables.len() - 1))
             }
             "bindings" => {
                 bindings.push(Item::new(key, value, BINDING_KEYS)?.binding()?);
@@ -217,6 +238,28 @@ impl Files {
             }
         }
         self.check().map(|()| artifacts)
+    }
+
+    /// Adds the sizes of the tables' files, and returns the files.
+    pub(super) async fn load_tables(&mut self, admin: &Admin) -> anyhow::Result<Vec<Bytes>> {
+        let mut files = Vec::new();
+        if self.table_files.iter().all(Option::is_none) {
+            return Ok(files);
+        }
+        let limit = admin.tables().await?.max_size;
+        for (i, (table, path)) in self.manifest.tables.iter_mut().zip(&self.table_files).enumerate() {
+            match path.as_ref().map(|path| crate::table::read_file(path, limit)).transpose() {
+                Ok(file) => {
+                    table.size = file.as_ref().map(|file| file.len() as u64);
+                    files.extend(file);
+                }
+                Err(error) => {
+                    let reason = format!("is invalid: {}", output::format_error(&error));
+                    self.issues.push(ConfigIssue { reason, ..self.places[&format!("tables[{i}]")].clone() });
+                }
+            }
+        }
+        self.check().map(|()| files)
     }
 
     /// Replaces the names of items in the server's refusal with their files and lines.
@@ -393,6 +436,8 @@ pub(super) mod tests {
                 "line 3: extensions[0].artifact has no digest",
             ),
             ("[lister]\nclass = 'a'\nconfig-json = '{'", "line 3: lister.config-json is not valid JSON"),
+            ("[[tables]]\nname = 't'\nfile = 't.csv'", "line 1: tables[0].key is missing"),
+            ("[[tables]]\nname = 't'\nmax-age = '0s'", "line 3: tables[0].max-age is invalid"),
             ("[lister]\nclass = a", "line 2 is not valid TOML"),
         ] {
             let error = parse(text).unwrap_err();
@@ -405,6 +450,7 @@ pub(super) mod tests {
         let seeds = [
             "[[extensions]]\nclass = 'a'\nartifact = 'oci://r/a@sha256:00'\nconfig = { a = [1.5] }\n[lister]\nclass = 'b'\nconfig-json = 'null'",
             "[[bindings]]\ntopic = 't'\nfilters = ['a', { class = 'b', config = 1 }]\nall-consumers = true",
+            "[[tables]]\nname = 't'\nfile = 't.csv'\nkey = 'id'\nmax-age = '1h'",
         ];
         weir_fuzz::fuzz(&seeds.map(Vec::from), |bytes, _| {
             let error = parse(&String::from_utf8_lossy(bytes)).err().unwrap_or_default();

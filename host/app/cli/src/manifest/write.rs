@@ -7,7 +7,7 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use serde_json::Value as Json;
 use toml::Value;
 use weir_client::Admin;
-use weir_client::admin::model::{BindingDetails, Filter, Manifest, ManifestExtension};
+use weir_client::admin::model::{BindingDetails, Filter, Manifest, ManifestExtension, ManifestTable};
 
 use super::read::{to_json, toml_files};
 use crate::arguments;
@@ -43,6 +43,10 @@ pub(super) async fn write(directory: &Path, manifest: &Manifest, admin: &Admin) 
                 .map(|text| (artifact_path(class, "signature.json"), text.clone().into_bytes())),
         );
     }
+    for ManifestTable { name, .. } in manifest.tables.iter().filter(|table| table.has_file) {
+        arguments::table(name).map_err(|reason| anyhow!(reason))?;
+        files.push((table_path(name), admin.table_rows(name).await?));
+    }
     files.push((FILE_NAME.to_owned(), to_toml(manifest).into_bytes()));
     for (path, bytes) in files.into_iter().map(|(name, bytes)| (directory.join(name), bytes)) {
         let written =
@@ -54,6 +58,10 @@ pub(super) async fn write(directory: &Path, manifest: &Manifest, admin: &Admin) 
 
 fn artifact_path(class: &str, extension: &str) -> String {
     format!("{ARTIFACTS}/{class}.{extension}")
+}
+
+fn table_path(name: &str) -> String {
+    format!("tables/{name}.jsonl")
 }
 
 fn to_toml(manifest: &Manifest) -> String {
@@ -72,6 +80,15 @@ fn to_toml(manifest: &Manifest) -> String {
             "[[extensions]]",
             [&[Some(text("class", class))], &files[..], &[value.as_ref().map(config)]].concat(),
         ));
+    }
+    for ManifestTable { name, key, max_age, has_file, .. } in &manifest.tables {
+        let pairs = vec![
+            Some(text("name", name)),
+            has_file.then(|| text("file", &table_path(name))),
+            key.as_ref().map(|key| text("key", key)),
+            max_age.map(|seconds| text("max-age", &crate::table::format_max_age(seconds))),
+        ];
+        tables.push(table("[[tables]]", pairs));
     }
     for BindingDetails { binding, all_consumers, required, except_roles, .. } in &manifest.bindings {
         let optional = |key, value: &Option<String>| value.as_ref().map(|value| text(key, value));

@@ -87,7 +87,14 @@ pub(super) fn equal<'v>(left: &(dyn Val + 'v), right: &(dyn Val + 'v)) -> Result
             [left, right].map(|it| it.downcast_ref::<CelOptional>().and_then(CelOptional::option));
         return left.zip(right).map_or(Ok(false), |(left, right)| equal(left, right));
     }
+    let is_cell = |value: &dyn Val| matches!(note(value), Some(Note::Cell));
+    let is_typed = |value: &dyn Val| value::is_number(value) || kind(value) == Kind::Boolean;
     let is_equal = match relate(left, right)? {
+        Relation::Unrelated if (is_cell(left) && is_typed(right)) || (is_cell(right) && is_typed(left)) => {
+            return Err(refused(
+                "a table's cell is a string; convert it with int(...), double(...) or bool(...)",
+            ));
+        }
         Relation::Ordered(order) => order.is_eq(),
         Relation::Unordered => false,
         Relation::Unrelated => kind(left) == kind(right) && left.equals(right),

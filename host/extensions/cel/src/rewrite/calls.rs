@@ -33,6 +33,7 @@ impl Rewriter {
             ("optMap" | "optFlatMap", [name, _], Some(_)) if variable(name).is_some() => {
                 self.optional_macro(expr)
             }
+            ("table", ..) => Err(super::tables::USAGE.into()),
             ("or" | "orValue", [_], Some(_)) => self.optional_macro(expr),
             (name, ..) if name.starts_with(|first: char| first.is_ascii_alphabetic()) => self.function(expr),
             _ => self.operator(expr, usage),

@@ -107,6 +107,10 @@ impl LiveChains {
             .collect()
     }
 
+    pub(crate) fn all(&self) -> Vec<Arc<Chain>> {
+        self.directory.lock().chains.values().filter_map(|listed| listed.chain.upgrade()).collect()
+    }
+
     /// Returns `topic@group` for each chain of a RocketMQ group.
     pub(crate) fn groups(&self) -> Vec<String> {
         let name = |((target, _), _): &(Subscriber, u64)| match target {

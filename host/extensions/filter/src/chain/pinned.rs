@@ -408,4 +408,11 @@ impl Pinned {
     ) -> impl Iterator<Item = (&Result<CallableFilter, Unavailable>, &SharedBreaker)> {
         self.resolved.filters.iter().zip(&self.chain.breakers)
     }
+
+    /// Returns whether a table may have been replaced since the chain was pinned. Messages that were read meanwhile may
+    /// have been published for the new version.
+    pub fn may_have_old_tables(&self) -> bool {
+        self.resolved.generation != self.chain.extensions.generation()
+            && self.resolved.callable().any(|filter| !filter.tables().is_empty())
+    }
 }

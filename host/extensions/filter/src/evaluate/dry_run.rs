@@ -4,9 +4,10 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use weir_model::Explanation;
+use weir_model::{Explanation, TableRead};
 use weir_registry::ConfiguredExtension;
 use weir_runtime::in_shadow_mode;
+use weir_table::scope::{self, Lookup};
 use weir_types::Messages;
 
 use super::Worker;
@@ -209,12 +210,14 @@ impl Worker {
                 Err(unavailable) => batch.skip_unavailable(unavailable),
                 Ok(CallableFilter { filter, .. }) if chain.is_disabled(filter) => batch.skip_hung(filter),
                 Ok(CallableFilter { filter, .. }) => {
-                    let results = self.call_uncounted((chain, filter_index), filter, messages, &batch);
-                    if let Some(explanations) = self.explanations.as_mut().filter(|_| filter.is_built_in()) {
+                    let (results, lookups) = scope::tracing(|| {
+                        self.call_uncounted((chain, filter_index), filter, messages, &batch)
+                    });
+                    if let Some(explanations) = &mut self.explanations {
                         explanations.extend(
                             batch
                                 .rewrites
-                                .view(messages, |view| filter.filter().ok()?.explain(view, batch.rows[0])),
+                                .view(messages, |view| explain(filter, view, batch.rows[0], lookups)),
                         );
                     }
                     batch.apply(filter, filter_index, on_failure, results);
@@ -227,4 +230,23 @@ impl Worker {
         }
         batch.finish(&mut self.decided_by, &mut self.rewrites)
     }
+}
+
+/// Returns a built-in filter's explanation. Any other filter has one without an expression, if it has read a table.
+fn explain(
+    filter: &Arc<ConfiguredExtension>,
+    messages: &Messages<'_>,
+    row: u32,
+    lookups: Vec<Lookup>,
+) -> Option<Explanation> {
+    let own = filter.is_built_in().then(|| filter.filter().ok()?.explain(messages, row)).flatten();
+    let mut explanation = own.or_else(|| lookups.first().map(|_| Explanation::default()))?;
+    for Lookup { table, key, is_found } in lookups {
+        let (mut read, version) =
+            (TableRead::default(), filter.identity().tables.iter().find(|it| it.0 == table));
+        (read.table, read.sha256) = (table.to_string(), version.map(|it| it.1.clone()).unwrap_or_default());
+        (read.key, read.found) = (Some(key), Some(is_found));
+        explanation.lookups.push(read);
+    }
+    Some(explanation)
 }

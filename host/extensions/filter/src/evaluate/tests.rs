@@ -164,7 +164,8 @@ fn failure_of(version: &str, filter: usize, action: Action) -> Arc<Failure> {
         },
         _ => call_failure(CallFailureKind::Trap),
     };
-    let identity = Arc::new(VersionIdentity { version: version.to_owned(), sha256: String::new() });
+    let identity =
+        Arc::new(VersionIdentity { version: version.to_owned(), sha256: String::new(), tables: Vec::new() });
     Arc::new(Failure::Failed { class: class(filter), identity, cause })
 }
 

@@ -4,11 +4,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde_json::Value;
 use weir_registry::{Candidate, ConfiguredExtension};
 use weir_types::Messages;
 
-use super::Viewable;
+use super::{ShadowHandle, Viewable};
 use crate::call::{FilterCaller, RowResult, last_failure};
 use crate::rewrites::Rewrites;
 
@@ -22,6 +21,8 @@ const FAILURE_CHECK_MESSAGES: usize = 100;
 pub(super) struct CandidateEvaluator {
     candidate: Arc<Candidate>,
     caller: FilterCaller,
+    /// The last configuration, with its tables. Holding it keeps its instance for the next batch.
+    last: Option<Arc<ConfiguredExtension>>,
     /// Messages since the last check, and how many of them got no verdict.
     evaluated: usize,
     failed: usize,
@@ -39,7 +40,7 @@ fn not_evaluated(rows: &[u32]) -> CandidateResults {
 impl CandidateEvaluator {
     pub(super) fn new(candidate: Arc<Candidate>) -> Self {
         let caller = FilterCaller::new(ISOLATION_BUDGET);
-        Self { candidate, caller, evaluated: 0, failed: 0, stop_reason: None }
+        Self { candidate, caller, last: None, evaluated: 0, failed: 0, stop_reason: None }
     }
 
     pub(super) fn set_confidential(&mut self, is_confidential: bool) {
@@ -49,12 +50,18 @@ impl CandidateEvaluator {
     /// Decodes the messages and evaluates the given rows.
     pub(super) fn evaluate(
         &mut self,
-        config: Option<&Value>,
+        ShadowHandle { config, tables, .. }: &ShadowHandle,
         (messages, inputs): (&dyn Viewable, &Rewrites),
         rows: &[u32],
     ) -> CandidateResults {
-        let configured = match self.candidate.configured(config) {
-            Ok(configured) => configured,
+        let with_tables = |configured| match tables.as_deref() {
+            Some((classes, reader)) => {
+                classes.with_tables(&configured, reader).map_err(|error| error.to_string())
+            }
+            None => Ok(configured),
+        };
+        let configured = match self.candidate.configured(config.as_deref()).and_then(with_tables) {
+            Ok(configured) => Arc::clone(self.last.insert(configured)),
             Err(reason) => {
                 let results = RowResult::fail_all(rows, reason);
                 self.check_failure_rate(&results);

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use weir_model::{ComparedVersion, Diff, Difference};
-use weir_registry::{Candidate, ConfiguredExtension, Registry};
+use weir_registry::{Candidate, ConfiguredExtension, Reader, Registry};
 use weir_runtime::in_shadow_mode;
 use weir_types::Field;
 use weir_types::clock::thread_cpu_time;
@@ -53,6 +53,10 @@ impl ShadowReplay {
             .map_err(|error| error.to_string())?;
         let shadow = in_shadow_mode(|| candidate.configured(config))
             .map_err(|reason| format!("cannot configure the candidate: {reason}"))?;
+        let (classes, reader) = (extensions.snapshot(), Reader::Operator(class.tenant().map(str::to_owned)));
+        let [active, shadow] =
+            [active, shadow].map(|it| classes.with_tables(&it, &reader).map_err(|error| error.to_string()));
+        let (active, shadow) = (active?, shadow?);
         let fields = Field::union([&active, &shadow].into_iter().map(|filter| &**filter.reads()));
         Ok(Self {
             evaluator: CandidateEvaluator::new(Arc::clone(&candidate)),

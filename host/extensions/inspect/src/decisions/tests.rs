@@ -8,7 +8,11 @@ use super::*;
 pub(super) fn filters(classes: &[&str]) -> Arc<[FilterVersion]> {
     let of = |class: &&str| FilterVersion {
         class: ClassName::new(class).unwrap(),
-        identity: Some(Arc::new(VersionIdentity { version: "1".to_owned(), sha256: String::new() })),
+        identity: Some(Arc::new(VersionIdentity {
+            version: "1".to_owned(),
+            sha256: String::new(),
+            tables: Vec::new(),
+        })),
     };
     classes.iter().map(of).collect()
 }

@@ -34,6 +34,8 @@ pub struct Choice {
 pub(super) struct ActiveLister {
     /// The registry generation that it was resolved in.
     pub(super) generation: u64,
+    /// When one of its tables may have become too old.
+    pub(super) expires: Option<std::time::Instant>,
     pub(super) lister: Arc<ConfiguredExtension>,
     pub(super) trial: Option<Trial>,
 }

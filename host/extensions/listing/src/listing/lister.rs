@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::task::{JoinError, JoinHandle};
-use weir_registry::{BatchStats, ConfiguredExtension, Place, Registry, Unavailable};
+use weir_registry::{BatchStats, ConfiguredExtension, Place, Reader, Registry, Unavailable};
 use weir_types::clock::{Monitor, MonitorTarget};
 use weir_types::{CallFailure, CallFailureKind, ClassName, Key, Kind, ListRequest, TopicLister, Topics};
 
@@ -89,6 +89,7 @@ impl Lister {
     ) -> Result<Arc<ActiveLister>, ListError> {
         if let Some(resolved) = &*choice.resolved.load()
             && resolved.generation == self.extensions.generation()
+            && resolved.expires.is_none_or(|expires| Instant::now() < expires)
         {
             return Ok(Arc::clone(resolved));
         }
@@ -102,7 +103,10 @@ impl Lister {
         let (key, config) = (Key::installed(choice.class.clone()), choice.config.as_ref());
         classes.check_chosen(&key, config, Place::Ordinary, choice)?;
         let (lister, trial) = classes.configured(&key, Kind::Lister, config, choice)?;
-        let active = Arc::new(ActiveLister { generation, lister, trial });
+        let (reader, expires) = (Reader::Operator(None), current.tables_expire(&lister));
+        let (lister, trial) =
+            (current.with_tables(&lister, &reader)?, trial.map(|it| current.trial_with_tables(it, &reader)));
+        let active = Arc::new(ActiveLister { generation, expires, lister, trial });
         choice.resolved.store(Some(Arc::clone(&active)));
         Ok(active)
     }

@@ -4,11 +4,14 @@ use std::collections::HashSet;
 
 use serde_json::Value;
 use weir_model::Registered;
+use weir_table::TableName;
 use weir_types::{ClassName, Key, Kind, Scope};
 
 use crate::checksums::Checksums;
 use crate::config_cache::ConfigResult;
+use crate::configured::ConfiguredExtension;
 use crate::errors::{ConfigRejection, RegisterError};
+use crate::lookup::reading::Reader;
 use crate::records::{Origin, RollbackRecord};
 use crate::reference::Reference;
 use crate::schema::check_config_limits;
@@ -99,9 +102,14 @@ pub(crate) fn check_all_configs(
         };
     };
     let default = check_class_config(version, config)?;
+    if let (Ok(new), Ok(_), true) =
+        (&default, active.configured_or_empty(config), state.needs_config(&key.class))
+    {
+        check_new_tables(state, new).map_err(|it| RegisterError::ConfigRejected(key.class.clone(), it))?;
+    }
     let binding_configs = state.configs_in_use(&key.class);
     for config in binding_configs.into_iter().filter(|config| active.configured(config).is_ok()) {
-        if let Err(rejection) = version.configured(&config) {
+        if let Err(rejection) = version.configured(&config).and_then(|new| check_new_tables(state, &new)) {
             return Err(RegisterError::BindingConfigRejected(
                 key.class.clone(),
                 config.into(),
@@ -110,6 +118,21 @@ pub(crate) fn check_all_configs(
         }
     }
     Ok(default)
+}
+
+/// Checks that the tables exist which a class in use is about to read. Its subscriptions would pause otherwise.
+pub(crate) fn check_new_tables(state: &State, new: &ConfiguredExtension) -> Result<(), ConfigRejection> {
+    let table = state.table.load();
+    let missing = |name: &TableName| {
+        // A tenant must not learn whether someone else's table exists.
+        Reader::Operator(name.tenant().map(str::to_owned)).check(new.class(), name).is_err()
+            || !table.lookup.contains_key(name)
+    };
+    new.tables().keys().find(|name| missing(name)).map_or(Ok(()), |name| {
+        Err(ConfigRejection::whole(format!(
+            "it reads the table {name}, which does not exist or belongs to someone else"
+        )))
+    })
 }
 
 pub(crate) fn check_class_config(
@@ -198,7 +221,9 @@ pub(crate) fn check_reference(state: &State, version: &Version) -> Result<(), Re
     check_new_config(class, config.as_ref())?;
     let target = state.table.require(&Key::installed(class.clone()));
     let found = target.and_then(|target| target.configured(Kind::Filter, config.as_ref()));
-    found.map(drop).map_err(|unavailable| RegisterError::Rejected(unavailable.to_string()))
+    found
+        .and_then(|it| it.check_reader(&Reader::Consumer))
+        .map_err(|error| RegisterError::Rejected(error.to_string()))
 }
 
 /// Returns the remedy to show when a rolled-back artifact is registered again.

@@ -19,6 +19,7 @@ use crate::audit::Announced;
 use crate::entry::Entry;
 use crate::errors::{ConfigError, RegisterError};
 use crate::loader::ArtifactLoader;
+use crate::lookup::reading::Reader;
 use crate::persistence::{FileRecord, StagedArtifact};
 use crate::records::Origin;
 use crate::source::IncomingArtifact;
@@ -57,6 +58,11 @@ pub(crate) fn commit(
         if let (Err(rejection), false) = (&default, key.is_installed()) {
             // A group's registration cannot be configured later.
             return Err(RegisterError::ConfigRejected(class.clone(), rejection.clone()));
+        }
+
+        if let (Ok(new), false) = (&default, key.is_installed()) {
+            new.check_reader(&Reader::Consumer)
+                .map_err(|error| RegisterError::Rejected(error.to_string()))?;
         }
 
         let mut writer = state.lock();

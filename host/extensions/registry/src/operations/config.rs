@@ -8,6 +8,7 @@ use tracing::{info, warn};
 use weir_types::{ClassName, Key};
 
 use super::baselines::substitution;
+use super::checks::check_new_tables;
 use super::publish::{When, publish};
 use super::successor::with_config;
 use crate::audit::Announced;
@@ -69,6 +70,10 @@ fn apply_config(
             && (config.is_some() || state.needs_config(class))
         {
             return Err(reject_config(state, class, rejection.clone()));
+        }
+
+        if let (Ok(new), None, true) = (&default, rollback, state.needs_config(class)) {
+            check_new_tables(state, new).map_err(|rejection| reject_config(state, class, rejection))?;
         }
 
         let mut writer = state.lock();

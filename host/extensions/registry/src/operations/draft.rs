@@ -23,9 +23,9 @@ use crate::{Registry, Snapshot};
 
 /// A copy of a registry that shares its loaded versions. Each class can be changed once.
 pub struct Draft {
-    pub(super) live: Arc<Registry>,
-    pub(super) base: Snapshot,
-    pub(super) staged: ClassChanges,
+    pub(crate) live: Arc<Registry>,
+    pub(crate) base: Snapshot,
+    pub(crate) staged: ClassChanges,
     copy: Arc<Registry>,
 }
 
@@ -176,7 +176,7 @@ impl Draft {
 
     /// Returns whether it changes nothing that is stored.
     pub fn is_empty(&self) -> bool {
-        self.staged.changes.is_empty()
+        self.staged.changes.is_empty() && self.staged.tables.is_empty()
     }
 
     /// Returns the classes that exist before and after, with another version or configuration.
@@ -188,7 +188,7 @@ impl Draft {
             .filter_map(|it| Some(it.entry.as_ref()?.class()))
     }
 
-    /// Returns whether the installed classes are still as the draft found them.
+    /// Returns whether the installed classes and the tables are still as the draft found them.
     pub fn is_current(&self) -> bool {
         let (base, now) = (&self.base.table, self.live.state.table.load());
         let includes = |one: &Table, other: &Table| {
@@ -197,7 +197,7 @@ impl Draft {
                     .is_some_and(|it| Arc::ptr_eq(it, entry) || it.is_same_as(entry))
             })
         };
-        includes(base, &now) && includes(&now, base)
+        includes(base, &now) && includes(&now, base) && self.fits_tables(&self.live.shared_tables())
     }
 
     /// Returns the new artifacts, with their digests.

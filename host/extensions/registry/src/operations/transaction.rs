@@ -13,6 +13,7 @@ use super::publish::local;
 use super::reload::Reload;
 use crate::Registry;
 use crate::entry::Entry;
+use crate::lookup::TableChange;
 use crate::persistence::FileRecord;
 use crate::persistence::journal::{Rest, Write};
 use crate::records::Registration;
@@ -25,6 +26,9 @@ pub struct ClassChanges {
     pub(super) changes: Vec<Change>,
     /// The artifacts that are not stored yet, by digest.
     pub(super) artifacts: HashMap<String, Bytes>,
+    pub(crate) tables: Vec<TableChange>,
+    /// The contents of tables that are not stored yet, by id.
+    pub(crate) contents: HashMap<String, Bytes>,
     pub(super) reload: Option<Reload>,
     /// Whether they come from the shared state.
     pub(super) is_adopted: bool,
@@ -57,7 +61,12 @@ impl Registry {
         };
         // Nothing else depends on a group's upload, so that is left to the next adoption.
         staged.changes.retain(|change| change.local.key.is_installed() || is_current(change));
+        let is_unchanged = |change: &TableChange| {
+            state.table.load().lookup.get(&change.name).map(|it| &it.record)
+                == change.before.as_ref().map(|it| &it.record)
+        };
         let is_current = staged.changes.iter().all(is_current)
+            && staged.tables.iter().all(is_unchanged)
             && staged.reload.as_ref().is_none_or(|reload| reload.generation == self.generation());
         is_current.then_some(Transaction { state, writer, staged })
     }
@@ -78,7 +87,13 @@ impl Transaction<'_> {
         for (sha256, bytes) in &self.staged.artifacts {
             store.commit_artifact(store.stage(sha256, bytes)?)?;
         }
-        store.commit(self.staged.changes.iter().flat_map(Change::writes).collect(), Some(rest))
+        self.staged.contents.iter().try_for_each(|(id, content)| store.write_table_content(id, content))?;
+        let table = |it: &TableChange| {
+            Write::Table(it.name.clone(), it.after.as_ref().map(|it| Box::new(it.record.clone())))
+        };
+        let writes =
+            self.staged.changes.iter().flat_map(Change::writes).chain(self.staged.tables.iter().map(table));
+        store.commit(writes.collect(), Some(rest))
     }
 
     /// Activates the changes. `swap_rest` runs just before, and must only swap pointers. A
@@ -94,7 +109,7 @@ impl Transaction<'_> {
 
         let gate = state.gate.write();
         swap_rest();
-        let has_changes = !changes.is_empty() || staged.reload.is_some();
+        let has_changes = !changes.is_empty() || !staged.tables.is_empty() || staged.reload.is_some();
         let Some(loader) = state.loader.as_ref().filter(|_| has_changes) else { return };
         let reloaded = staged.reload.map(|reload| reload.install(&loader.options, &mut writer));
         writer.edit(|table| {
@@ -103,8 +118,21 @@ impl Transaction<'_> {
                 entry.into_iter().for_each(|entry| table.put(entry));
             }
             reloaded.into_iter().flatten().for_each(|entry| table.put(entry));
+            staged.tables.iter().for_each(|change| table.apply_lookup(change));
         });
         drop(gate);
+        for change in &staged.tables {
+            change.stale().for_each(|id| loader.store.delete_table_content(id));
+            let [before, after] =
+                [&change.before, &change.after].map(|it| it.as_ref().map(|it| &it.record.active.details));
+            match after {
+                None => info!(table = %change.name, "table removed"),
+                Some(new) if before != after => {
+                    info!(table = %change.name, new.sha256, new.rows, "table activated");
+                }
+                Some(_) => {}
+            }
+        }
         writer.sweep_and_notify(loader, &Vec::from_iter(stale));
     }
 

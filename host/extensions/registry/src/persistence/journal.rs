@@ -11,9 +11,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tracing::{error, warn};
 use weir_files::if_found;
+use weir_table::TableName;
 use weir_types::{ClassName, Key};
 
 use super::{RegistryStore, StoredConfig, file_name, read, remove};
+use crate::lookup::record::TableRecord;
 use crate::records::Registration;
 
 pub(super) const FILE_NAME: &str = "commit.json";
@@ -31,6 +33,7 @@ pub(crate) enum Write {
     Register(Box<Registration>),
     Remove(Key),
     Configure(ClassName, Option<Value>),
+    Table(TableName, Option<Box<TableRecord>>),
 }
 
 /// The part of a commit that is stored outside the registry.
@@ -48,7 +51,7 @@ impl Write {
         match self {
             Self::Register(registration) => !registration.key.is_installed(),
             Self::Remove(key) => !key.is_installed(),
-            Self::Configure(..) => false,
+            Self::Configure(..) | Self::Table(..) => false,
         }
     }
 }
@@ -137,6 +140,7 @@ impl RegistryStore {
             Write::Register(registration) => {
                 self.write(&self.registration_path(&registration.key), registration)
             }
+            Write::Table(name, record) => self.set_table(name, record.as_deref()),
             Write::Remove(key) => remove(&self.registrations, &self.registration_path(key)),
             Write::Configure(class, None) => remove(&self.configs, &config_path(class)),
             Write::Configure(class, Some(config)) => self

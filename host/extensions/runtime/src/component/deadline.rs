@@ -117,6 +117,15 @@ impl TimeBudget {
         if self.charged_bytes < CHECK_INTERVAL_BYTES { Ok(()) } else { self.check() }
     }
 
+    /// Runs work of the host that does not count against the deadline.
+    pub(super) fn excluding(&mut self, work: impl FnOnce()) {
+        let start = thread_cpu_time();
+        work();
+        if let Some(first_check) = &mut self.first_check {
+            *first_check += thread_cpu_time().saturating_sub(start);
+        }
+    }
+
     /// Checks the deadline. The store calls this at each epoch.
     pub(super) fn poll(&mut self) -> UpdateDeadline {
         let now = thread_cpu_time();

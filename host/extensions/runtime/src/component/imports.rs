@@ -1,4 +1,4 @@
-//! Host functions available to components: logging, payloads, topic sets and a subset of WASI.
+//! Host functions available to components: logging, payloads, tables, topic sets and a subset of WASI.
 //!
 //! Standard output and error go to the guest log, the environment and arguments are empty, random numbers are
 //! provided, and clocks are readable if granted. All other WASI functions can be imported but trap when called.
@@ -16,6 +16,7 @@ use super::deadline::CHECK_INTERVAL_BYTES;
 use super::instance_state::{Context, InstanceState, Stream};
 use super::limits::MAX_HOST_CALL_BYTES;
 use super::topic_sets;
+use crate::artifact::calls;
 use crate::guest_log::truncate_reason;
 use crate::limits::{Grant, Grants};
 
@@ -111,7 +112,28 @@ fn host(instance: &mut LinkerInstance<'_, InstanceState>) -> wasmtime::Result<()
         };
         context.data_mut().time_budget.charge(payload.as_ref().map_or(0, Vec::len))?;
         Ok((payload,))
-    })
+    })?;
+    instance.func_wrap("declare-table", |mut context: Context<'_>, (table, columns): (String, String)| {
+        context.data_mut().time_budget.check()?;
+        Ok((calls::declare_table(&table, &columns),))
+    })?;
+    instance.func_wrap("table-row", |mut context: Context<'_>, (table, key): (String, String)| {
+        charge_lookup(&mut context, table.len() + key.len(), calls::table_row(&table, &key))
+    })?;
+    instance.func_wrap(
+        "table-cell",
+        |mut context: Context<'_>, (table, key, column): (String, String, String)| {
+            let found = weir_table::scope::cell(&table, &key, &column);
+            charge_lookup(&mut context, table.len() + key.len() + column.len(), found)
+        },
+    )
+}
+
+type Found = Result<Option<String>, String>;
+
+fn charge_lookup(context: &mut Context<'_>, arguments: usize, found: Found) -> wasmtime::Result<(Found,)> {
+    let result = found.iter().flatten().map(String::len).sum::<usize>();
+    context.data_mut().time_budget.charge(arguments + result).map(|()| (found,))
 }
 
 /// The WASI `datetime` record.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use wasmtime::component::{Resource, ResourceTable, ResourceTableError};
 use wasmtime::{Store, StoreContextMut, bail};
-use weir_types::{TopicSet, Topics};
+use weir_types::{NamespaceName, TopicSet, Topics};
 
 use super::deadline::TimeBudget;
 use super::limits::{Limiter, MAX_HANDLES, TOO_MANY_SETS};
@@ -130,6 +130,7 @@ pub(super) struct GuestSet {
 #[derive(Default)]
 pub(super) struct ListingState {
     pub(super) topics: Option<Arc<dyn Topics>>,
+    pub(super) namespace: Option<NamespaceName>,
     pub(super) call_id: u64,
     /// Host memory used by all sets with live handles.
     bytes: usize,

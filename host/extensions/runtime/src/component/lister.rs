@@ -35,8 +35,9 @@ impl TopicLister for ComponentLister {
             *self = optimized;
         }
 
-        let request = request_json(request)?;
         let sets = &mut self.guest.store.data_mut().sets;
+        sets.namespace = Some(request.namespace.clone());
+        let request = request_json(request)?;
         sets.topics = Some(topics.clone());
         sets.call_id += 1;
         let answer = self.guest.call(&self.answer, (request,), self.source.code.settings.limits.deadline);

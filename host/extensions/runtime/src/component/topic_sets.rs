@@ -53,6 +53,18 @@ pub(super) fn define(instance: &mut LinkerInstance<'_, InstanceState>) -> wasmti
         Ok((state.push_result(found)?,))
     })?;
     instance.func_wrap(
+        "in-table",
+        |mut context: Context<'_>, arguments: (String, String, String, String)| {
+            let (state, (table, column, value, topic_column)) = (context.data_mut(), &arguments);
+            let topics = state.topics()?;
+            let Some(namespace) = &state.sets.namespace else { wasmtime::bail!("there is no listing call") };
+            // The first search of a version sorts the column, which is not the lister's work.
+            state.time_budget.excluding(|| weir_table::scope::prepare_search(table, column));
+            let found = calls::in_table(&*topics, namespace, [table, column, value, topic_column]);
+            Ok((state.push_result(found)?,))
+        },
+    )?;
+    instance.func_wrap(
         "names",
         |mut context: Context<'_>, (of, start, limit): (Resource<GuestSet>, u32, u32)| {
             let state = context.data_mut();

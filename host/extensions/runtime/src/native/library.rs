@@ -6,7 +6,7 @@ use abi_stable::library::{AbiHeaderRef, LibHeader, LibraryError, ROOT_MODULE_LOA
 use abi_stable::std_types::{RResult, RStr, RString};
 use libloading::os::unix::{self, RTLD_LOCAL, RTLD_NOW};
 use tracing::debug;
-use weir_plugin_api::native::{Failure, FilterBox, Host, ListerBox, v1_0, v1_2};
+use weir_plugin_api::native::{Failure, FilterBox, Host, ListerBox, v1_0, v1_2, v1_3};
 
 use crate::artifact::OpenError;
 
@@ -19,6 +19,8 @@ pub(crate) struct Library {
     pub(super) lister: extern "C" fn(RStr<'_>) -> RResult<ListerBox, Failure>,
     /// Since version 1.2.
     pub(super) transform: Option<extern "C" fn(RStr<'_>) -> RResult<v1_2::TransformBox, Failure>>,
+    /// Since version 1.3.
+    pub(super) start_tables: Option<extern "C" fn(v1_3::Tables)>,
 }
 
 #[derive(Debug)]
@@ -60,10 +62,24 @@ impl Library {
             Some(minor) if minor.parse::<u32>().is_ok_and(|minor| minor < 2) => {
                 Self::from_v1_0(header, version)
             }
+            Some("2") => Self::from_v1_2(header, version),
             // Load a later minor version as the latest known one, because minor versions only extend the
             // types.
-            _ => Self::from_v1_2(header, version),
+            _ => Self::from_v1_3(header, version),
         }
+    }
+
+    fn from_v1_3(header: &'static LibHeader, version: String) -> Result<Self, LibraryRejection> {
+        let root: v1_3::RootRef = header.init_root_module().map_err(|error| describe_error(&error))?;
+        Ok(Self {
+            version,
+            start: root.start(),
+            describe: root.describe(),
+            filter: root.filter(),
+            lister: root.lister(),
+            transform: root.transform(),
+            start_tables: root.start_tables(),
+        })
     }
 
     fn from_v1_2(header: &'static LibHeader, version: String) -> Result<Self, LibraryRejection> {
@@ -75,6 +91,7 @@ impl Library {
             filter: root.filter(),
             lister: root.lister(),
             transform: root.transform(),
+            start_tables: None,
         })
     }
 
@@ -87,6 +104,7 @@ impl Library {
             filter: root.filter(),
             lister: root.lister(),
             transform: None,
+            start_tables: None,
         })
     }
 }

@@ -1,13 +1,14 @@
 //! Topic lister backed by a native library, and the host side of its topic sets.
 
 use std::cell::RefCell;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
 use abi_stable::sabi_trait::TD_Opaque;
 use abi_stable::std_types::{RErr, ROk, RResult, RStr, RString, RVec};
 use weir_plugin_api::native::v1_0::TopicSets_TO;
 use weir_plugin_api::native::{Failure, ListerBox, TopicSets};
-use weir_types::{CallFailure, ListRequest, TopicLister, TopicSet, Topics};
+use weir_types::{CallFailure, ListRequest, NamespaceName, TopicLister, TopicSet, Topics};
 
 use super::{Instance, to_call_failure};
 use crate::artifact::calls::{self, invalid_set, request_json};
@@ -29,9 +30,10 @@ impl TopicLister for NativeLister {
         if let Some(failure) = &self.first_failure {
             return Err(failure.repeated());
         }
-        let request = request_json(request)?;
-        let sets = SetTable { topics: topics.clone(), slots: RefCell::default() };
-        let borrowed = TopicSets_TO::from_ptr(&sets, TD_Opaque);
+        let (namespace, request) = (request.namespace.clone(), request_json(request)?);
+        let sets = Rc::new(SetTable { topics: topics.clone(), namespace, slots: RefCell::default() });
+        CURRENT.set(Rc::downgrade(&sets));
+        let borrowed = TopicSets_TO::from_ptr(&*sets, TD_Opaque);
         match self.lister.call(|lister| lister.answer(request.as_str().into(), borrowed)) {
             ROk(handle) => sets.get(handle).map_err(invalid_set),
             RErr(failure) => {
@@ -44,9 +46,23 @@ impl TopicLister for NativeLister {
     }
 }
 
+thread_local! {
+    /// The sets of the listing call that this thread is making. The frozen [`TopicSets`] cannot gain a method.
+    static CURRENT: RefCell<Weak<SetTable>> = const { RefCell::new(Weak::new()) };
+}
+
+/// Returns the handle of a set from [`calls::in_table`].
+pub(super) fn in_table(arguments: [&str; 4]) -> Result<u32, RString> {
+    let sets = CURRENT
+        .with_borrow(Weak::upgrade)
+        .ok_or("topics are available only on the thread of a listing call")?;
+    sets.push(calls::in_table(&*sets.topics, &sets.namespace, arguments)?)
+}
+
 /// The sets of one listing call, indexed by handle.
 struct SetTable {
     topics: Arc<dyn Topics>,
+    namespace: NamespaceName,
     slots: RefCell<Vec<Option<TopicSet>>>,
 }
 

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustix::process::{Resource, Signal, getpid, kill_process};
+use weir_table::scope::{self, Declarations};
 use weir_types::{CallFailure, CallFailureKind, ClassName, Field};
 
 use super::LoadedLibrary;
@@ -20,6 +21,7 @@ use super::crash::Suspect;
 use super::dependencies::mapped_files;
 use super::library::{Library, LibraryRejection, header};
 use super::siblings::Originals;
+use crate::artifact::calls::invalid_response;
 use crate::artifact::{ConfigureError, OpenError, parse_fields};
 use crate::subprocess::{
     self, ChildCanceller, ChildCommand, ChildRequest, ChildTask, EXIT_REJECTED, ExitCause, FinishedChild,
@@ -41,7 +43,7 @@ pub(crate) fn probe_library() -> Result<(), String> {
 }
 
 /// Runs in the child: reads a library path and a configuration from standard input, creates an instance and
-/// reports the fields that it reads.
+/// reports the tables and fields that it reads.
 pub(crate) fn probe_configuration() -> Result<(), String> {
     let input = read_input()?;
     let mut parts = input.splitn(2, |byte| *byte == 0);
@@ -49,9 +51,9 @@ pub(crate) fn probe_configuration() -> Result<(), String> {
     let config =
         str::from_utf8(config).map_err(|error| format!("the configuration is not valid UTF-8: {error}"))?;
     let reply = match open(path) {
-        Ok(extension) => match extension.reads(config) {
-            Ok(reads) => format!("{READS}\0{reads}"),
-            Err(CallFailure { kind, reason }) => format!("{kind}\0{reason}"),
+        Ok(extension) => match scope::recording(|| extension.reads(config)) {
+            (Ok(reads), tables) => format!("{READS}\0{}\0{reads}", serde_json::json!(tables)),
+            (Err(CallFailure { kind, reason }), _) => format!("{kind}\0{reason}"),
         },
         Err(LibraryRejection { message, .. }) => {
             format!("{}\0cannot reload the library: {message}", CallFailureKind::Panic)
@@ -105,7 +107,11 @@ impl ConfigProbe {
             run(&self.command, ChildTask::Configuration, &input, self.timeout).map_err(spawn_error)?;
         let reply = finished.reply(ChildTask::Configuration).map(String::from_utf8_lossy);
         match reply.as_deref().and_then(|reply| reply.split_once('\0')) {
-            Some((READS, reads)) => Ok(parse_fields(reads)?),
+            Some((READS, reads)) => {
+                let (tables, fields) = reads.split_once('\0').unwrap_or_default();
+                declare_again(tables).map_err(invalid_response)?;
+                Ok(parse_fields(fields)?)
+            }
             Some((kind_name, reason)) => {
                 let kind = CallFailureKind::ALL.into_iter().find(|kind| kind.as_str() == kind_name);
                 Err(CallFailure::new(kind.unwrap_or(CallFailureKind::InvalidResponse), reason).into())
@@ -125,6 +131,14 @@ impl ConfigProbe {
             }
         }
     }
+}
+
+/// Declares the tables of a child's reply, as the library would have done in this process.
+fn declare_again(json: &str) -> Result<(), String> {
+    let tables: Declarations = serde_json::from_str(json).map_err(|error| error.to_string())?;
+    tables
+        .iter()
+        .try_for_each(|(name, columns)| scope::declare(name.as_str(), columns.iter().map(String::as_str)))
 }
 
 /// Loads the library in a child process, and returns the files that this has mapped.

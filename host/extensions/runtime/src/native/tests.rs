@@ -26,6 +26,7 @@ pub(super) fn open_as_next_minor(
         filter: root.filter(),
         lister: root.lister(),
         transform: None,
+        start_tables: None,
     })
 }
 

@@ -48,6 +48,8 @@ pub(crate) struct FormChooser {
     unanswered: Option<(Delivery, Instant)>,
     resend: Option<Position>,
     has_fallen_back: bool,
+    /// See [`Self::expect_changes`].
+    expects_changes: bool,
 }
 
 impl FormChooser {
@@ -76,11 +78,27 @@ impl FormChooser {
         }
     }
 
+    /// Declares that verdicts change routinely, because a filter reads a table. A client that acknowledges by index can drop
+    /// messages when a rewritten batch returns with other numbers, so it gets masked batches once it has shown that it does.
+    pub(crate) fn expect_changes(&mut self) {
+        let is_at_risk = match self.client.masking {
+            Masking::WithIndexAcks => true,
+            // Only its cumulative acknowledgements are at risk, and those exclude a dead-letter policy.
+            Masking::Never => self.client.skips_hidden && !self.shares_subscription,
+            Masking::Always | Masking::ByDefault => false,
+        };
+        if is_at_risk && !std::mem::replace(&mut self.expects_changes, true) {
+            let has = |mark| self.marks.as_ref().is_some_and(|marks| marks.contains(&mark));
+            self.is_assumed |= has(Mark::IndexAcks) && !has(Mark::NoIndexAcks);
+        }
+    }
+
     /// Returns the form of a batch that the client has never received.
     pub(crate) fn usual(&self) -> Form {
         match self.client.masking {
             Masking::Always => Form::Masked,
             Masking::ByDefault if self.is_assumed || self.is_proven() => Form::Masked,
+            _ if self.expects_changes && (self.is_assumed || self.has_index_acks) => Form::Masked,
             _ => Form::Rewritten { unbatches: self.client.is_java },
         }
     }
@@ -88,8 +106,9 @@ impl FormChooser {
     /// Returns the form of a batch that the client may already hold in these numberings.
     pub(crate) fn choose(&self, entry: &Received, held: &Numberings) -> Form {
         let is_masked = match self.client.masking {
+            _ if self.usual() == Form::Masked => true,
             Masking::WithIndexAcks if self.is_assumed || self.has_transactions => !held.differ_in_size(),
-            _ => self.usual() == Form::Masked,
+            _ => false,
         };
         if !is_masked || !held.may_be_rewritten() {
             return self.usual();
@@ -133,6 +152,7 @@ impl FormChooser {
             match self.client.masking {
                 Masking::ByDefault => self.mark(Mark::IndexAcks),
                 Masking::WithIndexAcks if is_transactional => self.mark(Mark::Transactions),
+                _ if self.expects_changes && !is_transactional => self.mark(Mark::IndexAcks),
                 _ => {}
             }
         } else if self.resend.is_some_and(names) {

@@ -199,6 +199,7 @@ impl Consumer {
             }
             if let Some(filtered) = &mut self.filtered {
                 filtered.chain = chain.map(|chain| filtered.evaluator.subscription.share(chain));
+                filtered.prepare_for_tables();
                 if has_new_filter {
                     filtered.restart(Instant::now());
                 }

@@ -261,6 +261,14 @@ impl Filtered {
     pub(crate) fn restart(&mut self, now: Instant) {
         self.queue.retry_now(now);
         (self.tail, self.searched) = (None, None);
+        self.prepare_for_tables();
+    }
+
+    /// Chooses a form of batches that survives new versions of the chain's tables, if it has any.
+    pub(crate) fn prepare_for_tables(&mut self) {
+        if self.chain.as_ref().is_some_and(|chain| chain.may_read_tables()) {
+            self.acks.forms.expect_changes();
+        }
     }
 
     /// Returns a job that adds a mark to the subscription's record.

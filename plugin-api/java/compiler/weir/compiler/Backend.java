@@ -36,7 +36,7 @@ final class Backend {
         vm.add(new LiteralReads(columns));
         vm.add(columns);
         vm.add(places);
-        vm.add(new HostLog());
+        vm.add(new HostCalls());
         vm.add(new MissingResources());
         Library.install(vm);
         vm.setOptimizationLevel(TeaVMOptimizationLevel.ADVANCED);

@@ -4,6 +4,7 @@ import java.util.ArrayList;
 import java.util.Collection;
 import java.util.List;
 import org.teavm.interop.Import;
+import weir.Table;
 import weir.TopicSet;
 import weir.Topics;
 import weir.internal.Utf8;
@@ -31,6 +32,10 @@ final class HostTopics implements Topics {
 
     @Import(module = TOPICS, name = "names")
     private static native void importedNames(int set, int start, int limit, int result);
+
+    @Import(module = TOPICS, name = "in-table")
+    private static native void importedInTable(int table, int tableLength, int column, int columnLength, int value,
+            int valueLength, int topicColumn, int topicColumnLength, int result);
 
     @Import(module = TOPICS, name = "[method]set.unite")
     private static native void importedUnite(int set, int other, int result);
@@ -79,6 +84,18 @@ final class HostTopics implements Topics {
         byte[] bytes = Utf8.encode(String.join("\n", names));
         int result = newResult();
         importedNamed(Memory.store(bytes), bytes.length, result);
+        return adoptResult(result);
+    }
+
+    @Override
+    public TopicSet inTable(Table table, String column, String value, String topicColumn) {
+        byte[] name = Utf8.encode(table.name());
+        byte[] searched = Utf8.encode(column);
+        byte[] text = Utf8.encode(value);
+        byte[] wanted = Utf8.encode(topicColumn);
+        int result = newResult();
+        importedInTable(Memory.store(name), name.length, Memory.store(searched), searched.length, Memory.store(text),
+                text.length, Memory.store(wanted), wanted.length, result);
         return adoptResult(result);
     }
 

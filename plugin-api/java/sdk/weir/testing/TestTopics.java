@@ -8,6 +8,7 @@ import java.util.TreeSet;
 import java.util.function.BiConsumer;
 import java.util.function.Predicate;
 import java.util.regex.Pattern;
+import weir.Table;
 import weir.TopicSet;
 import weir.Topics;
 
@@ -32,6 +33,12 @@ record TestTopics(Map<String, Map<String, String>> topics) implements Topics {
     @Override
     public TopicSet named(Collection<String> names) {
         return new Names(new TreeSet<>(names));
+    }
+
+    @Override
+    public TopicSet inTable(Table table, String column, String value, String topicColumn) {
+        List<String> named = TestTable.named(table.name()).matches(column, value, topicColumn);
+        return where(name -> named.stream().anyMatch(cell -> name.equals(cell) || name.endsWith("/" + cell)));
     }
 
     private TopicSet where(Predicate<String> condition) {

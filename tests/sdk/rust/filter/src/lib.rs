@@ -3,14 +3,31 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use weir_plugin_api::{Config, Error, Field, Fields, Message, MessageFilter, Verdict, export, log};
+use weir_plugin_api::{Config, Error, Field, Fields, Message, MessageFilter, Table, Verdict, export, log};
 
 #[derive(Config)]
-struct Filter {
+struct Settings {
     #[config(default = "none")]
     label: String,
     #[config(default = 5)]
     limit: i64,
+}
+
+struct Filter {
+    label: String,
+    limit: i64,
+    plans: Option<Table>,
+}
+
+fn look_up(plans: &Table, name: &str, message: &Message<'_>) -> Result<String, Error> {
+    let missing = || Error::new("the key is missing");
+    Ok(match (name, message.property("text").ok_or_else(missing)) {
+        ("table-has", key) => u8::from(plans.contains(key?)?).to_string(),
+        ("table-row", key) => {
+            show(plans.row::<BTreeMap<String, String>>(key?)?.and_then(|mut row| row.remove("tier")))
+        }
+        _ => show(plans.get(message.number("number").ok_or_else(missing)?, "tier")?),
+    })
 }
 
 fn show(value: Option<impl ToString>) -> String {
@@ -60,7 +77,10 @@ impl Filter {
             "rocketmq-offset" => show(message.rocketmq().map(|it| it.offset)),
             "replicated-from" => show(message.replicated_from()),
             "deliver-at-time" => show(message.deliver_at_time()),
-            _ => return Ok(Verdict::Reject),
+            _ => match &self.plans {
+                Some(plans) => look_up(plans, name, message)?,
+                None => return Ok(Verdict::Reject),
+            },
         };
         if message.property("want") != Some(&rendered) {
             return Err(Error::new(format_args!("got {rendered}")));
@@ -70,7 +90,7 @@ impl Filter {
 }
 
 impl MessageFilter for Filter {
-    type Config = Self;
+    type Config = Settings;
     const CLASS: &'static str = "conformance.Filter";
     const READS: Fields = Fields::property("do")
         .and_property("want")
@@ -99,11 +119,12 @@ impl MessageFilter for Filter {
         .and_replicated_from()
         .and_deliver_at_time();
 
-    fn new(config: Self) -> Result<Self, Error> {
-        if config.limit < 0 {
+    fn new(Settings { label, limit }: Settings) -> Result<Self, Error> {
+        if limit < 0 {
             return Err(Error::new("limit must not be negative"));
         }
-        Ok(config)
+        let plans = (label == "table").then(|| Table::declare("plans", &["tier"])).transpose()?;
+        Ok(Self { label, limit, plans })
     }
 
     fn reads(&self) -> Fields {

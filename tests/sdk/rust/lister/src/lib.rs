@@ -1,11 +1,16 @@
 //! The conformance lister. `tests/sdk/README.md` specifies it.
 
-use weir_plugin_api::{Config, Error, Mode, Request, Set, TopicLister, Topics, export};
+use weir_plugin_api::{Config, Error, Mode, Request, Set, Table, TopicLister, Topics, export};
 
 #[derive(Config)]
-struct Lister {
+struct Settings {
     #[config(default = "team")]
     key: String,
+}
+
+struct Lister {
+    key: String,
+    catalogue: Option<Table>,
 }
 
 fn render(request: &Request) -> String {
@@ -18,17 +23,22 @@ fn render(request: &Request) -> String {
 }
 
 impl TopicLister for Lister {
-    type Config = Self;
+    type Config = Settings;
     const CLASS: &'static str = "conformance.Lister";
 
-    fn new(config: Self) -> Result<Self, Error> {
-        Ok(config)
+    fn new(Settings { key }: Settings) -> Result<Self, Error> {
+        let catalogue =
+            (key == "table").then(|| Table::declare("catalogue", &["team", "topic"])).transpose()?;
+        Ok(Self { key, catalogue })
     }
 
     fn answer<'t>(&mut self, request: &Request, topics: &Topics<'t>) -> Result<Set<'t>, Error> {
         let property = |name: &str| request.properties.get(name).map_or("", String::as_str);
         let chosen = topics.with_property(&self.key, property("arg"));
         let gold = topics.with_property("tier", "gold");
+        if let Some(catalogue) = &self.catalogue {
+            return topics.in_table(catalogue, "team", property("arg"), "topic");
+        }
         match property("do") {
             "all" => Ok(topics.all()),
             "property" => Ok(chosen),

@@ -35,6 +35,14 @@ const explained = ({ expression, result, condition, values }) =>
     Values: values.length > 0 && values.map(([name, value]) => h("div", "", code(`${name} = ${value}`))),
   });
 
+/** @param {TableRead} read */
+function tableRead({ table: name, sha256, at, key, found }) {
+  const version = [code(sha256.slice(0, 8)), " of the table ", link(name, href("tables", { search: name }))];
+  return at === null
+    ? h("p", "", "Now, version ", version, found ? " has the key " : " lacks the key ", code(key ?? ""), ".")
+    : h("p", "", `The decision at ${time(at)} used version `, version, ".");
+}
+
 /** @param {Page} page
  * @param {string} subscription */
 async function diagnosisCard({ params: { topic, message, again }, signal }, subscription) {
@@ -48,6 +56,7 @@ async function diagnosisCard({ params: { topic, message, again }, signal }, subs
       h("p", "lead", `Message ${result.id} ${result.reason}.`),
       result.again?.reason && notice("plain", `Not evaluated again: ${result.again.reason}`),
       result.explanations?.map(explained),
+      result.tables?.map(tableRead),
     ),
     decisions.length > 0 &&
       table(decisions, (row) => String(row.at), [

@@ -19,7 +19,7 @@ use crate::weir::ownership::{check_ownership, check_use, owner_of};
 /// Collects the changes. Compare the classes first.
 pub(super) struct Differ<'a> {
     pub(super) admin: &'a Admin,
-    options: &'a Options,
+    pub(super) options: &'a Options,
     pub(super) plan: Plan,
     /// The installed classes afterwards.
     pub(super) classes: BTreeSet<ClassName>,
@@ -61,7 +61,7 @@ impl<'a> Differ<'a> {
         }
     }
 
-    fn add(&mut self, kind: &str, name: &str, before: Value, after: Value) -> usize {
+    pub(super) fn add(&mut self, kind: &str, name: &str, before: Value, after: Value) -> usize {
         let mut change = PlannedChange::default();
         (change.kind, change.name, change.before, change.after) = (kind.into(), name.into(), before, after);
         self.plan.changes.push(change);
@@ -69,16 +69,9 @@ impl<'a> Differ<'a> {
     }
 
     /// Returns whether to remove something that the manifest lacks.
-    fn prunes(&mut self, description: String) -> bool {
+    pub(super) fn prunes(&mut self, description: String) -> bool {
         self.plan.kept.extend((!self.options.prune).then_some(description));
         self.options.prune
-    }
-
-    fn check_tenant(&self, tenant: Option<&str>, remedy: &str) -> Result<(), String> {
-        let own = self.options.tenant.as_ref().filter(|_| !self.options.covers(tenant));
-        own.map_or(Ok(()), |own| {
-            Err(format!("it does not belong to tenant {own}{}", remedy.replace("TENANT", own)))
-        })
     }
 
     /// Passes each class that changes to `make`, with the item of the manifest that causes it.
@@ -122,7 +115,7 @@ impl<'a> Differ<'a> {
 
     fn class(&mut self, wanted: WantedClass) -> Result<Option<ClassChange>, String> {
         let WantedClass { class, sha256: named, upload, config } = wanted;
-        self.check_tenant(class.tenant(), ", whose classes are named CLASS@TENANT")?;
+        self.options.check_tenant(class.tenant(), ", whose classes are named CLASS@TENANT")?;
         if self.admin.extensions.is_behind(&class) {
             return Err(format!(
                 "the shared version or configuration of {class} does not work on this instance; apply at another one, or see `weir gateway status`"
@@ -212,7 +205,7 @@ impl<'a> Differ<'a> {
             Some(_) => ", whose required bindings are named NAME@TENANT",
             None => ", whose topics and patterns start with TENANT/",
         };
-        self.check_tenant(tenant.as_deref(), remedy)?;
+        self.options.check_tenant(tenant.as_deref(), remedy)?;
         check_ownership(binding).map_err(|error| error.reason)?;
         // The consumers of a RocketMQ group may still upload a class.
         let may_wait = is_same || matches!(binding.target, Target::Group(_));
@@ -238,7 +231,8 @@ impl<'a> Differ<'a> {
         };
         let lister = is_changed.then(|| wanted.cloned().unwrap_or_else(|| configured_lister(self.admin)))?;
         self.add("lister", lister.class.as_str(), json!(managed), json!(wanted));
-        let checked = self.check_tenant(None, "").inspect_err(|reason| self.problems.add("lister", reason));
+        let checked =
+            self.options.check_tenant(None, "").inspect_err(|reason| self.problems.add("lister", reason));
         checked.ok().map(|()| lister)
     }
 }

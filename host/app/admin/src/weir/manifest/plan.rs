@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use weir_commit::{ChosenLister, Proposal};
-use weir_filter::{BindingError, BindingId, Change, Origin};
+use weir_filter::{Binding, BindingError, BindingId, Change, Origin};
 use weir_model::{AuditRecord, Plan};
 use weir_registry::Registry;
-use weir_types::{ClassName, Kind};
+use weir_types::ClassName;
 
 use super::difference::{ClassChange, Differ, NewClass, configured_lister, label};
 use super::request::{Problems, Wanted};
@@ -19,7 +19,7 @@ use crate::weir::extensions::blocking;
 use crate::weir::ownership::{check_ownership, check_use, owner_of};
 use crate::weir::recorder::Recorder;
 use crate::weir::required::check_schemas;
-use crate::weir::{audit, lister};
+use crate::weir::{audit, lister, table_uses};
 
 /// A valid manifest.
 pub(super) struct Drafted {
@@ -32,7 +32,7 @@ pub(super) struct Drafted {
 struct Planner<'a> {
     admin: &'a Admin,
     proposal: &'a mut Proposal,
-    /// The audit records of classes and the lister.
+    /// The audit records of tables, classes and the lister.
     records: Vec<AuditRecord>,
     /// The classes that change, each with the item that causes it.
     touched: BTreeMap<ClassName, String>,
@@ -46,7 +46,7 @@ pub(super) async fn draft(access: &Access, options: Options, wanted: Wanted) -> 
         let is_own = options.covers(owner_of(&binding.id()).as_deref()) && check_ownership(binding).is_ok();
         if is_new
             && is_own
-            && let Err(error) = check_schemas(access, binding).await
+            && let Err(error) = check_new_binding(access, binding).await
         {
             problems.add(&format!("bindings[{i}]"), error.reason);
         }
@@ -58,6 +58,11 @@ pub(super) async fn draft(access: &Access, options: Options, wanted: Wanted) -> 
         Ok(Drafted { plan, proposal, recorder })
     };
     blocking(&access.admin, work).await?
+}
+
+async fn check_new_binding(access: &Access, binding: &Binding) -> ApiResult<()> {
+    table_uses::check_own_tables(access, binding).await?;
+    check_schemas(access, binding).await
 }
 
 /// Makes a manifest's changes in a proposal. `problems` are those that are known already. Blocks.
@@ -72,6 +77,12 @@ pub(super) fn change(
     proposal.allows_mixed_state = options.allow_mixed_state;
     let mut planner = Planner { admin, proposal, records: Vec::new(), touched: BTreeMap::new() };
     let mut differ = Differ::new(admin, options, problems);
+    let tables = differ.tables(wanted.tables);
+    for table in &tables {
+        planner
+            .records
+            .extend(table.make(planner.proposal).map_err(|reason| differ.problems.add(&table.item, reason)));
+    }
     differ.classes(wanted.classes, managed.classes, &mut |plan, change, item| {
         planner.class(plan, change, item)
     });
@@ -89,6 +100,11 @@ pub(super) fn change(
         records.push(lister::record(admin, wanted.lister.as_ref(), None));
         proposal.lister = wanted.lister;
     }
+    for table in tables {
+        table_uses::check_change(admin, proposal, &table.name)
+            .unwrap_or_else(|it| differ.problems.add(&table.item, it));
+    }
+    differ.problems.check()?;
     if !access.caller.is_superuser {
         check_tenant_quota(proposal.bindings().list(), options.tenant.as_deref(), &admin.extensions)?;
     }
@@ -159,9 +175,7 @@ impl Planner<'_> {
     fn check_listers(&self, new: Option<&ChosenLister>, problems: &mut Problems) {
         let check = |ChosenLister { class, config }: &ChosenLister| {
             check_use(class, None).map_err(|error| error.reason)?;
-            let configured =
-                self.proposal.classes.registry().configured(class, Kind::Lister, config.as_ref());
-            configured.map(drop).map_err(|error| error.to_string())
+            lister::check_usable(self.proposal, class, config.as_ref())
         };
         new.map_or(Ok(()), check).unwrap_or_else(|reason| problems.add("lister", reason));
         let active = self.admin.listing.choice();
@@ -186,8 +200,9 @@ impl Planner<'_> {
         {
             let class = &filter.class;
             if let Some(item) = self.touched.get(class)
-                && let Err(error) =
-                    classes.configured(class, binding.kind_of(class, classes), filter.config.as_ref())
+                && let Err(error) = classes
+                    .configured(class, binding.kind_of(class, classes), filter.config.as_ref())
+                    .and_then(|it| classes.snapshot().check_tables(&it, &binding.reader()))
             {
                 problems.add(item, format!("the binding of {} would stop working: {error}", binding.scope()));
             }

@@ -1,4 +1,4 @@
-//! Reads a manifest and the artifacts that follow it. Unknown fields are errors, because pruning would remove what a
+//! Reads a manifest and the artifacts and tables that follow it. Unknown fields are errors, because pruning would remove what a
 //! misspelled one lists.
 
 use std::fmt::Display;
@@ -16,11 +16,13 @@ use weir_registry::Upload;
 use weir_types::ClassName;
 
 use super::Options;
+use super::tables::{TableItem, WantedTable};
 use crate::MAX_UPLOADS;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::from_json;
 use crate::weir::bindings::BindingRequest;
+use crate::weir::extensions::blocking;
 
 /// Maximum number of problems in one response.
 const MAX_PROBLEMS: usize = 20;
@@ -52,6 +54,7 @@ impl Problems {
 #[derive(Clone)]
 pub(super) struct Wanted {
     pub(super) classes: Vec<WantedClass>,
+    pub(super) tables: Vec<WantedTable>,
     pub(super) bindings: Vec<Binding>,
     pub(super) lister: Option<ChosenLister>,
 }
@@ -68,6 +71,7 @@ pub(super) struct WantedClass {
 #[serde(default, deny_unknown_fields)]
 struct Document {
     extensions: Vec<Value>,
+    tables: Vec<Value>,
     bindings: Vec<Value>,
     lister: Option<Value>,
 }
@@ -91,11 +95,21 @@ pub(super) async fn read<'a>(
 ) -> ApiResult<(Wanted, SemaphorePermit<'a>)> {
     let (json, mut artifacts, permit) = read_body(access, headers, body).await?;
     access.peer.activity.enter("validating the manifest");
-    let document: Document = from_json(&json, "a manifest with extensions, bindings and a lister")?;
+    let document: Document = from_json(&json, "a manifest with extensions, tables, bindings and a lister")?;
     let (mut problems, mut classes, mut bindings) = (Problems::default(), Vec::new(), Vec::new());
     for (i, item) in document.extensions.into_iter().enumerate() {
         let class = parse(item).and_then(|item| wanted_class(item, &mut artifacts, access, options));
         classes.extend(class.map_err(|reason| problems.add(&format!("extensions[{i}]"), reason)));
+    }
+    let (caller, options) = (access.clone(), options.clone());
+    let read_tables = blocking(&access.admin, move |_| {
+        let read =
+            |item| parse(item).and_then(|item: TableItem| item.read(&mut artifacts, &caller, &options));
+        (Vec::from_iter(document.tables.into_iter().map(read)), artifacts)
+    });
+    let ((results, artifacts), mut tables) = (read_tables.await?, Vec::new());
+    for (i, table) in results.into_iter().enumerate() {
+        tables.extend(table.map_err(|reason| problems.add(&format!("tables[{i}]"), reason)));
     }
     for (i, item) in document.bindings.into_iter().enumerate() {
         let binding =
@@ -111,7 +125,7 @@ pub(super) async fn read<'a>(
             artifacts.len()
         )));
     }
-    Ok((Wanted { classes, bindings, lister }, permit))
+    Ok((Wanted { classes, tables, bindings, lister }, permit))
 }
 
 fn parse<T: DeserializeOwned>(item: Value) -> Result<T, String> {
@@ -177,7 +191,7 @@ async fn read_body<'a>(
     });
     if uploads > max_uploads {
         let reason = format!(
-            "the new artifacts together are larger than {MAX_UPLOADS} times plugins.max-artifact-size; register some of them first"
+            "the new artifacts and the tables together are larger than {MAX_UPLOADS} times plugins.max-artifact-size; register some of them first"
         );
         return Err(ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, reason));
     }

@@ -16,6 +16,7 @@ const UNEXAMINED: &str = "a read-only role gets only the list of changes: artifa
 pub(super) fn diff(admin: &Admin, options: &Options, wanted: Wanted) -> ApiResult<Plan> {
     let (managed, mut differ) =
         (Managed::of(admin, options), Differ::new(admin, options, Problems::default()));
+    differ.tables(wanted.tables);
     differ.classes(wanted.classes, managed.classes, &mut |_, _, _| Ok(()));
     differ.problems.check()?;
     check_removals(&mut differ, &wanted.bindings);

@@ -9,6 +9,8 @@ use weir_types::{ClassName, TopicName};
 use super::Extent;
 use crate::weir::ownership::owner_of;
 use crate::weir::required::own_table;
+use crate::weir::table_uses::configured;
+use crate::weir::tables::tenant_of;
 
 pub(super) struct Changes {
     /// The classes that are added or removed, or get another version or configuration.
@@ -16,7 +18,7 @@ pub(super) struct Changes {
     pub(super) bindings: BTreeMap<BindingId, Affected>,
 }
 
-/// A binding that changes, or one of whose classes does.
+/// A binding that changes, or one of whose classes or lookup tables does.
 pub(super) struct Affected {
     /// The binding afterwards, unless it is removed.
     pub(super) binding: Binding,
@@ -44,6 +46,20 @@ impl Changes {
         let classes = BTreeSet::from_iter(
             old.keys().chain(new.keys()).filter(|it| old.get(*it) != new.get(*it)).cloned(),
         );
+        let [old, new] = tables.each_ref().map(|table| {
+            let own = table
+                .extensions()
+                .tables()
+                .into_iter()
+                .filter(|it| extent.covers(tenant_of(&it.name).as_deref()));
+            BTreeSet::from_iter(own.map(|it| (it.name, it.active.sha256, it.problem.is_some())))
+        });
+        let lookup = BTreeSet::from_iter(old.symmetric_difference(&new).map(|it| it.0.as_str()));
+        let reads_changed_table = |binding: &Binding| {
+            let mut filters = configured(tables[1].extensions(), binding).flatten();
+            !lookup.is_empty()
+                && filters.any(|it| it.tables().keys().any(|name| lookup.contains(name.as_str())))
+        };
         let [mut old, new] = tables
             .each_ref()
             .map(|table| BTreeMap::from_iter(table.list().into_iter().map(|it| (it.id(), it))));
@@ -51,7 +67,8 @@ impl Changes {
         for (id, binding) in new {
             let before = old.remove(&id);
             let is_set = before.as_ref() != Some(&binding) || focus.contains(&id);
-            let has_changed_class = binding.filters.iter().any(|filter| classes.contains(&filter.class));
+            let has_changed_class = binding.filters.iter().any(|filter| classes.contains(&filter.class))
+                || reads_changed_table(&binding);
             if is_set || has_changed_class {
                 let may_weaken = binding.required.is_some()
                     && before.as_ref().is_some_and(|it| has_changed_class || it.filters != binding.filters);

@@ -86,7 +86,8 @@ pub(super) async fn read_batch(
 ) -> Result<ReadResult, BrokerError> {
     let subscription = Arc::clone(subscription);
     let read = move || {
-        let chain = chain.as_ref().map(Chain::pin);
+        let pin = || chain.as_ref().map(Chain::pin);
+        let mut chain = pin();
         if let Some(paused) = chain.as_ref().and_then(Pinned::paused) {
             return Ok(ReadResult::Paused(paused.clone()));
         }
@@ -96,6 +97,13 @@ pub(super) async fn read_batch(
             true => subscription.read(from, max_entries, max_bytes)?,
             false => prefetched,
         };
+        // A message that was published after a `put` must get the verdict of that version.
+        if chain.as_ref().is_some_and(Pinned::may_have_old_tables) {
+            chain = pin();
+            if let Some(paused) = chain.as_ref().and_then(Pinned::paused) {
+                return Ok(ReadResult::Paused(paused.clone()));
+            }
+        }
         if chain.is_none() && subscription.inbox().is_none() {
             // The bytes are borrowed from the store, and all of these entries will wait for a consumer.
             entries.iter_mut().for_each(|entry| detach(&mut entry.bytes));

@@ -115,7 +115,7 @@ fn policy_applies_only_to_one_poison_message_in_a_million() {
         }
     }
     let version = env!("CARGO_PKG_VERSION").to_owned();
-    let identity = Arc::new(VersionIdentity { version, sha256: String::new() });
+    let identity = Arc::new(VersionIdentity { version, sha256: String::new(), tables: Vec::new() });
     let failure = Failure::Failed { class: class(), identity, cause: poison_trap() };
     assert_eq!(withheld, [(POISON, Outcome::Withhold(Arc::new(failure)))]);
     let counts = extensions.info(&class()).unwrap().counts;

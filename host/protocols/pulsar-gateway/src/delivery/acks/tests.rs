@@ -11,7 +11,7 @@ const MASKED: Layout = Layout::Masked { slots: 6 };
 /// Returns a consumer of a subscription that has had rewritten batches. The topic ended before or at [`AT`].
 fn consumer(masking: Masking, is_backlog: bool) -> Acks {
     let marks = vec![Mark::Rewritten, Mark::IndexAcks, Mark::NoIndexAcks, Mark::Transactions];
-    let client = BatchSupport { masking, counts_empty_slots: false, is_java: true };
+    let client = BatchSupport { masking, skips_hidden: true, counts_empty_slots: false, is_java: true };
     let mut earlier = EarlierDeliveries::new(masking != Masking::Always);
     earlier.end_at(Position { entry: 4 + u64::from(is_backlog), ..AT });
     Acks::new(FormChooser::new(client, true, 100, Some(marks)), earlier)

@@ -340,7 +340,7 @@ fn clients() -> impl Strategy<Value = (BatchSupport, bool)> {
     ]);
     (masking, any::<[bool; 2]>()).prop_map(|(masking, [is_java, by_index])| {
         (
-            BatchSupport { masking, counts_empty_slots: !is_java, is_java },
+            BatchSupport { masking, skips_hidden: true, counts_empty_slots: !is_java, is_java },
             by_index || masking == Masking::Always,
         )
     })

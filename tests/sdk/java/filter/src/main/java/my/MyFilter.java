@@ -13,6 +13,7 @@ import weir.Filter;
 import weir.Json;
 import weir.Log;
 import weir.Message;
+import weir.Table;
 import weir.Verdict;
 
 /** The conformance filter, which does what the property {@code do} says. */
@@ -21,6 +22,7 @@ public final class MyFilter implements Filter {
     private static final String MISSING = "missing";
 
     private final Config config;
+    private final Table plans;
 
     /** The configuration. */
     public record Config(@Default("none") String label, @Default("5") int limit) {
@@ -33,6 +35,7 @@ public final class MyFilter implements Filter {
 
     public MyFilter(Config config) {
         this.config = config;
+        this.plans = config.label().equals("table") ? Table.declare("plans", "tier") : null;
     }
 
     @Override
@@ -102,8 +105,15 @@ public final class MyFilter implements Filter {
             case "rocketmq-offset" -> render(message.rocketmqOffset());
             case "replicated-from" -> render(message.replicatedFrom());
             case "deliver-at-time" -> render(message.deliverAtTime());
+            case "table-has" -> plans.contains(message.property("text")) ? "1" : "0";
+            case "table-cell" -> render(plans.get(message.number("number").getAsLong(), "tier"));
+            case "table-row" -> tierOf(plans.row(message.property("text")));
             default -> null;
         };
+    }
+
+    private static String tierOf(Json row) {
+        return row == null ? MISSING : row.get("tier").asString();
     }
 
     private static String render(String text) {

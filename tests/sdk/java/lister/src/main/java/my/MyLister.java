@@ -7,6 +7,7 @@ import weir.Default;
 import weir.Extension;
 import weir.Lister;
 import weir.Request;
+import weir.Table;
 import weir.TopicSet;
 import weir.Topics;
 
@@ -14,6 +15,7 @@ import weir.Topics;
 @Extension(name = "conformance.Lister")
 public final class MyLister implements Lister {
     private final Config config;
+    private final Table catalogue;
 
     /** The configuration. */
     public record Config(@Default("team") String key) {
@@ -21,6 +23,7 @@ public final class MyLister implements Lister {
 
     public MyLister(Config config) {
         this.config = config;
+        this.catalogue = config.key().equals("table") ? Table.declare("catalogue", "team", "topic") : null;
     }
 
     @Override
@@ -36,6 +39,7 @@ public final class MyLister implements Lister {
             case "difference" -> selected.without(gold);
             case "matching" -> topics.matching(argument);
             case "page" -> topics.named(topics.all().names(1, 2));
+            case "table" -> topics.inTable(catalogue, "team", argument, "topic");
             case "request" -> topics.withProperty("request", request.namespace() + " " + request.mode() + " "
                     + Objects.requireNonNullElse(request.role(), "missing"));
             default -> throw new IllegalStateException("thrown on purpose");

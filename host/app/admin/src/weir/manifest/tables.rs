@@ -1,0 +1,177 @@
+//! The lookup tables of a manifest. Other programs may put a table's rows, so a manifest need not have a file for it, and
+//! pruning removes only the tables whose rows a manifest has put.
+
+use std::collections::BTreeSet;
+
+use axum::body::Bytes;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use weir_commit::Proposal;
+use weir_model::{AuditRecord, ManifestTable, TableVersion, build_label};
+use weir_registry::NewTable;
+use weir_table::{TableName, column_name};
+
+use super::Options;
+use super::difference::Differ;
+use crate::Admin;
+use crate::http::access::Access;
+use crate::weir::tables::{check_size, parse, record, tenant_of};
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub(super) struct TableItem {
+    name: TableName,
+    key: Option<String>,
+    size: Option<usize>,
+    max_age: Option<u64>,
+    /// Ignored, so that an export can be sent back.
+    #[serde(default, rename = "has-file")]
+    _has_file: bool,
+}
+
+#[derive(Clone)]
+pub(super) struct WantedTable {
+    pub(super) name: TableName,
+    key: Option<String>,
+    pub(super) rows: Option<NewTable>,
+    max_age: Option<u64>,
+}
+
+/// What happens to a table, with the item of the manifest that causes it.
+pub(super) struct TableChange {
+    pub(super) name: TableName,
+    pub(super) item: String,
+    /// The new rows, if they change, and the maximum age afterwards. `None` removes the table.
+    after: Option<(Option<NewTable>, Option<u64>)>,
+}
+
+impl TableItem {
+    /// Takes its file from `files`, and parses it. Blocks.
+    pub(super) fn read(
+        self,
+        files: &mut Bytes,
+        access: &Access,
+        options: &Options,
+    ) -> Result<WantedTable, String> {
+        let Self { name, key, size, max_age, .. } = self;
+        if let Some(size) = size.filter(|size| *size > files.len()) {
+            return Err(format!("the body ends before the {size} bytes of its file"));
+        }
+        let file = size.map(|size| files.split_to(size));
+        // An error in the file could reveal the key column of someone else's table.
+        options.check_tenant(name.tenant(), ", whose tables are named NAME@TENANT")?;
+        check_size(&access.admin, size.unwrap_or(0) as u64).map_err(|error| error.reason)?;
+        let mut rows = file.map(|file| parse(access, &name, &file, key.as_deref())).transpose()?;
+        if let Some(rows) = &mut rows {
+            (rows.source, rows.is_from_manifest, rows.force) =
+                (format!("a manifest from {}", access.peer), true, options.force);
+        }
+        Ok(WantedTable { name, key, rows, max_age })
+    }
+}
+
+pub(super) fn export(admin: &Admin, options: &Options) -> Vec<ManifestTable> {
+    let (all, records) = (admin.extensions.tables().into_iter(), admin.extensions.shared_tables());
+    let own = all.filter(|table| options.covers(tenant_of(&table.name).as_deref())).map(|table| {
+        let mut entry = ManifestTable::default();
+        (entry.has_file, entry.max_age) = (records.is_from_manifest(&table.name), table.max_age);
+        (entry.name, entry.key) = (table.name, table.active.columns.into_iter().next());
+        entry
+    });
+    own.collect()
+}
+
+fn label(version: &TableVersion, max_age: Option<u64>) -> Value {
+    let limit = max_age.map(|seconds| {
+        format!(", maximum age {}", humantime::format_duration(std::time::Duration::from_secs(seconds)))
+    });
+    let noun = if version.rows == 1 { "row" } else { "rows" };
+    json!(format!(
+        "{}, {} {noun}{}",
+        build_label("", &version.sha256),
+        version.rows,
+        limit.unwrap_or_default()
+    ))
+}
+
+impl Differ<'_> {
+    /// Returns the tables that change.
+    pub(super) fn tables(&mut self, wanted: Vec<WantedTable>) -> Vec<TableChange> {
+        let (mut seen, mut changes) = (BTreeSet::new(), Vec::new());
+        for (i, wanted) in wanted.into_iter().enumerate() {
+            let item = format!("tables[{i}]");
+            let change = match seen.insert(wanted.name.clone()) {
+                true => self.table(wanted, &item),
+                false => Err(format!("{} is listed twice", wanted.name)),
+            };
+            changes.extend(change.map_err(|reason| self.problems.add(&item, reason)).ok().flatten());
+        }
+        let managed = export(self.admin, self.options)
+            .into_iter()
+            .filter(|it| it.has_file && !seen.contains(it.name.as_str()));
+        for name in managed.filter_map(|table| TableName::new(&table.name).ok()) {
+            if let Some(old) = self.admin.extensions.table(name.as_str())
+                && self.prunes(format!("the table {name}"))
+            {
+                self.add("table", name.as_str(), label(&old.active, old.max_age), Value::Null);
+                changes.push(TableChange { item: format!("removing the table {name}"), name, after: None });
+            }
+        }
+        changes
+    }
+
+    fn table(
+        &mut self,
+        WantedTable { name, key, rows, max_age }: WantedTable,
+        item: &str,
+    ) -> Result<Option<TableChange>, String> {
+        let old = self.admin.extensions.table(name.as_str());
+        let Some(version) =
+            rows.as_ref().map(NewTable::details).or_else(|| Some(old.as_ref()?.active.clone()))
+        else {
+            return Err(format!(
+                "the table {name} does not exist, and the manifest has no file; run `weir table put` first"
+            ));
+        };
+        if let Some(key) = key.filter(|key| column_name(key) != version.columns[0]) {
+            return Err(format!("the key column of {name} is {:?}, not {key:?}", version.columns[0]));
+        }
+        let old_age = old.as_ref().and_then(|old| old.max_age);
+        let max_age = match max_age {
+            None if old_age.is_some() && !self.prunes(format!("the maximum age of the table {name}")) => {
+                old_age
+            }
+            wanted => wanted.filter(|seconds| *seconds > 0),
+        };
+        // The same rows repair a table that has expired or is damaged.
+        let rows = rows.filter(|_| {
+            old.as_ref().is_none_or(|old| old.active.sha256 != version.sha256 || old.problem.is_some())
+        });
+        if rows.is_none() && max_age == old_age {
+            return Ok(None);
+        }
+        self.add(
+            "table",
+            name.as_str(),
+            old.map_or(Value::Null, |old| label(&old.active, old_age)),
+            label(&version, max_age),
+        );
+        Ok(Some(TableChange { name, item: item.to_owned(), after: Some((rows, max_age)) }))
+    }
+}
+
+impl TableChange {
+    /// Makes the change, and returns its audit record. Blocks.
+    pub(super) fn make(&self, proposal: &mut Proposal) -> Result<AuditRecord, String> {
+        let (name, classes) = (&self.name, &mut proposal.classes);
+        let made = match &self.after {
+            None => classes.remove_table(name).map(|()| "table.remove"),
+            Some((rows, max_age)) => {
+                (rows.iter().try_for_each(|rows| classes.put_table(name, rows).map(drop)))
+                    .and_then(|()| classes.set_table_max_age(name, *max_age))
+                    .map(|()| "table.put")
+            }
+        };
+        made.map(|action| record(action, name, proposal)).map_err(|error| error.to_string())
+    }
+}

@@ -1,0 +1,263 @@
+//! Admin routes for lookup tables.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::Json;
+use axum::body::{Body, Bytes, to_bytes};
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::Response;
+use schemars::JsonSchema;
+use serde::Deserialize;
+use serde_json::{Map, Value};
+use weir_commit::Proposal;
+use weir_model::{AuditRecord, TableChange, TableDetails, TableList, TableOptions};
+use weir_registry::{NewTable, TableError};
+use weir_table::{Table, TableName};
+
+use super::commit::in_turn;
+use super::extensions::blocking;
+use super::recorder::Recorder;
+use super::table_uses;
+use crate::Admin;
+use crate::http::access::Access;
+use crate::http::auth::refuse_read_only;
+use crate::http::errors::{ApiError, ApiResult};
+use crate::http::extractors::{NoBody, QueryParams};
+use crate::http::ndjson;
+use crate::http::route_builder::{Api, get, post};
+use crate::http::signature::Content;
+
+/// Time that a change waits for the other instances, which have to download and index the rows.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Number of rows in one chunk of an export.
+const ROWS_PER_CHUNK: usize = 256;
+
+pub(crate) fn routes() -> Api {
+    let one = get(show, "Get a lookup table's versions and uses")
+        .put(put, "Create, replace or renew a lookup table")
+        .file("CSV, TSV or JSON Lines")
+        .delete(remove, "Remove a lookup table that nothing reads");
+    let row = Content::json::<Map<String, Value>>();
+    let rows = Content::lines::<Map<String, Value>>();
+    Api::new()
+        .route("/tables", get(list, "List the lookup tables"))
+        .route("/tables/{table}", one)
+        .route("/tables/{table}/rollback", post(roll_back, "Restore a lookup table's previous version"))
+        .route("/tables/{table}/row", get(get_row, "Get the row with a key").returns(row))
+        .route("/tables/{table}/rows", get(export, "Download all rows of a lookup table").returns(rows))
+}
+
+impl From<TableError> for ApiError {
+    fn from(error: TableError) -> Self {
+        match error {
+            TableError::Missing(_) => Self::not_found(error.to_string()),
+            TableError::NeedsForce(_) | TableError::Refused(_) => Self::conflict(error.to_string()),
+        }
+    }
+}
+
+/// Returns the tenant in the name of a table.
+pub(crate) fn tenant_of(name: &str) -> Option<String> {
+    Some(name.split_once('@')?.1.to_owned())
+}
+
+async fn list(access: Access) -> ApiResult<Json<TableList>> {
+    let mut list = TableList::default();
+    list.tables = access.own(access.admin.extensions.tables(), |table| tenant_of(&table.name)).await?;
+    list.max_size = access.admin.options.max_artifact_size.0;
+    Ok(Json(list))
+}
+
+async fn show(access: Access, name: TableName) -> ApiResult<Json<TableDetails>> {
+    let mut table =
+        access.admin.extensions.table(name.as_str()).ok_or_else(|| TableError::Missing(name.clone()))?;
+    let admin = access.admin.clone();
+    table.used_by =
+        blocking(&access.admin, move |_| table_uses::users(&admin, &admin.committer.propose(), &name))
+            .await?;
+    Ok(Json(table))
+}
+
+/// Parses a file. Without `key`, the table keeps its key column. Blocks.
+pub(crate) fn parse(
+    access: &Access,
+    name: &TableName,
+    file: &[u8],
+    key: Option<&str>,
+) -> Result<NewTable, String> {
+    let known =
+        access.admin.extensions.table(name.as_str()).and_then(|it| it.active.columns.into_iter().next());
+    let key = key
+        .or(known.as_deref())
+        .ok_or_else(|| format!("the table {name} is new, so it needs a key column (--key)"))?;
+    let rows = Table::parse(file, key).map_err(|error| format!("the file is not a valid table: {error}"))?;
+    Ok(NewTable::new(rows, format!("a request from {}", access.peer)))
+}
+
+/// Refuses an oversized file by its declared length, before any of it is buffered.
+fn check_length(admin: &Admin, headers: &HeaderMap) -> ApiResult<()> {
+    let length = headers.get(header::CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
+    length.map_or(Ok(()), |length| check_size(admin, length))
+}
+
+pub(crate) fn check_size(admin: &Admin, size: u64) -> ApiResult<()> {
+    match admin.options.max_artifact_size.0 {
+        limit if size > limit => {
+            Err(ApiError::too_large("the file", size, limit, "plugins.max-artifact-size"))
+        }
+        _ => Ok(()),
+    }
+}
+
+async fn read_file(admin: &Admin, body: Body) -> ApiResult<Bytes> {
+    let limit = admin.options.max_artifact_size;
+    to_bytes(body, limit.bytes()).await.map_err(|error| {
+        ApiError::bad_request(format!(
+            "the file is incomplete, or larger than {limit} (plugins.max-artifact-size): {error}"
+        ))
+    })
+}
+
+async fn put(
+    access: Access,
+    name: TableName,
+    QueryParams(options): QueryParams<TableOptions>,
+    headers: HeaderMap,
+    body: Body,
+) -> ApiResult<Json<TableChange>> {
+    let admin = &access.admin;
+    check_length(admin, &headers)?;
+    access.admit_upload()?;
+    let permit = admin.permits.uploads.acquire().await.map_err(|_never_closed| ApiError::unavailable())?;
+    let file = read_file(admin, body).await?;
+    admin.refresh().await?;
+    access.peer.activity.enter("reading the table");
+    let (caller, table, key) = (access.clone(), name.clone(), options.key);
+    let mut new = blocking(admin, move |_| parse(&caller, &table, &file, key.as_deref()))
+        .await?
+        .map_err(ApiError::invalid)?;
+    let rows = new.details().rows;
+    if let Some(expected) = options.expect_rows.filter(|expected| *expected != rows) {
+        return Err(ApiError::invalid(format!(
+            "--expect-rows is {expected}, but the number of distinct keys in the file is {rows}. The table is unchanged"
+        )));
+    }
+    new.force = options.force;
+    let change = commit(&access, &name, "table.put", move |proposal, name| {
+        let existed = proposal.classes.registry().table(name.as_str()).is_some();
+        let differs = proposal.classes.put_table(name, &new)?;
+        if let Some(seconds) = options.max_age {
+            proposal.classes.set_table_max_age(name, (seconds > 0).then_some(seconds))?;
+        }
+        Ok(match (existed, differs) {
+            (false, _) => "created",
+            (true, true) => "replaced",
+            (true, false) => "renewed",
+        })
+    });
+    let change = change.await?;
+    drop(permit);
+    confirm(&access, &[name], "has been stored").await.map(|()| Json(change))
+}
+
+async fn roll_back(access: Access, name: TableName, _: NoBody) -> ApiResult<Json<TableChange>> {
+    let change = commit(&access, &name, "table.rollback", |proposal, name| {
+        proposal.classes.roll_back_table(name).map(|()| "rolled-back")
+    });
+    let change = change.await?;
+    confirm(&access, &[name], "has been rolled back").await.map(|()| Json(change))
+}
+
+async fn remove(access: Access, name: TableName, _: NoBody) -> ApiResult<StatusCode> {
+    commit(&access, &name, "table.remove", |proposal, name| {
+        proposal.classes.remove_table(name).map(|()| "removed")
+    })
+    .await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Makes a change of one table, unless that would stop an extension that reads it. `change` returns the outcome.
+async fn commit(
+    access: &Access,
+    name: &TableName,
+    action: &'static str,
+    change: impl Fn(&mut Proposal, &TableName) -> Result<&'static str, TableError> + Send + 'static,
+) -> ApiResult<TableChange> {
+    access.peer.activity.enter("storing the change");
+    let (caller, name) = (access.clone(), name.clone());
+    let plan = move |proposal: &mut Proposal| -> ApiResult<_> {
+        let mut result = TableChange::default();
+        result.outcome = change(proposal, &name)?.to_owned();
+        table_uses::check_change(&caller.admin, proposal, &name).map_err(ApiError::conflict)?;
+        result.table = proposal.classes.registry().table(name.as_str()).unwrap_or_default();
+        let record = record(action, &name, proposal);
+        Ok((result, Recorder::new(&caller, vec![record], proposal, None)))
+    };
+    in_turn(&access.admin, |committer| committer.commit(plan)).await?
+}
+
+/// Returns the audit record of a change in a proposal.
+pub(crate) fn record(action: &str, name: &TableName, proposal: &Proposal) -> AuditRecord {
+    let table = proposal.classes.registry().table(name.as_str());
+    AuditRecord {
+        action: action.to_owned(),
+        target: name.to_string(),
+        tenant: name.tenant().map(str::to_owned),
+        sha256: table.as_ref().map(|table| table.active.sha256.clone()),
+        detail: table.map(|TableDetails { active, max_age, .. }| {
+            let limit = max_age.map(|seconds| format!(", maximum age: {seconds} s"));
+            format!("rows: {}{}", active.rows, limit.unwrap_or_default())
+        }),
+        ..AuditRecord::default()
+    }
+}
+
+/// Fails unless every known instance confirms the tables. `done` says what has happened to them.
+pub(crate) async fn confirm(access: &Access, names: &[TableName], done: &str) -> ApiResult<()> {
+    let Some(state) = &access.admin.shared_state else { return Ok(()) };
+    access.peer.activity.enter("waiting for the other instances");
+    let deadline = Instant::now() + CONFIRM_TIMEOUT;
+    for name in names {
+        let limit = deadline.saturating_duration_since(Instant::now()).max(Duration::from_secs(1));
+        state.confirm_table(name.as_str(), limit).await.map_err(|reason| {
+            let reason = format!(
+                "the table {name} {done}, but do not publish messages that depend on it yet: {reason}"
+            );
+            ApiError::new(StatusCode::GATEWAY_TIMEOUT, reason)
+        })?;
+    }
+    Ok(())
+}
+
+/// Returns the rows of the active version, if the caller may see them.
+fn rows(access: &Access, name: &TableName) -> ApiResult<Arc<Table>> {
+    if access.admin.authenticator.is_enabled() {
+        refuse_read_only(&access.admin, &access.caller)?;
+    }
+    let rows =
+        access.admin.extensions.table_rows(name.as_str()).ok_or_else(|| TableError::Missing(name.clone()))?;
+    rows.map_err(|reason| ApiError::conflict(format!("this instance lacks the table {name}: {reason}")))
+}
+
+#[derive(Deserialize, JsonSchema)]
+struct Key {
+    /// The key of the row.
+    key: String,
+}
+
+async fn get_row(
+    access: Access,
+    name: TableName,
+    QueryParams(Key { key }): QueryParams<Key>,
+) -> ApiResult<Response> {
+    let row = rows(&access, &name)?.get(&key).map(weir_table::Row::to_json);
+    let row = row.ok_or_else(|| ApiError::not_found(format!("the table {name} has no row with this key")))?;
+    Ok(axum::response::IntoResponse::into_response(([(header::CONTENT_TYPE, "application/json")], row)))
+}
+
+async fn export(access: Access, name: TableName) -> ApiResult<Response> {
+    let chunks = rows(&access, &name)?.into_json_lines(ROWS_PER_CHUNK).map(std::io::Result::Ok);
+    Ok(ndjson::response(Body::from_stream(futures_util::stream::iter(chunks))))
+}

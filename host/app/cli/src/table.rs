@@ -1,0 +1,221 @@
+//! `weir table`: lookup tables.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use bytes::Bytes;
+use clap::{Args, Subcommand};
+use serde_json::Value;
+use weir_client::Admin;
+use weir_client::admin::ManifestOptions;
+use weir_client::admin::model::{
+    Manifest, ManifestTable, TableChange, TableDetails, TableList, TableOptions, TableVersion, build_label,
+};
+
+use super::output::{self, pluralize};
+use super::{GlobalOptions, arguments, manifest};
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Table {
+    /// Create or replace a table from a CSV, TSV or JSON Lines file. Succeeds once every instance has it.
+    #[command(
+        after_help = "Examples:\n  weir table put opted-out customers.csv --key id\n  weir table put opted-out customers.csv --expect-rows 1200 --max-age 2h"
+    )]
+    Put(Put),
+    /// List the tables.
+    #[command(after_help = "Example:\n  weir table list")]
+    List,
+    /// Show a table's columns, versions and uses.
+    #[command(after_help = "Example:\n  weir table show opted-out")]
+    Show(Name),
+    /// Print the row with a key. Fails if there is none.
+    #[command(after_help = "Example:\n  weir table get opted-out 007")]
+    Get {
+        #[command(flatten)]
+        table: Name,
+        /// Key of the row.
+        #[arg(allow_negative_numbers = true)]
+        key: String,
+    },
+    /// Restore the previous version, and discard the active one.
+    #[command(after_help = "Example:\n  weir table rollback opted-out")]
+    Rollback(Name),
+    /// Remove a table that nothing reads, with all its versions.
+    #[command(after_help = "Example:\n  weir table remove opted-out")]
+    Remove(Name),
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Name {
+    /// Table name. A tenant's table is named NAME@TENANT.
+    #[arg(value_parser = arguments::table)]
+    name: String,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Put {
+    #[command(flatten)]
+    table: Name,
+    /// File with the rows, or - for standard input.
+    file: PathBuf,
+    /// Column with the keys. Only a new table needs it.
+    #[arg(long, value_name = "COLUMN")]
+    key: Option<String>,
+    /// Fail unless the file has exactly this many distinct keys.
+    #[arg(long, value_name = "N", value_parser = arguments::number)]
+    expect_rows: Option<u64>,
+    /// Pause the subscriptions that read the table unless it is put again within this time. The limit stays until it is
+    /// set to none.
+    #[arg(long, value_name = "DURATION", value_parser = arguments::max_age)]
+    max_age: Option<u64>,
+    /// Accept a file that is empty, drops more than half of the rows or a column, or has another key column.
+    #[arg(long)]
+    force: bool,
+    /// Show how the verdicts on recent messages would change, and change nothing.
+    #[arg(long, conflicts_with = "expect_rows")]
+    dry_run: bool,
+}
+
+impl Table {
+    pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
+        let (admin, format) = (global.admin()?, global.output);
+        match self {
+            Self::Put(put) => put.run(&admin, global).await,
+            Self::List => output::result(format, &admin.tables().await?, print_list),
+            Self::Show(Name { name }) => output::result(format, &admin.table(&name).await?, print_details),
+            Self::Get { table, key } => {
+                output::result(format, &admin.table_row(&table.name, &key).await?, |row| {
+                    let mut table = output::Table::new(&["column", "value"]);
+                    table.pairs(
+                        row.iter().map(|(column, value): (_, &Value)| (column.as_str(), value.to_string())),
+                    );
+                    table.print();
+                })
+            }
+            Self::Rollback(Name { name }) => {
+                output::result(format, &admin.roll_back_table(&name).await?, print_change)
+            }
+            Self::Remove(Name { name }) => {
+                admin.remove_table(&name).await?;
+                output::confirm(format, &format!("removed the table {name}"))
+            }
+        }
+    }
+}
+
+impl Put {
+    async fn run(self, admin: &Admin, global: &GlobalOptions) -> anyhow::Result<()> {
+        let file = read_file(&self.file, admin.tables().await?.max_size)?;
+        if self.dry_run {
+            return self.preview(admin, global, file).await;
+        }
+        let mut options = TableOptions::default();
+        (options.key, options.max_age, options.expect_rows, options.force) =
+            (self.key, self.max_age, self.expect_rows, self.force);
+        output::result(global.output, &admin.put_table(&self.table.name, file, &options).await?, print_change)
+    }
+
+    /// Compares a manifest that has only this table.
+    async fn preview(self, admin: &Admin, global: &GlobalOptions, file: Bytes) -> anyhow::Result<()> {
+        let (mut table, mut wanted, mut options) =
+            (ManifestTable::default(), Manifest::default(), ManifestOptions::default());
+        (options.tenant, options.force) =
+            (self.table.name.split_once('@').map(|(_, tenant)| tenant.to_owned()), self.force);
+        (table.name, table.key, table.max_age, table.size) =
+            (self.table.name, self.key, self.max_age, Some(file.len() as u64));
+        wanted.tables.push(table);
+        let mut plan = match admin.diff_manifest(&wanted, &[file], &options).await {
+            Err(weir_client::AdminError::Refused { reason, .. }) if reason.starts_with("tables[0]: ") => {
+                bail!("{}", reason.trim_start_matches("tables[0]: "))
+            }
+            result => result?,
+        };
+        plan.kept.clear();
+        manifest::print_diff(global, &plan)
+    }
+}
+
+/// Reads a table's file, or standard input for `-`. Stops as soon as that is known to exceed `limit`.
+pub(super) fn read_file(path: &Path, limit: u64) -> anyhow::Result<Bytes> {
+    let is_stdin = path == Path::new("-");
+    let name = if is_stdin { "standard input".to_owned() } else { path.display().to_string() };
+    let read = || -> io::Result<Option<Vec<u8>>> {
+        if !is_stdin && path.metadata()?.len() > limit {
+            return Ok(None);
+        }
+        let input: Box<dyn Read> = if is_stdin { Box::new(io::stdin()) } else { Box::new(File::open(path)?) };
+        let mut bytes = Vec::new();
+        Ok((input.take(limit.saturating_add(1)).read_to_end(&mut bytes)? as u64 <= limit).then_some(bytes))
+    };
+    match read().with_context(|| format!("cannot read {name}"))? {
+        Some(bytes) => Ok(bytes.into()),
+        None => bail!(
+            "{name} is larger than {}, the limit for a table (plugins.max-artifact-size)",
+            output::format_size(limit)
+        ),
+    }
+}
+
+/// Returns the short name of a version.
+pub(super) fn version_label(sha256: &str) -> String {
+    build_label("", sha256)
+}
+
+pub(super) fn format_max_age(seconds: u64) -> String {
+    humantime::format_duration(Duration::from_secs(seconds)).to_string()
+}
+
+fn print_change(TableChange { outcome, table: TableDetails { name, active, .. }, .. }: &TableChange) {
+    let (rows, version) = (pluralize(active.rows, "row", "rows"), version_label(&active.sha256));
+    let note = if outcome == "renewed" { ", unchanged" } else { "" };
+    output::line(&format!("{} the table {name}: {rows}, version {version}{note}", outcome.replace('-', " ")));
+}
+
+fn print_list(TableList { tables, .. }: &TableList) {
+    let mut list = output::Table::new(&["table", "rows", "key", "version", "last put", "max age", "status"]);
+    for TableDetails { name, active, renewed_at, max_age, problem, .. } in tables {
+        list.row([
+            name.clone(),
+            active.rows.to_string(),
+            active.columns.first().cloned().unwrap_or_default(),
+            version_label(&active.sha256),
+            output::format_time(*renewed_at),
+            output::or_dash(&max_age.map(format_max_age).unwrap_or_default()),
+            problem.clone().unwrap_or_else(|| "ok".to_owned()),
+        ]);
+    }
+    if tables.is_empty() { output::line("no tables; weir table put creates one") } else { list.print() }
+}
+
+fn print_details(table: &TableDetails) {
+    let mut details = output::Table::new(&["table", ""]).titled(&table.name);
+    details.pairs([
+        ("status", table.problem.clone().unwrap_or_else(|| "ok".to_owned())),
+        ("key", table.active.columns.first().cloned().unwrap_or_default()),
+        ("columns", table.active.columns.join(", ")),
+        ("memory", output::format_size(table.memory)),
+        ("last put", output::format_time(table.renewed_at)),
+        ("max age", output::or_dash(&table.max_age.map(format_max_age).unwrap_or_default())),
+    ]);
+    details.pairs(table.used_by.iter().map(|place| ("used by", place.clone())));
+    details.print();
+    output::line("");
+    let mut versions = output::Table::new(&["version", "state", "rows", "size", "since", "source"]);
+    for (i, TableVersion { sha256, rows, size, since, source, .. }) in
+        [&table.active].into_iter().chain(&table.previous).enumerate()
+    {
+        let state = if i == 0 { "active" } else { "previous" }.to_owned();
+        versions.row([
+            version_label(sha256),
+            state,
+            rows.to_string(),
+            output::format_size(*size),
+            output::format_time(*since),
+            source.clone(),
+        ]);
+    }
+    versions.print();
+}

@@ -1,0 +1,85 @@
+//! The lookup tables of `weir try`: files, or copies of the server's.
+
+use std::path::PathBuf;
+use std::str::FromStr;
+use std::sync::Arc;
+
+use anyhow::{Context as _, bail};
+use weir_client::Admin;
+use weir_host::unstable::Parts;
+use weir_registry::{ConfiguredExtension, NewTable, Reader};
+use weir_server::config::MAX_ARTIFACT_SIZE;
+use weir_table::{Table, TableName};
+use weir_types::Kind;
+
+use super::LocalExtension;
+
+/// The value of `--table`.
+#[derive(Clone, Debug)]
+pub(super) struct TableFile {
+    name: TableName,
+    key: String,
+    file: PathBuf,
+}
+
+impl FromStr for TableFile {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let parts = text.split_once('=').and_then(|(table, file)| Some((table.split_once(':')?, file)));
+        let ((name, key), file) =
+            parts.ok_or("expected NAME:KEY=FILE, such as opted-out:id=customers.csv")?;
+        Ok(Self { name: TableName::new(name)?, key: key.to_owned(), file: file.into() })
+    }
+}
+
+impl TableFile {
+    pub(super) fn load(&self, host: &Parts) -> anyhow::Result<()> {
+        let file = crate::table::read_file(&self.file, MAX_ARTIFACT_SIZE.0)?;
+        put(host, &self.name, &file, &self.key).with_context(|| self.file.display().to_string())
+    }
+}
+
+fn put(host: &Parts, name: &TableName, file: &[u8], key: &str) -> anyhow::Result<()> {
+    if host.registry.table(name.as_str()).is_some() {
+        bail!("the table {name} is given twice");
+    }
+    let mut new = NewTable::new(Table::parse(file, key)?, String::new());
+    new.force = true;
+    Ok(host.committer.commit(|proposal| proposal.classes.put_table(name, &new).map(|_| ((), ())))??)
+}
+
+impl LocalExtension {
+    fn missing_tables(&self, configured: &ConfiguredExtension) -> Vec<TableName> {
+        configured
+            .tables()
+            .keys()
+            .filter(|name| self.parts().registry.table(name.as_str()).is_none())
+            .cloned()
+            .collect()
+    }
+
+    /// Copies the tables that a filter or transform reads, unless they were given.
+    pub(super) async fn fetch_tables(&self, admin: &Admin) -> anyhow::Result<()> {
+        let configured = self.without_tables(self.message_kind().unwrap_or(Kind::Filter))?;
+        for name in self.missing_tables(&configured) {
+            let (table, rows) = (admin.table(name.as_str()).await?, admin.table_rows(name.as_str()).await?);
+            put(self.parts(), &name, &rows, table.active.columns.first().map_or("", String::as_str))?;
+        }
+        Ok(())
+    }
+
+    /// Returns the extension with its configuration and its tables.
+    pub(super) fn configured(&self, kind: Kind) -> anyhow::Result<Arc<ConfiguredExtension>> {
+        let configured = self.without_tables(kind)?;
+        if let Some(name) = self.missing_tables(&configured).first() {
+            bail!("{} reads the table {name}; pass it with --table {name}:KEY=FILE", self.class);
+        }
+        let tenant = configured.tables().keys().find_map(TableName::tenant).filter(|_| kind != Kind::Lister);
+        Ok(self
+            .parts()
+            .registry
+            .snapshot()
+            .with_tables(&configured, &Reader::Operator(tenant.map(str::to_owned)))?)
+    }
+}

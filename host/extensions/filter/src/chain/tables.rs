@@ -1,0 +1,83 @@
+//! The lookup tables of a chain's filters. A table that cannot be read pauses the chain, whatever its failure policy,
+//! because skipping the filter would treat the table as empty.
+
+use std::time::Instant;
+
+use weir_registry::{Reader, Snapshot, Unavailable};
+use weir_types::Scope;
+
+use super::{CallableFilter, Chain, ResolvedFilters, UNAVAILABLE_RETRY_DELAY};
+
+impl Chain {
+    fn reader_of(&self, step: usize) -> Reader {
+        let is_stated = self.consumer_filter.is_some() && step + 1 == self.binding.filters.len();
+        if is_stated || (step == 0 && self.scope != Scope::Installed) {
+            return Reader::Consumer;
+        }
+        let mut required = self.policy.applied().flat_map(|it| it.filters.iter().map(move |_| it));
+        required.nth(step).map_or_else(|| self.binding.reader(), |binding| binding.reader())
+    }
+
+    /// Gives each filter its tables. Returns when to do that again even if nothing has changed, and why the chain must
+    /// pause.
+    pub(super) fn add_tables(
+        &self,
+        classes: &Snapshot,
+        filters: &mut [Result<CallableFilter, Unavailable>],
+        now: Instant,
+    ) -> (Option<Instant>, Option<Unavailable>) {
+        let mut expires = None;
+        for (step, called) in filters.iter_mut().enumerate() {
+            let Ok(called) = called else { continue };
+            if called.shadow.is_none() && called.versions().all(|filter| filter.tables().is_empty()) {
+                continue;
+            }
+            let reader = self.reader_of(step);
+            let times = called.versions().filter_map(|filter| classes.tables_expire(filter));
+            expires = times.filter(|time| *time > now).chain(expires).min();
+            match classes.with_tables(&called.filter, &reader) {
+                Ok(filter) => called.filter = filter,
+                Err(error) => return (Some(now + UNAVAILABLE_RETRY_DELAY), Some(error)),
+            }
+            called.trial = called.trial.take().map(|trial| classes.trial_with_tables(trial, &reader));
+            called.shadow = called.shadow.take().map(|shadow| shadow.reading(classes, reader));
+        }
+        (expires, None)
+    }
+
+    /// Returns why a filter could not read its tables now, as far as is known without calling an extension.
+    pub(super) fn table_obstacle(&self, classes: &Snapshot) -> Option<Unavailable> {
+        self.binding.filters.iter().enumerate().find_map(|filter| {
+            let (key, config) = self.locate(classes, filter);
+            let configured = classes.cached(&key, config.as_ref()).filter(|it| !it.tables().is_empty())?;
+            classes.with_tables(&configured, &self.reader_of(filter.0)).err()
+        })
+    }
+
+    /// Returns whether a filter reads a table, or has not been configured yet and could. Calls no extension.
+    pub fn may_read_tables(&self) -> bool {
+        let classes = self.extensions.snapshot();
+        classes.has_tables()
+            && self.binding.filters.iter().enumerate().any(|filter| {
+                let (key, config) = self.locate(&classes, filter);
+                classes.cached(&key, config.as_ref()).is_none_or(|it| !it.tables().is_empty())
+            })
+    }
+
+    pub(crate) fn release_replaced_tables(&self, classes: &Snapshot) {
+        let holds_any = |resolved: &ResolvedFilters| {
+            let mut filters = resolved.filters.iter().flatten();
+            filters.any(|called| {
+                called.shadow.is_some() || called.versions().any(|it| classes.has_replaced_tables(it))
+            })
+        };
+        if self
+            .resolved
+            .load()
+            .as_deref()
+            .is_some_and(|it| it.generation < classes.generation() && holds_any(it))
+        {
+            self.resolved.store(None);
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! Lookup tables in the registry. (`table` is the registry's own map of classes.)
+//!
+//! | Module | Job |
+//! | --- | --- |
+//! | `record` | The versions of a table, as instances store and share them |
+//! | `reading` | Gives a configured extension one version of each table that it declares, or says why it must pause |
+//! | `draft` | Puts, rollbacks and removals, with their guards |
+//! | `loading` | Contents from the disk and from the shared state |
+
+pub(crate) mod draft;
+pub(crate) mod loading;
+pub(crate) mod reading;
+pub(crate) mod record;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use weir_model::{TableDetails, timestamp};
+use weir_table::{Table, TableName};
+
+use self::record::{SharedTables, TableRecord};
+use crate::Registry;
+
+pub(crate) type TableEntries = BTreeMap<TableName, Arc<TableEntry>>;
+
+pub(crate) struct TableEntry {
+    pub record: TableRecord,
+    /// The active version, or why this instance lacks it. An earlier one never takes its place.
+    pub loaded: Result<Arc<Table>, String>,
+}
+
+/// A change of one table.
+pub(crate) struct TableChange {
+    pub name: TableName,
+    pub before: Option<Arc<TableEntry>>,
+    pub after: Option<Arc<TableEntry>>,
+}
+
+impl TableEntry {
+    /// Returns the rows, or why no extension may read them now.
+    fn usable(&self, now: SystemTime) -> Result<&Arc<Table>, String> {
+        let TableRecord { name, renewed_at, .. } = &self.record;
+        if let Some(max_age) =
+            self.record.max_age().filter(|_| self.record.expires_at() <= Some(timestamp(now)))
+        {
+            let renewed = humantime::format_rfc3339_seconds(
+                SystemTime::UNIX_EPOCH + std::time::Duration::from_millis(*renewed_at),
+            );
+            return Err(format!(
+                "the table {name} was last put at {renewed}, and its maximum age is {}; run `weir table put {name} FILE`",
+                humantime::format_duration(max_age)
+            ));
+        }
+        self.loaded.as_ref().map_err(|reason| format!("this instance lacks the table {name}: {reason}"))
+    }
+
+    fn details(&self) -> TableDetails {
+        let (record, mut details) = (&self.record, TableDetails::default());
+        (details.name, details.active) = (record.name.to_string(), record.active.details.clone());
+        details.previous = record.previous.iter().map(|version| version.details.clone()).collect();
+        (details.renewed_at, details.max_age) = (record.renewed_at, record.max_age);
+        details.problem = self.usable(SystemTime::now()).err();
+        details.memory = self.loaded.as_ref().map_or(0, |table| table.memory() as u64);
+        details
+    }
+}
+
+impl TableChange {
+    /// Returns the ids of the contents that are not needed afterwards.
+    pub(crate) fn stale(&self) -> impl Iterator<Item = &str> {
+        let is_stale = |id: &&str| self.after.iter().flat_map(|it| it.record.ids()).all(|kept| kept != *id);
+        self.before.iter().flat_map(|it| it.record.ids()).filter(is_stale)
+    }
+}
+
+impl Registry {
+    /// Returns all lookup tables, sorted by name, without their uses.
+    pub fn tables(&self) -> Vec<TableDetails> {
+        self.state.table.load().lookup.values().map(|entry| entry.details()).collect()
+    }
+
+    /// Returns one of [`tables`](Self::tables).
+    pub fn table(&self, name: &str) -> Option<TableDetails> {
+        self.state.table.load().lookup.get(name).map(|entry| entry.details())
+    }
+
+    /// Returns the rows of a table's active version, even if it is too old for extensions, or why this instance lacks them.
+    pub fn table_rows(&self, name: &str) -> Option<Result<Arc<Table>, String>> {
+        self.state.table.load().lookup.get(name).map(|entry| entry.loaded.clone())
+    }
+
+    /// Returns the records of all tables.
+    pub fn shared_tables(&self) -> SharedTables {
+        self.state.table.load().lookup.values().map(|entry| entry.record.clone()).collect()
+    }
+}

@@ -1,0 +1,136 @@
+use std::sync::Arc;
+
+use crate::{Table, TableName, scope};
+
+const PLAIN: &str = "id,name,tier\n007,\"Bond, James\",gold\n8,Zoë,\n";
+
+fn parse(text: &str) -> Table {
+    Table::parse(text.as_bytes(), "id").unwrap_or_else(|error| panic!("{text:?}: {error}"))
+}
+
+#[test]
+fn cells_are_text() {
+    let table = parse(PLAIN);
+    assert_eq!(table.get("007").unwrap().to_json(), r#"{"id":"007","name":"Bond, James","tier":"gold"}"#);
+    assert_eq!(table.get("8").unwrap().to_json(), r#"{"id":"8","name":"Zoë","tier":""}"#);
+    assert!(table.get("7").is_none() && table.get("").is_none());
+}
+
+#[test]
+fn files_as_people_save_them_give_the_same_table() {
+    let utf16 = format!("\u{feff}{}", PLAIN.replace('\n', "\r\n"))
+        .encode_utf16()
+        .flat_map(u16::to_le_bytes)
+        .collect();
+    let texts = [
+        "id;name;tier\n007;Bond, James;gold\n8;Zoë;\n",
+        "id\tname\ttier\n007\tBond, James\tgold\n8\tZoë\t",
+        "\u{feff}ID,Name,TIER\r\n007,\"Bond, James\",gold\r\n\r\n,,\r\n8,Zoë,\r\n",
+        "sep=;\nCustomers of 30 December;;\n;;\n\"Id\";name;tier;\n007;Bond, James;gold;\n8;Zoë;;\n",
+        "name , id ,tier\n\"Bond, James\", 007 ,gold\nZoë,8,\nname,ID,tier\nZoë,8,\n",
+        ",id,name,tier\n0,007,\"Bond, James\",gold\n1,8,Zoë,\n",
+        "{\"id\":\"007\",\"Name\":\"Bond, James\",\"tier\":\"gold\"}\n\n{\"tier\":\"\",\"name\":\"Zo\\u00eb\",\"ID\":8}",
+    ];
+    for file in texts.map(Vec::from).into_iter().chain([utf16]) {
+        let table = Table::parse(&file, "Id").unwrap();
+        assert_eq!(table.content(), parse(PLAIN).content(), "{}", String::from_utf8_lossy(&file));
+    }
+}
+
+#[test]
+fn errors_name_the_line_and_the_cause() {
+    for (file, expected) in [
+        (&b"id,a\n1,x\n\n\n1,y\n"[..], "line 5: the row has the same key as line 2, but other values"),
+        (b"id,a\n1,\"x\ny\"\n2\n", "line 4: the row has 1 cell, but the header in line 1 has 2"),
+        (b"id,a\n1,x,y\n", "line 2: the row has 3 cells"),
+        (b"id,a\n,x\n", "line 2: the row has no key"),
+        (b"id,a\n1,\"x\n2,y\n", "line 2: a quote opens a cell"),
+        (b"id,a\n1,\"x", "line 2: a quote opens a cell"),
+        (b"id,a\n1,\"x\n2,\"y\"\n", "line 2: a quote opens a cell"),
+        (b"a,id\nx, \"1\"\n", "line 2: a cell has a space before its opening quote"),
+        (b"id\n1.23457E+11\n", "line 2: the key is a long number that a spreadsheet has rounded"),
+        (b"1\n2\nid\n3\n", "line 1: it could be a row, but the header is in line 3"),
+        (b"1,x\nid,a\n", "line 1: it could be a row"),
+        (b"\nkey,a\n1,x\n", "line 2: expected a header with the key column \"id\""),
+        (b"id,a,A\n", "line 1: the header has the column \"a\" twice"),
+        (b"id,a\n1,gr\xfc\n", "line 2 is not valid UTF-8"),
+        (b"id,a\n1,x\n\0\0\0", "line 3: it has a NUL character"),
+        (b"{\"id\":1}\n{\"id\":1.5}", "line 2: the key \"id\" must be a string or an integer"),
+        (b"{\"id\":1}\n{\"a\":1}", "line 2: the row lacks the key \"id\""),
+        (b"{\"id\":1,\"ID\":2}", "line 1: the row has \"id\" twice"),
+        (b"{\n\"id\":1}", "line 1: invalid JSON"),
+        (b"[{\"id\":1}]", "it is a JSON array"),
+        (b"PK\x03\x04", "it is a spreadsheet"),
+    ] {
+        let error = Table::parse(file, "id").unwrap_err().to_string();
+        assert!(error.starts_with(expected), "{}: {error}", String::from_utf8_lossy(file));
+    }
+}
+
+#[test]
+fn json_values_keep_their_types_and_digits() {
+    let table = parse(
+        "{\"id\":123456789012345678901234,\"n\":1.50,\"tags\":[ 1, \"a b\" ]}\n{\"id\":\"x\",\"on\":true}",
+    );
+    let row = table.get("123456789012345678901234").unwrap().to_json();
+    assert_eq!(row, r#"{"id":"123456789012345678901234","n":1.50,"tags":[1,"a b"],"on":null}"#);
+    assert_eq!(Vec::from_iter(table.rows_with(3, "true").map(|row| row.cell(0).text())), [Some("x")]);
+    assert_eq!(table.rows_with(3, "null").count(), 0);
+    let content = table.content().clone();
+    assert_eq!(parse(&String::from_iter(Arc::new(table).into_json_lines(1))).content(), &content);
+}
+
+#[test]
+fn search_by_column_equals_a_scan() {
+    let rows = (0..1000).map(|n| format!("{n},team{}\n", n * n % 17));
+    let table =
+        Table::from_content(parse(&format!("id,team\n{}", String::from_iter(rows))).content().clone())
+            .unwrap();
+    for team in 0..17 {
+        let found = table.rows_with(1, &format!("team{team}")).count();
+        assert_eq!(found, (0..1000).filter(|n| n * n % 17 == team).count());
+    }
+}
+
+#[test]
+fn only_a_declared_table_can_be_read_and_only_during_a_call() {
+    let (result, declared) = scope::recording(|| scope::declare("t@acme", ["Tier"]));
+    let name = TableName::new("t@acme").unwrap();
+    assert_eq!(
+        (result, Vec::from_iter(declared)),
+        (Ok(()), vec![(name.clone(), ["tier".to_owned()].into())])
+    );
+    scope::reading(Arc::new(vec![(name, Arc::new(parse(PLAIN)))]), || {
+        assert_eq!(scope::cell("t@acme", "007", "TIER"), Ok(Some("gold".to_owned())));
+        assert_eq!(scope::cell("t@acme", "7", "tier"), Ok(None));
+        assert_eq!(scope::cell("t@acme", "7", "age").unwrap_err(), "the table t@acme has no column \"age\"");
+        assert!(scope::cell("t", "007", "tier").is_err());
+    });
+    assert!(scope::cell("t@acme", "007", "tier").is_err());
+    for invalid in ["", "a b", "..", "a/b", "a@", "a@b/c", "$a"] {
+        assert!(scope::declare(invalid, []).is_err(), "{invalid}");
+    }
+}
+
+#[test]
+fn fuzz_files() {
+    let seeds =
+        [PLAIN, "Title here\nid;a\n1;\"x\ny\"\n", "{\"id\":1,\"a\":[null]}\n{\"id\":\"b\"}\n"].map(Vec::from);
+    weir_fuzz::fuzz(&seeds, |file, _| {
+        let Ok(table) = Table::parse(file, "id") else { return };
+        let stored = Table::from_content(table.content().clone()).unwrap();
+        assert_eq!(stored.rows().count(), table.len());
+        for row in table.rows() {
+            assert_eq!(stored.get(row.cell(0).text().unwrap()).unwrap().to_json(), row.to_json());
+        }
+    });
+}
+
+#[test]
+fn fuzz_content() {
+    weir_fuzz::fuzz(&[parse(PLAIN).content().to_vec()], |content, _| {
+        let Some(table) = Table::from_content(content.to_vec().into()) else { return };
+        table.rows().for_each(|row| drop(row.to_json()));
+        assert!(table.rows_with(0, "007").count() <= table.rows().count());
+    });
+}

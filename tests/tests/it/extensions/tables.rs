@@ -1,0 +1,251 @@
+//! Lookup tables on the embedded broker, and on instances that share their state.
+
+use std::fs;
+use std::path::Path;
+
+use serde_json::{Value, json};
+use weir_tests::artifacts::{self, Form};
+use weir_tests::stock::Client;
+use weir_tests::wait;
+use weir_tests::weir::{Home, Weir};
+
+use super::instances::{add_vanished, name, run};
+use crate::driver::Driver;
+
+const BIND: &str = "filter bind --topic t --subscription s --cel (properties.id)in(table('out'))";
+
+fn home() -> Home {
+    Home::new().with_long_deadline("weir.Cel")
+}
+
+/// Writes a file, and puts it as the table `out`.
+pub(crate) fn put(weir: &Weir, file: &str, options: &str) -> Result<String, String> {
+    let path = weir.home().directory().join("out.csv");
+    fs::write(&path, file).unwrap();
+    run(weir, &format!("table put out {}{options}", path.display()))
+}
+
+#[track_caller]
+fn assert_refused(result: Result<String, String>, expected: &str) {
+    let error = result.unwrap_err();
+    assert!(error.contains(expected), "expected {expected:?}: {error}");
+}
+
+fn bind(weir: &Weir) {
+    weir.bind("t", "s", "weir.Cel", &json!({"expression": "!(properties.id in table('out'))"}), "deliver");
+}
+
+fn publish(client: &mut Driver, ids: &[&str]) {
+    client.publish("t", "\tbatch=10", &Vec::from_iter(ids.iter().map(|id| format!("{id}\t.id={id}"))));
+}
+
+fn files(directory: &Path) -> usize {
+    fs::read_dir(directory).unwrap().count()
+}
+
+#[test]
+fn each_version_applies_at_once_and_survives_a_restart() {
+    let weir = home().set("plugins.keep-versions=2").start();
+    assert_refused(run(&weir, BIND), "the table out does not exist");
+    assert_refused(put(&weir, "id\n1\n", ""), "--key");
+    put(&weir, "\u{feff}Opted out;\r\nID;since\r\n007;May\r\n8;June\r\n", " --key id").unwrap();
+    bind(&weir);
+    let mut python = Driver::start(Client::Python, &weir.service_url());
+    python.subscribe("t", "all", "");
+    python.subscribe("t", "s", "");
+    publish(&mut python, &["007", "7", "8", "9"]);
+    python.consume("s", &["7", "9"]);
+    let first = weir.get("/weir/v1/tables/out")["active"]["sha256"].clone();
+
+    let preview = put(&weir, "id,since\n8,June\n9,July\n", " --dry-run").unwrap();
+    assert!(preview.contains("of 4 recent messages, 2 would get another verdict"), "{preview}");
+    assert!(
+        put(&weir, "id,since\n8,June\n9,July\n", "").unwrap().starts_with("replaced the table out: 2 rows")
+    );
+    publish(&mut python, &["9", "007"]);
+    python.consume("s", &["007"]);
+    python.expect("all", &["007"]);
+    let id = python.run("identify\tpayload=007")["id"].clone();
+    let why = run(&weir, &format!("message why t {id} -s s")).unwrap();
+    assert!(why.contains(&format!("used version {:.8} of the table out", first.as_str().unwrap())), "{why}");
+    assert!(why.contains("lacks the key \"007\""), "{why}");
+    assert!(run(&weir, "table get out 9").unwrap().contains("July"));
+    assert_refused(run(&weir, "table get out 007"), "no row");
+    let tried = run(&weir, "try --topic t --cel (properties.id)in(table('out'))").unwrap();
+    assert!(tried.contains("3 accepted, 3 rejected"), "{tried}");
+    weir.wait_for_backlog("public/default/t", "s", 0);
+
+    let weir = weir.kill().start();
+    run(&weir, "table rollback out").unwrap();
+    assert_eq!(weir.get("/weir/v1/tables/out")["active"]["sha256"], first);
+    let mut python = Driver::start(Client::Python, &weir.service_url());
+    python.subscribe("t", "s", "");
+    publish(&mut python, &["007", "last"]);
+    // The acknowledgements may not have been stored before the crash.
+    while python.receive("s")["payload"] != "last" {}
+    assert_refused(run(&weir, "table remove out"), "in use by the binding of");
+    for n in 0..5 {
+        let _ = weir.call("PUT", "/weir/v1/tables/out", format!("id,since\n8,{n}\n").as_bytes()).ok();
+    }
+    let contents = weir.home().data().join("extensions/table-contents");
+    assert_eq!(files(&contents), 3);
+    run(&weir, "filter unbind --topic t --subscription s").unwrap();
+    run(&weir, "table remove out").unwrap();
+    assert_eq!(files(&contents), 0);
+    let audit = weir.get("/weir/v1/audit?target=out").to_string();
+    assert!(["table.put", "table.rollback", "table.remove"].iter().all(|it| audit.contains(it)), "{audit}");
+}
+
+#[test]
+fn a_failed_export_changes_nothing() {
+    let weir = home().set("plugins.max-artifact-size=1MiB").start();
+    put(&weir, "id,tier,since\n01,a,x\n02,b,x\n03,c,x\n", " --key id").unwrap();
+    weir.bind("t", "s", "weir.Cel", &json!({"expression": "table('out')[key].tier == 'a'"}), "withhold");
+    let before = weir.get("/weir/v1/tables/out");
+    for (file, options, expected) in [
+        ("", "", "no rows"),
+        ("id,tier,since\n01,a,x\n", "", "drops 2 of the table's 3 rows"),
+        ("id,tier,since\n1,a,x\n2,b,x\n3,c,x\n", "", "drops 3 of"),
+        ("id,tier\n01,a\n02,b\n03,c\n", "", "lacks the column \"since\""),
+        ("id,since\n01,x\n", " --force", "reads the column \"tier\""),
+        ("id,tier,since\n01,a,x\n02,b,x\n", " --expect-rows 3 --force", "distinct keys in the file is 2"),
+        ("id,tier,since\n01,a,x\n02,b,x\n01,c,x\n", " --force", "line 4: the row has the same key as line 2"),
+        (&"x".repeat(2 << 20), " --force", "larger than 1 MiB"),
+    ] {
+        assert_refused(put(&weir, file, options), expected);
+    }
+    assert_eq!(weir.call("PUT", "/weir/v1/tables/out", &[b'x'; 2 << 20]).status, 413);
+    assert_eq!(weir.get("/weir/v1/tables/out"), before);
+    assert_refused(
+        run(&weir, "filter bind --topic u --cel table('out')[key].teir=='a'"),
+        "no column \"teir\"",
+    );
+
+    let mut piped = weir.start_command(&["table", "put", "out", "-", "--force"]);
+    piped.write_line(r#"{"id": 1, "tier": "a"}"#);
+    assert!(piped.end().status.success());
+    assert_eq!(weir.get("/weir/v1/tables/out/row?key=1"), json!({"id": "1", "tier": "a"}));
+}
+
+/// The binding's failure policy is `deliver`.
+#[test]
+fn an_expired_or_damaged_table_pauses_until_it_is_put_again() {
+    let weir = home().start();
+    put(&weir, "id\n1\n", " --key id --max-age 1s").unwrap();
+    bind(&weir);
+    let check = |weir: &Weir, problem: &str, options: &str| {
+        wait::until(problem, || {
+            Some(weir.metric("weir_table_unusable{table=\"out\"}")).filter(|it| *it == 1).ok_or("usable")
+        });
+        let mut python = Driver::start(Client::Python, &weir.service_url());
+        python.subscribe("t", "s", "");
+        publish(&mut python, &["1", "2"]);
+        python.expect_paused("s", "t");
+        wait::until("the item", || match weir.get("/weir/v1/overview")["attention"].to_string() {
+            items if items.contains("unusable-table") && items.matches(problem).count() == 2 => Ok(()),
+            items => Err(items),
+        });
+        assert!(put(weir, "id\n1\n", options).unwrap().starts_with("renewed"));
+        python.consume("s", &["2"]);
+        weir.wait_for_backlog("public/default/t", "s", 0);
+    };
+    check(&weir, "maximum age", " --max-age none");
+    let (home, _) = weir.stop();
+    for file in fs::read_dir(home.data().join("extensions/table-contents")).unwrap() {
+        fs::write(file.unwrap().path(), "").unwrap();
+    }
+    check(&home.start(), "damaged", "");
+}
+
+#[test]
+fn put_fails_unless_every_instance_confirms_it() {
+    let state = tempfile::tempdir().unwrap();
+    let shared =
+        || home().set(&format!("gateway.state={}", state.path().display())).set("plugins.keep-versions=1");
+    let (a, b) = (shared().start(), shared().start());
+    for n in 0..4 {
+        put([&a, &b][n % 2], &format!("id,n\n1,{n}\n"), " --key id").unwrap();
+        assert_eq!([&b, &a][n % 2].get("/weir/v1/tables/out/row?key=1")["n"], n.to_string());
+    }
+    assert_eq!(files(&state.path().join("tables")), 2);
+    run(&a, "table rollback out").unwrap();
+    assert_eq!(b.get("/weir/v1/tables/out/row?key=1")["n"], "2");
+
+    let vanished = add_vanished(state.path());
+    let error = put(&a, "id,n\n1,4\n", "").unwrap_err();
+    let (active, lacking) = error.split_once("not been confirmed by").unwrap();
+    assert!(
+        active.contains(&name(&a)) && active.contains(&name(&b)) && lacking.contains(&vanished),
+        "{error}"
+    );
+    run(&a, &format!("gateway forget {vanished}")).unwrap();
+    assert!(put(&a, "id,n\n1,4\n", "").unwrap().starts_with("renewed"));
+
+    // An instance that joins later has no copy of its own.
+    bind(&a);
+    fs::remove_dir_all(state.path().join("tables")).unwrap();
+    drop((a.stop(), b.stop()));
+    let late = shared().try_listen().unwrap();
+    wait::until("the problem", || match late.call("GET", "/weir/v1/tables/out", b"").to_string() {
+        table if table.contains("missing from the store") => Ok(()),
+        table => Err(table),
+    });
+    put(&late, "id,n\n1,4\n", "").unwrap();
+    assert_eq!(late.get("/weir/v1/tables/out")["problem"], Value::Null);
+}
+
+#[test]
+fn a_manifest_changes_tables_together_with_their_bindings() {
+    let (weir, directory) = (home().start(), tempfile::tempdir().unwrap());
+    let command =
+        |verb: &str, name: &str| run(&weir, &format!("{verb} {}", directory.path().join(name).display()));
+    let write = |rows: &str, column: &str| {
+        let manifest = format!(
+            "[[tables]]\nname = 'plans'\nfile = 'plans.csv'\nkey = 'id'\nmax-age = '1h'\n\n[[bindings]]\ntopic = 't'\n\
+             required = 'gold'\nfilters = [{{ class = 'weir.Cel', config = {{ expression = \"table('plans')[key].{column} == 'a'\" }} }}]\n"
+        );
+        fs::write(directory.path().join("m.toml"), manifest).unwrap();
+        fs::write(directory.path().join("plans.csv"), rows).unwrap();
+    };
+    put(&weir, "id\n1\n", " --key id").unwrap();
+    write("id,tier\n1,a\n1,b\n", "tier");
+    assert_refused(
+        command("apply", ""),
+        "m.toml, line 1: tables[0] is invalid: the file is not a valid table: line 3",
+    );
+    write("id,tier\n1,a\n2,b\n", "level");
+    assert_refused(command("apply", ""), "no column \"level\"");
+    assert_refused(run(&weir, "table show plans"), "does not exist");
+    write("id,tier\n1,a\n2,b\n", "tier");
+    assert!(command("apply --prune", "").unwrap().contains("add the table plans"));
+    command("diff --prune", "").unwrap();
+    write("id,level\n1,a\n2,b\n", "level");
+    assert_refused(command("apply", ""), "--force");
+    command("apply --force", "").unwrap();
+
+    command("export", "copy").unwrap();
+    command("diff --prune", "copy").unwrap();
+    fs::write(directory.path().join("m.toml"), "bindings = []").unwrap();
+    command("apply --prune", "").unwrap();
+    assert_eq!(weir.get("/weir/v1/tables")["tables"].as_array().unwrap().len(), 1);
+    command("apply", "copy").unwrap();
+    assert_eq!(weir.get("/weir/v1/tables/plans/row?key=2"), json!({"id": "2", "level": "b"}));
+    assert_eq!(weir.get("/weir/v1/tables/plans")["max-age"], 3600);
+}
+
+#[test]
+fn a_native_lister_reads_a_table() {
+    let home = Home::new();
+    home.install_plugin("catalogue.so", &artifacts::read("catalogue-lister", Form::Native));
+    let weir = home.start();
+    for topic in ["a", "b"] {
+        run(&weir, &format!("topic create {topic}")).unwrap();
+    }
+    let choose = r#"listing use demo.CatalogueLister --config {"table":"out"}"#;
+    assert_refused(run(&weir, choose), "the table out does not exist");
+    put(&weir, "topic,team\na,red\nb,blue\ngone,red\n", " --key topic").unwrap();
+    run(&weir, choose).unwrap();
+    let listed = weir.get("/weir/v1/listing/preview/public/default?role=red");
+    assert_eq!(listed["topics"], json!(["persistent://public/default/a"]));
+    assert_refused(run(&weir, "table remove out"), "in use by the lister demo.CatalogueLister");
+}
