@@ -83,7 +83,9 @@ impl Registry {
         }
         let loader = ArtifactLoader::new(options, store, opener);
         let registry = Self::new(Some(loader), configs, files, builtins);
-        crate::lookup::loading::restore(&registry.state, tables);
+        if !tables.is_empty() {
+            crate::lookup::loading::restore(&registry.state, tables);
+        }
         for registration in registrations {
             restore::restore(&registry.state, registration);
         }

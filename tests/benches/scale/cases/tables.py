@@ -27,7 +27,7 @@ CONSTANT, LOOKUP = "payload.customer == 0", '!(payload.customer in table("custom
 
 def on_pulsar(bench: Bench) -> str:
     columns = {rows: measure(bench, rows) for rows in map(bench.scaled, ROWS)}
-    note = f"{bench.scaled(MESSAGES):,} JSON messages in LZ4 batches of {BATCH_SIZE}; medians of {ROUNDS} rounds."
+    note = f"{bench.scaled(MESSAGES):,} JSON messages in batches of {BATCH_SIZE}; medians of {ROUNDS} rounds."
     return table("A lookup table of three columns, on a real Pulsar", "rows", columns, note)
 
 

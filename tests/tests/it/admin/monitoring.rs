@@ -110,6 +110,7 @@ pub(crate) fn busy_broker() -> (Weir, [Script; 2]) {
     let rules = json!({ "class": "weir.Redact", "config": { "fields": [{ "property": "phone", "action": "remove" }] } });
     let _ =
         weir.put("/weir/v1/bindings", &json!({ "required": "pii", "topic": TOPIC, "filters": [rules] })).ok();
+    let _ = weir.call("PUT", "/weir/v1/tables/plans?key=id", b"id\n1\n").ok();
     let consumers = filter_messages(&weir, TOPIC);
     wait_for(
         &weir,

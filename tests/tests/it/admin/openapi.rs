@@ -205,6 +205,9 @@ fn install(api: &mut Checker, filter: &[u8]) {
         }
     }
     api.run("/weir/v1", &["POST /extensions/{class}/rollback"]);
+    api.values.extend([("table", "plans".to_owned()), ("key", "1".to_owned())]);
+    let puts = ["PUT /tables/{table}?key=id id,n\n1,a", "PUT /tables/{table}?max-age=3600 id,n\n1,b"];
+    api.run("/weir/v1", &[&puts[..], &["POST /tables/{table}/rollback"]].concat());
     api.values.insert("class", CLASS.to_owned());
     let _ = api.call("PUT", "/weir/v1/extensions/{class}", filter).ok();
     let _ = api.call("PUT", "/weir/v1/extensions/{class}?shadow=true", &artifacts::accepting(CLASS)).ok();
@@ -324,6 +327,7 @@ fn responses_of_the_embedded_broker_match() {
             r#"POST /manifest/diff {"bindings":[{"topic":"t","filters":["a.Put"]}]}"#,
             r#"POST /manifest/apply {"bindings":[{"topic":"t","filters":["a.Put"]}]}"#,
             "DELETE /bindings?topic=t",
+            "DELETE /tables/{table}",
             "DELETE /extensions/{class}",
         ],
     );

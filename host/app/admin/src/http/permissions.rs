@@ -207,10 +207,8 @@ const SCHEMA: &[Row] = &[
     ("POST", "/version", Lookup),
 ];
 
-/// weir's routes whose responses are about the content of messages or tables.
+/// weir's routes whose responses are about the content of messages.
 const CONTENT: &[&str] = &[
-    "/tables/{table}/row",
-    "/tables/{table}/rows",
     "/messages",
     "/message/why",
     "/quarantine/message",
@@ -218,6 +216,9 @@ const CONTENT: &[&str] = &[
     "/extensions/{class}/diff",
     "/extensions/{class}/logs",
 ];
+
+/// weir's routes that return the rows of a table.
+const ROWS: &[&str] = &["/tables/{table}/row", "/tables/{table}/rows"];
 
 /// What a route that depends on the content of messages does for a caller to whom a required binding applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -258,7 +259,7 @@ pub(crate) fn rule(route: &str) -> Option<Rule> {
 
 /// Returns whether a role in `auth.read-only-roles` reads a route as a superuser does.
 pub(crate) fn is_for_read_only_roles(route: &str) -> bool {
-    route.strip_prefix("/weir/v1").is_some_and(|rest| !CONTENT.contains(&rest))
+    route.strip_prefix("/weir/v1").is_some_and(|rest| !CONTENT.contains(&rest) && !ROWS.contains(&rest))
 }
 
 /// Returns what a method needs on a path template, or `None` if the table has no such row.

@@ -24,7 +24,8 @@ final class HostCalls implements ClassHolderTransformer {
             code.invoke(TABLES, "declare", code.var(1, text), code.var(2, text)).exit();
             MethodHolder read = type.getMethod(new MethodDescriptor("read", text, text, text, text));
             code = ProgramEmitter.create(read, context.getHierarchy());
-            code.invoke(TABLES, "read", text, code.var(1, text), code.var(2, text), code.var(3, text)).returnValue();
+            code.invoke(TABLES, "read", read.getResultType(), code.var(1, text), code.var(2, text), code.var(3, text))
+                    .returnValue();
         }
     }
 }
