@@ -39,9 +39,9 @@ pub(crate) const METHOD: &str = "@method";
 pub(crate) const CALENDAR: &str = "@calendar";
 /// `(name, key)`: whether a table has a key.
 pub(crate) const TABLE_HAS: &str = "@table.has";
-/// `(name, key, column?)`: a table's row, as a map.
+/// `(name, key, column)`: one column of a table's row, as a map.
 pub(crate) const TABLE_ROW: &str = "@table.row";
-/// `(name, key, column?)`: the same, as an optional.
+/// `(name, key, column)`: the same, as an optional.
 pub(crate) const OPTIONAL_TABLE_ROW: &str = "@table.row?";
 
 type Args<'b, 'v> = Vec<CowVal<'b, 'v>>;
@@ -59,8 +59,8 @@ const OWN: [(&str, &[usize], Function); 35] = [
     (METHOD, &[2, 3, 4, 5], strings::metered_method),
     (CALENDAR, &[1], convert::calendar),
     (TABLE_HAS, &[2], table::has),
-    (TABLE_ROW, &[2, 3], table::row::<false>),
-    (OPTIONAL_TABLE_ROW, &[2, 3], table::row::<true>),
+    (TABLE_ROW, &[3], table::row::<false>),
+    (OPTIONAL_TABLE_ROW, &[3], table::row::<true>),
     ("@@in", &[2], lookup::member),
     ("@size", &[1], lookup::size),
     ("@_==_", &[2], compare::equals::<true>),

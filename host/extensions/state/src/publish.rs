@@ -28,6 +28,7 @@ impl SharedStore for Replica {
         proposal
             .classes
             .new_contents()
+            .chain(proposal.classes.renewed_contents())
             .try_for_each(|(id, content)| tables::put(&self.bucket, id, content))?;
         let mut is_current = false;
         let change = |contents: &mut Contents| {

@@ -142,7 +142,9 @@ impl Replica {
 
     /// Activates the generation from the disk. The registry has restored its own extensions, which are at least as new.
     fn restore(&self, saved: &Arc<Contents>) -> Result<(), StateError> {
-        if let Err(FollowError::Malformed(error)) = self.follow(saved, ClassChanges::default(), true) {
+        // A put does not wait for an instance that has shut down, and messages may depend on that put.
+        let classes = self.extensions().without_tables("it has not read the shared state since it started");
+        if let Err(FollowError::Malformed(error)) = self.follow(saved, classes, true) {
             return Err(malformed(saved, &error));
         }
         let age = self.disk.generation_age().unwrap_or(Duration::MAX);

@@ -80,6 +80,9 @@ fn describe(own: &str, peers: &[Peer], generation: u64, table: &str) -> Option<S
     let names = |is_meant: &dyn Fn(&Peer) -> bool| {
         let all =
             Vec::from_iter(peers.iter().filter(|peer| is_meant(peer)).map(|peer| match peer.is_live() {
+                true if !peer.lacks(generation) && !has_table(peer, generation, table) => {
+                    format!("{} (cannot load it)", peer.instance.name)
+                }
                 true => peer.instance.name.clone(),
                 false => format!("{} (unreachable)", peer.instance.name),
             }));

@@ -3,7 +3,7 @@ package weir;
 import java.util.Objects;
 import weir.testing.TestTable;
 
-/** A lookup table, which operators upload with {@code weir table put}. A {@code long} key stands for its decimal text. */
+/** A lookup table, which operators upload with {@code weir table put}. An integer key stands for its digits. */
 public final class Table {
     private final String name;
 
@@ -11,7 +11,7 @@ public final class Table {
         this.name = name;
     }
 
-    /** Declares that the extension reads a table, and needs these columns. Call it while the extension is constructed. */
+    /** Declares that the extension reads a table, and needs these columns. Call it in the constructor. */
     public static Table declare(String name, String... columns) {
         declareToHost(Objects.requireNonNull(name, "the table's name is null"), String.join("\n", columns));
         return new Table(name);

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use serde_json::{Value, json};
+use serde_json::json;
 use weir_tests::artifacts::{self, Form};
 use weir_tests::stock::Client;
 use weir_tests::wait;
@@ -181,17 +181,39 @@ fn put_fails_unless_every_instance_confirms_it() {
     run(&a, &format!("gateway forget {vanished}")).unwrap();
     assert!(put(&a, "id,n\n1,4\n", "").unwrap().starts_with("renewed"));
 
-    // An instance that joins later has no copy of its own.
+    // The store's copy is damaged while b is down, and the same put through a repairs it.
+    let (b, _) = b.stop();
+    put(&a, "id,n\n1,5\n", "").unwrap();
+    for file in fs::read_dir(state.path().join("tables")).unwrap() {
+        fs::write(file.unwrap().path(), "").unwrap();
+    }
+    let b = b.start();
+    assert!(b.get("/weir/v1/tables/out")["problem"].to_string().contains("damaged in the store"));
+    put(&a, "id,n\n1,5\n", "").unwrap();
+    assert_eq!(b.get("/weir/v1/tables/out/row?key=1")["n"], "5");
+}
+
+#[test]
+fn an_instance_that_restarts_without_the_store_does_not_use_its_old_version() {
+    let directory = tempfile::tempdir().unwrap();
+    let (state, link) = (directory.path().join("state"), directory.path().join("link"));
+    fs::create_dir(&state).unwrap();
+    std::os::unix::fs::symlink(&state, &link).unwrap();
+    let [a, b] = [&state, &link].map(|path| home().set(&format!("gateway.state={}", path.display())).start());
+    put(&a, "id\n1\n2\n", " --key id").unwrap();
     bind(&a);
-    fs::remove_dir_all(state.path().join("tables")).unwrap();
-    drop((a.stop(), b.stop()));
-    let late = shared().try_listen().unwrap();
-    wait::until("the problem", || match late.call("GET", "/weir/v1/tables/out", b"").to_string() {
-        table if table.contains("missing from the store") => Ok(()),
-        table => Err(table),
-    });
-    put(&late, "id,n\n1,4\n", "").unwrap();
-    assert_eq!(late.get("/weir/v1/tables/out")["problem"], Value::Null);
+    let (b, _) = b.stop();
+    put(&a, "id\n1\n", "").unwrap();
+    fs::remove_file(&link).unwrap();
+    fs::write(&link, "").unwrap();
+    let b = b.start();
+    let mut python = Driver::start(Client::Python, &b.service_url());
+    python.subscribe("t", "s", "");
+    publish(&mut python, &["1", "2"]);
+    python.expect_paused("s", "t");
+    fs::remove_file(&link).unwrap();
+    std::os::unix::fs::symlink(&state, &link).unwrap();
+    python.consume("s", &["2"]);
 }
 
 #[test]
@@ -219,6 +241,9 @@ fn a_manifest_changes_tables_together_with_their_bindings() {
     write("id,tier\n1,a\n2,b\n", "tier");
     assert!(command("apply --prune", "").unwrap().contains("add the table plans"));
     command("diff --prune", "").unwrap();
+    let renewed = || weir.get("/weir/v1/tables/plans")["renewed-at"].as_u64();
+    let before = renewed();
+    assert!(command("apply", "").unwrap().contains("nothing changed") && renewed() > before);
     write("id,level\n1,a\n2,b\n", "level");
     assert_refused(command("apply", ""), "--force");
     command("apply --force", "").unwrap();
@@ -247,5 +272,12 @@ fn a_native_lister_reads_a_table() {
     run(&weir, choose).unwrap();
     let listed = weir.get("/weir/v1/listing/preview/public/default?role=red");
     assert_eq!(listed["topics"], json!(["persistent://public/default/a"]));
+    run(&weir, r#"extension configure demo.CatalogueLister {"table":"out"}"#).unwrap();
+    run(&weir, "listing use demo.CatalogueLister").unwrap();
+    let _ = weir.call("PUT", "/weir/v1/tables/other?key=topic", b"topic\na\n").ok();
+    assert_refused(
+        run(&weir, r#"extension configure demo.CatalogueLister {"table":"other"}"#),
+        "no column \"team\"",
+    );
     assert_refused(run(&weir, "table remove out"), "in use by the lister demo.CatalogueLister");
 }

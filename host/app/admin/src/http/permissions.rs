@@ -349,7 +349,7 @@ mod tests {
             its namespace. With a subscription in the path, that subscription's rules apply too. [Security](../security.md)\n\
             has the rest of the model. The console's static files need no credentials.\n"
             .to_owned();
-        let content = CONTENT.join("`, `");
+        let content = [CONTENT, ROWS].concat().join("`, `");
         write!(page, "\nA role in `auth.read-only-roles` may use only GET, and `/manifest/diff` for a list of changes. It reads `/weir/v1` as a superuser does, except for these\nroutes: `{content}`.\n").unwrap();
         page.push_str("\nThe last column is for routes that depend on the content of messages. It says what they do for a caller to whom a\n\
             [required binding](../guides/hide-fields.md) applies.\n");

@@ -44,9 +44,9 @@ pub(super) fn has<'b, 'v>(args: Args<'b, 'v>) -> CallResult<'b, 'v> {
     Ok(boolean(find(&args, |_| ())?.is_some()))
 }
 
-/// `table(name)[key]`, or `table(name)[?key]`. A third argument names the only column that is needed.
+/// `table(name)[key]`, or `table(name)[?key]`. The map has only the column in the third argument.
 pub(super) fn row<'b, 'v, const IS_OPTIONAL: bool>(args: Args<'b, 'v>) -> CallResult<'b, 'v> {
-    let only = args.get(2).and_then(|column| value::text(&**column));
+    let only = value::text(&*args[2]).unwrap_or_default();
     let row = find(&args, |row| to_map(row, only))?.transpose()?;
     match (row, IS_OPTIONAL) {
         (row, true) => Ok(CowVal::owned(CelOptional::from(row))),
@@ -58,9 +58,9 @@ pub(super) fn row<'b, 'v, const IS_OPTIONAL: bool>(args: Args<'b, 'v>) -> CallRe
     }
 }
 
-fn to_map(row: Row<'_>, only: Option<&str>) -> Result<Box<dyn Val>, ExecutionError> {
+fn to_map(row: Row<'_>, only: &str) -> Result<Box<dyn Val>, ExecutionError> {
     let mut entries = HashMap::new();
-    for (column, cell) in row.cells().filter(|(column, _)| only.is_none_or(|only| only == *column)) {
+    for (column, cell) in row.cells().filter(|(column, _)| only == *column) {
         let (Cell::Text(text) | Cell::Json(text)) = cell;
         // A byte of JSON can be a value.
         budget::charge(2 + if cell == Cell::Text(text) { text.len() / BYTES_PER_STEP } else { text.len() })?;

@@ -1,4 +1,5 @@
 //! Lookups in tables. `table(name)` is not a value, so an expression can neither iterate over a table nor copy it.
+//! Nor is a row, so that every column that it reads is declared.
 
 use cel::IdedExpr;
 use cel::common::ast::{CallExpr, Expr, operators};
@@ -10,8 +11,7 @@ use crate::check::StaticType;
 use crate::functions;
 
 /// The error for any other use of `table`.
-pub(super) const USAGE: &str =
-    "write key in table(\"name\"), table(\"name\")[key].column or table(\"name\")[?key], with a literal name";
+pub(super) const USAGE: &str = "write key in table(\"name\"), table(\"name\")[key].column or table(\"name\")[?key].column, with literal names";
 
 /// Returns the name in `table("name")`.
 fn table_name(node: &IdedExpr) -> Option<&str> {
@@ -49,10 +49,21 @@ fn selection(expr: &Expr) -> Option<(&'static str, &Expr, &str)> {
 impl Rewriter {
     /// Replaces a lookup in a table, together with the selection of a column. Returns `None` for other expressions.
     pub(super) fn table(&mut self, expr: &Expr) -> Option<Rewritten> {
-        if let Some(lookup) = row_lookup(expr) {
-            let static_type =
-                if lookup.0 == functions::TABLE_HAS { StaticType::Bool } else { StaticType::Unknown };
-            return Some(self.table_call(lookup, None).map(|call| (call, static_type)));
+        if let Expr::Call(CallExpr { func_name, target: Some(row), args }) = expr
+            && let Some((functions::OPTIONAL_TABLE_ROW, name, key)) = row_lookup(&row.expr)
+            && func_name == "hasValue"
+            && args.is_empty()
+        {
+            return Some(
+                self.table_call((functions::TABLE_HAS, name, key), None).map(|call| (call, StaticType::Bool)),
+            );
+        }
+        match row_lookup(expr) {
+            Some(lookup @ (functions::TABLE_HAS, ..)) => {
+                return Some(self.table_call(lookup, None).map(|call| (call, StaticType::Bool)));
+            }
+            Some(_) => return Some(Err(USAGE.into())),
+            None => {}
         }
         let (function, operand, column) = selection(expr)?;
         let (lookup, column) =

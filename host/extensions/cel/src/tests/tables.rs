@@ -54,6 +54,8 @@ fn an_expression_declares_its_tables_and_columns() {
     );
     for invalid in [
         "size(table('a')) > 0",
+        "cel.bind(row, table('a')[1], has(row.x))",
+        "table('a')[1][key] == 'x'",
         "1 in table(key)",
         "1 in table('a b')",
         "true in table('a')",

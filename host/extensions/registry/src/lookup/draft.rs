@@ -128,10 +128,11 @@ impl Draft {
         self.check_table_limits(name, details.size)?;
         let (renewed_at, is_from_manifest) = (details.since, new.is_from_manifest);
         let entry = match same.and_then(|same| Some((&same.record, same.loaded.as_ref().ok()?))) {
-            Some((record, rows)) => TableEntry {
-                record: TableRecord { renewed_at, ..record.clone() },
-                loaded: Ok(Arc::clone(rows)),
-            },
+            Some((record, rows)) => {
+                let mut record = TableRecord { renewed_at, ..record.clone() };
+                record.active.is_from_manifest |= is_from_manifest;
+                TableEntry { record, loaded: Ok(Arc::clone(rows)) }
+            }
             // Under a new id, the same rows also repair a version that instances lack.
             None => {
                 let mut previous = Vec::from_iter(old.iter().flat_map(|old| old.record.versions()).cloned());
@@ -229,6 +230,15 @@ impl Draft {
     /// Returns the contents that are new, with their ids.
     pub fn new_contents(&self) -> impl Iterator<Item = (&str, &[u8])> {
         self.staged.contents.iter().map(|(id, bytes)| (id.as_str(), &bytes[..]))
+    }
+
+    /// Returns the contents that have been put again. Storing them again repairs a copy that another instance finds damaged.
+    pub fn renewed_contents(&self) -> impl Iterator<Item = (&str, &[u8])> {
+        self.staged.tables.iter().filter_map(|TableChange { before, after, .. }| {
+            let (before, after) = (&before.as_ref()?.record, after.as_ref()?);
+            let (id, rows) = (after.record.active.id.as_str(), after.loaded.as_ref().ok()?);
+            (before.active.id == id).then(|| (id, &rows.content()[..]))
+        })
     }
 
     /// Returns the ids of the contents that nothing names afterwards.

@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use tracing::error;
-use weir_table::Table;
+use weir_table::{Table, TableName};
 
 use super::record::{SharedTables, StoredVersion, TableRecord};
 use super::{TableChange, TableEntry};
@@ -147,6 +147,17 @@ impl Registry {
             }
         }
         Ok(lacking)
+    }
+
+    /// Returns the changes that make this instance lack every table, until it adopts them again.
+    pub fn without_tables(&self, reason: &str) -> ClassChanges {
+        let withdraw = |(name, entry): (&TableName, &Arc<TableEntry>)| {
+            let after = TableEntry { record: entry.record.clone(), loaded: Err(reason.to_owned()) };
+            TableChange { name: name.clone(), before: Some(Arc::clone(entry)), after: Some(Arc::new(after)) }
+        };
+        let mut changes = ClassChanges::default();
+        changes.tables.extend(self.state.table.load().lookup.iter().map(withdraw));
+        changes
     }
 
     /// Returns the content with an id, unless it is missing or damaged.

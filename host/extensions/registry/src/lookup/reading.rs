@@ -8,7 +8,7 @@ use weir_table::scope::Tables;
 use weir_table::{Table, TableName};
 use weir_types::ClassName;
 
-use super::TableEntry;
+use super::{TableEntries, TableEntry};
 use crate::configured::ConfiguredExtension;
 use crate::errors::Unavailable;
 use crate::snapshot::Snapshot;
@@ -28,7 +28,7 @@ pub enum Reader {
 
 impl Reader {
     /// Checks that a class may read a table. The answer does not depend on whether the table exists.
-    pub(crate) fn check(&self, class: &ClassName, table: &TableName) -> Result<(), Unavailable> {
+    fn check(&self, class: &ClassName, table: &TableName) -> Result<(), Unavailable> {
         let reason = match (self, table.tenant()) {
             (Self::Consumer, _) => {
                 format!(
@@ -59,6 +59,29 @@ impl ConfiguredExtension {
     }
 }
 
+/// Returns each table that an extension declares, or why it cannot read that.
+pub(crate) fn declared<'a>(
+    all: &'a TableEntries,
+    configured: &ConfiguredExtension,
+    reader: &Reader,
+) -> impl Iterator<Item = Result<&'a TableEntry, Unavailable>> {
+    configured.tables().iter().map(move |(name, columns)| {
+        reader.check(configured.class(), name)?;
+        let rejected = |reason| Unavailable::Rejected { class: configured.class().clone(), reason };
+        let entry = all.get(name).ok_or_else(|| {
+            rejected(format!(
+                "the table {name} does not exist; create it with `weir table put {name} FILE --key COLUMN`"
+            ))
+        })?;
+        // An empty file has no header.
+        let active = &entry.record.active.details;
+        match columns.iter().find(|column| active.rows > 0 && !active.columns.contains(column)) {
+            Some(column) => Err(rejected(format!("the table {name} has no column {column:?}"))),
+            None => Ok(&**entry),
+        }
+    })
+}
+
 impl Snapshot {
     /// Returns whether any table exists.
     pub fn has_tables(&self) -> bool {
@@ -70,27 +93,7 @@ impl Snapshot {
     /// # Errors
     /// Returns why a binding of it would pause on every instance.
     pub fn check_tables(&self, configured: &ConfiguredExtension, reader: &Reader) -> Result<(), Unavailable> {
-        self.declared(configured, reader).try_for_each(|entry| entry.map(drop))
-    }
-
-    fn declared(
-        &self,
-        configured: &ConfiguredExtension,
-        reader: &Reader,
-    ) -> impl Iterator<Item = Result<&TableEntry, Unavailable>> {
-        configured.tables().iter().map(move |(name, columns)| {
-            reader.check(configured.class(), name)?;
-            let rejected = |reason| Unavailable::Rejected { class: configured.class().clone(), reason };
-            let entry = self.table.lookup.get(name).ok_or_else(|| {
-                rejected(format!("the table {name} does not exist; create it with `weir table put {name} FILE --key COLUMN`"))
-            })?;
-            // An empty file has no header.
-            let active = &entry.record.active.details;
-            match columns.iter().find(|column| active.rows > 0 && !active.columns.contains(column)) {
-                Some(column) => Err(rejected(format!("the table {name} has no column {column:?}"))),
-                None => Ok(&**entry),
-            }
-        })
+        declared(&self.table.lookup, configured, reader).try_for_each(|entry| entry.map(drop))
     }
 
     /// Returns the extension with this snapshot's version of each table that it declares. It has its own
@@ -107,7 +110,7 @@ impl Snapshot {
             return Ok(Arc::clone(configured));
         }
         let (mut tables, mut versions, now) = (Tables::new(), Vec::new(), SystemTime::now());
-        for entry in self.declared(configured, reader) {
+        for entry in declared(&self.table.lookup, configured, reader) {
             let entry = entry?;
             let rows: &Arc<Table> = entry
                 .usable(now)

@@ -10,8 +10,8 @@ use weir_types::{ClassName, Key, Kind, Scope};
 use crate::checksums::Checksums;
 use crate::config_cache::ConfigResult;
 use crate::configured::ConfiguredExtension;
-use crate::errors::{ConfigRejection, RegisterError};
-use crate::lookup::reading::Reader;
+use crate::errors::{ConfigRejection, RegisterError, Unavailable};
+use crate::lookup::reading::{Reader, declared};
 use crate::records::{Origin, RollbackRecord};
 use crate::reference::Reference;
 use crate::schema::check_config_limits;
@@ -105,11 +105,14 @@ pub(crate) fn check_all_configs(
     if let (Ok(new), Ok(_), true) =
         (&default, active.configured_or_empty(config), state.needs_config(&key.class))
     {
-        check_new_tables(state, new).map_err(|it| RegisterError::ConfigRejected(key.class.clone(), it))?;
+        check_new_tables(state, new, false)
+            .map_err(|it| RegisterError::ConfigRejected(key.class.clone(), it))?;
     }
     let binding_configs = state.configs_in_use(&key.class);
     for config in binding_configs.into_iter().filter(|config| active.configured(config).is_ok()) {
-        if let Err(rejection) = version.configured(&config).and_then(|new| check_new_tables(state, &new)) {
+        if let Err(rejection) =
+            version.configured(&config).and_then(|new| check_new_tables(state, &new, true))
+        {
             return Err(RegisterError::BindingConfigRejected(
                 key.class.clone(),
                 config.into(),
@@ -120,19 +123,21 @@ pub(crate) fn check_all_configs(
     Ok(default)
 }
 
-/// Checks that the tables exist which a class in use is about to read. Its subscriptions would pause otherwise.
-pub(crate) fn check_new_tables(state: &State, new: &ConfiguredExtension) -> Result<(), ConfigRejection> {
-    let table = state.table.load();
-    let missing = |name: &TableName| {
-        // A tenant must not learn whether someone else's table exists.
-        Reader::Operator(name.tenant().map(str::to_owned)).check(new.class(), name).is_err()
-            || !table.lookup.contains_key(name)
-    };
-    new.tables().keys().find(|name| missing(name)).map_or(Ok(()), |name| {
-        Err(ConfigRejection::whole(format!(
-            "it reads the table {name}, which does not exist or belongs to someone else"
-        )))
-    })
+/// Checks the tables that a class in use is about to read. Its subscriptions would pause otherwise. A class's own
+/// configuration serves every tenant, whereas that of a binding may name the tables of the binding's tenant.
+pub(crate) fn check_new_tables(
+    state: &State,
+    new: &ConfiguredExtension,
+    is_of_binding: bool,
+) -> Result<(), ConfigRejection> {
+    let of_binding = new.tables().keys().find_map(TableName::tenant).filter(|_| is_of_binding);
+    let reader = Reader::Operator(new.class().tenant().or(of_binding).map(str::to_owned));
+    declared(&state.table.load().lookup, new, &reader).try_for_each(|entry| entry.map(drop)).map_err(
+        |error| match error {
+            Unavailable::Rejected { reason, .. } => ConfigRejection::whole(reason),
+            other => ConfigRejection::whole(other.to_string()),
+        },
+    )
 }
 
 pub(crate) fn check_class_config(

@@ -73,7 +73,8 @@ fn apply_config(
         }
 
         if let (Ok(new), None, true) = (&default, rollback, state.needs_config(class)) {
-            check_new_tables(state, new).map_err(|rejection| reject_config(state, class, rejection))?;
+            check_new_tables(state, new, false)
+                .map_err(|rejection| reject_config(state, class, rejection))?;
         }
 
         let mut writer = state.lock();

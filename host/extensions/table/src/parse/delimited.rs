@@ -62,7 +62,7 @@ fn find_header(text: &str, key: &str) -> Result<Header, ParseError> {
             continue;
         };
         let header = Header { line, delimiter, names, end };
-        return match above.iter().find(|(_, content)| !header.could_follow(content)) {
+        return match above.iter().find(|(_, content)| !header.could_follow(content, key)) {
             None => Ok(header),
             Some((row, _)) => Err(ParseError::at(
                 *row,
@@ -88,12 +88,16 @@ fn find_header(text: &str, key: &str) -> Result<Header, ParseError> {
 
 impl Header {
     /// Returns whether a line above the header is a title. Skipping a row would lose it silently.
-    fn could_follow(&self, line: &str) -> bool {
-        let (filled, line) = (count_filled(&split(line, self.delimiter)), trim(line));
+    fn could_follow(&self, line: &str, key: &str) -> bool {
+        let (cells, line) = (split(line, self.delimiter), trim(line));
+        let looks_like_key =
+            |cell: &String| cell.contains(|c: char| c.is_ascii_digit()) && !cell.contains(' ');
+        let has_key = cells.len() == self.names.len()
+            && cells.iter().zip(&self.names).any(|(cell, name)| name == key && looks_like_key(cell));
         line.starts_with("sep=")
             || line.starts_with("# ")
-            || filled < count_filled(&self.names)
-            || (filled == 1 && line.contains(' '))
+            || (count_filled(&cells) < count_filled(&self.names) && !has_key)
+            || (count_filled(&cells) == 1 && line.contains(' '))
     }
 
     /// Adds the other columns after the key, and returns the index of each column's cell in a record.
@@ -129,9 +133,20 @@ impl Header {
                 return Err("a cell has a space before its opening quote; remove the space".to_owned());
             }
         }
+        // A cell after the last named column comes from a delimiter in another cell.
+        let expected = indexes.iter().max().map_or(0, |last| last + 1);
+        if self.names.len() == 1
+            && record[0].bytes().any(|byte| DELIMITERS.contains(&byte))
+            && !is_quoted(&record[0])
+        {
+            return Err(format!(
+                "the row has a delimiter, but the header in line {} has one column; quote the key",
+                self.line
+            ));
+        }
         let is_short = indexes.iter().any(|index| *index >= record.len());
-        if is_short || record.iter().skip(self.names.len()).any(|cell| !trim(cell).is_empty()) {
-            let (found, expected) = (record.len(), self.names.len());
+        if is_short || record.iter().skip(expected).any(|cell| !trim(cell).is_empty()) {
+            let found = record.len();
             let remedy = if is_short {
                 "the export may have ended early"
             } else {
@@ -149,13 +164,16 @@ impl Header {
 
 /// Refuses the keys that no message would find, because a program has changed them.
 fn check_key(key: &str) -> Result<(), &'static str> {
-    let is_rounded =
-        matches!(key.as_bytes(), [b'1'..=b'9', b'.' | b',' | b'E', .., b'+', b'0'..=b'9', b'0'..=b'9'])
-            && key.contains("E+");
+    let is_rounded = matches!(
+        key.as_bytes(),
+        [b'1'..=b'9', b'.' | b',' | b'E' | b'e', .., b'+', b'0'..=b'9', b'0'..=b'9']
+    ) && (key.contains("E+") || key.contains("e+"));
     if is_rounded {
         Err("the key is a long number that a spreadsheet has rounded; export that column as text")
     } else if key.starts_with("=\"") {
         Err("the key is a spreadsheet formula; export that column as text")
+    } else if key.len() > 2 && key.bytes().all(|byte| matches!(byte, b'-' | b'+')) {
+        Err("the row is a ruled line, so the file is a formatted report; export it as CSV")
     } else if key.contains('\n') {
         Err("the key has several lines; check the quotes")
     } else {
@@ -168,15 +186,18 @@ pub(super) fn read(text: &str, columns: &mut Vec<String>, builder: &mut Builder)
     let indexes = header.columns(columns).map_err(|reason| ParseError::at(header.line, reason))?;
     let rows = &text[header.end..];
     let (mut reader, mut record, mut start) = (reader(rows, header.delimiter), StringRecord::new(), (0, 1));
+    // The first line, while all keys are integers with the fraction that pandas adds.
+    let mut with_fraction = Some(None);
     while reader.read_record(&mut record).map_err(|error| ParseError::whole(error.to_string()))? {
         let end = (rows.len().min(reader.position().byte() as usize), reader.position().line() as usize);
         let (written, first_line) = (rows.get(start.0..end.0).unwrap_or_default(), start.1);
         start = end;
         // The reader skips empty lines as part of the next record.
         let line = header.line + first_line + written.bytes().take_while(|byte| *byte == b'\n').count();
-        // Concatenated exports repeat the header.
+        // Concatenated exports repeat the header. A single cell may be a key.
         let is_header = || {
-            record.len() == header.names.len()
+            record.len() > 1
+                && record.len() == header.names.len()
                 && record.get(indexes[0]).is_some_and(|key| trim(key).len() == columns[0].len())
                 && record
                     .iter()
@@ -187,11 +208,17 @@ pub(super) fn read(text: &str, columns: &mut Vec<String>, builder: &mut Builder)
             continue;
         }
         header.check(&record, written, &indexes).map_err(|reason| ParseError::at(line, reason))?;
+        let digits = trim(&record[indexes[0]]).strip_suffix(".0");
+        with_fraction = with_fraction
+            .filter(|_| digits.is_some_and(|it| it.parse::<i128>().is_ok()))
+            .map(|it| it.or(Some(line)));
         add_row(
             builder,
             &Vec::from_iter(indexes.iter().map(|index| Cell::Text(trim(&record[*index])))),
             line,
         )?;
     }
-    Ok(())
+    with_fraction.flatten().map_or(Ok(()), |line| {
+        Err(ParseError::at(line, "every key ends with .0, which no integer finds; export integers, or use JSON Lines for such keys"))
+    })
 }

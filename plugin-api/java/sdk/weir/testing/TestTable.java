@@ -76,6 +76,7 @@ public final class TestTable {
     List<String> matches(String column, String value, String wanted) {
         int searched = column(column);
         int found = column(wanted);
-        return rows.values().stream().filter(row -> row.get(searched).equals(value)).map(row -> row.get(found)).toList();
+        return rows.values().stream().filter(row -> row.get(searched).equals(value))
+                .map(row -> row.get(found)).toList();
     }
 }

@@ -41,7 +41,7 @@ pub(super) struct WantedTable {
 pub(super) struct TableChange {
     pub(super) name: TableName,
     pub(super) item: String,
-    /// The new rows, if they change, and the maximum age afterwards. `None` removes the table.
+    /// The rows to put, and the maximum age afterwards. `None` removes the table.
     after: Option<(Option<NewTable>, Option<u64>)>,
 }
 
@@ -143,19 +143,19 @@ impl Differ<'_> {
             }
             wanted => wanted.filter(|seconds| *seconds > 0),
         };
-        // The same rows repair a table that has expired or is damaged.
-        let rows = rows.filter(|_| {
-            old.as_ref().is_none_or(|old| old.active.sha256 != version.sha256 || old.problem.is_some())
-        });
-        if rows.is_none() && max_age == old_age {
+        let is_changed = max_age != old_age
+            || old.as_ref().is_none_or(|old| {
+                rows.is_some() && (old.active.sha256 != version.sha256 || old.problem.is_some())
+            });
+        if is_changed {
+            let before = old.map_or(Value::Null, |old| label(&old.active, old_age));
+            self.add("table", name.as_str(), before, label(&version, max_age));
+        } else if rows.is_none()
+            || (max_age.is_none() && self.admin.extensions.shared_tables().is_from_manifest(name.as_str()))
+        {
+            // Otherwise the same rows renew the table, or make it the manifest's.
             return Ok(None);
         }
-        self.add(
-            "table",
-            name.as_str(),
-            old.map_or(Value::Null, |old| label(&old.active, old_age)),
-            label(&version, max_age),
-        );
         Ok(Some(TableChange { name, item: item.to_owned(), after: Some((rows, max_age)) }))
     }
 }
