@@ -462,6 +462,11 @@ impl Relay {
     fn dismiss_consumer(&mut self, id: u64) {
         self.close_consumer(id);
         self.release_id(id);
+        self.notify_closed(id);
+    }
+
+    /// Tells the client that a consumer is closed, so that it subscribes again.
+    fn notify_closed(&mut self, id: u64) {
         self.to_client.send(CommandCloseConsumer {
             consumer_id: id,
             request_id: NO_REQUEST,

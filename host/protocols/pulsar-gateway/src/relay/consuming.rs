@@ -32,6 +32,9 @@ impl Relay {
             // The broker would ignore permits for a consumer that it has not accepted yet.
             consumer.relayed_permits = consumer.relayed_permits.saturating_add(permits.into());
             self.to_broker.forward(bytes);
+        } else if matches!(self.kind, ClientKind::Go(_)) && self.with_id(id).is_none() {
+            // The Go client ignores a CLOSE_CONSUMER that directly follows SUCCESS. It listens by the time it sends FLOW.
+            self.notify_closed(id);
         }
     }
 

@@ -152,7 +152,7 @@ impl Relay {
     }
 
     /// Returns the consumer that has this id or is asking for it.
-    fn with_id(&self, id: u64) -> Option<&Consumer> {
+    pub(super) fn with_id(&self, id: u64) -> Option<&Consumer> {
         let subscribing = self.requests.values().filter_map(|request| match request {
             Request::Subscribe(consumer) => Some(&**consumer),
             _ => None,

@@ -1,7 +1,7 @@
 use weir_filter::OnFailure;
 use weir_wire::pulsar::command::{
-    CommandCloseConsumer, CommandLookupTopic, CommandSend, CommandSendReceipt, CommandSubscribe,
-    CommandTopicMigrated, LookupType, ResourceType, SubType,
+    CommandCloseConsumer, CommandConnect, CommandFlow, CommandLookupTopic, CommandSend, CommandSendReceipt,
+    CommandSubscribe, CommandTopicMigrated, LookupType, ResourceType, SubType,
 };
 use weir_wire::pulsar::{Command, ServerError};
 
@@ -58,6 +58,25 @@ async fn entry_for_a_closed_consumer_is_neither_delivered_nor_acknowledged() {
     connection.client.send(CommandCloseConsumer { consumer_id: 1, ..Default::default() }).await;
     receive!(connection.broker, CloseConsumer);
     connection.deliver(0, &["no", "yes"]).await;
+    connection.assert_quiet().await;
+}
+
+#[tokio::test]
+async fn go_consumer_that_asks_for_messages_after_its_close_is_told_again() {
+    let script = Script::new().await;
+    let go = CommandConnect { client_version: "Pulsar-Go-v0.19.0".into(), ..connect() };
+    let mut connection = script.login(go).await.0;
+    let flow = || CommandFlow { consumer_id: 1, message_permits: 10 };
+    connection.subscribe(subscribe(SubType::Shared)).await;
+    connection.broker.send(CommandCloseConsumer { consumer_id: 1, ..Default::default() }).await;
+    receive!(connection.client, CloseConsumer);
+    connection.client.send(flow()).await;
+    assert_eq!(receive!(connection.client, CloseConsumer).consumer_id, 1);
+
+    // A client that subscribes again has seen the close.
+    connection.client.send(subscribe(SubType::Shared)).await;
+    receive!(connection.broker, Subscribe);
+    connection.client.send(flow()).await;
     connection.assert_quiet().await;
 }
 

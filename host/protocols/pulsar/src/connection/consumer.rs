@@ -50,6 +50,8 @@ pub(super) struct ConsumerHandle {
     close_notified: CancellationToken,
     /// Set when the client itself requested the close, so that it gets no CLOSE_CONSUMER.
     closed_by_client: Arc<AtomicBool>,
+    /// Set just before CLOSE_CONSUMER is sent.
+    is_close_sent: Arc<AtomicBool>,
     _lease: Lease,
 }
 
@@ -176,12 +178,14 @@ impl Connection<'_> {
         let (consumer, deliveries) = topic.subscribe(options).await.map_err(refusal)?;
         self.service.listing.record_subscription(&self.client, subscription_properties);
         let closed_by_client = Arc::new(AtomicBool::new(false));
+        let is_close_sent = Arc::new(AtomicBool::new(false));
         let task = DeliveryTask {
             consumer_id: request.consumer_id,
             partition: topic.name().partition().and_then(|index| i32::try_from(index).ok()).unwrap_or(-1),
             outbox: self.outbox.clone(),
             metrics: self.service.metrics.clone(),
             closed_by_client: Arc::clone(&closed_by_client),
+            is_close_sent: Arc::clone(&is_close_sent),
             supports_active_change: self.protocol >= ACTIVE_CONSUMER_CHANGE_SINCE,
         };
         let topic_recreated: Option<TopicRecreated> =
@@ -198,17 +202,21 @@ impl Connection<'_> {
             delivery_task,
             close_notified: notified,
             closed_by_client,
+            is_close_sent,
             _lease: lease,
         })
     }
 
-    pub(super) fn flow(&self, request: &CommandFlow) -> Result<(), ConnectionError> {
+    pub(super) async fn flow(&self, request: &CommandFlow) -> Result<(), ConnectionError> {
         if request.message_permits == 0 {
             return Err(ConnectionError::Violation("FLOW has zero permits".into()));
         }
         // An unknown consumer was closed while this command was in flight.
-        if let Some(handle) = self.consumers.get(&request.consumer_id) {
-            handle.consumer.flow(request.message_permits);
+        let Some(handle) = self.consumers.get(&request.consumer_id) else { return Ok(()) };
+        handle.consumer.flow(request.message_permits);
+        // The Go client ignores a CLOSE_CONSUMER that directly follows SUCCESS. It listens by the time it sends FLOW.
+        if matches!(self.kind, ClientKind::Go(_)) && handle.is_close_sent.load(Ordering::Acquire) {
+            self.outbox.send(frames::simple(close_notice(request.consumer_id))).await?;
         }
         Ok(())
     }
@@ -301,6 +309,7 @@ struct DeliveryTask {
     outbox: Outbox,
     metrics: Metrics,
     closed_by_client: Arc<AtomicBool>,
+    is_close_sent: Arc<AtomicBool>,
     supports_active_change: bool,
 }
 
@@ -380,13 +389,13 @@ impl DeliveryTask {
             drop(notified);
             topic_recreated.await;
         }
-        let closed = CommandCloseConsumer {
-            consumer_id: self.consumer_id,
-            request_id: NO_REQUEST,
-            ..Default::default()
-        };
-        let _closed = self.outbox.send(frames::simple(closed)).await;
+        self.is_close_sent.store(true, Ordering::Release);
+        let _closed = self.outbox.send(frames::simple(close_notice(self.consumer_id))).await;
     }
+}
+
+fn close_notice(consumer_id: u64) -> CommandCloseConsumer {
+    CommandCloseConsumer { consumer_id, request_id: NO_REQUEST, ..Default::default() }
 }
 
 #[cfg(test)]

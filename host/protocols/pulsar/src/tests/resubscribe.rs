@@ -1,4 +1,4 @@
-//! Tests of consumers that resubscribe after their topic is deleted.
+//! Tests of consumers that resubscribe after the broker has closed them.
 
 use weir_types::TopicName;
 use weir_wire::pulsar::command::{CommandCloseConsumer, CommandUnsubscribe, InitialPosition};
@@ -31,6 +31,20 @@ impl Peer {
             other => panic!("{other:?}"),
         }
     }
+}
+
+#[tokio::test]
+async fn go_consumer_that_asks_for_messages_after_its_close_is_told_again() {
+    let host = Host::start(Limits::default()).await;
+    let mut peer = host.connect().await;
+    peer.send(CommandConnect { client_version: "Pulsar-Go-v0.19.0".into(), ..connect() }).await;
+    assert!(matches!(peer.command().await, Command::Connected(_)));
+    peer.expect_success(CommandSubscribe { force_topic_creation: Some(true), ..subscribe(TOPIC, 1, 10) })
+        .await;
+    host.broker.delete_topic(&TopicName::new(TOPIC).unwrap(), true).await.unwrap();
+    peer.expect_close_consumer(1).await;
+    peer.send(CommandFlow { consumer_id: 1, message_permits: 10 }).await;
+    peer.expect_close_consumer(1).await;
 }
 
 #[tokio::test]
