@@ -24,6 +24,7 @@ FILTERS = {
 # These also have a required transform, which returns a copy of each payload.
 FILTERS |= {f"{name}-copied": FILTERS[name] for name in ("none", "selective")}
 SUBSCRIPTION = "s"
+RETRIES = f"-{SUBSCRIPTION}-RETRY"
 # The number of a received message whose payload is empty.
 EMPTY = -1
 
@@ -80,6 +81,9 @@ class Run:
             self.scenario.steps(self)
         except (StepError, json.JSONDecodeError, pulsar.PulsarException) as error:
             self.error = f"after {list(self.observations)}: {error}"
+            with contextlib.suppress(OSError, StepError):
+                for suffix in "", RETRIES:
+                    self.error += f"; the broker reports {self.dispatching(suffix)} for {self.topic}{suffix}"
         for producer in self.producers.values():
             # It may be reconnecting.
             with contextlib.suppress(pulsar.PulsarException):
@@ -131,6 +135,13 @@ class Run:
 
     def backlog(self, suffix=""):
         return self.broker.subscription(self.topic + suffix, SUBSCRIPTION)["msgBacklog"]
+
+    def dispatching(self, suffix):
+        """Returns the statistics that show whether a stalled consumer waits for the broker or for weir."""
+        found = self.broker.call_topic("GET", self.topic + suffix, "stats")["subscriptions"].get(SUBSCRIPTION, {})
+        names = "availablePermits", "msgOutCounter", "unackedMessages"
+        consumers = [{name: consumer.get(name) for name in names} for consumer in found.get("consumers", [])]
+        return {"msgBacklog": found.get("msgBacklog"), "consumers": consumers}
 
     def await_backlog(self, suffix=""):
         until("an empty backlog", lambda: self.backlog(suffix), lambda found: found == 0)

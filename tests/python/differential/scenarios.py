@@ -6,7 +6,7 @@ import time
 from servers import TIMEOUT_SECONDS, StepError, until
 
 from .clients import CLIENTS, JAVA_4_1, UNDECLARED, ClientError
-from .run import FILTERS, SUBSCRIPTION, number_of
+from .run import FILTERS, RETRIES, SUBSCRIPTION, number_of
 
 SCENARIOS = []
 JAVA, GO = ([client for client in CLIENTS if client.language == name] for name in ("java", "go"))
@@ -299,14 +299,13 @@ def ack_timeout(run):
 
 @scenario("shared", clients=JAVA + GO)
 def retry(run):
-    retries = f"-{SUBSCRIPTION}-RETRY"
     receive_traffic(run, retries="yes")
     postponed = part_of_each_batch(run)
     for number in postponed:
         run.ask("later", number, delay=1)
     receive_again(run, "retried", postponed)
     finish(run)
-    run.await_backlog(suffix=retries)
+    run.await_backlog(suffix=RETRIES)
 
 
 # Transactions
@@ -437,8 +436,9 @@ def rewind(run):
 @scenario("shared", "exclusive")
 def skip(run):
     run.subscribe(queue=4)
-    # This batch uses up the consumer's permits.
-    first, *_ = run.publish("++-" * 8)
+    # The batch uses up the consumer's permits. With an unacknowledged message before it, the gateway does not take a slow
+    # run for the difference `undeclared-option`.
+    _, first, *_ = run.publish("+ " + "++-" * 8)
     run.observe("delivered", run.receive([first]))
     traffic(run)
     run.administer("POST", f"subscription/{SUBSCRIPTION}/skip_all")
