@@ -85,17 +85,21 @@ TEST := cargo test --locked --workspace --no-fail-fast $(WITHOUT_GUESTS) $(FOR_T
 
 # Tests that repeat, for another language, version or mode, what `make test` checks. They run in `make test-full`.
 SDK_REPETITIONS := $(addprefix projects::,python_ typescript_ java_ go_ rust_) cel::rust_component \
-	$(addprefix sdk_conformance::,python_lister typescript_lister java_lister java::class_library java::uploaded_source)
+	$(addprefix sdk_conformance::,python_lister typescript_lister java_lister java::class_library java::uploaded_source \
+	java::entry_filter_sees)
 SERVER_REPETITIONS := rocketmq::gateway::weir_filters_for_two_brokers java_source::consumer_receives_the_same \
 	console::an_operator_runs_the_embedded_broker delivery::guarantees_hold_on_pulsar_4_0 \
-	entry_filters::entry_filter_gives_the_same clients::admin_tool_lists embedded::admin_tool_finds
+	entry_filters::entry_filter_gives_the_same clients::admin_tool_lists embedded::admin_tool_finds \
+	console::a_tenant_admin changes::every_route delivery::late_flights payloads::embedded_broker marker::embedded_broker \
+	group_bindings::binding_covers_every_consumer_of_the_embedded_broker stock_clients_use_acl_and_tls_with_the_embedded_broker \
+	class_filters::client_4_9 retry::client_4_2 matches_stock_clients_on_the_embedded_broker
 # Tests that start a Pulsar of their own. They run in `make full-servers` and `make full-gateway-check`.
 WITH_OWN_PULSAR := proxy_duties::gateway_uses_an_external_listener gateway_check::pulsar::other_cluster
 SKIPPED_TESTS := $(SDK_REPETITIONS) $(SERVER_REPETITIONS) $(WITH_OWN_PULSAR)
 
 .PHONY: test
 test: ## install the test dependencies, then run the linters and tests, and print the time of each step
-	+@tests/steps fmt try-downloads+build-for-tests downloads deny guests go s3 pulsar-clients run-tests+linters
+	+@tests/steps fmt try-downloads+build-for-tests downloads deny go s3 guests+pulsar-clients run-tests+linters
 
 # A download that fails here is tried again in the next step.
 .PHONY: try-downloads

@@ -108,7 +108,7 @@ fn start(home: Home) -> Weir {
 }
 
 #[test]
-fn compatibility_page_matches_stock_clients() {
+fn compatibility_page_matches_stock_clients_on_the_embedded_broker() {
     if let Some(addresses) = reference::broker() {
         let columns = columns(Server { addresses, cluster: None });
         let lines = exceptions(&columns).into_iter().filter(|(_, failure)| !matches!(failure, Unsupported));

@@ -15,7 +15,7 @@ const INTRODUCTION: &str = "\
 # Client compatibility
 
 The tables show which features work with each unmodified Pulsar client, [through the gateway](#gateway) and on the
-[embedded broker](#embedded-broker). `make test` runs them over real connections and fails if this page differs.
+[embedded broker](#embedded-broker). `make test-full` runs them over real connections and fails if this page differs.
 `make compatibility` regenerates the page. See also [Pulsar support](reference/pulsar.md) and
 [Limitations](limitations.md).
 
