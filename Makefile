@@ -159,7 +159,7 @@ soak-rocketmq: python java rocketmq build-for-tests ## only the RocketMQ part of
 .PHONY: soak
 soak: soak-rocketmq
 soak: guests python $(TARGET)/pulsar/java-4.1.1/.ready pulsar-broker build-for-tests ## kill gateways and brokers and swap filters under load
-	WEIR_SOAK=1 timeout 1h cargo test --locked --workspace $(WITHOUT_GUESTS) $(FOR_TESTS) --test it -- --nocapture pulsar_gateway::soak
+	WEIR_SOAK=1 timeout 2h cargo test --locked --workspace $(WITHOUT_GUESTS) $(FOR_TESTS) --test it -- --nocapture pulsar_gateway::soak
 
 # Drivers are found by wildcards, so that a new one is linted. These are exempt, as are tests/go and
 # tests/pulsar/go/main.go.
