@@ -74,7 +74,7 @@ pub trait Filter: Send {
     ///
     /// The low byte is the verdict: 0 accept, 1 reject, 2 reschedule, or 3 error, whose message is logged.
     /// For a reschedule, the high 32 bits are the delay in milliseconds. An error can be
-    /// [temporary](super::TEMPORARY_ERROR).
+    /// [temporary](crate::native::TEMPORARY_ERROR).
     ///
     /// Returns the panic message if the filter panicked. All of `verdicts` is then invalid, and the instance
     /// must be discarded.
