@@ -2,6 +2,7 @@
 
 import concurrent.futures
 import itertools
+import json
 import signal
 
 from servers import StepError, Weir, until
@@ -89,19 +90,28 @@ def two_gateways(stage: Stage, binary: str | None = None) -> list[Weir]:
 def kill(stage: Stage) -> None:
     """Kills the gateway that applies, or the other, as soon as the apply has written to the store."""
     applying, following = two_gateways(stage)
-    for victim, written in [(applying, "generations/*.json"), (following, "generations/*.json"), (applying, "a*/**/*")]:
+
+    def committed() -> object:
+        """Returns what the newest generation has chosen. The end of a trial also writes one, and must not count."""
+        newest = json.loads(max(stage.store.glob("generations/*.json")).read_bytes())
+        return newest["bindings"], [((it["active"] or {}).get("sha256"), it["config"]) for it in newest["extensions"]]
+
+    def uploaded() -> object:
+        return set(stage.store.glob("a*/**/*"))
+
+    for victim, written in [(applying, committed), (following, committed), (applying, uploaded)]:
         new = next(stage.states)
         stage.preview(new)
-        before = set(stage.store.glob(written))
+        before = written()
         with stage.flowing(new), concurrent.futures.ThreadPoolExecutor() as pool:
             running = pool.submit(stage.operator.apply, applying, new)
-            while not running.done() and set(stage.store.glob(written)) <= before:
+            while not running.done() and written() == before:
                 concurrent.futures.wait([running], timeout=0.001)
             victim.stop(signal.SIGKILL)
             victim.start(victim.binary)
             if victim is following:
                 running.result()
-            is_committed = written.startswith("generations") or not running.exception()
+            is_committed = written is committed or not running.exception()
             result = stage.agreed([new] if is_committed else [new, stage.state])
         stage.settle(result)
 

@@ -13,6 +13,7 @@ use crate::rocketmq::gateway::gateway_to;
 /// The requests for all of a broker's topics, offsets and groups.
 const INVENTORY: [i64; 3] = [21, 43, 201];
 const UPDATE_BROKER_CONFIG: i64 = 25;
+const GET_RUNTIME_INFO: i64 = 28;
 const GET_ROUTE: i64 = 105;
 const UPDATE_GROUP: i64 = 200;
 const SEND: i64 = 310;
@@ -28,6 +29,11 @@ fn check_compares_a_broker_with_the_configuration_and_changes_nothing() {
 fn check_broker(version: &str) {
     let mut cluster = Cluster::start(version);
     let mut broker = Remoting::connect(cluster.broker);
+    // RocketMQ fails this request, which reports its version, until it has taken its first sample of statistics.
+    wait::until("the broker's statistics", || {
+        let response = broker.request(GET_RUNTIME_INFO, &json!({}), b"");
+        if response.code == 0 { Ok(()) } else { Err(response.remark) }
+    });
     let mut request = |code, fields: &Value, body: &str| {
         let response = broker.request(code, fields, body.as_bytes());
         assert_eq!(response.code, 0, "{response:?}");
