@@ -81,7 +81,7 @@ class Run:
             self.scenario.steps(self)
         except (StepError, json.JSONDecodeError, pulsar.PulsarException) as error:
             self.error = f"after {list(self.observations)}: {error}"
-            with contextlib.suppress(OSError, StepError):
+            with contextlib.suppress(KeyError, OSError, StepError):
                 for suffix in "", RETRIES:
                     self.error += f"; the broker reports {self.dispatching(suffix)} for {self.topic}{suffix}"
         for producer in self.producers.values():
@@ -138,10 +138,10 @@ class Run:
 
     def dispatching(self, suffix):
         """Returns the statistics that show whether a stalled consumer waits for the broker or for weir."""
-        found = self.broker.call_topic("GET", self.topic + suffix, "stats")["subscriptions"].get(SUBSCRIPTION, {})
+        found = self.broker.subscription(self.topic + suffix, SUBSCRIPTION)
         names = "availablePermits", "msgOutCounter", "unackedMessages"
-        consumers = [{name: consumer.get(name) for name in names} for consumer in found.get("consumers", [])]
-        return {"msgBacklog": found.get("msgBacklog"), "consumers": consumers}
+        consumers = [{name: consumer.get(name) for name in names} for consumer in found["consumers"]]
+        return {"msgBacklog": found["msgBacklog"], "consumers": consumers}
 
     def await_backlog(self, suffix=""):
         until("an empty backlog", lambda: self.backlog(suffix), lambda found: found == 0)

@@ -436,8 +436,8 @@ def rewind(run):
 @scenario("shared", "exclusive")
 def skip(run):
     run.subscribe(queue=4)
-    # The batch uses up the consumer's permits. With an unacknowledged message before it, the gateway does not take a slow
-    # run for the difference `undeclared-option`.
+    # The batch uses up the consumer's permits. The single message stays unacknowledged, so the gateway waits five minutes
+    # instead of 30 seconds before it resends the batch to a silent consumer.
     _, first, *_ = run.publish("+ " + "++-" * 8)
     run.observe("delivered", run.receive([first]))
     traffic(run)
