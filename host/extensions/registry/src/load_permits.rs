@@ -91,22 +91,19 @@ impl Drop for Permit<'_> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicBool, Ordering};
+    use std::sync::mpsc;
 
     use super::*;
 
-    /// Asserts that acquiring another permit blocks until `release` is called.
-    fn assert_waits(permits: &LoadPermits, release: impl FnOnce()) {
-        let released = AtomicBool::new(false);
+    /// Asserts that acquiring another permit blocks until `release` is called, and returns that permit.
+    fn assert_waits(permits: &LoadPermits, release: impl FnOnce()) -> Permit<'_> {
+        let (sender, acquired) = mpsc::channel();
         std::thread::scope(|scope| {
-            let waiter = scope.spawn(|| {
-                let _permit = permits.acquire();
-                assert!(released.load(Ordering::SeqCst), "the permit was acquired too early");
-            });
-            released.store(true, Ordering::SeqCst);
+            scope.spawn(move || sender.send(permits.acquire()).unwrap());
+            assert!(acquired.recv_timeout(Duration::from_millis(50)).is_err(), "the permit was acquired too early");
             release();
-            waiter.join().unwrap();
-        });
+            acquired.recv().unwrap()
+        })
     }
 
     #[test]
@@ -120,9 +117,10 @@ mod tests {
     fn limited_number_of_slow_loads_give_up_their_permits() {
         let permits = LoadPermits::with_slow_threshold(2, Duration::ZERO);
         let mut slow: Vec<_> = (0..2 + MAX_SLOW_LOADS).map(|_| permits.acquire()).collect();
-        assert_waits(&permits, || drop(slow.pop()));
-        assert_waits(&permits, || drop(slow.remove(0)));
-        drop(slow);
+        // A waiter continues when a load with a permit ends, and also when a load without one ends.
+        let first = assert_waits(&permits, || drop(slow.pop()));
+        let second = assert_waits(&permits, || drop(slow.remove(0)));
+        drop((slow, first, second));
         let state = permits.state.lock();
         assert_eq!((state.free, state.slow, state.holders.len()), (2, 0, 0));
     }
