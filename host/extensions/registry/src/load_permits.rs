@@ -100,7 +100,10 @@ mod tests {
         let (sender, acquired) = mpsc::channel();
         std::thread::scope(|scope| {
             scope.spawn(move || sender.send(permits.acquire()).unwrap());
-            assert!(acquired.recv_timeout(Duration::from_millis(50)).is_err(), "the permit was acquired too early");
+            assert!(
+                acquired.recv_timeout(Duration::from_millis(50)).is_err(),
+                "the permit was acquired too early"
+            );
             release();
             acquired.recv().unwrap()
         })

@@ -1,6 +1,8 @@
 //! Tiered compilation: Winch code runs immediately, Cranelift code replaces it in the background, and no
 //! message is affected by the switch.
 
+use std::time::Duration;
+
 use serde_json::json;
 use weir_tests::artifacts::{self, Form};
 use weir_tests::pulsar::{Connection, Fields, entry, frame_with, kind};
@@ -9,6 +11,9 @@ use weir_tests::weir::Home;
 
 const CLASS: &str = "demo.Misbehaving";
 const TOPIC: &str = "persistent://public/default/code";
+
+/// weir's own limit for a background compilation, which gets only a seventieth of a CPU that other tests keep busy.
+const TIER_UP_TIMEOUT: Duration = Duration::from_secs(900);
 
 #[test]
 fn optimized_code_activates_under_traffic_and_is_cached() {
@@ -40,7 +45,7 @@ fn optimized_code_activates_under_traffic_and_is_cached() {
             "a message was lost or duplicated"
         );
     };
-    wait::until("Cranelift's code", || {
+    wait::within(TIER_UP_TIMEOUT, || {
         send(&mut connection);
         let now = code(&weir);
         if seen.last() != Some(&now) {
@@ -48,7 +53,8 @@ fn optimized_code_activates_under_traffic_and_is_cached() {
         }
         after += u32::from(now == "cranelift");
         if after > 20 { Ok(()) } else { Err(now) }
-    });
+    })
+    .expect("Cranelift's code should replace Winch's");
     assert_eq!(seen, ["winch", "cranelift"]);
     let failed_calls = &weir.extension(CLASS).unwrap()["counts"]["broken-calls"];
     assert_eq!(failed_calls, &json!({}), "no call should have failed");

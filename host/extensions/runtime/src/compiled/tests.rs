@@ -1,7 +1,7 @@
 use std::fs;
 use std::path::PathBuf;
 
-use weir_types::testing::{evaluate, wait_until};
+use weir_types::testing::evaluate;
 use weir_types::{Messages, Verdict};
 
 use super::*;
@@ -143,9 +143,14 @@ fn instance_tiers_up_between_batches() {
 #[test]
 fn tier_up_runs_automatically() {
     let fixture = LoaderFixture::with(|options| options.winch_from = 0);
-    for (name, by) in [("even.wasm", "cranelift"), ("any-lister.wasm", "cranelift")] {
+    for name in ["even.wasm", "any-lister.wasm"] {
         let loaded = fixture.component(&guest(name), RELAXED_LIMITS).unwrap();
-        wait_until("the Cranelift code", || loaded.compiled_by().unwrap().compiler == by);
+        // At `TIER_UP_NICE`, a second of work takes over a minute while other tests keep the CPUs busy.
+        let start = Instant::now();
+        while loaded.compiled_by().unwrap().compiler != "cranelift" {
+            assert!(start.elapsed() < TIER_UP_TIMEOUT, "timed out waiting for the Cranelift code");
+            std::thread::park_timeout(Duration::from_millis(20));
+        }
     }
     let metrics = fixture.loader.metrics();
     assert_eq!((metrics.compilations, metrics.cache_hits, metrics.damaged), (4, 0, 0));
