@@ -37,7 +37,8 @@ const GET_BROKER_CONFIG: i32 = 26;
 /// The bits of `brokerPermission` for reading and writing.
 const READ_AND_WRITE: u32 = 6;
 
-const AS_ADMIN: &str = "run the check once with an admin's key: --set gateway.rocketmq-credentials-file=FILE";
+/// The remedy for a failed request that ACL reserves for admins. A broker that has just started can also fail it.
+const AS_ADMIN: &str = "run the check again; if ACL refuses it, use an admin's key: --set gateway.rocketmq-credentials-file=FILE";
 
 /// A gateway's settings, to be compared with its cluster.
 pub struct Check<'a> {
