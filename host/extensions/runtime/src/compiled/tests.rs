@@ -149,7 +149,7 @@ fn tier_up_runs_automatically() {
         let start = Instant::now();
         while loaded.compiled_by().unwrap().compiler != "cranelift" {
             assert!(start.elapsed() < TIER_UP_TIMEOUT, "timed out waiting for the Cranelift code");
-            std::thread::park_timeout(Duration::from_millis(20));
+            thread::park_timeout(Duration::from_millis(20));
         }
     }
     let metrics = fixture.loader.metrics();
