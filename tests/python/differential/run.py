@@ -78,6 +78,9 @@ class Run:
                 binding = {"required": self.name.replace("/", "."), "pattern": f"{self.topic}.*", "filters": ["demo.Mask"]}
                 self.server.call("PUT", "/weir/v1/bindings", binding)
             self.bind(FILTERS[self.filter])
+            # A new required binding also disconnects other runs' consumers of retry topics. Like an unload, that drops
+            # acknowledgements, so it must not happen during steps that the reference run takes without a disconnect.
+            self.stage.together(lambda: None)
             self.scenario.steps(self)
         except (StepError, json.JSONDecodeError, pulsar.PulsarException) as error:
             self.error = f"after {list(self.observations)}: {error}"
