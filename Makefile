@@ -83,19 +83,7 @@ downloads: python java rocketmq azure promtool oci helm haproxy browser compiler
 
 TEST := cargo test --locked --workspace --no-fail-fast $(WITHOUT_GUESTS) $(FOR_TESTS)
 
-# Tests that repeat, for another language, version or mode, what `make test` checks. They run in `make test-full`.
-SDK_REPETITIONS := $(addprefix projects::,python_ typescript_ java_ go_ rust_) cel::rust_component \
-	$(addprefix sdk_conformance::,python_lister typescript_lister java_lister java::class_library java::uploaded_source \
-	java::entry_filter_sees)
-SERVER_REPETITIONS := rocketmq::gateway::weir_filters_for_two_brokers java_source::consumer_receives_the_same \
-	console::an_operator_runs_the_embedded_broker delivery::guarantees_hold_on_pulsar_4_0 \
-	entry_filters::entry_filter_gives_the_same clients::admin_tool_lists embedded::admin_tool_finds \
-	console::a_tenant_admin changes::every_route delivery::late_flights payloads::embedded_broker marker::embedded_broker \
-	group_bindings::binding_covers_every_consumer_of_the_embedded_broker stock_clients_use_acl_and_tls_with_the_embedded_broker \
-	class_filters::client_4_9 retry::client_4_2 matches_stock_clients_on_the_embedded_broker
-# Tests that start a Pulsar of their own. They run in `make full-servers` and `make full-gateway-check`.
-WITH_OWN_PULSAR := proxy_duties::gateway_uses_an_external_listener gateway_check::pulsar::other_cluster
-SKIPPED_TESTS := $(SDK_REPETITIONS) $(SERVER_REPETITIONS) $(WITH_OWN_PULSAR)
+include tests/full.mk
 
 .PHONY: test
 test: ## install the test dependencies, then run the linters and tests, and print the time of each step
@@ -126,11 +114,11 @@ test-full: ## run `make test`, then rustdoc and every full-* target
 
 .PHONY: full-sdks
 full-sdks: test-dependencies ## build the templates and conformance guests that `make test` leaves out
-	WEIR_TESTS_FULL=1 $(TEST) --test it -- $(SDK_REPETITIONS)
+	WEIR_TESTS_FULL=1 $(TEST) --test it -- $(SDK_TESTS)
 
 .PHONY: full-servers
 full-servers: test-dependencies pulsar-proxy pulsar-4.0 ## run the slow cases with servers, all flights and Pulsar's whole differential test
-	WEIR_TESTS_FULL=1 $(TEST) --test it -- pulsar_gateway extensions::changes $(SERVER_REPETITIONS)
+	WEIR_TESTS_FULL=1 $(TEST) --test it -- pulsar_gateway extensions::changes $(SERVER_TESTS)
 
 .PHONY: full-embed
 full-embed: guests ## build and run the README's embedding example as an outside project, from the last commit

@@ -22,9 +22,18 @@ fn every_route_gives_the_old_outcome_or_the_previewed_one() {
     run(&["--only", "embedded"]);
 }
 
-#[test]
-fn gateways_mix_no_states_when_killed_raced_or_restarted() {
+fn run_with_cluster(scenarios: &str) {
     let addresses =
         PulsarCluster::shared().brokers.map(|broker| format!("{} {}", broker.pulsar, broker.admin));
-    run(&["--only", "gateway", "--cluster", &addresses.join(" ")]);
+    run(&["--only", scenarios, "--cluster", &addresses.join(" ")]);
+}
+
+#[test]
+fn gateways_mix_no_states_when_killed() {
+    run_with_cluster("gateway-kill");
+}
+
+#[test]
+fn gateways_mix_no_states_when_raced_restarted_or_redelivering() {
+    run_with_cluster("gateway-(?!kill)");
 }

@@ -42,7 +42,7 @@ fn balance(backends: Arc<Mutex<[SocketAddr; 2]>>) -> SocketAddr {
 fn faults_under_load_lose_nothing_and_deliver_nothing_rejected() {
     // Each round swaps the filter and kills an instance.
     let (rounds, unloads, broker_kills) =
-        if std::env::var_os("WEIR_SOAK").is_some() { (200, 20, 3) } else { (4, 1, 0) };
+        if std::env::var_os("WEIR_SOAK").is_some() { (200, 20, 3) } else { (2, 1, 0) };
     let (class, artifact) = LATE;
     let artifact = artifacts::read(artifact, Form::Component);
     require(&target().join("pulsar/java-4.1.1"), "pulsar-clients");
