@@ -1,7 +1,7 @@
 # The integration tests that `make test` leaves to `make test-full`. Included by the root Makefile.
 #
-# `make test` keeps the release promises, and a case for each guarantee, client and language. Where a guarantee has a
-# case in each mode, it keeps the gateway's. A word below selects every test whose name contains it.
+# `make test` keeps the release promises, and a case for each guarantee, client and language.
+# A word below selects every test whose name contains it.
 
 # --- `make full-sdks` ---------------------------------------------------------------------------------
 
@@ -12,8 +12,7 @@ SDK_TESTS := $(addprefix projects::,python_ typescript_ java_ go_ rust_ build_ru
 
 # The same check with another version of a client or broker.
 SERVER_TESTS := delivery::guarantees_hold_on_pulsar_4_0 pulsar_admin::pulsar_admin_4 \
-	$(addprefix class_filters::,client_4_9 client_5_1) $(addprefix retry::,client_4_2 client_5) \
-	$(addprefix rocketmq::embedded::,client_4_ old_client_reads)
+	$(addprefix class_filters::,client_4_9 client_5_1) $(addprefix rocketmq::embedded::,client_4_ old_client_reads)
 
 # The same check on the embedded broker.
 SERVER_TESTS += console::an_operator_runs_the_embedded_broker changes::every_route payloads::embedded_broker \
@@ -22,19 +21,21 @@ SERVER_TESTS += console::an_operator_runs_the_embedded_broker changes::every_rou
 	$(addprefix roles::embedded_,filters subscription) openapi::responses_of_the_embedded_broker \
 	operator_commands::embedded_messages failing::messages_encrypted security::clients::stock_clients
 
-# The same check with other data, faults, roles or forms of an extension.
+# Further cases of a feature, with other data, faults, roles or forms of an extension.
 SERVER_TESTS += changes::gateways_mix_no_states_when_raced delivery::late_flights end_to_end::library_ \
 	$(addprefix embedded::batches::,batches_are_filtered_with_every unbatched_messages) \
 	$(addprefix extensions::native::,broadcasting weir_starts) failing::concurrent_endless_loops \
 	shadow::always_failing console::a_tenant_admin console::a_superuser cel::rocketmq_topic_is_decoded \
-	$(addprefix rocketmq::gateway::,weir_filters_for_two_brokers weir_proxies_newest_broker) \
-	security::rocketmq::stock_clients
+	$(addprefix rocketmq::gateway::,weir_filters_for_two_brokers weir_proxies_newest_broker)
+
+# Stock clients' use of features that `make test` checks with raw protocol requests.
+SERVER_TESTS += security::rocketmq::stock_clients $(addprefix retry::,client_4_2 client_5)
 
 # Large numbers of topics, series, threads or uploads.
 SERVER_TESTS += embedded::scale::serves_ten_thousand patterns::oversized_listing monitoring::series_limit \
 	races::shared_artifact registering::repeated_uploads
 
-# Features of the embedded broker that involve no extension, and need a JVM.
+# Secondary features of the embedded broker whose tests need a JVM.
 SERVER_TESTS += $(addprefix stock_admin::,admin_client_inspects properties_select retention_policies) \
 	$(addprefix embedded::producers::,resent_chunked unconsumed_messages waiting_producer) \
 	$(addprefix pattern_watch::,java_client_ partitioned_topics) consumer_options::subscriptions_behave \
