@@ -212,6 +212,30 @@ fn listing_follows_names_partitions_and_properties() {
     namespace.expect(&weir, ALL, prod, &persistent);
 }
 
+/// Pulsar lists a new topic before it has stored the properties. A lack of bookies keeps the topic in that state.
+#[test]
+fn topic_that_is_being_created_is_not_taken_for_one_without_properties() {
+    let namespace = Namespace::create("list-creating");
+    let (cluster, env) = (namespace.cluster, json!({ "env": "prod" }));
+    let weir = cluster.gateway().set("gateway.pulsar-properties-refresh=1s").start();
+    let policy = format!("/admin/v2/namespaces/{}/persistence", namespace.name);
+    let two_bookies =
+        json!({ "bookkeeperEnsemble": 2, "bookkeeperWriteQuorum": 2, "bookkeeperAckQuorum": 2 });
+    // The broker that has changed a policy applies it at once.
+    cluster.move_topic(&namespace.topic("new"), 0);
+    let _ = cluster.call("POST", &policy, &two_bookies).ok();
+    assert_eq!(cluster.call("PUT", &topic_path(&namespace.topic("new")), &env).status, 500);
+    namespace.expect(&weir, PERSISTENT, Fields::new, &namespace.topics(&[&["new"], &TOPICS[..]].concat()));
+
+    let response = namespace.request(&mut Connection::open(weir.pulsar), PERSISTENT, prod());
+    assert_eq!((response.kind, response.body.int(2)), (kind::ERROR, Some(error::SERVICE_NOT_READY)));
+    assert!(response.body.text(3).contains("has not finished creating"), "{response:?}");
+
+    let _ = cluster.call("DELETE", &policy, &Value::Null).ok();
+    namespace.call("PUT", "new/properties", &env);
+    namespace.expect(&weir, PERSISTENT, prod, &namespace.topics(&[&["new"], &PROD[..]].concat()));
+}
+
 #[test]
 fn unknown_properties_are_an_error_and_names_need_no_admin_api() {
     let namespace = Namespace::create("list-unknown");

@@ -6,10 +6,15 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
+use chrono::DateTime;
 use futures_util::future::BoxFuture;
 use serde::Deserialize;
+use serde::de::IgnoredAny;
+use tokio::time::sleep;
 use weir_listing::Properties;
+use weir_model::timestamp;
 use weir_pulsar_common::RequestError;
 use weir_types::{Domain, TopicName};
 use weir_wire::pulsar::command::{Command, CommandGetTopicsOfNamespace, CommandGetTopicsOfNamespaceResponse};
@@ -27,13 +32,38 @@ const BROKER_KEYS: [&str; 4] = ["index", "migrated", "pulsar.topic.epoch", "PULS
 /// Maximum size of the keys and values of one topic, as in the embedded broker.
 const MAX_PROPERTIES_BYTES: usize = 64 << 10;
 
+/// Time after which a broker gives up the creation of a topic. Source: Pulsar `topicLoadTimeoutSeconds`.
+const CREATION_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The pauses before further requests for a topic that is being created, in milliseconds.
+const CREATION_PAUSES: [u64; 5] = [50, 150, 400, 800, 1600];
+
 /// The part of a response that has the properties.
 #[derive(Default, Deserialize)]
-#[serde(default)]
+#[serde(default, rename_all = "camelCase")]
 struct Metadata {
     /// The count of `…/partitions`. `…/internal-info` has an object here for a partitioned topic, which is refused.
     partitions: u32,
     properties: Option<BTreeMap<String, Option<String>>>,
+    ledgers: Option<Vec<IgnoredAny>>,
+    creation_date: Option<String>,
+}
+
+impl Metadata {
+    /// A broker first stores an empty record, which makes the topic appear in listings. It adds the properties together
+    /// with the first ledger. The record stays empty if that fails, and for a partition that has never been used.
+    ///
+    /// Source: Pulsar `MetaStoreImpl.getManagedLedgerInfo`.
+    fn is_being_created(&self, now: SystemTime) -> bool {
+        let is_empty = self.ledgers.as_ref().is_some_and(Vec::is_empty)
+            && self.properties.as_ref().is_none_or(BTreeMap::is_empty);
+        // The cluster's clock may be ahead.
+        let distance = |date: &str| {
+            let created = u64::try_from(DateTime::parse_from_rfc3339(date).ok()?.timestamp_millis()).ok()?;
+            Some(Duration::from_millis(created.abs_diff(timestamp(now))))
+        };
+        is_empty && self.creation_date.as_deref().and_then(distance).is_some_and(|it| it < CREATION_TIMEOUT)
+    }
 }
 
 /// The cluster, with the gateway's own credentials.
@@ -41,7 +71,7 @@ pub(crate) struct ClusterSource(pub(crate) Arc<Cluster>, pub(crate) Arc<Rest>);
 
 impl Source for ClusterSource {
     fn properties(&self, name: TopicName) -> BoxFuture<'_, Result<Properties, RequestError>> {
-        Box::pin(async move { visible(fetch(&self.1, &name).await?) })
+        Box::pin(async move { visible(fetch_complete(&self.1, &name).await?) })
     }
 
     fn names(
@@ -60,6 +90,19 @@ impl Source for ClusterSource {
                 other => Err(unexpected(&other)),
             }
         })
+    }
+}
+
+/// Waits for a topic that is being created, because it would otherwise be cached as having no properties.
+async fn fetch_complete(rest: &Rest, name: &TopicName) -> Result<Metadata, RequestError> {
+    let mut pauses = CREATION_PAUSES.into_iter().map(Duration::from_millis);
+    loop {
+        let metadata = fetch(rest, name).await?;
+        if !metadata.is_being_created(SystemTime::now()) {
+            return Ok(metadata);
+        }
+        let unfinished = || unavailable("the cluster has not finished creating the topic; try again");
+        sleep(pauses.next().ok_or_else(unfinished)?).await;
     }
 }
 
@@ -112,6 +155,30 @@ mod tests {
         let properties = json!({ "env": "prod", "index": "41", "pulsar.topic.epoch": "2", "unset": null });
         assert_eq!(parse(json!({ "ledgers": [], "properties": properties })), Ok(json!({ "env": "prod" })));
         assert_eq!(parse(json!({ "partitions": 2, "properties": null })), Ok(json!({})));
+    }
+
+    #[test]
+    fn only_a_recent_empty_record_is_being_created() {
+        let now = humantime::parse_rfc3339("2026-12-31T16:33:00Z").unwrap();
+        let is_being_created =
+            |response: Value| serde_json::from_value::<Metadata>(response).unwrap().is_being_created(now);
+        for (date, expected) in [
+            ("2026-12-31T16:32:59.96Z", true),
+            ("2027-01-01T00:32:01+08:00", true),
+            ("2026-12-31T16:33:30Z", true),
+            ("2026-12-31T16:32:00Z", false),
+            ("2026-12-31T16:34:00Z", false),
+            ("today", false),
+        ] {
+            let empty = json!({ "version": 0, "creationDate": date, "ledgers": [], "cursors": {} });
+            assert_eq!(is_being_created(empty), expected, "{date}");
+        }
+        let date = "2026-12-31T16:33:00Z";
+        assert!(!is_being_created(json!({ "creationDate": date, "ledgers": [{ "ledgerId": 43 }] })));
+        assert!(!is_being_created(
+            json!({ "creationDate": date, "ledgers": [], "properties": { "a": "b" } })
+        ));
+        assert!(!is_being_created(json!({ "partitions": 2 })));
     }
 
     #[test]
