@@ -53,6 +53,26 @@ impl Namespace {
         let _ = self.cluster.call(method, &topic_path(&self.topic(path)), body).ok();
     }
 
+    /// Makes the creation of a topic fail at its first ledger, by asking for more bookies than the cluster has.
+    ///
+    /// A broker that cannot load a namespace's system topics delays the messages of all namespaces. A first creation
+    /// therefore loads them, and the policy is removed at once.
+    fn fail_to_create(&self, local: &str) {
+        let (topic, policy) = (self.topic(local), format!("/admin/v2/namespaces/{}/persistence", self.name));
+        self.call("PUT", local, &Value::Null);
+        self.call("DELETE", local, &Value::Null);
+        // The broker that changes a policy applies it without delay.
+        let owner = self.cluster.brokers[self.cluster.owner(&topic)].admin;
+        let call = |method: &str, path: &str, body: &str| {
+            http::call(owner, method, path, &[("Content-Type", "application/json")], body.as_bytes()).unwrap()
+        };
+        let two = json!({ "bookkeeperEnsemble": 2, "bookkeeperWriteQuorum": 2, "bookkeeperAckQuorum": 2 });
+        let _ = call("POST", &policy, &two.to_string()).ok();
+        let response = call("PUT", &topic_path(&topic), "");
+        let _ = call("DELETE", &policy, "").ok();
+        assert_eq!(response.status, 500, "{response}");
+    }
+
     /// Sends GET_TOPICS_OF_NAMESPACE with further fields.
     fn request(&self, connection: &mut Connection, mode: u64, more: Fields) -> Received {
         let request = Fields::new().int(1, 7).bytes(2, &self.name).int(3, mode);
@@ -212,27 +232,19 @@ fn listing_follows_names_partitions_and_properties() {
     namespace.expect(&weir, ALL, prod, &persistent);
 }
 
-/// Pulsar lists a new topic before it has stored the properties. A lack of bookies keeps the topic in that state.
+/// Pulsar lists a new topic before it has stored the properties. A failed creation keeps the topic in that state.
 #[test]
 fn topic_that_is_being_created_is_not_taken_for_one_without_properties() {
     let namespace = Namespace::create("list-creating");
-    let (cluster, env) = (namespace.cluster, json!({ "env": "prod" }));
-    let weir = cluster.gateway().set("gateway.pulsar-properties-refresh=1s").start();
-    let policy = format!("/admin/v2/namespaces/{}/persistence", namespace.name);
-    let two_bookies =
-        json!({ "bookkeeperEnsemble": 2, "bookkeeperWriteQuorum": 2, "bookkeeperAckQuorum": 2 });
-    // The broker that has changed a policy applies it at once.
-    cluster.move_topic(&namespace.topic("new"), 0);
-    let _ = cluster.call("POST", &policy, &two_bookies).ok();
-    assert_eq!(cluster.call("PUT", &topic_path(&namespace.topic("new")), &env).status, 500);
+    let weir = namespace.cluster.gateway().set("gateway.pulsar-properties-refresh=1s").start();
+    namespace.fail_to_create("new");
     namespace.expect(&weir, PERSISTENT, Fields::new, &namespace.topics(&[&["new"], &TOPICS[..]].concat()));
 
     let response = namespace.request(&mut Connection::open(weir.pulsar), PERSISTENT, prod());
     assert_eq!((response.kind, response.body.int(2)), (kind::ERROR, Some(error::SERVICE_NOT_READY)));
     assert!(response.body.text(3).contains("has not finished creating"), "{response:?}");
 
-    let _ = cluster.call("DELETE", &policy, &Value::Null).ok();
-    namespace.call("PUT", "new/properties", &env);
+    namespace.call("PUT", "new/properties", &json!({ "env": "prod" }));
     namespace.expect(&weir, PERSISTENT, prod, &namespace.topics(&[&["new"], &PROD[..]].concat()));
 }
 
