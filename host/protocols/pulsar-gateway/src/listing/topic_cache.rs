@@ -58,8 +58,8 @@ pub struct IndexOptions {
 
 /// The cache's own requests to the cluster.
 pub(crate) trait Source: Send + Sync {
-    /// Fetches the properties of the topic that is listed under a name.
-    fn properties(&self, name: TopicName) -> BoxFuture<'_, Result<Properties, RequestError>>;
+    /// Fetches the properties of the topic that is listed under a name. Returns `None` while it is being created.
+    fn properties(&self, name: TopicName) -> BoxFuture<'_, Result<Option<Properties>, RequestError>>;
 
     /// Asks a broker for names, or any one.
     fn names(

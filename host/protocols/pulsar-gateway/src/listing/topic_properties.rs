@@ -8,13 +8,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use chrono::DateTime;
 use futures_util::future::BoxFuture;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use tokio::time::sleep;
 use weir_listing::Properties;
-use weir_model::timestamp;
 use weir_pulsar_common::RequestError;
 use weir_types::{Domain, TopicName};
 use weir_wire::pulsar::command::{Command, CommandGetTopicsOfNamespace, CommandGetTopicsOfNamespaceResponse};
@@ -34,9 +31,6 @@ const MAX_PROPERTIES_BYTES: usize = 64 << 10;
 
 /// Time after which a broker gives up the creation of a topic. Source: Pulsar `topicLoadTimeoutSeconds`.
 const CREATION_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// The pauses before further requests for a topic that is being created, in milliseconds.
-const CREATION_PAUSES: [u64; 5] = [50, 150, 400, 800, 1600];
 
 /// The part of a response that has the properties.
 #[derive(Default, Deserialize)]
@@ -58,20 +52,33 @@ impl Metadata {
         let is_empty = self.ledgers.as_ref().is_some_and(Vec::is_empty)
             && self.properties.as_ref().is_none_or(BTreeMap::is_empty);
         // The cluster's clock may be ahead.
-        let distance = |date: &str| {
-            let created = u64::try_from(DateTime::parse_from_rfc3339(date).ok()?.timestamp_millis()).ok()?;
-            Some(Duration::from_millis(created.abs_diff(timestamp(now))))
-        };
-        is_empty && self.creation_date.as_deref().and_then(distance).is_some_and(|it| it < CREATION_TIMEOUT)
+        let is_recent =
+            |created| now.duration_since(created).unwrap_or_else(|it| it.duration()) < CREATION_TIMEOUT;
+        is_empty && self.creation_date.as_deref().and_then(parse_date).is_some_and(is_recent)
     }
+}
+
+/// Parses an RFC 3339 date. A broker writes it in its own time zone, and `humantime` reads only UTC.
+fn parse_date(text: &str) -> Option<SystemTime> {
+    if text.ends_with('Z') {
+        return humantime::parse_rfc3339(text).ok();
+    }
+    let (local, offset) = text.rsplit_once(['+', '-'])?;
+    let (hours, minutes) = offset.split_once(':')?;
+    let minutes = u64::from(hours.parse::<u8>().ok()?) * 60 + u64::from(minutes.parse::<u8>().ok()?);
+    let (time, offset) = (humantime::parse_rfc3339_weak(local).ok()?, Duration::from_secs(minutes * 60));
+    if text[local.len()..].starts_with('+') { time.checked_sub(offset) } else { time.checked_add(offset) }
 }
 
 /// The cluster, with the gateway's own credentials.
 pub(crate) struct ClusterSource(pub(crate) Arc<Cluster>, pub(crate) Arc<Rest>);
 
 impl Source for ClusterSource {
-    fn properties(&self, name: TopicName) -> BoxFuture<'_, Result<Properties, RequestError>> {
-        Box::pin(async move { visible(fetch_complete(&self.1, &name).await?) })
+    fn properties(&self, name: TopicName) -> BoxFuture<'_, Result<Option<Properties>, RequestError>> {
+        Box::pin(async move {
+            let metadata = fetch(&self.1, &name).await?;
+            if metadata.is_being_created(SystemTime::now()) { Ok(None) } else { visible(metadata).map(Some) }
+        })
     }
 
     fn names(
@@ -90,19 +97,6 @@ impl Source for ClusterSource {
                 other => Err(unexpected(&other)),
             }
         })
-    }
-}
-
-/// Waits for a topic that is being created, because it would otherwise be cached as having no properties.
-async fn fetch_complete(rest: &Rest, name: &TopicName) -> Result<Metadata, RequestError> {
-    let mut pauses = CREATION_PAUSES.into_iter().map(Duration::from_millis);
-    loop {
-        let metadata = fetch(rest, name).await?;
-        if !metadata.is_being_created(SystemTime::now()) {
-            return Ok(metadata);
-        }
-        let unfinished = || unavailable("the cluster has not finished creating the topic; try again");
-        sleep(pauses.next().ok_or_else(unfinished)?).await;
     }
 }
 
@@ -165,6 +159,8 @@ mod tests {
         for (date, expected) in [
             ("2026-12-31T16:32:59.96Z", true),
             ("2027-01-01T00:32:01+08:00", true),
+            ("2026-12-31T13:02:59.5-03:30", true),
+            ("2026-12-31T16:33:00+01:00", false),
             ("2026-12-31T16:33:30Z", true),
             ("2026-12-31T16:32:00Z", false),
             ("2026-12-31T16:34:00Z", false),
@@ -179,6 +175,22 @@ mod tests {
             json!({ "creationDate": date, "ledgers": [], "properties": { "a": "b" } })
         ));
         assert!(!is_being_created(json!({ "partitions": 2 })));
+    }
+
+    #[test]
+    fn fuzz_date() {
+        weir_fuzz::fuzz(
+            &["2026-12-31T16:32:59.96Z".into(), "2027-01-01T00:32:01+08:00".into()],
+            |bytes, _| {
+                let text = String::from_utf8_lossy(bytes);
+                if let Some((local, time)) = text.strip_suffix("+08:00").zip(parse_date(&text)) {
+                    assert_eq!(
+                        parse_date(&format!("{local}-01:00")),
+                        Some(time + Duration::from_secs(9 * 3600))
+                    );
+                }
+            },
+        );
     }
 
     #[test]

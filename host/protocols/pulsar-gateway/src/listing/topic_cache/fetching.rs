@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt as _, stream};
+use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 use weir_types::TopicName;
@@ -16,6 +17,9 @@ pub(super) const BATCH_TOPICS: usize = 128;
 
 /// Pause after a batch in which every request failed.
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);
+
+/// The pauses before further requests for a topic that is being created, in milliseconds.
+const CREATION_PAUSES: [u64; 5] = [50, 150, 400, 800, 1600];
 
 impl TopicCache {
     /// Runs until the namespace is no longer listed, and then removes it.
@@ -79,10 +83,7 @@ impl TopicCache {
         let is_urgent = kind == Due::Unknown && unknown <= self.pace.burst();
         let permits = if kind == Due::Unknown { &self.unknown_fetches } else { &self.refreshes };
         let fetch = |name: TopicName| async move {
-            self.pace.take(is_urgent).await;
-            let _permit = permits.acquire().await;
-            let started = Instant::now();
-            let result = self.source.properties(name.clone()).await.map_err(|error| Arc::from(error.text));
+            let Fetched { name, started, result } = self.fetch_topic(name, is_urgent, permits).await;
             let reason = result.as_ref().err().cloned();
             let shared = result.clone().ok().map(|properties| (name.clone(), properties));
             namespace.table.lock().await.record(Fetched { name, started, result }, Instant::now());
@@ -101,5 +102,28 @@ impl TopicCache {
         }
         namespace.fetched.send_replace(());
         failure.filter(|_| !has_success).map_or(Ok(()), Err)
+    }
+
+    /// Fetches the properties of a topic, and waits a few seconds if it is being created.
+    async fn fetch_topic(&self, name: TopicName, is_urgent: bool, permits: &Semaphore) -> Fetched {
+        let mut pauses = CREATION_PAUSES.into_iter().map(Duration::from_millis);
+        loop {
+            self.pace.take(is_urgent).await;
+            let permit = permits.acquire().await;
+            let started = Instant::now();
+            let response = self.source.properties(name.clone()).await;
+            // Other namespaces must not wait for the pause.
+            drop(permit);
+            let result = match (response, pauses.next()) {
+                (Ok(None), Some(pause)) => {
+                    sleep(pause).await;
+                    continue;
+                }
+                (Ok(None), None) => Err("the cluster has not finished creating the topic; try again".into()),
+                (Ok(Some(properties)), _) => Ok(properties),
+                (Err(error), _) => Err(error.text.into()),
+            };
+            return Fetched { name, started, result };
+        }
     }
 }

@@ -7,13 +7,13 @@ use weir_listing::Index;
 use super::fetching::BATCH_TOPICS;
 use super::*;
 
-type Reply = oneshot::Sender<Result<Properties, RequestError>>;
+type Reply = oneshot::Sender<Result<Option<Properties>, RequestError>>;
 
 /// Passes on the requests for properties, and lists two topics.
 struct Scripted(mpsc::UnboundedSender<Reply>);
 
 impl Source for Scripted {
-    fn properties(&self, _: TopicName) -> BoxFuture<'_, Result<Properties, RequestError>> {
+    fn properties(&self, _: TopicName) -> BoxFuture<'_, Result<Option<Properties>, RequestError>> {
         let (reply, replied) = oneshot::channel();
         self.0.send(reply).unwrap();
         Box::pin(async { replied.await.unwrap_or_else(|_dropped| Err(unavailable("refused"))) })
@@ -102,7 +102,7 @@ async fn fetching_is_bounded_and_outlives_the_listing() {
     listing.abort();
     assert!(listing.await.is_err_and(|error| error.is_cancelled()));
     assert!(requests.try_recv().is_err(), "too many concurrent requests");
-    let reply = |reply: Reply| reply.send(Ok(Properties::default())).unwrap();
+    let reply = |reply: Reply| reply.send(Ok(Some(Properties::default()))).unwrap();
     open.into_iter().for_each(reply);
     for _ in MAX_UNKNOWN_FETCHES..TOPICS {
         reply(requests.recv().await.unwrap());
@@ -118,7 +118,7 @@ async fn failure_fails_the_listing_only_if_the_topic_is_still_there() {
     // The last name is fetched first. The cluster no longer lists it.
     drop(requests.recv().await);
     for _ in 0..2 {
-        requests.recv().await.unwrap().send(Ok(Properties::default())).unwrap();
+        requests.recv().await.unwrap().send(Ok(Some(Properties::default()))).unwrap();
     }
     assert_eq!(count(listing.await.unwrap()), 2);
 
@@ -128,6 +128,20 @@ async fn failure_fails_the_listing_only_if_the_topic_is_still_there() {
     let error = listing.await.err().unwrap();
     assert_eq!(error, unavailable("the properties of persistent://t/n/0 are unknown: refused"));
     assert_eq!(count(cache.index(request(&cache), unchanged(), false).await), 2);
+}
+
+#[tokio::test]
+async fn listing_waits_for_a_creation_without_holding_a_permit() {
+    let (cache, mut requests, _data) = cache();
+    let listing = tokio::spawn(cache.index(request(&cache), response(1), true));
+    requests.recv().await.unwrap().send(Ok(None)).unwrap();
+    tokio::select! {
+        biased;
+        permits = cache.unknown_fetches.acquire_many(MAX_UNKNOWN_FETCHES.try_into().unwrap()) => drop(permits),
+        _ = requests.recv() => panic!("the permit was held until the next request"),
+    }
+    requests.recv().await.unwrap().send(Ok(Some(Properties::default()))).unwrap();
+    assert_eq!(count(listing.await.unwrap()), 1);
 }
 
 #[tokio::test]
