@@ -22,6 +22,9 @@ fn check_both(fill: impl Fn(&mut Remoting), check: impl Fn(&Weir, SocketAddr)) {
     let address = broker.rocketmq.unwrap();
     fill(&mut Remoting::connect(address));
     check(&broker, address);
+    // A broker that is short of memory too would close the connections of a gateway that waits for its own.
+    let broker = broker.kill().set("limits.all-deliveries=1GiB").start();
+    let address = broker.rocketmq.unwrap();
     let gateway = home().set(&format!("gateway.rocketmq-name-servers=['{address}']")).start();
     check(&gateway, broker_of(gateway.rocketmq.unwrap(), "T"));
 }

@@ -24,6 +24,8 @@ struct SlowFilter {
 struct FilterControl {
     /// A call with more messages than this misses its deadline.
     max_messages: AtomicUsize,
+    /// The fixed cost of a successful call.
+    per_call: Duration,
     calls: AtomicUsize,
     missed: AtomicUsize,
 }
@@ -44,7 +46,7 @@ impl MessageFilter for SlowFilter {
             });
         }
         #[expect(clippy::disallowed_methods, reason = "the sleep simulates a slow filter")]
-        std::thread::sleep(self.per_message * u32::try_from(rows.len()).unwrap());
+        std::thread::sleep(self.control.per_call + self.per_message * u32::try_from(rows.len()).unwrap());
         let verdict = |row: &u32| if row.is_multiple_of(2) { Verdict::Accept } else { Verdict::Reject };
         verdicts.extend(rows.iter().map(verdict));
         Ok(())
@@ -177,7 +179,10 @@ fn verdicts(messages: usize) -> Vec<Outcome> {
 #[test]
 fn call_size_shrinks_to_meet_deadline_and_recovers() {
     const MESSAGES: usize = 1024;
-    let control = Arc::new(FilterControl { max_messages: AtomicUsize::new(40), ..FilterControl::default() });
+    // Large calls pay off only if the fixed cost exceeds that of the messages, which depends on the machine.
+    let per_call = Duration::from_micros(500);
+    let control =
+        Arc::new(FilterControl { max_messages: AtomicUsize::new(40), per_call, ..FilterControl::default() });
     let (chain, mut worker) = (chain(&control, Duration::ZERO).pin(), Worker::default());
     let mut messages = Messages::new(Arc::clone(chain.reads()));
     messages.append(MESSAGES);
