@@ -22,7 +22,7 @@ fn check_both(fill: impl Fn(&mut Remoting), check: impl Fn(&Weir, SocketAddr)) {
     let address = broker.rocketmq.unwrap();
     fill(&mut Remoting::connect(address));
     check(&broker, address);
-    // A broker that is short of memory too would close the connections of a gateway that waits for its own.
+    // With the small limit, the broker would take the waiting gateway for a stalled client and disconnect it.
     let broker = broker.kill().set("limits.all-deliveries=1GiB").start();
     let address = broker.rocketmq.unwrap();
     let gateway = home().set(&format!("gateway.rocketmq-name-servers=['{address}']")).start();

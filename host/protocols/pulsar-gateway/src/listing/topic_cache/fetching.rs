@@ -105,7 +105,7 @@ impl TopicCache {
     }
 
     /// Fetches the properties of a topic, and waits a few seconds if it is being created.
-    async fn fetch_topic(&self, name: TopicName, is_urgent: bool, permits: &Semaphore) -> Fetched {
+    pub(super) async fn fetch_topic(&self, name: TopicName, is_urgent: bool, permits: &Semaphore) -> Fetched {
         let mut pauses = CREATION_PAUSES.into_iter().map(Duration::from_millis);
         loop {
             self.pace.take(is_urgent).await;

@@ -1,5 +1,6 @@
 use std::collections::BTreeMap;
 
+use futures_util::FutureExt as _;
 use tempfile::TempDir;
 use tokio::sync::{mpsc, oneshot};
 use weir_listing::Index;
@@ -131,17 +132,16 @@ async fn failure_fails_the_listing_only_if_the_topic_is_still_there() {
 }
 
 #[tokio::test]
-async fn listing_waits_for_a_creation_without_holding_a_permit() {
-    let (cache, mut requests, _data) = cache();
-    let listing = tokio::spawn(cache.index(request(&cache), response(1), true));
-    requests.recv().await.unwrap().send(Ok(None)).unwrap();
-    tokio::select! {
-        biased;
-        permits = cache.unknown_fetches.acquire_many(MAX_UNKNOWN_FETCHES.try_into().unwrap()) => drop(permits),
-        _ = requests.recv() => panic!("the permit was held until the next request"),
-    }
-    requests.recv().await.unwrap().send(Ok(Some(Properties::default()))).unwrap();
-    assert_eq!(count(listing.await.unwrap()), 1);
+async fn fetch_waits_for_a_creation_without_holding_a_permit() {
+    let ((cache, mut requests, _data), permits) = (cache(), Semaphore::new(1));
+    let mut fetch = Box::pin(cache.fetch_topic(TopicName::new("t/n/0").unwrap(), true, &permits));
+    assert!(fetch.as_mut().now_or_never().is_none());
+    assert_eq!(permits.available_permits(), 0);
+    requests.try_recv().unwrap().send(Ok(None)).unwrap();
+    assert!(fetch.as_mut().now_or_never().is_none());
+    assert_eq!(permits.available_permits(), 1);
+    let reply = async { requests.recv().await.unwrap().send(Ok(Some(Properties::default()))).unwrap() };
+    assert!(tokio::join!(fetch, reply).0.result.is_ok());
 }
 
 #[tokio::test]
