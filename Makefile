@@ -8,16 +8,10 @@ SHELL := /bin/bash
 .DELETE_ON_ERROR:
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
-# Guests are cdylibs with their own profile (plugins/guests.mk). They have no tests or documentation.
-WITHOUT_GUESTS = $(addprefix --exclude ,$(guest_samples) $(addprefix guest-,$(guest_tests) $(guest_benches)))
 TOOLS := $(TARGET)/tools
-# Only a test build of weir has fault points, which stop it at a given offload step.
-FOR_TESTS := --features weir/fault-points
-
-# In milliseconds. A case that fails by timing out would wait again at every shrinking step.
-export PROPTEST_MAX_SHRINK_TIME ?= 60000
-# The quick runs are repeatable. Only `full-models` tries new cases each time.
-check test-crate test: export PROPTEST_RNG_SEED ?= 31
+# Cargo chooses the features of dependencies by the selected packages. With these, it chooses as for `cargo test`, so
+# that no dependency is compiled twice.
+SHARED_FEATURES := -p weir -p weir-features
 
 # Maven runs dozens of times for a few seconds, which is too short for the optimising compiler.
 export MAVEN_OPTS += -XX:TieredStopAtLevel=1
@@ -26,22 +20,29 @@ export MAVEN_OPTS += -XX:TieredStopAtLevel=1
 
 .PHONY: help
 help: ## list the targets
-	@awk -F':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-20s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 include plugins/guests.mk
 
 .PHONY: build
-build: ## build the host
-	cargo build --locked -p weir
+build: ## build target/debug/weir as the tests use it: unoptimised, with assertions and fault points
+	cargo build --locked $(SHARED_FEATURES) --bin weir --test it
 
-# With the tests in the same build, the binary gets the same dependency features, so no crate is compiled twice.
-.PHONY: build-for-tests
-build-for-tests:
-	cargo build --locked --workspace $(WITHOUT_GUESTS) $(FOR_TESTS) --bins --tests
+# The crates of weir that the rule in Cargo.toml optimises. `weir` itself has the allocator.
+MESSAGE_PATH := weir $(addprefix weir-,broker filter inspect listing net pipeline plugin-api pulsar pulsar-common \
+	pulsar-gateway rocketmq runtime store table types wire)
+# A profile of its own would have its own directory, and could not share the dependencies.
+OPTIMIZED := $(addprefix --config profile.dev.,debug-assertions=false overflow-checks=false incremental=false \
+	$(MESSAGE_PATH:%=package.%.opt-level=2))
+
+.PHONY: optimized
+optimized: sample-component ## build target/optimized/weir and the samples, as `make run` does
+	@cargo build --locked $(OPTIMIZED) $(SHARED_FEATURES) -p tenant-lister
+	@$(call copy_library,debug,tenant-lister,$(sample_library))
+	install -D $(TARGET)/debug/weir $(TARGET)/optimized/weir
 
 .PHONY: run
-run: samples ## build weir and the samples, and start it with the embedded store (ARGS="--set …")
-	cargo build --locked --profile optimized -p weir
+run: optimized ## build weir and the samples, and start it with the embedded store (ARGS="--set …")
 	$(TARGET)/optimized/weir serve --data data --plugins plugins $(ARGS)
 
 # --- packages ---------------------------------------------------------------------------------------
@@ -64,90 +65,40 @@ PUBLIC_CRATES := plugin-api plugin-derive client model threshold units wire
 crates: ## package and verify the plugin API, the client and their dependencies in target/package
 	cargo package --locked $(addprefix -p weir-,$(PUBLIC_CRATES)) $(ARGS)
 
-# --- checks, the quick ones first -------------------------------------------------------------------
+# --- tests ------------------------------------------------------------------------------------------
 
-.PHONY: check
-check: fmt clippy guests ## check format, lints and unit tests; needs only Rust
-	cargo test --locked --workspace $(WITHOUT_GUESTS) $(FOR_TESTS) --lib --bins -- --quiet
-
-# `-p weir` makes Cargo resolve dependency features as for the binary, so that nothing is built twice.
-.PHONY: test-crate
-test-crate: guests ## run the unit tests of one crate (CRATE=broker [FILTER=cursor])
-	$(if $(CRATE),,$(error name a crate, as in: make test-crate CRATE=broker))
-	cargo test --locked -p weir $(FOR_TESTS) -p weir-$(CRATE:weir-%=%) --lib -- $(FILTER)
-
-# The test dependencies that are downloaded rather than compiled.
-.PHONY: downloads
-downloads: python java rocketmq azure promtool oci helm haproxy browser compilers pulsar-broker $(TOOLS)/linters/.ready
-	tests/sdk/java/fetch-jars
-
-TEST := cargo test --locked --workspace --no-fail-fast $(WITHOUT_GUESTS) $(FOR_TESTS)
-
-include tests/full.mk
-
-.PHONY: test
-test: ## install the test dependencies, then run the linters and tests, and print the time of each step
-	+@tests/steps fmt try-downloads+build-for-tests downloads deny go s3 guests+pulsar-clients run-tests+linters
-
-# A download that fails here is tried again in the next step.
-.PHONY: try-downloads
-try-downloads:
-	-$(MAKE) --keep-going downloads
-
-.PHONY: linters
-linters:
-	+@tests/steps lint+clippy
-
-.PHONY: test-dependencies
-test-dependencies: downloads guests go s3 pulsar-clients build-for-tests
-
-.PHONY: run-tests
-run-tests:
-	@printf 'skipped, runs in make test-full: %s\n' $(SKIPPED_TESTS)
-	$(TEST) -- $(addprefix --skip ,$(SKIPPED_TESTS))
-
-FULL_PARTS := doc full-sdks full-servers full-models full-pulsar-versions full-rocketmq full-gateway-check full-embed full-chart
-
-.PHONY: test-full
-test-full: ## run `make test`, then rustdoc and every full-* target
-	+@tests/steps test $(FULL_PARTS)
-
-.PHONY: full-sdks
-full-sdks: test-dependencies ## build the templates and conformance guests that `make test` leaves out
-	WEIR_TESTS_FULL=1 $(TEST) --test it -- $(SDK_TESTS)
-
-.PHONY: full-servers
-full-servers: test-dependencies pulsar-proxy pulsar-4.0 ## run the slow cases with servers, all flights and Pulsar's whole differential test
-	WEIR_TESTS_FULL=1 $(TEST) --test it -- pulsar_gateway extensions::changes $(SERVER_TESTS)
+include tests/tiers.mk
 
 .PHONY: full-embed
 full-embed: guests ## build and run the README's embedding example as an outside project, from the last commit
 	tests/embed $(TARGET)
 
 .PHONY: full-models
-full-models: guests ## run the subscription model tests with many new cases (CASES=400)
-	PROPTEST_CASES=$(or $(CASES),400) $(TEST) --lib -- tests::model:: tests::shared_model:: queue::tests::model
+full-models: guests ## run the subscription model tests with many new cases (CASES=400 [SEED=…])
+	PROPTEST_RNG_SEED=$(or $(SEED),$(shell date +%s)) PROPTEST_CASES=$(or $(CASES),400) $(TEST) --lib -- tests::model:: tests::shared_model:: queue::tests::model
 
 .PHONY: differential
-differential: guests pulsar-clients pulsar-broker build-for-tests ## compare what consumers observe on weir and on Pulsar (ARGS="--only REGEX --seed N")
+differential: guests pulsar-clients pulsar-broker build ## compare what consumers observe on weir and on Pulsar (ARGS="--only REGEX --seed N")
 	$(TARGET)/python/bin/python tests/python/gateway_differential.py --weir $(TARGET)/debug/weir --full $(ARGS)
 
 .PHONY: changes
-changes: guests python pulsar-broker build-for-tests ## move between random states under traffic (ARGS="--only REGEX --seeds N --previous BINARY")
+changes: guests python pulsar-broker build ## move between random states under traffic (ARGS="--only REGEX --seeds N --previous BINARY")
 	$(TARGET)/python/bin/python tests/python/gateway_changes.py --weir $(TARGET)/debug/weir $(ARGS)
 
 .PHONY: full-rocketmq
-full-rocketmq: guests python rocketmq-matrix build-for-tests ## compare what consumers observe on weir and on RocketMQ (ARGS="--broker 4.9 --only REGEX")
+full-rocketmq: guests python rocketmq-matrix build ## compare what consumers observe on weir and on RocketMQ (ARGS="--broker 4.9 --only REGEX")
 	$(TARGET)/python/bin/python tests/python/gateway_rocketmq_differential.py --weir $(TARGET)/debug/weir --full $(ARGS)
 
 .PHONY: soak-rocketmq
-soak-rocketmq: python java rocketmq build-for-tests ## only the RocketMQ part of `make soak`: filter all flights while gateways are killed
+soak-rocketmq: python java rocketmq build ## only the RocketMQ part of `make soak`: filter all flights while gateways are killed
 	$(TARGET)/python/bin/python tests/python/gateway_rocketmq_flights.py --weir $(TARGET)/debug/weir $(ARGS)
 
 .PHONY: soak
 soak: soak-rocketmq
-soak: guests python $(TARGET)/pulsar/java-4.1.1/.ready pulsar-broker build-for-tests ## kill gateways and brokers and swap filters under load
-	WEIR_SOAK=1 timeout 2h cargo test --locked --workspace $(WITHOUT_GUESTS) $(FOR_TESTS) --test it -- --nocapture pulsar_gateway::soak
+soak: guests python $(TARGET)/pulsar/java-4.1.1/.ready pulsar-broker build ## kill gateways and brokers and swap filters under load
+	WEIR_SOAK=1 timeout 2h $(TIERS) -- --nocapture pulsar_gateway::soak
+
+# --- linters ----------------------------------------------------------------------------------------
 
 # Drivers are found by wildcards, so that a new one is linted. These are exempt, as are tests/go and
 # tests/pulsar/go/main.go.
@@ -211,11 +162,11 @@ fmt:
 
 .PHONY: clippy
 clippy:
-	cargo clippy --locked --workspace --all-targets $(FOR_TESTS) -- -D warnings
+	cargo clippy --locked --workspace --all-targets --test tiers --features weir-state/with-tools -- -D warnings
 
 .PHONY: doc
 doc: ## build the API documentation, and fail on broken links
-	RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps $(WITHOUT_GUESTS)
+	RUSTDOCFLAGS="-D warnings" cargo doc --locked --no-deps
 
 .PHONY: deny
 deny: $(TOOLS)/bin/cargo-deny ## check licences, banned crates and sources
@@ -231,7 +182,7 @@ $(addprefix $(TOOLS)/bin/,cargo-deny cosign docker-registry etcd helm kube-apise
 
 .PHONY: fuzz
 fuzz: guests ## fuzz the decoders of untrusted input, each for FUZZ_SECONDS=60
-	WEIR_FUZZ_SECONDS=$(or $(FUZZ_SECONDS),60) cargo test --locked --workspace $(WITHOUT_GUESTS) $(FOR_TESTS) --lib -- fuzz
+	WEIR_FUZZ_SECONDS=$(or $(FUZZ_SECONDS),60) cargo test --locked --lib -- fuzz
 	tests/sdk/java/fuzz $(or $(FUZZ_SECONDS),60)
 
 # --- real clients and real data ---------------------------------------------------------------------
@@ -333,12 +284,8 @@ $(TOOLS)/bin/haproxy:
 .PHONY: helm
 helm: $(TOOLS)/bin/helm $(TOOLS)/kubernetes/.ready ## install Helm and Kubernetes' schemas, for tests of the chart
 
-.PHONY: full-gateway-check
-full-gateway-check: test-dependencies rocketmq-matrix ## test `weir gateway check` and readiness with a second Pulsar and with RocketMQ 4.9
-	WEIR_TESTS_FULL=1 $(TEST) --test it -- gateway_check::
-
 .PHONY: full-chart
-full-chart: $(addprefix $(TOOLS)/bin/,etcd helm kube-apiserver) python build-for-tests ## install, retry, upgrade and roll back the chart on a Kubernetes API server
+full-chart: $(addprefix $(TOOLS)/bin/,etcd helm kube-apiserver) python build ## install, retry, upgrade and roll back the chart on a Kubernetes API server
 	$(TARGET)/python/bin/python tests/python/chart_lifecycle.py $(TOOLS)/bin $(TARGET)/debug/weir
 
 $(TOOLS)/kubernetes/.ready:
@@ -349,10 +296,13 @@ $(TOOLS)/kubernetes/.ready:
 # Stock Pulsar clients, each built once into a small driver program for the tests: Java 4.0 to 4.2 and an
 # old one, Go, and the Rust crate, which has its own lock file. Also `pulsar-admin`. The `python` target
 # installs the Python client.
-PULSAR_CLIENTS := $(patsubst %,java-%/.ready,4.2.4 4.1.1 4.0.9 2.10.6) go rust tools-4.0.8/.ready tools-5.0.1/.ready
+PULSAR_JAVA := $(addprefix java-,4.2.4 4.1.1 4.0.9 2.10.6) tools-4.0.8 tools-5.0.1 payloads/java
+
+.PHONY: pulsar-java
+pulsar-java: $(PULSAR_JAVA:%=$(TARGET)/pulsar/%/.ready)
 
 .PHONY: pulsar-clients
-pulsar-clients: python payload-drivers $(PULSAR_CLIENTS:%=$(TARGET)/pulsar/%) ## install the stock Pulsar clients for all languages
+pulsar-clients: python payload-drivers pulsar-java $(TARGET)/pulsar/go $(TARGET)/pulsar/rust ## install the stock Pulsar clients for all languages
 
 # Schemas and the admin client are tested only with the newest Java client.
 $(TARGET)/pulsar/java-%/.ready: tests/pulsar/java/pom.xml $(wildcard tests/pulsar/java/*.java)
@@ -440,33 +390,33 @@ $(TARGET)/pulsar/versions/5.0/jdk:
 	tests/pulsar/versions/install-jdk $(abspath $@)
 
 .PHONY: full-pulsar-versions
-full-pulsar-versions: $(PULSAR:%=pulsar-%) guests pulsar-clients build-for-tests ## test the gateway with each Pulsar release at its defaults (PULSAR="3.0 4.0" ARGS="--only REGEX")
+full-pulsar-versions: $(PULSAR:%=pulsar-%) guests pulsar-clients build ## test the gateway with each Pulsar release at its defaults (PULSAR="3.0 4.0" ARGS="--only REGEX")
 	status=0; for line in $(PULSAR); do \
 		$(TARGET)/python/bin/python tests/python/gateway_versions.py $$line --weir $(TARGET)/debug/weir --full $(ARGS) || status=1; \
 	done; exit $$status
 
 # --- files generated by tests -------------------------------------------------------------------------
 
-WRITE := WEIR_TESTS_WRITE=1 cargo test --locked --workspace $(WITHOUT_GUESTS) $(FOR_TESTS) --test it --
+WRITE := WEIR_TESTS_WRITE=1 $(TIERS) --
 
 .PHONY: docs
-docs: guests python build-for-tests ## regenerate the reference pages for commands, configuration keys, metrics and permissions
-	WEIR_TESTS_WRITE=1 cargo test --locked --workspace $(WITHOUT_GUESTS) $(FOR_TESTS) --lib --bins --test it -- reference_is_current
+docs: guests python build ## regenerate the reference pages for commands, configuration keys, metrics and permissions
+	WEIR_TESTS_WRITE=1 $(TIERS) --lib -- reference_is_current
 
 .PHONY: screenshot
-screenshot: browser build-for-tests ## regenerate docs/console.png from `weir demo`
+screenshot: browser build ## regenerate docs/console.png from `weir demo`
 	node tests/console/screenshot.js $(TARGET)/debug/weir docs/console.png
 
 .PHONY: compatibility
-compatibility: guests pulsar-clients pulsar-broker build-for-tests ## regenerate docs/clients.md by running the stock clients
+compatibility: guests pulsar-clients pulsar-broker build ## regenerate docs/clients.md by running the stock clients
 	$(WRITE) compatibility::
 
 .PHONY: reference
-reference: build-for-tests ## regenerate the differences between weir's and Pulsar's responses (tests/pulsar/broker/answers.txt)
+reference: guests build ## regenerate the differences between weir's and Pulsar's responses (tests/pulsar/broker/answers.txt)
 	$(WRITE) reference::
 
 .PHONY: record-pulsar
-record-pulsar: pulsar-clients pulsar-broker ## start a real Pulsar and record its responses again; then run `make compatibility reference`
+record-pulsar: guests build pulsar-clients pulsar-broker ## start a real Pulsar and record its responses again; then run `make compatibility reference`
 	addresses=$$(tests/pulsar/broker/start $(TARGET)/pulsar/broker); \
 	trap 'kill $$(cat $(TARGET)/pulsar/broker/pid)' EXIT; \
 	WEIR_TESTS_BROKER="$$addresses" $(WRITE) reference:: compatibility:: --skip through_gateway
@@ -474,35 +424,34 @@ record-pulsar: pulsar-clients pulsar-broker ## start a real Pulsar and record it
 # --- benchmarks ---------------------------------------------------------------------------------------
 
 .PHONY: bench-rocketmq
-bench-rocketmq: guests rocketmq ## compare weir with RocketMQ's own filter server on the same broker
+bench-rocketmq: release-guests rocketmq ## compare weir with RocketMQ's own filter server on the same broker
 	cargo build --locked --release -p weir
-	cargo bench --locked --workspace $(WITHOUT_GUESTS) --bench filter_server
+	cargo bench --locked -p weir-tests --bench filter_server
 
-# Uses the same package selection as `make test`, so that wasmtime is built only once. A missed target fails
+# Selects the features of the release build, so that wasmtime is built only once. A missed target fails
 # the run after all results have been printed.
 BENCHES := register append apply archive object listing languages loopback many neighbour siblings start swaps tenants tls
 
 .PHONY: bench
 bench: bench-guests python s3 ## run the benchmarks, which report ratios measured within one run
 	cargo build --locked --release -p weir
-	cargo bench --locked --workspace $(WITHOUT_GUESTS) --no-fail-fast $(addprefix --bench ,$(BENCHES))
+	cargo bench --locked --workspace --exclude weir-features --no-fail-fast $(addprefix --bench ,$(BENCHES))
 
 .PHONY: bench-pulsar
 bench-pulsar: bench-guests pulsar-broker ## start a real Pulsar and compare weir with it (ten minutes)
 	cargo build --locked --release -p weir
-	cargo bench --locked --workspace $(WITHOUT_GUESTS) --bench vs_pulsar
+	cargo bench --locked -p weir-tests --bench vs_pulsar
 
 .PHONY: bench-go
-bench-go: guests pulsar-broker ## compare weir with a real Pulsar, through the stock Go client and with syncing on
+bench-go: release-guests pulsar-broker ## compare weir with a real Pulsar, through the stock Go client and with syncing on
 	cd tests/pulsar/go && CGO_ENABLED=0 go build -buildvcs=false -o $(abspath $(TARGET)/pulsar/go-scan) ./scan
 	cargo build --locked --release -p weir
-	cargo bench --locked --workspace $(WITHOUT_GUESTS) --bench go_client
+	cargo bench --locked -p weir-tests --bench go_client
 
 .PHONY: bench-gateway
-bench-gateway: guests python pulsar-broker pulsar-proxy ## compare the gateway with Pulsar Proxy and a broker's entry filter
+bench-gateway: release-guests python pulsar-broker pulsar-proxy $(if $(WEIR_BIN),,release) ## compare the gateway with Pulsar Proxy and a broker's entry filter
 	cd tests/pulsar/go && CGO_ENABLED=0 go build -buildvcs=false -o $(abspath $(TARGET)/pulsar/go-orders) ./orders
-	cargo build --locked --release -p weir
-	ulimit -n hard; status=0; cargo bench --locked --workspace $(WITHOUT_GUESTS) --bench gateway -- $(ARGS) || status=$$?; \
+	ulimit -n hard; status=0; cargo bench --locked -p weir-tests --bench gateway -- $(ARGS) || status=$$?; \
 		[[ -n "$(ARGS)" ]] || $(MAKE) --silent bench-flights WEIR_BIN=$(or $(WEIR_BIN),$(TARGET)/release/weir); exit $$status
 
 .PHONY: bench-flights

@@ -1,53 +1,54 @@
-# Builds every guest as a native library and as a component (`make guests`), and the samples that `make run`
-# activates (`make samples`). Included by the root Makefile, and also usable alone: `make -f plugins/guests.mk
-# guests`.
+# Builds the guests, which are the samples and the test extensions, into target/guests. Included by the root Makefile.
 #
-# There is one cargo call per artifact type. Both are cheap when nothing has changed. An artifact is copied
-# only if its content differs, because weir reloads a changed file.
+# Components always use the profile `guest`. Native libraries use it only in packages and benchmarks, and otherwise
+# share the dependencies of the host. An artifact is copied only if its content differs, because weir reloads a
+# changed file.
 
 guest_samples := catalogue-lister late-flights tenant-lister
 # Components that only the benchmarks need. They are slow to build.
-guest_benches := bulky
-# Guests that only the tests need. Their packages have the prefix guest-, but their artifacts do not.
-guest_tests   := $(filter-out $(guest_benches),$(notdir $(patsubst %/Cargo.toml,%,$(wildcard tests/guests/*/Cargo.toml))))
-
-guest_packages = $(addprefix -p ,$(guest_samples) $(addprefix guest-,$(guest_tests)))
-guest_target   = $(shell cargo metadata --no-deps --format-version 1 | sed -n 's/.*"target_directory":"\([^"]*\)".*/\1/p')
-guest_library  = $(if $(filter Darwin,$(shell uname -s)),.dylib,.so)
+guest_benches := guest-bulky
+# The packages of test extensions have the prefix guest-, but their artifacts do not.
+guest_tests   := $(filter-out $(guest_benches),$(patsubst tests/guests/%/Cargo.toml,guest-%,$(wildcard tests/guests/*/Cargo.toml)))
+guests        := $(guest_samples) $(guest_tests)
 guest_wasm    := wasm32-wasip2
-# Link-time optimisation takes seconds for each guest. Only for components do the tests regain that, by compiling less.
-guest_native  := --config profile.guest.lto=false
-guest_copy    := copy() { cmp -s "$$1" "$$2" || { cp "$$1" "$$2.new" && mv "$$2.new" "$$2"; }; }
 
-.PHONY: guests bench-guests samples guest-target
+# $(call copy_library,PROFILE_DIRECTORY,PACKAGE,FILE) and $(call copy_component,PACKAGE,FILE)
+copy_changed   = cmp -s "$(1)" "$(2)" || { install -D -m 644 "$(1)" "$(2).new" && mv "$(2)"{.new,}; } || exit;
+copy_library   = $(call copy_changed,$(TARGET)/$(1)/lib$(subst -,_,$(2)).so,$(3))
+copy_component = $(call copy_changed,$(TARGET)/$(guest_wasm)/guest/$(subst -,_,$(1)).wasm,$(2))
 
-guests: guest-target
-	cargo build --locked --profile guest $(guest_packages) $(guest_native)
-	cargo build --locked --profile guest $(guest_packages) --target $(guest_wasm)
-	@target="$(guest_target)"; mkdir -p "$$target/guests"; \
-	$(guest_copy); \
-	for package in $(guest_samples) $(addprefix guest-,$(guest_tests)); do \
-		name=$${package#guest-}; file=$$(echo "$$package" | tr - _); \
-		copy "$$target/guest/lib$$file$(guest_library)" "$$target/guests/$$name.so" && \
-		copy "$$target/$(guest_wasm)/guest/$$file.wasm" "$$target/guests/$$name.wasm" || exit 1; \
-	done
+copy_libraries  = $(foreach guest,$(2),$(call copy_library,$(1),$(guest),$(TARGET)/guests/$(guest:guest-%=%).so))
+copy_components = $(foreach guest,$(1),$(call copy_component,$(guest),$(TARGET)/guests/$(guest:guest-%=%).wasm))
 
-bench-guests: guests
-	cargo build --locked --profile guest $(addprefix -p guest-,$(guest_benches)) --target $(guest_wasm)
-	@target="$(guest_target)"; $(guest_copy); \
-	for name in $(guest_benches); do \
-		file=$$(echo "guest-$$name" | tr - _); \
-		copy "$$target/$(guest_wasm)/guest/$$file.wasm" "$$target/guests/$$name.wasm" || exit 1; \
-	done
+.PHONY: guests guest-components release-guests bench-guests sample-component samples guest-target
 
-# Copies one artifact of each type into the plugin directory: the filter as a component and the lister as a
-# native library. The test guests are not built, because running weir does not need them.
-samples: guest-target
-	cargo build --locked --profile guest -p tenant-lister $(guest_native)
+guests: guest-components
+	cargo build --locked $(SHARED_FEATURES) $(addprefix -p ,$(guests)) --lib
+	@$(call copy_libraries,debug,$(guests))
+
+guest-components: guest-target
+	cargo build --locked --profile guest $(addprefix -p ,$(guests)) --target $(guest_wasm)
+	@$(call copy_components,$(guests))
+
+release-guests: guest-components
+	cargo build --locked --profile guest $(addprefix -p ,$(guests))
+	@$(call copy_libraries,guest,$(guests))
+
+bench-guests: release-guests
+	cargo build --locked --profile guest $(addprefix -p ,$(guest_benches)) --target $(guest_wasm)
+	@$(call copy_components,$(guest_benches))
+
+# The plugin directory gets one artifact of each form: the filter as a component and the lister as a native library.
+sample_component := plugins/late-flights.wasm
+sample_library   := plugins/tenant-lister.so
+
+sample-component: guest-target
 	cargo build --locked --profile guest -p late-flights --target $(guest_wasm)
-	@target="$(guest_target)"; $(guest_copy); \
-	copy "$$target/guest/libtenant_lister$(guest_library)" plugins/tenant-lister.so && \
-	copy "$$target/$(guest_wasm)/guest/late_flights.wasm" plugins/late-flights.wasm
+	@$(call copy_component,late-flights,$(sample_component))
+
+samples: sample-component
+	cargo build --locked --profile guest -p tenant-lister
+	@$(call copy_library,guest,tenant-lister,$(sample_library))
 
 guest-target:
 	@test -d "$$(rustc --print target-libdir --target $(guest_wasm))" || { \

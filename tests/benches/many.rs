@@ -18,7 +18,7 @@
 
 #![expect(clippy::unwrap_used, reason = "shares the load generator with a test")]
 
-#[path = "../tests/it/embedded/scale/crowd.rs"]
+#[path = "../tests/rust_only/embedded/scale/crowd.rs"]
 mod crowd;
 
 use std::process::ExitCode;
@@ -111,8 +111,11 @@ fn ratio(rounds: &[Round], baseline: &[Round], part: fn(&Round) -> f64) -> f64 {
 fn measure() -> bool {
     let late = artifacts::read("late-flights", Form::Component);
     // The neighbour's consumers receive nothing; a long keep-alive interval avoids pinging them.
-    let weir =
-        Home::new().set("limits.keep-alive=10m").with_long_deadline(LATE).with_long_deadline(COSTLY).start();
+    let weir = Home::new()
+        .set("limits.keep-alive=10m")
+        .with_deadline(LATE, "10s")
+        .with_deadline(COSTLY, "10s")
+        .start();
     let _ = weir.register(LATE, &late).ok();
     let empty = weir.resident() >> 20;
     let start = Instant::now();

@@ -66,7 +66,7 @@ fn main() {
     for (label, given, per_entry) in
         [("unbatched", single, 1), ("batched", vec![batch_entry("p", 0, &messages)], BATCH_SIZE)]
     {
-        let weir = Home::new().set("limits.keep-alive=10m").with_long_deadline(LATE).start();
+        let weir = Home::new().set("limits.keep-alive=10m").with_deadline(LATE, "10s").start();
         let _ = weir.register(LATE, &late).ok();
         let topics: Vec<String> =
             (0..SUBSCRIPTIONS).map(|n| format!("persistent://public/default/t{n}")).collect();

@@ -53,7 +53,7 @@ struct Round {
 }
 
 fn start() -> Weir {
-    let weir = Home::new().set("limits.keep-alive=10m").with_long_deadline(GREEDY_CLASS).start();
+    let weir = Home::new().set("limits.keep-alive=10m").with_deadline(GREEDY_CLASS, "10s").start();
     for (tenant, class, guest) in
         [("quiet", QUIET_CLASS, "urgent-west"), ("greedy", GREEDY_CLASS, "misbehaving")]
     {

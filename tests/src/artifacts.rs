@@ -26,7 +26,7 @@ impl Form {
 /// Returns the path of the artifact built from the crate `name`.
 #[must_use]
 pub fn path(name: &str, form: Form) -> PathBuf {
-    crate::target().join("guests").join(format!("{name}.{}", form.file_extension()))
+    weir_guests::path(&format!("{name}.{}", form.file_extension()))
 }
 
 /// Reads a built artifact.
@@ -35,9 +35,7 @@ pub fn path(name: &str, form: Form) -> PathBuf {
 /// Panics if it is missing.
 #[must_use]
 pub fn read(name: &str, form: Form) -> Vec<u8> {
-    let path = path(name, form);
-    crate::require(&path, "guests");
-    std::fs::read(&path).expect("the built artifact is readable")
+    std::fs::read(path(name, form)).expect("the built artifact is readable")
 }
 
 /// Returns the checksum that identifies an artifact in weir: CRC32 as eight hex digits.

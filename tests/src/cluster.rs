@@ -2,15 +2,15 @@
 //! in one directory.
 
 use std::fs;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::java::{NameServer, QUICK_START};
+use crate::ports::free;
 use crate::rocketmq::Remoting;
 use crate::security::Secrets;
 use crate::wait::until;
@@ -63,25 +63,6 @@ impl NameServer for Cluster {
     fn name_server(&self) -> SocketAddr {
         self.name_server
     }
-}
-
-/// Port range for the servers. It is below the ephemeral range, where an outgoing connection could take a
-/// port before Java has started.
-const PORTS: std::ops::Range<u32> = 20_000..32_000;
-
-/// Finds a free broker port. A broker also listens on `port - 2` and `port + 1`, so those must be free too.
-fn free() -> SocketAddr {
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    until("free ports", || {
-        // Each test process starts at a different position in the range.
-        let index = std::process::id() * 100 + NEXT.fetch_add(1, Ordering::Relaxed);
-        let slots = (PORTS.end - PORTS.start) / 4;
-        let port =
-            u16::try_from(PORTS.start + 2 + index % slots * 4).expect("the range contains only valid ports");
-        let bound = [port, port - 2, port + 1].map(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)));
-        bound.into_iter().collect::<Result<Vec<_>, _>>()?;
-        Ok::<_, std::io::Error>(SocketAddr::from((Ipv4Addr::LOCALHOST, port)))
-    })
 }
 
 impl Cluster {

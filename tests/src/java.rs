@@ -166,7 +166,8 @@ pub fn admin_tool(server: &impl NameServer, arguments: &[&str]) -> String {
     std::fs::write(configuration.join("logback_tools.xml"), no_logging)
         .expect("the logging configuration is written");
     let output = Command::new("java")
-        .args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx128m"])
+        .args(QUICK_START)
+        .arg("-Xmx128m")
         .arg(format!("-Drocketmq.home.dir={}", home.path().display()))
         .arg(format!("-Duser.home={}", home.path().display()))
         .arg("-cp")

@@ -17,12 +17,13 @@
 //! | [`stock`] | stock Pulsar clients of every language behind one line protocol |
 //! | [`reference`](mod@reference) | recorded responses of a real Pulsar broker |
 //! | [`golden_files`] | golden files that tests generate and compare |
+//! | [`ports`] | free ports for other servers |
 //! | [`wait`] | polling for a condition with a timeout |
 //! | [`projects`] | extension projects outside the checkout |
 //! | [`flights`] | the public flights data set |
 //! | [`artifacts`] | extensions built from `plugins/` and `tests/guests/`, and invalid ones |
 //!
-//! A missing prerequisite, such as the Python client or the guests, fails the test and names the command that
+//! A missing prerequisite, such as the Python client, fails the test and names the command that
 //! installs it.
 
 pub mod artifacts;
@@ -33,6 +34,7 @@ pub mod golden_files;
 pub mod http;
 pub mod java;
 pub mod load;
+pub mod ports;
 pub mod process;
 pub mod projects;
 pub mod proxies;
@@ -49,21 +51,9 @@ pub mod store_proxy;
 pub mod wait;
 pub mod weir;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-/// Returns Cargo's target directory.
-///
-/// # Panics
-/// Panics if the test binary is not in Cargo's usual location.
-#[must_use]
-pub fn target() -> PathBuf {
-    let test = std::env::current_exe().expect("the test binary has a path");
-    // target/debug/deps/it-0123
-    test.ancestors()
-        .nth(3)
-        .expect("Cargo puts test binaries three levels below the target directory")
-        .to_owned()
-}
+pub use weir_guests::target;
 
 /// Returns the workspace directory.
 #[must_use]
@@ -71,11 +61,24 @@ pub fn workspace() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("this crate is inside the workspace")
 }
 
-/// Checks that the prerequisite at `path` exists.
+/// Checks that the prerequisite at `path`, which the target `make` installs, exists.
 ///
 /// # Panics
-/// Panics if it is missing, and names the `make` target that installs it.
+/// Panics if it is missing. Also panics if the tier of the running test does not install it, because that test would
+/// fail on a fresh machine.
 #[track_caller]
 pub fn require(path: &Path, make: &str) {
+    let tiers_without_it: &[&str] = match make {
+        "python" | "java" | "go" | "pulsar-clients" | "payload-drivers" => &["rust_only"],
+        "rocketmq" | "pulsar-broker" | "pulsar-proxy" | "pulsar-4.0" => &["rust_only", "with_clients"],
+        _ => &["rust_only", "with_clients", "with_brokers"],
+    };
+    // A test's thread has the name of the test.
+    if let Some((tier, _)) = std::thread::current().name().and_then(|test| test.split_once("::")) {
+        assert!(
+            !tiers_without_it.contains(&tier),
+            "the tier {tier} does not run `make {make}`; move the test"
+        );
+    }
     assert!(path.exists(), "{} is missing; run `make {make}`", path.display());
 }

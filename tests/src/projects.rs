@@ -8,27 +8,22 @@ use std::{env, fs};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::weir::{binary, isolated};
+use crate::weir::{LONG_DEADLINE, binary, isolated};
 use crate::{target, workspace};
-
-/// Returns whether this is `make test-full`, which builds more projects.
-#[must_use]
-pub fn is_full_run() -> bool {
-    env::var_os("WEIR_TESTS_FULL").is_some()
-}
 
 /// Returns the environment for building projects. They share installed tools and compiled dependencies.
 ///
 /// # Panics
 /// Panics if `PATH` is not set.
 #[must_use]
-pub fn environment() -> [(&'static str, OsString); 5] {
+pub fn environment() -> [(&'static str, OsString); 6] {
     let inherited = env::var_os("PATH").expect("PATH is set");
     let path = [target().join("tools/bin")].into_iter().chain(env::split_paths(&inherited));
     [
         ("PATH", env::join_paths(path).expect("no directory contains a colon")),
         ("WEIR_TOOLS_DIR", target().join("tools/projects").into()),
         ("CARGO_TARGET_DIR", target().join("projects").into()),
+        (LONG_DEADLINE, "1".into()),
         // Full optimisation would only make the tests slower.
         ("CARGO_PROFILE_RELEASE_OPT_LEVEL", "1".into()),
         ("CARGO_PROFILE_RELEASE_LTO", "off".into()),
@@ -128,8 +123,7 @@ impl Project {
     pub fn try_artifact_with(&self, extension: &str, config: &Value, arguments: &[&str]) -> Vec<Value> {
         let mut command = self.command(binary());
         command.args(["try", &self.artifact(extension), "--input", "messages.jsonl", "-o", "json"]);
-        // A busy machine can exceed the default deadline.
-        command.args(["--config", &config.to_string(), "--deadline", "10s"]).args(arguments);
+        command.args(["--config", &config.to_string()]).args(arguments);
         let printed = succeeded(&command.output().expect("weir starts"));
         printed.lines().map(|line| serde_json::from_str(line).expect("each line is JSON")).collect()
     }

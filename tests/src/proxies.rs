@@ -1,7 +1,7 @@
 //! Real proxies on loopback: HAProxy and Pulsar Proxy.
 
 use std::io::{BufRead as _, BufReader};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::process::{Child, Command, Stdio};
 
 use crate::reference::BrokerAddresses;
@@ -19,8 +19,7 @@ impl Proxy {
     pub fn haproxy<const N: usize>(sections: [&str; N]) -> (Self, [SocketAddr; N]) {
         let program = target().join("tools/bin/haproxy");
         require(&program, "haproxy");
-        let free = [(); N].map(|()| TcpListener::bind("127.0.0.1:0").expect("a port is free"));
-        let addresses = free.map(|listener| listener.local_addr().expect("it has an address"));
+        let addresses = [(); N].map(|()| crate::ports::free());
         let sections = addresses
             .iter()
             .zip(sections)

@@ -3,7 +3,7 @@
 //! Topics are named in full, such as `persistent://public/default/flights`.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
@@ -48,15 +48,15 @@ impl PulsarCluster {
     #[must_use]
     pub fn shared() -> &'static Self {
         static SHARED: OnceLock<PulsarCluster> = OnceLock::new();
+        let directory = target().join("pulsar/broker");
+        require(&directory.join("classpath"), "pulsar-broker");
         SHARED.get_or_init(|| match std::env::var(CLUSTER) {
             Ok(line) => Self::parse(&line),
-            Err(_unset) => Self::start(),
+            Err(_unset) => Self::start(&directory),
         })
     }
 
-    fn start() -> Self {
-        let directory = target().join("pulsar/broker");
-        require(&directory.join("classpath"), "pulsar-broker");
+    fn start(directory: &Path) -> Self {
         let mut command = Command::new(workspace().join("tests/pulsar/broker/start-cluster"));
         command.arg(directory);
         let script = Script::spawn("start-cluster", command);

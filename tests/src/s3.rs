@@ -39,9 +39,7 @@ impl S3 {
         let binary = crate::target().join("tools/bin/versitygw");
         crate::require(&binary, "s3");
         fs::create_dir_all(directory.join(BUCKET)).expect("the bucket directory is created");
-        // The server does not support port 0. A port that was just free is very likely still free.
-        let address =
-            TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a free port");
+        let address = crate::ports::free();
         let child = Command::new(binary)
             .args(["--port", &address.to_string(), "posix"])
             .arg(directory)

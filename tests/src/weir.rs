@@ -16,6 +16,7 @@ mod home;
 mod starting;
 
 pub use command::{RunningCommand, binary, isolated};
+pub(crate) use home::LONG_DEADLINE;
 pub use home::{Home, StartupFailure};
 pub use starting::StartingWeir;
 

@@ -43,7 +43,7 @@ class Scenario:
     selectors: tuple = ("class", "tag", "sql")
     clients: tuple = CLIENTS
     routes: tuple = ("gateway", "embedded")
-    # A regular expression for the cases that `make test` runs.
+    # A regular expression for the cases that `make test-brokers` runs.
     sample: str | None = None
     # weir's settings.
     settings: tuple = ()

@@ -133,7 +133,7 @@ pub fn binary() -> PathBuf {
     let test_binary = std::env::current_exe().expect("the test binary has a path");
     // target/debug/deps/it-0123
     let path = test_binary.ancestors().nth(2).expect("Cargo puts test binaries into deps").join("weir");
-    let profile_flag = if cfg!(debug_assertions) { "" } else { " --release" };
-    assert!(path.exists(), "{} is missing; run `cargo build{profile_flag} -p weir`", path.display());
+    let make = if cfg!(debug_assertions) { "build" } else { "release" };
+    assert!(path.exists(), "{} is missing; run `make {make}`", path.display());
     path
 }

@@ -14,6 +14,10 @@ use tempfile::TempDir;
 use super::{Weir, binary, isolated};
 use crate::wait::{self, TEST_TIMEOUT};
 
+/// Environment variable with which a test build of weir gives extensions ten seconds for each message by default.
+/// A slow machine can exceed the usual 50 ms, which would count as a filter failure.
+pub(crate) const LONG_DEADLINE: &str = "LONG_DEFAULT_DEADLINE";
+
 /// The directories and settings of one weir instance, preserved across restarts.
 pub struct Home {
     directory: TempDir,
@@ -37,7 +41,7 @@ impl Home {
         Self {
             directory,
             settings: Vec::new(),
-            environment: Vec::new(),
+            environment: vec![(LONG_DEADLINE.to_owned(), "1".to_owned())],
             config: None,
             open_files: None,
             token: None,
@@ -58,11 +62,17 @@ impl Home {
         self
     }
 
-    /// Raises an extension's deadline to ten seconds per message. On a busy machine, a thread can be
-    /// descheduled for longer than the default 50 ms, which would count as a filter failure.
+    /// Restores weir's own default deadline, for a test that waits for a call to exceed it.
     #[must_use]
-    pub fn with_long_deadline(self, class: &str) -> Self {
-        self.set(&format!("extensions.\"{class}\".deadline=10s"))
+    pub fn with_short_deadline(mut self) -> Self {
+        self.environment.retain(|(name, _)| name != LONG_DEADLINE);
+        self
+    }
+
+    /// Sets the deadline of one class, such as `250ms`.
+    #[must_use]
+    pub fn with_deadline(self, class: &str, deadline: &str) -> Self {
+        self.set(&format!("extensions.\"{class}\".deadline={deadline}"))
     }
 
     /// Sets an environment variable, replacing any earlier value.

@@ -15,6 +15,7 @@ mod pulsar;
 mod relay;
 mod weir;
 
+use std::borrow::Borrow;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -195,14 +196,17 @@ const MAX_FOLLOWERS: usize = 16;
 const MAX_REPLAYS: usize = 2;
 
 /// The router's state. As a type of this crate, it lets [`http::extractors`] be implemented for types of other crates.
+///
+/// The trait object hides the fields of [`Admin`]. Otherwise the compiler proves for each handler that all of them
+/// are `Send` and `Sync`, which is slow.
 #[derive(Clone)]
-struct Shared(Arc<Admin>);
+struct Shared(Arc<dyn Borrow<Admin> + Send + Sync>);
 
 impl std::ops::Deref for Shared {
     type Target = Admin;
 
     fn deref(&self) -> &Admin {
-        &self.0
+        (*self.0).borrow()
     }
 }
 

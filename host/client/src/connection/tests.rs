@@ -119,7 +119,7 @@ async fn rejected_handshake_reports_the_reason() {
     assert!(error.is_permanent());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn handshake_times_out() {
     let (client_end, _server_end) = duplex(1 << 20);
     let options = ConnectOptions { timeout: Duration::from_millis(10), ..connect_options() };
@@ -150,7 +150,7 @@ async fn responses_are_matched_to_their_requests() {
     assert_eq!(error, "fetching the last message id failed: Consumer not found");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn request_times_out_and_its_late_response_is_ignored() {
     let (connection, mut peer) =
         connected(ConnectOptions { timeout: Duration::from_millis(10), ..connect_options() }).await;
@@ -170,7 +170,7 @@ async fn ping_is_answered_with_pong() {
     assert_eq!(peer.next().await, Some(Frame::Simple(CommandPong {}.into())));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn silent_server_is_pinged_and_then_disconnected() {
     let (connection, mut peer) =
         connected(ConnectOptions { keep_alive: Duration::from_millis(20), ..connect_options() }).await;

@@ -6,7 +6,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use tempfile::TempDir;
-use weir_runtime::testing::guest;
+
+use weir_guests::guest;
 
 use crate::Outcome::{Accept, Reject};
 use crate::{

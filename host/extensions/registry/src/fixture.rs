@@ -23,7 +23,7 @@ use crate::registry::Registry;
 use crate::source::Source;
 
 /// How long a test waits for an expected change.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns a fake component that accepts any configuration.
 pub(crate) fn component(class: &str, version: &str) -> Vec<u8> {

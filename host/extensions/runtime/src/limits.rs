@@ -97,6 +97,11 @@ impl std::fmt::Display for Limits {
 
 impl Default for Limits {
     fn default() -> Self {
+        // The harness of the integration tests sets this, so that they do not depend on the machine's speed.
+        #[cfg(feature = "testing")]
+        if std::env::var_os("LONG_DEFAULT_DEADLINE").is_some() {
+            return Self { deadline: Duration::from_secs(10), ..Self::DEFAULT };
+        }
         Self::DEFAULT
     }
 }

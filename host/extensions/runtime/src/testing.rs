@@ -1,20 +1,6 @@
 //! Test support for this crate and, with the `testing` feature, for the crates above it.
 
-use std::path::{Path, PathBuf};
-
-/// Reads a guest built by `make guests`.
-#[track_caller]
-pub fn guest(file: &str) -> Vec<u8> {
-    let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(
-        || PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../target")),
-        PathBuf::from,
-    );
-    let path = target.join("guests").join(file);
-    match std::fs::read(&path) {
-        Ok(bytes) => bytes,
-        Err(error) => panic!("cannot read {} ({error}); run `make guests` first", path.display()),
-    }
-}
+use std::path::Path;
 
 /// Builds a C library whose constructor runs `body`.
 pub fn with_constructor(directory: &Path, name: &str, body: &str) -> Vec<u8> {

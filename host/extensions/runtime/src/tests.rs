@@ -10,13 +10,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sha2::{Digest, Sha256};
+use weir_guests::guest;
 use weir_types::{CallFailure, Field, MessageFilter};
 
 use crate::artifact::{LoadedArtifact, OpenError};
 use crate::limits::Limits;
 use crate::loader::{Loader, LoaderOptions};
 use crate::subprocess::tests::this_program;
-use crate::testing::guest;
 
 /// A loader that uses this test binary as its child process.
 pub(crate) struct LoaderFixture {

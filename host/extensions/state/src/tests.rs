@@ -5,6 +5,8 @@ mod commits;
 mod peers;
 mod records;
 mod rollbacks;
+#[cfg(feature = "with-tools")]
+mod with_tools;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -23,7 +25,6 @@ use weir_registry::{ExtensionInfo, Registry, Source, digest_of};
 use weir_rocketmq::group_filters::{GroupFilters, Upload, UploadOutcome};
 use weir_runtime::{ChildCommand, Limits};
 use weir_tests::artifacts::{accepting, salted};
-use weir_tests::s3::{self, FaultProxy, S3};
 use weir_types::testing::wait_until;
 use weir_types::{ClassName, Kind, Scope, TopicName};
 
@@ -52,20 +53,6 @@ impl Store {
         let root = TempDir::new().unwrap();
         fs::create_dir(root.path().join("up")).unwrap();
         Self { address: root.path().join("up").display().to_string(), root, variables: Vec::new() }
-    }
-
-    fn on_s3() -> (Self, S3, FaultProxy) {
-        let root = TempDir::new().unwrap();
-        let server = S3::start(root.path());
-        let proxy = FaultProxy::to(server.address);
-        let endpoint = format!("http://{}", proxy.address);
-        let variables = [
-            ("AWS_ACCESS_KEY_ID", s3::KEY),
-            ("AWS_SECRET_ACCESS_KEY", s3::SECRET),
-            ("AWS_ENDPOINT_URL_S3", &endpoint),
-        ];
-        let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec();
-        (Self { root, address: format!("s3://{}/a/b", s3::BUCKET), variables }, server, proxy)
     }
 
     fn bucket(&self) -> Bucket {
@@ -355,30 +342,6 @@ fn check_concurrent_changes(store: &Store) {
 #[test]
 fn concurrent_changes_are_all_kept() {
     check_concurrent_changes(&Store::new());
-}
-
-#[test]
-fn s3_keeps_concurrent_changes_and_reports_outages() {
-    let (store, _server, proxy) = Store::on_s3();
-    check_concurrent_changes(&store);
-    let (a, b) = (store.instance(), store.instance());
-    a.bind("u").unwrap();
-    assert!(b.poll().is_bound("u"));
-    a.state.0.report().unwrap();
-    assert!(b.state.0.survey().unwrap().iter().any(|peer| peer.instance.generation == Some(19)));
-    a.state.0.clean_up(SystemTime::now() + 8 * DAY).unwrap();
-    assert_eq!(["generations", "artifacts", "instances"].map(|folder| store.count(folder)), [16, 3, 1]);
-    proxy.cut();
-    assert!(a.unbind("u").unwrap_err().to_string().contains("cannot list generations"));
-    assert!(b.poll().is_bound("u"));
-    b.assert_error("cannot list generations");
-    proxy.open();
-    b.poll().assert_error("");
-    let missing =
-        Store { address: "s3://missing/a".to_owned(), variables: store.variables.clone(), ..Store::new() };
-    assert!(
-        missing.instance().state.unready_reason().unwrap().contains("the bucket or container does not exist")
-    );
 }
 
 #[test]

@@ -242,7 +242,7 @@ mod tests {
         assert_eq!(read, [7; 100]);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn peer_that_does_not_read_times_out() {
         let (outbox, writer) = outbox::<()>(1 << 20, Duration::from_millis(50));
         let (near, _far) = tokio::io::duplex(16);
@@ -283,7 +283,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn slow_peer_that_makes_progress_does_not_time_out() {
         let write_timeout = Duration::from_secs(2);
         let (outbox, writer) = outbox::<()>(1 << 20, write_timeout);

@@ -81,7 +81,7 @@ mod tests {
         Body::from_stream(chunks.map(Ok::<_, axum::Error>)).into_data_stream()
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn slow_sender_is_drained_and_idle_sender_times_out() {
         let chunk = Bytes::from_static(b"a kilobyte, say");
         // The ten pauses add up to more than the idle timeout.

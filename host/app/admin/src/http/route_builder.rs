@@ -3,12 +3,15 @@
 //! Each operation is declared with its handler and a summary. The router and the OpenAPI document,
 //! `/openapi.json`, are both generated from these declarations, so they cannot diverge.
 
+use std::pin::Pin;
 use std::sync::{Arc, LazyLock};
 
 use axum::Router;
 use axum::body::Bytes;
+use axum::extract::Request;
 use axum::handler::Handler;
 use axum::http::{StatusCode, header};
+use axum::response::Response;
 use axum::routing::MethodRouter;
 use schemars::JsonSchema;
 use serde_json::{Map, Value};
@@ -16,6 +19,26 @@ use serde_json::{Map, Value};
 use super::openapi;
 use super::signature::{Body, Content, HasSignature, Operation, Signature};
 use crate::Shared;
+
+type ResponseFuture = Pin<Box<dyn Future<Output = Response> + Send>>;
+
+/// A handler without its type, so that axum's generic code is compiled once and not for each handler.
+#[derive(Clone)]
+struct BoxedHandler(Arc<dyn Fn(Request, Shared) -> ResponseFuture + Send + Sync>);
+
+impl BoxedHandler {
+    fn new<H: Handler<T, Shared>, T: 'static>(handler: H) -> Self {
+        Self(Arc::new(move |request, state| Box::pin(handler.clone().call(request, state))))
+    }
+}
+
+impl Handler<(), Shared> for BoxedHandler {
+    type Future = ResponseFuture;
+
+    fn call(self, request: Request, state: Shared) -> ResponseFuture {
+        (self.0)(request, state)
+    }
+}
 
 /// The operations of one path, one for each HTTP method.
 pub(crate) struct PathOperations {
@@ -43,7 +66,7 @@ macro_rules! methods {
                     handler: H,
                     summary: &'static str,
                 ) -> Self {
-                    self.router = self.router.$function(handler);
+                    self.router = self.router.$function(BoxedHandler::new(handler));
                     let (path, signature) = (String::new(), H::signature());
                     let call = Operation { method: $method, path, summary, signature, is_listing: false };
                     self.operations.push(call);

@@ -224,7 +224,7 @@ mod tests {
             "WEIR_URL2",
             "WEIR_OTHER_THING",
             "WEIR_BIN",
-            "WEIR_TESTS_FULL",
+            "WEIR_TESTS_CLUSTER",
         ] {
             assert_eq!(classify(name), VariableKind::Unrelated, "{name}");
         }

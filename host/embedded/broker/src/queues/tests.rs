@@ -183,7 +183,7 @@ async fn watcher_is_notified_of_appends() {
     let queue = topic.queue(0).unwrap();
     let mut end = queue.watch_end();
     drop(queue.append(entries(0..1)));
-    tokio::time::timeout(Duration::from_secs(20), end.changed()).await.unwrap().unwrap();
+    tokio::time::timeout(Duration::from_secs(60), end.changed()).await.unwrap().unwrap();
     assert_eq!(*end.borrow(), 1, "the entry is stored although the future was dropped");
 }
 

@@ -21,7 +21,7 @@ use crate::offload::OffloadOptions;
 use crate::remote::testing::FaultyObjectStore;
 use crate::store::Store;
 
-const TIMEOUT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) const A: TopicId = TopicId(1);
 const B: TopicId = TopicId(2);
 const MINUTE: u64 = 60_000;

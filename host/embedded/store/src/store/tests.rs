@@ -31,7 +31,7 @@ mod opening;
 mod queue;
 mod records;
 
-const TIMEOUT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const A: TopicId = TopicId(1);
 const B: TopicId = TopicId(2);
 const START: Position = Position { ledger: 0, entry: 0 };

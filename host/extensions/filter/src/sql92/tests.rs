@@ -1,7 +1,9 @@
 use std::fmt::Write as _;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use weir_fuzz::fuzz;
+
+use weir_types::clock::thread_cpu_time;
 
 use super::*;
 
@@ -187,7 +189,7 @@ fn syntax_errors_report_position_and_reason() {
 
 #[test]
 fn oversized_expressions_are_rejected_quickly() {
-    let start = Instant::now();
+    let start = thread_cpu_time();
     assert_rejected(&"a = 1 OR ".repeat(120_000), "the expression has 1080000 bytes; the limit is 65536");
     let deep = "at character 101 of the expression: nesting is deeper than 100 levels";
     assert_rejected(&"(".repeat(10_000), deep);
@@ -208,7 +210,8 @@ fn oversized_expressions_are_rejected_quickly() {
     (1..=MAX_PROPERTIES).for_each(|n| write!(many, " OR a{n}").unwrap());
     let error = Sql92::new(&many).unwrap_err().to_string();
     assert!(error.ends_with("too many properties at a256; the limit is 256"), "{error}");
-    assert!(start.elapsed() < Duration::from_secs(20), "{:?}", start.elapsed());
+    let used = thread_cpu_time() - start;
+    assert!(used < Duration::from_secs(20), "{used:?}");
 }
 
 #[test]

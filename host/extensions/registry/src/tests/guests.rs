@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use serde_json::json;
 use tempfile::TempDir;
-use weir_runtime::testing::{guest, with_constructor};
+use weir_guests::guest;
+use weir_runtime::testing::with_constructor;
 use weir_runtime::{ChildCommand, Limits};
 use weir_types::testing::evaluate;
 use weir_types::{Kind, Messages, Verdict};

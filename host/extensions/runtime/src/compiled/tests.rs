@@ -1,6 +1,7 @@
 use std::fs;
 use std::path::PathBuf;
 
+use weir_guests::guest;
 use weir_types::testing::evaluate;
 use weir_types::{Messages, Verdict};
 
@@ -9,7 +10,6 @@ use crate::artifact::LoadedArtifact;
 use crate::component::LoadedComponent;
 use crate::limits::Limits;
 use crate::subprocess::tests::{shell, shell_wrapping, this_program};
-use crate::testing::guest;
 use crate::tests::{LoaderFixture, filter, sha256, wat_component};
 
 const RELAXED_LIMITS: Limits =

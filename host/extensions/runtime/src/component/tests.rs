@@ -9,6 +9,7 @@ use rustix::time::{ClockId, clock_gettime};
 use wasmtime::StoreContextMut;
 use wasmtime::component::types::ComponentItem;
 use wasmtime::component::{Component, Linker};
+use weir_guests::guest;
 use weir_types::testing::evaluate;
 use weir_types::{CallFailureKind, Delay, Messages, Verdict};
 
@@ -17,7 +18,6 @@ use super::instance_state::InstanceState;
 use super::{ComponentCode, Exports, InstanceSettings, LinkedComponent, LoadedComponent, Runtime, Tier};
 use crate::artifact::LoadedArtifact;
 use crate::limits::{Grant, Limits};
-use crate::testing::guest;
 use crate::tests::{LoaderFixture, filter};
 
 const LIMITS: Limits = Limits { deadline: Duration::from_millis(50), memory: 32 << 20, ..Limits::DEFAULT };

@@ -2,13 +2,14 @@ use std::fs;
 use std::path::Path;
 
 use abi_stable::library::LibHeader;
+use weir_guests::guest;
 use weir_plugin_api::native::v1_1;
 use weir_types::testing::evaluate;
 
 use super::library::{LibraryRejection, describe_error, header};
 use super::*;
 use crate::subprocess::tests::{shell, this_program};
-use crate::testing::{guest, with_constructor};
+use crate::testing::with_constructor;
 use crate::tests::{LoaderFixture, filter};
 
 /// Loads a library of the next minor version as a host of that version would.

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use weir_guests::guest;
 use weir_types::testing::evaluate;
 use weir_types::{Delay, DeliveryContext, Field, Messages, Verdict};
 
 use super::{LoaderFixture, filter};
 use crate::limits::Limits;
-use crate::testing::guest;
 
 /// The fields of one test message, including edge-case values.
 #[derive(Clone)]

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use weir_fuzz::fuzz;
+use weir_guests::guest;
 use weir_types::testing::evaluate;
 use weir_types::{Delay, Form, Messages, Verdict};
 
@@ -12,7 +13,6 @@ use super::{LoaderFixture, filter, wat_component};
 use crate::artifact::{Description, parse_fields, sniff};
 use crate::component::fuzzing;
 use crate::limits::Limits;
-use crate::testing::guest;
 
 /// Returns the start of a file, which is all that file type detection needs.
 fn head(mut bytes: Vec<u8>) -> Vec<u8> {

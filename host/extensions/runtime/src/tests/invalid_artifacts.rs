@@ -1,9 +1,10 @@
 //! Tests that each kind of invalid artifact has its own error message.
 
+use weir_guests::guest;
+
 use super::{LoaderFixture, wat_component};
 use crate::artifact::sniff;
 use crate::limits::Limits;
-use crate::testing::guest;
 
 #[track_caller]
 fn assert_rejected(fixture: &LoaderFixture, bytes: &[u8], expected: &str) {

@@ -1,15 +1,16 @@
 //! Resource limit tests. With either compiler, a component that exceeds a limit is stopped with a clear
 //! reason, and the next batch is unaffected.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use weir_guests::guest;
+use weir_types::clock::thread_cpu_time;
 use weir_types::testing::evaluate;
 use weir_types::{CallFailureKind, Messages, Verdict};
 
 use super::{LoaderFixture, filter, wat_component};
 use crate::artifact::LoadedArtifact;
 use crate::limits::Limits;
-use crate::testing::guest;
 
 const LIMITS: Limits = Limits { deadline: Duration::from_millis(50), memory: 64 << 20, ..Limits::DEFAULT };
 
@@ -56,10 +57,11 @@ fn assert_stopped(what: &str, component: &[u8], limits: Limits, kind: CallFailur
     for winch_from in [0, usize::MAX] {
         let fixture = LoaderFixture::with(|options| options.winch_from = winch_from);
         let loaded = fixture.component(component, limits).unwrap();
-        let start = Instant::now();
+        let start = thread_cpu_time();
         let failure = evaluate_n(&*loaded, 1).unwrap_err();
-        // The deadline for one message is 50 ms. The rest allows for a busy machine.
-        assert!(start.elapsed() < Duration::from_secs(20), "{what}: {:?}", start.elapsed());
+        // The deadline is CPU time too, so other work on the machine does not count.
+        let used = thread_cpu_time() - start;
+        assert!(used < Duration::from_secs(20), "{what}: {used:?}");
         assert_eq!(failure.kind, kind, "{what}: {failure}");
         assert!(failure.reason.contains(expected), "{what}: {failure}");
         assert!(failure.reason.len() < 5000 && !failure.reason.contains('\n'), "{what}: {failure}");

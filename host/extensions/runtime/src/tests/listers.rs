@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use weir_guests::guest;
 use weir_types::{CallFailureKind, ListRequest, Mode, NamespaceName, TopicLister, TopicSet, Topics};
 
 use super::LoaderFixture;
 use crate::limits::Limits;
-use crate::testing::guest;
 
 /// A fake snapshot. Each topic has the property `n`, the last letter of its name. Patterns match as plain
 /// suffixes.

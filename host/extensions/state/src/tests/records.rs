@@ -30,7 +30,7 @@ fn complete(marks: &[Mark], filter: Option<&str>) -> Record {
     }
 }
 
-async fn check_records(store: &Store, set_available: impl Fn(bool)) {
+pub(super) async fn check_records(store: &Store, set_available: impl Fn(bool)) {
     let (a, b, t) = (store.instance(), store.instance(), topic("t"));
     let (on_a, on_b) = (a.records(), b.records());
     let marks = [Mark::Rewritten, Mark::IndexAcks, Mark::Transactions];
@@ -62,12 +62,6 @@ async fn check_records(store: &Store, set_available: impl Fn(bool)) {
 async fn records_in_a_directory_are_shared_and_survive_an_outage() {
     let store = Store::new();
     check_records(&store, |is_available| store.set_available(is_available)).await;
-}
-
-#[tokio::test]
-async fn records_on_s3_are_shared_and_survive_an_outage() {
-    let (store, _server, proxy) = Store::on_s3();
-    check_records(&store, |is_available| if is_available { proxy.open() } else { proxy.cut() }).await;
 }
 
 #[tokio::test]

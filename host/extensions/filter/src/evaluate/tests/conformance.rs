@@ -1,7 +1,6 @@
 //! Conformance test for native and WebAssembly filters. For any messages, batch boundaries and poison
 //! messages, a chain must give each message the outcome that the reference model gives it individually.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -41,16 +40,12 @@ struct Fixture {
 
 impl Fixture {
     fn new(file: &str) -> Self {
-        let target = std::env::var_os("CARGO_TARGET_DIR")
-            .map_or_else(|| concat!(env!("CARGO_MANIFEST_DIR"), "/../../../target").into(), PathBuf::from);
-        let path = target.join("guests").join(file);
         let dir = tempfile::tempdir().unwrap();
         // A long deadline avoids spurious timeouts on a busy machine.
         let limits = Limits { deadline: Duration::from_secs(60), ..Limits::default() };
         let options = Options::new(dir.path().to_owned(), limits);
         let extensions = Registry::open(options, Vec::new()).unwrap();
-        let registered = extensions.register(Source::File(path.clone()));
-        registered.unwrap_or_else(|error| panic!("{}: {error} (run `make guests` first)", path.display()));
+        extensions.register(Source::File(weir_guests::path(file))).unwrap();
         Self { extensions, _dir: dir }
     }
 }

@@ -108,7 +108,7 @@ fn lagging_subscription_leaves_the_budget_queue_once_per_read() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn slow_read_releases_its_slot() {
     let hot = beside_quiet_topic();
     let (mut schedule, slots) = (SubscriptionSchedule::new(&hot), &hot.scheduler.restricted);

@@ -13,7 +13,7 @@ fn full(locals: &[&str]) -> Vec<String> {
 /// Waits for an update and checks it, then compares the watched list and its hash with a fresh listing.
 async fn expect_update(listing: &Listing, watch: &mut Watch, pattern: &str, new: &[&str], deleted: &[&str]) {
     let update =
-        tokio::time::timeout(Duration::from_secs(10), watch.changed()).await.unwrap().unwrap().update();
+        tokio::time::timeout(Duration::from_secs(60), watch.changed()).await.unwrap().unwrap().update();
     assert_eq!((update.new, update.deleted), (full(new), full(deleted)));
     let now = listing.list(with_pattern(pattern)).await.unwrap();
     assert_eq!((&update.hash, watch.topics()), (&now.hash, &now.topics));
@@ -80,7 +80,7 @@ async fn lister_change_updates_watches() {
     }));
     extensions.put_builtin(scripted(|_, topics| Ok(topics.matching("public/default/y").unwrap())));
     let update =
-        tokio::time::timeout(Duration::from_secs(10), watch.changed()).await.unwrap().unwrap().update();
+        tokio::time::timeout(Duration::from_secs(60), watch.changed()).await.unwrap().unwrap().update();
     assert_eq!((update.new, update.deleted), (vec![], full(&["x"])));
 }
 

@@ -1,0 +1,225 @@
+//! `weir export`, `weir diff` and `weir apply`.
+
+use std::fs;
+use std::path::Path;
+
+use serde_json::{Value, json};
+use weir_tests::artifacts::{accepting, requiring_minutes, salted};
+use weir_tests::security::Secrets;
+use weir_tests::weir::{Home, Weir};
+
+/// Runs a command on a directory, and returns all that it prints.
+#[track_caller]
+pub(crate) fn run(weir: &Weir, line: &str, directory: &Path, code: i32) -> String {
+    let output = weir.command(&Vec::from_iter(line.split(' ').chain([directory.to_str().unwrap()])));
+    assert_eq!(output.status.code(), Some(code), "{line}: {output:?}");
+    String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+}
+
+#[track_caller]
+pub(crate) fn assert_has(text: &str, parts: &[&str]) {
+    for part in parts {
+        assert!(text.contains(part), "{part:?} is not in:\n{text}");
+    }
+}
+
+pub(crate) fn state(weir: &Weir) -> [Value; 2] {
+    [weir.get("/weir/v1/manifest"), weir.get("/weir/v1/audit")]
+}
+
+const VALID: &str = r#"[[extensions]]
+class = "demo.A"
+artifact = "a.wasm"
+
+[[bindings]]
+topic = "t"
+filters = ["demo.A", { class = "weir.Cel", config = { expression = """
+key == 'a'
+    || key == 'b'""" } }]
+"#;
+
+#[test]
+fn invalid_manifest_changes_nothing_and_is_explained_by_line() {
+    let weir = Home::new().config("[[bindings]]\ntopic = 'fixed'\nfilters = ['weir.Tag']").start();
+    let directory = tempfile::tempdir().unwrap();
+    let write = |name: &str, content: &[u8]| fs::write(directory.path().join(name), content).unwrap();
+    write("a.toml", VALID.as_bytes());
+    write("a.wasm", &accepting("demo.A"));
+    write("m.wasm", &requiring_minutes("demo.M"));
+    write("cut.wasm", &accepting("demo.B")[..100]);
+    let before = state(&weir);
+    for (text, reason) in [
+        (
+            "[[bindings]]\ntopic = 'u'\nfilters = [{ class = 'weir.Cel', config = { expression = 'key >' } }]",
+            "weir.Cel",
+        ),
+        (
+            "[[bindings]]\ntopic = 'u'\nfilters = ['demo.a']",
+            "demo.a would not be registered; did you mean demo.A?",
+        ),
+        ("[[bindings]]\ntopic = 'persistent://public/default/t'\nfilters = ['demo.A']", "is bound twice"),
+        ("[[bindings]]\ntopic = 'fixed'\nfilters = ['demo.A']", "configuration file"),
+        ("[[bindings]]\npattern = '('\nfilters = ['demo.A']", "pattern"),
+        ("[[bindings]]\ntopic = 'u'\nfilters = ['demo.A']\non-failure = 'drop'", "unknown variant `drop`"),
+        ("[[extensions]]\nclass = 'demo.B'\nartifact = 'cut.wasm'", "truncated"),
+        ("[[extensions]]\nclass = 'demo.B'\nartifact = 'none.wasm'", "cannot read"),
+        ("[[extensions]]\nclass = 'demo.B'\nartifact = 'a.wasm'", "declares class demo.A"),
+        ("[[extensions]]\nclass = 'demo.M'\nartifact = 'm.wasm'\nconfig = { hours = 1 }", "minutes"),
+        ("[[extensions]]\nclass = 'demo.B'", "the manifest has no artifact"),
+        ("[lister]\nclass = 'demo.A'", "lister"),
+    ] {
+        write("b.toml", format!("\r\n\r\n{text}").as_bytes());
+        assert_has(&run(&weir, "apply", directory.path(), 1), &["b.toml, line 3: ", reason]);
+    }
+    assert_has(&run(&weir, "diff", directory.path(), 2), &["b.toml, line 3: "]);
+    assert_eq!(state(&weir), before);
+    let misspelled = weir.call("POST", "/weir/v1/manifest/apply?prune=true", br#"{"binding": []}"#);
+    assert!(misspelled.status == 400 && misspelled.reason().contains("binding"), "{misspelled}");
+
+    write("b.toml", b"");
+    assert_has(&run(&weir, "apply", directory.path(), 0), &["applied 2 changes"]);
+    let utf16 = Vec::from_iter(format!("\u{feff}{VALID}").encode_utf16().flat_map(u16::to_le_bytes));
+    let blank_lines =
+        format!("\n\n{}\n\n", VALID.replace("\"\n", "\"\n\n").replace("\"\"\"\n\n", "\"\"\"\n"));
+    for variant in
+        [format!("\u{feff}{VALID}").into(), VALID.replace('\n', "\r\n").into(), blank_lines.into(), utf16]
+    {
+        write("a.toml", &variant);
+        assert_eq!(run(&weir, "diff --prune", directory.path(), 0), "nothing would change\n");
+    }
+}
+
+#[test]
+fn only_prune_removes_and_never_what_is_still_needed() {
+    let weir = Home::new().start();
+    let directory = tempfile::tempdir().unwrap();
+    assert_has(&run(&weir, "apply --prune", directory.path(), 1), &["has no .toml file"]);
+    let write = |text: &str| fs::write(directory.path().join("m.toml"), text).unwrap();
+    fs::write(directory.path().join("a.wasm"), accepting("demo.A")).unwrap();
+    write(&format!("{VALID}[[extensions]]\nclass = 'weir.Tag'\nconfig = {{ expression = 'a' }}"));
+    run(&weir, "apply", directory.path(), 0);
+    let applied = state(&weir);
+
+    write(&VALID[VALID.find("[[bindings]]").unwrap()..]);
+    assert_has(
+        &run(&weir, "apply", directory.path(), 0),
+        &["nothing changed", "lacks the extension demo.A", "configuration of weir.Tag"],
+    );
+    assert_has(
+        &run(&weir, "apply --prune", directory.path(), 1),
+        &["removing demo.A: the binding of every subscription of"],
+    );
+    assert_eq!(state(&weir), applied);
+
+    write(VALID);
+    fs::write(directory.path().join("a.wasm"), salted(&accepting("demo.A"), 1)).unwrap();
+    assert_has(&run(&weir, "apply", directory.path(), 0), &["change the extension demo.A"]);
+    write("");
+    assert_has(&run(&weir, "apply --prune", directory.path(), 1), &["are empty"]);
+    write("bindings = []");
+    assert_has(&run(&weir, "apply --prune", directory.path(), 0), &["applied 3 changes"]);
+    let weir = weir.kill().start();
+    assert_eq!(weir.get("/weir/v1/manifest"), json!({ "extensions": [], "bindings": [], "lister": null }));
+}
+
+#[test]
+fn tenant_admin_manages_only_its_tenant() {
+    let secrets = Secrets::new();
+    let weir = secrets.secure(Home::new()).start();
+    let _ = weir
+        .put("/admin/v2/tenants/acme", &json!({ "adminRoles": ["boss"], "allowedClusters": ["standalone"] }))
+        .ok();
+    let foreign =
+        json!({ "topic": "t", "filters": [{ "class": "weir.Cel", "config": { "expression": "true" } }] });
+    let _ = weir.put("/weir/v1/bindings", &foreign).ok();
+    let _ = weir.register("demo.All", &accepting("demo.All")).ok();
+    let directory = tempfile::tempdir().unwrap();
+    let as_boss = |line: &str, code| {
+        run(&weir, &format!("{line} --token {}", secrets.token("boss")), directory.path(), code)
+    };
+    let write = |text: &str| fs::write(directory.path().join("manifest.toml"), text).unwrap();
+    fs::write(directory.path().join("a.wasm"), accepting("demo.A")).unwrap();
+    let own = VALID.replace("demo.A", "demo.A@acme").replace("\"t\"", "\"acme/shop/t\"");
+    let before = state(&weir);
+    for (text, reason) in [
+        (VALID.to_owned(), "whose classes are named CLASS@acme"),
+        (own.replace("acme/shop", "public/default"), "does not belong to tenant acme"),
+        (
+            own.replace("topic = \"acme/shop/t", "pattern = \"acme/.*|public/.*"),
+            "does not belong to tenant acme",
+        ),
+        (format!("{own}[lister]\nclass = 'weir.PropertyEquality'"), "does not belong to tenant acme"),
+    ] {
+        write(&text);
+        assert_has(&as_boss("apply --prune --tenant acme", 1), &[reason]);
+    }
+    write(&own);
+    assert_has(&as_boss("apply", 1), &["--tenant TENANT"]);
+    assert_has(&as_boss("export --tenant public", 1), &["not authorized"]);
+    assert_eq!(
+        weir.call_as(&secrets.token("boss"), "GET", "/weir/v1/extensions/demo.All/artifact", b"").status,
+        403
+    );
+    assert_eq!(state(&weir), before);
+
+    assert_has(&as_boss("apply --prune --tenant acme", 0), &["applied 2 changes"]);
+    assert_has(&as_boss("export --tenant acme", 0), &["1 extension and 1 binding"]);
+    assert_eq!(as_boss("diff --prune --tenant acme", 0), "nothing would change\n");
+    write("bindings = []");
+    as_boss("apply --prune --tenant acme", 0);
+    assert_eq!(weir.get("/weir/v1/manifest"), before[0]);
+}
+
+fn actions(weir: &Weir) -> Vec<String> {
+    weir.get("/weir/v1/audit")
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|it| it["action"].as_str().unwrap().to_owned())
+        .collect()
+}
+
+#[test]
+fn classes_and_their_bindings_change_together() {
+    let (weir, directory) = (Home::new().start(), tempfile::tempdir().unwrap());
+    let apply = |classes: &[(&str, &str)], filters: &str, options: &str, code| {
+        let class = |(class, text): &(&str, &str)| {
+            format!("[[extensions]]\nclass = '{class}'\nconfig.expression = '{text}'\n")
+        };
+        let text = format!(
+            "{}[[bindings]]\ntopic = 't'\nfilters = [{filters}]\n",
+            classes.iter().map(class).collect::<String>()
+        );
+        fs::write(directory.path().join("m.toml"), text).unwrap();
+        let before = actions(&weir).len();
+        (
+            run(&weir, &format!("apply --prune{options}"), directory.path(), code),
+            actions(&weir).split_off(before).join(" "),
+        )
+    };
+    let (shared, own) = ("'weir.Cel'", "{ class = 'weir.Cel', config.expression = 'true' }");
+    assert_eq!(apply(&[("weir.Cel", "true")], shared, "", 0).1, "config.set binding.set");
+    assert_eq!(apply(&[("weir.Cel", "false")], own, "", 0).1, "config.set binding.set");
+    assert_eq!(apply(&[], own, "", 0).1, "config.remove");
+
+    let (both, reversed) = ("'weir.Cel', 'weir.Tag'", "'weir.Tag', 'weir.Cel'");
+    apply(&[("weir.Cel", "true"), ("weir.Tag", "a")], both, "", 0);
+    assert_eq!(apply(&[("weir.Cel", "false"), ("weir.Tag", "b")], both, "", 0).1, "config.set config.set");
+    assert_eq!(
+        apply(&[("weir.Cel", "false"), ("weir.Tag", "a")], reversed, " --allow-mixed-state", 0).1,
+        "config.set binding.set"
+    );
+}
+
+#[test]
+fn binding_that_the_file_hides_is_exported_and_pruned() {
+    let (weir, directory) = (Home::new().start(), tempfile::tempdir().unwrap());
+    crate::rust_only::extensions::instances::run(&weir, "filter bind --topic t --cel false").unwrap();
+    let weir = weir.kill().config("[[bindings]]\ntopic = 't'\nfilters = ['weir.Tag']").start();
+    assert_has(&run(&weir, "export", directory.path(), 0), &["1 binding"]);
+    run(&weir, "diff --prune", directory.path(), 0);
+    fs::write(directory.path().join("manifest.toml"), "bindings = []").unwrap();
+    assert_has(&run(&weir, "apply --prune", directory.path(), 0), &["remove the binding", "false"]);
+    assert_eq!(weir.get("/weir/v1/bindings")[0]["origin"], "file");
+    assert_eq!(weir.kill().config("bindings = []").start().get("/weir/v1/bindings"), json!([]));
+}

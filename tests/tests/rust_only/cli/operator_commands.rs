@@ -1,0 +1,54 @@
+//! Who may use `weir message` and `weir subscription`.
+
+use serde_json::{Value, json};
+use weir_tests::security::Secrets;
+use weir_tests::weir::Home;
+
+#[test]
+fn tenant_admin_is_limited_to_its_own_topics() {
+    let secrets = Secrets::new();
+    let weir = secrets.secure(Home::new()).start();
+    let _ = weir
+        .put("/admin/v2/tenants/acme", &json!({ "adminRoles": ["acme"], "allowedClusters": ["standalone"] }))
+        .ok();
+    for path in ["namespaces/acme/shop", "persistent/acme/shop/t/subscription/s"] {
+        let _ = weir.call("PUT", &format!("/admin/v2/{path}"), b"").ok();
+    }
+    let filters = json!([{ "class": "weir.Cel", "config": { "expression": "true" } }]);
+    let binding = |kind: &str, name: &str| json!({ kind: name, "filters": filters });
+    for (method, path, body, expected) in [
+        ("GET", "messages?topic=acme/shop/t", Value::Null, 200),
+        ("GET", "subscriptions?topic=acme/shop/t", Value::Null, 200),
+        ("POST", "subscriptions/rewind?topic=acme/shop/t&subscription=s&position=latest", Value::Null, 204),
+        ("DELETE", "subscriptions?topic=acme/shop/t&subscription=s", Value::Null, 204),
+        ("POST", "bindings/check", binding("topic", "acme/shop/t"), 200),
+        ("POST", "bindings/preview", binding("pattern", "acme/.*"), 200),
+        ("POST", "bindings/preview", binding("pattern", ".*"), 403),
+        ("GET", "listing/preview/acme/shop", Value::Null, 200),
+        ("PUT", "listing/lister", json!({ "class": "weir.PropertyEquality" }), 403),
+        ("DELETE", "listing/lister", Value::Null, 403),
+    ] {
+        let call = |role| {
+            weir.call_as(
+                &secrets.token(role),
+                method,
+                &format!("/weir/v1/{path}"),
+                body.to_string().as_bytes(),
+            )
+        };
+        assert_eq!([call("rival").status, call("acme").status], [403, expected], "{method} {path}");
+    }
+    assert_eq!(weir.put("/weir/v1/listing/lister", &json!({ "class": "own.Lister@acme" })).status, 403);
+    let warnings =
+        |role| weir.get(&format!("/weir/v1/listing/preview/acme/shop?role={role}"))["warnings"].to_string();
+    assert!(warnings("rival").contains("would be refused"));
+    assert_eq!(warnings("acme"), "[]");
+}
+
+#[test]
+fn admin_token_guards_stored_messages() {
+    let token = "made-up-token-of-this-test";
+    let weir = Home::new().set(&format!("listen.token={token}")).start();
+    let status = |token| weir.call_as(token, "GET", "/weir/v1/messages?topic=missing", b"").status;
+    assert_eq!([status("wrong"), status(token)], [401, 404]);
+}

@@ -1,0 +1,22 @@
+//! Extensions and bindings: loading, replacing, failing, and the SDKs.
+
+mod configuration;
+pub(crate) mod expressions;
+pub(crate) mod failing;
+mod failure_policies;
+mod hanging;
+pub(crate) mod instances;
+mod invalid_artifacts;
+mod limits;
+mod logs;
+mod native_vs_wasm;
+mod plugin_directory;
+pub(crate) mod projects;
+pub(crate) mod races;
+pub(crate) mod reload;
+pub(crate) mod required_bindings;
+pub(crate) mod shadow;
+pub(crate) mod shared_state;
+pub(crate) mod tables;
+#[cfg(target_arch = "x86_64")]
+mod tier_up;

@@ -1,0 +1,161 @@
+//! Lookup tables on the embedded broker, and on instances that share their state.
+
+use std::fs;
+use std::path::Path;
+
+use serde_json::json;
+use weir_tests::artifacts::{self, Form};
+use weir_tests::weir::{Home, Weir};
+
+use super::instances::{add_vanished, name, run};
+
+/// Writes a file, and puts it as the table `out`.
+pub(crate) fn put(weir: &Weir, file: &str, options: &str) -> Result<String, String> {
+    let path = weir.home().directory().join("out.csv");
+    fs::write(&path, file).unwrap();
+    run(weir, &format!("table put out {}{options}", path.display()))
+}
+
+#[track_caller]
+pub(crate) fn assert_refused(result: Result<String, String>, expected: &str) {
+    let error = result.unwrap_err();
+    assert!(error.contains(expected), "expected {expected:?}: {error}");
+}
+
+pub(crate) fn files(directory: &Path) -> usize {
+    fs::read_dir(directory).unwrap().count()
+}
+
+#[test]
+fn a_failed_export_changes_nothing() {
+    let weir = Home::new().set("plugins.max-artifact-size=1MiB").start();
+    put(&weir, "id,tier,since\n01,a,x\n02,b,x\n03,c,x\n", " --key id").unwrap();
+    weir.bind("t", "s", "weir.Cel", &json!({"expression": "table('out')[key].tier == 'a'"}), "withhold");
+    let before = weir.get("/weir/v1/tables/out");
+    for (file, options, expected) in [
+        ("", "", "no rows"),
+        ("id,tier,since\n01,a,x\n", "", "drops 2 of the table's 3 rows"),
+        ("id,tier,since\n1,a,x\n2,b,x\n3,c,x\n", "", "drops 3 of"),
+        ("id,tier\n01,a\n02,b\n03,c\n", "", "lacks the column \"since\""),
+        ("id,since\n01,x\n", " --force", "reads the column \"tier\""),
+        ("id,tier,since\n01,a,x\n02,b,x\n", " --expect-rows 3 --force", "distinct keys in the file is 2"),
+        ("id,tier,since\n01,a,x\n02,b,x\n01,c,x\n", " --force", "line 4: the row has the same key as line 2"),
+        (&"x".repeat(2 << 20), " --force", "larger than 1 MiB"),
+    ] {
+        assert_refused(put(&weir, file, options), expected);
+    }
+    assert_eq!(weir.call("PUT", "/weir/v1/tables/out", &[b'x'; 2 << 20]).status, 413);
+    assert_eq!(weir.get("/weir/v1/tables/out"), before);
+    assert_refused(
+        run(&weir, "filter bind --topic u --cel table('out')[key].teir=='a'"),
+        "no column \"teir\"",
+    );
+
+    let mut piped = weir.start_command(&["table", "put", "out", "-", "--force"]);
+    piped.write_line(r#"{"id": 1, "tier": "a"}"#);
+    assert!(piped.end().status.success());
+    assert_eq!(weir.get("/weir/v1/tables/out/row?key=1"), json!({"id": "1", "tier": "a"}));
+}
+
+#[test]
+fn put_fails_unless_every_instance_confirms_it() {
+    let state = tempfile::tempdir().unwrap();
+    let shared = || {
+        Home::new().set(&format!("gateway.state={}", state.path().display())).set("plugins.keep-versions=1")
+    };
+    let (a, b) = (shared().start(), shared().start());
+    for n in 0..4 {
+        put([&a, &b][n % 2], &format!("id,n\n1,{n}\n"), " --key id").unwrap();
+        assert_eq!([&b, &a][n % 2].get("/weir/v1/tables/out/row?key=1")["n"], n.to_string());
+    }
+    assert_eq!(files(&state.path().join("tables")), 2);
+    run(&a, "table rollback out").unwrap();
+    assert_eq!(b.get("/weir/v1/tables/out/row?key=1")["n"], "2");
+
+    let vanished = add_vanished(state.path());
+    let error = put(&a, "id,n\n1,4\n", "").unwrap_err();
+    let (active, lacking) = error.split_once("not been confirmed by").unwrap();
+    assert!(
+        active.contains(&name(&a)) && active.contains(&name(&b)) && lacking.contains(&vanished),
+        "{error}"
+    );
+    run(&a, &format!("gateway forget {vanished}")).unwrap();
+    assert!(put(&a, "id,n\n1,4\n", "").unwrap().starts_with("renewed"));
+
+    // The store's copy is damaged while b is down, and the same put through a repairs it.
+    let (b, _) = b.stop();
+    put(&a, "id,n\n1,5\n", "").unwrap();
+    for file in fs::read_dir(state.path().join("tables")).unwrap() {
+        fs::write(file.unwrap().path(), "").unwrap();
+    }
+    let b = b.start();
+    assert!(b.get("/weir/v1/tables/out")["problem"].to_string().contains("damaged in the store"));
+    put(&a, "id,n\n1,5\n", "").unwrap();
+    assert_eq!(b.get("/weir/v1/tables/out/row?key=1")["n"], "5");
+}
+
+#[test]
+fn a_manifest_changes_tables_together_with_their_bindings() {
+    let (weir, directory) = (Home::new().start(), tempfile::tempdir().unwrap());
+    let command =
+        |verb: &str, name: &str| run(&weir, &format!("{verb} {}", directory.path().join(name).display()));
+    let write = |rows: &str, column: &str| {
+        let manifest = format!(
+            "[[tables]]\nname = 'plans'\nfile = 'plans.csv'\nkey = 'id'\nmax-age = '1h'\n\n[[bindings]]\ntopic = 't'\n\
+             required = 'gold'\nfilters = [{{ class = 'weir.Cel', config = {{ expression = \"table('plans')[key].{column} == 'a'\" }} }}]\n"
+        );
+        fs::write(directory.path().join("m.toml"), manifest).unwrap();
+        fs::write(directory.path().join("plans.csv"), rows).unwrap();
+    };
+    put(&weir, "id\n1\n", " --key id").unwrap();
+    write("id,tier\n1,a\n1,b\n", "tier");
+    assert_refused(
+        command("apply", ""),
+        "m.toml, line 1: tables[0] is invalid: the file is not a valid table: line 3",
+    );
+    write("id,tier\n1,a\n2,b\n", "level");
+    assert_refused(command("apply", ""), "no column \"level\"");
+    assert_refused(run(&weir, "table show plans"), "does not exist");
+    write("id,tier\n1,a\n2,b\n", "tier");
+    assert!(command("apply --prune", "").unwrap().contains("add the table plans"));
+    command("diff --prune", "").unwrap();
+    let renewed = || weir.get("/weir/v1/tables/plans")["renewed-at"].as_u64();
+    let before = renewed();
+    assert!(command("apply", "").unwrap().contains("nothing changed") && renewed() > before);
+    write("id,level\n1,a\n2,b\n", "level");
+    assert_refused(command("apply", ""), "--force");
+    command("apply --force", "").unwrap();
+
+    command("export", "copy").unwrap();
+    command("diff --prune", "copy").unwrap();
+    fs::write(directory.path().join("m.toml"), "bindings = []").unwrap();
+    command("apply --prune", "").unwrap();
+    assert_eq!(weir.get("/weir/v1/tables")["tables"].as_array().unwrap().len(), 1);
+    command("apply", "copy").unwrap();
+    assert_eq!(weir.get("/weir/v1/tables/plans/row?key=2"), json!({"id": "2", "level": "b"}));
+    assert_eq!(weir.get("/weir/v1/tables/plans")["max-age"], 3600);
+}
+
+#[test]
+fn a_native_lister_reads_a_table() {
+    let home = Home::new();
+    home.install_plugin("catalogue.so", &artifacts::read("catalogue-lister", Form::Native));
+    let weir = home.start();
+    for topic in ["a", "b"] {
+        run(&weir, &format!("topic create {topic}")).unwrap();
+    }
+    let choose = r#"listing use demo.CatalogueLister --config {"table":"out"}"#;
+    assert_refused(run(&weir, choose), "the table out does not exist");
+    put(&weir, "topic,team\na,red\nb,blue\ngone,red\n", " --key topic").unwrap();
+    run(&weir, choose).unwrap();
+    let listed = weir.get("/weir/v1/listing/preview/public/default?role=red");
+    assert_eq!(listed["topics"], json!(["persistent://public/default/a"]));
+    run(&weir, r#"extension configure demo.CatalogueLister {"table":"out"}"#).unwrap();
+    run(&weir, "listing use demo.CatalogueLister").unwrap();
+    let _ = weir.call("PUT", "/weir/v1/tables/other?key=topic", b"topic\na\n").ok();
+    assert_refused(
+        run(&weir, r#"extension configure demo.CatalogueLister {"table":"other"}"#),
+        "no column \"team\"",
+    );
+    assert_refused(run(&weir, "table remove out"), "in use by the lister demo.CatalogueLister");
+}

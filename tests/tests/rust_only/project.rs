@@ -1,0 +1,7 @@
+//! The project as a whole: its structure, documentation, packages, clients and releases.
+
+mod architecture;
+mod build;
+mod limits_page;
+pub(crate) mod released;
+mod released_api;

@@ -1,0 +1,6 @@
+//! The admin API, the metrics and the web console.
+
+mod binding_history;
+mod console_api;
+mod monitoring;
+mod openapi;

@@ -1,0 +1,9 @@
+//! Required bindings and transforms, with authentication, through a gateway.
+
+mod allow_lists;
+mod copies;
+mod drift;
+mod marker;
+mod preview;
+mod roles;
+mod schemas;

@@ -1,0 +1,14 @@
+//! The gateway's part of the client compatibility matrix, `docs/clients.md`.
+
+use weir_tests::pulsar_cluster::PulsarCluster;
+
+use crate::with_clients::project::compatibility::page::{self, Section};
+use crate::with_clients::project::compatibility::{Server, columns, start};
+
+#[test]
+fn compatibility_page_matches_stock_clients_through_gateway() {
+    let cluster = PulsarCluster::shared();
+    let weir = start(cluster.gateway());
+    let columns = columns(Server::of(&weir, Some(cluster)));
+    page::check(&Section::Gateway, &columns);
+}

@@ -1,0 +1,24 @@
+//! The data directories and shared state of the releases, in a gateway.
+
+use weir_tests::pulsar_cluster::PulsarCluster;
+use weir_tests::weir::Home;
+
+use crate::rust_only::project::released::{RELEASES, check_shared_state, released_home};
+use crate::with_clients::project::released::PYTHON;
+
+#[test]
+fn gateway_keeps_the_bindings_in_a_released_data_directory() {
+    for release in RELEASES {
+        let [embedded, gateway] = [Home::new(), PulsarCluster::shared().gateway()]
+            .map(|home| released_home(release, home).start().kill().start().get("/weir/v1/bindings"));
+        assert!(embedded.as_array().unwrap().len() >= 2, "{release}: {embedded}");
+        assert_eq!(gateway, embedded, "{release}");
+    }
+}
+
+#[test]
+fn gateway_filters_and_rolls_back_with_the_released_shared_state() {
+    for release in &RELEASES[1..] {
+        check_shared_state(release, PulsarCluster::shared().gateway(), &PYTHON);
+    }
+}

@@ -1,0 +1,70 @@
+//! The differential test, the flights job and the sample on Pulsar 4.0: scripts in `tests/python` that start weir.
+
+use std::process::Command;
+
+use weir_tests::pulsar_cluster::PulsarCluster;
+use weir_tests::weir::binary;
+use weir_tests::{python, require, target, workspace};
+
+fn run(script: &str, arguments: &[&str]) {
+    let cluster = PulsarCluster::shared();
+    let addresses = cluster.brokers.map(|broker| format!("{} {}", broker.pulsar, broker.admin));
+    run_alone(script, &[arguments, &["--cluster", &addresses.join(" ")]].concat());
+}
+
+fn run_alone(script: &str, arguments: &[&str]) {
+    let mut command = Command::new(python::interpreter());
+    command.arg(workspace().join("tests/python").join(script)).args(arguments);
+    command.arg("--weir").arg(binary()).arg("--target").arg(target());
+    let output = command.output().unwrap();
+    let printed = [output.stderr, output.stdout].concat();
+    assert!(output.status.success(), "{script}: {}\n{}", output.status, String::from_utf8_lossy(&printed));
+}
+
+#[test]
+fn consumers_observe_what_they_would_on_pulsar() {
+    let clients = ["java-4.0.9", "java-4.1.1", "java-4.2.4", "go"];
+    for client in clients {
+        require(&target().join("pulsar").join(client), "pulsar-clients");
+    }
+    run("gateway_differential.py", &[]);
+}
+
+#[test]
+fn late_flights_arrive_and_corrupted_ones_are_quarantined() {
+    run("gateway_flights.py", &["--count", "30000"]);
+}
+
+#[test]
+fn flights_filtered_by_a_changing_table_equal_the_join_in_sqlite() {
+    run("gateway_tables.py", &["--count", "12000"]);
+}
+
+mod full {
+    use super::*;
+
+    /// `make full-pulsar-versions` has the other cases and versions.
+    #[test]
+    fn guarantees_hold_on_pulsar_4_0() {
+        require(&target().join("pulsar/versions/4.0/classpath"), "pulsar-4.0");
+        for client in ["java-4.0.9", "java-4.1.1"] {
+            require(&target().join("pulsar").join(client), "pulsar-clients");
+        }
+        run_alone("gateway_versions.py", &["4.0"]);
+    }
+
+    #[test]
+    fn every_differential_case_holds() {
+        run("gateway_differential.py", &["--full"]);
+    }
+
+    #[test]
+    fn all_flights_arrive_or_are_quarantined() {
+        run("gateway_flights.py", &[]);
+    }
+
+    #[test]
+    fn all_flights_equal_the_join_in_sqlite() {
+        run("gateway_tables.py", &[]);
+    }
+}

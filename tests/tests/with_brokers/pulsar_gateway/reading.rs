@@ -1,0 +1,122 @@
+//! Readers, seeks, compacted reads and table views of filtered topics.
+
+use serde_json::{Value, json};
+use weir_tests::pulsar_cluster::topic_path;
+use weir_tests::stock::Client;
+use weir_tests::{python, wait};
+
+use super::{Gateway, JAVA, LATE, OLD_JAVA, accepted, letters, rejected};
+use crate::driver::Driver;
+
+/// Reads as an application does, until `hasMessageAvailable` is false. Returns the concatenated payloads.
+#[track_caller]
+fn read_to_end(client: &mut Driver) -> String {
+    let mut payloads = String::new();
+    while client.has_more("reader") {
+        payloads.push_str(&client.receive("reader")["payload"]);
+    }
+    payloads
+}
+
+#[test]
+fn reader_finds_the_end_before_a_rejected_tail() {
+    let gateway = Gateway::start("tail", LATE, &[]);
+    let clients = gateway.clients([JAVA, Client::Python, Client::Go]);
+    for mut client in clients {
+        let topic = gateway.filtered_topic(&client.name);
+        // Without a subscription that has a backlog, the cluster deletes a closed ledger.
+        client.subscribe(&topic, "retention", "");
+        client.run("close\tas=retention");
+        client.publish(&topic, "\tbatch=3", &letters("abc def"));
+        client.run(&format!("read\tas=reader\ttopic={topic}"));
+        assert_eq!(read_to_end(&mut client), "", "{}: all messages are rejected", client.name);
+
+        client.publish(&topic, "\tbatch=3", &letters("GHI jKl mno pqr"));
+        assert_eq!(read_to_end(&mut client), "GHIK", "{}: the end is inside a batch", client.name);
+
+        client.publish(&topic, "", &letters("s T u v"));
+        assert_eq!(read_to_end(&mut client), "T", "{}: the end is a single message", client.name);
+
+        // The topic continues in a new ledger, so the last accepted message is in the previous one.
+        client.run("close\tas=reader");
+        gateway.cluster.unload(&topic);
+        client.publish(&topic, "", &letters("w x"));
+        client.run(&format!("read\tas=reader\ttopic={topic}"));
+        assert_eq!(read_to_end(&mut client), "GHIKT", "{}: the end is in an earlier ledger", client.name);
+    }
+}
+
+#[test]
+fn seek_delivers_every_later_accepted_message_and_no_rejected_one() {
+    let gateway = Gateway::start("seek", LATE, &[]);
+    let clients = gateway.clients([JAVA, OLD_JAVA, Client::Python]);
+    for mut client in clients {
+        let topic = gateway.filtered_topic(&client.name);
+        client.subscribe(&topic, "s", "");
+        client.publish(&topic, "\tbatch=6", &letters("AbCdef ghIjKL mnopqZ"));
+        let all = ["A", "C", "I", "K", "L", "Z"];
+        client.expect("s", &all);
+
+        client.run("rewind\tas=s");
+        client.expect("s", &all);
+
+        // Clients differ in whether they repeat the target and the earlier messages of its batch.
+        client.run("seek\tas=s\tpayload=K");
+        let mut received = String::new();
+        while !received.ends_with('Z') {
+            received.push_str(&client.receive("s")["payload"]);
+        }
+        assert!(["IKLZ", "KLZ", "LZ"].contains(&received.as_str()), "{}: {received}", client.name);
+        client.run("acknowledge-up-to\tas=s\tpayload=Z");
+        gateway.cluster.wait_for_backlog(&topic, "s", 0);
+    }
+}
+
+#[test]
+fn compacted_read_filters_the_latest_message_of_each_key() {
+    let gateway = Gateway::start("compaction", LATE, &[]);
+    let [mut java] = gateway.clients([JAVA]);
+    let topic = gateway.topic("t");
+    let messages = [
+        accepted("A\tkey=1"),
+        accepted("B\tkey=2"),
+        rejected("c\tkey=3"),
+        rejected("d\tkey=4"),
+        // The second batch replaces the keys 1 and 3.
+        accepted("E\tkey=3"),
+        rejected("f\tkey=1"),
+    ];
+    java.publish(&topic, "\tbatch=4", &messages);
+    let mut read = |options: &str| {
+        java.run(&format!("read\tas=reader\ttopic={topic}{options}"));
+        let payloads = read_to_end(&mut java);
+        java.run("close\tas=reader");
+        payloads
+    };
+    // A compaction that starts before the new topic is readable can succeed without compacting anything.
+    assert_eq!(read(""), "ABcdEf");
+    let compaction = format!("{}/compaction", topic_path(&topic));
+    let _ = gateway.cluster.call("PUT", &compaction, &Value::Null).ok();
+    wait::until("the compaction", || match gateway.cluster.get(&compaction) {
+        status if status["status"] == "SUCCESS" => Ok(()),
+        status => Err(status),
+    });
+    assert_eq!(read("\tcompacted=yes"), "BdEf");
+    gateway.filtered_topic("t");
+    assert_eq!(read("\tcompacted=yes"), "BE");
+}
+
+#[test]
+fn table_view_has_the_latest_accepted_value_of_each_key() {
+    let gateway = Gateway::start("table-view", LATE, &[]);
+    let [mut java] = gateway.clients([JAVA]);
+    let (url, topic) = (gateway.weir.service_url(), gateway.topic("t"));
+    java.subscribe(&topic, "retain", "");
+    let messages = [accepted("A\tkey=1"), accepted("B\tkey=2"), accepted("C\tkey=2"), rejected("d\tkey=1")];
+    java.publish(&topic, "", &messages);
+    let view = || python::start("gateway_table_view.py", &[&url, &topic]).json();
+    let unfiltered = view();
+    assert_eq!(unfiltered, json!({ "1": "d", "2": "C" }));
+    gateway.filtered_topic("t");
+    assert_eq!(view(), json!({ "1": "A", "2": "C" }));
+}

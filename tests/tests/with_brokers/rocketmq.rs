@@ -1,0 +1,8 @@
+//! RocketMQ's protocol, with real brokers and their admin tool.
+
+mod clients;
+mod diagnosis;
+mod differential;
+mod embedded;
+pub(crate) mod gateway;
+mod group_bindings;

@@ -1,0 +1,90 @@
+//! Bindings that cover every consumer of a RocketMQ group: by class, tags or SQL92, with pull, POP or gRPC.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use serde_json::json;
+use weir_tests::cluster::Cluster;
+use weir_tests::java::{NameServer, bodies, start_java};
+use weir_tests::python::Script;
+use weir_tests::rocketmq::{Remoting, send_header};
+use weir_tests::wait::until;
+use weir_tests::workspace;
+
+use super::gateway::{gateway_to, messages, send};
+use crate::rust_only::extensions::instances::run;
+use crate::with_clients::rocketmq::group_bindings::{bind, check_pulls};
+
+const CREATE_TOPIC: i64 = 17;
+const QUERY_OFFSET: i64 = 14;
+const SEND: i64 = 310;
+const SET_REQUEST_MODE: i64 = 401;
+
+/// Expects these numbers for each group, in any order.
+#[track_caller]
+fn expect(consumer: &Script, groups: &[(&str, &[u32])]) {
+    let of_group = |(group, numbers): &(&str, &[u32])| {
+        Vec::from_iter(bodies(numbers.iter().copied()).iter().map(|body| format!("{group}\t{body}")))
+    };
+    let mut missing = BTreeSet::from_iter(groups.iter().flat_map(of_group));
+    while !missing.is_empty() {
+        let line = consumer.line().unwrap();
+        assert!(missing.remove(&line) || line == "idle", "got {line:?}, with {missing:?} to come");
+    }
+}
+
+fn driver(file: &str) -> String {
+    workspace().join("tests/java").join(file).display().to_string()
+}
+
+#[test]
+fn binding_covers_every_consumer_of_the_gateway() {
+    let mut cluster = Cluster::start("5.4.0");
+    let mut broker = Remoting::connect(cluster.broker);
+    let topic = json!({
+        "topic": "T", "defaultTopic": "TBW102", "readQueueNums": "1", "writeQueueNums": "1", "perm": "6",
+        "topicFilterType": "SINGLE_TAG", "order": "false", "attributes": "+message.type=NORMAL",
+    });
+    assert_eq!(broker.request(CREATE_TOPIC, &topic, b"").code, 0);
+    let weir = gateway_to(&cluster).start();
+    check_pulls(&weir);
+    let refusal = run(&weir, "filter bind --group %LMQ%x@G --cel true --all-consumers").unwrap_err();
+    assert!(refusal.contains("light message queue"), "{refusal}");
+
+    // The broker closes a connection that has been idle for two minutes.
+    broker = Remoting::connect(cluster.broker);
+    for (group, flag) in [("pop", " --all-consumers"), ("pop-sql", " --all-consumers"), ("pop-class", "")] {
+        bind(&weir, group, flag);
+        let mode = json!({ "topic": "T", "consumerGroup": group, "mode": "POP", "popShareQueueNum": 8 });
+        assert_eq!(broker.request(SET_REQUEST_MODE, &json!({}), mode.to_string().as_bytes()).code, 0);
+    }
+    let name_server = weir.name_server().to_string();
+    let arguments =
+        [&name_server, "T", "pop", "TAG", "*", "pop-sql", "SQL92", "n < 8", "pop-class", "CLASS", "Large"];
+    let popping = start_java("5.4.0", &driver("Popping.java"), &arguments);
+    expect(&popping, &[("pop", &[6, 7, 8, 9]), ("pop-sql", &[6, 7]), ("pop-class", &[6, 7, 8, 9])]);
+
+    // A new gRPC group starts at the end of the topic.
+    bind(&weir, "grpc", " --all-consumers");
+    let proxy = cluster.start_proxy(weir.name_server()).to_string();
+    let grpc = start_java("grpc", &driver("grpc/Receiving.java"), &[&proxy, "T", "grpc"]);
+    while grpc.line().unwrap() != "idle" {}
+    broker = Remoting::connect(cluster.broker);
+    assert_eq!(broker.request(SEND, &send_header("T", "TagA", "many"), b"no verdict").code, 0);
+    send(&cluster, 4..8);
+    expect(&grpc, &[("grpc", &[6, 7])]);
+    expect(&popping, &[("pop", &[6, 7]), ("pop-sql", &[6, 7]), ("pop-class", &[6, 7])]);
+
+    // The broker moves an offset over messages that are acknowledged, and over others once they are due again.
+    for group in ["pop", "pop-class", "grpc"] {
+        let queue = json!({ "topic": "T", "queueId": "0", "consumerGroup": group });
+        until("the offset and the dead letter", || {
+            let offset = broker.request(QUERY_OFFSET, &queue, b"").number("offset");
+            match (offset, messages(&cluster, &format!("%DLQ%{group}"))) {
+                (15, 1) => Ok(()),
+                other => Err(format!("{group}: {other:?}")),
+            }
+        });
+    }
+    assert_eq!(popping.line_within(Duration::from_millis(300)), None);
+}

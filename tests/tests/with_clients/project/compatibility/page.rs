@@ -1,0 +1,82 @@
+//! The page `docs/clients.md`. It has two sections, each checked by its own test.
+
+use std::fs;
+use std::path::PathBuf;
+
+use parking_lot::Mutex;
+use weir_tests::stock::{CLIENTS, Client};
+use weir_tests::{golden_files, workspace};
+
+use super::features::FEATURES;
+use super::features::FeatureFailure::{Error, Unresponsive, Unsupported, WrongResult};
+use super::{Column, exceptions, fails_with_pulsar};
+
+const INTRODUCTION: &str = "\
+# Client compatibility
+
+The tables show which features work with each unmodified Pulsar client, [through the gateway](#gateway) and on the
+[embedded broker](#embedded-broker). `make test-all` runs them over real connections and fails if this page differs.
+`make compatibility` regenerates the page. See also [Pulsar support](reference/pulsar.md) and
+[Limitations](limitations.md).
+
+- *rejected*: the client reports an error.
+- *no*: the request is accepted but has no effect.
+- *no\\**: the same test fails against Pulsar 4.2.4 without weir, so the limitation is in the client.
+- *–*: the client does not have this feature.
+
+## Gateway
+
+weir runs in front of two Pulsar 4.2.4 brokers. Cells marked *no\\** are not tested again through the gateway.
+
+- The gateway ignores an index acknowledgement of a rewritten batch if it [cannot prove its numbering](reference/batches.md#through-the-gateway).
+  The batch is then redelivered whole. A [client setting](guides/pulsar-gateway.md#client-settings) avoids that.
+- The Go client does not mark messages with their transaction. Those of an aborted transaction are therefore delivered,
+  with or without weir.
+
+";
+
+const EMBEDDED_HEADING: &str = "\n## Embedded broker\n\n";
+
+/// Serialises the two tests when they regenerate the page.
+static PAGE: Mutex<()> = Mutex::new(());
+
+fn path() -> PathBuf {
+    workspace().join("docs/clients.md")
+}
+
+/// A section of the page.
+pub(crate) enum Section {
+    Embedded,
+    Gateway,
+}
+
+/// Compares a section with the results, or regenerates it.
+pub(crate) fn check(section: &Section, columns: &[Column]) {
+    let _exclusive = PAGE.lock();
+    let stored = fs::read_to_string(path()).unwrap();
+    let (gateway, embedded) = stored.split_once(EMBEDDED_HEADING).unwrap_or((&stored, ""));
+    let page = match section {
+        Section::Gateway => format!("{INTRODUCTION}{}{EMBEDDED_HEADING}{embedded}", table(columns)),
+        Section::Embedded => format!("{gateway}{EMBEDDED_HEADING}{}", table(columns)),
+    };
+    let failures: String =
+        exceptions(columns).iter().map(|(line, failure)| format!("{line}: {failure}\n")).collect();
+    golden_files::check(&path(), &page, "compatibility", &failures);
+}
+
+fn table(columns: &[Column]) -> String {
+    let titles = CLIENTS.map(Client::title).join(" | ");
+    let mut table = format!("| Feature | {titles} |\n| ---{} |\n", " | ---".repeat(CLIENTS.len()));
+    for (row, (feature, _)) in FEATURES.iter().enumerate() {
+        let cells = CLIENTS.iter().zip(columns).map(|(client, column)| match &column[row] {
+            Some(Ok(())) => "yes",
+            Some(Err(Unsupported)) => "–",
+            _ if fails_with_pulsar(*client, feature) => "no*",
+            Some(Err(Error(_))) => "rejected",
+            Some(Err(WrongResult(_) | Unresponsive)) => "no",
+            None => "not tested",
+        });
+        table.push_str(&format!("| {feature} | {} |\n", Vec::from_iter(cells).join(" | ")));
+    }
+    table
+}

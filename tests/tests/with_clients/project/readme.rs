@@ -1,0 +1,132 @@
+//! Runs the README's tutorial verbatim. It writes the files, runs the commands in one shell, and
+//! compares each `text` block with the output of the preceding commands, and each excerpt with its file.
+//! The harness starts the server, in place of the `console` blocks.
+
+use std::fs;
+
+use weir_tests::artifacts::{self, Form};
+use weir_tests::weir::{Home, binary, isolated};
+use weir_tests::{projects, python, workspace};
+
+const SECTION: &str = "## Tutorial";
+
+/// A fenced code block with its language and text.
+struct Block<'a> {
+    language: &'a str,
+    /// The file that the reader saves the text in.
+    title: Option<&'a str>,
+    /// The generated file that the text is quoted from.
+    excerpt: Option<&'a str>,
+    /// Whether the command shows a change that takes a moment.
+    is_eventual: bool,
+    text: String,
+}
+
+fn blocks(section: &str) -> Vec<Block<'_>> {
+    let mut blocks = Vec::new();
+    let mut lines = section.lines();
+    while let Some(line) = lines.next() {
+        let Some(info) = line.strip_prefix("```") else { continue };
+        let (language, rest) = info.split_once(' ').unwrap_or((info, ""));
+        let text = lines.by_ref().take_while(|line| *line != "```").map(|line| format!("{line}\n")).collect();
+        blocks.push(Block {
+            language,
+            title: rest.strip_prefix("title="),
+            excerpt: rest.strip_prefix("excerpt="),
+            is_eventual: rest == "eventually",
+            text,
+        });
+    }
+    blocks
+}
+
+/// Joins all `sh` blocks into one script that prints a separator after each block. Also returns the expected
+/// output of each block.
+fn script(blocks: &[Block<'_>]) -> (String, Vec<String>) {
+    let (mut script, mut expected) = (String::from("set -euxo pipefail\n"), vec![String::new()]);
+    for (index, block) in blocks.iter().enumerate() {
+        match block.language {
+            "sh" => {
+                if block.is_eventual {
+                    let (command, lines) = (block.text.trim(), blocks[index + 1].text.lines().count());
+                    let is_done = format!("[ $({command} | wc -l) = {lines} ]");
+                    script
+                        .push_str(&format!("for _ in $(seq 600); do {is_done} && break; sleep 0.1; done\n"));
+                }
+                script.push_str(&block.text);
+                script.push_str("echo '--'\n");
+                expected.push(String::new());
+            }
+            "text" => *expected.last_mut().expect("not empty") = block.text.clone(),
+            _ => {
+                let Some(file) = block.excerpt else { continue };
+                for line in block.text.lines() {
+                    script.push_str(&format!("grep -qFf - {file} <<'LINE'\n{line}\nLINE\n"));
+                }
+            }
+        }
+    }
+    (script, expected[1..].to_vec())
+}
+
+/// Replaces checksums, which differ between toolchains.
+fn without_checksums(text: &str) -> String {
+    let words = text.split_inclusive(|c: char| !c.is_ascii_alphanumeric()).map(|word| {
+        let rest = word.trim_start_matches(|c: char| c.is_ascii_hexdigit());
+        if word.len() - rest.len() == 8 { format!("CHECKSUM{rest}") } else { word.to_owned() }
+    });
+    words.collect()
+}
+
+#[test]
+fn readme_tutorial_works_as_written() {
+    let python = python::interpreter();
+    let readme = fs::read_to_string(workspace().join("README.md")).unwrap();
+    let section = readme.split(SECTION).nth(1).expect("the README has the section");
+    let section = section.split("\n## ").next().expect("split yields at least one part");
+    let blocks = blocks(section);
+
+    let config = blocks.iter().find(|block| block.title == Some("weir.toml")).expect("a configuration");
+    let weir = Home::new().config(&config.text).start();
+    let (directory, checkout) = (weir.home().directory(), tempfile::tempdir().unwrap());
+    fs::create_dir(checkout.path().join("plugins")).unwrap();
+    for (name, form) in [("late-flights", Form::Component), ("tenant-lister", Form::Native)] {
+        let sample = artifacts::path(name, form);
+        fs::copy(&sample, checkout.path().join("plugins").join(sample.file_name().unwrap())).unwrap();
+    }
+    for block in &blocks {
+        let Some(title) = block.title else { continue };
+        let file = directory.join(title);
+        fs::create_dir_all(file.parent().unwrap()).unwrap();
+        fs::write(file, &block.text).unwrap();
+    }
+    let (script, expected) = script(&blocks);
+    assert!(
+        expected.iter().filter(|text| !text.is_empty()).count() >= 3,
+        "the README should show command output"
+    );
+
+    let path = [binary(), python].map(|program| format!("{}:", program.parent().unwrap().display())).concat();
+    let output = isolated("bash")
+        .args(["-c", &script])
+        .current_dir(directory)
+        .envs(projects::environment())
+        .env("PATH", path + &std::env::var("PATH").unwrap())
+        .env("CHECKOUT", checkout.path())
+        .env("WEIR_URL", format!("http://{}", weir.admin))
+        .env("WEIR_SERVICE_URL", weir.service_url())
+        .output()
+        .unwrap();
+    let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    assert!(output.status.success(), "a step failed\n--- stdout\n{out}\n--- stderr\n{err}");
+    assert!(!err.contains("weir: warning"), "{err}");
+    let printed: Vec<&str> = out.split("--\n").collect();
+    for (step, expected) in expected.iter().enumerate().filter(|(_, expected)| !expected.is_empty()) {
+        assert_eq!(
+            without_checksums(printed[step]),
+            without_checksums(expected),
+            "output of step {}",
+            step + 1
+        );
+    }
+}

@@ -1,0 +1,92 @@
+//! The web console in Chromium. Each test starts weir and runs a scenario of `tests/console` against it.
+
+use std::net::TcpListener;
+use std::os::fd::OwnedFd;
+use std::process::{Command, Stdio};
+
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use weir_tests::pulsar_cluster::PulsarCluster;
+use weir_tests::security::{SUPERUSER, Secrets};
+use weir_tests::weir::Home;
+use weir_tests::{python, require, target, workspace};
+
+/// A browser keeps several processors busy, so only one runs at a time.
+static BROWSER: Mutex<()> = Mutex::new(());
+
+fn run(scenario: &str, home: Home, setup: Value) {
+    run_with_input(scenario, home, setup, Stdio::null());
+}
+
+fn run_with_input(scenario: &str, home: Home, mut setup: Value, input: Stdio) {
+    let python = python::interpreter();
+    require(&target().join("tools/console/.ready"), "browser");
+    let _turn = BROWSER.lock();
+    let weir = home.set("broker.withhold-initial-backoff=10ms").set("broker.quarantine-after=2").start();
+    setup["admin"] = json!(format!("http://{}", weir.admin));
+    setup["pulsar"] = json!(weir.service_url());
+    setup["rocketmq"] = json!(weir.rocketmq);
+    setup["plugins"] = json!(weir.home().plugins());
+    setup["python"] = json!(python);
+    let output = Command::new("node")
+        .arg(format!("tests/console/{scenario}.js"))
+        .arg(setup.to_string())
+        .current_dir(workspace())
+        .env("CARGO_TARGET_DIR", target())
+        .stdin(input)
+        .output()
+        .expect("Node.js is installed");
+    let [steps, errors] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+    assert!(output.status.success(), "{steps}\n{errors}");
+}
+
+#[test]
+fn an_operator_runs_the_embedded_broker() {
+    const TOKEN: &str = "the-admin-token-of-the-console-test";
+    require(&target().join("java/5.1.0/.ready"), "java");
+    let home = Home::new().set(&format!("listen.token={TOKEN}")).acting_with(TOKEN);
+    run("embedded", home, json!({ "token": TOKEN }));
+}
+
+#[test]
+fn a_tenant_admin_sees_and_changes_only_its_tenant() {
+    let secrets = Secrets::new();
+    let setup = json!({
+        "token": secrets.token(SUPERUSER),
+        "alice": secrets.token("alice"),
+        "clientTokenFile": secrets.token_login("alice").token_file,
+    });
+    run("tenant", secrets.secure(Home::new()), setup);
+}
+
+#[test]
+fn a_superuser_and_a_read_only_role_sign_in_through_an_issuer() {
+    const CLIENT_ID: &str = "weir-console";
+    // weir needs the issuer's address at startup, so the scenario's provider inherits a bound socket.
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let issuer = format!("http://{}", listener.local_addr().unwrap());
+    let secrets = Secrets::new();
+    let home = secrets
+        .secure(Home::new())
+        .set(&format!("auth.oidc-issuers=[\"{issuer}\"]"))
+        .set(&format!("auth.oidc-audiences=[\"{CLIENT_ID}\"]"))
+        .set("auth.oidc-role-claim=role")
+        .set(&format!("auth.console-client-id={CLIENT_ID}"))
+        .set("auth.read-only-roles=[\"auditor\"]");
+    let setup = json!({
+        "issuer": issuer,
+        "clientId": CLIENT_ID,
+        "token": secrets.token(SUPERUSER),
+        "clientTokenFile": secrets.token_login(SUPERUSER).token_file,
+    });
+    run_with_input("issuer", home, setup, OwnedFd::from(listener).into());
+}
+
+#[test]
+fn an_operator_runs_a_gateway() {
+    let cluster = PulsarCluster::shared();
+    let state = tempfile::tempdir().unwrap();
+    let vanished = crate::rust_only::extensions::instances::add_vanished(state.path());
+    let home = cluster.gateway().set(&format!("gateway.state={}", state.path().display()));
+    run("gateway", home, json!({ "namespace": cluster.create_namespace("console"), "vanished": vanished }));
+}

@@ -1,0 +1,3 @@
+//! `weir gateway check`, and the readiness of new instances, against real brokers.
+
+mod pulsar;

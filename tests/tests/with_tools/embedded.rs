@@ -1,0 +1,3 @@
+//! The embedded broker, through Pulsar's protocol.
+
+mod offload;

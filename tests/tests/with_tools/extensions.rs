@@ -1,0 +1,8 @@
+//! Extensions and bindings: loading, replacing, failing, and the SDKs.
+
+mod cel;
+mod cel_patterns;
+mod native;
+mod projects;
+mod sdk_conformance;
+mod shared_state;

@@ -1,0 +1,234 @@
+//! An author's path in each language: `weir new`, `build`, the unit test, `try`, `register`, and then a stock
+//! client.
+
+use std::fs;
+
+use serde_json::{Value, json};
+use weir_tests::projects::{Project, succeeded};
+use weir_tests::python;
+use weir_tests::weir::{Home, binary};
+
+use crate::rust_only::extensions::projects::assert_fails;
+
+fn column(lines: &[Value], key: &str) -> Vec<Value> {
+    lines.iter().map(|line| line[key].clone()).collect()
+}
+
+fn append(project: &Project, file: &str, text: &str) {
+    let old = fs::read_to_string(project.path(file)).unwrap();
+    fs::write(project.path(file), old + text).unwrap();
+}
+
+/// Asserts that a build warns, and that with `--strict` it fails and writes no artifact.
+#[track_caller]
+fn assert_warns(project: &Project, expected: &str) {
+    let built = project.weir(&["build", "-o", "json"]);
+    let result: Value = succeeded(&built).parse().unwrap();
+    assert!(result["warnings"][0].is_string(), "{built:?}");
+    assert!(String::from_utf8_lossy(&built.stderr).contains(expected), "{built:?}");
+    fs::remove_file(project.artifact("wasm")).unwrap();
+    assert_fails(&project.weir(&["build", "--strict"]), expected);
+    assert!(!fs::exists(project.artifact("wasm")).unwrap());
+}
+
+/// Creates a project, reduces it to what a Git clone would contain, then builds and tests it.
+fn build_from_clone(name: &str, language: &str, kind: &str) -> Project {
+    // The snapshots of an earlier test run must not replace the compilation. Languages share a name, and run concurrently.
+    static CLEARED: parking_lot::Mutex<Vec<String>> = parking_lot::Mutex::new(Vec::new());
+    let mut cleared = CLEARED.lock();
+    if !cleared.iter().any(|it| it == name) {
+        let _ = fs::remove_dir_all(weir_tests::target().join("tools/projects/snapshots").join(name));
+        cleared.push(name.to_owned());
+    }
+    drop(cleared);
+    let project = Project::new(name, language, kind);
+    let shell = |script| succeeded(&project.command("sh").args(["-ec", script]).output().unwrap());
+    shell("git init -q; git add .; git clean -qfdx");
+    assert!(!project.path(".weir").exists());
+
+    let built = project.weir(&["build", "--strict"]);
+    assert_eq!(succeeded(&built), format!("built ./dist/{name}.wasm\n"));
+    assert!(String::from_utf8_lossy(&built.stderr).contains("weir: Compiling"), "{built:?}");
+    succeeded(&project.unit_test());
+    assert_eq!(shell("git ls-files --others --modified --exclude-standard --exclude='*lock*'"), "");
+    project
+}
+
+fn check_filter(language: &str) -> Project {
+    const CLASS: &str = "my.UrgentOrders";
+    let project = build_from_clone("urgent-orders", language, "filter");
+    let tried = project.try_artifact("wasm", &json!({}));
+    assert_eq!(column(&tried, "verdict"), ["reject", "accept", "reject", "reject", "accept"]);
+
+    let weir = Home::new().start();
+    succeeded(&weir.command(&["extension", "register", &project.artifact("wasm")]));
+    weir.bind("orders", "s", CLASS, &json!({"above": 4}), "withhold");
+    let consumer = python::start("consume.py", &[&weir.service_url(), "orders", "s", "--count", "3"]);
+    assert_eq!(consumer.json()["subscribed"], true);
+    let mut producer = python::start("produce.py", &[&weir.service_url(), "orders"]);
+    producer.send(fs::read_to_string(project.path("messages.jsonl")).unwrap().trim_end());
+    assert_eq!(producer.rest().len(), 5);
+    let received = [consumer.json(), consumer.json(), consumer.json()];
+    assert_eq!(column(&received, "payload"), ["a pump", "a rope", "a boat"]);
+
+    // The other checkout is compared with a build that shares no dependencies either.
+    if language == "rust" {
+        let mut clean_build = project.command(binary());
+        clean_build.arg("build").env("CARGO_TARGET_DIR", project.path("target"));
+        succeeded(&clean_build.output().unwrap());
+    }
+    check_other_checkout(&project);
+    check_syntax_error(&project);
+    project
+}
+
+/// The same sources in another directory build to the same bytes.
+fn check_other_checkout(project: &Project) {
+    let copy = "git add .; git checkout-index -a --prefix=../other/";
+    succeeded(&project.command("sh").args(["-ec", copy]).output().unwrap());
+    let mut build = project.command(binary());
+    build.args(["build", "../other", "--no-samples"]).env("CARGO_TARGET_DIR", project.path("../target"));
+    succeeded(&build.output().unwrap());
+    let other = fs::read(project.path("../other/dist/urgent-orders.wasm")).unwrap();
+    assert!(other == fs::read(project.artifact("wasm")).unwrap());
+}
+
+/// A syntax error fails the build, and the previous component stays.
+fn check_syntax_error(project: &Project) {
+    let (source, component) = (project.path(&project.source), project.artifact("wasm"));
+    let (text, built) = (fs::read_to_string(&source).unwrap(), fs::read(&component).unwrap());
+    fs::write(&source, format!("{text}\n)\n")).unwrap();
+    assert_fails(&project.weir(&["build"]), "see its output above");
+    assert!(fs::read(component).unwrap() == built);
+    fs::write(source, text).unwrap();
+}
+
+fn check_lister(language: &str) {
+    const CLASS: &str = "my.Teams";
+    let project = build_from_clone("teams", language, "lister");
+    assert_eq!(column(&project.try_artifact("wasm", &json!({})), "matches"), [true, true]);
+
+    let weir = Home::new().start();
+    succeeded(&weir.command(&["extension", "register", &project.artifact("wasm")]));
+    succeeded(&weir.command(&["listing", "use", CLASS]));
+    for team in ["all", "red"] {
+        succeeded(&weir.command(&["topic", "create", team, "-p", &format!("team={team}")]));
+    }
+    let arguments = [&weir.service_url(), "persistent://public/default/.*", "s", "--pattern"];
+    let consumer = python::start("consume.py", &arguments);
+    assert_eq!(consumer.json()["subscribed"], true);
+    let is_subscribed = |topic| weir.stats(topic)["subscriptions"].get("s").is_some();
+    assert!(is_subscribed("public/default/all") && !is_subscribed("public/default/red"));
+}
+
+fn check_transform(language: &str) {
+    const CLASS: &str = "my.Digits";
+    let project = build_from_clone("digits", language, "transform");
+    assert_eq!(column(&project.try_artifact("wasm", &json!({})), "matches"), [true; 3]);
+
+    let weir = Home::new().start();
+    succeeded(&weir.command(&["extension", "register", &project.artifact("wasm")]));
+    succeeded(&weir.command(&["filter", "bind", "--required", "digits", "--topic", "notes", CLASS]));
+    let consumer = python::start("consume.py", &[&weir.service_url(), "notes", "s", "--count", "2"]);
+    assert_eq!(consumer.json()["subscribed"], true);
+    let mut producer = python::start("produce.py", &[&weir.service_url(), "notes"]);
+    fs::read_to_string(project.path("messages.jsonl"))
+        .unwrap()
+        .lines()
+        .take(2)
+        .for_each(|line| producer.send(line));
+    assert_eq!(producer.rest().len(), 2);
+    let received = [consumer.json(), consumer.json()];
+    assert_eq!(column(&received, "payload"), ["call ***-****", "a lamp"]);
+    assert_eq!(received[1]["properties"], json!({ "region": "eu" }));
+}
+
+#[test]
+fn rust_transform_works() {
+    check_transform("rust");
+}
+
+#[test]
+fn rust_lister_works() {
+    check_lister("rust");
+}
+
+#[test]
+fn c_filter_works() {
+    check_filter("c");
+}
+
+#[test]
+fn build_runs_the_samples_with_the_options_of_the_manifest() {
+    let project = Project::new("samples", "c", "filter");
+    let manifest = fs::read_to_string(project.path("weir.toml")).unwrap();
+    let configure = |config: &str| {
+        let samples =
+            format!("[samples]\ndeadline = '10s'\nmemory = '32MiB'\ngrants = ['clock']\nconfig = {config}");
+        fs::write(project.path("weir.toml"), format!("{manifest}{samples}")).unwrap();
+    };
+    configure("{ above = 8 }");
+    assert_warns(&project, r#"messages.jsonl:5: expected "accept", but got "reject""#);
+    succeeded(&project.weir(&["build", "--strict", "--no-samples"]));
+    configure("{ colour = 'red' }");
+    assert_warns(&project, "colour");
+    fs::remove_file(project.path("messages.jsonl")).unwrap();
+    succeeded(&project.weir(&["build", "--strict"]));
+}
+
+mod full {
+    use super::*;
+
+    #[test]
+    fn python_transform_works() {
+        check_transform("python");
+    }
+
+    #[test]
+    fn rust_filter_works_in_both_forms() {
+        let project = check_filter("rust");
+        let built: Value = succeeded(&project.weir(&["build", "--native", "-o", "json"])).parse().unwrap();
+        assert_eq!(
+            built,
+            json!({"component": "./dist/urgent-orders.wasm", "native": "./dist/urgent-orders.so"})
+        );
+        assert_eq!(column(&project.try_artifact("so", &json!({})), "matches"), [true; 5]);
+    }
+
+    #[test]
+    fn python_templates_work() {
+        let project = check_filter("python");
+        fs::write(project.path("filter.py"), "import json\nimport dateutil.tz\n").unwrap();
+        let advice = "filter.py:2: no module named 'dateutil': add its package to requirements.txt";
+        assert_fails(&project.weir(&["build"]), advice);
+        check_lister("python");
+    }
+
+    #[test]
+    fn typescript_templates_work() {
+        let project = check_filter("typescript");
+        append(&project, "filter.ts", "export const sku = (payload: Uint8Array) => payload.sku;\n");
+        // The check needs neither the project's packages nor its configuration.
+        fs::remove_dir_all(project.path("node_modules")).unwrap();
+        fs::remove_file(project.path("tsconfig.json")).unwrap();
+        assert_warns(&project, "filter.ts(15,53): error TS2339: Property 'sku' does not exist");
+        check_lister("typescript");
+    }
+
+    #[test]
+    fn java_templates_work() {
+        let project = check_filter("java");
+        // A constant name needs only its own column.
+        let component = String::from_utf8_lossy(&fs::read(project.artifact("wasm")).unwrap()).into_owned();
+        assert!(
+            component.contains(r#"{"property":"priority","as":"i64"}"#)
+                && !component.contains(r#"{"field":"#)
+        );
+        check_lister("java");
+    }
+
+    #[test]
+    fn go_filter_works() {
+        check_filter("go");
+    }
+}

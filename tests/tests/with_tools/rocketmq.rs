@@ -1,0 +1,3 @@
+//! RocketMQ's filter server, with the Java compiler.
+
+mod java_source;

@@ -1,0 +1,4 @@
+//! TLS, authentication, permissions, tenants and signed extensions.
+
+mod signatures;
+mod tokens;

@@ -1,0 +1,98 @@
+# The tiers of tests, each a directory in tests/tests. CONTRIBUTING.md describes them. Included by the root Makefile.
+
+# Tests often wait for servers, so extra threads keep the cores busy.
+export RUST_TEST_THREADS ?= $(shell echo $$(($$(nproc) + 2)))
+# Every target that needs the guests depends on them, so the tests need not build them (tests/guests/lib.rs).
+export GUESTS_ARE_BUILT := 1
+
+TEST := cargo test --locked --no-fail-fast
+# The binary with the integration tests of all tiers.
+TIERS := $(TEST) --test tiers
+WITHOUT_FULL := --skip full::
+
+# --- only Rust ----------------------------------------------------------------------------------------
+
+.PHONY: test
+test: guests ## run the unit tests, and the integration tests that need only Rust ([FILTER=reload])
+	@tests/count 'make test-clients, make test-brokers and make test-tools. make test-all runs them and the linters' \
+		$(TEST) -- $(FILTER)
+
+.PHONY: test-crate
+test-crate: guests ## run the unit tests of one crate (CRATE=broker [FILTER=cursor])
+	$(if $(CRATE),,$(error name a crate, as in: make test-crate CRATE=broker))
+	$(TEST) $(SHARED_FEATURES) -p weir-$(CRATE:weir-%=%) --lib -- $(FILTER)
+
+.PHONY: check
+check: fmt clippy guests ## check format, lints and unit tests; needs only Rust
+	$(TEST) --lib -- --quiet
+
+# --- the other tiers, each of which may also use what those before it install -------------------------
+
+programs_clients := python3 go java javac jar mvn
+programs_brokers := $(programs_clients) curl openssl setpriv setsid
+programs_tools   := $(programs_brokers) node npm git tar gzip dpkg-deb dpkg-shlibdeps readelf
+
+.PHONY: programs-clients programs-brokers programs-tools
+programs-clients programs-brokers programs-tools: programs-%:
+	@missing=$$(for program in $(programs_$*); do command -v $$program > /dev/null || printf ' %s' $$program; done); \
+	[[ -z $$missing ]] || { \
+		echo "make test-$* needs these programs on the PATH:$$missing. CONTRIBUTING.md gives their versions." >&2; exit 1; }
+
+.PHONY: for-clients for-brokers for-tools
+for-clients: programs-clients python java go pulsar-clients guests build
+for-brokers: programs-brokers for-clients pulsar-broker pulsar-proxy rocketmq
+for-tools: programs-tools tool-downloads s3 for-brokers
+
+# `browser` is first, because it fails if Chromium is missing and cannot be installed.
+.PHONY: tool-downloads
+tool-downloads: browser compilers azure promtool oci helm haproxy
+	tests/sdk/java/fetch-jars
+
+ALL_TIERS := rust_only with_clients with_brokers with_tools
+
+.PHONY: test-clients test-brokers test-tools
+test-clients: ## test with the stock Pulsar and RocketMQ clients ([FILTER=…])
+test-brokers: ## test with real Pulsar and RocketMQ brokers ([FILTER=…])
+test-tools: for-tools test-state-on-s3 ## test with SDK compilers, object stores, a browser, Helm and other tools ([FILTER=…])
+test-clients test-brokers test-tools: test-%: for-%
+	$(TIERS) -- $(WITHOUT_FULL) $(foreach other,$(filter-out with_$*,$(ALL_TIERS)),--skip $(other)::) $(FILTER)
+
+# The only unit tests that need another program.
+.PHONY: test-state-on-s3
+test-state-on-s3: s3
+	$(TEST) $(SHARED_FEATURES) -p weir-state --features weir-state/with-tools --lib -- with_tools::
+
+# One process runs the three tiers, so that they share a Pulsar cluster.
+.PHONY: test-other-tiers
+test-other-tiers: for-tools test-state-on-s3
+	$(TIERS) -- $(WITHOUT_FULL) --skip rust_only::
+
+# --- everything ---------------------------------------------------------------------------------------
+
+.PHONY: test-all
+test-all: programs-tools ## run the linters and all tiers, and print the time of each step
+	+@tests/steps test test-rest
+
+# No linter runs beside the tests, because weir compiles components at a low priority.
+.PHONY: test-rest
+test-rest: programs-tools
+	+@tests/steps fmt python try-downloads+compiled-tools downloads deny lint+clippy test-other-tiers
+
+.PHONY: downloads compiled-tools
+downloads: tool-downloads java rocketmq pulsar-broker pulsar-proxy pulsar-java $(TOOLS)/linters/.ready
+compiled-tools: go s3 $(addprefix $(TARGET)/pulsar/,go payloads/go rust)
+
+# A download that fails here is tried again in the next step.
+.PHONY: try-downloads
+try-downloads:
+	-$(MAKE) --keep-going downloads
+
+FULL_PARTS := doc full-repetitions full-models full-pulsar-versions full-rocketmq full-embed full-chart
+
+.PHONY: test-full
+test-full: ## run `make test-all`, then rustdoc and every full-* target
+	+@tests/steps test-all $(FULL_PARTS)
+
+.PHONY: full-repetitions
+full-repetitions: for-tools pulsar-4.0 rocketmq-matrix ## run the modules named `full`: other versions, languages and sizes ([FILTER=…])
+	$(TIERS) -- $(or $(FILTER),full::)
