@@ -20,7 +20,7 @@ export MAVEN_OPTS += -XX:TieredStopAtLevel=1
 
 .PHONY: help
 help: ## list the targets
-	@awk -F':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-20s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-20s %s\n", $$1, $$2 }' tests/tiers.mk Makefile
 
 include plugins/guests.mk
 
@@ -35,11 +35,13 @@ MESSAGE_PATH := weir $(addprefix weir-,broker filter inspect listing net pipelin
 OPTIMIZED := $(addprefix --config profile.dev.,debug-assertions=false overflow-checks=false incremental=false \
 	$(MESSAGE_PATH:%=package.%.opt-level=2))
 
+# Only the results go to another directory, so that they do not replace the binary of the tests.
 .PHONY: optimized
 optimized: sample-component ## build target/optimized/weir and the samples, as `make run` does
-	@cargo build --locked $(OPTIMIZED) $(SHARED_FEATURES) -p tenant-lister
-	@$(call copy_library,debug,tenant-lister,$(sample_library))
-	install -D $(TARGET)/debug/weir $(TARGET)/optimized/weir
+	@CARGO_BUILD_BUILD_DIR="$(abspath $(TARGET))" \
+		cargo build --locked --target-dir $(TARGET)/optimized $(OPTIMIZED) $(SHARED_FEATURES) -p tenant-lister
+	@$(call copy_library,optimized/debug,tenant-lister,$(sample_library))
+	ln -f $(TARGET)/optimized/debug/weir $(TARGET)/optimized/weir
 
 .PHONY: run
 run: optimized ## build weir and the samples, and start it with the embedded store (ARGS="--set …")
@@ -296,13 +298,10 @@ $(TOOLS)/kubernetes/.ready:
 # Stock Pulsar clients, each built once into a small driver program for the tests: Java 4.0 to 4.2 and an
 # old one, Go, and the Rust crate, which has its own lock file. Also `pulsar-admin`. The `python` target
 # installs the Python client.
-PULSAR_JAVA := $(addprefix java-,4.2.4 4.1.1 4.0.9 2.10.6) tools-4.0.8 tools-5.0.1 payloads/java
-
-.PHONY: pulsar-java
-pulsar-java: $(PULSAR_JAVA:%=$(TARGET)/pulsar/%/.ready)
+PULSAR_CLIENTS := $(patsubst %,java-%/.ready,4.2.4 4.1.1 4.0.9 2.10.6) go rust tools-4.0.8/.ready tools-5.0.1/.ready
 
 .PHONY: pulsar-clients
-pulsar-clients: python payload-drivers pulsar-java $(TARGET)/pulsar/go $(TARGET)/pulsar/rust ## install the stock Pulsar clients for all languages
+pulsar-clients: python payload-drivers $(PULSAR_CLIENTS:%=$(TARGET)/pulsar/%) ## install the stock Pulsar clients for all languages
 
 # Schemas and the admin client are tested only with the newest Java client.
 $(TARGET)/pulsar/java-%/.ready: tests/pulsar/java/pom.xml $(wildcard tests/pulsar/java/*.java)
@@ -428,14 +427,14 @@ bench-rocketmq: release-guests rocketmq ## compare weir with RocketMQ's own filt
 	cargo build --locked --release -p weir
 	cargo bench --locked -p weir-tests --bench filter_server
 
-# Selects the features of the release build, so that wasmtime is built only once. A missed target fails
+# weir-cli brings the features of the release build, so that wasmtime is built only once. A missed target fails
 # the run after all results have been printed.
 BENCHES := register append apply archive object listing languages loopback many neighbour siblings start swaps tenants tls
 
 .PHONY: bench
 bench: bench-guests python s3 ## run the benchmarks, which report ratios measured within one run
 	cargo build --locked --release -p weir
-	cargo bench --locked --workspace --exclude weir-features --no-fail-fast $(addprefix --bench ,$(BENCHES))
+	cargo bench --locked $(addprefix -p weir-,cli broker listing registry store tests) --no-fail-fast $(addprefix --bench ,$(BENCHES))
 
 .PHONY: bench-pulsar
 bench-pulsar: bench-guests pulsar-broker ## start a real Pulsar and compare weir with it (ten minutes)

@@ -28,20 +28,23 @@ check: fmt clippy guests ## check format, lints and unit tests; needs only Rust
 
 # --- the other tiers, each of which may also use what those before it install -------------------------
 
-programs_clients := python3 go java javac jar mvn
-programs_brokers := $(programs_clients) curl openssl setpriv setsid
+programs_clients := python3 go java javac jar mvn setpriv
+programs_brokers := $(programs_clients) curl openssl setsid
 programs_tools   := $(programs_brokers) node npm git tar gzip dpkg-deb dpkg-shlibdeps readelf
+
+installs_clients := python java go pulsar-clients
+installs_brokers := $(installs_clients) pulsar-broker pulsar-proxy rocketmq
+installs_tools   := tool-downloads s3 $(installs_brokers)
 
 .PHONY: programs-clients programs-brokers programs-tools
 programs-clients programs-brokers programs-tools: programs-%:
 	@missing=$$(for program in $(programs_$*); do command -v $$program > /dev/null || printf ' %s' $$program; done); \
 	[[ -z $$missing ]] || { \
-		echo "make test-$* needs these programs on the PATH:$$missing. CONTRIBUTING.md gives their versions." >&2; exit 1; }
+		echo "The tests with $* need these programs on the PATH:$$missing. CONTRIBUTING.md gives their versions." >&2; exit 1; }
 
 .PHONY: for-clients for-brokers for-tools
-for-clients: programs-clients python java go pulsar-clients guests build
-for-brokers: programs-brokers for-clients pulsar-broker pulsar-proxy rocketmq
-for-tools: programs-tools tool-downloads s3 for-brokers
+for-clients for-brokers for-tools: for-%: programs-%
+	@$(MAKE) --no-print-directory $(installs_$*) guests build
 
 # `browser` is first, because it fails if Chromium is missing and cannot be installed.
 .PHONY: tool-downloads
@@ -53,39 +56,35 @@ ALL_TIERS := rust_only with_clients with_brokers with_tools
 .PHONY: test-clients test-brokers test-tools
 test-clients: ## test with the stock Pulsar and RocketMQ clients ([FILTER=…])
 test-brokers: ## test with real Pulsar and RocketMQ brokers ([FILTER=…])
-test-tools: for-tools test-state-on-s3 ## test with SDK compilers, object stores, a browser, Helm and other tools ([FILTER=…])
+test-tools: $(if $(FILTER),,test-state-on-s3) ## test with SDK compilers, object stores, a browser, Helm and other tools ([FILTER=…])
 test-clients test-brokers test-tools: test-%: for-%
 	$(TIERS) -- $(WITHOUT_FULL) $(foreach other,$(filter-out with_$*,$(ALL_TIERS)),--skip $(other)::) $(FILTER)
 
 # The only unit tests that need another program.
 .PHONY: test-state-on-s3
-test-state-on-s3: s3
+test-state-on-s3: for-tools
 	$(TEST) $(SHARED_FEATURES) -p weir-state --features weir-state/with-tools --lib -- with_tools::
 
 # One process runs the three tiers, so that they share a Pulsar cluster.
 .PHONY: test-other-tiers
-test-other-tiers: for-tools test-state-on-s3
+test-other-tiers: for-tools
 	$(TIERS) -- $(WITHOUT_FULL) --skip rust_only::
 
 # --- everything ---------------------------------------------------------------------------------------
 
 .PHONY: test-all
 test-all: programs-tools ## run the linters and all tiers, and print the time of each step
-	+@tests/steps test test-rest
+	+@tests/steps test+try-install test-rest
 
 # No linter runs beside the tests, because weir compiles components at a low priority.
 .PHONY: test-rest
 test-rest: programs-tools
-	+@tests/steps fmt python try-downloads+compiled-tools downloads deny lint+clippy test-other-tiers
+	+@tests/steps fmt for-tools deny clippy+lint test-other-tiers test-state-on-s3
 
-.PHONY: downloads compiled-tools
-downloads: tool-downloads java rocketmq pulsar-broker pulsar-proxy pulsar-java $(TOOLS)/linters/.ready
-compiled-tools: go s3 $(addprefix $(TARGET)/pulsar/,go payloads/go rust)
-
-# A download that fails here is tried again in the next step.
-.PHONY: try-downloads
-try-downloads:
-	-$(MAKE) --keep-going downloads
+# Whatever fails here is tried again by `for-tools`.
+.PHONY: try-install
+try-install:
+	-$(MAKE) --keep-going $(installs_tools)
 
 FULL_PARTS := doc full-repetitions full-models full-pulsar-versions full-rocketmq full-embed full-chart
 
@@ -94,5 +93,5 @@ test-full: ## run `make test-all`, then rustdoc and every full-* target
 	+@tests/steps test-all $(FULL_PARTS)
 
 .PHONY: full-repetitions
-full-repetitions: for-tools pulsar-4.0 rocketmq-matrix ## run the modules named `full`: other versions, languages and sizes ([FILTER=…])
-	$(TIERS) -- $(or $(FILTER),full::)
+full-repetitions: for-tools pulsar-4.0 rocketmq-matrix ## run the modules named `full`: other versions, languages, sizes and modes ([FILTER=START_OF_NAME])
+	$(TIERS) -- full::$(FILTER)

@@ -165,6 +165,8 @@ class Weir(Server):
         ]
         command += [f"--set={setting}" for setting in self.settings]
         environment = {name: value for name, value in os.environ.items() if not name.startswith("WEIR_")}
+        # See tests/src/weir/home.rs.
+        environment["LONG_DEFAULT_DEADLINE"] = "1"
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(command, cwd=self.home.name, env=environment, stdout=log, stderr=log)
         until("weir to be ready", self.is_ready)

@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use parking_lot::Mutex;
 use serde_json::json;
 
 use crate::python::Script;
@@ -151,35 +153,32 @@ pub fn consume(server: &impl NameServer, version: &str, arguments: &[&str]) -> S
     consumer
 }
 
-/// Runs RocketMQ's admin tool and returns its output.
+/// Runs RocketMQ's admin tool and returns its output. All tests share its JVM, which ends with this process.
 ///
 /// # Panics
 /// Panics if it cannot be run.
 pub fn admin_tool(server: &impl NameServer, arguments: &[&str]) -> String {
     let jars = crate::target().join("rocketmq/5.4.0");
     crate::require(&jars.join(".ready"), "rocketmq");
-    // The tool requires a logging configuration file.
-    let home = tempfile::tempdir().expect("the tool's home directory is created");
-    let configuration = home.path().join("conf");
-    std::fs::create_dir(&configuration).expect("the configuration directory is created");
-    let no_logging = "<configuration><root level=\"OFF\"/></configuration>";
-    std::fs::write(configuration.join("logback_tools.xml"), no_logging)
-        .expect("the logging configuration is written");
-    let output = Command::new("java")
-        .args(QUICK_START)
-        .arg("-Xmx128m")
-        .arg(format!("-Drocketmq.home.dir={}", home.path().display()))
-        .arg(format!("-Duser.home={}", home.path().display()))
-        .arg("-cp")
-        .arg(jars.join("*"))
-        .arg("org.apache.rocketmq.tools.command.MQAdminStartup")
-        .args(arguments)
-        .args(["-n", &server.name_server().to_string()])
-        .output()
-        .expect("java runs");
-    // The tool reports rejected requests on stderr and continues.
-    let reported = [output.stdout, output.stderr].concat();
-    String::from_utf8_lossy(&reported).into_owned()
+    let name_server = server.name_server().to_string();
+    static TOOL: Mutex<Option<Script>> = Mutex::new(None);
+    let mut tool = TOOL.lock();
+    let tool = tool.get_or_insert_with(|| {
+        let mut command = Command::new("java");
+        command
+            .args(QUICK_START)
+            .args(["-Xmx256m", "-Xlog:disable"])
+            .arg(format!("-Drocketmq.home.dir={}", jars.display()))
+            .arg(format!("-Duser.home={}", jars.display()))
+            .arg("-cp")
+            .arg(jars.join("*"))
+            .arg(crate::workspace().join("tests/java/AdminTool.java"))
+            .arg(&name_server);
+        Script::spawn("mqadmin", command)
+    });
+    tool.send(&[arguments, &["-n", &name_server]].concat().join("\t"));
+    let output = BASE64_STANDARD.decode(tool.line().expect("the tool replies")).expect("the reply is Base64");
+    String::from_utf8_lossy(&output).into_owned()
 }
 
 /// Returns the next message that a consumer receives.

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use crate::wait::until;
 
 /// Port range for the servers. It is below the ephemeral range, where an outgoing connection could take a
-/// port before the server has started. The scripts in `tests/pulsar` use the ports from 20,000.
-const PORTS: std::ops::Range<u32> = 10_000..20_000;
+/// port before the server has started. weir's default ports are below it, and those of `tests/pulsar` above.
+const PORTS: std::ops::Range<u32> = 11_000..20_000;
 
 /// Returns a free address that no other test of this process gets. The ports `port - 2` and `port + 1` are free too,
 /// because a RocketMQ broker also listens on them.

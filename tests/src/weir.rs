@@ -16,8 +16,7 @@ mod home;
 mod starting;
 
 pub use command::{RunningCommand, binary, isolated};
-pub(crate) use home::LONG_DEADLINE;
-pub use home::{Home, StartupFailure};
+pub use home::{Home, LONG_DEADLINE, StartupFailure};
 pub use starting::StartingWeir;
 
 use crate::artifacts;

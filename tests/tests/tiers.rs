@@ -1,7 +1,7 @@
 //! The integration tests of all tiers. `tests/tiers.mk` installs what a tier needs, and selects it by its module's name.
 //!
 //! A tier has a directory for each part of the product, and may use the helpers of the tiers that need less. A module
-//! named `full` repeats a test with another version, language or size, and runs only in `make test-full`.
+//! named `full` repeats a test with another version, language, size or mode, and runs only in `make test-full`.
 
 #![expect(clippy::unwrap_used, reason = "tests and their helpers report failures by panicking")]
 

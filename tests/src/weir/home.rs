@@ -16,7 +16,7 @@ use crate::wait::{self, TEST_TIMEOUT};
 
 /// Environment variable with which a test build of weir gives extensions ten seconds for each message by default.
 /// A slow machine can exceed the usual 50 ms, which would count as a filter failure.
-pub(crate) const LONG_DEADLINE: &str = "LONG_DEFAULT_DEADLINE";
+pub const LONG_DEADLINE: &str = "LONG_DEFAULT_DEADLINE";
 
 /// The directories and settings of one weir instance, preserved across restarts.
 pub struct Home {

@@ -4,7 +4,7 @@ use std::process::Output;
 
 use serde_json::{Value, json};
 use weir_tests::artifacts::{self, Form};
-use weir_tests::weir::{binary, isolated};
+use weir_tests::weir::{LONG_DEADLINE, binary, isolated};
 
 pub(crate) fn artifact(name: &str, form: Form) -> String {
     artifacts::path(name, form).display().to_string()
@@ -15,8 +15,9 @@ pub(crate) fn artifact(name: &str, form: Form) -> String {
 fn run(arguments: &[&str], lines: &[Value], code: i32) -> Output {
     let input = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&input, lines.iter().map(|line| format!("{line}\n")).collect::<String>()).unwrap();
-    let output =
-        isolated(binary()).arg("try").args(arguments).arg("--input").arg(input.path()).output().unwrap();
+    let mut command = isolated(binary());
+    command.arg("try").args(arguments).arg("--input").arg(input.path()).env(LONG_DEADLINE, "1");
+    let output = command.output().unwrap();
     assert_eq!(output.status.code(), Some(code), "{arguments:?}: {output:?}");
     output
 }

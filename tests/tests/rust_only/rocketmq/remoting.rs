@@ -235,6 +235,24 @@ fn suspended_pull_wakes_on_match_without_blocking_connection() {
     until_suspended(&weir, 2);
     send(&mut connection, "T", "a", "101");
     assert_eq!(bodies(&connection.wait_for_response(waiting)), ["101"]);
+    // A pull that reaches the limit of one scan returns, so that the client can go on to a rare match.
+    for _ in 0..20 {
+        assert_eq!(
+            connection.request(SEND_BATCH, &fields, &record(b"0", "n\u{1}1\u{2}").repeat(1000)).code,
+            0
+        );
+    }
+    send(&mut connection, "T", "a", "102");
+    let mut scanned = connection.request(PULL, &pull(64, 60_000, "SQL92", "n > 99"), b"");
+    assert_eq!(scanned.code, 20);
+    while scanned.code == 20 {
+        scanned = connection.request(
+            PULL,
+            &pull(scanned.number("nextBeginOffset"), 60_000, "SQL92", "n > 99"),
+            b"",
+        );
+    }
+    assert_eq!(bodies(&scanned), ["102"]);
     // The marker is still waiting, so no pull has run into its timeout.
     until_suspended(&weir, 1);
 }

@@ -31,11 +31,6 @@ fn consumers_observe_what_they_would_on_pulsar() {
 }
 
 #[test]
-fn late_flights_arrive_and_corrupted_ones_are_quarantined() {
-    run("gateway_flights.py", &["--count", "30000"]);
-}
-
-#[test]
 fn flights_filtered_by_a_changing_table_equal_the_join_in_sqlite() {
     run("gateway_tables.py", &["--count", "12000"]);
 }

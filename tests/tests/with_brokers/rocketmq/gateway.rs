@@ -205,38 +205,6 @@ fn check_failed_and_rescheduled_messages(cluster: &Cluster, directory: &Path) {
     assert_eq!(receive(&consumer).body, "reschedule");
 }
 
-/// weir runs as a filter server for an old cluster and as a proxy for a new one.
-#[test]
-fn weir_filters_for_two_brokers() {
-    for version in ["4.2.0", "5.4.0"] {
-        let mut cluster = Cluster::start(version);
-        let second = cluster.start_second_broker();
-        let shared = tempfile::tempdir().unwrap();
-        let is_filter_server = version == "4.2.0";
-        let weir = if is_filter_server {
-            start_filter_server(&cluster, shared.path())
-        } else {
-            gateway_to(&cluster).start()
-        };
-        let odd = component(weir.home().directory(), "odd");
-        send(&cluster, 0..10);
-        send_to(second, 10..20);
-        let consumer = match is_filter_server {
-            true => {
-                wait_for_broker_registrations(&weir, 2);
-                consumer(&cluster, version, "both", &odd)
-            }
-            // Newer clients do not upload a class.
-            false => consumer(&weir, "5.1.0", "both", &odd),
-        };
-        check_bodies(&receive_all(&consumer, 10), (0..20).filter(|n| n % 2 == 1));
-        // The failure of one broker does not affect the other.
-        cluster.kill_broker();
-        send_to(second, 500..510);
-        check_new(&consumer, (500..510).filter(|n| n % 2 == 1));
-    }
-}
-
 /// A change applies to a pull that is already waiting, and an instance that is cut off rejects nothing.
 fn check_changes_of_the_shared_state(cluster: &Cluster, weir: &Weir, newest: &Script, state: &Path) {
     let bind =
@@ -263,34 +231,74 @@ fn check_changes_of_the_shared_state(cluster: &Cluster, weir: &Weir, newest: &Sc
     check_bodies(&receive_all(newest, 4), 104..108);
 }
 
-#[test]
-fn weir_proxies_newest_broker() {
-    let mut cluster = Cluster::start("5.4.0");
-    let state = tempfile::tempdir().unwrap();
-    let weir = gateway_to(&cluster)
-        .set(&format!("gateway.state={}", state.path().display()))
-        .set("gateway.state-max-outage=3s")
-        .start();
-    let directory = weir.home().directory().to_owned();
-    let (odd, even) = (component(&directory, "odd"), component(&directory, "even"));
-    produce(&weir, "5.4.0", "T", "one", &lines(0..10));
-    // This client sends to the VIP channel, which is the broker's port minus two.
-    produce(&weir, "4.2.0", "T", "batch", &lines(10..20));
+mod full {
+    use super::*;
 
-    let old = consumer(&weir, "4.2.0", "old", &odd);
-    let newer = consumer(&weir, "5.1.0", "newer", &even);
-    check_bodies(&receive_all(&old, 10), (0..20).filter(|n| n % 2 == 1));
-    check_bodies(&receive_all(&newer, 10), (0..20).filter(|n| n % 2 == 0));
-    // This client names its class only in its heartbeat.
-    let _ = weir.register("demo.Swap", &artifacts::read("odd", Form::Component)).ok();
-    let newest = consumer(&weir, "5.4.0", "newest", &even);
-    check_bodies(&receive_all(&newest, 10), (0..20).filter(|n| n % 2 == 1));
-    assert_eq!(weir.metric("weir_rocketmq_registrations"), 0, "a proxy should not register as filter server");
-    check_changes_of_the_shared_state(&cluster, &weir, &newest, state.path());
+    /// weir runs as a filter server for an old cluster and as a proxy for a new one.
+    #[test]
+    fn weir_filters_for_two_brokers() {
+        for version in ["4.2.0", "5.4.0"] {
+            let mut cluster = Cluster::start(version);
+            let second = cluster.start_second_broker();
+            let shared = tempfile::tempdir().unwrap();
+            let is_filter_server = version == "4.2.0";
+            let weir = if is_filter_server {
+                start_filter_server(&cluster, shared.path())
+            } else {
+                gateway_to(&cluster).start()
+            };
+            let odd = component(weir.home().directory(), "odd");
+            send(&cluster, 0..10);
+            send_to(second, 10..20);
+            let consumer = match is_filter_server {
+                true => {
+                    wait_for_broker_registrations(&weir, 2);
+                    consumer(&cluster, version, "both", &odd)
+                }
+                // Newer clients do not upload a class.
+                false => consumer(&weir, "5.1.0", "both", &odd),
+            };
+            check_bodies(&receive_all(&consumer, 10), (0..20).filter(|n| n % 2 == 1));
+            // The failure of one broker does not affect the other.
+            cluster.kill_broker();
+            send_to(second, 500..510);
+            check_new(&consumer, (500..510).filter(|n| n % 2 == 1));
+        }
+    }
 
-    cluster.kill_broker();
-    cluster.start_broker();
-    send(&cluster, 500..504);
-    check_new(&old, (500..504).filter(|n| n % 2 == 1));
-    check_new(&newer, (500..504).filter(|n| n % 2 == 0));
+    #[test]
+    fn weir_proxies_newest_broker() {
+        let mut cluster = Cluster::start("5.4.0");
+        let state = tempfile::tempdir().unwrap();
+        let weir = gateway_to(&cluster)
+            .set(&format!("gateway.state={}", state.path().display()))
+            .set("gateway.state-max-outage=3s")
+            .start();
+        let directory = weir.home().directory().to_owned();
+        let (odd, even) = (component(&directory, "odd"), component(&directory, "even"));
+        produce(&weir, "5.4.0", "T", "one", &lines(0..10));
+        // This client sends to the VIP channel, which is the broker's port minus two.
+        produce(&weir, "4.2.0", "T", "batch", &lines(10..20));
+
+        let old = consumer(&weir, "4.2.0", "old", &odd);
+        let newer = consumer(&weir, "5.1.0", "newer", &even);
+        check_bodies(&receive_all(&old, 10), (0..20).filter(|n| n % 2 == 1));
+        check_bodies(&receive_all(&newer, 10), (0..20).filter(|n| n % 2 == 0));
+        // This client names its class only in its heartbeat.
+        let _ = weir.register("demo.Swap", &artifacts::read("odd", Form::Component)).ok();
+        let newest = consumer(&weir, "5.4.0", "newest", &even);
+        check_bodies(&receive_all(&newest, 10), (0..20).filter(|n| n % 2 == 1));
+        assert_eq!(
+            weir.metric("weir_rocketmq_registrations"),
+            0,
+            "a proxy should not register as filter server"
+        );
+        check_changes_of_the_shared_state(&cluster, &weir, &newest, state.path());
+
+        cluster.kill_broker();
+        cluster.start_broker();
+        send(&cluster, 500..504);
+        check_new(&old, (500..504).filter(|n| n % 2 == 1));
+        check_new(&newer, (500..504).filter(|n| n % 2 == 0));
+    }
 }

@@ -28,6 +28,7 @@ fn demo_fills_every_view_serves_a_stock_client_and_cleans_up() {
     command.args(["demo", "--free-ports", "-o", "json"]).current_dir(&directory).env_clear();
     // The demo must ignore the settings of a real deployment.
     command.env("WEIR_LISTEN_ADMIN_TLS", deployment.local_addr().unwrap().to_string());
+    command.env(weir::LONG_DEADLINE, "1");
     command.env("TMPDIR", directory.path()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut demo = Running(command.spawn().unwrap());
     let errors = demo.0.stderr.take().unwrap();

@@ -85,14 +85,6 @@ fn check(weir: &Weir, topic: &str, compression: &str, batched: bool) {
 }
 
 #[test]
-fn batches_are_filtered_with_every_compression() {
-    let weir = start();
-    for compression in COMPRESSIONS {
-        check(&weir, &format!("batched-{compression}"), compression, true);
-    }
-}
-
-#[test]
 fn unbatched_messages_are_filtered() {
     let weir = start();
     check(&weir, "unbatched-none", "none", false);
@@ -157,5 +149,17 @@ fn subscriptions_filter_unbatched_messages_independently() {
     }
     for (consumer, _, subscription) in consumers {
         assert_eq!(consumer.rest(), Vec::<Value>::new(), "{subscription}");
+    }
+}
+
+mod full {
+    use super::*;
+
+    #[test]
+    fn batches_are_filtered_with_every_compression() {
+        let weir = start();
+        for compression in COMPRESSIONS {
+            check(&weir, &format!("batched-{compression}"), compression, true);
+        }
     }
 }

@@ -158,11 +158,6 @@ fn component_delivers_exactly_the_late_flights() {
 }
 
 #[test]
-fn library_delivers_exactly_the_late_flights() {
-    check_late_flights(Form::Native);
-}
-
-#[test]
 fn component_swap_under_traffic_evaluates_each_row_once() {
     check_swaps_under_traffic(Form::Component);
 }
@@ -193,4 +188,13 @@ fn pattern_consumer_discovers_new_topics() {
     publish("found-b", "b");
     assert_eq!(consumer.json()["payload"], "b");
     assert_eq!(consumer.rest(), Vec::<Value>::new());
+}
+
+mod full {
+    use super::*;
+
+    #[test]
+    fn library_delivers_exactly_the_late_flights() {
+        check_late_flights(Form::Native);
+    }
 }

@@ -48,7 +48,11 @@ pub(crate) fn check(home: Home, namespace: &str) {
     }
 }
 
-#[test]
-fn embedded_broker_filters_what_stock_consumers_decode() {
-    check(Home::new().set("broker.schema-compatibility=BACKWARD"), "public/default");
+mod full {
+    use super::*;
+
+    #[test]
+    fn embedded_broker_filters_what_stock_consumers_decode() {
+        check(Home::new().set("broker.schema-compatibility=BACKWARD"), "public/default");
+    }
 }

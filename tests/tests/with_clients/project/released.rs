@@ -29,12 +29,12 @@ pub(crate) const PYTHON: PulsarClient = PulsarClient {
 
 #[test]
 fn python_client_reads_the_released_topics() {
-    RELEASES.into_iter().for_each(|release| check_pulsar_topics(release, &PYTHON));
+    check_pulsar_topics(RELEASES[0], &PYTHON);
 }
 
 #[test]
 fn java_client_continues_the_released_rocketmq_group() {
-    RELEASES.into_iter().for_each(check_rocketmq_group);
+    check_rocketmq_group(RELEASES[0]);
 }
 
 fn check_rocketmq_group(release: &str) {
@@ -50,4 +50,16 @@ fn check_rocketmq_group(release: &str) {
     assert_eq!(numbers(java::receive_all(&by_class, 10)), Vec::from_iter(0..10));
     java::produce(&weir, "5.4.0", "T", "one", &["Tag\t000100\tn=0".to_owned()]);
     assert_eq!(numbers(java::receive_all(&by_class, 1)), [100], "no message in between should have passed");
+}
+
+mod full {
+    use super::*;
+
+    #[test]
+    fn stock_clients_read_the_later_releases() {
+        for release in &RELEASES[1..] {
+            check_pulsar_topics(release, &PYTHON);
+            check_rocketmq_group(release);
+        }
+    }
 }

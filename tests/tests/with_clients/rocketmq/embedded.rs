@@ -126,20 +126,6 @@ fn group_members_share_queues_and_take_over() {
 }
 
 #[test]
-fn old_client_reads_messages_compressed_by_new_client() {
-    let weir = Home::new().start();
-    for (topic, codec) in [("L", "LZ4"), ("Z", "ZSTD")] {
-        let padded = ["TagA\tlarge\tPAD=9000".to_owned()];
-        produce(&weir, "5.4.0", topic, codec, &padded);
-        for version in ["4.2.0", "5.4.0"] {
-            let consumer = consume(&weir, version, &[topic, version.replace('.', "-").as_str(), "TAG", "*"]);
-            let received = receive(&consumer);
-            assert_eq!(received.body, format!("large{}", ".".repeat(9000)), "{codec} {version}");
-        }
-    }
-}
-
-#[test]
 fn colliding_tags_are_distinguished_and_skipped_once() {
     let version = "4.9.8";
     let weir = Home::new().start();
@@ -185,7 +171,7 @@ fn rebalance_without_heartbeat_does_not_stop_pulls() {
     }
 }
 
-/// `rust_only/rocketmq/remoting.rs` checks that a match ends a long poll before its timeout.
+/// `rust_only/rocketmq/remoting.rs` checks that such pulls do not wait for their timeout.
 #[test]
 fn rare_match_is_delivered() {
     const NON_MATCHING_PER_ROUND: usize = 20_000;
@@ -229,5 +215,20 @@ mod full {
     #[test]
     fn client_4_9_sends_and_receives_with_filters() {
         check_version("4.9.8");
+    }
+
+    #[test]
+    fn old_client_reads_messages_compressed_by_new_client() {
+        let weir = Home::new().start();
+        for (topic, codec) in [("L", "LZ4"), ("Z", "ZSTD")] {
+            let padded = ["TagA\tlarge\tPAD=9000".to_owned()];
+            produce(&weir, "5.4.0", topic, codec, &padded);
+            for version in ["4.2.0", "5.4.0"] {
+                let consumer =
+                    consume(&weir, version, &[topic, version.replace('.', "-").as_str(), "TAG", "*"]);
+                let received = receive(&consumer);
+                assert_eq!(received.body, format!("large{}", ".".repeat(9000)), "{codec} {version}");
+            }
+        }
     }
 }

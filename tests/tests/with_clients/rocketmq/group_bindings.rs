@@ -44,8 +44,12 @@ pub(crate) fn check_pulls(weir: &Weir) {
     assert!(run(weir, &format!("{line}>=9 --strict")).unwrap_err().contains("rejects all"));
 }
 
-#[test]
-fn binding_covers_every_consumer_of_the_embedded_broker() {
-    let weir = Home::new().start();
-    check_pulls(&weir);
+mod full {
+    use super::*;
+
+    #[test]
+    fn binding_covers_every_consumer_of_the_embedded_broker() {
+        let weir = Home::new().start();
+        check_pulls(&weir);
+    }
 }

@@ -33,7 +33,7 @@ fn generated_patterns_match_as_in_go() {
         std::fs::write(&input, Vec::from_iter(lines).join("\n")).unwrap();
         let mut command = Command::new(weir::binary());
         command.args(["try", "weir.Cel", "-o", "json", "--config", &config, "--input"]).arg(input.path());
-        let printed = succeeded(&command.output().unwrap());
+        let printed = succeeded(&command.env(weir::LONG_DEADLINE, "1").output().unwrap());
         let verdicts =
             Vec::from_iter(printed.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()));
         assert!(verdicts.len() >= texts.clone().count(), "{printed}");

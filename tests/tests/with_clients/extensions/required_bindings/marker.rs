@@ -131,7 +131,11 @@ pub(crate) fn check(mode: Mode) {
     Walk::start(&shop, &topic, "s").changing_routes();
 }
 
-#[test]
-fn embedded_broker_shows_no_restricted_role_the_marker() {
-    check(Mode::Embedded);
+mod full {
+    use super::*;
+
+    #[test]
+    fn embedded_broker_shows_no_restricted_role_the_marker() {
+        check(Mode::Embedded);
+    }
 }
