@@ -143,7 +143,8 @@ impl DirectoryLock {
     fn take(directory: &Path) -> io::Result<Self> {
         fs::create_dir_all(directory)?;
         let file = File::create(directory.join("registry.lock"))?;
-        match file.try_lock() {
+        let is_held = |error: &TryLockError| matches!(error, TryLockError::WouldBlock);
+        match weir_files::wait_for_lock(|| file.try_lock(), is_held) {
             Ok(()) => Ok(Self(file)),
             Err(TryLockError::WouldBlock) => Err(io::Error::other(
                 "another host has it open; a host closes when its last chain or lister is dropped",

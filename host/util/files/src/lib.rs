@@ -4,11 +4,17 @@ use std::fs::{self, File, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use tempfile::{NamedTempFile, TempPath};
 
 /// The start and the end of a temporary file's name. The owner of a directory removes those that a crash leaves.
 pub const TEMPORARY: &str = ".tmp";
+
+/// How long [`wait_for_lock`] waits.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
+const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Who may read a new file.
 #[derive(Clone, Copy)]
@@ -97,6 +103,24 @@ pub fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
+/// Repeats `attempt` for a few seconds, while it fails because a lock `is_held`.
+///
+/// A killed process keeps its locks until it has exited, and so does a child that it was just starting. Without this
+/// wait, an immediate restart can fail.
+#[expect(clippy::disallowed_methods, reason = "a blocking file lock has no timeout")]
+pub fn wait_for_lock<T, E>(
+    mut attempt: impl FnMut() -> Result<T, E>,
+    is_held: impl Fn(&E) -> bool,
+) -> Result<T, E> {
+    let deadline = Instant::now() + LOCK_TIMEOUT;
+    loop {
+        match attempt() {
+            Err(error) if is_held(&error) && Instant::now() < deadline => thread::sleep(LOCK_POLL_INTERVAL),
+            result => return result,
+        }
+    }
+}
+
 fn parent(path: &Path) -> &Path {
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
@@ -104,6 +128,14 @@ fn parent(path: &Path) -> &Path {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_held_lock_is_waited_for() {
+        let is_held = |error: &&str| *error == "held";
+        let mut results = [Err("held"), Ok(1), Err("denied"), Ok(2)].into_iter();
+        assert_eq!(wait_for_lock(|| results.next().unwrap(), is_held), Ok(1));
+        assert_eq!(wait_for_lock(|| results.next().unwrap(), is_held), Err("denied"));
+    }
 
     #[test]
     fn only_committed_content_is_visible_and_no_temporary_file_remains() {

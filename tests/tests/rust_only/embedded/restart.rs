@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use serde_json::json;
 use weir_tests::pulsar::{Connection, Fields, entry, kind};
-use weir_tests::wait;
 use weir_tests::weir::{Home, Weir};
+use weir_tests::{http, ports, wait};
 
 pub(crate) const TOPIC: &str = "persistent://public/default/restart";
 
@@ -125,6 +125,23 @@ fn data_directory_in_use_fails_startup() {
     let failure = Home::new().set(&data).try_start().err().expect("startup should fail");
     assert!(!failure.status.success());
     assert!(failure.log.contains("in use by another process"), "{}", failure.log);
+}
+
+#[test]
+fn startup_waits_for_the_lock_of_a_process_that_is_ending() {
+    let admin = ports::free();
+    let home = Home::new().start().kill().set(&format!("listen.admin={admin}"));
+    let lock = std::fs::File::open(home.data().join("store/lock")).unwrap();
+    lock.lock().unwrap();
+    let starting = std::thread::spawn(|| home.start());
+    wait::until("weir to reach the locked store", || {
+        let response =
+            http::call(admin, "GET", "/weir/v1/ready", &[], b"").map_err(|error| error.to_string())?;
+        let reason = response.to_string();
+        if reason.contains("opening the store") { Ok(()) } else { Err(reason) }
+    });
+    lock.unlock().unwrap();
+    assert_eq!(starting.join().unwrap().call("GET", "/weir/v1/ready", b"").status, 200);
 }
 
 #[test]

@@ -20,7 +20,7 @@ use weir_net::Metrics;
 use weir_pulsar_gateway::Gateway;
 use weir_registry::{AuditHook, Registry, WatchOptions};
 use weir_state::SharedState;
-use weir_store::{Records, RolloverPolicy, Store};
+use weir_store::{Records, RolloverPolicy, Store, StoreError};
 use weir_types::Kind;
 
 use super::security::{AUDIT_DIR, Security, open_audit_log};
@@ -242,8 +242,10 @@ fn open_store(config: &Config) -> anyhow::Result<Store> {
         max_entries_per_ledger: config.storage.max_entries_per_ledger,
         sync_appends: config.storage.sync,
     };
+    let is_in_use = |error: &StoreError| matches!(error, StoreError::InUse { .. });
+    let opened = weir_files::wait_for_lock(|| Store::open(&dir, options.clone()), is_in_use);
     // The store has already logged any repairs.
-    let (store, _) = Store::open(&dir, options).context("cannot open the store")?;
+    let (store, _) = opened.context("cannot open the store")?;
     store.set_rollover_policy(RolloverPolicy {
         max_bytes: config.storage.max_ledger_size.0,
         max_age: config.storage.max_ledger_age,
