@@ -109,7 +109,7 @@ UNLINTED := $(patsubst %,tests/python/%.py,common consume flights metrics produc
 	$(patsubst %,tests/pulsar/broker/%.java,ByProperties UrgentWest)
 linted = $(filter-out $(UNLINTED),$(wildcard $(1)))
 # The scripts whose first line names this interpreter.
-scripts = $(shell find tests packaging -type f -exec awk '/^.!\/.*$(1)$$/ { print FILENAME } { nextfile }' {} +)
+scripts = $(shell find .ci tests packaging -type f -exec awk '/^.!\/.*$(1)$$/ { print FILENAME } { nextfile }' {} +)
 LINTED_PYTHON = $(call linted,tests/python/*.py tests/python/*/*.py) $(call scripts,python3)
 # The class filters are compiled apart, against the last RocketMQ that has their interface.
 LINTED_JAVA := $(filter-out tests/java/filters/%,$(call linted,tests/java/*.java tests/java/*/*.java))
@@ -162,9 +162,15 @@ fmt:
 	cargo fmt --all --check
 	cargo fmt --manifest-path tests/pulsar/rust/Cargo.toml --check
 
+# In CI, every compilation runs clippy, so it is enough to build what `make test` leaves out.
 .PHONY: clippy
 clippy:
-	cargo clippy --locked --workspace --all-targets --test tiers --features weir-state/with-tools -- -D warnings
+ifeq ($(notdir $(RUSTC_WORKSPACE_WRAPPER)),rustc-with-clippy)
+	cargo build --locked --workspace --lib --bench '*' --test '*'
+else
+	cargo clippy --locked --workspace --lib --bins --examples --benches --test '*' \
+		--features weir-state/with-tools -- -D warnings
+endif
 
 .PHONY: doc
 doc: ## build the API documentation, and fail on broken links
