@@ -6,8 +6,9 @@ export RUST_TEST_THREADS ?= $(shell echo $$(($$(nproc) + 2)))
 export GUESTS_ARE_BUILT := 1
 
 TEST := cargo test --locked --no-fail-fast
-# The binary with the integration tests of all tiers.
-TIERS := $(TEST) --test tiers
+# The binary with the integration tests of all tiers. Without `--bin weir`, Cargo would compile the macros that both
+# use again, with another `lto` setting.
+TIERS := $(TEST) --test tiers --bin weir
 WITHOUT_FULL := --skip full::
 
 # --- only Rust ----------------------------------------------------------------------------------------
@@ -61,9 +62,11 @@ test-clients test-brokers test-tools: test-%: for-%
 	$(TIERS) -- $(WITHOUT_FULL) $(foreach other,$(filter-out with_$*,$(ALL_TIERS)),--skip $(other)::) $(FILTER)
 
 # The only unit tests that need another program.
+STATE_ON_S3 := $(TEST) $(SHARED_FEATURES) -p weir-state --features weir-state/with-tools --lib
+
 .PHONY: test-state-on-s3
 test-state-on-s3: for-tools
-	$(TEST) $(SHARED_FEATURES) -p weir-state --features weir-state/with-tools --lib -- with_tools::
+	$(STATE_ON_S3) -- with_tools::
 
 # One process runs the three tiers, so that they share a Pulsar cluster.
 .PHONY: test-other-tiers
@@ -79,7 +82,13 @@ test-all: programs-tools ## run the linters and all tiers, and print the time of
 # No linter runs beside the tests, because weir compiles components at a low priority.
 .PHONY: test-rest
 test-rest: programs-tools
-	+@tests/steps fmt for-tools deny clippy+lint test-other-tiers test-state-on-s3
+	+@tests/steps fmt for-tools deny compile-rest+lint test-other-tiers test-state-on-s3
+
+# `lint` leaves a core free for this.
+.PHONY: compile-rest
+compile-rest: clippy
+	$(TIERS) --no-run
+	$(STATE_ON_S3) --no-run
 
 # Whatever fails here is tried again by `for-tools`.
 .PHONY: try-install

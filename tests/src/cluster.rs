@@ -9,7 +9,8 @@ use std::process::{Child, Command, Stdio};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::java::{NameServer, QUICK_START};
+use crate::java::NameServer;
+use crate::jvm::QUICK_START;
 use crate::ports::free;
 use crate::rocketmq::Remoting;
 use crate::security::Secrets;

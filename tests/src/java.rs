@@ -10,6 +10,7 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use parking_lot::Mutex;
 use serde_json::json;
 
+use crate::jvm::{self, QUICK_START};
 use crate::python::Script;
 use crate::rocketmq::Remoting;
 use crate::wait;
@@ -40,32 +41,17 @@ pub fn start(version: &str, arguments: &[&str]) -> Script {
     start_java(version, "Client", arguments)
 }
 
-/// Options with which a JVM starts in less CPU time.
-pub(crate) const QUICK_START: [&str; 4] = [
-    "-XX:TieredStopAtLevel=1",
-    "-XX:+UseSerialGC",
-    "-XX:+UnlockDiagnosticVMOptions",
-    "-XX:-BytecodeVerificationRemote",
-];
-
 /// Runs a class or source file with this version of the Java client.
 #[must_use]
 pub fn start_java(version: &str, main: &str, arguments: &[&str]) -> Script {
     let directory = crate::target().join("java").join(version);
     crate::require(&directory.join(".ready"), "java");
-    let mut command = Command::new("java");
-    // Use a small heap and fast startup, since a test runs several JVMs. Client logs go to the client's
-    // installation directory.
-    command
-        .args(QUICK_START)
-        .arg("-Xmx128m")
-        // 4.2.0 accesses internals that later Java versions encapsulate.
-        .arg("--add-opens=java.base/java.nio=ALL-UNNAMED")
-        .arg(format!("-Duser.home={}", directory.display()))
-        .arg("-cp")
-        .arg(class_path(&directory))
-        .arg(main)
-        .args(arguments);
+    // Client logs go to the client's installation directory.
+    let home = format!("-Duser.home={}", directory.display());
+    // 4.2.0 accesses internals that later Java versions encapsulate.
+    let options = ["-Xmx128m", "--add-opens=java.base/java.nio=ALL-UNNAMED", &home];
+    let mut command = jvm::driver(&directory, &options, main);
+    command.args(arguments);
     Script::spawn(&format!("the Java client {version}"), command)
 }
 
@@ -82,11 +68,6 @@ pub fn compiler() -> &'static Path {
         crate::projects::succeeded(&installed.expect("weir starts"));
         directory
     })
-}
-
-/// Returns the class path of a driver: its own classes and the client jars.
-pub(crate) fn class_path(directory: &Path) -> String {
-    format!("{0}/classes:{0}/*", directory.display())
 }
 
 /// A message as reported by a consumer driver.

@@ -33,6 +33,7 @@ pub mod flights;
 pub mod golden_files;
 pub mod http;
 pub mod java;
+mod jvm;
 pub mod load;
 pub mod ports;
 pub mod process;

@@ -34,7 +34,6 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::java::class_path;
 use crate::python::{self, Script};
 use crate::security::Login;
 use crate::wait::TEST_TIMEOUT;
@@ -161,17 +160,7 @@ fn built(name: &str) -> PathBuf {
 }
 
 fn java(directory: &str, class: &str) -> Command {
-    let directory = built(directory);
-    let mut command = Command::new("java");
-    // Use a small heap and fast startup, since a test runs several JVMs.
-    command
-        .args(crate::java::QUICK_START)
-        .arg("-Xmx256m")
-        // The JVM's own warnings would be taken for replies on standard output.
-        .args(["-Xlog:disable", "-Xlog:all=warning:stderr", "-cp"])
-        .arg(class_path(&directory))
-        .arg(class);
-    command
+    crate::jvm::driver(&built(directory), &["-Xmx256m"], class)
 }
 
 /// A running client. Killed when dropped.
