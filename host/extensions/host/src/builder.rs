@@ -70,7 +70,7 @@ impl Builder {
     }
 
     /// Loads the stored registrations and the plugin directory. A file that cannot be loaded is not an error;
-    /// [`Host::rejected_files`] lists it.
+    /// [`Host::rejected_files`] lists it. If another host has the data directory open, this waits for up to five seconds.
     ///
     /// # Errors
     /// Fails if [`run_child_if_requested`](crate::run_child_if_requested) has not been called, an option is invalid, a

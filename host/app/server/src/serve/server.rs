@@ -82,10 +82,10 @@ impl Server {
     ) -> anyhow::Result<(Self, Option<Token>)> {
         let dir = &config.plugins.directory;
         let was_missing = !dir.exists();
-        let plugins = StartupDir::create(dir)
+        let mut plugins = StartupDir::create(dir)
             .with_context(|| format!("cannot create plugins.directory {}", dir.display()))?;
         gate.step("opening the store (storage.data)");
-        let store = open_store(config)?;
+        let store = open_store(config, data)?;
         let opened =
             Self::open_with_store(&store, config, origins, security, gate, was_missing).and_then(|server| {
                 let token = Token::obtain(config.listen.token_source(), &config.storage.data, loopback)?;
@@ -236,14 +236,21 @@ fn settle_records(audit: &AuditLog, committer: &Arc<Committer>) -> io::Result<()
     })
 }
 
-fn open_store(config: &Config) -> anyhow::Result<Store> {
+fn open_store(config: &Config, data: &mut StartupDir) -> anyhow::Result<Store> {
     let dir = config.storage.data.join(STORE_DIR);
     let options = weir_store::Options {
         max_entries_per_ledger: config.storage.max_entries_per_ledger,
         sync_appends: config.storage.sync,
     };
     let is_in_use = |error: &StoreError| matches!(error, StoreError::InUse { .. });
-    let opened = weir_files::wait_for_lock(|| Store::open(&dir, options.clone()), is_in_use);
+    let open = || {
+        // Even in a data directory that this process created, another instance may have stored messages meanwhile.
+        if dir.exists() {
+            data.keep();
+        }
+        Store::open(&dir, options.clone())
+    };
+    let opened = weir_files::wait_for_lock(open, is_in_use);
     // The store has already logged any repairs.
     let (store, _) = opened.context("cannot open the store")?;
     store.set_rollover_policy(RolloverPolicy {
@@ -259,4 +266,23 @@ fn watch(config: &Config, opening: &mut Opening) -> anyhow::Result<()> {
     let options = WatchOptions { poll: config.plugins.poll, ..WatchOptions::default() };
     let started = opening.load_plugins(dir, options);
     started.with_context(|| format!("cannot watch plugins.directory {}", dir.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failed_startup_keeps_a_store_that_another_instance_created() {
+        let home = tempfile::tempdir().unwrap();
+        let mut config = Config::default();
+        config.storage.data = home.path().join("data");
+        let mut first = StartupDir::create(&config.storage.data).unwrap();
+        let mut second = StartupDir::create(&config.storage.data).unwrap();
+        drop(open_store(&config, &mut second).unwrap());
+
+        let _store = open_store(&config, &mut first).unwrap();
+        first.discard(&DATA_DIR_ENTRIES);
+        assert!(config.storage.data.join(STORE_DIR).exists());
+    }
 }

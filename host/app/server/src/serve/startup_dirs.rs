@@ -46,7 +46,7 @@ impl StartupDir {
     }
 
     /// Keeps the directory permanently.
-    pub(super) fn keep(mut self) {
+    pub(super) fn keep(&mut self) {
         self.created.clear();
     }
 
