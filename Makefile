@@ -162,14 +162,17 @@ fmt:
 	cargo fmt --all --check
 	cargo fmt --manifest-path tests/pulsar/rust/Cargo.toml --check
 
-# In CI, every compilation runs clippy, so it is enough to build what `make test` leaves out.
+CLIPPY := cargo clippy --locked --workspace --features weir-state/with-tools
+
+# In CI, every compilation runs clippy, so it is enough to build what `make test` leaves out. `--all-targets` leaves out
+# `tiers`, even if it is named.
 .PHONY: clippy
 clippy:
 ifeq ($(notdir $(RUSTC_WORKSPACE_WRAPPER)),rustc-with-clippy)
-	cargo build --locked --workspace --lib --bench '*' --test '*'
+	cargo build --locked --workspace --lib --examples --bench '*' --test '*'
 else
-	cargo clippy --locked --workspace --lib --bins --examples --benches --test '*' \
-		--features weir-state/with-tools -- -D warnings
+	$(CLIPPY) --all-targets -- -D warnings
+	$(CLIPPY) --bin weir --test tiers -- -D warnings
 endif
 
 .PHONY: doc

@@ -15,6 +15,11 @@ fn gateways_mix_no_states_when_killed() {
     run_with_cluster("gateway-kill", "1");
 }
 
+#[test]
+fn gateways_mix_no_states_when_raced_restarted_or_redelivering() {
+    run_with_cluster("gateway-(?!kill)", "1");
+}
+
 mod full {
     use super::*;
 

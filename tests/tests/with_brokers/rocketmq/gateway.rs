@@ -231,6 +231,38 @@ fn check_changes_of_the_shared_state(cluster: &Cluster, weir: &Weir, newest: &Sc
     check_bodies(&receive_all(newest, 4), 104..108);
 }
 
+#[test]
+fn weir_proxies_newest_broker() {
+    let mut cluster = Cluster::start("5.4.0");
+    let state = tempfile::tempdir().unwrap();
+    let weir = gateway_to(&cluster)
+        .set(&format!("gateway.state={}", state.path().display()))
+        .set("gateway.state-max-outage=3s")
+        .start();
+    let directory = weir.home().directory().to_owned();
+    let (odd, even) = (component(&directory, "odd"), component(&directory, "even"));
+    produce(&weir, "5.4.0", "T", "one", &lines(0..10));
+    // This client sends to the VIP channel, which is the broker's port minus two.
+    produce(&weir, "4.2.0", "T", "batch", &lines(10..20));
+
+    let old = consumer(&weir, "4.2.0", "old", &odd);
+    let newer = consumer(&weir, "5.1.0", "newer", &even);
+    check_bodies(&receive_all(&old, 10), (0..20).filter(|n| n % 2 == 1));
+    check_bodies(&receive_all(&newer, 10), (0..20).filter(|n| n % 2 == 0));
+    // This client names its class only in its heartbeat.
+    let _ = weir.register("demo.Swap", &artifacts::read("odd", Form::Component)).ok();
+    let newest = consumer(&weir, "5.4.0", "newest", &even);
+    check_bodies(&receive_all(&newest, 10), (0..20).filter(|n| n % 2 == 1));
+    assert_eq!(weir.metric("weir_rocketmq_registrations"), 0, "a proxy should not register as filter server");
+    check_changes_of_the_shared_state(&cluster, &weir, &newest, state.path());
+
+    cluster.kill_broker();
+    cluster.start_broker();
+    send(&cluster, 500..504);
+    check_new(&old, (500..504).filter(|n| n % 2 == 1));
+    check_new(&newer, (500..504).filter(|n| n % 2 == 0));
+}
+
 mod full {
     use super::*;
 
@@ -264,41 +296,5 @@ mod full {
             send_to(second, 500..510);
             check_new(&consumer, (500..510).filter(|n| n % 2 == 1));
         }
-    }
-
-    #[test]
-    fn weir_proxies_newest_broker() {
-        let mut cluster = Cluster::start("5.4.0");
-        let state = tempfile::tempdir().unwrap();
-        let weir = gateway_to(&cluster)
-            .set(&format!("gateway.state={}", state.path().display()))
-            .set("gateway.state-max-outage=3s")
-            .start();
-        let directory = weir.home().directory().to_owned();
-        let (odd, even) = (component(&directory, "odd"), component(&directory, "even"));
-        produce(&weir, "5.4.0", "T", "one", &lines(0..10));
-        // This client sends to the VIP channel, which is the broker's port minus two.
-        produce(&weir, "4.2.0", "T", "batch", &lines(10..20));
-
-        let old = consumer(&weir, "4.2.0", "old", &odd);
-        let newer = consumer(&weir, "5.1.0", "newer", &even);
-        check_bodies(&receive_all(&old, 10), (0..20).filter(|n| n % 2 == 1));
-        check_bodies(&receive_all(&newer, 10), (0..20).filter(|n| n % 2 == 0));
-        // This client names its class only in its heartbeat.
-        let _ = weir.register("demo.Swap", &artifacts::read("odd", Form::Component)).ok();
-        let newest = consumer(&weir, "5.4.0", "newest", &even);
-        check_bodies(&receive_all(&newest, 10), (0..20).filter(|n| n % 2 == 1));
-        assert_eq!(
-            weir.metric("weir_rocketmq_registrations"),
-            0,
-            "a proxy should not register as filter server"
-        );
-        check_changes_of_the_shared_state(&cluster, &weir, &newest, state.path());
-
-        cluster.kill_broker();
-        cluster.start_broker();
-        send(&cluster, 500..504);
-        check_new(&old, (500..504).filter(|n| n % 2 == 1));
-        check_new(&newer, (500..504).filter(|n| n % 2 == 0));
     }
 }

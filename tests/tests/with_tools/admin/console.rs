@@ -41,6 +41,14 @@ fn run_with_input(scenario: &str, home: Home, mut setup: Value, input: Stdio) {
 }
 
 #[test]
+fn an_operator_runs_the_embedded_broker() {
+    const TOKEN: &str = "the-admin-token-of-the-console-test";
+    require(&target().join("java/5.1.0/.ready"), "java");
+    let home = Home::new().set(&format!("listen.token={TOKEN}")).acting_with(TOKEN);
+    run("embedded", home, json!({ "token": TOKEN }));
+}
+
+#[test]
 fn a_tenant_admin_sees_and_changes_only_its_tenant() {
     let secrets = Secrets::new();
     let setup = json!({
@@ -81,16 +89,4 @@ fn an_operator_runs_a_gateway() {
     let vanished = crate::rust_only::extensions::instances::add_vanished(state.path());
     let home = cluster.gateway().set(&format!("gateway.state={}", state.path().display()));
     run("gateway", home, json!({ "namespace": cluster.create_namespace("console"), "vanished": vanished }));
-}
-
-mod full {
-    use super::*;
-
-    #[test]
-    fn an_operator_runs_the_embedded_broker() {
-        const TOKEN: &str = "the-admin-token-of-the-console-test";
-        require(&target().join("java/5.1.0/.ready"), "java");
-        let home = Home::new().set(&format!("listen.token={TOKEN}")).acting_with(TOKEN);
-        run("embedded", home, json!({ "token": TOKEN }));
-    }
 }

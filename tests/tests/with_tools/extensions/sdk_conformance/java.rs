@@ -17,6 +17,70 @@ fn stand_ins_agree_with_the_real_jars() {
     succeeded(&command.args(["2", "31"]).current_dir(workspace()).output().unwrap());
 }
 
+#[test]
+fn entry_filter_sees_replication_and_delay_and_uses_the_libraries_of_the_broker() {
+    let project = Project::guest("java", "provided");
+    let weir = Home::new().start();
+    succeeded(&weir.command(&["extension", "register", &project.artifact("wasm")]));
+    weir.bind("t", "s", "my.MyFilter", &json!({}), "pause");
+    let consumer = python::start("consume.py", &[&weir.service_url(), "t", "s", "--count", "3"]);
+    assert_eq!(consumer.json()["subscribed"], true);
+    // Only a broker's replicator sets this field.
+    let mut replicator = Connection::open(weir.pulsar);
+    let _ = replicator.producer("persistent://public/default/t", 1, 1);
+    let property = |name, value| Fields::new().bytes(1, name).bytes(2, value).done();
+    let asking = Fields::new().bytes(4, property("z", r#"{"pass": true}"#)).bytes(4, property("a", ""));
+    let added = [
+        ("east", Fields::new().bytes(5, "east")),
+        ("west", Fields::new().bytes(5, "west")),
+        ("asks", asking),
+    ];
+    for (sequence, (payload, fields)) in (0..).zip(added) {
+        let metadata = Fields::new().bytes(1, "p").int(2, sequence).int(3, 1).and(fields);
+        let _ = replicator.publish(1, sequence, &entry_of(metadata, payload.as_bytes()));
+    }
+    let mut producer = python::start("produce.py", &[&weir.service_url(), "t"]);
+    producer.send(r#"{"payload": "batched"}"#);
+    producer.send(r#"{"flush": true}"#);
+    producer.send(r#"{"payload": "delayed", "after": 1}"#);
+    assert_eq!(producer.rest().len(), 2);
+    assert_eq!([(); 3].map(|()| consumer.json()["payload"].clone()), ["west", "asks", "delayed"]);
+
+    let tried =
+        weir.command(&["try", &project.artifact("wasm"), "--topic", "t", "--deadline", "10s", "-o", "json"]);
+    let verdicts =
+        Vec::from_iter(succeeded(&tried).lines().map(|it| it.parse::<Value>().unwrap()["verdict"].clone()));
+    assert_eq!(verdicts, ["reject", "accept", "accept", "reject", "accept"]);
+}
+
+#[test]
+fn uploaded_source_behaves_as_specified_or_is_refused() {
+    let directory = workspace().join("tests/sdk/java/uploads");
+    let read = |file: &str| fs::read_to_string(directory.join(file)).unwrap();
+    let compiler = Compiler::open(java::compiler()).unwrap();
+    let project = Project::new("uploads", "java", "filter");
+    fs::create_dir(project.path("dist")).unwrap();
+    for case in serde_json::from_str::<Vec<Value>>(&read("cases.json")).unwrap() {
+        let file = case["file"].as_str().unwrap();
+        match (compiler.compile_upload(case["class"].as_str().unwrap(), &read(file)), case["error"].as_str())
+        {
+            (Err(UploadError::Invalid(message)), Some(error)) => {
+                assert!(message.contains(error), "{file}: {message}");
+            }
+            (Ok(component), None) => {
+                fs::write(project.artifact("wasm"), component).unwrap();
+                let lines = case["lines"].as_array().unwrap();
+                for (line, result) in lines.iter().zip(run(&project, lines, &json!({}))) {
+                    let shown = format!("{} {}", result["failure"], result["logs"]);
+                    let expected = line["properties"]["shows"].as_str().unwrap_or_default();
+                    assert!(shown.contains(expected), "{file}: {line}: {result}");
+                }
+            }
+            (built, _) => panic!("{file}: {:?}", built.map(|component| component.len())),
+        }
+    }
+}
+
 mod full {
     use super::*;
 
@@ -26,80 +90,5 @@ mod full {
         let summary = succeeded(&command.arg(binary()).envs(environment()).output().unwrap());
         let cases: u32 = summary.strip_suffix(" cases, 0 disagreements\n").unwrap().parse().unwrap();
         assert!(cases >= 300, "{summary}");
-    }
-
-    #[test]
-    fn entry_filter_sees_replication_and_delay_and_uses_the_libraries_of_the_broker() {
-        let project = Project::guest("java", "provided");
-        let weir = Home::new().start();
-        succeeded(&weir.command(&["extension", "register", &project.artifact("wasm")]));
-        weir.bind("t", "s", "my.MyFilter", &json!({}), "pause");
-        let consumer = python::start("consume.py", &[&weir.service_url(), "t", "s", "--count", "3"]);
-        assert_eq!(consumer.json()["subscribed"], true);
-        // Only a broker's replicator sets this field.
-        let mut replicator = Connection::open(weir.pulsar);
-        let _ = replicator.producer("persistent://public/default/t", 1, 1);
-        let property = |name, value| Fields::new().bytes(1, name).bytes(2, value).done();
-        let asking = Fields::new().bytes(4, property("z", r#"{"pass": true}"#)).bytes(4, property("a", ""));
-        let added = [
-            ("east", Fields::new().bytes(5, "east")),
-            ("west", Fields::new().bytes(5, "west")),
-            ("asks", asking),
-        ];
-        for (sequence, (payload, fields)) in (0..).zip(added) {
-            let metadata = Fields::new().bytes(1, "p").int(2, sequence).int(3, 1).and(fields);
-            let _ = replicator.publish(1, sequence, &entry_of(metadata, payload.as_bytes()));
-        }
-        let mut producer = python::start("produce.py", &[&weir.service_url(), "t"]);
-        producer.send(r#"{"payload": "batched"}"#);
-        producer.send(r#"{"flush": true}"#);
-        producer.send(r#"{"payload": "delayed", "after": 1}"#);
-        assert_eq!(producer.rest().len(), 2);
-        assert_eq!([(); 3].map(|()| consumer.json()["payload"].clone()), ["west", "asks", "delayed"]);
-
-        let tried = weir.command(&[
-            "try",
-            &project.artifact("wasm"),
-            "--topic",
-            "t",
-            "--deadline",
-            "10s",
-            "-o",
-            "json",
-        ]);
-        let verdicts = Vec::from_iter(
-            succeeded(&tried).lines().map(|it| it.parse::<Value>().unwrap()["verdict"].clone()),
-        );
-        assert_eq!(verdicts, ["reject", "accept", "accept", "reject", "accept"]);
-    }
-
-    #[test]
-    fn uploaded_source_behaves_as_specified_or_is_refused() {
-        let directory = workspace().join("tests/sdk/java/uploads");
-        let read = |file: &str| fs::read_to_string(directory.join(file)).unwrap();
-        let compiler = Compiler::open(java::compiler()).unwrap();
-        let project = Project::new("uploads", "java", "filter");
-        fs::create_dir(project.path("dist")).unwrap();
-        for case in serde_json::from_str::<Vec<Value>>(&read("cases.json")).unwrap() {
-            let file = case["file"].as_str().unwrap();
-            match (
-                compiler.compile_upload(case["class"].as_str().unwrap(), &read(file)),
-                case["error"].as_str(),
-            ) {
-                (Err(UploadError::Invalid(message)), Some(error)) => {
-                    assert!(message.contains(error), "{file}: {message}");
-                }
-                (Ok(component), None) => {
-                    fs::write(project.artifact("wasm"), component).unwrap();
-                    let lines = case["lines"].as_array().unwrap();
-                    for (line, result) in lines.iter().zip(run(&project, lines, &json!({}))) {
-                        let shown = format!("{} {}", result["failure"], result["logs"]);
-                        let expected = line["properties"]["shows"].as_str().unwrap_or_default();
-                        assert!(shown.contains(expected), "{file}: {line}: {result}");
-                    }
-                }
-                (built, _) => panic!("{file}: {:?}", built.map(|component| component.len())),
-            }
-        }
     }
 }
