@@ -143,6 +143,8 @@ pub(crate) struct DispatchState {
     unread: UnreadEntries,
     parts: OpenParts,
     waiting: WaitingCounts,
+    /// Whether a round of retries is in progress. Parts that become due meanwhile wait for the next round.
+    is_retrying: bool,
     pub consumers: ConsumerSet,
     /// Set on a Key_Shared subscription.
     keys: Option<Box<KeyRouter>>,
@@ -187,6 +189,7 @@ impl DispatchState {
             unread,
             parts: OpenParts::default(),
             waiting: WaitingCounts::default(),
+            is_retrying: false,
             consumers: ConsumerSet::default(),
             keys: None,
             chunks: ChunkTracker::default(),

@@ -365,6 +365,18 @@ async fn withheld_messages_are_retried_with_growing_backoff() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn retries_that_outlast_their_backoff_do_not_stop_new_messages() {
+    let (_harness, topic) = filtered(OnFailure::Withhold).await;
+    // The failing messages are so far apart that each is retried alone. One of them is therefore always due.
+    let sent = (0..300).map(|n| single(&if n % 20 == 0 { format!("slow-bad{n}") } else { format!("no{n}") }));
+    publish(&topic, sent).await;
+    let mut client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
+    until(&topic, |stats| stats.filter.withheld_now == 15 && stats.filter.withheld_attempts > 30).await;
+    publish(&topic, [single("a")]).await;
+    assert_eq!(client.read(1).await, ["a"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn cumulative_ack_excludes_undelivered_messages() {
     let (_harness, topic) = filtered(OnFailure::Withhold).await;
     publish(&topic, [single("bad"), single("a")]).await;

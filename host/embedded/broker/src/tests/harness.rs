@@ -14,6 +14,7 @@
 //! | `never` | Always rescheduled, without a delay |
 //! | `tomorrow` | Rescheduled by a day |
 //! | `bad` | Always fails |
+//! | `slow-bad` | Always fails, after as long as `slow` takes |
 //! | `sick` | Fails on the first evaluation |
 //! | `hang` | Hangs until the test unblocks the filter |
 //! | `slow` | Takes `SLOW_EVALUATION_TIME`; a call with `SLOW_LIMIT` or more misses its deadline |
@@ -321,6 +322,7 @@ impl MessageFilter for Words {
                     self.evaluated.block();
                     Verdict::Accept
                 }
+                _ if text.starts_with("slow-bad") => Verdict::Failed,
                 _ if text.starts_with("bad") || (text.starts_with("sick") && first) => Verdict::Failed,
                 _ => Verdict::Accept,
             });

@@ -33,10 +33,11 @@ const BUDGET_POLL_INTERVAL: Duration = Duration::from_millis(50);
 impl DispatchState {
     /// Dispatches the prepared parts, and then returns the next action.
     pub(crate) fn next_action(&mut self, now: Instant, last: Option<Position>) -> NextAction {
-        while let Some((until, part)) = self.parts.next_timer()
-            && until <= now
-        {
-            self.set_state(part, PartState::Ready);
+        // Later entries are sent and read only while no retry is ready. Retries therefore run in rounds; otherwise one
+        // would always be ready if they take longer than their backoff.
+        let mut is_retrying = std::mem::take(&mut self.is_retrying);
+        if !is_retrying {
+            is_retrying = self.make_due_parts_ready(now);
         }
         self.end_obsolete_halt();
         let has_unread = last > self.read.frontier();
@@ -86,6 +87,7 @@ impl DispatchState {
         if let Some((from, max_entries)) = self.replay_run(now)
             && !(self.pause.prefers_new_entries() && reads)
         {
+            self.is_retrying = is_retrying;
             return NextAction::Replay { from, max_entries };
         }
         if reads {
@@ -95,6 +97,18 @@ impl DispatchState {
         let poll = lacks_budget.then(|| now + BUDGET_POLL_INTERVAL);
         let until = self.parts.next_timer().map(|(until, _)| until);
         NextAction::Idle { until: until.into_iter().chain(poll).chain(halted_until).min() }
+    }
+
+    /// Makes the parts ready whose wait is over, and returns whether there were any.
+    fn make_due_parts_ready(&mut self, now: Instant) -> bool {
+        let mut has_found = false;
+        while let Some((until, part)) = self.parts.next_timer()
+            && until <= now
+        {
+            self.set_state(part, PartState::Ready);
+            has_found = true;
+        }
+        has_found
     }
 
     /// Returns the start and length of the first range to replay in a single read.
