@@ -28,6 +28,7 @@ const SMALL_JVM_OPTIONS: &[&str] = &["-Xms64m", "-Xmx512m"];
 
 /// Request codes.
 const CREATE_TOPIC: i64 = 17;
+const GET_RUNTIME_INFO: i64 = 28;
 const GET_CLUSTER_INFO: i64 = 106;
 const CREATE_USER: i64 = 3001;
 const CREATE_ACL: i64 = 3006;
@@ -60,6 +61,12 @@ impl Drop for Java {
     }
 }
 
+/// Sends the first request of `weir gateway check`. On a busy machine, a new broker takes longer to answer it than
+/// that command waits.
+fn warm_up(broker: &mut Remoting) {
+    broker.request(GET_RUNTIME_INFO, &json!({}), b"");
+}
+
 impl NameServer for Cluster {
     fn name_server(&self) -> SocketAddr {
         self.name_server
@@ -82,7 +89,9 @@ impl Cluster {
     /// Panics if it fails to start.
     #[must_use]
     pub fn start_with(version: &str, options: &[&str]) -> Self {
-        Self::launch(version, options, String::new())
+        let cluster = Self::launch(version, options, String::new());
+        warm_up(&mut Remoting::connect(cluster.broker));
+        cluster
     }
 
     /// Starts a 5.4.0 cluster whose broker has ACL turned on. Its servers also accept TLS, with the server
@@ -104,7 +113,9 @@ impl Cluster {
              authenticationMetadataProvider={package}.authentication.provider.LocalAuthenticationMetadataProvider\n\
              authorizationMetadataProvider={package}.authorization.provider.LocalAuthorizationMetadataProvider\n"
         );
-        Self::launch("5.4.0", &options, settings)
+        let cluster = Self::launch("5.4.0", &options, settings);
+        warm_up(&mut cluster.as_superuser());
+        cluster
     }
 
     /// Connects to the broker of a [secured](Self::start_secured) cluster as its superuser.
