@@ -33,8 +33,8 @@ const BUDGET_POLL_INTERVAL: Duration = Duration::from_millis(50);
 impl DispatchState {
     /// Dispatches the prepared parts, and then returns the next action.
     pub(crate) fn next_action(&mut self, now: Instant, last: Option<Position>) -> NextAction {
-        // Later entries are sent and read only while no retry is ready. Retries therefore run in rounds; otherwise one
-        // would always be ready if they take longer than their backoff.
+        // A retry that is ready goes before later entries. If retries take longer than their backoff, one is always
+        // due. They therefore run in rounds, and later entries are read and sent between two rounds.
         let mut is_retrying = std::mem::take(&mut self.is_retrying);
         if !is_retrying {
             is_retrying = self.make_due_parts_ready(now);
