@@ -36,6 +36,9 @@ pub(crate) enum Mismatch {
 
 /// The loaded, conflicting and rejected files.
 pub(crate) struct PluginFiles {
+    /// The configured directory. The record of a file outside it stays while an upload, a rollback or a removal has
+    /// superseded that file, so that a later directory with the same bytes does not revert that.
+    directory: Option<PathBuf>,
     stored: StoredFiles,
     /// Rejected files, until they change or are deleted.
     rejected: BTreeMap<PathBuf, FileRejection>,
@@ -46,7 +49,41 @@ pub(crate) struct PluginFiles {
 
 impl PluginFiles {
     pub(crate) fn new(stored: StoredFiles) -> Self {
-        Self { stored, rejected: BTreeMap::new(), removed: HashMap::new(), opened_at: SystemTime::now() }
+        Self {
+            directory: None,
+            stored,
+            rejected: BTreeMap::new(),
+            removed: HashMap::new(),
+            opened_at: SystemTime::now(),
+        }
+    }
+
+    /// Sets the configured directory, and returns the loaded and conflicting files outside it.
+    pub(crate) fn set_directory(&mut self, directory: &Path) -> Vec<(PathBuf, FileRecord)> {
+        self.directory = Some(directory.to_owned());
+        let known = self.stored.loaded.iter().chain(&self.stored.conflicting);
+        let outside = known.filter(|(path, _)| self.is_outside(path));
+        outside.map(|(path, record)| (path.clone(), record.clone())).collect()
+    }
+
+    fn is_outside(&self, path: &Path) -> bool {
+        is_outside(self.directory.as_deref(), path)
+    }
+
+    fn is_present(&self, path: &Path) -> bool {
+        !self.is_outside(path) && path.exists()
+    }
+
+    /// Returns whether the last content of a file was rejected. For a file of an earlier directory, that is the content
+    /// of a file with its name or its class.
+    pub(crate) fn was_rejected(&self, path: &Path) -> bool {
+        if !self.is_outside(path) {
+            return self.rejected.contains_key(path);
+        }
+        let class = self.loaded(path).map(|record| &record.class);
+        self.rejections().any(|FileRejection { file, .. }| {
+            file.path.file_name() == path.file_name() || (class.is_some() && file.class.as_ref() == class)
+        })
     }
 
     /// Persists the loaded and conflicting files.
@@ -64,7 +101,8 @@ impl PluginFiles {
     pub(crate) fn reactivated(&self, record: &VersionRecord, since: SystemTime) -> VersionRecord {
         let mut active = VersionRecord { since, deactivation: None, ..record.clone() };
         if let Origin::File(path) = &record.origin
-            && self.loaded(path).is_none_or(|file| file.sha256 != record.checksums.sha256)
+            && (self.is_outside(path)
+                || self.loaded(path).is_none_or(|file| file.sha256 != record.checksums.sha256))
         {
             active.origin = Origin::Detached(path.clone());
         }
@@ -88,9 +126,14 @@ impl PluginFiles {
         self.rejections().filter(|rejection| rejection.is_blocked).map(|rejection| &*rejection.file.path)
     }
 
-    /// Returns the files that were loaded or rejected.
+    /// Returns the files of the directory that were loaded or rejected.
     pub(crate) fn paths(&self) -> impl Iterator<Item = &Path> {
-        self.stored.loaded.keys().chain(self.rejected.keys()).map(PathBuf::as_path)
+        self.stored
+            .loaded
+            .keys()
+            .chain(self.rejected.keys())
+            .map(PathBuf::as_path)
+            .filter(|path| !self.is_outside(path))
     }
 
     /// Returns the file other than `path` that provides `class`. A file that no longer exists was renamed, and
@@ -99,7 +142,7 @@ impl PluginFiles {
         let provides = |other: &PathBuf| {
             !self.rejected.contains_key(other)
                 && !self.stored.conflicting.contains_key(other)
-                && other.exists()
+                && self.is_present(other)
         };
         self.stored.loaded.iter().find_map(|(other, record)| {
             (other != path && record.class == *class && provides(other)).then_some(other)
@@ -108,7 +151,10 @@ impl PluginFiles {
 
     /// Returns whether a conflicting file is waiting to provide `class`.
     pub(crate) fn has_successor(&self, class: &ClassName) -> bool {
-        self.stored.conflicting.iter().any(|(path, conflict)| conflict.class == *class && path.exists())
+        self.stored
+            .conflicting
+            .iter()
+            .any(|(path, conflict)| conflict.class == *class && self.is_present(path))
     }
 
     /// Returns whether a retried file was first rejected before the active version was registered. The active
@@ -127,7 +173,11 @@ impl PluginFiles {
 
     /// Returns the files that were loaded but whose class has since been removed or replaced.
     pub(crate) fn superseded(&self, table: &Table) -> Vec<RejectedFile> {
-        let loaded = self.stored.loaded.iter().filter(|(path, _)| !self.rejected.contains_key(*path));
+        let loaded = self
+            .stored
+            .loaded
+            .iter()
+            .filter(|(path, _)| !self.rejected.contains_key(*path) && !self.is_outside(path));
         loaded.filter_map(|(path, record)| self.superseded_file(path, record, table)).collect()
     }
 
@@ -159,11 +209,10 @@ impl PluginFiles {
     }
 
     pub(crate) fn record_loaded(&mut self, path: &Path, record: FileRecord) {
-        // Forget a rejected file that provided this class until now, so that any new content at its path is
-        // loaded.
-        self.stored
-            .loaded
-            .retain(|other, known| known.class != record.class || !self.rejected.contains_key(other));
+        // Forget a file that provided this class until now and no longer can, so that any content at its path is loaded.
+        let is_replaced =
+            |other: &Path| self.rejected.contains_key(other) || is_outside(self.directory.as_deref(), other);
+        self.stored.loaded.retain(|other, known| known.class != record.class || !is_replaced(other));
         self.stored.loaded.insert(path.to_owned(), record);
         self.stored.conflicting.remove(path);
     }
@@ -229,26 +278,23 @@ impl PluginFiles {
         true
     }
 
-    /// Forgets the files that were loaded from a directory, and returns them.
-    pub(crate) fn forget_directory(&mut self, directory: &Path) -> Vec<PathBuf> {
-        self.stored
-            .loaded
-            .extract_if(.., |path, _| path.starts_with(directory))
-            .map(|(path, _)| path)
-            .collect()
+    /// Forgets the files that provide an active version, and returns them.
+    pub(crate) fn forget_providers(&mut self, table: &Table) -> Vec<PathBuf> {
+        let providers =
+            self.stored.loaded.extract_if(.., |path, _| !table.classes_provided_by(path).is_empty());
+        providers.map(|(path, _)| path).collect()
     }
 
-    /// Changes the stored paths for which `renamed` has another, and returns whether there were any.
-    pub(crate) fn rename(&mut self, renamed: impl Fn(&Path) -> Option<PathBuf>) -> bool {
-        let mut has_changed = false;
+    /// Moves the record of each old path to its new one.
+    pub(crate) fn rename(&mut self, moves: &BTreeMap<PathBuf, PathBuf>) {
         for files in [&mut self.stored.loaded, &mut self.stored.conflicting] {
-            for (path, record) in std::mem::take(files) {
-                let new = renamed(&path);
-                has_changed |= new.is_some();
-                files.insert(new.unwrap_or(path), record);
+            for (old, new) in moves {
+                match files.remove(old) {
+                    Some(record) => files.insert(new.clone(), record),
+                    None => files.remove(new),
+                };
             }
         }
-        has_changed
     }
 
     pub(crate) fn class_removed(&mut self, class: &ClassName) {
@@ -260,4 +306,8 @@ impl PluginFiles {
     pub(crate) fn class_registered(&mut self, class: &ClassName) {
         self.removed.remove(class);
     }
+}
+
+fn is_outside(directory: Option<&Path>, path: &Path) -> bool {
+    directory.is_some() && path.parent() != directory
 }

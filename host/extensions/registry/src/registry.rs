@@ -495,7 +495,7 @@ impl Registry {
     }
 
     /// Records that the plugin directory was missing at startup, for example because a volume is not mounted
-    /// yet. Extensions from its files remain active, as they do if the directory disappears at run time.
+    /// yet. Extensions from files remain active, as they do if the directory disappears at run time.
     pub fn directory_was_missing(&self, directory: &Path) {
         files::directory_was_missing(&self.state, directory);
     }
@@ -529,11 +529,6 @@ impl Registry {
         let mut list: Vec<_> = table.entries().map(|entry| status::info_of(&self.state, entry)).collect();
         list.sort_by(|a, b| (&a.key.class, &a.key.scope).cmp(&(&b.key.class, &b.key.scope)));
         list
-    }
-
-    /// Records the plugin directory's name before it is scanned.
-    pub(crate) fn relocate_files(&self, directory: &Path) -> io::Result<()> {
-        crate::operations::relocate::relocate(&self.state, directory)
     }
 
     /// Returns the classes whose active version comes from the plugin directory, each with its SHA-256.

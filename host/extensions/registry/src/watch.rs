@@ -17,6 +17,7 @@ use notify::event::{EventKind, ModifyKind, RenameMode};
 use notify::{RecommendedWatcher, RecursiveMode, Watcher as _};
 use tracing::{debug, error, info, warn};
 
+use crate::operations::relocate::relocate;
 use crate::operations::{files, recovery};
 use crate::registry::Registry;
 use listing::{ArtifactStamp, Listing, is_artifact};
@@ -124,8 +125,8 @@ impl Watcher {
     pub fn start(registry: Arc<Registry>, directory: PathBuf, options: WatchOptions) -> io::Result<Self> {
         // A file keeps its path whatever the working directory, and wherever a link to its directory leads.
         let path = std::path::absolute(directory)?;
-        fs::read_dir(&path)?;
-        registry.relocate_files(&path)?;
+        let mut listing = Listing::default();
+        relocate(&registry.state, &path, listing.list(&path)?.keys())?;
         let (commands, inbox) = mpsc::channel();
         let mut scanner = DirectoryScanner {
             registry,
@@ -134,7 +135,7 @@ impl Watcher {
             commands: commands.clone(),
             events: None,
             files: HashMap::new(),
-            listing: Listing::default(),
+            listing,
             writers: Arc::default(),
             loads: LoadTasks::default(),
             retries: None,
@@ -381,7 +382,10 @@ impl DirectoryScanner {
         let now = Instant::now();
         let mut missing = HashMap::new();
         for path in self.registry.known_files() {
-            let is_gone = || fs::metadata(&path).is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
+            let is_gone = || {
+                path.parent() != Some(&self.path)
+                    || fs::metadata(&path).is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+            };
             if found.contains_key(&path) || !is_gone() {
                 continue;
             }

@@ -201,7 +201,7 @@ fn is_blocked(error: &RegisterError) -> bool {
 pub(crate) fn file_deleted(state: &State, path: &Path) -> Vec<ClassName> {
     let Some(loader) = &state.loader else { return Vec::new() };
     let mut writer = state.lock();
-    let was_rejected = writer.files.rejection(path).is_some();
+    let was_rejected = writer.files.was_rejected(path);
     let conflicted = writer.files.set_conflict(path, None);
     let provided = state.table.load().classes_provided_by(path);
     let (with_successor, without_successor): (Vec<_>, Vec<_>) =
@@ -226,7 +226,7 @@ pub(crate) fn file_deleted(state: &State, path: &Path) -> Vec<ClassName> {
 pub(crate) fn directory_was_missing(state: &State, directory: &Path) {
     let Some(loader) = &state.loader else { return };
     let mut writer = state.lock();
-    for path in writer.files.forget_directory(directory) {
+    for path in writer.files.forget_providers(&state.table.load()) {
         detach_file_classes(state, loader, &writer, &path);
     }
     if let Err(error) = writer.files.save(&loader.store) {

@@ -1,34 +1,50 @@
-//! Renaming of stored file paths when the plugin directory has another name than at the last start.
+//! A start with another plugin directory than the last one, or with another name of it.
 //!
-//! Release 33351de stored the target of a linked directory. Under the link's name, each file would conflict with itself.
+//! A file that has the bytes of an earlier one takes over its record, so it reverts no upload, rollback or removal. The
+//! other files of the earlier directory count as deleted.
 
-use std::fs;
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use crate::checksums::digest_of;
 use crate::entry::Entry;
+use crate::loader::read_artifact;
 use crate::records::Origin;
 use crate::state::State;
 
-/// Moves what is known about files to `directory`, if that is a link or another name of their directory. A link may
-/// have led anywhere before.
-pub(crate) fn relocate(state: &State, directory: &Path) -> io::Result<()> {
+/// Makes `directory` the plugin directory, before its `artifacts` are loaded.
+pub(crate) fn relocate<'a>(
+    state: &State,
+    directory: &Path,
+    artifacts: impl Iterator<Item = &'a PathBuf>,
+) -> io::Result<()> {
     let Some(loader) = &state.loader else { return Ok(()) };
-    let target = fs::canonicalize(directory)?;
-    let renamed = |path: &Path| -> Option<PathBuf> {
-        let parent = path.parent().filter(|parent| *parent != directory)?;
-        let is_same = target != directory || fs::canonicalize(parent).is_ok_and(|parent| parent == target);
-        is_same.then_some(directory.join(path.file_name()?))
-    };
+    let mut earlier = state.lock().files.set_directory(directory);
+    let mut moves = BTreeMap::new();
+    for path in artifacts {
+        if earlier.is_empty() {
+            break;
+        }
+        // The scan reports a file that cannot be read.
+        let Ok(bytes) = read_artifact(path, loader.options.max_artifact_size) else { continue };
+        let sha256 = digest_of(&bytes);
+        if let Some(index) = earlier.iter().position(|(_, record)| record.sha256 == sha256) {
+            moves.insert(earlier.remove(index).0, path.clone());
+        }
+    }
+    if moves.is_empty() {
+        return Ok(());
+    }
     let mut writer = state.lock();
     let table = state.table.load();
     for old in table.entries() {
         let mut entry = Entry::clone(old);
         for record in entry.registration.previous.iter_mut().chain([&mut entry.registration.active]) {
             if let Origin::File(path) = &mut record.origin
-                && let Some(new) = renamed(path)
+                && let Some(new) = moves.get(path)
             {
-                *path = new;
+                path.clone_from(new);
             }
         }
         if entry.registration != old.registration {
@@ -36,5 +52,6 @@ pub(crate) fn relocate(state: &State, directory: &Path) -> io::Result<()> {
             writer.edit(|table| table.put(entry));
         }
     }
-    if writer.files.rename(renamed) { writer.files.save(&loader.store) } else { Ok(()) }
+    writer.files.rename(&moves);
+    writer.files.save(&loader.store)
 }

@@ -472,3 +472,59 @@ fn linked_directory_is_followed_also_if_its_target_was_stored() {
         assert_eq!(active(), "4", "an unchanged file does not revert an upload");
     }
 }
+
+/// Restarts with a new plugin directory that has these files, and leaves the earlier ones on disk.
+fn deploy(fixture: &mut RegistryFixture, release: &str, files: &[(&str, &[u8])]) -> [Option<String>; 2] {
+    let directory = fixture.plugins().join(release);
+    fs::create_dir_all(&directory).unwrap();
+    for (name, bytes) in files {
+        fs::write(directory.join(name), bytes).unwrap();
+    }
+    fixture.restart();
+    drop(Watcher::start(Arc::clone(&fixture.extensions), directory, WatchOptions::default()).unwrap());
+    ["demo.F", "demo.G"].map(|name| fixture.active_version(name))
+}
+
+#[test]
+fn configured_directory_decides() {
+    let mut fixture = RegistryFixture::new();
+    let [f1, f2, g1, g2] = [("demo.F", "1"), ("demo.F", "2"), ("demo.G", "1"), ("demo.G", "2")]
+        .map(|(name, version)| component(name, version));
+    for (release, files, expected) in [
+        ("first", &[("a.wasm", &f1[..]), ("b.wasm", &g1)][..], [Some("1"), Some("1")]),
+        ("swapped", &[("a.wasm", &g2), ("b.wasm", &f2)], [Some("2"), Some("2")]),
+        ("first", &[], [Some("1"), Some("1")]),
+        ("fewer", &[("c.wasm", &f2)], [Some("2"), None]),
+        ("broken", &[("c.wasm", b"<html>")], [Some("2"), None]),
+    ] {
+        assert_eq!(
+            deploy(&mut fixture, release, files).each_ref().map(Option::as_deref),
+            expected,
+            "{release}"
+        );
+    }
+}
+
+#[test]
+fn same_bytes_in_another_directory_revert_nothing() {
+    let mut fixture = RegistryFixture::new();
+    let (f1, g1) = (component("demo.F", "1"), component("demo.G", "1"));
+    deploy(&mut fixture, "first", &[("f.wasm", &f1), ("g.wasm", &g1)]);
+    fixture.upload("demo.F", &component("demo.F", "uploaded")).unwrap();
+    fixture.extensions.remove(&class("demo.G"), false).unwrap();
+    let chosen = [Some("uploaded".to_owned()), None];
+    assert_eq!(deploy(&mut fixture, "empty", &[]), chosen);
+    assert_eq!(deploy(&mut fixture, "renamed", &[("f-1.wasm", &f1), ("g-1.wasm", &g1)]), chosen);
+    let f2 = component("demo.F", "2");
+    assert_eq!(deploy(&mut fixture, "second", &[("f.wasm", &f2)])[0].as_deref(), Some("2"));
+    fixture.extensions.rollback(&class("demo.F"), "test", false).unwrap();
+    assert_eq!(deploy(&mut fixture, "again", &[("f.wasm", &f2)]), chosen);
+}
+
+#[test]
+fn another_directory_that_was_missing_removes_nothing() {
+    let mut fixture = RegistryFixture::new();
+    let active = deploy(&mut fixture, "first", &[("f.wasm", &component("demo.F", "1"))]);
+    fixture.extensions.directory_was_missing(&fixture.plugins().join("typo"));
+    assert_eq!(deploy(&mut fixture, "typo", &[]), active);
+}
