@@ -35,7 +35,9 @@ impl Records {
         let (_permit, name) = (self.operations.acquire().await, object.clone());
         let find = move |bucket: &Bucket| match (read::<T>(bucket, &name)?, proposal) {
             (None, Some(value)) => {
-                bucket.create(&name, &serde_json::to_vec(&value)?).and_then(|_| read(bucket, &name))
+                bucket.create(&name, &serde_json::to_vec(&value)?)?;
+                let missing = || io::Error::other(format!("{name} is missing after it has been written"));
+                read(bucket, &name)?.ok_or_else(missing).map(Some)
             }
             (known, _) => Ok(known),
         };
