@@ -41,7 +41,8 @@ def check(lab, version, plan):
     shared = Cluster(lab, version, version)
 
     def set_up(scenario):
-        cluster = Cluster(lab, version, f"{version}-{scenario.name}") if scenario.has_own_cluster else shared
+        name = f"{version}-{scenario.name}"
+        cluster = Cluster(lab, version, name, scenario.has_replica) if scenario.has_own_cluster else shared
         return Stage(lab, cluster, scenario, plan[scenario])
 
     with ThreadPoolExecutor(lab.arguments.jobs) as threads:

@@ -40,6 +40,8 @@ BROKER_SETTINGS = {
     "brokerFastFailureEnable": "false",
     "osPageCacheBusyTimeOutMills": 60_000,
 }
+# A master sends a consumer that is far behind to its replica. With the ratio 0, every consumer is.
+REPLICA_READS = {"slaveReadEnable": "true", "accessMessageInMemoryMaxRatio": 0}
 
 
 class Lab:
@@ -126,11 +128,13 @@ def check_running(process, home):
 class Cluster:
     """A name server and two brokers. Only the first broker runs at first."""
 
-    def __init__(self, lab, version, name):
+    def __init__(self, lab, version, name, has_replica=False):
+        self.has_replica = has_replica
         self.lab, self.version, self.home, self.processes = lab, version, lab.directory(name), {}
         self.jars, base = lab.require(f"rocketmq/{version}", "rocketmq-matrix"), lab.claim_ports()
         self.name_server = Remoting(base)
         self.brokers = [Broker(name, base + 4 + 4 * index) for index, name in enumerate(BROKERS)]
+        self.replica = Broker(BROKERS[0], base + 4 + 4 * len(BROKERS))
         self.launch("namesrv", "namesrv", {"listenPort": base})
         self.start(self.brokers[0])
 
@@ -154,17 +158,23 @@ class Cluster:
                 raise StepError(f"timed out waiting for {name} to start")
             time.sleep(0.3)
 
-    def start(self, broker):
+    def settings(self, broker):
         settings = {"brokerName": broker.name, "listenPort": broker.port, "haListenPort": broker.port + 1}
         settings |= {"brokerIP1": "127.0.0.1", "brokerIP2": "127.0.0.1", "namesrvAddr": self.name_server.address}
-        self.launch(broker.name, "broker", settings | BROKER_SETTINGS)
+        return settings | BROKER_SETTINGS | (REPLICA_READS if self.has_replica else {})
+
+    def start_replica(self):
+        self.launch("replica", "broker", self.settings(self.replica) | {"brokerId": 1, "brokerRole": "SLAVE"})
+
+    def start(self, broker):
+        self.launch(broker.name, "broker", self.settings(broker))
         until(f"{broker.name} to register", lambda: self.name_server.lists(broker.name) and broker.end("TBW102") == 0)
 
     def stop(self, broker):
         process = self.processes.pop(broker.name)
         process.terminate()
         process.wait(TIMEOUT_SECONDS)
-        until(f"{broker.name} to unregister", lambda: not self.name_server.lists(broker.name))
+        until(f"{broker.name} to unregister", lambda: not self.name_server.lists(broker.address))
 
     def close(self):
         for process in self.processes.values():
@@ -201,7 +211,7 @@ class Weir:
             response = link.getresponse()
             if response.status >= 300:
                 raise StepError(f"{method} {path}: {response.status} {response.read()[:300]}")
-        return response.status
+            return response.read().decode()
 
 
 class Driver:

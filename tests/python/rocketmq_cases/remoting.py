@@ -61,7 +61,7 @@ class Remoting:
         return json.loads(self.stream.read(head_size)), self.stream.read(size - 4 - head_size)
 
     def lists(self, broker):
-        """Returns whether this name server knows the broker of that name."""
+        """Returns whether this name server knows the broker of that name or address."""
         return f'"{broker}"'.encode() in self.call(Code.CLUSTER_INFO)[1]
 
 

@@ -8,6 +8,8 @@ import time
 import zlib
 from collections.abc import Callable
 
+from servers import until
+
 from .consumers import CLIENTS, KINDS, Case, Consumer
 from .messages import ACCEPT, FAIL, REJECT, RESCHEDULE, UNSELECTED, Fate, by_payload
 from .remoting import Code
@@ -61,6 +63,7 @@ class Scenario:
     # Whether each consumer has its own connections.
     has_separate_clients: bool = False
     has_own_cluster: bool = False
+    has_replica: bool = False
     # Whether the gateway starts before the second broker, so that its successor finds the brokers in another order.
     starts_early: bool = False
 
@@ -263,6 +266,35 @@ def mended_after_restart(stage):
     with stage.outage(loses_data=stage.scenario.has_shared_state):
         stage.publish(WITHHELD)
     stage.mend(lambda message: not message.is_withheld)
+
+
+REPLICA = {"kinds": ("push",), "selectors": ("tag",), "routes": GATEWAY, "has_own_cluster": True, "has_replica": True}
+
+
+def fill_replica(stage):
+    """Only a consumer's first pull goes to the master, and it does not reach the message that fails."""
+    stage.cluster.start_replica()
+    stage.publish([*MIXED * 10, FAIL, *MIXED], lanes=[0])
+    topic = stage.topics["gateway"]
+    until("the replica to have all", lambda: stage.cluster.replica.end(topic.name) == len(topic.lanes[0].messages))
+    until("the replica to serve the topic", lambda: stage.cluster.replica.read(topic.name))
+
+
+@scenario("replica", **REPLICA, settings=FEW_ATTEMPTS, sample=CLIENTS[-1])
+def replica(stage):
+    fill_replica(stage)
+    stage.start()
+
+
+@scenario("replica-without-master", **REPLICA, settings=FEW_ATTEMPTS, extra_seconds=60)
+def replica_without_master(stage):
+    fill_replica(stage)
+    stage.allows_duplicates = True
+    master, gateway = stage.cluster.brokers[0], stage.servers["gateway"]
+    stage.cluster.stop(master)
+    stage.start()
+    until("the reason", lambda: "a replica stores no messages" in gateway.call("GET", "overview"))
+    stage.cluster.start(master)
 
 
 # --- Batches and encodings

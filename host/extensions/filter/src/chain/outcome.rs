@@ -151,6 +151,10 @@ pub enum PauseReason {
          {seconds} seconds"
     )]
     Orderly { message: String, cause: String, seconds: u64 },
+    #[error(
+        "delivery waits at {message}, which has no verdict, until it can be moved to the retry or dead-letter queue: {cause}"
+    )]
+    NotMoved { message: String, cause: String },
 }
 
 impl Paused {

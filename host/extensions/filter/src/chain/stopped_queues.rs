@@ -1,4 +1,5 @@
-//! The messages at which a RocketMQ group's queues have stopped, for the failure policy `pause` or to keep their order.
+//! The messages at which a RocketMQ group's queues have stopped: for the failure policy `pause`, to keep their order, or
+//! because the broker stores no retry.
 //!
 //! The consumer's offset keeps a queue at its message. This is only the record for the status and for retries.
 

@@ -97,6 +97,16 @@ impl BrokerProxies {
         }
     }
 
+    /// Returns the proxy of a broker's master, if weir is connected to that.
+    pub(super) fn master_of(&self, name: &str) -> Option<Arc<BrokerProxy>> {
+        self.state
+            .lock()
+            .proxies
+            .get(&(name.to_owned(), 0))
+            .filter(|master| master.session().is_some())
+            .cloned()
+    }
+
     /// Returns the broker's proxy, if it has one, after updating its address.
     fn find(&self, broker: &BrokerKey, address: &str) -> Option<Arc<BrokerProxy>> {
         let state = self.state.lock();

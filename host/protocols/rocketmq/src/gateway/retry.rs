@@ -71,7 +71,8 @@ impl Waiting {
 }
 
 impl Gateway {
-    /// Sends a message that has no final verdict to the retry queue or to its group's dead-letter queue.
+    /// Sends a message that has no final verdict to the retry queue or to its group's dead-letter queue. It goes to
+    /// the master, even if `proxy` is that of a replica.
     pub(super) async fn divert(
         &self,
         proxy: &BrokerProxy,
@@ -86,17 +87,20 @@ impl Gateway {
             Message::decode_leniently(stored).unwrap_or((Message::with_body(stored), "".into()));
         let message = Message { properties: &text, ..message };
         let policy = retry::policy(self.options.max_attempts, &self.options.delay_levels);
+        let (broker, _) = &proxy.broker;
+        let master = || self.proxies.master_of(broker).ok_or_else(|| StoreError::NoMaster(broker.clone()));
         match retry::divert(policy, subscriber, has_retries, &message, disposition) {
             None => Ok(()),
             Some((Destination::Level(level), text)) => {
                 let owner = format!("{}:{group}", self.deployment().id);
                 let text = with_property(&properties::without(&text, GROUP), OWNER, &owner);
-                proxy.schedule_retry(subscriber, &message, &text, level).await
+                master()?.schedule_retry(subscriber, &message, &text, level).await
             }
             Some((Destination::DeadLetter, text)) => {
+                let master = master()?;
                 let reason = retry::dead_letter_reason(disposition);
                 warn!(topic, group, %reason, "dead-lettering a message on which the filter reached no verdict");
-                proxy.dead_letter(subscriber, &message, &text).await
+                master.dead_letter(subscriber, &message, &text).await
             }
         }
     }

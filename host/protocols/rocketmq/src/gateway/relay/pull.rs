@@ -13,8 +13,7 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, sleep_until};
-use tracing::warn;
-use weir_filter::Chain;
+use weir_filter::{Chain, PauseReason};
 use weir_net::GaugeGuard;
 use weir_net::memory::with_guard;
 use weir_types::ClassName;
@@ -235,16 +234,14 @@ impl Relay {
         {
             return Err(ScanResult::Done(error_response(pull.request, reason)));
         }
-        let (evaluator, PullMessage { topic, queue_id, .. }) = (&self.gateway.evaluator, &pull.header);
+        let (evaluator, PullMessage { topic, .. }) = (&self.gateway.evaluator, &pull.header);
         if chain.needs_probe()
             && let Some(probe_messages) = self.fetch_newest(pull).await
         {
             // An error here recurs in the evaluation below, which handles it.
             let _ = evaluator.evaluate(probe, Arc::clone(chain), topic, probe_messages).await;
         }
-        let offset =
-            fetched.messages.first().and_then(|it| Message::queue_offset_of(it)).unwrap_or(pull.next);
-        let first = format!("offset {offset} of {topic}, queue {queue_id} on {}", proxy.broker.0);
+        let first = pull.location_of(fetched.messages.first(), proxy);
         let (header, version) = (&pull.header, pull.request.version);
         let is = move |mode| async move { self.retry_mode(proxy, header, version).await == mode };
         let (is_orderly, has_retries) = (is(RetryMode::InOrder), is(RetryMode::RetryTopic));
@@ -262,7 +259,7 @@ impl Relay {
         let reached =
             dispositions.iter().filter(|disposition| !matches!(disposition, Disposition::NotEvaluated));
         chain.record_pass_rate(passed.count(), reached.count());
-        let applied = self.apply_dispositions(pull, &messages, dispositions, proxy).await;
+        let applied = self.apply_dispositions(pull, chain, &messages, dispositions, proxy).await;
         let is_handled =
             |message: &Bytes| Message::queue_offset_of(message).is_some_and(|offset| offset < pull.next);
         let (topic, group) = (&pull.header.topic, &pull.header.consumer_group);
@@ -362,6 +359,7 @@ impl Relay {
     async fn apply_dispositions(
         &self,
         pull: &mut Pull<'_>,
+        chain: &Chain,
         messages: &[Bytes],
         dispositions: Vec<Disposition>,
         proxy: &BrokerProxy,
@@ -402,9 +400,10 @@ impl Relay {
                     self.gateway.divert(proxy, subscriber, has_retries, message, &disposition).await
                 }
             };
-            if let Err(reason) = result {
-                warn!(topic = subscriber.topic, group = subscriber.group, %reason, "cannot move a message without a verdict to the retry or dead-letter queue; it stays \
-                     in its queue");
+            if let Err(error) = result {
+                let location = pull.location_of(Some(message), proxy);
+                let reason = PauseReason::NotMoved { message: location.clone(), cause: error.to_string() };
+                chain.stopped_queues().stop(location, reason);
                 return Err(RESEND_DELAY);
             }
             pull.next = Message::queue_offset_of(message).map_or(pull.next, |offset| offset + 1);
@@ -463,6 +462,13 @@ impl<'a> Pull<'a> {
             prefetch_permit: None,
             header,
         })
+    }
+
+    /// Describes where a message of this queue is, or else the next one.
+    fn location_of(&self, message: Option<&Bytes>, proxy: &BrokerProxy) -> String {
+        let PullMessage { topic, queue_id, .. } = &self.header;
+        let offset = message.and_then(|message| Message::queue_offset_of(message)).unwrap_or(self.next);
+        format!("offset {offset} of {topic}, queue {queue_id} on {}", proxy.broker.0)
     }
 
     fn has_scanned(&self) -> bool {

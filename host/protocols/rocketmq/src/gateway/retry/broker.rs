@@ -43,6 +43,8 @@ pub(in crate::gateway) enum StoreError {
     Request(#[from] RequestError),
     #[error("the broker responded with code {code}: {remark}")]
     Rejected { code: i32, remark: String },
+    #[error("the master of the broker {0} is not reachable, and a replica stores no messages")]
+    NoMaster(String),
     #[error("cannot decode the message: {0}")]
     Message(#[from] weir_wire::rocketmq::message::MessageError),
 }
@@ -59,6 +61,7 @@ impl StoreError {
         match self {
             Self::Request(error) => *error == RequestError::TooLarge,
             Self::Rejected { code, .. } => *code == ResponseCode::MessageIllegal.number(),
+            Self::NoMaster(_) => false,
             Self::Message(_) => true,
         }
     }
