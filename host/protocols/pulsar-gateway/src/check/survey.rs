@@ -73,8 +73,10 @@ impl Survey {
             Err(error) if error.code == ServerError::AuthorizationError => {
                 return Err(Setback::Refused(error));
             }
-            Ok(None) => format!("{} has no admin/v2/clusters", self.admin_url().unwrap_or_default()),
-            Err(error) => error.text.split_whitespace().collect::<Vec<_>>().join(" "),
+            Err(error) if !Rest::is_unknown_route(&error) => {
+                error.text.split_whitespace().collect::<Vec<_>>().join(" ")
+            }
+            Ok(None) | Err(_) => format!("{} has no admin/v2/clusters", self.admin_url().unwrap_or_default()),
         };
         let cause = format!("cannot use the cluster's admin API (gateway.pulsar-admin-url): {cause}");
         Err(if cause.contains("401 Unauthorized") || cause.contains("gateway.pulsar-token-file") {

@@ -30,6 +30,10 @@ const MAX_RESPONSE_BYTES: usize = 16 << 20;
 /// Number of HTTP clients at which all are discarded.
 const MAX_CLIENTS: usize = 256;
 
+/// The cause of an error for a 404 that lacks the reason which Pulsar gives for a missing resource.
+const UNKNOWN_ROUTE: &str =
+    "404 Not Found, from a proxy in front of the admin API or a Pulsar without this route";
+
 /// The `http://` or `https://` URL of a cluster's admin API.
 #[derive(Clone, Debug)]
 pub struct AdminUrl(Url);
@@ -93,6 +97,11 @@ impl Rest {
     /// access fails with `AuthorizationError`.
     pub(crate) fn is_outage(error: &RequestError) -> bool {
         error.code == ServerError::ServiceNotReady
+    }
+
+    /// Returns whether a request has found no route. That is an outage, unless some versions of Pulsar lack the route.
+    pub(crate) fn is_unknown_route(error: &RequestError) -> bool {
+        error.text.ends_with(UNKNOWN_ROUTE)
     }
 
     /// Creates a non-partitioned topic, or the resource at these path segments below it, unless it exists.
@@ -184,7 +193,10 @@ impl Rest {
         };
         let body = read_body(response).await.map_err(|cause| failed(&cause))?;
         match status {
-            StatusCode::NOT_FOUND => Ok(None),
+            StatusCode::NOT_FOUND => match serde_json::from_slice::<Value>(&body) {
+                Ok(Value::Object(error)) if error.keys().eq(["reason"]) => Ok(None),
+                _ => Err(failed(&UNKNOWN_ROUTE)),
+            },
             StatusCode::NO_CONTENT => serde_json::from_str("{}").map(Some).map_err(|error| failed(&error)),
             // Pulsar answers thus for a policy that is not set.
             StatusCode::OK if body.is_empty() => {

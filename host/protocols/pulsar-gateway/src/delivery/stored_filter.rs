@@ -18,6 +18,7 @@ use weir_wire::pulsar::ServerError;
 
 use super::departures::Departures;
 use crate::Gateway;
+use crate::cluster::rest::Rest;
 use crate::cluster::unavailable;
 use crate::shared::Latest;
 
@@ -205,7 +206,9 @@ pub(crate) async fn find_properties(
     // Pulsar 2.10 answers 405, and has the properties only in the statistics. Earlier versions answer 404.
     let stats = gateway.rest.get::<TopicStats>(topic, &["stats"]);
     let stats = match gateway.rest.get(topic, &["subscription", name, "properties"]).await {
-        Err(error) if error.code == ServerError::NotAllowedError => stats.await.map_err(failure)?,
+        Err(error) if error.code == ServerError::NotAllowedError || Rest::is_unknown_route(&error) => {
+            stats.await.map_err(failure)?
+        }
         // Most likely the subscription is missing, so the first answer stands if this fails.
         Ok(None) => stats.await.unwrap_or_default(),
         answer => return answer.map_err(failure),

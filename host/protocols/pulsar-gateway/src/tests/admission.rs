@@ -83,3 +83,22 @@ async fn consumer_that_the_broker_closes_during_admission_is_told_to_retry() {
     script.answer_admin(200, "{}").await;
     connection.assert_quiet().await;
 }
+
+#[tokio::test]
+async fn only_a_404_from_pulsar_means_that_something_is_missing() {
+    let script = Script::with(|_| {}).await;
+    let topic = weir_types::TopicName::new("t").unwrap();
+    let outage = Err(ServerError::ServiceNotReady);
+    for (body, expected) in [
+        (r#"{"reason":"Topic not found"}"#, Ok(None)),
+        ("<html>404 Not Found</html>", outage),
+        (r#"{"kind":"Status","reason":"NotFound"}"#, outage),
+        ("", outage),
+    ] {
+        let (answer, _) = tokio::join!(
+            script.gateway.rest.get::<()>(&topic, &["subscriptions"]),
+            script.answer_admin(404, body)
+        );
+        assert_eq!(answer.map_err(|error| error.code), expected, "{body}");
+    }
+}

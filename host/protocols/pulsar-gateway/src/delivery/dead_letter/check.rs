@@ -76,7 +76,7 @@ async fn is_supported(rest: &Rest, topic: &TopicName, policy: &Policy) -> Result
         Ok(Some(_)) => Ok(true),
         // Either the topic or the route is missing.
         Ok(None) => rest.has_route(topic, policy.resource).await,
-        Err(error) if Rest::is_outage(&error) => Err(error),
+        Err(error) if Rest::is_outage(&error) && !Rest::is_unknown_route(&error) => Err(error),
         Err(_disabled) => Ok(false),
     }
 }

@@ -227,7 +227,7 @@ async fn exempt(rest: &Rest, topic: &TopicName) -> Result<Pass, RequestError> {
         }
         match policy.turn_off(rest, topic, &inherited).await {
             Ok(is_changed) => pass.is_settled &= !is_changed,
-            Err(error) if Rest::is_outage(&error) => return Err(error),
+            Err(error) if Rest::is_outage(&error) && !Rest::is_unknown_route(&error) => return Err(error),
             Err(error) if applies => {
                 pass.failure = Some(format!("{} ({})", policy.cannot_be_turned_off(), error.text));
             }
