@@ -149,19 +149,16 @@ async fn add(admin: Embedded, topic: TopicName, body: RequestBody) -> ApiResult<
     Ok(Json(AddedSchema { version: SchemaVersion { version: version.cast_signed() } }))
 }
 
-/// Deletes the schemas of a topic. With `force`, their history is erased and version numbers restart.
+/// Deletes the schemas of a topic. Even with `force`, no version is used again, so stored messages keep their definitions.
 async fn delete(
     admin: Embedded,
     topic: TopicName,
     QueryParams(ForceParams { force }): QueryParams<ForceParams>,
 ) -> ApiResult<Json<SchemaVersion>> {
-    // Another schema could then take the version, and give the fields of stored messages other names.
+    // Any schema could then become the latest, and give the fields of stored messages other names.
     admin.access.require_originals(&topic).await?;
-    if force {
-        admin.broker.purge_schemas(&topic).await?;
-        return Ok(Json(SchemaVersion { version: -1 }));
-    }
-    Ok(Json(SchemaVersion { version: admin.broker.delete_schemas(&topic).await?.cast_signed() }))
+    let marker = admin.broker.delete_schemas(&topic).await?;
+    Ok(Json(SchemaVersion { version: if force { -1 } else { marker.cast_signed() } }))
 }
 
 /// Whether a schema is compatible, and under which strategy.

@@ -56,9 +56,4 @@ impl Broker {
     pub async fn delete_schemas(&self, topic: &TopicName) -> Result<u64, BrokerError> {
         self.with_schemas(topic, SchemaRegistry::delete).await
     }
-
-    /// Deletes a topic's schemas and version history, so that versions start at 0 again.
-    pub async fn purge_schemas(&self, topic: &TopicName) -> Result<(), BrokerError> {
-        self.with_schemas(topic, SchemaRegistry::purge).await
-    }
 }

@@ -62,8 +62,6 @@ async fn schema_versions_are_stable_and_not_reused() {
     assert_eq!(harness.broker.add_schema(&name("t"), text()).await.unwrap(), 3);
     let harness = harness.restart().await;
     assert_eq!(versions(&harness, "t").await, [3]);
-    harness.broker.purge_schemas(&name("t")).await.unwrap();
-    assert_eq!(harness.broker.add_schema(&name("t"), text()).await.unwrap(), 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
