@@ -510,9 +510,9 @@ fn same_bytes_in_another_directory_revert_nothing() {
     let mut fixture = RegistryFixture::new();
     let (f1, g1) = (component("demo.F", "1"), component("demo.G", "1"));
     deploy(&mut fixture, "first", &[("f.wasm", &f1), ("g.wasm", &g1)]);
-    fixture.upload("demo.F", &component("demo.F", "uploaded")).unwrap();
+    fixture.upload("demo.F", &component("demo.F", "9")).unwrap();
     fixture.extensions.remove(&class("demo.G"), false).unwrap();
-    let chosen = [Some("uploaded".to_owned()), None];
+    let chosen = [Some("9".to_owned()), None];
     assert_eq!(deploy(&mut fixture, "empty", &[]), chosen);
     assert_eq!(deploy(&mut fixture, "renamed", &[("f-1.wasm", &f1), ("g-1.wasm", &g1)]), chosen);
     let f2 = component("demo.F", "2");

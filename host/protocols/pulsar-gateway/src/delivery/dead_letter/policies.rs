@@ -126,8 +126,11 @@ impl Inherited {
     /// Fails unless the role is an admin of the tenant.
     pub(super) async fn fetch(rest: &Rest, topic: &TopicName) -> Result<Self, RequestError> {
         let namespace = rest.get_path(&format!("namespaces/{}", topic.namespace()), None).await?;
-        // Only superusers may read this.
-        let broker = rest.get_path("brokers/configuration/runtime", None).await.ok().flatten();
+        let broker = match rest.get_path("brokers/configuration/runtime", None).await {
+            Ok(broker) => broker,
+            Err(error) if Rest::is_outage(&error) && !Rest::is_unknown_route(&error) => return Err(error),
+            Err(_needs_superuser) => None,
+        };
         Ok(Self { namespace: namespace.unwrap_or_default(), broker: broker.unwrap_or_default() })
     }
 
@@ -225,7 +228,12 @@ async fn exempt(rest: &Rest, topic: &TopicName) -> Result<Pass, RequestError> {
         if !applies && matches!(policy.kind, Kind::Limit) {
             continue;
         }
-        match policy.turn_off(rest, topic, &inherited).await {
+        let result = policy.turn_off(rest, topic, &inherited).await;
+        if result.as_ref().is_err_and(Rest::is_unknown_route) {
+            // This version lacks the route only if Pulsar still answers on others.
+            Inherited::fetch(rest, topic).await?;
+        }
+        match result {
             Ok(is_changed) => pass.is_settled &= !is_changed,
             Err(error) if Rest::is_outage(&error) && !Rest::is_unknown_route(&error) => return Err(error),
             Err(error) if applies => {

@@ -80,6 +80,7 @@ impl Publishers {
             topic,
             is_encrypted,
             producer: None,
+            has_opened: false,
         };
         tokio::spawn(publisher.run(request, requests));
     }
@@ -93,6 +94,7 @@ struct Publisher {
     topic: TopicName,
     is_encrypted: bool,
     producer: Option<SideProducer>,
+    has_opened: bool,
 }
 
 impl Publisher {
@@ -143,15 +145,16 @@ impl Publisher {
         Ok(())
     }
 
-    async fn open(&self) -> Result<SideProducer, RequestError> {
+    async fn open(&mut self) -> Result<SideProducer, RequestError> {
         let credentials = match &self.client {
             Some(credentials) => credentials.clone(),
             None => self.cluster.own_credentials().await?,
         };
         let ready = setup::prepare(&self.cluster, &credentials, &self.rest, &self.topic).await?;
         let producer = SideProducer::open(ready.connection, &ready.topic, None, self.is_encrypted).await;
-        // A new policy of the namespace may be what refused the producer.
-        self.exemptions.ensure(&self.rest, &self.topic, ready.is_new || producer.is_err());
+        // A new policy of the namespace may be what refused the producer, and a deletion what closed the last one.
+        self.exemptions.ensure(&self.rest, &self.topic, ready.is_new || producer.is_err() || self.has_opened);
+        self.has_opened = true;
         producer
     }
 }

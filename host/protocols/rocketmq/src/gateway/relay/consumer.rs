@@ -125,7 +125,10 @@ impl Relay {
             (_, Some(model)) => model == MessageModel::Clustering,
             (Some(description), None) => description.has_retries,
             (None, None) if inquiry.is_open() => return RetryMode::Unknown,
-            (None, None) => proxy.has_retries(group).await,
+            (None, None) => match proxy.has_retries(group).await {
+                Some(has_retries) => has_retries,
+                None => return RetryMode::Unknown,
+            },
         };
         if has_retries { RetryMode::RetryTopic } else { RetryMode::Never }
     }

@@ -170,17 +170,15 @@ impl BrokerProxy {
         }
     }
 
-    /// Returns whether a group's members have reported to the broker that they read its retry topic.
-    pub(in crate::gateway) async fn has_retries(&self, group: &str) -> bool {
-        let describe = async {
-            let header = Group { consumer_group: group.to_owned() };
-            let response =
-                call(&*self.session()?, RequestCode::GetConsumerConnectionList, header.write()).await;
-            from_body::<ConsumerConnection>(&response.ok()?.body).ok()
-        };
-        describe.await.is_some_and(|it| {
-            it.message_model == MessageModel::Clustering && it.consume_type == Some(ConsumeType::Push)
-        })
+    /// Returns whether a group's members have reported to the broker that they read its retry topic, or `None` if it does not answer.
+    pub(in crate::gateway) async fn has_retries(&self, group: &str) -> Option<bool> {
+        let header = Group { consumer_group: group.to_owned() };
+        let response =
+            call(&*self.session()?, RequestCode::GetConsumerConnectionList, header.write()).await.ok()?;
+        Some(from_body::<ConsumerConnection>(&response.body).is_ok_and(|members| {
+            members.message_model == MessageModel::Clustering
+                && members.consume_type == Some(ConsumeType::Push)
+        }))
     }
 }
 
