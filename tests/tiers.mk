@@ -31,7 +31,7 @@ check: fmt clippy guests ## check format, lints and unit tests; needs only Rust
 
 programs_clients := python3 go java javac jar mvn setpriv
 programs_brokers := $(programs_clients) curl openssl setsid
-programs_tools   := $(programs_brokers) node npm git tar gzip dpkg-deb dpkg-shlibdeps readelf
+programs_tools   := $(programs_brokers) node npm git tar gzip sqlite3 dpkg-deb dpkg-shlibdeps readelf
 
 installs_clients := python java go pulsar-clients
 installs_brokers := $(installs_clients) pulsar-broker pulsar-proxy rocketmq

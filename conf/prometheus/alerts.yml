@@ -131,6 +131,13 @@ groups:
           severity: critical
         annotations:
           summary: "The rule for {{ $labels.rule }} in {{ $labels.required }} no longer matches on {{ $labels.topic }}"
+      - alert: WeirTableUnmatched
+        expr: weir_table_stopped_matching == 1
+        for: 10m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Lookups for {{ $labels.topic }} no longer find rows in the table {{ $labels.table }}"
       - alert: WeirFilterHung
         expr: weir_filter_threads_blocked > 0
         for: 5m

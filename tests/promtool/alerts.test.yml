@@ -400,7 +400,16 @@ tests:
         values: 0+0x60
       - series: 'weir_redaction_rule_stopped_matching{job="weir",instance="good",topic="orders",subscription="a",required="pii",rule="email"}'
         values: 0+0x60
+      - series: 'weir_table_stopped_matching{job="weir",instance="bad",topic="orders",subscription="a",table="ids"}'
+        values: 0+0x20 1+0x40
+      - series: 'weir_table_stopped_matching{job="weir",instance="good",topic="orders",subscription="a",table="ids"}'
+        values: 0+0x60
     alert_rule_test:
+      - alertname: WeirTableUnmatched
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: weir, instance: bad, topic: orders, subscription: a, table: ids}
+            exp_annotations: {summary: "Lookups for orders no longer find rows in the table ids"}
       - alertname: WeirFilterRejectsEverything
         eval_time: 45m
         exp_alerts:

@@ -6,6 +6,7 @@ pub(crate) mod consumer_filters;
 mod end_to_end;
 mod expressions;
 mod failing;
+mod lookups;
 pub(crate) mod payloads;
 mod reload;
 pub(crate) mod required_bindings;

@@ -6,3 +6,4 @@ mod native;
 mod projects;
 mod sdk_conformance;
 mod shared_state;
+mod table_exports;

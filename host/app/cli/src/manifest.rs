@@ -163,6 +163,7 @@ fn lacks_preview(error: &AdminError) -> bool {
 }
 
 fn warn(plan: &Plan) {
+    preview::warn(&plan.warnings);
     preview::warn(plan.preview.iter().flat_map(|it| it.overrides.iter().chain(it.objections())));
 }
 

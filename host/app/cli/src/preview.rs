@@ -7,6 +7,7 @@ use weir_client::Admin;
 use weir_client::admin::model::{BindingDetails, ChangePreview, SubscriptionChange};
 
 use super::output::{self, pluralize};
+use super::table::describe_lookups;
 
 /// Time for which a change waits for its preview, unless it depends on the result.
 pub(super) const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -59,10 +60,21 @@ pub(super) fn warn<'a>(warnings: impl IntoIterator<Item = &'a String>) {
     warnings.into_iter().for_each(|warning| output::note(&format!("warning: {warning}")));
 }
 
-/// Writes the existing subscriptions that lose messages, and the warnings, to standard error.
+/// Writes the existing subscriptions that lose messages, lookups without a hit, and the warnings, to standard error.
 pub(super) fn note(preview: &ChangePreview) {
     let losing = preview.subscriptions.iter().filter(|it| it.exists && it.no_longer_accepted > 0);
     losing.take(MAX_PRINTED).for_each(|row| output::note(&describe(row)));
+    let lookups = preview
+        .subscriptions
+        .iter()
+        .flat_map(|row| row.lookups.iter().map(move |(table, counts)| (row, table, counts)));
+    for (row, table, counts) in lookups.filter(|(.., counts)| counts.hits == 0).take(MAX_PRINTED) {
+        output::note(&format!(
+            "{}: recent messages find no row in the table {table} ({})",
+            row.name,
+            describe_lookups(*counts)
+        ));
+    }
     warn(preview.objections());
 }
 
@@ -77,6 +89,9 @@ pub(super) fn print(subscriptions: &[SubscriptionChange]) {
     }
     for row in rows.iter().take(MAX_PRINTED) {
         output::line(&describe(row));
+        for (table, counts) in &row.lookups {
+            output::line(&format!("  lookups in the table {table}: {}", describe_lookups(*counts)));
+        }
         for (sample, what) in [
             (&row.newly_rejected, "newly be rejected"),
             (&row.newly_failed, "newly fail"),

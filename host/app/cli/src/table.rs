@@ -12,15 +12,16 @@ use serde_json::Value;
 use weir_client::Admin;
 use weir_client::admin::ManifestOptions;
 use weir_client::admin::model::{
-    Manifest, ManifestTable, TableChange, TableDetails, TableList, TableOptions, TableVersion, build_label,
+    LookupCounts, Manifest, ManifestTable, TableChange, TableDetails, TableList, TableOptions, TableVersion,
+    build_label,
 };
 
 use super::output::{self, pluralize};
-use super::{GlobalOptions, arguments, manifest};
+use super::{GlobalOptions, arguments, manifest, preview};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Table {
-    /// Create or replace a table from a CSV, TSV or JSON Lines file. Succeeds once every instance has it.
+    /// Create or replace a table from a CSV, TSV or JSON file. Succeeds once every instance has it.
     #[command(
         after_help = "Examples:\n  weir table put opted-out customers.csv --key id\n  weir table put opted-out customers.csv --expect-rows 1200 --max-age 2h"
     )]
@@ -28,7 +29,7 @@ pub(super) enum Table {
     /// List the tables.
     #[command(after_help = "Example:\n  weir table list")]
     List,
-    /// Show a table's columns, versions and uses.
+    /// Show a table's columns, versions, uses, hits and misses.
     #[command(after_help = "Example:\n  weir table show opted-out")]
     Show(Name),
     /// Print the row with a key. Fails if there is none.
@@ -59,11 +60,21 @@ pub(super) struct Name {
 pub(super) struct Put {
     #[command(flatten)]
     table: Name,
-    /// File with the rows, or - for standard input.
+    /// File with the rows, which may be compressed with gzip, or - for standard input.
     file: PathBuf,
     /// Column with the keys. Only a new table needs it.
     #[arg(long, value_name = "COLUMN")]
     key: Option<String>,
+    /// How the file was written: csv (quoted), tsv or pipes (not quoted), mysql (by mysql -B), postgres (by COPY) or
+    /// json. Cells then keep the spaces around them. By default it is detected.
+    #[arg(long)]
+    format: Option<String>,
+    /// Encoding of a file that is neither UTF-8 nor UTF-16, such as windows-1252 or gbk.
+    #[arg(long, value_name = "NAME")]
+    encoding: Option<String>,
+    /// Columns of a file without a header, separated by commas.
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    columns: Option<Vec<String>>,
     /// Fail unless the file has exactly this many distinct keys.
     #[arg(long, value_name = "N", value_parser = arguments::number)]
     expect_rows: Option<u64>,
@@ -115,7 +126,13 @@ impl Put {
         let mut options = TableOptions::default();
         (options.key, options.max_age, options.expect_rows, options.force) =
             (self.key, self.max_age, self.expect_rows, self.force);
-        output::result(global.output, &admin.put_table(&self.table.name, file, &options).await?, print_change)
+        options.format = self.format;
+        options.encoding = self.encoding;
+        options.columns = self.columns.map(|names| names.join(","));
+        let change = admin.put_table(&self.table.name, file, &options).await?;
+        output::result(global.output, &change, print_change)?;
+        preview::warn(&change.warnings);
+        Ok(())
     }
 
     /// Compares a manifest that has only this table.
@@ -126,6 +143,9 @@ impl Put {
             (self.table.name.split_once('@').map(|(_, tenant)| tenant.to_owned()), self.force);
         (table.name, table.key, table.max_age, table.size) =
             (self.table.name, self.key, self.max_age, Some(file.len() as u64));
+        table.format = self.format;
+        table.encoding = self.encoding;
+        table.columns = self.columns;
         wanted.tables.push(table);
         let mut plan = match admin.diff_manifest(&wanted, &[file], &options).await {
             Err(weir_client::AdminError::Refused { reason, .. }) if reason.starts_with("tables[0]: ") => {
@@ -168,6 +188,10 @@ pub(super) fn format_max_age(seconds: u64) -> String {
     humantime::format_duration(Duration::from_secs(seconds)).to_string()
 }
 
+pub(super) fn describe_lookups(counts: LookupCounts) -> String {
+    format!("{}, {}", pluralize(counts.hits, "hit", "hits"), pluralize(counts.misses, "miss", "misses"))
+}
+
 fn print_change(TableChange { outcome, table: TableDetails { name, active, .. }, .. }: &TableChange) {
     let (rows, version) = (pluralize(active.rows, "row", "rows"), version_label(&active.sha256));
     let note = if outcome == "renewed" { ", unchanged" } else { "" };
@@ -197,6 +221,7 @@ fn print_details(table: &TableDetails) {
         ("key", table.active.columns.first().cloned().unwrap_or_default()),
         ("columns", table.active.columns.join(", ")),
         ("memory", output::format_size(table.memory)),
+        ("lookups", format!("{} on this instance", describe_lookups(table.lookups))),
         ("last put", output::format_time(table.renewed_at)),
         ("max age", output::or_dash(&table.max_age.map(format_max_age).unwrap_or_default())),
     ]);

@@ -9,6 +9,7 @@ mod filter;
 mod formats;
 mod lister;
 mod report;
+mod required;
 mod sample;
 mod tables;
 mod transform;
@@ -132,7 +133,11 @@ impl Try {
                 );
             }
             extension.fetch_tables(&global.admin()?).await?;
-            return filter::run(&extension, samples, global.output).await;
+            let result = filter::run(&extension, samples, global.output).await;
+            if extension.message_kind() == Some(Kind::Filter) {
+                required::note_earlier_steps(&global.admin()?, topic).await?;
+            }
+            return result;
         };
         let lines = read_lines(input)?;
         let extension = self.load(config)?;

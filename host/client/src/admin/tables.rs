@@ -24,7 +24,7 @@ impl Admin {
         self.fetch_json(self.call(Method::GET, &["weir", "v1", "tables", name], &[])).await
     }
 
-    /// Creates, replaces or renews a table from a CSV, TSV or JSON Lines file. Succeeds once every known instance has it.
+    /// Creates, replaces or renews a table from a CSV, TSV or JSON file. Succeeds once every known instance has it.
     ///
     /// # Errors
     /// 422 if the file is invalid, and 409 if it looks like a failed export; the table is then unchanged. 504 if it is
@@ -37,6 +37,9 @@ impl Admin {
     ) -> Result<TableChange, AdminError> {
         let values = [
             ("key", options.key.clone()),
+            ("format", options.format.clone()),
+            ("encoding", options.encoding.clone()),
+            ("columns", options.columns.clone()),
             ("max-age", options.max_age.map(|seconds| seconds.to_string())),
             ("expect-rows", options.expect_rows.map(|rows| rows.to_string())),
             ("force", options.force.then(|| "true".to_owned())),

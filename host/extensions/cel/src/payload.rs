@@ -79,7 +79,7 @@ impl<'a> Decoded<'a> {
 
 pub(crate) fn to_cel<'a>(value: Value<'a>) -> Box<dyn Val + 'a> {
     match value {
-        Value::Null | Value::Selected(_) | Value::Skipped => value::unset(Box::new(CelNull)),
+        Value::Null | Value::Selected(_) | Value::Skipped => value::unset(Box::new(CelNull), false),
         Value::Bool(flag) => Box::new(CelBool::from(flag)),
         Value::Int(number) => Box::new(CelInt::from(number)),
         Value::UInt(number) => Box::new(CelUInt::from(number)),
@@ -102,11 +102,13 @@ pub(crate) fn to_cel<'a>(value: Value<'a>) -> Box<dyn Val + 'a> {
             let also = Note::Also(to_cel(second.into_owned()).into());
             match first {
                 // The text `null` is no tombstone, but released versions read it as null.
-                Value::Null => noted(Box::new(CelNull), Note::Unset(Some(Box::new(also)))),
+                Value::Null => {
+                    noted(Box::new(CelNull), Note::Unset { inner: Some(Box::new(also)), is_absent: false })
+                }
                 first => noted(to_cel(first), also),
             }
         }
-        Value::Unset { default, .. } => value::unset(to_cel(*default)),
+        Value::Unset { default, has_presence } => value::unset(to_cel(*default), has_presence),
         Value::List(items) => Box::new(CelList::from(items.into_iter().map(to_cel).collect::<Vec<_>>())),
         Value::Map(entries) => {
             let entry = |(key, value)| Some((CelMapKey::try_from(to_cel(key)).ok()?, to_cel(value)));

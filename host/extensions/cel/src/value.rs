@@ -30,7 +30,11 @@ pub(crate) enum Note {
     /// The value can also be read as this one.
     Also(Arc<dyn Val>),
     /// The field is null or has its default because it is not set, so `has` is false.
-    Unset(Option<Box<Note>>),
+    Unset {
+        inner: Option<Box<Note>>,
+        /// Whether it is a Protobuf field whose default only stands in for a missing value.
+        is_absent: bool,
+    },
 }
 
 /// Where the digits of a double come from.
@@ -57,9 +61,9 @@ pub(crate) fn noted<'v>(plain: Box<dyn Val + 'v>, note: Note) -> Box<dyn Val + '
 }
 
 /// Marks a value as that of a field which is not set.
-pub(crate) fn unset<'v>(value: Box<dyn Val + 'v>) -> Box<dyn Val + 'v> {
+pub(crate) fn unset<'v>(value: Box<dyn Val + 'v>, is_absent: bool) -> Box<dyn Val + 'v> {
     let inner = note(&*value).cloned().map(Box::new);
-    noted(value, Note::Unset(inner))
+    noted(value, Note::Unset { inner, is_absent })
 }
 
 #[inline]
@@ -77,7 +81,7 @@ pub(crate) fn note<'b>(value: &'b (dyn Val + '_)) -> Option<&'b Note> {
         return None;
     }
     match outer_note(value)? {
-        Note::Unset(inner) => inner.as_deref(),
+        Note::Unset { inner, .. } => inner.as_deref(),
         note => Some(note),
     }
 }
@@ -87,7 +91,12 @@ pub(crate) fn origin(value: &dyn Val) -> Option<Origin> {
 }
 
 pub(crate) fn is_unset(value: &dyn Val) -> bool {
-    matches!(outer_note(value), Some(Note::Unset(_)))
+    matches!(outer_note(value), Some(Note::Unset { .. }))
+}
+
+#[inline]
+pub(crate) fn is_absent(value: &dyn Val) -> bool {
+    matches!(outer_note(value), Some(Note::Unset { is_absent: true, .. }))
 }
 
 /// Returns the second reading of a value.
@@ -216,6 +225,22 @@ impl Digits {
         Some(match i64::try_from(number) {
             Ok(number) => Box::new(CelInt::from(number)),
             Err(_large) => Box::new(CelUInt::from(u64::try_from(number).ok()?)),
+        })
+    }
+
+    /// Returns the number without an exponent or needless zeros, unless it is longer than any database's.
+    pub(crate) fn to_plain(&self) -> Option<String> {
+        const MAX_PLAIN_DIGITS: usize = 1000;
+        let width = usize::try_from(self.exponent.unsigned_abs())
+            .ok()
+            .filter(|width| self.len().max(*width) <= MAX_PLAIN_DIGITS)?;
+        let sign = if self.sign < 0 { "-" } else { "" };
+        let digits = &self.digits;
+        Some(match self.exponent {
+            _ if self.sign == 0 => "0".to_owned(),
+            ..=0 => format!("{sign}0.{}{digits}", "0".repeat(width)),
+            _ if width >= digits.len() => format!("{sign}{digits:0<width$}"),
+            _ => format!("{sign}{}.{}", &digits[..width], &digits[width..]),
         })
     }
 

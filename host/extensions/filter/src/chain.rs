@@ -3,8 +3,10 @@
 mod copies;
 pub(crate) mod hidden;
 mod live;
+mod masked;
 mod outcome;
 mod pinned;
+mod revision;
 mod stopped_queues;
 mod tables;
 pub(crate) mod trends;
@@ -31,9 +33,11 @@ use crate::retry_topic::{differs_in_copy, holds_copies};
 use crate::shadow::{ShadowHandle, Shadows};
 pub(crate) use live::LiveChains;
 pub use live::{ChainCounts, TenantActivity, add_counts};
+pub use masked::MaskedRead;
 pub use outcome::{Evaluation, Failure, Outcome, PauseReason, Paused};
 pub use pinned::Pinned;
 pub(crate) use pinned::{FilterHealth, Step};
+pub use revision::ChainRevision;
 pub use stopped_queues::StoppedQueues;
 
 /// Delay before a subscription retries an extension that cannot be called.
@@ -115,6 +119,7 @@ struct ResolvedFilters {
     obstacle: Option<PauseReason>,
     filters: Vec<Result<CallableFilter, Unavailable>>,
     versions: Arc<[FilterVersion]>,
+    revisions: Arc<[String]>,
     reads: Arc<[Field]>,
     /// The part of `reads` that a message needs if it brings no bindings along.
     own_reads: Arc<[Field]>,
@@ -456,6 +461,7 @@ impl Chain {
             generation: classes.generation(),
             obstacle,
             versions: versions.collect(),
+            revisions: self.step_revisions(&classes),
             reads,
             own_reads,
             hidden_reads: possible.into_iter().map(|it| it.text).collect(),

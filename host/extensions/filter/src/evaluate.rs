@@ -17,6 +17,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use weir_model::{Explanation, timestamp};
 use weir_registry::Unavailable;
+use weir_table::scope::{self, Lookups};
 use weir_types::clock::Stopwatch;
 use weir_types::{Messages, RuleMatches};
 
@@ -202,6 +203,7 @@ impl Worker {
         self.matches.clear();
         let mut batch = Batch::new(messages.len(), first, chain);
         let admission = Admission::new(chain, start, pass == Pass::RetrySlice);
+        let mut lookups = Vec::new();
         for (filter_index, (callable, breaker)) in (0..).zip(chain.filters()) {
             if batch.rows.is_empty() {
                 break;
@@ -231,7 +233,13 @@ impl Worker {
                 )?;
             }
             let n_requested = batch.rows.len();
-            match self.run_filter(callable, messages, (time_sliced, step.is_required), &mut batch) {
+            let mut own_lookups = Lookups::new();
+            let run = || self.run_filter(callable, messages, (time_sliced, step.is_required), &mut batch);
+            let result = scope::counting(&mut own_lookups, run);
+            if !own_lookups.is_empty() {
+                lookups.push((filter_index.into(), own_lookups));
+            }
+            match result {
                 Ok((mut results, lacks_fallback)) => {
                     self.matches.extend(self.caller.matches.take().map(|it| (filter_index.into(), it)));
                     let policy =
@@ -256,7 +264,7 @@ impl Worker {
         batch.add_to(&mut counts);
         let published =
             (pass != Pass::RetrySlice).then(|| published.unwrap_or_else(|| timestamp(SystemTime::now())));
-        chain.record(&counts, &self.matches, published, start);
+        chain.record(&counts, &self.matches, &lookups, published, start);
         Ok(batch.finish(&mut self.decided_by, &mut self.rewrites))
     }
 

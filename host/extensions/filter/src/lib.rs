@@ -58,9 +58,12 @@ pub use bindings::shared::{BindingStore, Coverage};
 pub use bindings::{Bindings, DEFAULT_SHADOW_CPU_PPM, usage_in};
 pub use builtins::{builtins, builtins_with};
 pub use chain::trends::{StepReport, Stop};
-pub use chain::{Chain, Evaluation, Failure, FilterVersion, Outcome, PauseReason, Paused, Pinned};
+pub use chain::{
+    Chain, ChainRevision, Evaluation, Failure, FilterVersion, MaskedRead, Outcome, PauseReason, Paused,
+    Pinned,
+};
 pub use evaluate::{StepVerdict, Worker};
-pub use pattern::literal;
+pub use pattern::{literal, pattern_covers};
 pub use payload_rules::{PayloadRule, PayloadRules};
 pub use redact::HashKey;
 pub use required::roles::{RoleRecord, RoleRefusal, RoleRefusals, Successor};

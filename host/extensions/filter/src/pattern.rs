@@ -14,6 +14,11 @@ pub fn literal(text: &str) -> String {
     regex::escape(text)
 }
 
+/// Returns whether the pattern of a binding is valid and covers a topic.
+pub fn pattern_covers(pattern: &str, topic: &TopicName) -> bool {
+    TopicPattern::new(pattern).is_ok_and(|pattern| pattern.covers(&topic.base()))
+}
+
 #[derive(Debug)]
 pub(crate) struct TopicPattern {
     pub(crate) text: String,

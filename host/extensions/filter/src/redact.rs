@@ -10,11 +10,11 @@ use std::sync::Arc;
 use serde_json::Value;
 use weir_registry::Builtin;
 use weir_runtime::log_failure;
-use weir_schema::decode::{Format, FormatSpec, Hasher, Redactor, Undecodable};
+use weir_schema::decode::{Format, FormatSpec, Hasher, Mark, Redactor, Undecodable};
 use weir_types::message::ColumnMapping;
 use weir_types::{
     CallFailure, CallFailureKind, ClassName, Field, MessagePart, MessageTransform, Messages, Rewrite,
-    RuleMatches, TopicSchemas,
+    RuleCounts, RuleMatches, TopicSchemas,
 };
 
 use self::config::Rules;
@@ -55,7 +55,7 @@ struct Redact {
     mapping: Option<ColumnMapping>,
     /// The most recently added is last.
     formats: Vec<(FormatSpec, Result<Fitted, Undecodable>)>,
-    /// For the current message, whether each path matches, whether it is no leaf, and whether each property matches.
+    /// For the current message, the [`Mark`]s of the paths, and whether each property matches.
     matched: Vec<bool>,
     matches: Option<RuleMatches>,
 }
@@ -72,7 +72,7 @@ impl Redact {
         if !rules.payload.is_empty() {
             fields.extend([Field::Payload, Field::Encoding]);
         }
-        let matched = vec![false; rules.payload.paths().len() + rules.names.len()];
+        let matched = vec![false; Mark::KINDS * rules.payload.paths().len() + rules.properties.len()];
         Ok(Self { rules, key, fields, mapping: None, formats: Vec::new(), matched, matches: None })
     }
 
@@ -82,7 +82,8 @@ impl Redact {
         let text = |index| messages.text(row, mapping.column(index)?);
         let topic = text(0).unwrap_or_default();
         let hash = |value: &str| self.key.as_ref().map(|key| key.hash(topic, value)).unwrap_or_default();
-        let (of_paths, of_properties) = self.matched.split_at_mut(2 * self.rules.payload.paths().len());
+        let (of_paths, of_properties) =
+            self.matched.split_at_mut(Mark::KINDS * self.rules.payload.paths().len());
         let mut rewrite = Rewrite::default();
         if self.rules.needs_all_properties() {
             rewrite = all_properties(&self.rules, text(1).unwrap_or("{}"), &hash, of_properties)?;
@@ -114,7 +115,11 @@ impl Redact {
         if let Some(index) = unconfirmed.iter().find(|index| !of_paths[**index]) {
             return Err(schemas::missing(&self.rules.names[*index].text));
         }
-        let paths = self.rules.payload.paths().zip(&of_paths[of_paths.len() / 2..]);
+        let paths = self
+            .rules
+            .payload
+            .paths()
+            .zip(&of_paths[Mark::NoLeaf.index(0, self.rules.payload.paths().len())..]);
         rewrite
             .hidden_paths
             .extend(paths.filter(|(_, is_hidden)| **is_hidden).map(|(path, _)| path.to_owned()));
@@ -127,16 +132,21 @@ impl Redact {
         let Self { rules, matched, matches, .. } = self;
         let new = || RuleMatches {
             rules: Arc::clone(&rules.names),
-            messages: 0,
-            counts: vec![0; rules.names.len()],
+            counts: vec![RuleCounts::default(); rules.names.len()],
         };
         let matches = matches.get_or_insert_with(new);
-        matches.messages += u64::from(has_value);
         let paths = rules.payload.paths().len();
-        for (count, is_matched) in
-            matches.counts.iter_mut().zip(matched[..paths].iter().chain(&matched[2 * paths..]))
-        {
-            *count += u64::from(*is_matched);
+        let (of_paths, of_properties) = matches.counts.split_at_mut(paths);
+        for (path, counts) in of_paths.iter_mut().enumerate() {
+            let has = |mark: Mark| matched[mark.index(path, paths)];
+            let could_match =
+                has(Mark::Matched) || has(Mark::NoLeaf) || has(Mark::HasParent) || !has(Mark::MayLackParent);
+            counts.messages += u64::from(has_value && could_match);
+            counts.matches += u64::from(has(Mark::Matched));
+        }
+        for (counts, is_matched) in of_properties.iter_mut().zip(&matched[Mark::KINDS * paths..]) {
+            counts.messages += u64::from(has_value);
+            counts.matches += u64::from(*is_matched);
         }
         matched.fill(false);
     }
@@ -191,6 +201,16 @@ impl MessageTransform for Redact {
                     Some(rule) => rules.allowed_properties.is_some() && !rule.action.depends_on_value(),
                     None => rules.hides_property(name),
                 }
+            }
+        }
+    }
+
+    fn masks(&self, part: MessagePart<'_>) -> bool {
+        match part {
+            MessagePart::Payload(read) => self.rules.payload.masks(read),
+            MessagePart::Property(name) => {
+                let mut rules = self.rules.properties.iter().filter(|rule| !rule.action.is_removal());
+                rules.any(|rule| name.is_none_or(|name| rule.selects(name)))
             }
         }
     }

@@ -127,6 +127,18 @@ impl<'a> RetryPolicy<'a> {
         Decision { quarantine, delay, step, attempts }
     }
 
+    /// Decides on a message that a change of its filters has had evaluated, `remaining` before its retry. That uses up no
+    /// attempt. Nor does it postpone the retry, or frequent changes would keep the message waiting forever.
+    pub fn decide_early(&self, attempts: Attempts, cause: RetryCause, remaining: Duration) -> Decision {
+        let Decision { delay, step, .. } = self.decide(Some(attempts), cause);
+        Decision {
+            quarantine: self.is_exhausted(attempts.counted),
+            delay: delay.min(remaining),
+            step,
+            attempts,
+        }
+    }
+
     /// Returns whether this many counted attempts put a message in quarantine.
     pub fn is_exhausted(&self, counted: u32) -> bool {
         self.max_attempts > 0 && counted >= self.max_attempts

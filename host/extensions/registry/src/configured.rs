@@ -143,6 +143,10 @@ impl MessageFilter for CountedInstance<dyn MessageFilter> {
         self.instance.hides(part)
     }
 
+    fn masks(&self, part: MessagePart<'_>) -> bool {
+        self.instance.masks(part)
+    }
+
     fn payload_reads(&self) -> Vec<PayloadRead> {
         self.instance.payload_reads()
     }

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use weir_model::{TableDetails, timestamp};
+use weir_table::scope::Lookups;
 use weir_table::{Table, TableName};
 
 use self::record::{SharedTables, TableRecord};
@@ -55,12 +56,13 @@ impl TableEntry {
         self.loaded.as_ref().map_err(|reason| format!("this instance lacks the table {name}: {reason}"))
     }
 
-    fn details(&self) -> TableDetails {
+    fn details(&self, lookups: &Lookups) -> TableDetails {
         let (record, mut details) = (&self.record, TableDetails::default());
         (details.name, details.active) = (record.name.to_string(), record.active.details.clone());
         details.previous = record.previous.iter().map(|version| version.details.clone()).collect();
         (details.renewed_at, details.max_age) = (record.renewed_at, record.max_age);
         details.problem = self.usable(SystemTime::now()).err();
+        details.lookups = lookups.get(&record.name).copied().unwrap_or_default();
         details.memory = self.loaded.as_ref().map_or(0, |table| table.memory() as u64);
         details
     }
@@ -77,17 +79,35 @@ impl TableChange {
 impl Registry {
     /// Returns all lookup tables, sorted by name, without their uses.
     pub fn tables(&self) -> Vec<TableDetails> {
-        self.state.table.load().lookup.values().map(|entry| entry.details()).collect()
+        self.state
+            .table
+            .load()
+            .lookup
+            .values()
+            .map(|entry| entry.details(&self.state.lookups.lock()))
+            .collect()
     }
 
     /// Returns one of [`tables`](Self::tables).
     pub fn table(&self, name: &str) -> Option<TableDetails> {
-        self.state.table.load().lookup.get(name).map(|entry| entry.details())
+        self.state.table.load().lookup.get(name).map(|entry| entry.details(&self.state.lookups.lock()))
     }
 
     /// Returns the rows of a table's active version, even if it is too old for extensions, or why this instance lacks them.
     pub fn table_rows(&self, name: &str) -> Option<Result<Arc<Table>, String>> {
         self.state.table.load().lookup.get(name).map(|entry| entry.loaded.clone())
+    }
+
+    /// Adds the lookups of a batch to the counts of their tables.
+    pub fn count_lookups(&self, lookups: &Lookups) {
+        let mut all = self.state.lookups.lock();
+        for (name, counts) in lookups {
+            if !all.contains_key(name) {
+                let table = self.state.table.load();
+                all.retain(|known, _| table.lookup.contains_key(known));
+            }
+            *all.entry(name.clone()).or_default() += *counts;
+        }
     }
 
     /// Returns the records of all tables.

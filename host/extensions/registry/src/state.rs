@@ -67,6 +67,7 @@ pub(crate) struct State {
     /// Why the classes that groups have uploaded as source are not registered.
     pub unbuilt: Mutex<HashMap<Key, String>>,
     pub table_cache: TableCache,
+    pub lookups: Mutex<weir_table::scope::Lookups>,
 }
 
 /// The current table. A reader needs one atomic load and never blocks. Only a [`Writer`] can replace it.
@@ -138,6 +139,7 @@ impl State {
             sharing: OnceLock::new(),
             unbuilt: Mutex::default(),
             table_cache: TableCache::default(),
+            lookups: Mutex::default(),
         }
     }
 

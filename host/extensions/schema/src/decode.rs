@@ -35,7 +35,7 @@ pub use format::{
     ByteOrder, Format, FormatSpec, PayloadSettings, RawMessage, Redactor, check_descriptor_set,
 };
 pub use redaction::planner::Found;
-pub use redaction::{Action, Hasher, PayloadRead, ReadExtent, Redaction, equals_ignoring_case};
+pub use redaction::{Action, Hasher, Mark, PayloadRead, ReadExtent, Redaction, equals_ignoring_case};
 pub use selection::Selection;
 pub use shape::{Shape, ShapeField, Shapes};
 pub use value::{NANOS_PER_MILLI, NANOS_PER_SECOND, Time, Value, Written};

@@ -4,9 +4,11 @@
 //! | --- | --- |
 //! | `name` | The name of a table, with its tenant |
 //! | `row`, `table` | The encoding, which is the same in memory and in storage, and the indexes |
-//! | `parse` | CSV, TSV and JSON Lines, as people save them |
+//! | `key` | Numbers, times and bytes as keys, in the spellings that databases export |
+//! | `parse` | Files as people save them and databases export them |
 //! | [`scope`] | What the extension that runs on a thread declares and reads |
 
+mod key;
 mod name;
 mod parse;
 mod row;
@@ -15,8 +17,9 @@ mod table;
 #[cfg(test)]
 mod tests;
 
+pub use key::Key;
 pub use name::TableName;
-pub use parse::{MAX_COLUMNS, ParseError};
+pub use parse::{FileOptions, MAX_COLUMNS, ParseError, Parsed};
 pub use row::{Cell, Row};
 pub use table::Table;
 

@@ -1,9 +1,16 @@
 //! Parsing of the files that tables are made from. An error names a line, and quotes no row.
 
 mod delimited;
-mod json_lines;
+mod dialect;
+mod doubt;
+mod header;
+mod json;
+mod text;
 
+use self::dialect::{Dialect, Format};
+use self::doubt::{Doubt, Doubts};
 use crate::column_name;
+use crate::key::is_digits;
 use crate::row::Cell;
 use crate::table::{Builder, Refused, Table};
 
@@ -13,14 +20,36 @@ pub const MAX_COLUMNS: usize = 256;
 /// Maximum length of a column's name.
 const MAX_COLUMN_BYTES: usize = 128;
 
-/// The start of files that are often mistaken for CSV, with the remedy.
-const OTHER_FORMATS: [(&[u8], &str); 5] = [
-    (b"PK\x03\x04", "it is a spreadsheet or a ZIP archive; save it as CSV"),
-    (b"\xd0\xcf\x11\xe0", "it is an Excel workbook; save it as CSV"),
-    (b"\x1f\x8b", "it is compressed with gzip; decompress it"),
-    (b"PAR1\x15", "it is a Parquet file; export it as CSV"),
-    (b"SQLite format 3\0", "it is an SQLite database; export a query as CSV"),
-];
+/// How to read a file.
+#[derive(Clone, Copy, Debug)]
+pub struct FileOptions<'a> {
+    /// The key column.
+    pub key: &'a str,
+    /// The value of `--format`.
+    pub format: Option<&'a str>,
+    /// The value of `--encoding`.
+    pub encoding: Option<&'a str>,
+    /// The columns of a file without a header.
+    pub columns: Option<&'a [String]>,
+    /// The limit on the size of a compressed file's content.
+    pub max_bytes: u64,
+}
+
+impl<'a> FileOptions<'a> {
+    /// Returns the options that detect everything but the key.
+    pub fn new(key: &'a str, max_bytes: u64) -> Self {
+        Self { key, format: None, encoding: None, columns: None, max_bytes }
+    }
+}
+
+/// The content of a file.
+#[derive(Debug)]
+pub struct Parsed {
+    /// The rows.
+    pub table: Table,
+    /// Why they may not be those that were exported, or a lookup may miss them.
+    pub warnings: Vec<String>,
+}
 
 /// Why a file is not a table.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -42,35 +71,63 @@ impl ParseError {
 }
 
 impl Table {
-    /// Parses CSV, TSV or JSON Lines, in UTF-8 or UTF-16. `key` names the key column.
+    /// Parses delimited text or JSON, which may be compressed with gzip.
     ///
     /// # Errors
-    /// Fails if the file is malformed or ambiguous, or two rows with one key differ.
-    pub fn parse(file: &[u8], key: &str) -> Result<Self, ParseError> {
-        if let Some((_, reason)) = OTHER_FORMATS.iter().find(|(start, _)| file.starts_with(start)) {
-            return Err(ParseError::whole(*reason));
-        }
-        let text = weir_text::decode(file).map_err(|error| ParseError::whole(error.to_string()))?;
-        if let Some(at) = text.find('\0') {
-            let line = text[..at].split('\n').count();
-            return Err(ParseError::at(line, "it has a NUL character, so the file is damaged or not text"));
-        }
+    /// Fails if an option is invalid, the file is malformed or ambiguous, or two rows with one key differ.
+    pub fn parse(file: &[u8], options: FileOptions<'_>) -> Result<Parsed, ParseError> {
+        let format = options.format.map(Format::named).transpose().map_err(ParseError::whole)?;
         let mut columns = Vec::new();
-        add_column(&mut columns, column_name(key))
+        add_column(&mut columns, column_name(options.key))
             .map_err(|reason| ParseError::whole(format!("the key: {reason}")))?;
-        let mut builder = Builder::for_text(&text);
-        match trim(&text).as_bytes() {
-            [] => {}
-            [b'{', ..] => json_lines::read(&text, &mut columns, &mut builder)?,
-            [b'[', rest @ ..] if matches!(rest.trim_ascii_start(), [b'{' | b'"' | b'[' | b']', ..]) => {
-                return Err(ParseError::whole(
-                    "it is a JSON array; write one object on each line, as `jq -c '.[]'` does",
-                ));
+        let mut doubts = Doubts::default();
+        let bytes = text::unpack(file, options.max_bytes)?;
+        let text = text::decode(&bytes, options, &mut doubts)?;
+        let read = |text: &str, format| -> Result<Rows, ParseError> {
+            let mut rows = Rows {
+                builder: Builder::for_text(text),
+                columns: columns.clone(),
+                doubts: doubts.clone(),
+                leading_zero: None,
+            };
+            match (format, options.columns) {
+                (Format::Json, Some(_)) => {
+                    return Err(ParseError::whole("JSON names its columns, so leave out --columns"));
+                }
+                (_, None) if trim(text).is_empty() => {}
+                (Format::Json, None) => json::read(text, &mut rows)?,
+                (Format::Delimited(dialect), names) => delimited::read(text, dialect, names, &mut rows)?,
             }
-            _ => delimited::read(&text, &mut columns, &mut builder)?,
+            Ok(rows)
+        };
+        let rows = match format {
+            Some(format) => read(&text, format),
+            None if options.columns.is_some() => read(&text, Format::Delimited(Dialect::Tolerant)),
+            None if json::starts_like_json(&text) => read(&text, Format::Json),
+            None => read(&text, Format::Delimited(Dialect::Usual)).or_else(|_unusual| {
+                read(&text::close_up_quotes(&text), Format::Delimited(Dialect::Tolerant))
+            }),
+        };
+        let mut rows = match rows {
+            Err(error) if doubts.has(Doubt::CarriageReturn) => {
+                let reason = format!("{}. Note that {}", error.reason, Doubt::CarriageReturn);
+                return Err(ParseError { reason, ..error });
+            }
+            rows => rows?,
+        };
+        let table = rows.builder.finish(rows.columns);
+        if let Some(line) = rows.leading_zero.filter(|_| has_digits_of_one_length(&table)) {
+            rows.doubts.add(Doubt::ZeroFill, line);
         }
-        Ok(builder.finish(columns))
+        Ok(Parsed { table, warnings: rows.doubts.into_warnings() })
     }
+}
+
+/// Returns whether the keys look like those of MySQL's `ZEROFILL`.
+fn has_digits_of_one_length(table: &Table) -> bool {
+    let mut keys = table.rows().filter_map(|row| row.cell(0).text()).peekable();
+    let length = keys.peek().map(|key| key.len());
+    keys.all(|key| is_digits(key) && Some(key.len()) == length)
 }
 
 /// Removes white space, and the invisible marks that copying and concatenating leave.
@@ -91,11 +148,28 @@ fn add_column(columns: &mut Vec<String>, name: String) -> Result<(), String> {
     Ok(())
 }
 
-fn add_row(builder: &mut Builder, cells: &[Cell<'_>], line: usize) -> Result<(), ParseError> {
-    if cells[0].text().is_none_or(str::is_empty) {
-        return Err(ParseError::at(line, "the row has no key"));
+/// What has been read of a file.
+struct Rows {
+    builder: Builder,
+    /// The key is first.
+    columns: Vec<String>,
+    doubts: Doubts,
+    /// The first line whose key has a leading zero.
+    leading_zero: Option<usize>,
+}
+
+fn add_row(rows: &mut Rows, cells: &[Cell<'_>], line: usize) -> Result<(), ParseError> {
+    let key = cells[0].text().filter(|key| !key.is_empty());
+    let key = key.ok_or_else(|| {
+        ParseError::at(line, "the row has no key; leave out the rows in which it is empty or NULL")
+    })?;
+    if let Some(doubt) = Doubt::about_key(key) {
+        rows.doubts.add(doubt, line);
     }
-    builder.add(cells, line).map_err(|refused| match refused {
+    if key.len() > 1 && key.starts_with('0') {
+        rows.leading_zero.get_or_insert(line);
+    }
+    rows.builder.add(cells, line).map_err(|refused| match refused {
         Refused::Conflict(earlier) => ParseError::at(
             line,
             format!("the row has the same key as line {earlier}, but other values; keep one of them"),

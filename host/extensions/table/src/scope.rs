@@ -7,7 +7,9 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::{MAX_COLUMNS, Row, Table, TableName, column_name};
+use weir_model::LookupCounts;
+
+use crate::{Key, MAX_COLUMNS, Row, Table, TableName, column_name};
 
 /// Maximum number of tables that one configuration declares.
 const MAX_DECLARED_TABLES: usize = 16;
@@ -24,6 +26,9 @@ pub type Declarations = BTreeMap<TableName, BTreeSet<String>>;
 /// One version of each declared table.
 pub type Tables = Vec<(TableName, Arc<Table>)>;
 
+/// The hits and misses in each table that has had a lookup.
+pub type Lookups = BTreeMap<TableName, LookupCounts>;
+
 /// A lookup, for explaining a verdict.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lookup {
@@ -38,6 +43,7 @@ pub struct Lookup {
 thread_local! {
     static DECLARED: RefCell<Option<Declarations>> = const { RefCell::new(None) };
     static READABLE: RefCell<Option<Arc<Tables>>> = const { RefCell::new(None) };
+    static COUNTS: RefCell<Option<Lookups>> = const { RefCell::new(None) };
     static TRACE: RefCell<Option<Vec<Lookup>>> = const { RefCell::new(None) };
 }
 
@@ -94,6 +100,13 @@ pub fn tracing<R>(work: impl FnOnce() -> R) -> (R, Vec<Lookup>) {
     (result, lookups.unwrap_or_default())
 }
 
+/// Runs `work`, and adds its lookups to `counts`.
+pub fn counting<R>(counts: &mut Lookups, work: impl FnOnce() -> R) -> R {
+    let (result, sums) = with_slot(&COUNTS, std::mem::take(counts), work);
+    *counts = sums.unwrap_or_default();
+    result
+}
+
 fn cut(text: &str) -> &str {
     text.char_indices().nth(MAX_QUOTED_CHARS).map_or(text, |(end, _)| &text[..end])
 }
@@ -122,13 +135,30 @@ fn column_of(name: &TableName, table: &Table, column: &str) -> Result<usize, Str
 #[inline]
 fn find<'t>(name: &TableName, table: &'t Table, key: &str) -> Option<Row<'t>> {
     let row = table.get(key);
+    record(name, &Key::Text(key), row);
+    row
+}
+
+#[inline]
+fn record(name: &TableName, key: &Key<'_>, row: Option<Row<'_>>) {
+    COUNTS.with_borrow_mut(|all| {
+        let Some(all) = all else { return };
+        let counts = match all.get_mut(name) {
+            Some(counts) => counts,
+            None => all.entry(name.clone()).or_default(),
+        };
+        match row {
+            Some(_) => counts.hits += 1,
+            None => counts.misses += 1,
+        }
+    });
     TRACE.with_borrow_mut(|trace| {
         if let Some(trace) = trace.as_mut().filter(|trace| trace.len() < MAX_TRACED) {
-            let lookup = Lookup { table: name.clone(), key: cut(key).to_owned(), is_found: row.is_some() };
+            let key = row.and_then(|row| row.cell(0).text()).map_or_else(|| key.to_string(), str::to_owned);
+            let lookup = Lookup { table: name.clone(), key: cut(&key).to_owned(), is_found: row.is_some() };
             trace.extend((!trace.contains(&lookup)).then_some(lookup));
         }
     });
-    row
 }
 
 /// Passes the row with a key to `read`.
@@ -138,6 +168,26 @@ fn find<'t>(name: &TableName, table: &'t Table, key: &str) -> Option<Row<'t>> {
 #[inline]
 pub fn with_row<R>(table: &str, key: &str, read: impl FnOnce(Option<Row<'_>>) -> R) -> Result<R, String> {
     with_table(table, |name, table| Ok(read(find(name, table, key))))
+}
+
+/// Passes to `read` the row that one of the readings of a value finds. That counts as one lookup.
+///
+/// # Errors
+/// Fails if the table cannot be read here, or no such value could find a row in it.
+#[inline]
+pub fn with_row_of<R>(
+    table: &str,
+    readings: &[Key<'_>],
+    read: impl FnOnce(Option<Row<'_>>) -> R,
+) -> Result<R, String> {
+    with_table(table, |name, table| {
+        let row =
+            table.find(readings).map_err(|reason| format!("cannot look in the table {name}: {reason}"))?;
+        if let Some(key) = readings.first() {
+            record(name, key, row);
+        }
+        Ok(read(row))
+    })
 }
 
 /// Returns the [text](crate::Cell::text) of a cell, or `None` if there is no such row or the cell is null. Without a

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use hashbrown::{DefaultHashBuilder, HashTable};
 use serde::{Deserialize, Serialize};
 
+use crate::key::{Meaning, is_integer};
 use crate::row::{self, Cell, Row};
 use crate::{MAX_COLUMNS, column_name};
 
@@ -22,6 +23,9 @@ pub struct Table {
     end: usize,
     columns: Vec<String>,
     keys: KeyIndex,
+    /// The offsets of the rows whose keys have a [`Meaning`], by that. Built when a number or a time first misses.
+    meanings: OnceLock<HashTable<u32>>,
+    has_only_text_keys: OnceLock<bool>,
     /// For each column that has been searched, the offsets of the rows in the order of their cells.
     sorted: Box<[OnceLock<Box<[u32]>>]>,
 }
@@ -126,7 +130,15 @@ impl Builder {
 
 impl Table {
     fn new(content: Bytes, end: usize, columns: Vec<String>, keys: KeyIndex) -> Self {
-        Self { content, end, sorted: columns.iter().map(|_| OnceLock::new()).collect(), columns, keys }
+        Self {
+            content,
+            end,
+            sorted: columns.iter().map(|_| OnceLock::new()).collect(),
+            meanings: OnceLock::new(),
+            has_only_text_keys: OnceLock::new(),
+            columns,
+            keys,
+        }
     }
 
     /// Indexes the [content](Self::content) of a table. Returns `None` if it is malformed.
@@ -178,6 +190,51 @@ impl Table {
         self.keys.find(&self.content, key.as_bytes()).map(|offset| self.row_at(offset))
     }
 
+    pub(crate) fn get_by_meaning(&self, meaning: &Meaning<'_>) -> Option<Row<'_>> {
+        let meaning_at = |offset: &u32| Meaning::of(str::from_utf8(key_at(&self.content, *offset)).ok()?);
+        let hash = |meaning: Option<&Meaning<'_>>| self.keys.hasher.hash_one(meaning);
+        let meanings = self.meanings.get_or_init(|| {
+            let mut meanings = HashTable::new();
+            for offset in self.offsets_from(0) {
+                let own @ Some(_) = meaning_at(&offset) else { continue };
+                let rehash = |other: &u32| hash(meaning_at(other).as_ref());
+                // The first spelling counts, so that all instances find the same row.
+                meanings
+                    .entry(hash(own.as_ref()), |other| meaning_at(other) == own, rehash)
+                    .or_insert(offset);
+            }
+            meanings
+        });
+        let found = meanings.find(hash(Some(meaning)), |offset| meaning_at(offset).as_ref() == Some(meaning));
+        found.map(|offset| self.row_at(*offset))
+    }
+
+    /// Returns whether it has keys, and none is a number or a time.
+    pub(crate) fn has_only_text_keys(&self) -> bool {
+        *self.has_only_text_keys.get_or_init(|| {
+            let mut keys = self.rows().filter_map(|row| row.cell(0).text());
+            !self.is_empty() && keys.all(|key| !is_integer(key) && Meaning::of(key).is_none())
+        })
+    }
+
+    /// Returns whether `other`, a new file, has the same key column and rows, in any order of the rows and of the other columns.
+    pub fn has_same_rows(&self, other: &Self) -> bool {
+        if self.len() != other.len() || self.columns[0] != other.columns[0] {
+            return false;
+        }
+        // Some tools write no header without rows.
+        if self.is_empty() && other.columns.len() == 1 {
+            return true;
+        }
+        let places: Option<Vec<usize>> = self.columns.iter().map(|column| other.column(column)).collect();
+        let Some(places) = places.filter(|places| places.len() == other.columns.len()) else { return false };
+        self.rows().all(|row| {
+            let Some(theirs) = row.cell(0).text().and_then(|key| other.get(key)) else { return false };
+            let theirs = Vec::from_iter(theirs.cells());
+            row.cells().eq(places.iter().map(|place| theirs[*place]))
+        })
+    }
+
     /// Returns all rows, in the order of the file.
     pub fn rows(&self) -> impl Iterator<Item = Row<'_>> {
         self.offsets_from(0).map(|offset| self.row_at(offset))
@@ -212,7 +269,8 @@ impl Table {
     /// Returns the bytes that the content and the indexes occupy.
     pub fn memory(&self) -> usize {
         let sorted = self.sorted.iter().filter_map(OnceLock::get).map(|offsets| size_of_val(&**offsets));
-        self.content.len() + self.keys.offsets.allocation_size() + sorted.sum::<usize>()
+        let meanings = self.meanings.get().map_or(0, HashTable::allocation_size);
+        self.content.len() + meanings + self.keys.offsets.allocation_size() + sorted.sum::<usize>()
     }
 
     fn offsets_from(&self, first: u32) -> impl Iterator<Item = u32> {

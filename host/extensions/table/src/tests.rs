@@ -1,11 +1,17 @@
 use std::sync::Arc;
 
-use crate::{Table, TableName, scope};
+mod exports;
+
+use crate::{FileOptions, ParseError, Table, TableName, scope};
 
 const PLAIN: &str = "id,name,tier\n007,\"Bond, James\",gold\n8,Zoë,\n";
 
+fn read(file: &[u8], key: &str) -> Result<Table, ParseError> {
+    Table::parse(file, FileOptions::new(key, 1 << 20)).map(|parsed| parsed.table)
+}
+
 fn parse(text: &str) -> Table {
-    Table::parse(text.as_bytes(), "id").unwrap_or_else(|error| panic!("{text:?}: {error}"))
+    read(text.as_bytes(), "id").unwrap_or_else(|error| panic!("{text:?}: {error}"))
 }
 
 #[test]
@@ -23,6 +29,10 @@ fn files_as_people_save_them_give_the_same_table() {
         .flat_map(u16::to_le_bytes)
         .collect();
     let texts = [
+        "id|name|tier\n007|Bond, James|gold\n8|Zoë|\n(2 rows)\n",
+        "\"id\", \"name\", \"tier\"\n\"007\", \"Bond, James\", \"gold\"\n8, \"Zoë\", \"\"\n",
+        "id,\"name\n\",tier\r\n007,\"Bond, James\",gold\r\n8,Zoë,\r\n",
+        "[{\"id\":\"007\",\"name\":\"Bond, James\",\"tier\":\"gold\"},\n{\"id\":8,\"name\":\"Zoë\",\"tier\":\"\"}]\n",
         "id;name;tier\n007;Bond, James;gold\n8;Zoë;\n",
         "id\tname\ttier\n007\tBond, James\tgold\n8\tZoë\t",
         "\u{feff}ID,Name,TIER\r\n007,\"Bond, James\",gold\r\n\r\n,,\r\n8,Zoë,\r\n",
@@ -32,7 +42,7 @@ fn files_as_people_save_them_give_the_same_table() {
         "{\"id\":\"007\",\"Name\":\"Bond, James\",\"tier\":\"gold\"}\n\n{\"tier\":\"\",\"name\":\"Zo\\u00eb\",\"ID\":8}",
     ];
     for file in texts.map(Vec::from).into_iter().chain([utf16]) {
-        let table = Table::parse(&file, "Id").unwrap();
+        let table = read(&file, "Id").unwrap();
         assert_eq!(table.content(), parse(PLAIN).content(), "{}", String::from_utf8_lossy(&file));
     }
 }
@@ -65,10 +75,13 @@ fn errors_name_the_line_and_the_cause() {
         (b"{\"id\":1}\n{\"a\":1}", "line 2: the row lacks the key \"id\""),
         (b"{\"id\":1,\"ID\":2}", "line 1: the row has \"id\" twice"),
         (b"{\n\"id\":1}", "line 1: invalid JSON"),
-        (b"[{\"id\":1}]", "it is a JSON array"),
+        (b"[{\"id\":1},\n{\"a\":1}]", "line 2: the row lacks the key"),
+        (b"[{\"id\":1},\n{\"id\":2}", "line 2: invalid JSON"),
+        (b"[\"a\"]", "line 1: each item of the array must be an object"),
+        (b"\x1f\x8b\x08\0", "its gzip data is incomplete"),
         (b"PK\x03\x04", "it is a spreadsheet"),
     ] {
-        let error = Table::parse(file, "id").unwrap_err().to_string();
+        let error = read(file, "id").unwrap_err().to_string();
         assert!(error.starts_with(expected), "{}: {error}", String::from_utf8_lossy(file));
     }
 }
@@ -119,15 +132,46 @@ fn only_a_declared_table_can_be_read_and_only_during_a_call() {
 }
 
 #[test]
+fn rows_are_the_same_in_any_order() {
+    for (one, other, expected) in [
+        (PLAIN, "tier,name,id\n,Zoë,8\ngold,\"Bond, James\",007\n", true),
+        (PLAIN, "name,tier,id\n,Zoë,8\ngold,\"Bond, James\",007\n", false),
+        ("id,a\n1,2\n", "{\"id\":1,\"a\":2}", false),
+        ("id\n1\n", "id,a\n1,\n", false),
+        ("id,a\n", "id,b\n", false),
+    ] {
+        assert_eq!(
+            [parse(one).has_same_rows(&parse(other)), parse(other).has_same_rows(&parse(one))],
+            [expected; 2],
+            "{other}"
+        );
+    }
+    let (with_header, empty) = (parse("id,a\n"), parse(""));
+    assert!(with_header.has_same_rows(&empty) && !empty.has_same_rows(&with_header));
+}
+
+#[test]
 fn fuzz_files() {
-    let seeds =
-        [PLAIN, "Title here\nid;a\n1;\"x\ny\"\n", "{\"id\":1,\"a\":[null]}\n{\"id\":\"b\"}\n"].map(Vec::from);
-    weir_fuzz::fuzz(&seeds, |file, _| {
-        let Ok(table) = Table::parse(file, "id") else { return };
-        let stored = Table::from_content(table.content().clone()).unwrap();
-        assert_eq!(stored.rows().count(), table.len());
-        for row in table.rows() {
-            assert_eq!(stored.get(row.cell(0).text().unwrap()).unwrap().to_json(), row.to_json());
+    let seeds = [
+        PLAIN,
+        "Title here\nid;a\n1;\"x\ny\"\n",
+        "{\"id\":1,\"a\":[null]}\n{\"id\":\"b\"}\n",
+        "[{\"id\":1},\n{\"id\":\"2025-06-01 12:00:00.5+02\"}]",
+        "id\ta\n1.50\t\\N\n12:00:00\t\"x\\ty\n",
+        "\"id\"| \"a\nb\"\n1| \"x\"\n(1 row)\n",
+    ];
+    let names = ["id", "a"].map(str::to_owned);
+    weir_fuzz::fuzz(&seeds.map(Vec::from), |file, _| {
+        for (format, columns) in
+            [(None, None), (None, Some(&names[..])), (Some("csv"), None), (Some("mysql"), None)]
+        {
+            let options = FileOptions { format, columns, ..FileOptions::new("id", 1 << 20) };
+            let Ok(parsed) = Table::parse(file, options) else { continue };
+            let stored = Table::from_content(parsed.table.content().clone()).unwrap();
+            assert_eq!(stored.rows().count(), parsed.table.len());
+            for row in parsed.table.rows() {
+                assert_eq!(stored.get(row.cell(0).text().unwrap()).unwrap().to_json(), row.to_json());
+            }
         }
     });
 }

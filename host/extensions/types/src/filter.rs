@@ -71,6 +71,11 @@ pub trait MessageFilter: Send {
         false
     }
 
+    /// Returns whether this is a transform that is known to hash, mask or replace a part of a message.
+    fn masks(&self, _part: MessagePart<'_>) -> bool {
+        false
+    }
+
     /// Returns the parts of the payload that a built-in filter reads.
     fn payload_reads(&self) -> Vec<PayloadRead> {
         Vec::new()

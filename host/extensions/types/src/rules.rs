@@ -19,10 +19,25 @@ pub struct RuleName {
 pub struct RuleMatches {
     /// The rules.
     pub rules: Arc<[RuleName]>,
-    /// The number of messages, apart from tombstones.
+    /// One for each rule.
+    pub counts: Vec<RuleCounts>,
+}
+
+/// How often one rule has found a value.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RuleCounts {
+    /// The messages in which it could have. That excludes tombstones, and those in which its path leads through a null or
+    /// an empty list.
     pub messages: u64,
-    /// For each rule, the messages in which it has found a value other than null.
-    pub counts: Vec<u64>,
+    /// The messages in which it has found a value other than null.
+    pub matches: u64,
+}
+
+impl RuleCounts {
+    /// Returns whether the rule has found nothing, although it could have.
+    pub fn is_unmatched(self) -> bool {
+        self.messages > 0 && self.matches == 0
+    }
 }
 
 impl RuleMatches {
@@ -31,17 +46,19 @@ impl RuleMatches {
         if self.rules != other.rules {
             return self.clone_from(other);
         }
-        self.messages += other.messages;
-        self.counts.iter_mut().zip(&other.counts).for_each(|(sum, count)| *sum += count);
+        for (sum, counts) in self.counts.iter_mut().zip(&other.counts) {
+            sum.messages += counts.messages;
+            sum.matches += counts.matches;
+        }
     }
 
-    /// Returns each rule with its count.
-    pub fn iter(&self) -> impl Iterator<Item = (&RuleName, u64)> {
+    /// Returns each rule with its counts.
+    pub fn iter(&self) -> impl Iterator<Item = (&RuleName, RuleCounts)> {
         self.rules.iter().zip(self.counts.iter().copied())
     }
 }
 
-/// A part of a message that an allow list can hide.
+/// A part of a message that a redaction can hide or mask.
 #[derive(Clone, Copy, Debug)]
 pub enum MessagePart<'a> {
     /// A part of the payload.

@@ -30,6 +30,11 @@ pub trait MessageTransform: Send {
         false
     }
 
+    /// See [`MessageFilter::masks`].
+    fn masks(&self, _part: MessagePart<'_>) -> bool {
+        false
+    }
+
     /// See [`MessageFilter::check_schemas`].
     fn check_schemas(&self, _topics: &[TopicSchemas]) -> Result<(), String> {
         Ok(())
@@ -134,6 +139,10 @@ impl MessageFilter for Transforming {
 
     fn hides(&self, part: MessagePart<'_>) -> bool {
         self.transform.hides(part)
+    }
+
+    fn masks(&self, part: MessagePart<'_>) -> bool {
+        self.transform.masks(part)
     }
 
     fn check_schemas(&self, topics: &[TopicSchemas]) -> Result<(), String> {

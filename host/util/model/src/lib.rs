@@ -58,7 +58,9 @@ pub use quarantine::{
 };
 pub use rocketmq::{RocketmqGroup, RocketmqQueue, RocketmqTopic};
 pub use subscription::{Notice, SubscriptionDetails, SubscriptionSummary};
-pub use table::{ManifestTable, TableChange, TableDetails, TableList, TableOptions, TableRead, TableVersion};
+pub use table::{
+    LookupCounts, ManifestTable, TableChange, TableDetails, TableList, TableOptions, TableRead, TableVersion,
+};
 
 /// Converts a time to the API's format, milliseconds since the Unix epoch. An earlier time becomes zero.
 pub fn timestamp(time: SystemTime) -> u64 {

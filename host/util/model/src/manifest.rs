@@ -72,6 +72,9 @@ pub struct Plan {
     /// The effects on each subscription. Applying computes them only on request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub preview: Option<ChangePreview>,
+    /// Doubts about the files of tables. They do not prevent a strict apply.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// One change of a [`Plan`].

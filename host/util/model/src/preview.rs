@@ -1,6 +1,10 @@
 //! Types for trying a binding on recent messages.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
+
+use crate::LookupCounts;
 
 /// The first line of the reason for which a strict apply is refused. Each further line is a warning.
 pub const STRICT_REFUSAL: &str = "nothing was applied, because the preview has warnings:";
@@ -66,6 +70,9 @@ pub struct SubscriptionChange {
     pub refused: Vec<String>,
     /// Assumptions that the result depends on.
     pub notes: Vec<String>,
+    /// The lookups of its chain afterwards in the batches that were read, for each table that the caller may read.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub lookups: BTreeMap<String, LookupCounts>,
 }
 
 /// A number of messages, with examples.

@@ -24,6 +24,27 @@ pub struct TableDetails {
     pub memory: u64,
     /// The bindings and the lister that read it. Only the details of a single table have them.
     pub used_by: Vec<String>,
+    /// The lookups of filters and transforms on that instance, since it started.
+    pub lookups: LookupCounts,
+}
+
+/// Numbers of lookups in a table.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case", default)]
+#[non_exhaustive]
+pub struct LookupCounts {
+    /// Those that found a row.
+    pub hits: u64,
+    /// Those that found none.
+    pub misses: u64,
+}
+
+impl std::ops::AddAssign for LookupCounts {
+    fn add_assign(&mut self, other: Self) {
+        self.hits += other.hits;
+        self.misses += other.misses;
+    }
 }
 
 /// One version of a lookup table.
@@ -68,6 +89,8 @@ pub struct TableChange {
     pub outcome: String,
     /// The table afterwards.
     pub table: TableDetails,
+    /// Why the rows may not be those that were exported, or a lookup may miss them.
+    pub warnings: Vec<String>,
 }
 
 /// The options of a put.
@@ -88,6 +111,15 @@ pub struct TableOptions {
     pub expect_rows: Option<u64>,
     /// Accepts a version that is empty, drops more than half of the rows or a column, or has another key column.
     pub force: bool,
+    /// The format of the file: `csv`, `tsv`, `pipes`, `mysql`, `postgres` or `json`. By default it is detected.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub format: Option<String>,
+    /// The encoding of a file that is neither UTF-8 nor UTF-16, such as `windows-1252`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub encoding: Option<String>,
+    /// The columns of a file without a header, separated by commas.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub columns: Option<String>,
 }
 
 /// A table in a [`Manifest`](crate::Manifest).
@@ -108,6 +140,15 @@ pub struct ManifestTable {
     /// In an export, whether a manifest has put the rows.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_file: bool,
+    /// The format of the file: `csv`, `tsv`, `pipes`, `mysql`, `postgres` or `json`. By default it is detected.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub format: Option<String>,
+    /// The encoding of a file that is neither UTF-8 nor UTF-16, such as `windows-1252`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub encoding: Option<String>,
+    /// The columns of a file without a header.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub columns: Option<Vec<String>>,
 }
 
 /// A table that a filter read, or reads, for a message.

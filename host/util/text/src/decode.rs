@@ -69,7 +69,10 @@ impl Encoding {
     }
 
     /// Decodes bytes without normalising them. `line` is the number of their first line, for error messages.
-    pub(crate) fn decode(self, bytes: &[u8], line: usize) -> Result<Cow<'_, str>, TextError> {
+    ///
+    /// # Errors
+    /// Fails if they are not valid in this encoding.
+    pub fn decode(self, bytes: &[u8], line: usize) -> Result<Cow<'_, str>, TextError> {
         let unit = match self {
             Self::Utf16Le => u16::from_le_bytes,
             Self::Utf16Be => u16::from_be_bytes,

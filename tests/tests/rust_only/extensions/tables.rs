@@ -159,3 +159,41 @@ fn a_native_lister_reads_a_table() {
     );
     assert_refused(run(&weir, "table remove out"), "in use by the lister demo.CatalogueLister");
 }
+
+#[test]
+fn unchanged_rows_only_renew() {
+    let weir = Home::new().start();
+    for (first, again) in [("id,a,b\n1,x,y\n2,,\n", "b,a,id\n,,2\ny,x,1\n"), ("id,a,b\n", "")] {
+        put(&weir, first, " --key id --force").unwrap();
+        let before = weir.get("/weir/v1/tables/out");
+        assert!(put(&weir, again, " --dry-run").unwrap().contains("nothing would change"));
+        assert!(put(&weir, again, "").unwrap().starts_with("renewed"));
+        let after = weir.get("/weir/v1/tables/out");
+        assert_eq!([&after["active"], &after["previous"]], [&before["active"], &before["previous"]]);
+    }
+}
+
+#[test]
+fn options_of_a_file_work_in_a_put_and_in_a_manifest() {
+    let (weir, directory) = (Home::new().start(), tempfile::tempdir().unwrap());
+    let path = directory.path().display();
+    fs::write(directory.path().join("rows"), b"\"a\" 1\tM\xfcller\n").unwrap();
+    let put = |options: &str| run(&weir, &format!("table put out {path}/rows --key id --force{options}"));
+    assert_refused(put(""), "--encoding");
+    assert_refused(put(" --encoding latin-1"), "--columns");
+    assert!(put(" --encoding latin-1 --columns id,name").unwrap().contains("--format mysql"));
+    assert!(!put(" --encoding latin-1 --columns id,name --format mysql").unwrap().contains("warning"));
+    let expected = json!({"id": "\"a\" 1", "name": "Müller"});
+    assert_eq!(weir.get("/weir/v1/tables/out/rows"), expected);
+
+    let table = "key = 'id'\nfile = 'rows'\nencoding = 'windows-1252'\ncolumns = ['id', 'name']\n";
+    let manifest =
+        format!("[[tables]]\nname = 'guessed'\n{table}[[tables]]\nname = 'named'\nformat = 'mysql'\n{table}");
+    fs::write(directory.path().join("weir.toml"), manifest).unwrap();
+    let printed = run(&weir, &format!("apply {path} --strict")).unwrap();
+    assert!(
+        printed.contains("warning: the table guessed, line 1") && printed.matches("warning").count() == 1,
+        "{printed}"
+    );
+    assert_eq!(weir.get("/weir/v1/tables/named/rows"), expected);
+}

@@ -16,7 +16,7 @@ const KINDS = {
   paused: ["Paused", "bad"],
   "unusable-table": ["Unusable table", "bad"],
   "rejects-all": ["Rejects everything", "bad"],
-  "rule-unmatched": ["Rule finds nothing", "bad"],
+  "rule-unmatched": ["Stopped matching", "bad"],
   "refused-role": ["Refused role", "warn"],
   quarantine: ["Quarantine", "warn"],
   warning: ["Warning", "warn"],
@@ -31,7 +31,7 @@ const GATEWAY_REFRESH_MS = 30_000;
 
 /** @param {Attention} item */
 function subject({ kind, topic, subscription, group, class: name, path, table: lookup }) {
-  if (lookup) return link(lookup, href("tables", { search: lookup }));
+  if (lookup && !topic && !group) return link(lookup, href("tables", { search: lookup }));
   if (path) return code(path);
   if (group) return link(group, href("groups", { search: group }));
   if (!topic && !name) return h("span", "", "Other instances");

@@ -1,4 +1,4 @@
-//! Metrics of single steps of chains: filters that have stopped accepting, and the matches of redaction rules.
+//! Metrics of single steps of chains: filters that have stopped accepting or finding rows, and the matches of redaction rules.
 
 use std::collections::BTreeMap;
 
@@ -31,35 +31,46 @@ fn labels(cluster: &str, step: &StepReport) -> Labels {
 
 pub(super) fn register(admin: &Admin, registry: &mut Registry) {
     // A chain can have a class twice, and a path can be both allowed and changed.
-    let [mut filters, mut rules] = <[BTreeMap<Labels, Values>; 2]>::default();
+    let [mut filters, mut rules, mut tables] = <[BTreeMap<Labels, Values>; 3]>::default();
     for step in admin.bindings.step_reports() {
         let with = |more: Labels| [labels(&admin.options.cluster, &step), more].concat();
         if step.matches.rules.is_empty() {
             filters.entry(with(vec![("class", Label::new(&step.class))])).or_default().is_stopped |=
                 step.stop.is_some();
         }
+        for (table, stop) in &step.table_stops {
+            tables.entry(with(vec![("table", Label::new(table))])).or_default().is_stopped |= stop.is_some();
+        }
         let Some(BindingId::Required(required)) = &step.binding else { continue };
-        for ((rule, matches), stop) in step.matches.iter().zip(&step.rule_stops) {
+        for ((rule, counts), stop) in step.matches.iter().zip(&step.rule_stops) {
             let key = with(vec![("required", Label::new(required)), ("rule", Label::new(&rule.text))]);
-            let values = Values { is_stopped: stop.is_some(), messages: step.matches.messages, matches };
+            let values =
+                Values { is_stopped: stop.is_some(), messages: counts.messages, matches: counts.matches };
             rules.entry(key).or_insert(values);
         }
     }
-    let [mut filters, mut rules] = [filters, rules].map(Vec::from_iter);
+    let [mut filters, mut rules, mut tables] = [filters, rules, tables].map(Vec::from_iter);
     let limit =
         |all: &mut Vec<(Labels, Values)>| retain_highest(all, &[|(_, values)| values.is_stopped.into()]);
-    let help =
-        "Filters and redaction rules that have no series of their own because the series limit was reached";
-    registry.register("weir_steps_left_out", help, gauge(limit(&mut filters) + limit(&mut rules)));
+    let help = "Filters, lookups and redaction rules that have no series of their own because the series limit was reached";
+    registry.register(
+        "weir_steps_left_out",
+        help,
+        gauge(limit(&mut filters) + limit(&mut rules) + limit(&mut tables)),
+    );
 
     let mut series = Series::new(registry, filters.iter().map(|(labels, values)| (labels.clone(), values)));
     let help = "1 while a filter that used to accept messages rejects all of them, 0 otherwise";
     series.gauge("weir_filter_stopped_accepting", help, |values| values.is_stopped.into());
 
+    let mut series = Series::new(registry, tables.iter().map(|(labels, values)| (labels.clone(), values)));
+    let help = "1 while lookups that used to find rows in a table find none, 0 otherwise";
+    series.gauge("weir_table_stopped_matching", help, |values| values.is_stopped.into());
+
     let mut series = Series::new(registry, rules.iter().map(|(labels, values)| (labels.clone(), values)));
     let help = "1 while a redaction rule or allowed path that used to match finds nothing, 0 otherwise";
     series.gauge("weir_redaction_rule_stopped_matching", help, |values| values.is_stopped.into());
-    let help = "Messages to which a redaction rule has been applied, apart from tombstones";
+    let help = "Messages in which a redaction rule could have found a value";
     series.counter("weir_redaction_rule_messages", help, |values| values.messages);
     let help = "Messages in which a redaction rule has found a value other than null";
     series.counter("weir_redaction_rule_matches", help, |values| values.matches);

@@ -19,6 +19,12 @@ pub(super) fn register(tables: &[TableDetails], registry: &mut Registry) {
     series.gauge("weir_table_age_seconds", "Time since the table was last put or rolled back", |table| {
         timestamp(SystemTime::now()).saturating_sub(table.renewed_at) / 1000
     });
+    series.counter("weir_table_hits", "Lookups of filters and transforms that found a row", |table| {
+        table.lookups.hits
+    });
+    series.counter("weir_table_misses", "Lookups of filters and transforms that found no row", |table| {
+        table.lookups.misses
+    });
     let help = "1 while the table has exceeded its maximum age or this instance lacks it, 0 otherwise";
     series.gauge("weir_table_unusable", help, |table| table.problem.is_some().into());
 }

@@ -195,7 +195,7 @@ pub(crate) async fn find(
 /// Stands for a rule in a reason, unless the caller may know its path.
 const A_RULE: &str = "a rule";
 
-/// Returns the items for a filter that has stopped accepting, and for rules that have stopped matching.
+/// Returns the items for a filter that has stopped accepting, and for rules and lookups that have stopped matching.
 fn stops(step: &StepReport) -> Vec<Attention> {
     let required =
         if let Some(BindingId::Required(name)) = &step.binding { Some(name.to_string()) } else { None };
@@ -233,7 +233,16 @@ fn stops(step: &StepReport) -> Vec<Attention> {
         );
         Some(Attention { rule: Some(rule.text.clone()), ..item(AttentionKind::RuleUnmatched, reason, (*stop)?) })
     });
-    filter.into_iter().chain(rules).collect()
+    let lookups = step.table_stops.iter().filter_map(|(table, stop)| {
+        let stop = (*stop)?;
+        let reason = format!(
+            "{}{place} used to find rows in the table {table}, and has found none in the last {} lookups; a producer, the \
+             export or an earlier transform may have changed the keys. `weir message why` shows the key of a message",
+            step.class, stop.messages
+        );
+        Some(Attention { table: Some(table.to_string()), ..item(AttentionKind::RuleUnmatched, reason, stop) })
+    });
+    filter.into_iter().chain(rules).chain(lookups).collect()
 }
 
 fn rewind_command(step: &StepReport, since: u64) -> Option<String> {

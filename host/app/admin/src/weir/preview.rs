@@ -22,6 +22,7 @@ mod reveal;
 pub(crate) mod routes;
 pub(crate) mod topics;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,6 +31,8 @@ use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use tokio::time::{Instant, timeout_at};
 use weir_filter::{BindingId, Bindings};
+use weir_model::LookupCounts;
+use weir_table::scope::Lookups;
 use weir_types::TopicName;
 
 use self::changes::Changes;
@@ -95,6 +98,14 @@ impl Comparison {
     fn late(&self) -> ApiError {
         let reason = format!("the preview stopped at the limit of {} s", self.extent.timeout.as_secs());
         ApiError::new(StatusCode::GATEWAY_TIMEOUT, reason)
+    }
+
+    /// Leaves out the tables that the caller may not read, because hits reveal keys.
+    fn visible(&self, lookups: &Lookups) -> BTreeMap<String, LookupCounts> {
+        let own = lookups
+            .iter()
+            .filter(|(name, _)| self.access.caller.is_superuser || self.extent.covers(name.tenant()));
+        own.map(|(name, counts)| (name.to_string(), *counts)).collect()
     }
 
     fn check_time(&self) -> ApiResult<()> {

@@ -185,7 +185,7 @@ async fn seen_paths(access: &Access, topic: &TopicName, chain: &Pinned) -> ApiRe
     let select = move |worker: &mut Worker, batch: &ReplayBatch| {
         let rows = with_view(batch, chain.reads(), |view| worker.evaluate_steps(&chain, view).len())?;
         let matches = worker.matches();
-        let seen = matches.iter().flat_map(|(_, it)| it.iter()).filter(|(_, count)| *count > 0);
+        let seen = matches.iter().flat_map(|(_, it)| it.iter()).filter(|(_, counts)| counts.matches > 0);
         let seen = Arc::new(Vec::from_iter(seen.map(|(rule, _)| rule.text.clone())));
         Ok((0..).take(rows).map(|row| Item { row, bytes: 0, value: Arc::clone(&seen) }).collect())
     };

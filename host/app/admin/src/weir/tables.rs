@@ -13,7 +13,7 @@ use serde_json::{Map, Value};
 use weir_commit::Proposal;
 use weir_model::{AuditRecord, TableChange, TableDetails, TableList, TableOptions};
 use weir_registry::{NewTable, TableError};
-use weir_table::{Table, TableName};
+use weir_table::{FileOptions, Parsed, Table, TableName};
 
 use super::commit::in_turn;
 use super::extensions::blocking;
@@ -37,7 +37,7 @@ const ROWS_PER_CHUNK: usize = 256;
 pub(crate) fn routes() -> Api {
     let one = get(show, "Get a lookup table's versions and uses")
         .put(put, "Create, replace or renew a lookup table")
-        .file("CSV, TSV or JSON Lines")
+        .file("CSV, TSV or JSON, which may be compressed with gzip")
         .delete(remove, "Remove a lookup table that nothing reads");
     let row = Content::json::<Map<String, Value>>();
     let rows = Content::lines::<Map<String, Value>>();
@@ -80,20 +80,40 @@ async fn show(access: Access, name: TableName) -> ApiResult<Json<TableDetails>> 
     Ok(Json(table))
 }
 
-/// Parses a file. Without `key`, the table keeps its key column. Blocks.
+/// What a request says about a file.
+pub(crate) struct FileSettings {
+    /// Without it, the table keeps its key column.
+    pub(crate) key: Option<String>,
+    pub(crate) format: Option<String>,
+    pub(crate) encoding: Option<String>,
+    pub(crate) columns: Option<Vec<String>>,
+}
+
+/// Returns the rows of a file, and the warnings about it. Blocks.
 pub(crate) fn parse(
     access: &Access,
     name: &TableName,
     file: &[u8],
-    key: Option<&str>,
-) -> Result<NewTable, String> {
+    settings: &FileSettings,
+) -> Result<(NewTable, Vec<String>), String> {
     let known =
         access.admin.extensions.table(name.as_str()).and_then(|it| it.active.columns.into_iter().next());
-    let key = key
+    let key = settings
+        .key
+        .as_deref()
         .or(known.as_deref())
         .ok_or_else(|| format!("the table {name} is new, so it needs a key column (--key)"))?;
-    let rows = Table::parse(file, key).map_err(|error| format!("the file is not a valid table: {error}"))?;
-    Ok(NewTable::new(rows, format!("a request from {}", access.peer)))
+    let options = FileOptions {
+        key,
+        format: settings.format.as_deref(),
+        encoding: settings.encoding.as_deref(),
+        columns: settings.columns.as_deref(),
+        max_bytes: access.admin.options.max_artifact_size.0,
+    };
+    let Parsed { table, warnings } =
+        Table::parse(file, options).map_err(|error| format!("the file is not a valid table: {error}"))?;
+    let new = NewTable::new(table, format!("a request from {}", access.peer));
+    Ok((new.matched_to(&access.admin.extensions, name), warnings))
 }
 
 /// Refuses an oversized file by its declared length, before any of it is buffered.
@@ -134,15 +154,23 @@ async fn put(
     let file = read_file(admin, body).await?;
     admin.refresh().await?;
     access.peer.activity.enter("reading the table");
-    let (caller, table, key) = (access.clone(), name.clone(), options.key);
-    let mut new = blocking(admin, move |_| parse(&caller, &table, &file, key.as_deref()))
+    let columns = options.columns.map(|names| names.split(',').map(str::to_owned).collect());
+    let settings =
+        FileSettings { key: options.key, format: options.format, encoding: options.encoding, columns };
+    let (caller, table) = (access.clone(), name.clone());
+    let (mut new, warnings) = blocking(admin, move |_| parse(&caller, &table, &file, &settings))
         .await?
         .map_err(ApiError::invalid)?;
+    // A wrong reading can be why rows are missing.
+    let explain = |error: ApiError| match warnings.first() {
+        Some(warning) => ApiError { reason: format!("{}. Note {warning}", error.reason), ..error },
+        None => error,
+    };
     let rows = new.details().rows;
     if let Some(expected) = options.expect_rows.filter(|expected| *expected != rows) {
-        return Err(ApiError::invalid(format!(
+        return Err(explain(ApiError::invalid(format!(
             "--expect-rows is {expected}, but the number of distinct keys in the file is {rows}. The table is unchanged"
-        )));
+        ))));
     }
     new.force = options.force;
     let change = commit(&access, &name, "table.put", move |proposal, name| {
@@ -157,7 +185,8 @@ async fn put(
             (true, false) => "renewed",
         })
     });
-    let change = change.await?;
+    let mut change = change.await.map_err(explain)?;
+    change.warnings = warnings;
     drop(permit);
     confirm(&access, &[name], "has been stored").await.map(|()| Json(change))
 }

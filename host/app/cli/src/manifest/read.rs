@@ -29,7 +29,7 @@ const BINDING_KEYS: &[&str] = &[
     "required",
     "except-roles",
 ];
-const TABLE_KEYS: &[&str] = &["name", "file", "key", "max-age"];
+const TABLE_KEYS: &[&str] = &["name", "file", "key", "max-age", "format", "encoding", "columns"];
 const CLASS_KEYS: &[&str] = &["class", "config", "config-json"];
 
 /// A manifest without its artifacts.
@@ -177,7 +177,17 @@ impl Files {
                 let max_age = item.text("max-age")?.as_deref().map(arguments::max_age).transpose();
                 table.max_age =
                     max_age.map_err(|reason| item.problem("max-age", &format!("is invalid: {reason}")))?;
+                table.format = item.text("format")?;
+                table.encoding = item.text("encoding")?;
+                table.columns = item.get("columns", "a list of names", texts)?;
                 let file = item.text("file")?;
+                if file.is_none()
+                    && (table.format.is_some() || table.encoding.is_some() || table.columns.is_some())
+                {
+                    return Err(
+                        item.problem("file", "is missing; format, encoding and columns apply only to a file")
+                    );
+                }
                 // Otherwise the manifest would work only on a server that has the table already.
                 if file.is_some() && table.key.is_none() {
                     return Err(item.problem("key", "is missing; a table with a file needs it"));
@@ -374,11 +384,13 @@ impl<'a> Item<'a> {
         });
         details.all_consumers = self.get("all-consumers", "true or false", Value::as_bool)?.unwrap_or(false);
         details.required = self.text("required")?;
-        let roles =
-            |value: &Value| value.as_array()?.iter().map(|it| Some(it.as_str()?.to_owned())).collect();
-        details.except_roles = self.get("except-roles", "a list of roles", roles)?.unwrap_or_default();
+        details.except_roles = self.get("except-roles", "a list of roles", texts)?.unwrap_or_default();
         Ok(details)
     }
+}
+
+fn texts(value: &Value) -> Option<Vec<String>> {
+    value.as_array()?.iter().map(|item| Some(item.as_str()?.to_owned())).collect()
 }
 
 /// Fails for the values that JSON lacks.

@@ -87,9 +87,12 @@ impl Evaluator {
             let mut schemas = TopicSchemas::new("the last message", Arc::clone(format));
             schemas.versions = self.samples.iter().map(|it| Arc::clone(&it.message.format)).collect();
             schemas.versions.dedup_by(|one, other| Arc::ptr_eq(one, other));
-            schemas.seen =
-                matches.iter().filter(|(_, count)| *count > 0).map(|(rule, _)| rule.text.clone()).collect();
-            let unmatched = matches.iter().filter(|(_, count)| *count == 0 && matches.messages > 0);
+            schemas.seen = matches
+                .iter()
+                .filter(|(_, counts)| counts.matches > 0)
+                .map(|(rule, _)| rule.text.clone())
+                .collect();
+            let unmatched = matches.iter().filter(|(_, counts)| counts.is_unmatched());
             let unmatched = unmatched.map(|(rule, _)| format!("{} matches none of the messages", rule.text));
             filter
                 .warnings(format)

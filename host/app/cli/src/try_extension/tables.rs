@@ -9,7 +9,7 @@ use weir_client::Admin;
 use weir_host::unstable::Parts;
 use weir_registry::{ConfiguredExtension, NewTable, Reader};
 use weir_server::config::MAX_ARTIFACT_SIZE;
-use weir_table::{Table, TableName};
+use weir_table::{FileOptions, Table, TableName};
 use weir_types::Kind;
 
 use super::LocalExtension;
@@ -44,7 +44,18 @@ fn put(host: &Parts, name: &TableName, file: &[u8], key: &str) -> anyhow::Result
     if host.registry.table(name.as_str()).is_some() {
         bail!("the table {name} is given twice");
     }
-    let mut new = NewTable::new(Table::parse(file, key)?, String::new());
+    let explain = |text: String| match text.contains(" --") {
+        true => {
+            format!("{text}. Only `weir table put` has these options: put the table, and try with --topic")
+        }
+        false => text,
+    };
+    let parsed = Table::parse(file, FileOptions::new(key, MAX_ARTIFACT_SIZE.0))
+        .map_err(|error| anyhow::Error::msg(explain(error.to_string())))?;
+    for warning in parsed.warnings.into_iter().map(explain) {
+        crate::output::note(&format!("warning: the table {name}, {warning}"));
+    }
+    let mut new = NewTable::new(parsed.table, String::new());
     new.force = true;
     Ok(host.committer.commit(|proposal| proposal.classes.put_table(name, &new).map(|_| ((), ())))??)
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::Instant;
-use weir_filter::{FilterVersion, SubscriptionSchedule};
+use weir_filter::{ChainRevision, SubscriptionSchedule};
 use weir_pipeline::DecodedMessages;
 use weir_store::StoreError;
 use weir_types::{Position, StoredEntry};
@@ -45,8 +45,8 @@ struct DispatcherState {
     /// Entries read ahead for the next round. Empty if that round does its own read.
     entries: Vec<StoredEntry>,
     decoded: Vec<(Position, Box<dyn DecodedMessages>)>,
-    /// The filter versions used in the last round, or `None` if it was unfiltered.
-    last_versions: Option<Arc<[FilterVersion]>>,
+    /// The filters of the last round, or `None` if it was unfiltered.
+    last_revision: Option<ChainRevision>,
     /// Registers the subscription as a user of the topic's decoded-entry cache.
     cache_user: Option<Arc<()>>,
 }
@@ -69,7 +69,7 @@ pub(crate) async fn dispatch(subscription: Arc<Subscription>) {
         schedule: SubscriptionSchedule::new(&subscription.topic.schedule),
         entries: Vec::new(),
         decoded: Vec::new(),
-        last_versions: None,
+        last_revision: None,
         cache_user: None,
     };
     while !subscription.stop.is_cancelled() {
@@ -77,20 +77,23 @@ pub(crate) async fn dispatch(subscription: Arc<Subscription>) {
         let newest = subscription.inbox().map_or(stored, Inbox::last);
         let generation = Some(subscription.topic.context.bindings.generations());
         let filters_changed = std::mem::replace(&mut filters, generation) != generation;
-        let has_chain_changed =
-            filters_changed && has_chain_changed(&subscription, dispatcher.last_versions.as_ref()).await;
+        let has_chain_changed = filters_changed
+            && dispatcher
+                .last_revision
+                .as_mut()
+                .is_none_or(|revision| !revision.is_current(subscription.chain().as_deref()));
         let (work, epoch, needs_poll, budgets, done) = {
             let mut state = subscription.state.lock();
             subscription.close_outdated(&mut state);
             if filters_changed {
                 state.pause.unpause();
-                state.retry_halted_now(Instant::now());
-                state.forget_evidence();
             }
             if has_chain_changed {
+                state.retry_halted_now(Instant::now());
+                state.forget_evidence();
                 state.retry_waiting_now(Instant::now());
             }
-            let has_waiting = dispatcher.last_versions.is_some() && state.has_waiting_messages();
+            let has_waiting = dispatcher.last_revision.is_some() && state.has_waiting_messages();
             let work = state.next_action(Instant::now(), newest);
             let budgets = match work {
                 NextAction::Read { .. } | NextAction::Replay { .. } => state.consumers.available_budgets(),
@@ -188,18 +191,6 @@ pub(crate) async fn dispatch(subscription: Arc<Subscription>) {
             }
         }
     }
-}
-
-/// Returns whether there are withheld or rescheduled messages, and the chain has changed or been removed
-/// since it had the versions `before`.
-async fn has_chain_changed(subscription: &Subscription, before: Option<&Arc<[FilterVersion]>>) -> bool {
-    let Some(before) = before.filter(|_| subscription.state.lock().has_waiting_messages()) else {
-        return false;
-    };
-    let Some(chain) = subscription.chain() else { return true };
-    // Pinning configures a new version, which can be slow.
-    let current = tokio::task::spawn_blocking(move || Arc::clone(chain.pin().versions())).await;
-    current.is_ok_and(|current| current != *before)
 }
 
 /// Drops the pending entries of a non-persistent topic, unless a consumer has permits and is merely slow.

@@ -2,41 +2,89 @@
 
 #![expect(clippy::needless_pass_by_value, reason = "the library's signature")]
 
-use std::borrow::Cow;
 use std::collections::HashMap;
 
 use cel::ExecutionError;
-use cel::common::types::{CelMap, CelMapKey, CelOptional, CelString};
+use cel::common::types::{CelBytes, CelMap, CelMapKey, CelOptional, CelString};
 use cel::common::value::{CowVal, Val};
 use serde_json::Value as Json;
 use weir_schema::decode::{BYTES_PER_STEP, Value};
-use weir_table::{Cell, Row, scope};
+use weir_table::{Cell, Key, Row, scope};
 
 use super::{Args, CallResult};
 use crate::budget;
 use crate::failure::refused;
 use crate::payload::to_cel;
-use crate::value::{self, Note, alternative, boolean, noted};
+use crate::time::{Moment, Role};
+use crate::value::{self, Note, Origin, alternative, boolean, noted};
 
+/// Whole doubles below this, which is 2 to the power of 24, have not been rounded, even if they were written as floats.
+const EXACT_DOUBLES: f64 = 16_777_216.0;
+
+/// A number with more digits than this was no double when it was written.
+const MAX_DOUBLE_DIGITS: usize = 17;
+
+/// Returns a string or an exact number as a key.
 #[inline]
-fn key_text<'a>(key: &'a dyn Val) -> Option<Cow<'a, str>> {
-    value::text(key).map(Cow::Borrowed).or_else(|| Some(value::integer(key)?.to_string().into()))
+fn plain_key<'a>(key: &'a dyn Val) -> Option<Key<'a>> {
+    if let Some(text) = value::text(key) {
+        return Some(Key::Text(text));
+    }
+    match (value::integer(key), value::note(key)) {
+        (Some(number), Some(Note::UnnamedMember)) => Some(Key::Member(number)),
+        (Some(number), _) => Some(Key::Number(number.to_string())),
+        (None, Some(Note::Exact(digits, origin)))
+            if *origin == Origin::Decimal || digits.len() > MAX_DOUBLE_DIGITS =>
+        {
+            digits.to_plain().map(Key::Number)
+        }
+        (None, _) => {
+            let whole =
+                value::double(key).filter(|number| number.fract() == 0.0 && number.abs() < EXACT_DOUBLES)?;
+            Some(Key::Number((whole as i64).to_string()))
+        }
+    }
 }
 
-/// Reads the row with either reading of the key, such as the number or the symbol of an enum. A key of another type fails,
-/// because missing every row would give a wrong verdict silently.
+/// Returns all readings of a value, such as the number and the symbols of an enum member.
+fn readings<'a>(key: &'a dyn Val) -> Vec<Key<'a>> {
+    let mut keys = Vec::new();
+    for reading in std::iter::successors(Some(key), |reading| Some(alternative(*reading)? as &dyn Val)) {
+        keys.extend(plain_key(reading));
+        match Moment::of(reading) {
+            Some(Moment { nanos, role: Role::Instant, .. }) => keys.push(Key::Instant(nanos)),
+            Some(Moment { nanos, role: Role::Span, .. }) => keys.push(Key::TimeOfDay(nanos)),
+            _ => {}
+        }
+        // Tools export bytes in too many ways for them to be the only reading.
+        if let Some(bytes) = reading.downcast_ref::<CelBytes>()
+            && alternative(key).is_some()
+        {
+            keys.push(Key::Bytes(bytes.inner()));
+        }
+    }
+    keys
+}
+
+/// Reads the row of a key. One that could miss its row fails, because that would give a wrong verdict silently.
 #[inline]
 fn find<T>(args: &Args<'_, '_>, read: impl Fn(Row<'_>) -> T) -> Result<Option<T>, ExecutionError> {
     let (table, key) = (value::text(&*args[0]).unwrap_or_default(), &*args[1]);
-    let get = |key: Cow<'_, str>| scope::with_row(table, &key, |row| row.map(&read)).map_err(refused);
-    match (key_text(key).map(get).transpose()?, alternative(key).and_then(key_text)) {
-        (Some(None) | None, Some(second)) => get(second),
-        (Some(found), _) => Ok(found),
-        (None, None) => Err(refused(format!(
-            "a table's key must be a string or an integer, but is {}",
-            key.get_type().name()
-        ))),
+    if value::is_absent(key) {
+        return Err(refused("a table's key is an optional field that is not set; test for it with has(...)"));
     }
+    let keys = match value::note(key).is_none().then(|| plain_key(key)).flatten() {
+        Some(only) => &[only][..],
+        None => &readings(key)[..],
+    };
+    if keys.is_empty() {
+        let found = key.get_type().name();
+        let doubt = if value::double(key).is_some() { ", which may have been rounded" } else { "" };
+        return Err(refused(format!(
+            "a table's key must be a string or an integer, a decimal or a time, but is {found}{doubt}"
+        )));
+    }
+    scope::with_row_of(table, keys, |row| row.map(read)).map_err(refused)
 }
 
 /// `key in table(name)`.

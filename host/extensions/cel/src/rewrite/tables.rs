@@ -86,8 +86,11 @@ impl Rewriter {
         columns.extend(column.map(str::to_owned));
         let mut key = key.clone();
         self.steps += 4;
-        if !matches!(self.visit(&mut key)?, StaticType::Text | StaticType::Number | StaticType::Unknown) {
-            return Err("a table's key must be a string or an integer".into());
+        if !matches!(
+            self.visit(&mut key)?,
+            StaticType::Text | StaticType::Number | StaticType::Time | StaticType::Unknown
+        ) {
+            return Err("a table's key must be a string or an integer, a decimal or a time".into());
         }
         Ok(call(
             function,

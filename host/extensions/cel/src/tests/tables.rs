@@ -1,6 +1,6 @@
 use std::sync::Arc;
 
-use weir_table::{Table, TableName, scope};
+use weir_table::{FileOptions, Table, TableName, scope};
 
 use super::{ORDER, assert_fails, compile, on_json};
 
@@ -10,7 +10,10 @@ fn with_tables(expression: &str) -> Result<bool, String> {
         ("typed", "{\"id\":8,\"limit\":9.5,\"tags\":[\"x\"],\"note\":null}"),
     ];
     let parse = |(name, file): (_, &str)| {
-        (TableName::new(name).unwrap(), Arc::new(Table::parse(file.as_bytes(), "id").unwrap()))
+        (
+            TableName::new(name).unwrap(),
+            Arc::new(Table::parse(file.as_bytes(), FileOptions::new("id", 0)).unwrap().table),
+        )
     };
     scope::reading(Arc::new(files.map(parse).into()), || on_json(expression, ORDER))
 }

@@ -8,11 +8,14 @@ use std::time::{Duration, Instant};
 use weir_registry::{ConfiguredExtension, Unavailable, VersionIdentity};
 use weir_runtime::LogContext;
 use weir_schema::decode::Format;
+use weir_table::scope::Lookups;
 use weir_types::{ClassName, Field, MessageFilter, Messages, RuleMatches, TopicSchemas};
 
 use super::outcome::{PauseReason, Paused};
 use super::trends::Sample;
-use super::{CallableFilter, Chain, ChainCounts, FilterVersion, MAX_HUNG_CALLS, ResolvedFilters};
+use super::{
+    CallableFilter, Chain, ChainCounts, ChainRevision, FilterVersion, MAX_HUNG_CALLS, ResolvedFilters,
+};
 use crate::binding::OnFailure;
 use crate::breaker::{Evidence, SharedBreaker};
 use crate::required::copies::SOURCE_PROPERTY;
@@ -105,6 +108,16 @@ impl Pinned {
     /// Returns the filters and their pinned versions, in order.
     pub fn versions(&self) -> &Arc<[FilterVersion]> {
         &self.resolved.versions
+    }
+
+    /// Returns what the verdicts depend on.
+    pub fn revision(&self) -> ChainRevision {
+        ChainRevision {
+            binding: Arc::clone(&self.chain.binding),
+            generation: self.resolved.generation,
+            steps: Arc::clone(&self.resolved.revisions),
+            versions: Arc::clone(&self.resolved.versions),
+        }
     }
 
     /// Returns the pause that evaluation would report, if it is already known. The caller then need not read
@@ -382,16 +395,21 @@ impl Pinned {
         &self,
         counts: &ChainCounts,
         matches: &[(usize, RuleMatches)],
+        lookups: &[(usize, Lookups)],
         published: Option<u64>,
         at: Instant,
     ) {
         self.chain.counts.lock().add(counts);
+        for (_, lookups) in lookups {
+            self.chain.extensions.count_lookups(lookups);
+        }
         let published = published.filter(|_| !self.chain.has_copies);
         let steps =
             self.chain.trends().iter().zip(&counts.steps).enumerate().skip(self.chain.covers_copies().into());
         for (index, (trend, verdicts)) in steps.filter(|(_, (_, verdicts))| verdicts.messages > 0) {
             let matches = matches.iter().find(|(step, _)| *step == index).map(|(_, matches)| matches);
-            trend.lock().record(Sample { verdicts: *verdicts, matches, published, at });
+            let lookups = lookups.iter().find(|(step, _)| *step == index).map(|(_, lookups)| lookups);
+            trend.lock().record(Sample { verdicts: *verdicts, matches, lookups, published, at });
         }
     }
 

@@ -68,7 +68,8 @@ impl Chain {
         let holds_any = |resolved: &ResolvedFilters| {
             let mut filters = resolved.filters.iter().flatten();
             filters.any(|called| {
-                called.shadow.is_some() || called.versions().any(|it| classes.has_replaced_tables(it))
+                called.shadow.is_some()
+                    || called.versions().any(|it| classes.has_replaced_tables(it.identity()))
             })
         };
         if self

@@ -1,5 +1,5 @@
 //! What each step of a subscription's chain has done lately, to notice a filter that stops accepting, or a redaction rule
-//! that stops matching. Both are what a renamed field looks like, and neither fails a message.
+//! or a lookup that stops matching. That is what a changed field looks like, and it fails no message.
 //!
 //! A trend outlives its chain, because consumers are often restarted together with their producers. It is kept in
 //! memory only.
@@ -10,6 +10,8 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use weir_model::VerdictCounts;
+use weir_table::TableName;
+use weir_table::scope::Lookups;
 use weir_types::{ClassName, RuleMatches};
 
 use super::add_counts;
@@ -35,7 +37,8 @@ const MAX_IDLE_TRENDS: usize = 10_000;
 /// The recent verdicts span at least this time, and [`MIN_RUN`] messages.
 const WINDOW: Duration = Duration::from_secs(5);
 
-/// The hits among some messages: those that a filter accepts, or in which a rule finds a value.
+/// The hits among some messages: those that a filter accepts, or in which a rule finds a value. For a table, each
+/// lookup counts as a message.
 #[derive(Clone, Copy, Default)]
 struct Streak {
     /// Up to the last hit.
@@ -98,6 +101,7 @@ pub(crate) struct Trend {
     windows: ([VerdictCounts; 2], Instant),
     matches: RuleMatches,
     rules: Vec<Streak>,
+    tables: BTreeMap<TableName, Streak>,
     aged: Instant,
     used: Instant,
 }
@@ -106,13 +110,14 @@ pub(crate) struct Trend {
 pub(crate) struct Sample<'a> {
     pub(crate) verdicts: VerdictCounts,
     pub(crate) matches: Option<&'a RuleMatches>,
+    pub(crate) lookups: Option<&'a Lookups>,
     /// The earliest publish time, or `None` if the messages are not typical of their topic, as retries and copies are.
     pub(crate) published: Option<u64>,
     pub(crate) at: Instant,
 }
 
 impl Trend {
-    pub(crate) fn record(&mut self, Sample { verdicts, matches, published, at }: Sample<'_>) {
+    pub(crate) fn record(&mut self, Sample { verdicts, matches, lookups, published, at }: Sample<'_>) {
         (self.is_current, self.used) = (true, at);
         let (windows, began) = &mut self.windows;
         if windows[0].messages >= MIN_RUN && at >= *began + WINDOW {
@@ -127,15 +132,25 @@ impl Trend {
         }
         let Some(published) = published else { return };
         if at >= self.aged + HALF_LIFE {
-            self.rules.iter_mut().chain([&mut self.verdicts]).for_each(Streak::age);
+            self.rules
+                .iter_mut()
+                .chain(self.tables.values_mut())
+                .chain([&mut self.verdicts])
+                .for_each(Streak::age);
             self.aged = at;
         }
         self.verdicts.record(verdicts.accepted + verdicts.rejected, verdicts.accepted, published);
-        if let Some(RuleMatches { messages, counts, .. }) = matches {
-            self.rules
-                .iter_mut()
-                .zip(counts)
-                .for_each(|(rule, hits)| rule.record(*messages, *hits, published));
+        for (streak, (_, counts)) in
+            self.rules.iter_mut().zip(matches.into_iter().flat_map(RuleMatches::iter))
+        {
+            streak.record(counts.messages, counts.matches, published);
+        }
+        for (name, counts) in lookups.into_iter().flatten() {
+            self.tables.entry(name.clone()).or_default().record(
+                counts.hits + counts.misses,
+                counts.hits,
+                published,
+            );
         }
     }
 
@@ -165,6 +180,8 @@ pub struct StepReport {
     pub matches: RuleMatches,
     /// For each of those, set if it used to match, and no longer does.
     pub rule_stops: Vec<Option<Stop>>,
+    /// The same for each table in which it has looked.
+    pub table_stops: Vec<(TableName, Option<Stop>)>,
 }
 
 pub(crate) type SharedTrend = Arc<Mutex<Trend>>;
@@ -186,8 +203,9 @@ impl Directory {
         let mut room = MAX_IDLE_TRENDS;
         let mut is_kept = |shared: &SharedTrend| {
             let (trend, is_idle) = (shared.lock(), Arc::strong_count(shared) == 1);
-            let is_useful =
-                trend.is_current && trend.verdicts.hits >= MIN_HITS && trend.used.elapsed() < IDLE_LIFETIME;
+            let has_hits =
+                trend.tables.values().chain([&trend.verdicts]).any(|streak| streak.hits >= MIN_HITS);
+            let is_useful = trend.is_current && has_hits && trend.used.elapsed() < IDLE_LIFETIME;
             !is_idle || (is_useful && room.checked_sub(1).map(|rest| room = rest).is_some())
         };
         self.trends.retain(|_, trends| {
@@ -224,6 +242,7 @@ impl Trends {
                     windows: (Default::default(), now),
                     matches: RuleMatches::default(),
                     rules: Vec::new(),
+                    tables: BTreeMap::new(),
                     aged: now,
                     used: now,
                 })));
@@ -262,6 +281,11 @@ impl Trends {
                         stop: trend.verdicts.stop(),
                         matches: trend.matches.clone(),
                         rule_stops: trend.rules.iter().map(|rule| rule.stop()).collect(),
+                        table_stops: trend
+                            .tables
+                            .iter()
+                            .map(|(name, streak)| (name.clone(), streak.stop()))
+                            .collect(),
                     });
                 }
             }

@@ -8,6 +8,7 @@ use weir_table::{Table, TableName};
 
 use super::record::{SharedTables, StoredVersion, TableRecord};
 use super::{TableChange, TableEntry};
+use crate::Registry;
 use crate::checksums::digest_of;
 use crate::operations::draft::Draft;
 use crate::options::Options;
@@ -52,6 +53,20 @@ impl NewTable {
             is_from_manifest: false,
             force: false,
         }
+    }
+
+    /// Takes the active version's order and checksum if it has the same rows, so that a put only renews it. Blocks.
+    #[must_use]
+    pub fn matched_to(mut self, registry: &Registry, name: &TableName) -> Self {
+        let active = registry.state.table.load().lookup.get(name).cloned();
+        if let Some(TableEntry { record, loaded: Ok(rows) }) = active.as_deref()
+            && record.active.details.sha256 != self.sha256
+            && self.rows.has_same_rows(rows)
+        {
+            self.sha256.clone_from(&record.active.details.sha256);
+            self.rows = Arc::clone(rows);
+        }
+        self
     }
 
     /// Returns the description that its version will have.
@@ -117,9 +132,10 @@ impl Draft {
     /// # Errors
     /// Fails if they look like a failed export, or exceed a limit.
     pub fn put_table(&mut self, name: &TableName, new: &NewTable) -> Result<bool, TableError> {
+        let new = new.clone().matched_to(self.registry(), name);
         let (old, details) = (self.table(name).ok(), new.details());
         let same = old.as_ref().filter(|old| old.record.active.details.sha256 == details.sha256);
-        if !new.force && (same.is_none() || details.rows == 0) {
+        if !new.force && same.is_none() {
             let reason = suspicion(old.as_ref().map(|old| &old.record.active.details), &details);
             reason
                 .or_else(|| mostly_dropped(old.as_ref()?, &new.rows))

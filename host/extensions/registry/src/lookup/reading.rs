@@ -9,7 +9,7 @@ use weir_table::{Table, TableName};
 use weir_types::ClassName;
 
 use super::{TableEntries, TableEntry};
-use crate::configured::ConfiguredExtension;
+use crate::configured::{ConfiguredExtension, VersionIdentity};
 use crate::errors::Unavailable;
 use crate::snapshot::Snapshot;
 use crate::trial::Trial;
@@ -136,8 +136,8 @@ impl Snapshot {
     }
 
     /// Returns whether an extension from [`with_tables`](Self::with_tables) holds a version that is not active here.
-    pub fn has_replaced_tables(&self, configured: &ConfiguredExtension) -> bool {
-        configured.identity().tables.iter().any(|(name, sha256)| {
+    pub fn has_replaced_tables(&self, identity: &VersionIdentity) -> bool {
+        identity.tables.iter().any(|(name, sha256)| {
             self.table.lookup.get(name).is_none_or(|entry| entry.record.active.details.sha256 != *sha256)
         })
     }

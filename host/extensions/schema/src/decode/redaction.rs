@@ -49,7 +49,8 @@ impl Action {
         matches!(self, Self::KeepLast(_) | Self::Hash)
     }
 
-    pub(super) fn is_removal(&self) -> bool {
+    /// Returns whether it leaves no value.
+    pub fn is_removal(&self) -> bool {
         matches!(self, Self::Remove | Self::Replace(Json::Null))
     }
 }
@@ -192,6 +193,26 @@ impl Redaction {
         self.covers(read, Action::depends_on_value)
     }
 
+    /// Returns whether a rule puts another value in the place of something that is read.
+    pub fn masks(&self, read: &PayloadRead) -> bool {
+        let mut place = self.root();
+        for name in &read.path {
+            place = self
+                .step(&place, true, |rule, own| name.as_ref().is_some_and(|name| rule.selects(own, name)));
+        }
+        match (read.extent, self.action(&place)) {
+            (ReadExtent::Presence, _) | (ReadExtent::Size, None) => false,
+            (_, Some((_, action))) => !action.is_removal(),
+            (ReadExtent::Whole, None) => self.masks_inside(&place),
+        }
+    }
+
+    /// Returns the indexes of the paths that lead through a field on their way.
+    pub(super) fn nested_paths(&self) -> impl Iterator<Item = usize> {
+        let is_nested = |rule: &Rule| !matches!(rule.steps[..], [Step::Deep(_), ..] | [_] | [_, Step::Rest]);
+        (0..self.rules.len()).filter(move |index| is_nested(&self.rules[*index]))
+    }
+
     fn covers(&self, read: &PayloadRead, counts: impl Fn(&Action) -> bool) -> bool {
         let mut place = self.root();
         for name in &read.path {
@@ -217,10 +238,33 @@ impl Redaction {
     }
 }
 
+/// What a payload can show about a path. A list of marks has one section for each kind, with an element for each path.
+#[derive(Clone, Copy, Debug)]
+pub enum Mark {
+    /// The payload itself has something other than null there.
+    Matched,
+    /// The path is allowed, but names a record or a list, which is therefore hidden.
+    NoLeaf,
+    /// The payload has a record or a map in which the path's last name could be.
+    HasParent,
+    /// The path can end early without a mistake: at a null, at an empty list, or where the schema vouches for the rest.
+    MayLackParent,
+}
+
+impl Mark {
+    /// The number of kinds.
+    pub const KINDS: usize = 4;
+
+    /// Returns the place of this mark of a path in the list for so many paths.
+    pub fn index(self, path: usize, paths: usize) -> usize {
+        self as usize * paths + path
+    }
+}
+
 /// What the editing of one payload needs besides its plan.
 pub(super) struct Edits<'a> {
     pub(super) hash: Hasher<'a>,
-    /// For each rule, whether the payload has a value at its path that is not null.
+    /// A list of [`Mark`]s.
     pub(super) matched: &'a mut [bool],
 }
 

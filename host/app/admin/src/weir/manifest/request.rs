@@ -103,8 +103,11 @@ pub(super) async fn read<'a>(
     }
     let (caller, options) = (access.clone(), options.clone());
     let read_tables = blocking(&access.admin, move |_| {
-        let read =
-            |item| parse(item).and_then(|item: TableItem| item.read(&mut artifacts, &caller, &options));
+        // Compressed files can expand far beyond the body. A table may be twice as large as its file.
+        let mut room = caller.admin.options.max_artifact_size.0.saturating_mul(2 * MAX_UPLOADS as u64);
+        let read = |item| {
+            parse(item).and_then(|item: TableItem| item.read(&mut artifacts, &mut room, &caller, &options))
+        };
         (Vec::from_iter(document.tables.into_iter().map(read)), artifacts)
     });
     let ((results, artifacts), mut tables) = (read_tables.await?, Vec::new());

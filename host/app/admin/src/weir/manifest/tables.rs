@@ -15,13 +15,16 @@ use super::Options;
 use super::difference::Differ;
 use crate::Admin;
 use crate::http::access::Access;
-use crate::weir::tables::{check_size, parse, record, tenant_of};
+use crate::weir::tables::{FileSettings, check_size, parse, record, tenant_of};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct TableItem {
     name: TableName,
     key: Option<String>,
+    format: Option<String>,
+    encoding: Option<String>,
+    columns: Option<Vec<String>>,
     size: Option<usize>,
     max_age: Option<u64>,
     /// Ignored, so that an export can be sent back.
@@ -34,6 +37,7 @@ pub(super) struct WantedTable {
     pub(super) name: TableName,
     key: Option<String>,
     pub(super) rows: Option<NewTable>,
+    warnings: Vec<String>,
     max_age: Option<u64>,
 }
 
@@ -46,14 +50,16 @@ pub(super) struct TableChange {
 }
 
 impl TableItem {
-    /// Takes its file from `files`, and parses it. Blocks.
+    /// Takes its file from `files`, and parses it. `room` is what is left of the memory for all rows. Blocks.
     pub(super) fn read(
         self,
         files: &mut Bytes,
+        room: &mut u64,
         access: &Access,
         options: &Options,
     ) -> Result<WantedTable, String> {
-        let Self { name, key, size, max_age, .. } = self;
+        let Self { name, key, format, encoding, columns, size, max_age, .. } = self;
+        let settings = FileSettings { key, format, encoding, columns };
         if let Some(size) = size.filter(|size| *size > files.len()) {
             return Err(format!("the body ends before the {size} bytes of its file"));
         }
@@ -61,12 +67,16 @@ impl TableItem {
         // An error in the file could reveal the key column of someone else's table.
         options.check_tenant(name.tenant(), ", whose tables are named NAME@TENANT")?;
         check_size(&access.admin, size.unwrap_or(0) as u64).map_err(|error| error.reason)?;
-        let mut rows = file.map(|file| parse(access, &name, &file, key.as_deref())).transpose()?;
+        let (mut rows, warnings) =
+            file.map(|file| parse(access, &name, &file, &settings)).transpose()?.unzip();
         if let Some(rows) = &mut rows {
+            *room = room.checked_sub(rows.details().size).ok_or(
+                "the tables together are too large for one manifest; put some with `weir table put`",
+            )?;
             (rows.source, rows.is_from_manifest, rows.force) =
                 (format!("a manifest from {}", access.peer), true, options.force);
         }
-        Ok(WantedTable { name, key, rows, max_age })
+        Ok(WantedTable { name, key: settings.key, rows, warnings: warnings.unwrap_or_default(), max_age })
     }
 }
 
@@ -122,9 +132,10 @@ impl Differ<'_> {
 
     fn table(
         &mut self,
-        WantedTable { name, key, rows, max_age }: WantedTable,
+        WantedTable { name, key, rows, warnings, max_age }: WantedTable,
         item: &str,
     ) -> Result<Option<TableChange>, String> {
+        self.plan.warnings.extend(warnings.iter().map(|warning| format!("the table {name}, {warning}")));
         let old = self.admin.extensions.table(name.as_str());
         let Some(version) =
             rows.as_ref().map(NewTable::details).or_else(|| Some(old.as_ref()?.active.clone()))

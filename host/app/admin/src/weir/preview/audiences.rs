@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures_util::{StreamExt as _, stream};
 use serde::Deserialize as _;
 use weir_filter::consumer_filter::{ConsumerFilter, ConsumerFilters, PROPERTY, text_in};
-use weir_filter::{Binding, BindingId, Bindings, Policy, Target};
+use weir_filter::{Binding, BindingId, Bindings, Policy};
 use weir_inspect::{SubscriptionRoles, ToolError};
 use weir_model::SubscriptionChange;
 use weir_pipeline::{ConsumerIdentity, DeliveryTarget};
@@ -137,9 +137,7 @@ impl<'a> Finder<'a> {
 
     /// Returns those of any new subscription, of `existing`, and of missing subscriptions that bindings name. Blocks.
     pub(super) fn find(&mut self, existing: Vec<Subscription>) -> ApiResult<Vec<Audience>> {
-        let bindings = self.comparison.changes.bindings.values().map(|it| &it.binding);
-        let near = bindings.filter(|it| !matches!(&it.target, Target::Topic(other) if other != self.topic));
-        let mut missing = BTreeSet::from_iter(near.filter_map(|it| it.subscription.clone()));
+        let mut missing = self.comparison.changes.named_subscriptions(self.topic);
         for name in existing.iter().filter_map(|it| it.name.as_ref()) {
             missing.remove(name);
         }

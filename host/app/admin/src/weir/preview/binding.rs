@@ -27,6 +27,9 @@ const MAX_REVIEWED_BINDINGS: usize = 1000;
 /// Maximum number of failure reasons that are reported for one filter.
 const MAX_REASONS: usize = 5;
 
+/// Length from which a hidden value in a single key is no coincidence. A shorter one must be in half of the keys.
+const TELLING_KEY_BYTES: usize = 8;
+
 /// What is known of a binding without its messages.
 #[derive(Default)]
 pub(super) struct Review {
@@ -117,6 +120,8 @@ pub(super) fn schema_warnings(source: &dyn SchemaSource, topic: &TopicName, chai
 pub(super) struct Observation {
     pub(super) steps: Vec<StepVerdict>,
     pub(super) is_changed: bool,
+    /// The length of the longest value that it hides and the key shows.
+    pub(super) hidden_in_key: usize,
     /// For each property that it reads.
     pub(super) presence: Vec<Presence>,
 }
@@ -147,6 +152,9 @@ struct TopicTally {
     schema_warnings: Vec<String>,
     counts: VerdictCounts,
     last_failure: Option<String>,
+    /// The messages whose key shows a hidden value, and the length of the longest.
+    revealing_keys: u64,
+    longest_in_key: usize,
     /// By the index of their step in the binding.
     matches: BTreeMap<usize, RuleMatches>,
 }
@@ -169,6 +177,10 @@ impl Tally {
 
     pub(super) fn add(&mut self, topic: &str, id: &str, observation: &Observation) {
         Fate::of(&observation.steps).count(&mut self.counts);
+        for own in self.topics.values_mut() {
+            own.revealing_keys += u64::from(observation.hidden_in_key > 0);
+            own.longest_in_key = own.longest_in_key.max(observation.hidden_in_key);
+        }
         self.widen(observation.steps.len(), observation.is_changed, &observation.presence);
         for ((counts, failures), verdict) in self.steps.iter_mut().zip(&observation.steps) {
             Fate::of(std::slice::from_ref(verdict)).count(counts);
@@ -234,7 +246,7 @@ impl Tally {
         warnings
     }
 
-    /// Warns if every message of one topic fails, or a rule finds nothing there. Copies are no fair sample.
+    /// Warns if every message of one topic fails, keys show what is hidden, or a rule finds nothing. Copies are no fair sample.
     fn topic_warnings(&self, topic: &TopicName, tally: &TopicTally) -> Vec<String> {
         let (VerdictCounts { messages, failed, .. }, mut warnings) = (tally.counts, Vec::new());
         if holds_copies(topic) && self.topics.len() > 1 {
@@ -247,8 +259,15 @@ impl Tally {
                 "the binding fails on all of the recent messages ({messages}); the last failure: {reason}"
             ));
         }
-        let rules = tally.matches.values().filter(|it| it.messages > 0).flat_map(RuleMatches::iter);
-        for (rule, _) in rules.filter(|(rule, count)| *count == 0 && !rule.is_optional) {
+        if tally.longest_in_key >= TELLING_KEY_BYTES || tally.revealing_keys * 2 > messages {
+            warnings.push(format!(
+                "the key of {} of the recent messages ({messages}) has a value that the binding hides, and keys are \
+                 delivered unchanged; let the producer use another key",
+                tally.revealing_keys
+            ));
+        }
+        let rules = tally.matches.values().flat_map(RuleMatches::iter);
+        for (rule, _) in rules.filter(|(rule, counts)| counts.is_unmatched() && !rule.is_optional) {
             let advice = if self.topics.len() > 1 {
                 ", or set \"optional\": true if only other topics have it"
             } else {
@@ -265,8 +284,8 @@ impl Tally {
         for (step, matches) in self.topics.values().flat_map(|topic| &topic.matches) {
             sums.entry(*step).or_default().add(matches);
         }
-        let rules = sums.values().filter(|it| it.messages > 0).flat_map(RuleMatches::iter);
-        let rules = rules.filter(|(rule, count)| *count == 0 && rule.is_optional);
+        let rules = sums.values().flat_map(RuleMatches::iter);
+        let rules = rules.filter(|(rule, counts)| counts.is_unmatched() && rule.is_optional);
         rules.map(|(rule, _)| unmatched(&rule.text, self.counts.messages)).collect()
     }
 

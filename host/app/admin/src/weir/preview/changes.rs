@@ -16,6 +16,9 @@ pub(super) struct Changes {
     /// The classes that are added or removed, or get another version or configuration.
     pub(super) classes: BTreeSet<ClassName>,
     pub(super) bindings: BTreeMap<BindingId, Affected>,
+    /// The subscriptions that those bindings name, by topic, or under `None` for patterns. A required binding changes what
+    /// all others read, so with one these are the subscriptions of all bindings.
+    subscriptions: BTreeMap<Option<TopicName>, BTreeSet<String>>,
 }
 
 /// A binding that changes, or one of whose classes or lookup tables does.
@@ -78,7 +81,25 @@ impl Changes {
         }
         bindings.extend(old.into_iter().map(|(id, binding)| (id, Affected::new(binding))));
         bindings.retain(|id, _| extent.tenant.is_none() || extent.covers(owner_of(id).as_deref()));
-        Self { classes, bindings }
+        let has_required = bindings.values().any(|affected| affected.binding.required.is_some());
+        let mut behind = if has_required { tables[1].list() } else { Vec::new() };
+        behind.retain(|binding| extent.covers(owner_of(&binding.id()).as_deref()));
+        let mut subscriptions = BTreeMap::<_, BTreeSet<_>>::new();
+        for binding in bindings.values().map(|affected| &affected.binding).chain(&behind) {
+            let topic = if let Target::Topic(topic) = &binding.target { Some(topic.clone()) } else { None };
+            subscriptions.entry(topic).or_default().extend(binding.subscription.clone());
+        }
+        Self { classes, bindings, subscriptions }
+    }
+
+    /// Returns the subscriptions of a topic that may be concerned even before they exist.
+    pub(super) fn named_subscriptions(&self, topic: &TopicName) -> BTreeSet<String> {
+        [None, Some(topic.clone())]
+            .iter()
+            .filter_map(|topic| self.subscriptions.get(topic))
+            .flatten()
+            .cloned()
+            .collect()
     }
 
     /// Returns the targets in either state, each with its binding. Those of required bindings come first.

@@ -9,6 +9,7 @@ use weir_filter::{
     BindingId, MessageLocation, Pinned, Policy, Rewrites, StepVerdict, Target, Viewable as _, Worker,
 };
 use weir_inspect::{ReplayBatch, ToolError};
+use weir_table::scope::{self, Lookups};
 use weir_types::{Domain, Field, RuleMatches, TopicName};
 
 use super::Comparison;
@@ -16,13 +17,15 @@ use super::audiences::{Audience, Finder, Subscription, survey};
 use super::binding::{Observation, Tally, find_properties, properties_read, schema_warnings};
 use super::effects::{Effect, Side, summarize};
 use super::report::Examined;
-use super::reveal::reveals;
+use super::reveal::{hidden_in_keys, reveals};
 use crate::http::errors::ApiResult;
 use crate::weir::recent::{Item, Scan, with_view};
 
 /// The chains to evaluate on a topic.
 struct Chains {
     audiences: Vec<Audience>,
+    /// For each audience, those of its planned chain in all batches that have been read.
+    lookups: Vec<Mutex<Lookups>>,
     probes: Vec<Probe>,
     /// The required bindings that restrict the caller.
     of_caller: Option<Pinned>,
@@ -128,7 +131,8 @@ impl Chains {
         }
         let of_caller =
             pin(planned.policy(topic, None).lifting(|_| true).applying(|it| comparison.restricts_caller(it)));
-        Ok((Self { audiences, probes, of_caller }, examined))
+        let lookups = audiences.iter().map(|_| Mutex::default()).collect();
+        Ok((Self { audiences, lookups, probes, of_caller }, examined))
     }
 
     fn evaluate(
@@ -150,7 +154,14 @@ impl Chains {
                 continue;
             }
             let mut run = |chain: &Option<Pinned>| pass(worker, batch, audience, chain.as_ref());
-            let passes = [run(&audience.sides[0].pinned)?, run(&audience.sides[1].pinned)?];
+            let mut lookups = Lookups::new();
+            let passes = [
+                run(&audience.sides[0].pinned)?,
+                scope::counting(&mut lookups, || run(&audience.sides[1].pinned))?,
+            ];
+            for (table, counts) in lookups {
+                *self.lookups[index].lock().entry(table).or_default() += counts;
+            }
             let effects = effects(batch, &audience.sides, &passes, &run(&self.of_caller)?.1)?;
             messages
                 .iter_mut()
@@ -162,6 +173,7 @@ impl Chains {
                     probe.matches.lock().entry(step - probe.steps.start).or_default().add(matches);
                 }
                 let (input, output) = (run(&probe.around[0])?.1, run(&probe.around[1])?.1);
+                let hidden_in_keys = hidden_in_keys(batch, &input, &output)?;
                 for (row, presence) in
                     find_properties(&probe.properties, batch, &input)?.into_iter().enumerate()
                 {
@@ -170,9 +182,10 @@ impl Chains {
                     );
                     if !steps.is_empty() {
                         let is_changed = input.of(row) != output.of(row);
-                        messages[row]
-                            .observations
-                            .push((number, Observation { steps, is_changed, presence }));
+                        messages[row].observations.push((
+                            number,
+                            Observation { steps, is_changed, hidden_in_key: hidden_in_keys[row], presence },
+                        ));
                     }
                 }
             }
@@ -187,6 +200,7 @@ impl Chains {
     fn add_up(&self, comparison: &Comparison, messages: Vec<Evaluated>, examined: &mut Examined) {
         for (index, Audience { sides, row, target, subscription }) in self.audiences.iter().enumerate() {
             let (mut row, reads_consumer) = (row.clone(), sides.iter().any(Side::reads_consumer));
+            row.lookups = comparison.visible(&self.lookups[index].lock());
             if reads_consumer && row.exists && subscription.consumers.len() != 1 {
                 let count = subscription.consumers.len();
                 examined.gaps.insert(format!("a filter of {} reads the consumer or its role; a preview can stand in for one connected consumer, but there are {count}", row.name));

@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use weir_filter::consumer_filter::ConsumerFilter;
-use weir_filter::{BindingId, Bindings, Chain, OnFailure, PauseReason, Pinned, Policy, StepVerdict};
+use weir_filter::{
+    BindingId, Bindings, Chain, MaskedRead, OnFailure, PauseReason, Pinned, Policy, StepVerdict,
+};
 use weir_model::{MessageSample, SubscriptionChange, VerdictCounts};
 use weir_types::{ClassName, Field, TopicName};
 
@@ -19,8 +21,9 @@ pub(super) struct Side {
     pub(super) policy: Policy,
     pub(super) steps: Vec<Step>,
     pub(super) paused: Option<String>,
-    /// Why a filter reads what an allow list hides, or may do so.
+    /// Why a filter reads what a redaction hides, or may do so.
     hidden_reads: Vec<String>,
+    masked_reads: Vec<MaskedRead>,
     chain: Option<Arc<Chain>>,
     /// Set by [`Self::pin`], if there are filters to call.
     pub(super) pinned: Option<Pinned>,
@@ -72,9 +75,10 @@ impl Side {
         let paused = pinned.paused().map(|paused| paused.reason.to_string());
         let certain =
             pinned.paused().filter(|paused| matches!(paused.reason, PauseReason::ReadsHidden { .. }));
+        let masked_reads = pinned.masked_reads();
         let mut hidden_reads = pinned.hidden_reads().to_vec();
         hidden_reads.extend(certain.map(|paused| format!("delivery would pause: {}", paused.reason)));
-        Self { pinned: paused.is_none().then_some(pinned), paused, hidden_reads, ..self }
+        Self { pinned: paused.is_none().then_some(pinned), paused, hidden_reads, masked_reads, ..self }
     }
 
     pub(super) fn reads_consumer(&self) -> bool {
@@ -191,7 +195,7 @@ pub(super) fn summarize<'a>(
     representative: bool,
     effects: impl Iterator<Item = (&'a str, Effect)>,
 ) -> Summary {
-    let [mut broken, mut collateral, mut discarding] = <[Blame; 3]>::default();
+    let [mut broken, mut collateral, mut discarding, mut loosened] = <[Blame; 4]>::default();
     for (id, Effect { fates: [old, new], changes_content, reveals }) in effects {
         old.count(&mut row.before);
         new.count(&mut row.after);
@@ -211,6 +215,9 @@ pub(super) fn summarize<'a>(
             // Rejecting messages is what a changed binding is for, but a filter that it keeps may see other content.
             Verdict::Rejected if is_lost => collateral
                 .add(step.filter(|step| !changes.owns(step) || (changes_content && sides[0].has(step)))),
+            Verdict::Accepted if old.verdict == Verdict::Rejected && changes_content => {
+                loosened.add(sides[0].step(old).filter(|step| !changes.owns(step) && sides[1].has(step)));
+            }
             _ => {}
         }
         match new.verdict {
@@ -232,6 +239,9 @@ pub(super) fn summarize<'a>(
         warnings.extend(collateral.describe(|count| {
             format!("would newly reject {count} {recent}, as a side effect of this change")
         }));
+        warnings.extend(loosened.describe(|count| {
+            format!("would newly accept {count} {recent}, as a side effect of this change")
+        }));
         if warnings.is_empty()
             && row.exists
             && row.paused.is_none()
@@ -252,14 +262,37 @@ pub(super) fn summarize<'a>(
     if let Some(reason) = row.paused.as_ref().filter(|_| row.exists && sides[0].paused.is_none()) {
         warnings.push(format!("delivery would pause: {reason}"));
     }
-    for warning in sides[1].hidden_reads.iter().filter(|warning| !sides[0].hidden_reads.contains(warning)) {
+    let hidden = sides[1].hidden_reads.iter().filter(|warning| !sides[0].hidden_reads.contains(warning));
+    let masked = sides[1].masked_reads.iter().filter(|read| !sides[0].masked_reads.contains(read));
+    for warning in hidden.chain(masked.map(|read| &read.warning)) {
         if !warnings.contains(warning) {
             warnings.push(warning.clone());
         }
     }
+    warnings.extend(futile_lookups(sides, &row));
     warnings.extend(row.refused.iter().cloned());
     let steps = sides.iter().flat_map(|side| &side.steps).filter(|step| changes.owns(step));
     Summary { row, warnings, bindings: steps.filter_map(|step| step.binding.clone()).collect() }
+}
+
+/// Warns of each table in which a chain finds nothing, if it newly has both that table and a transform that may change the keys.
+fn futile_lookups<'a>(
+    sides: &'a [Side; 2],
+    row: &'a SubscriptionChange,
+) -> impl Iterator<Item = String> + 'a {
+    let has_both = |side: &Side, table: &str| {
+        let versions = side
+            .pinned
+            .iter()
+            .filter(|chain| chain.has_opaque_transform())
+            .flat_map(|chain| chain.versions().iter());
+        let mut tables = versions.flat_map(|version| &version.identity).flat_map(|identity| &identity.tables);
+        tables.any(|(name, _)| name.as_str() == table)
+    };
+    let futile = row.lookups.iter().filter(move |(table, counts)| {
+        counts.hits == 0 && has_both(&sides[1], table) && !has_both(&sides[0], table)
+    });
+    futile.map(|(table, _)| format!("no lookup finds a row in the table {table}; check that the transform of a required binding does not change the key first"))
 }
 
 fn add(sample: &mut MessageSample, id: &str) {

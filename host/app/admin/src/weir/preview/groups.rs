@@ -8,6 +8,7 @@ use weir_filter::{BindingId, Target, Worker};
 use weir_inspect::ToolError;
 use weir_model::SubscriptionChange;
 use weir_rocketmq::sample::Sample;
+use weir_table::scope::{self, Lookups};
 use weir_types::Scope;
 
 use super::binding::{Observation, Tally};
@@ -85,10 +86,13 @@ fn compare(comparison: &Comparison, worker: &mut Worker, name: &str, sample: &Sa
             .for_each(|step| step.binding = Some(id.clone()));
         side
     });
-    let [old, new] = sides.each_ref().map(|side| sample.evaluate(worker, side.pinned.as_ref()));
+    let mut lookups = Lookups::new();
+    let old = sample.evaluate(worker, sides[0].pinned.as_ref());
+    let new = scope::counting(&mut lookups, || sample.evaluate(worker, sides[1].pinned.as_ref()));
     let (ids, mut row) = (sample.ids(), SubscriptionChange::default());
     (row.name, row.topic, row.subscription) = (target.to_string(), topic.to_owned(), Some(group.to_owned()));
     row.exists = sample.exists;
+    row.lookups = comparison.visible(&lookups);
     if !sample.has_consumers() {
         row.notes
             .push("no consumer is connected, so the group's own tags or expression are unknown".to_owned());
@@ -110,7 +114,12 @@ fn compare(comparison: &Comparison, worker: &mut Worker, name: &str, sample: &Sa
         tally.add(
             topic,
             message,
-            &Observation { steps: steps[first..].to_vec(), is_changed: false, presence: Vec::new() },
+            &Observation {
+                steps: steps[first..].to_vec(),
+                is_changed: false,
+                hidden_in_key: 0,
+                presence: Vec::new(),
+            },
         );
     }
     Examined { summaries: vec![summary], tallies: vec![(id, tally)], ..Examined::default() }

@@ -1,9 +1,13 @@
-//! Whether a message shows something after a change that transforms hide before it.
+//! Whether a message shows something after a change that transforms hide before it, or shows it in its key.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
-use weir_types::{Messages, Rewrite};
+use weir_filter::Rewrites;
+use weir_inspect::{ReplayBatch, ToolError};
+use weir_types::{Field, Messages, Rewrite};
+
+use crate::weir::recent::with_view;
 
 /// Length from which equal texts are not taken for a coincidence.
 const TELLING_CHARS: usize = 4;
@@ -19,10 +23,7 @@ pub(super) fn reveals(
     properties: &[(&str, &str)],
     rewrites: [&Rewrite; 3],
 ) -> bool {
-    let mut leaves = rewrites.map(|rewrite| {
-        let all = rewrite.all_properties(properties.iter().copied()).into_iter();
-        Leaves::from_iter(all.map(|(name, value)| (format!("property {name}"), value.to_owned())))
-    });
+    let mut leaves = rewrites.map(|rewrite| property_leaves(properties, rewrite));
     let versions = view.rewritten(rewrites.map(|rewrite| (row, rewrite)));
     let decode = |index| serde_json::from_str(&versions.decode_to_json(index, [true, false]).ok()?[0]).ok();
     match [0, 1, 2].map(decode) {
@@ -39,6 +40,70 @@ pub(super) fn reveals(
         _ => {}
     }
     shows_more(&leaves)
+}
+
+fn property_leaves(properties: &[(&str, &str)], rewrite: &Rewrite) -> Leaves {
+    let all = rewrite.all_properties(properties.iter().copied()).into_iter();
+    all.map(|(name, value)| (format!("property {name}"), value.to_owned())).collect()
+}
+
+/// Returns for each message the length of the longest value that its key has, and that `input` shows but `output` does
+/// not. It is 0 if there is none.
+pub(super) fn hidden_in_keys(
+    batch: &ReplayBatch,
+    input: &Rewrites,
+    output: &Rewrites,
+) -> Result<Vec<usize>, ToolError> {
+    let messages = batch.messages() as usize;
+    if (0..messages).all(|row| input.of(row) == output.of(row)) {
+        return Ok(vec![0; messages]);
+    }
+    with_view(batch, &[Field::Key, Field::Payload, Field::Encoding].into(), |view| {
+        let longest = |(row, properties): (u32, Vec<(&str, &str)>)| {
+            let key = decoded_values(view, row, Part::Key, Leaves::new());
+            if key.is_empty() {
+                return 0;
+            }
+            let [before, after] = [input, output].map(|rewrites| {
+                let rewrite = rewrites.of(row as usize);
+                decoded_values(
+                    &view.rewritten([(row, rewrite)]),
+                    0,
+                    Part::Payload,
+                    property_leaves(&properties, rewrite),
+                )
+            });
+            let shown =
+                before.difference(&after).filter(|hidden| key.iter().any(|key| has_word(key, hidden)));
+            shown.map(String::len).max().unwrap_or(0)
+        };
+        (0..).zip(batch.properties()).map(longest).collect()
+    })
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Part {
+    Payload,
+    Key,
+}
+
+/// Returns the plain values of a part of a message, together with those of `leaves`.
+fn decoded_values(view: &Messages<'_>, row: u32, part: Part, mut leaves: Leaves) -> BTreeSet<String> {
+    if let Ok(texts) = view.decode_to_json(row, [part == Part::Payload, part == Part::Key])
+        && let Ok(value) = serde_json::from_str(&texts.concat())
+    {
+        flatten(String::new(), value, &mut leaves);
+    }
+    leaves.into_values().filter(|value| value != "{}").collect()
+}
+
+/// Returns whether a key is a value, or has it between separators.
+fn has_word(key: &str, value: &str) -> bool {
+    let is_separate = |(start, _): (usize, &str)| {
+        !key[..start].ends_with(char::is_alphanumeric)
+            && !key[start + value.len()..].starts_with(char::is_alphanumeric)
+    };
+    key == value || (value.len() >= TELLING_CHARS && key.match_indices(value).any(is_separate))
 }
 
 fn flatten(path: String, value: Value, leaves: &mut Leaves) {

@@ -105,7 +105,7 @@ pub(super) async fn dispatch_batch(
         }
         (tasks, parts, precomputed)
     };
-    dispatcher.last_versions = chain.as_ref().map(|chain| Arc::clone(chain.versions()));
+    dispatcher.last_revision = chain.as_ref().map(Pinned::revision);
     dispatcher.cache_user = chain.is_some().then(|| subscription.topic.cache_users.token());
     if !replay {
         dispatcher.schedule.record_read(read_to.is_some() && read_to < newest);

@@ -68,6 +68,8 @@ pub(super) struct Deferral {
 pub(super) struct WaitingMessage {
     pub index: u32,
     pub until: Instant,
+    /// The end of its backoff, if a change of the filters has made it due earlier.
+    pub interrupted: Option<Instant>,
     /// Consecutive times that the message was withheld, or 0 if it is rescheduled.
     pub withheld_count: u32,
     /// Attempts that count towards quarantine. The first rescheduling does not count.
@@ -90,6 +92,7 @@ impl WaitingMessage {
         Self {
             index,
             until,
+            interrupted: None,
             withheld_count: 0,
             attempts: 0,
             since: 0,

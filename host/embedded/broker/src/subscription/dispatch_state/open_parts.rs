@@ -154,7 +154,10 @@ impl OpenParts {
             if by_filters.peek().is_some() && matches!(open.state, PartState::Waiting(_)) {
                 due.push(*part);
             }
-            by_filters.for_each(|waiting| waiting.until = waiting.until.min(now));
+            for waiting in by_filters.filter(|waiting| waiting.until > now) {
+                waiting.interrupted.get_or_insert(waiting.until);
+                waiting.until = now;
+            }
         }
         due
     }

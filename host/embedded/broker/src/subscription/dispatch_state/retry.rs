@@ -26,7 +26,10 @@ pub(super) fn wait(
     let since = retried.map_or(now_millis, |before| before.since);
     let evaluated = WaitingMessage { since, was_evaluated: true, ..fresh };
     let retry = |cause, was_withheld| {
-        let Decision { delay, attempts, .. } = policy.decide(history, cause);
+        let Decision { delay, attempts, .. } = match (history, before.and_then(|before| before.interrupted)) {
+            (Some(attempts), Some(due)) if now < due => policy.decide_early(attempts, cause, due - now),
+            _ => policy.decide(history, cause),
+        };
         let Attempts { counted: attempts, backoffs: withheld_count } = attempts;
         WaitingMessage { until: now + delay, attempts, withheld_count, was_withheld, ..evaluated }
     };

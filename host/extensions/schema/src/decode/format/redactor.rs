@@ -5,7 +5,7 @@ use crate::decode::codec::Codec;
 use crate::decode::hints::Definition;
 use crate::decode::json::declared::Declared;
 use crate::decode::redaction::planner::{Found, Planner};
-use crate::decode::redaction::{Edits, Hasher, Redaction};
+use crate::decode::redaction::{Edits, Hasher, Mark, Redaction};
 use crate::decode::{Decoded, Undecodable, avro, json, primitive, protobuf};
 
 /// A [`Redaction`] that has been fitted to one [`Format`].
@@ -15,6 +15,8 @@ pub struct Redactor {
     /// For a producer without a schema, if the topic's schema is only assumed.
     plain_json: Option<json::plan::Plan>,
     found: Vec<Found>,
+    /// The marks of every payload that follows the plan. Only JSON can have other names than its schema.
+    vouched: Vec<usize>,
 }
 
 #[derive(Debug)]
@@ -33,7 +35,7 @@ impl Redactor {
     /// Fails if a path or an action contradicts the schema, or payloads cannot be decoded.
     pub fn new(redaction: &Redaction, format: &Format) -> Result<Self, Undecodable> {
         if redaction.is_empty() {
-            return Ok(Self { plan: Plan::Keep, plain_json: None, found: Vec::new() });
+            return Ok(Self { plan: Plan::Keep, plain_json: None, found: Vec::new(), vouched: Vec::new() });
         }
         let mut planner = Planner::new(redaction);
         let schemaless =
@@ -59,7 +61,12 @@ impl Redactor {
         let may_be_json =
             format.spec.writer.is_none() && (!matches!(plan, Plan::Json(_)) || format.is_assumed());
         let plain_json = may_be_json.then(|| schemaless(&mut Planner::new(redaction))).transpose()?;
-        Ok(Self { plan, plain_json, found: planner.found })
+        let found = planner.found;
+        let vouched = redaction
+            .nested_paths()
+            .filter(|path| found[*path] == Found::Field && !matches!(plan, Plan::Json(_)));
+        let vouched = vouched.map(|path| Mark::MayLackParent.index(path, found.len())).collect();
+        Ok(Self { plan, plain_json, found, vouched })
     }
 
     /// Returns for each path what the schema has there.
@@ -73,8 +80,7 @@ impl Redactor {
     }
 
     /// Returns the redacted payload of a message with the `format` that this was made for, or `None` if it has no value.
-    /// Sets the element of `matched` for each path at which the payload itself has something other than null. If it is
-    /// twice as long, its second half tells which allowed paths name a record or a list, and so are hidden.
+    /// Sets the [`Mark`]s in `matched`, as far as that has room for them.
     ///
     /// # Errors
     /// Fails if the payload does not fit its schema, or has a value that a rule cannot be applied to.
@@ -123,6 +129,7 @@ impl Redactor {
         edits: &mut Edits<'_>,
         output: &mut Vec<u8>,
     ) -> Decoded<()> {
+        edits.mark(&self.vouched);
         let (name, result) = match (&self.plan, &format.value) {
             (Plan::Json(plan), Codec::Text(Some(charset)))
                 if !matches!(charset.as_str(), "UTF-8" | "US-ASCII") =>

@@ -19,6 +19,8 @@ pub(super) struct Node {
     /// For a leaf, a list and an object, each with the rules that match it.
     pub(super) edits: [(Edit, Vec<usize>); 3],
     pub(super) removes_null: bool,
+    /// The marks of a null, and of an empty list or object.
+    pub(super) if_empty: Vec<usize>,
 }
 
 #[derive(Debug, Default)]
@@ -97,7 +99,7 @@ impl Builder<'_, '_> {
         let free = declared.is_free().then_some(Form::Leaf);
         declared.branches().map(form_of).chain(free).for_each(|form| drop(self.planner.find(place, form)));
         let is_time = declared.is_time() && !rules.continues(place);
-        let mut node = Node::default();
+        let mut node = Node { if_empty: rules.ending_early(place), ..Node::default() };
         let forms = [Form::Leaf, if is_time { Form::Leaf } else { Form::List }, Form::Map];
         for (slot, form) in node.edits.iter_mut().zip(forms) {
             *slot = (self.edit(place, declared, form)?, rules.matching(place, form));

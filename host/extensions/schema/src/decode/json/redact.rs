@@ -56,7 +56,11 @@ impl<'b> Editor<'_, 'b, '_> {
     #[inline]
     fn edit_of_next(&mut self, node: usize) -> &'b Edit {
         let node = &self.nodes[node];
-        let (edit, rules) = match self.scanner.peek() {
+        let first = self.scanner.peek();
+        if !node.if_empty.is_empty() && is_empty_value(&self.text[self.scanner.offset()..]) {
+            self.edits.mark(&node.if_empty);
+        }
+        let (edit, rules) = match first {
             b'n' if node.removes_null => return &Edit::Remove,
             b'n' => return &Edit::Keep,
             b'[' => &node.edits[1],
@@ -160,6 +164,14 @@ impl<'b> Editor<'_, 'b, '_> {
     fn has_member(&self, start: usize, name: &str) -> bool {
         let members = [b"{", &self.text[start..self.scanner.offset()]].concat();
         serde_json::from_slice::<BTreeMap<String, IgnoredAny>>(&members).is_ok_and(|it| it.contains_key(name))
+    }
+}
+
+/// Returns whether a text starts with a null, or with an empty list or object.
+fn is_empty_value(text: &[u8]) -> bool {
+    match text {
+        [b'[' | b'{', rest @ ..] => matches!(rest.trim_ascii_start(), [b']' | b'}', ..]),
+        _ => text.starts_with(b"n"),
     }
 }
 

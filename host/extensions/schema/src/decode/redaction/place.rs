@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 
 use super::path::Step;
-use super::{Action, Redaction, Rule};
+use super::{Action, Mark, Redaction, Rule};
 
 /// The progress of the paths that can still match.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -138,17 +138,45 @@ impl Redaction {
         ending.map(|(cursor, ..)| cursor.rule).collect()
     }
 
-    /// Returns the rules that match a value of this form. An allowed path without `**` matches only a leaf. If
-    /// it is hidden for not being one, its index follows those of all rules.
+    /// Returns the [`Mark`]s of a value of this form. An allowed path without `**` matches only a leaf.
     pub(in crate::decode) fn matching(&self, place: &Place, form: Form) -> Vec<usize> {
         let mut rules = self.ending(place);
         if form != Form::Leaf && self.action(place).is_none() {
             match self.treat(place, form) {
-                Ok(Treatment::Hide) => rules.iter_mut().for_each(|rule| *rule += self.rules.len()),
+                Ok(Treatment::Hide) => {
+                    rules.iter_mut().for_each(|rule| *rule = Mark::NoLeaf.index(*rule, self.rules.len()));
+                }
                 _ => rules.retain(|rule| self.rules[*rule].steps.last() == Some(&Step::Rest)),
             }
         }
+        for (cursor, rule, _) in
+            self.paths_at(place).filter(|(cursor, ..)| cursor.step > 0 && !cursor.is_searching)
+        {
+            let is_parent = matches!(
+                rule.steps[cursor.step..],
+                [Step::Deep(_), ..] | [Step::Name(_)] | [Step::Name(_), Step::Rest]
+            );
+            if is_parent && form != Form::Leaf {
+                rules.push(Mark::HasParent.index(cursor.rule, self.rules.len()));
+            }
+        }
         rules
+    }
+
+    /// Returns the [`Mark`]s of a null, or of a list or map without items.
+    pub(in crate::decode) fn ending_early(&self, place: &Place) -> Vec<usize> {
+        let passing = self
+            .paths_at(place)
+            .filter(|(cursor, _, step)| !cursor.is_searching && !matches!(step, None | Some(Step::Rest)));
+        let passing = passing.filter(|(cursor, _, step)| cursor.step > 0 || *step == Some(&Step::Each));
+        passing.map(|(cursor, ..)| Mark::MayLackParent.index(cursor.rule, self.rules.len())).collect()
+    }
+
+    /// Returns whether a rule is known to replace a part of the value here.
+    pub(super) fn masks_inside(&self, place: &Place) -> bool {
+        self.paths_at(place).any(|(cursor, rule, _)| {
+            !cursor.is_searching && rule.action.as_ref().is_some_and(|action| !action.is_removal())
+        })
     }
 
     /// Of several searches that end here, the one with the longest path counts.

@@ -1,14 +1,13 @@
-//! JSON Lines: one object for each row. A member that a row lacks is null.
+//! JSON Lines and JSON arrays: one object for each row. A member that a row lacks is null.
 
 use std::borrow::Cow;
 
 use serde::de::{Deserializer as _, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
-use super::{ParseError, add_column, add_row, trim};
+use super::{ParseError, Rows, add_column, add_row, trim};
 use crate::column_name;
 use crate::row::Cell;
-use crate::table::Builder;
 
 /// Reads the members of an object in their order, with any duplicates, and with numbers as they are written.
 struct Members;
@@ -25,17 +24,49 @@ impl<'de> Visitor<'de> for Members {
     }
 }
 
-pub(super) fn read(text: &str, columns: &mut Vec<String>, builder: &mut Builder) -> Result<(), ParseError> {
-    for (line, content) in (1..).zip(text.lines().map(trim)).filter(|(_, content)| !content.is_empty()) {
-        let values = values(content, columns).map_err(|reason| ParseError::at(line, reason))?;
-        let cells = values.iter().map(|value| match value {
-            Some((text, true)) => Cell::Json(text),
-            Some((text, false)) => Cell::Text(text),
-            None => Cell::NULL,
-        });
-        add_row(builder, &Vec::from_iter(cells), line)?;
+/// A header can start with a bracket too, as in `[id],[name]`.
+pub(super) fn starts_like_json(text: &str) -> bool {
+    match trim(text).as_bytes() {
+        [b'[', rest @ ..] => matches!(rest.trim_ascii_start(), [b'{' | b'"' | b'[' | b']', ..]),
+        start => start.starts_with(b"{"),
+    }
+}
+
+pub(super) fn read(text: &str, rows: &mut Rows) -> Result<(), ParseError> {
+    if trim(text).starts_with('[') {
+        return read_array(text, rows);
+    }
+    let mut lines = (1..).zip(text.lines().map(trim)).filter(|(_, content)| !content.is_empty());
+    lines.try_for_each(|(line, content)| add_object(content, line, rows))
+}
+
+fn read_array(text: &str, rows: &mut Rows) -> Result<(), ParseError> {
+    let items: Vec<&RawValue> = serde_json::from_str(text).map_err(|error| {
+        let hint =
+            weir_text::json::hint(text, &error).unwrap_or("the file must be one whole array of objects");
+        ParseError::at(error.line(), format!("invalid JSON at column {}; {hint}", error.column()))
+    })?;
+    let (mut line, mut counted) = (1, 0);
+    for item in items.into_iter().map(RawValue::get) {
+        let start = item.as_ptr().addr() - text.as_ptr().addr();
+        line += text[counted..start].matches('\n').count();
+        counted = start;
+        if !item.starts_with('{') {
+            return Err(ParseError::at(line, "each item of the array must be an object"));
+        }
+        add_object(item, line, rows)?;
     }
     Ok(())
+}
+
+fn add_object(object: &str, line: usize, rows: &mut Rows) -> Result<(), ParseError> {
+    let values = values(object, &mut rows.columns).map_err(|reason| ParseError::at(line, reason))?;
+    let cells = values.iter().map(|value| match value {
+        Some((text, true)) => Cell::Json(text),
+        Some((text, false)) => Cell::Text(text),
+        None => Cell::NULL,
+    });
+    add_row(rows, &Vec::from_iter(cells), line)
 }
 
 /// The text of a cell, and whether it is JSON.
@@ -63,7 +94,10 @@ fn values<'a>(line: &'a str, columns: &mut Vec<String>) -> Result<Vec<Value<'a>>
                 (json.into(), false)
             }
             _ if index == 0 => {
-                return Err(format!("the key {:?} must be a string or an integer", columns[0]));
+                return Err(format!(
+                    "the key {:?} must be a string or an integer; cast it to text in the export",
+                    columns[0]
+                ));
             }
             // Readers parse the value again, so it must be within the parser's limits.
             _ => serde_json::from_str::<serde_json::Value>(json)

@@ -1,0 +1,110 @@
+//! Warnings about a file that has been read: another plausible reading, or keys that a message would not find.
+
+use std::collections::BTreeMap;
+
+use crate::key::{Meaning, is_digits, is_integer};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+pub(super) enum Doubt {
+    #[error(
+        "a cell starts with a quote, which was read as in CSV and can join several rows. If the export does not quote, \
+         pass --format mysql, postgres, tsv or pipes, and otherwise --format csv"
+    )]
+    Quote,
+    #[error(
+        "a cell has a backslash or is NULL, and was read as it stands. For the output of mysql -B, pass --format mysql; \
+         for that of COPY, --format postgres; and otherwise --format tsv or csv"
+    )]
+    Escape,
+    #[error(
+        "the spaces around a cell were removed. If they belong to the value, name the format, as in --format csv"
+    )]
+    Trimmed,
+    #[error(
+        "a carriage return was read as the end of a line. If it belongs to a cell, name the format, as in --format csv or --format mysql"
+    )]
+    CarriageReturn,
+    #[error(
+        "the row may have another delimiter, or one in its last cell. Name the format, as in --format csv or --format pipes"
+    )]
+    Delimiter,
+    #[error("the row count of psql was read as a key. To skip it, pass --format pipes")]
+    RowCount,
+    #[error("the name of the column was read as a key. If the file has a header, leave out --columns")]
+    Header,
+    #[error("the file is also valid UTF-8. If that is its encoding, leave out --encoding")]
+    Utf8,
+    #[error(
+        "the key starts or ends with a space, so a value without that misses it. If that is padding, trim it in the export"
+    )]
+    PaddedKey,
+    #[error(
+        "the key is a number with trailing zeros. Only a number in a CEL expression finds it without them; for strings and \
+         other filters, export it without them"
+    )]
+    TrailingZeros,
+    #[error(
+        "the key looks like a number with a comma, an exponent or no leading digit, which no number finds. If it is one, \
+         export it in plain notation"
+    )]
+    NumberNotation,
+    #[error(
+        "all keys are digits of one length, and this one starts with a zero, so no number finds it. If messages have \
+         numbers, export the keys without padding"
+    )]
+    ZeroFill,
+    #[error(
+        "a cell is in quotes, which were read as part of its value. If the export quotes, pass --format csv"
+    )]
+    KeptQuote,
+    #[error(
+        "the key is a time, which a string finds only in the same spelling. In CEL, look up timestamp(TEXT), and export \
+         times with their zone or in UTC"
+    )]
+    Time,
+    #[error(
+        "the key is a UUID in upper case, but most producers write lower case. If yours do, export it in lower case"
+    )]
+    UpperCaseUuid,
+}
+
+impl Doubt {
+    pub(super) fn about_key(key: &str) -> Option<Self> {
+        let is_uuid = || key.len() == 36 && key.split('-').map(str::len).eq([8, 4, 4, 4, 12]);
+        match Meaning::of(key) {
+            Some(Meaning::Number(digits)) if digits != key => Some(Self::TrailingZeros),
+            Some(Meaning::Instant(_)) if key.contains(':') => Some(Self::Time),
+            _ if key.trim().len() != key.len() => Some(Self::PaddedKey),
+            _ if is_uuid() && key.contains(|c| matches!(c, 'A'..='F')) => Some(Self::UpperCaseUuid),
+            _ if has_unusual_notation(key) && key.parse::<f64>().is_ok() => Some(Self::NumberNotation),
+            _ => {
+                let (whole, rest) = key.split_once(',')?;
+                (is_integer(whole) && rest.split([',', '.']).all(is_digits)).then_some(Self::NumberNotation)
+            }
+        }
+    }
+}
+
+/// `12e34` is more often a hexadecimal id than a number.
+fn has_unusual_notation(key: &str) -> bool {
+    let unsigned = key.trim_start_matches('-');
+    unsigned.starts_with('.') || (unsigned.contains(['e', 'E']) && unsigned.contains(['.', '-', '+']))
+}
+
+/// The first line of each doubt.
+#[derive(Clone, Default)]
+pub(super) struct Doubts(BTreeMap<Doubt, usize>);
+
+impl Doubts {
+    pub(super) fn add(&mut self, doubt: Doubt, line: usize) {
+        self.0.entry(doubt).or_insert(line);
+    }
+
+    pub(super) fn has(&self, doubt: Doubt) -> bool {
+        self.0.contains_key(&doubt)
+    }
+
+    pub(super) fn into_warnings(self) -> Vec<String> {
+        self.0.into_iter().map(|(doubt, line)| format!("line {line}: {doubt}")).collect()
+    }
+}
