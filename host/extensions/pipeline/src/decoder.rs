@@ -151,6 +151,11 @@ pub trait DecodedMessages: Send + Sync {
         vec![Vec::new(); self.len()]
     }
 
+    /// Returns the producer's time, in milliseconds since the Unix epoch.
+    fn publish_time(&self) -> u64 {
+        0
+    }
+
     /// Returns the version of the schema that the messages were written with, if any.
     fn schema_version(&self) -> Option<u64> {
         None

@@ -229,6 +229,11 @@ impl<'a, H: Hooks> Job<'a, H> {
         if is_stray_chunk {
             return Err(DecodeError("it is a chunk without the rest of its message".to_owned()));
         }
+        if let Some(reason) = task.schema_doubt
+            && reads.iter().any(Field::is_schema_field)
+        {
+            return Err(DecodeError(reason.to_owned()));
+        }
         decoded.check_fields_readable(reads)
     }
 

@@ -21,6 +21,11 @@ pub trait SchemaSource: Send + Sync {
 
     /// Returns the stored versions, oldest first, and at most the last [`MAX_SCHEMA_VERSIONS`].
     fn versions(&self, topic: &TopicName) -> Result<Vec<(u64, Arc<Schema>)>, String>;
+
+    /// Returns the publish time before which a message's version may have had another definition.
+    fn replaced_at(&self, _topic: &TopicName) -> u64 {
+        0
+    }
 }
 
 /// Maximum number of a topic's schema versions that are compared. With more, they count as having moved their fields.
@@ -39,6 +44,8 @@ pub struct Schemas {
     pub settings: Option<Arc<PayloadSettings>>,
     /// The decoders, by the version that an entry names.
     formats: BTreeMap<Option<u64>, Arc<Format>>,
+    /// See [`SchemaSource::replaced_at`]. Earlier messages get no schema.
+    replaced_at: u64,
 }
 
 impl Schemas {
@@ -66,6 +73,7 @@ impl Schemas {
             } = source.latest(topic)?;
             schemas.formats = versions.into_iter().map(|it| (it, Format::cached(schemas.spec(it)))).collect();
         }
+        schemas.replaced_at = source.replaced_at(topic);
         Ok(schemas)
     }
 
@@ -84,6 +92,9 @@ impl Schemas {
     /// Fills in the schema of `entry`, whose rows are the last of the view and start at `first`.
     pub(crate) fn fill<'a>(&'a self, entry: &dyn DecodedMessages, first: usize, messages: &mut Messages<'a>) {
         if self.versions.is_empty() && self.formats.is_empty() {
+            return;
+        }
+        if entry.publish_time() < self.replaced_at {
             return;
         }
         let version = entry.schema_version();

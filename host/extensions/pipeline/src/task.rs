@@ -28,6 +28,8 @@ pub struct EntryTask<T> {
     pub target: DeliveryTarget,
     /// The following chunks, which are evaluated together with this entry.
     pub chunks: FollowingChunks,
+    /// Why the schema that its version names may not be its own. A chain that needs the schema cannot read it then.
+    pub schema_doubt: Option<&'static str>,
     /// The forms to prepare if not all messages are delivered.
     pub forms: BatchForms,
     /// Whether to [pad](BatchForms::padded) a batch of which all messages are delivered.
@@ -114,6 +116,7 @@ impl<T> EntryTask<T> {
             decoded: None,
             target: DeliveryTarget::default(),
             chunks: FollowingChunks::None,
+            schema_doubt: None,
             forms: BatchForms::default(),
             pads_whole_batch: false,
             unbatches: false,

@@ -216,6 +216,10 @@ impl DecodedMessages for DecodedEntry {
         self.entry.messages().map(|message| message.properties().collect()).collect()
     }
 
+    fn publish_time(&self) -> u64 {
+        self.entry.entry().publish_time()
+    }
+
     fn schema_version(&self) -> Option<u64> {
         self.entry.entry().schema_version()
     }

@@ -16,6 +16,7 @@ pub(crate) mod probe;
 pub(crate) mod reader;
 pub(crate) mod rest;
 pub(crate) mod schema_lookups;
+pub(crate) mod schema_reuse;
 pub(crate) mod schemas;
 pub(crate) mod side_connection;
 pub(crate) mod side_producer;

@@ -22,5 +22,6 @@ pub(crate) mod numbering;
 pub(crate) mod queue;
 pub(crate) mod stored_filter;
 pub(crate) mod subscriptions;
+mod surplus;
 pub(crate) mod tail;
 mod witness;

@@ -170,7 +170,7 @@ impl Gateway {
                 options.records.clone(),
             ),
             watches: listing::topic_watch::SharedWatches::default(),
-            schemas: Arc::new(SchemaLookups::new(Arc::clone(&cluster))),
+            schemas: Arc::new(SchemaLookups::new(Arc::clone(&cluster), Arc::clone(&rest))),
             stored_properties: shared::InUse::default(),
             departures: Arc::default(),
             rest,

@@ -53,7 +53,11 @@ impl<V> Default for Latest<V> {
 
 impl<V: Clone> Latest<V> {
     pub(crate) fn get(&self, since: Instant) -> Option<(Instant, V)> {
-        self.answer.lock().clone().filter(|(began, _)| *began >= since)
+        self.last().filter(|(began, _)| *began >= since)
+    }
+
+    pub(crate) fn last(&self) -> Option<(Instant, V)> {
+        self.answer.lock().clone()
     }
 
     pub(crate) fn set(&self, began: Instant, value: V) {

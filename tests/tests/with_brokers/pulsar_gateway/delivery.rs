@@ -35,6 +35,11 @@ fn flights_filtered_by_a_changing_table_equal_the_join_in_sqlite() {
     run("gateway_tables.py", &["--count", "12000"]);
 }
 
+#[test]
+fn a_replaced_schema_and_a_cleared_backlog_are_followed() {
+    run("gateway_stale.py", &[]);
+}
+
 mod full {
     use super::*;
 

@@ -1,10 +1,14 @@
 //! Lookup tables through the Pulsar gateway. `delivery` has the flights.
 
 use serde_json::json;
-use weir_tests::pulsar_cluster::topic_path;
+use weir_tests::artifacts::{self, Form};
+use weir_tests::pulsar_cluster::{PulsarCluster, topic_path};
 use weir_tests::stock::Client;
+use weir_tests::wait;
+use weir_tests::weir::Home;
 
 use super::{Gateway, JAVA, LATE};
+use crate::driver::Driver;
 use crate::rust_only::extensions::tables::put;
 
 #[test]
@@ -54,5 +58,40 @@ fn a_new_version_loses_nothing_after_a_cumulative_acknowledgement_of_part_of_a_b
         put(&gateway.weir, "id\ne\nf\n", " --force").unwrap();
         gateway.cluster.unload(&topic);
         client.expect("s", &["e", "f"]);
+    }
+}
+
+#[test]
+fn a_put_evaluates_only_its_readers_early_and_uses_up_no_attempt() {
+    let cluster = PulsarCluster::shared();
+    let in_cluster = format!("persistent://{}/t", cluster.create_namespace("early"));
+    for (home, topic) in [(cluster.gateway(), &*in_cluster), (Home::new(), "t")] {
+        let weir = home.set("broker.quarantine-after=2").start();
+        let _ = weir.register("demo.Misbehaving", &artifacts::read("misbehaving", Form::Component)).ok();
+        put(&weir, "id,n\nlater,first\nnow,\n", " --key id").unwrap();
+        let lookup = json!({"class": "weir.Cel", "config": {"expression": "properties.id in table('out')"}});
+        let _ = weir
+            .put("/weir/v1/bindings", &json!({"topic": topic, "filters": [lookup, "demo.Misbehaving"]}))
+            .ok();
+        let mut client = Driver::start(Client::Python, &weir.service_url());
+        client.subscribe(topic, "s", "\ttype=shared");
+        client.publish(topic, "", &["later\t.id=later\t.do=reschedule\t.ms=3600000", "now\t.id=now"]);
+        client.consume("s", &["now"]);
+        let evaluations = || weir.get("/weir/v1/tables/out")["lookups"]["hits"].as_u64().unwrap();
+        for n in 0..4 {
+            let before = evaluations();
+            let _ = weir
+                .call("PUT", "/weir/v1/tables/unrelated?key=id", format!("id,n\n1,{n}\n").as_bytes())
+                .ok();
+            client.publish(topic, "", &["now\t.id=now"]);
+            client.consume("s", &["now"]);
+            assert_eq!(evaluations(), before + 1);
+            put(&weir, &format!("id,n\nlater,{n}\nnow,\n"), "").unwrap();
+            wait::until("the early evaluation", || {
+                if evaluations() == before + 2 { Ok(()) } else { Err(evaluations()) }
+            });
+        }
+        weir.bind(topic, "s", "weir.Cel", &json!({"expression": "true"}), "withhold");
+        client.consume("s", &["later"]);
     }
 }

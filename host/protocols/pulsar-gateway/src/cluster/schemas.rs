@@ -12,6 +12,7 @@ use weir_pulsar_common::RequestError;
 use weir_schema::decode::{Format, FormatSpec, has_moved_fields};
 use weir_schema::{Schema, SchemaKind};
 use weir_types::{Field, TopicName};
+use weir_wire::pulsar::entry::Entry;
 
 use super::schema_lookups::{Found, Lookup, SchemaLookups};
 use crate::Gateway;
@@ -22,10 +23,10 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// Size of the cached definitions at which a cache is emptied.
 const MAX_CACHED_BYTES: usize = 1 << 20;
 
-/// Age at which the latest schema is fetched again without any sign of a change.
-const MAX_LATEST_AGE: Duration = Duration::from_secs(60);
+/// Age at which a schema is fetched again without any sign of a change.
+const MAX_SCHEMA_AGE: Duration = Duration::from_secs(60);
 
-/// Age from which it is fetched in the background while it is in use, so that delivery need not wait.
+/// Age from which the latest one is fetched in the background while it is in use, so that delivery need not wait.
 const EARLY_LATEST_AGE: Duration = Duration::from_secs(50);
 
 /// Age from which a failure is such a sign. It limits the requests for a topic with many bad messages.
@@ -34,12 +35,22 @@ const MIN_LATEST_AGE: Duration = Duration::from_secs(1);
 /// The schemas of one topic, for one consumer.
 pub(crate) struct SchemaCache {
     lookups: Arc<SchemaLookups>,
-    /// Only answers from after this time count, because a topic that is deleted and created again reuses versions.
-    created: Instant,
+    /// Only answers from this time on count. It starts at the cache's creation, and advances with each sign that
+    /// [versions may have been reused](super::schema_reuse).
+    valid_from: Mutex<Instant>,
     runtime: Handle,
     rules: Arc<PayloadRules>,
     cached: Mutex<BTreeMap<u64, Version>>,
     latest: Mutex<Option<Latest>>,
+}
+
+/// What is known about the schemas of some entries.
+pub(crate) struct Fetched {
+    pub(crate) schemas: Schemas,
+    /// Whether one of them names no version.
+    pub(crate) lacks_version: bool,
+    /// The indexes of those that may have an earlier definition of their version.
+    pub(crate) doubtful: Vec<usize>,
 }
 
 /// A schema with its lookup, which keeps the answer for other consumers.
@@ -85,7 +96,7 @@ impl SchemaCache {
     pub(crate) fn new(gateway: &Gateway) -> Arc<Self> {
         Arc::new(Self {
             lookups: Arc::clone(&gateway.schemas),
-            created: Instant::now(),
+            valid_from: Mutex::new(Instant::now()),
             runtime: Handle::current(),
             rules: Arc::clone(gateway.bindings.payload_rules()),
             cached: Mutex::default(),
@@ -93,12 +104,35 @@ impl SchemaCache {
         })
     }
 
-    /// Returns what a chain needs for messages of these versions. Delivery fetches that ahead, so that no filter
+    /// Returns what a chain needs for these entries. Delivery fetches that ahead, so that no filter
     /// worker waits for the cluster.
     pub(crate) async fn fetch_for(
         &self,
         topic: &TopicName,
-        (versions, lacks_version): (BTreeSet<u64>, bool),
+        entries: &[Entry],
+        chain: &Pinned,
+    ) -> Result<Fetched, String> {
+        let lookups = self.observe(topic, entries);
+        let versions = lookups.keys().flatten().copied().collect();
+        let lacks_version = lookups.contains_key(&None);
+        let schemas = self.fetch_for_versions(topic, versions, lacks_version, chain).await?;
+        let replaced_at = self.lookups.replaced_at(topic);
+        let is_doubtful = |entry: &Entry| {
+            entry.publish_time() < replaced_at
+                || lookups[&entry.schema_version()].usage.lock().is_doubtful(entry)
+        };
+        let doubtful = match replaced_at {
+            0 => Vec::new(),
+            _ => (0..entries.len()).filter(|index| is_doubtful(&entries[*index])).collect(),
+        };
+        Ok(Fetched { schemas, lacks_version, doubtful })
+    }
+
+    async fn fetch_for_versions(
+        &self,
+        topic: &TopicName,
+        versions: BTreeSet<u64>,
+        lacks_version: bool,
         chain: &Pinned,
     ) -> Result<Schemas, String> {
         let unversioned =
@@ -123,6 +157,29 @@ impl SchemaCache {
         Ok(schemas)
     }
 
+    /// Outdates the answers that are older than a producer of these entries. Returns the lookup of each version, which
+    /// remembers its producers only while someone holds it.
+    fn observe(&self, topic: &TopicName, entries: &[Entry]) -> BTreeMap<Option<u64>, Arc<Lookup>> {
+        let now = Instant::now();
+        let mut lookups = BTreeMap::new();
+        for run in entries.chunk_by(|one, next| one.schema_version() == next.schema_version()) {
+            let version = run[0].schema_version();
+            let lookup = lookups.entry(version).or_insert_with(|| self.lookups.lookup(topic, version));
+            let mut usage = lookup.usage.lock();
+            let mut valid_from = self.valid_from.lock();
+            for entry in run {
+                *valid_from = usage.observe(entry, now).max(*valid_from);
+            }
+        }
+        lookups
+    }
+
+    /// Returns the time from which an answer counts, if it may have this age.
+    fn oldest_valid(&self, age: Duration) -> Instant {
+        let valid_from = *self.valid_from.lock();
+        Instant::now().checked_sub(age).map_or(valid_from, |oldest| oldest.max(valid_from))
+    }
+
     /// Returns these versions, and the latest if `reads` needs it. With `is_suspect`, that is fetched again.
     async fn fetch(
         &self,
@@ -134,13 +191,11 @@ impl SchemaCache {
         let (mut schemas, mut newest) = (Schemas::default(), None);
         let fetch = async {
             for version in versions {
-                let cached = self.cached.lock().get(&version).map(|(schema, _)| Arc::clone(schema));
-                newest = newest.max(cached.is_none().then_some(version));
-                let schema = match cached {
-                    Some(schema) => Some(schema),
-                    None => self.fetch_version(topic, version).await?,
-                };
-                schemas.versions.insert(version, schema);
+                if !self.cached.lock().contains_key(&version) {
+                    newest = Some(version);
+                    self.lookups.check_history(topic, self.oldest_valid(MAX_SCHEMA_AGE)).await?;
+                }
+                schemas.versions.insert(version, self.fetch_version(topic, version).await?);
             }
             if reads.contains(&Field::Encoding) {
                 schemas.settings = self.rules.of(topic);
@@ -182,7 +237,7 @@ impl SchemaCache {
                 Unversioned::Delivered => false,
             };
             Arc::ptr_eq(&latest.reads, reads)
-                && latest.fetched.elapsed() < MAX_LATEST_AGE
+                && latest.fetched >= self.oldest_valid(MAX_SCHEMA_AGE)
                 && latest.lacks_field != Some(true)
                 && suffices
         };
@@ -190,7 +245,7 @@ impl SchemaCache {
         let latest = latest.as_mut().filter(is_current)?;
         if latest.fetched.elapsed() >= EARLY_LATEST_AGE && !std::mem::replace(&mut latest.is_renewing, true) {
             let (lookups, lookup) = (Arc::clone(&self.lookups), Arc::clone(&latest.lookup));
-            let since = latest.fetched + MAX_LATEST_AGE / 2;
+            let since = latest.fetched + MAX_SCHEMA_AGE / 2;
             self.runtime.spawn(async move { in_time(lookups.get(&lookup, since)).await });
         }
         Some((latest.schema.clone(), latest.has_moved_fields.unwrap_or(true)))
@@ -201,11 +256,24 @@ impl SchemaCache {
         topic: &TopicName,
         version: u64,
     ) -> Result<Option<Arc<Schema>>, RequestError> {
-        let (lookup, start) = (self.lookups.lookup(topic, Some(version)), Instant::now());
-        // A version that was missing may exist by now.
-        let is_known = lookup.answer.get(self.created).is_none_or(|(_, found)| found.is_some());
-        let (_, found) = self.lookups.get(&lookup, if is_known { self.created } else { start }).await?;
-        let Some((schema, _)) = found else { return Ok(None) };
+        let known = self.cached.lock().get(&version).cloned();
+        let (used, lookup) = known.unzip();
+        let lookup = lookup.unwrap_or_else(|| self.lookups.lookup(topic, Some(version)));
+        let since = match lookup.answer.last() {
+            // A version that was missing may exist by now.
+            Some((_, None)) => Instant::now(),
+            _ => self.oldest_valid(MAX_SCHEMA_AGE),
+        };
+        let (checked, Some((schema, _))) = self.lookups.get(&lookup, since).await? else { return Ok(None) };
+        match used {
+            Some(used) if Arc::ptr_eq(&used, &schema) => return Ok(Some(schema)),
+            // The other versions and the latest have been replaced too.
+            Some(_) => {
+                let mut valid_from = self.valid_from.lock();
+                *valid_from = checked.max(*valid_from);
+            }
+            None => {}
+        }
         let mut cached = self.cached.lock();
         if cached.values().map(|(schema, _)| schema.size()).sum::<usize>() >= MAX_CACHED_BYTES {
             cached.clear();
@@ -224,7 +292,7 @@ impl SchemaCache {
         let (lookup, start) = (self.lookups.lookup(topic, None), Instant::now());
         let has_other_needs = |old: &Latest| !Arc::ptr_eq(&old.reads, reads) || old.lacks_field == Some(true);
         let is_suspect = is_suspect || self.latest.lock().as_ref().is_some_and(has_other_needs);
-        let recent = self.created.max(start.checked_sub(EARLY_LATEST_AGE).unwrap_or(start));
+        let recent = self.oldest_valid(EARLY_LATEST_AGE);
         let suffices = |found: &Found| {
             newest <= found.as_ref().map(|(_, version)| *version)
                 && !(unversioned == Unversioned::Delivered
@@ -305,6 +373,10 @@ impl SchemaSource for SchemaCache {
 
     fn versions(&self, topic: &TopicName) -> Result<Vec<(u64, Arc<Schema>)>, String> {
         self.runtime.block_on(in_time(self.fetch_versions(topic)))
+    }
+
+    fn replaced_at(&self, topic: &TopicName) -> u64 {
+        self.lookups.replaced_at(topic)
     }
 }
 

@@ -24,7 +24,8 @@ use super::stored_filter::{StoredProperties, SubscriptionFilter};
 use super::subscriptions::Subscription;
 use crate::Gateway;
 use crate::cluster::index_acks::IndexAckSupport;
-use crate::cluster::schemas::SchemaCache;
+use crate::cluster::schema_reuse::REPLACED_SCHEMA;
+use crate::cluster::schemas::{Fetched, SchemaCache};
 
 /// Delay after a failure that is not a filter's.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -157,7 +158,7 @@ impl Evaluator {
     async fn filter(
         self: Arc<Self>,
         chain: Arc<Chain>,
-        work: Work,
+        mut work: Work,
         mut schedule: Option<&mut SubscriptionSchedule>,
     ) -> Result<Evaluated, Pause> {
         let chain = chain.pin_async().await.map_err(Panicked::from)?.check_abandoned()?;
@@ -177,12 +178,9 @@ impl Evaluator {
         let (mut context, purpose) = (self.context(properties), work.purpose);
         let mut lacks_version = false;
         if chain.reads().iter().any(Field::is_schema_field) {
-            let version = |task: &Task| Entry::parse(&task.bytes).ok()?.schema_version();
-            let versions = work.tasks.iter().chain(&work.probe).map(version);
-            let versions = versions.inspect(|version| lacks_version |= version.is_none()).flatten().collect();
-            let schemas = self.schemas.fetch_for(&context.topic, (versions, lacks_version), &chain).await;
-            context.schemas =
-                Arc::new(schemas.map_err(|reason| Paused::unavailable(PauseReason::NoSchema { reason }))?);
+            let fetched = self.fetch_schemas(&mut work, &chain).await?;
+            lacks_version = fetched.lacks_version;
+            context.schemas = Arc::new(fetched.schemas);
         }
         let begin = {
             let (this, context, chain) = (Arc::clone(&self), context.clone(), chain.clone());
@@ -225,7 +223,21 @@ impl Evaluator {
                 gives_verdicts: chain.gives_verdicts(),
             }),
             probe_has_verdict,
+            revision: Some(chain.revision()),
         })
+    }
+
+    /// Fetches the schemas of the entries, and marks those as undecodable whose definition is in doubt.
+    async fn fetch_schemas(&self, work: &mut Work, chain: &Pinned) -> Result<Fetched, Paused> {
+        let tasks = work.tasks.iter_mut().chain(&mut work.probe);
+        let (entries, mut tasks): (Vec<_>, Vec<_>) =
+            tasks.filter_map(|task| Some((Entry::parse(&task.bytes).ok()?, task))).unzip();
+        let fetched = self.schemas.fetch_for(&self.subscription.topic, &entries, chain).await;
+        let fetched = fetched.map_err(|reason| Paused::unavailable(PauseReason::NoSchema { reason }))?;
+        for index in &fetched.doubtful {
+            tasks[*index].schema_doubt = Some(REPLACED_SCHEMA);
+        }
+        Ok(fetched)
     }
 
     fn context(&self, properties: Arc<BTreeMap<String, String>>) -> SubscriptionContext {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinSet;
 use tracing::{info, warn};
-use weir_filter::{Chain, SubscriptionSchedule};
+use weir_filter::{Chain, ChainRevision, SubscriptionSchedule};
 use weir_pipeline::EntryDecoder as _;
 use weir_pulsar_common::ClientKind;
 use weir_state::Mark;
@@ -21,6 +21,7 @@ use super::evaluation::Evaluator;
 use super::memory::{Memory, Shortage};
 use super::queue::{DeadLetters, Evaluated, Layout, Queue, Received, Rules};
 use super::subscriptions::ConsumerStatus;
+use super::surplus::Surplus;
 use super::tail::{Search, Tail};
 use super::witness::SearchError;
 use super::{advice, dead_letter, witness};
@@ -48,11 +49,16 @@ pub(crate) struct Filtered {
     rules: Rules,
     /// The generations of the bindings and the extensions when `chain` was last used.
     generations: (u64, u64),
+    /// That of the last evaluation, until it is outdated.
+    revision: Option<ChainRevision>,
+    /// The number of times that this consumer's filters may have changed.
+    restarts: u64,
     tail: Option<Tail>,
     /// Absent while an evaluation has it.
     schedule: Option<Box<SubscriptionSchedule>>,
     /// Whether the schedule was busy after the last evaluation.
     is_busy: bool,
+    surplus: Surplus,
     /// When to ask the broker for its positions next.
     positions_due: Option<Instant>,
     /// The topic's last entry, until it is used to search for a witness.
@@ -81,7 +87,7 @@ struct RunningJobs {
     index_acks: bool,
 }
 
-/// The result of a job for one consumer. Searches return the generations that they hold for.
+/// The result of a job for one consumer. Searches return the generations or the restart that they hold for.
 pub(crate) enum ConsumerEvent {
     Evaluated(Evaluated, Box<SubscriptionSchedule>),
     Published(Result<(), String>),
@@ -89,7 +95,7 @@ pub(crate) enum ConsumerEvent {
     Timer,
     IndexAckSupport(bool),
     Tail(Tail, (u64, u64)),
-    Witness(Result<Box<witness::Found>, SearchError>, (u64, u64)),
+    Witness(Result<Box<witness::Found>, SearchError>, u64),
 }
 
 impl Filtered {
@@ -113,7 +119,10 @@ impl Filtered {
             serial,
             client,
             rules,
+            revision: None,
+            restarts: 0,
             tail: None,
+            surplus: Surplus::None,
             positions_due: None,
             last_entry: None,
             searched: None,
@@ -164,6 +173,9 @@ impl Filtered {
             self.searched = None;
             self.queue.read_ahead(false);
         }
+        if self.surplus.held_until(Instant::now()).is_some() {
+            return true;
+        }
         // The scheduler needs the publish rate of a busy consumer's topic.
         if !(is_waiting || (self.is_busy && self.rules.is_persistent)) {
             self.positions_due = None;
@@ -175,13 +187,17 @@ impl Filtered {
         is_due
     }
 
+    /// A reader has no durable cursor, and a compacted read can be behind its own.
+    fn follows_cursor(&self) -> bool {
+        self.rules.has_quarantine && self.rules.is_persistent && !self.evaluator.reads_compacted
+    }
+
     /// Learns of entries that an operator has skipped, and of new ones.
     pub(crate) fn positions(&mut self, response: &CommandGetLastMessageIdResponse) {
-        // A compacted read can be behind its cursor.
+        self.surplus = Surplus::None;
         if let Some(mark) = &response.consumer_mark_delete_position
-            && self.queue.is_waiting()
-            && self.rules.has_quarantine
-            && !self.evaluator.reads_compacted
+            && (self.queue.is_waiting() || self.queue.has_surplus())
+            && self.follows_cursor()
         {
             self.queue.skip_to(position(mark));
         }
@@ -192,7 +208,11 @@ impl Filtered {
 
     pub(crate) fn handle(&mut self, event: ConsumerEvent) {
         match event {
-            ConsumerEvent::Evaluated(evaluated, schedule) => {
+            ConsumerEvent::Evaluated(mut evaluated, schedule) => {
+                if let Some(revision) = evaluated.revision.take() {
+                    self.notice_changes(Instant::now());
+                    self.revision = Some(revision);
+                }
                 (self.is_busy, self.schedule) = (schedule.is_busy(), Some(schedule));
                 self.queue.evaluated(evaluated, Instant::now());
             }
@@ -212,10 +232,10 @@ impl Filtered {
             ConsumerEvent::Tail(tail, generations) => {
                 self.tail = Some(tail).filter(|_| generations == self.generations);
             }
-            ConsumerEvent::Witness(result, generations) => {
+            ConsumerEvent::Witness(result, restarts) => {
                 self.running.witness = false;
                 match result {
-                    Ok(found) if generations == self.generations => {
+                    Ok(found) if restarts == self.restarts => {
                         self.searched = Some(found.next);
                         if let Some(witness) = found.witness {
                             self.queue.witnessed(witness, Instant::now());
@@ -260,6 +280,8 @@ impl Filtered {
     /// Forgets what depends on filters that have changed.
     pub(crate) fn restart(&mut self, now: Instant) {
         self.queue.retry_now(now);
+        self.revision = None;
+        self.restarts += 1;
         (self.tail, self.searched) = (None, None);
         self.prepare_for_tables();
     }
@@ -319,7 +341,12 @@ impl Filtered {
                 event(ConsumerEvent::Recorded(mark))
             });
         }
-        let timers = [self.queue.next_timer(), self.acks.forms.resend_due(), self.acks.grouping.next_timer()];
+        let timers = [
+            self.queue.next_timer(),
+            self.acks.forms.resend_due(),
+            self.acks.grouping.next_timer(),
+            self.surplus.held_until(now),
+        ];
         if let Some(due) = timers.into_iter().flatten().min().filter(|_| !self.running.timer) {
             self.running.timer = true;
             jobs.spawn(async move {
@@ -333,8 +360,16 @@ impl Filtered {
 
     fn notice_changes(&mut self, now: Instant) {
         let generations = self.evaluator.gateway.bindings.generations();
-        if std::mem::replace(&mut self.generations, generations) != generations {
+        let is_new_generation = std::mem::replace(&mut self.generations, generations) != generations;
+        let is_concerned = match &mut self.revision {
+            Some(revision) => !revision.is_current(self.chain.as_deref()),
+            None => is_new_generation,
+        };
+        if is_concerned {
             self.restart(now);
+        } else if is_new_generation {
+            // A renewed table or an accepted rollback ends a pause, and changes no verdict.
+            self.queue.resume(now);
         }
     }
 
@@ -424,9 +459,9 @@ impl Filtered {
             (start, last),
             self.queue.candidates(start),
         );
-        let generations = self.generations;
+        let restarts = self.restarts;
         self.running.witness = true;
-        Some(async move { ConsumerEvent::Witness(search.await, generations) })
+        Some(async move { ConsumerEvent::Witness(search.await, restarts) })
     }
 
     fn test_index_acks(
@@ -446,6 +481,12 @@ impl Filtered {
     }
 
     fn deliver(&mut self, to_client: &mut Outbound, now: Instant) {
+        if self.surplus.is_outdated(now) && self.queue.has_permits() {
+            self.surplus = Surplus::Asked(now);
+        }
+        if self.surplus.held_until(now).is_some() {
+            return;
+        }
         let metrics = &self.evaluator.gateway.metrics;
         self.queue.deliver(|delivery| {
             let (command, permits) = self.acks.deliver(delivery, now)?;
@@ -459,6 +500,8 @@ impl Filtered {
             to_client.deliver(command, &delivery.bytes);
             Some(permits)
         });
+        let waits_for_client = self.queue.has_surplus() && !self.queue.has_permits();
+        self.surplus.update(waits_for_client && self.follows_cursor(), now);
     }
 
     fn answer_broker(&mut self, to_broker: &mut Outbound, now: Instant) {

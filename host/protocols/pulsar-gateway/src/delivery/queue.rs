@@ -21,7 +21,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
-use weir_filter::RetryPolicy;
+use weir_filter::{ChainRevision, RetryPolicy};
 use weir_inspect::RemoteTag;
 use weir_pipeline::{
     Chunk, Clearance, EntryTask, EvaluationPurpose, FollowingChunks, Indexes, OutboundEntry, TaskAction,
@@ -96,6 +96,8 @@ pub(crate) struct Evaluated {
     /// `None` if the work ended before it had a chain.
     pub(crate) traits: Option<ChainTraits>,
     pub(crate) probe_has_verdict: bool,
+    /// `None` if no filter was called.
+    pub(crate) revision: Option<ChainRevision>,
 }
 
 /// The reason why the filters cannot be called.
@@ -334,6 +336,11 @@ impl Queue {
         self.give_up();
     }
 
+    /// Ends the pause, because its cause may be gone.
+    pub(crate) fn resume(&mut self, now: Instant) {
+        self.resume_at = now;
+    }
+
     /// Ends the pause and all backoffs, because the filters have changed.
     pub(crate) fn retry_now(&mut self, now: Instant) {
         (self.resume_at, self.failures.latest_verdict, self.failures.witness) = (now, None, None);
@@ -506,7 +513,7 @@ impl Queue {
         let waits = &result.waits;
         let stops = self.traits.pauses && !self.failures.is_prediction;
         if held.treatment == Treatment::Stop {
-            let delay = held.wait(waits, &self.rules.retry);
+            let delay = held.wait(waits, &self.rules.retry, now);
             if stops && held.waiting.values().any(Waiting::has_failed) {
                 return self.set_stage(id, Stage::Backoff(now + delay));
             }
@@ -530,7 +537,7 @@ impl Queue {
         if let Some(history) = self.failures.histories.get_mut(&held.entry.position()) {
             held.waiting.append(&mut history.waiting);
         }
-        let mut delay = held.wait(waits, &self.rules.retry);
+        let mut delay = held.wait(waits, &self.rules.retry, now);
         // A message that fails only together with the others would otherwise pass each retry, forever.
         held.waiting.values_mut().for_each(|it| it.is_exhausted |= was_assembled && it.cause.is_final());
         if waits.is_empty() {

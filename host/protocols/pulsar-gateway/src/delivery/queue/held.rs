@@ -76,6 +76,8 @@ pub(super) struct Held {
     /// The messages that earlier evaluations accepted, ascending.
     pub(super) accepted: Vec<u32>,
     pub(super) waiting: BTreeMap<u32, Waiting>,
+    /// The end of the last backoff. An earlier evaluation is no attempt.
+    pub(super) retry_at: Option<Instant>,
     /// Only `Queue::set_stage` changes it.
     pub(super) stage: Stage,
     pub(super) treatment: Treatment,
@@ -174,6 +176,7 @@ impl Held {
             queued,
             accepted: Vec::new(),
             waiting,
+            retry_at: None,
             stage: Stage::Evaluation,
             treatment: Treatment::Retry,
             follows_quarantined: false,
@@ -181,7 +184,12 @@ impl Held {
     }
 
     /// Replaces the waiting messages after an evaluation, and returns the delay before the next one.
-    pub(super) fn wait(&mut self, waits: &[(u32, WaitReason)], policy: &RetryPolicy<'_>) -> Duration {
+    pub(super) fn wait(
+        &mut self,
+        waits: &[(u32, WaitReason)],
+        policy: &RetryPolicy<'_>,
+        now: Instant,
+    ) -> Duration {
         let (before, mut longest) = (std::mem::take(&mut self.waiting), Duration::ZERO);
         for (index, reason) in waits {
             let cause = WithholdCause::for_quarantine(reason).unwrap_or(WithholdCause::NotEvaluated);
@@ -191,12 +199,18 @@ impl Held {
                 _ => RetryCause::NotEvaluated,
             };
             let previous = before.get(index);
-            let decision = policy.decide(previous.map(|waiting| waiting.attempts), retry_cause);
+            let decision = match (previous.map(|waiting| waiting.attempts), self.retry_at) {
+                (Some(attempts), Some(due)) if now < due => {
+                    policy.decide_early(attempts, retry_cause, due - now)
+                }
+                (attempts, _) => policy.decide(attempts, retry_cause),
+            };
             let since = previous.map_or_else(SystemTime::now, |waiting| waiting.since);
             let is_exhausted = decision.quarantine && cause.counts_as_attempt();
             self.waiting.insert(*index, Waiting { cause, attempts: decision.attempts, since, is_exhausted });
             longest = longest.max(decision.delay);
         }
+        self.retry_at = Some(now + longest);
         longest
     }
 

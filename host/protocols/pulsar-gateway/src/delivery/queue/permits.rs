@@ -19,8 +19,15 @@ const ONE_MESSAGE: usize = 1;
 /// The message size that is assumed until an entry has arrived.
 const INITIAL_MESSAGE_BYTES: usize = 16 << 10;
 
-/// Reading ahead asks for at most as many messages as the clients' default receiver queue.
-const MAX_SCAN_AHEAD: i64 = 1000;
+/// Reading ahead asks for at most this many messages beyond the client's permits, or for one batch. All of them may be
+/// accepted, and a broker tells no consumer when an operator clears the backlog.
+const MAX_SCAN_AHEAD: i64 = 32;
+
+/// A client with this many permits gains less than a tenth from reading ahead.
+const LARGE_QUEUE: i64 = 10 * MAX_SCAN_AHEAD;
+
+/// Number of decided messages at which the pass rate forgets half of its past.
+const PASS_RATE_WINDOW: i64 = 32_000;
 
 /// A larger receiver queue is recommended if the client has at most this many permits, and accepts a tenth or less.
 const SMALL_QUEUE: i64 = 50;
@@ -51,6 +58,8 @@ pub(super) struct Permits {
     /// An estimate of the size of a message, which rises quickly and falls slowly.
     message_bytes: usize,
     is_measured: bool,
+    /// A similar estimate of the messages in an entry. By default, a broker reads one entry for each permit.
+    entry_messages: i64,
     /// Recent numbers of decided and of accepted messages. Both are halved now and then.
     decided: i64,
     accepted: i64,
@@ -68,6 +77,7 @@ impl Queue {
         // What was read too far ahead is discarded, and only a persistent topic sends it again.
         let scans_ahead = self.rules.dispatch == Dispatch::Single
             && self.rules.is_persistent
+            && self.permits.largest < LARGE_QUEUE
             && self.shortage == Shortage::None
             && !self.is_waiting();
         let for_client = |bytes| Demand::ForClient { queued: self.queued, bytes, scans_ahead };
@@ -101,6 +111,16 @@ impl Queue {
             && self.bytes > self.rules.max_bytes / divisor
     }
 
+    /// Returns whether batches have taken the entries that wait for the client's permits beyond [`MAX_SCAN_AHEAD`].
+    pub(crate) fn has_surplus(&self) -> bool {
+        self.ready.len() > 1 && self.queued > MAX_SCAN_AHEAD
+    }
+
+    /// Returns whether the client can take a message.
+    pub(crate) fn has_permits(&self) -> bool {
+        self.permits.may_deliver()
+    }
+
     /// Returns, once, that a larger receiver queue would save many round trips.
     pub(crate) fn take_queue_advice(&mut self) -> bool {
         let permits = &mut self.permits;
@@ -119,6 +139,7 @@ impl Permits {
             broker: relayed,
             message_bytes: INITIAL_MESSAGE_BYTES,
             is_measured: false,
+            entry_messages: 1,
             decided: 0,
             accepted: 0,
             largest: relayed,
@@ -135,7 +156,7 @@ impl Permits {
     /// Records the verdicts on an entry for which the broker has charged `permits`.
     pub(super) fn decided(&mut self, permits: u32, accepted: i64) {
         (self.decided, self.accepted) = (self.decided + i64::from(permits), self.accepted + accepted);
-        if self.accepted >= 32 || self.decided >= 32 * MAX_SCAN_AHEAD {
+        if self.accepted >= 32 || self.decided >= PASS_RATE_WINDOW {
             (self.decided, self.accepted) = (self.decided / 2, self.accepted / 2);
         }
     }
@@ -143,6 +164,7 @@ impl Permits {
     /// Records an entry for which the broker has charged `permits`, which is at least 1.
     pub(super) fn received(&mut self, permits: u32, bytes: usize) {
         self.broker -= i64::from(permits);
+        self.entry_messages = i64::from(permits).max(self.entry_messages * 7 / 8);
         let size = bytes.div_ceil(permits as usize);
         let decayed = if self.is_measured { self.message_bytes - self.message_bytes / 8 } else { 0 };
         (self.message_bytes, self.is_measured) = (size.max(decayed), true);
@@ -176,7 +198,8 @@ impl Permits {
             Demand::ForClient { queued, bytes, scans_ahead } => {
                 let needed = self.client.saturating_sub(queued);
                 let rejects_each = (self.decided / self.accepted.max(1) - 1).max(0);
-                let ahead = needed.saturating_mul(rejects_each).min(MAX_SCAN_AHEAD.saturating_sub(needed));
+                let ahead =
+                    needed.saturating_mul(rejects_each).min((MAX_SCAN_AHEAD / self.entry_messages).max(1));
                 let ahead = if scans_ahead { ahead.max(0) } else { 0 };
                 self.has_scanned_ahead |= ahead > 0;
                 (needed + ahead).min(fitting(bytes))

@@ -339,7 +339,7 @@ fn rewind_inside_a_chunked_message_waits_for_the_running_evaluation() {
 
 #[test]
 fn only_a_single_consumer_reads_ahead_by_its_pass_rate() {
-    for (dispatch, max_round_trips) in [(Dispatch::Single, 20), (Dispatch::Shared, 500)] {
+    for (dispatch, max_round_trips) in [(Dispatch::Single, 25), (Dispatch::Shared, 500)] {
         let (mut queue, now) = (Queue::new(rules(dispatch), 0), Instant::now());
         let (mut sent, mut round_trips, mut got) = (0, 0, Vec::new());
         while got.len() < 5 {
@@ -349,7 +349,7 @@ fn only_a_single_consumer_reads_ahead_by_its_pass_rate() {
                     break got.push(entry);
                 }
                 let permits = queue.output(now).permits;
-                assert!(permits == 1 || (permits > 0 && dispatch == Dispatch::Single));
+                assert!(permits == 1 || ((2..=33).contains(&permits) && dispatch == Dispatch::Single));
                 for _ in 0..permits {
                     sent += 1;
                     let fate = if sent % 100 == 0 { Fate::Accept } else { Fate::Reject };
@@ -386,4 +386,27 @@ fn entries_that_were_read_too_far_ahead_come_again_after_a_reconnect() {
     for (time, must_reconnect) in [(now, false), (now + RECONNECT_GRACE, true)] {
         assert_eq!((queue.output(time).permits, queue.must_reconnect()), (0, must_reconnect));
     }
+}
+
+#[test]
+fn reading_ahead_asks_for_one_more_batch() {
+    let (mut queue, now) = (Queue::new(rules(Dispatch::Single), 1), Instant::now());
+    queue.receive(received(0, batch(&[Fate::Reject; 50]), Vec::new()), None, REWRITTEN, now);
+    evaluate(&mut queue, now);
+    // The broker owes 49 permits, and reads one entry for each that is left.
+    assert_eq!(queue.output(now).permits, 49 + 2);
+}
+
+#[test]
+fn early_evaluations_neither_use_attempts_nor_postpone_them() {
+    let (mut queue, start) = (Queue::new(rules(Dispatch::Shared), 1), Instant::now());
+    queue.receive(received(0, batch(&[Fate::Never]), Vec::new()), None, REWRITTEN, start);
+    let quarantined_at = (0..50).find(|tenths| {
+        let now = start + Duration::from_millis(100) * *tenths;
+        queue.retry_now(now);
+        evaluate(&mut queue, now);
+        queue.dead_letters().is_some()
+    });
+    // Two attempts, after a backoff of one second each.
+    assert_eq!(quarantined_at, Some(20));
 }

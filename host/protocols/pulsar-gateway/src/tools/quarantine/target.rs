@@ -15,6 +15,7 @@ use weir_wire::pulsar::command::{Command, CommandGetSchema, Schema};
 use super::release::Destination;
 use crate::Gateway;
 use crate::cluster::credentials::Credentials;
+use crate::cluster::schema_reuse::REPLACED_SCHEMA;
 use crate::cluster::side_connection::{SideConnection, unexpected};
 use crate::cluster::side_producer::{EntryParts, SideProducer};
 use crate::cluster::until;
@@ -93,6 +94,12 @@ impl<'a> Target<'a> {
     }
 
     async fn try_send(&mut self, letter: &Letter, entries: Vec<EntryParts>) -> Result<(), RequestError> {
+        if letter.record.reason.contains(REPLACED_SCHEMA) {
+            return Err(RequestError::not_allowed(
+                "a message may have a schema that has been deleted, and would be read with the new one; read it from \
+                 the dead-letter topic with its own definition, publish it again, and then drop it",
+            ));
+        }
         let (source, first) = (TopicName::new(&letter.record.topic)?, &entries[0].0);
         let version = letter.properties.get(property::SCHEMA_VERSION).filter(|version| !version.is_empty());
         let format = (version.cloned(), !first.encryption_keys.is_empty());
