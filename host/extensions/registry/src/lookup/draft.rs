@@ -61,7 +61,7 @@ impl NewTable {
         let active = registry.state.table.load().lookup.get(name).cloned();
         if let Some(TableEntry { record, loaded: Ok(rows) }) = active.as_deref()
             && record.active.details.sha256 != self.sha256
-            && self.rows.has_same_rows(rows)
+            && rows.has_same_rows(&self.rows)
         {
             self.sha256.clone_from(&record.active.details.sha256);
             self.rows = Arc::clone(rows);
@@ -81,7 +81,7 @@ impl NewTable {
 
 /// Returns why a version looks like a failed export.
 fn suspicion(old: Option<&TableVersion>, new: &TableVersion) -> Option<String> {
-    let Some(old) = old.filter(|_| new.rows > 0) else {
+    let Some(old) = old.filter(|old| new.rows > 0 || old.rows == 0) else {
         return (new.rows == 0).then(|| "the file has no rows".to_owned());
     };
     if new.columns[0] != old.columns[0] {
