@@ -1,6 +1,7 @@
 //! The HTTP machinery that all routes share: the listener, middleware, permissions, extractors, errors and OpenAPI.
 
 pub(crate) mod access;
+pub(crate) mod announced;
 pub(crate) mod auth;
 pub(crate) mod browser_guard;
 pub(crate) mod drain_body;

@@ -21,6 +21,7 @@ use weir_types::TopicName;
 
 use crate::Shared;
 use crate::http::access::Access;
+use crate::http::announced::Announced;
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::listener::Peer;
 use crate::http::properties::decode;
@@ -84,7 +85,15 @@ async fn relay_and_audit(admin: Shared, gateway: &Gateway, parts: Parts, body: B
             .await?;
         auth::refuse_read_only(&admin, &caller)?;
     }
-    let response = relay.send(&parts.method, parts.uri.path(), parts.uri.query(), body.clone()).await?;
+    let announced = match stored_filter(&parts, &body) {
+        Some((topic, subscription, filter)) => {
+            let access = Access { admin, peer: peer.clone(), caller, sees_configs: true, may_bind: true };
+            subscriptions::announce_filter(&access, &topic, &subscription, filter.as_deref()).await?
+        }
+        None => Announced::default(),
+    };
+    let response = relay.send(&parts.method, parts.uri.path(), parts.uri.query(), body).await?;
+    announced.finish(response.status().is_success()).await;
     if let Some((topic, subscription, rest)) = subscription_in(&parts)
         && (&parts.method, rest.is_empty(), response.status().is_success()) == (&Method::DELETE, true, true)
     {
@@ -96,12 +105,6 @@ async fn relay_and_audit(admin: Shared, gateway: &Gateway, parts: Parts, body: B
         && matches!(&*rest.join("/"), "" | "properties" | "partitions")
     {
         gateway.topic_changed(&topic).await;
-    }
-    if let Some((topic, subscription, filter)) =
-        stored_filter(&parts, &body).filter(|_| response.status().is_success())
-    {
-        let access = Access { admin, peer: peer.clone(), caller, sees_configs: true, may_bind: true };
-        subscriptions::audit_filter(&access, &topic, &subscription, filter.as_deref()).await;
     }
     Ok(response)
 }

@@ -1,24 +1,18 @@
-//! The committer, which owns every change of the bindings and the lister. All methods block.
+//! The committer, through which every requested change goes. All methods block.
 
-use std::cell::Cell;
 use std::io;
 use std::sync::{Arc, OnceLock, Weak};
-use std::time::Duration;
 
-use parking_lot::Mutex;
+use parking_lot::{FairMutex, FairMutexGuard, Mutex};
 use serde::Deserialize as _;
 use serde_json::json;
 use tracing::{error, warn};
 use weir_filter::{Binding, BindingError, Bindings, Origin};
 use weir_listing::Listing;
-use weir_registry::{ClassChanges, Rest, Transaction, Use as _, digest_of};
+use weir_model::recording::{Evidence, Recorder};
+use weir_registry::{ClassChanges, Patience, Rest, Transaction, Use as _, digest_of, retry};
 
 use crate::{Choices, ChosenLister, CommitId, HISTORY, Outcome, Proposal, Row, SharedStore, Storage, stored};
-
-/// Number of times that [`Committer::commit`] plans a change.
-const ATTEMPTS: u32 = 64;
-/// After losing a race, a writer waits for a random time of up to this for each attempt so far.
-const BACKOFF: Duration = Duration::from_millis(10);
 
 /// The classes, the bindings and the lister of one host.
 pub struct Committer {
@@ -29,24 +23,8 @@ pub struct Committer {
     /// The commits without shared state, newest first.
     recent: Mutex<Vec<CommitId>>,
     shared: OnceLock<Weak<dyn SharedStore>>,
-}
-
-/// Keeps the audit records of a commit.
-pub trait Recorder {
-    /// Stores them before an attempt, so that they survive a crash. An error prevents the attempt.
-    fn announce(&self, id: CommitId) -> io::Result<()>;
-
-    /// Reports that an attempt has taken effect. For the others, see [`Committer::outcome`].
-    fn confirm(&self, id: CommitId);
-}
-
-/// Keeps no records.
-impl Recorder for () {
-    fn announce(&self, _: CommitId) -> io::Result<()> {
-        Ok(())
-    }
-
-    fn confirm(&self, _: CommitId) {}
+    /// Held while a request is stored. Reloads and automatic changes do not take it, so they never wait for the store.
+    turn: FairMutex<()>,
 }
 
 /// A generation of the shared state, with its versions loaded.
@@ -97,6 +75,7 @@ impl Committer {
             storage,
             recent: Mutex::new(recent),
             shared: OnceLock::new(),
+            turn: FairMutex::default(),
         });
         let Choices { bindings: stored, lister } = this.stored()?;
         let results = this.bindings.restore(from_file.iter().chain(&stored).cloned());
@@ -112,6 +91,20 @@ impl Committer {
         }
         this.listing.choose(lister.map(|it| (it.class, it.config)));
         Ok(this)
+    }
+
+    /// Returns a committer for these bindings and their registry, with the default lister and no storage of its own.
+    pub fn in_memory(bindings: Arc<Bindings>) -> Arc<Self> {
+        let listing =
+            Listing::new(Arc::clone(bindings.extensions()), Arc::default(), weir_listing::Config::default());
+        Arc::new(Self {
+            bindings,
+            listing: Arc::new(listing),
+            storage: None,
+            recent: Mutex::default(),
+            shared: OnceLock::new(),
+            turn: FairMutex::default(),
+        })
     }
 
     /// Declares that the bindings are those with which the host last ran. From then on, a trial records the chains in which
@@ -163,6 +156,7 @@ impl Committer {
     /// Stores all further commits in `store`. A second store is ignored.
     pub fn share(&self, store: Weak<dyn SharedStore>) {
         self.shared.get_or_init(|| store);
+        self.bindings.extensions().share();
     }
 
     fn shared(&self) -> io::Result<Option<Arc<dyn SharedStore>>> {
@@ -182,62 +176,81 @@ impl Committer {
         &self,
         mut plan: impl FnMut(&mut Proposal) -> Result<(T, R), E>,
     ) -> io::Result<Result<T, E>> {
-        for attempt in 1..=ATTEMPTS {
-            self.shared()?.map_or(Ok(()), |store| store.refresh())?;
+        // The first plan can be slow, because it compiles. A later one has the turn, so that only other instances can overtake it.
+        let mut is_repeated = false;
+        retry(Patience::Limited, || {
+            let turn = if is_repeated { Some(self.turn.lock()) } else { None };
+            is_repeated = true;
+            if let Some(store) = self.shared()? {
+                store.refresh()?;
+            }
             let mut proposal = self.propose();
             let (value, recorder) = match plan(&mut proposal) {
                 Ok(planned) => planned,
-                Err(error) => return Ok(Err(error)),
+                Err(error) => return Ok(Some(Err(error))),
             };
-            if self.try_commit(proposal, &recorder)? {
-                return Ok(Ok(value));
-            }
-            std::thread::park_timeout(BACKOFF * attempt * (getrandom::u32()? % 256) / 256);
-        }
-        Err(io::Error::other(format!(
-            "others changed the state first in each of {ATTEMPTS} attempts; try again"
-        )))
+            let is_committed =
+                self.commit_in_turn(turn.unwrap_or_else(|| self.turn.lock()), proposal, &recorder)?;
+            Ok(is_committed.then_some(Ok(value)))
+        })
     }
 
     /// Stores and activates a proposal. Returns false, and does nothing, if the state has changed since it was made.
     /// Batches in flight finish with the previous state.
     pub fn try_commit(&self, proposal: Proposal, recorder: &dyn Recorder) -> io::Result<bool> {
+        self.commit_in_turn(self.turn.lock(), proposal, recorder)
+    }
+
+    fn commit_in_turn(
+        &self,
+        turn: FairMutexGuard<'_, ()>,
+        proposal: Proposal,
+        recorder: &dyn Recorder,
+    ) -> io::Result<bool> {
+        let stored = self.store(proposal, recorder);
+        drop(turn);
+        recorder.finish(matches!(stored, Ok(true)));
+        stored
+    }
+
+    fn store(&self, proposal: Proposal, recorder: &dyn Recorder) -> io::Result<bool> {
         if proposal.is_empty() {
             return Ok(proposal.is_current());
         }
-        let last_attempt = Cell::new(None);
-        let announce = |id| recorder.announce(id).inspect(|()| last_attempt.set(Some(id)));
-        let is_committed = match self.shared()? {
-            None => self.store_locally(proposal, &announce)?,
-            Some(store) => {
-                let is_stored = store.store(&proposal, &announce)?;
-                if is_stored && let Err(error) = self.write(&stored::rows(&proposal)) {
-                    warn!(%error, "cannot store a local copy of the shared bindings");
-                }
-                is_stored
-            }
-        };
-        last_attempt.get().filter(|_| is_committed).inspect(|id| recorder.confirm(*id));
-        Ok(is_committed)
+        if proposal.changes_one_class() && !proposal.classes.is_shared() {
+            return proposal.classes.try_commit(recorder);
+        }
+        let Some(store) = self.shared()? else { return self.store_locally(proposal, recorder) };
+        let rows = stored::rows(&proposal);
+        let is_stored = store.store(proposal, recorder)?;
+        if is_stored
+            && !rows.is_empty()
+            && let Err(error) = self.write(&rows)
+        {
+            warn!(%error, "cannot store a local copy of the shared bindings");
+        }
+        Ok(is_stored)
     }
 
-    /// Like [`try_commit`](Self::try_commit), for what the configuration file sets. Nothing is stored or shared.
-    /// `announce` runs under the lock once the reload is certain, and its result is returned.
-    pub fn try_reload<T>(&self, mut proposal: Proposal, announce: impl FnOnce() -> T) -> Option<T> {
-        let transaction = self.begin(&mut proposal)?;
-        let announced = announce();
+    /// Like [`try_commit`](Self::try_commit), for what the configuration file sets. Nothing is stored or shared. The caller
+    /// [finishes](Recorder::finish) the records.
+    pub fn try_reload(&self, mut proposal: Proposal, recorder: &dyn Recorder) -> bool {
+        let Some(transaction) = self.begin(&mut proposal) else { return false };
+        if let Err(error) = recorder.announce(Evidence::Certain) {
+            error!(%error, "the reload may get no audit record");
+        }
         self.activate(transaction, proposal.bindings(), proposal.lister.as_ref());
         self.remember_file();
-        Some(announced)
+        true
     }
 
     /// Activates a generation of the shared state. The bindings of the configuration file stay.
     pub fn follow(&self, generation: Generation<'_>) -> Result<(), FollowError> {
-        let transaction =
+        let mut transaction =
             self.bindings.extensions().begin(generation.classes).ok_or(FollowError::Outdated)?;
         let bindings = self.bindings.draft(None);
         bindings.replace(generation.bindings).map_err(FollowError::Malformed)?;
-        let saved = transaction.persist(&generation.copy);
+        let saved = transaction.persist(Some(&generation.copy));
         self.activate(transaction, &bindings, generation.lister);
         saved.map_err(FollowError::Unsaved)
     }
@@ -252,25 +265,21 @@ impl Committer {
         Ok(id.outcome(recent.first().map_or(0, |it| it.number), stored.map(|it| it.nonce)))
     }
 
-    fn store_locally(
-        &self,
-        mut proposal: Proposal,
-        announce: &dyn Fn(CommitId) -> io::Result<()>,
-    ) -> io::Result<bool> {
+    fn store_locally(&self, mut proposal: Proposal, recorder: &dyn Recorder) -> io::Result<bool> {
         let mut rows = stored::rows(&proposal);
-        let Some(transaction) = self.begin(&mut proposal) else { return Ok(false) };
+        let Some(mut transaction) = self.begin(&mut proposal) else { return Ok(false) };
         let mut recent = self.recent.lock().clone();
         let id =
             CommitId { number: recent.first().map_or(1, |last| last.number + 1), nonce: getrandom::u64()? };
         recent.insert(0, id);
         recent.truncate(HISTORY);
         rows.push(stored::recent_commits_row(&recent));
-        announce(id)?;
-        transaction.persist(&Rest {
+        recorder.announce(id.into())?;
+        transaction.persist(Some(&Rest {
             describe: &|| json!({ "rows": rows }),
             write: &|| self.write(&rows),
             is_decided: false,
-        })?;
+        }))?;
         *self.recent.lock() = recent;
         self.activate(transaction, proposal.bindings(), proposal.lister.as_ref());
         Ok(true)

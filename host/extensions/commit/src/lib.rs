@@ -12,13 +12,16 @@
 //! | `stored` | The bindings and the lister of an instance without shared state, behind [`Storage`] |
 //! | `shared` | What a commit needs of the shared state, and how commits are identified |
 //! | `committer` | The entry point |
+//! | `requests` | Uploads, rollbacks and the other changes of one class |
 
 mod committer;
 mod proposal;
+mod requests;
 mod shared;
 mod stored;
 
-pub use committer::{Committer, FollowError, Generation, Recorder};
+pub use committer::{Committer, FollowError, Generation};
 pub use proposal::Proposal;
+pub use requests::Recorded;
 pub use shared::{CommitId, HISTORY, Outcome, SharedStore};
 pub use stored::{Choices, ChosenLister, Row, Storage, key};

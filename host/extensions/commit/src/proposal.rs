@@ -88,6 +88,11 @@ impl Proposal {
         self.changes_lister() || self.changes.iter().map(|it| &it.binding).ne(&self.before)
     }
 
+    /// Returns whether it changes one class or group, and nothing else.
+    pub fn changes_one_class(&self) -> bool {
+        self.classes.class_change().is_some() && !self.changes_uses()
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.classes.is_empty() && !self.changes_uses()
     }

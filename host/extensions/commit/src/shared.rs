@@ -3,6 +3,7 @@
 use std::io;
 
 use serde::{Deserialize, Serialize};
+use weir_model::recording::{Evidence, Recorder};
 
 use crate::Proposal;
 
@@ -37,11 +38,17 @@ pub trait SharedStore: Send + Sync {
     fn refresh(&self) -> io::Result<()>;
 
     /// Stores a proposal as the next generation, and follows that. Returns false if the newest generation is not what the
-    /// proposal was made from. `announce` is called before each attempt to write.
-    fn store(&self, proposal: &Proposal, announce: &dyn Fn(CommitId) -> io::Result<()>) -> io::Result<bool>;
+    /// proposal was made from. Each attempt to write is announced to `recorder`.
+    fn store(&self, proposal: Proposal, recorder: &dyn Recorder) -> io::Result<bool>;
 
     /// Looks an attempt up in the newest generation.
     fn outcome(&self, id: CommitId) -> io::Result<Outcome>;
+}
+
+impl From<CommitId> for Evidence {
+    fn from(CommitId { number, nonce }: CommitId) -> Self {
+        Self::Commit { number, nonce }
+    }
 }
 
 impl CommitId {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use serde_json::Value;
-use weir_registry::Unavailable;
+use weir_registry::{ClassRequests as _, Unavailable};
 use weir_types::{ClassName, Kind};
 
 use crate::artifact::{Artifact, CALLER, Extension, Registration};
@@ -48,7 +48,8 @@ impl Host {
             Some(class) => class_name(&class)?,
             None => registry.class_of(&upload, None).map_err(Error::of_registration)?,
         };
-        let registered = registry.register(upload.into_source(class)).map_err(Error::of_registration)?;
+        let registered =
+            self.parts.committer.register(upload.into_source(class)).map_err(Error::of_registration)?;
         let extension = self.extension(&registered.class)?;
         Ok(match (registered.unchanged, registered.replaced) {
             (true, _) => Registration::Unchanged(extension),
@@ -62,7 +63,7 @@ impl Host {
     /// # Errors
     /// Fails if the class is not registered or rejects the configuration, or [`Builder::configure`] has fixed one.
     pub fn configure(&self, class: &str, config: Value) -> Result<(), Error> {
-        self.parts.registry.set_config(&class_name(class)?, config).map_err(Error::of_config)
+        self.parts.committer.set_config(&class_name(class)?, config).map_err(Error::of_config)
     }
 
     /// Removes the stored configuration of a class, which then gets `{}`.
@@ -70,7 +71,7 @@ impl Host {
     /// # Errors
     /// Fails if the class is in use and needs a configuration, or [`Builder::configure`] has fixed one.
     pub fn clear_config(&self, class: &str) -> Result<(), Error> {
-        self.parts.registry.clear_config(&class_name(class)?).map_err(Error::of_config)
+        self.parts.committer.clear_config(&class_name(class)?).map_err(Error::of_config)
     }
 
     /// Activates the previous version of a class, and returns it.
@@ -78,7 +79,7 @@ impl Host {
     /// # Errors
     /// Fails if there is none, or it can no longer be used.
     pub fn rollback(&self, class: &str) -> Result<Extension, Error> {
-        self.parts.registry.rollback(&class_name(class)?, CALLER, false).map_err(Error::of_rollback)?;
+        self.parts.committer.rollback(&class_name(class)?, CALLER, false).map_err(Error::of_rollback)?;
         self.extension(class)
     }
 
@@ -87,7 +88,7 @@ impl Host {
     /// # Errors
     /// Fails if it is not registered, is built in, or is used by a chain or lister.
     pub fn remove(&self, class: &str) -> Result<(), Error> {
-        self.parts.registry.remove(&class_name(class)?, false).map_err(Error::of_removal)
+        self.parts.committer.remove(&class_name(class)?, false).map_err(Error::of_removal)
     }
 
     /// Returns one class.

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use tokio::runtime::Runtime;
 use weir_listing::{Config, Index, Listing, Query, property_equality};
-use weir_registry::{Options, Registry, Source};
+use weir_registry::{ClassRequests as _, Options, Registry, Source};
 use weir_runtime::{Limits, run_child_task};
 use weir_types::{ClassName, ListRequest, Mode, NamespaceName, TopicName};
 use weir_units::ByteSize;

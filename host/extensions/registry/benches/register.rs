@@ -13,7 +13,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use weir_registry::{Options, Registry, Source};
+use weir_registry::{ClassRequests as _, Options, Registry, Source};
 use weir_runtime::{Limits, run_child_task};
 use weir_types::{ClassName, Kind, Messages};
 

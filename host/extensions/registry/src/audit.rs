@@ -1,52 +1,47 @@
-//! Audit records of the changes that no request causes: those of the plugin directory, and automatic rollbacks.
+//! What the audit log learns about the change of a class.
 
-use std::path::Path;
+use std::collections::HashMap;
 use std::sync::Arc;
 
+use serde_json::{Value, json};
 use weir_model::AuditRecord;
+use weir_model::recording::Recorder;
+use weir_types::Key;
 
-use crate::entry::Entry;
-use crate::intent::fingerprint;
+use crate::checksums::digest_of;
 use crate::records::Registration;
+use crate::registry::Registry;
 
-/// Is told whether an announced change has taken effect. If so, no lock is held and it may block.
-pub type Settle = Box<dyn FnOnce(bool)>;
+/// The change of one class that a request is about to make.
+pub struct ClassChange {
+    /// The class, and its group if it has one.
+    pub key: Key,
+    /// The digest of the version that is active now.
+    pub before: Option<String>,
+    /// The digest of the version that will be active.
+    pub after: Option<String>,
+    /// The digest of the candidate afterwards.
+    pub candidate: Option<String>,
+}
 
-type Announce = dyn Fn(AuditRecord, Option<String>) -> Settle + Send + Sync;
-
-/// Receives the record of each such change before the change is stored.
+/// Returns the recorder for a change that no request causes.
 #[derive(Clone)]
-pub struct AuditHook(Arc<Announce>);
+pub struct Recorders(pub Arc<dyn Fn(AuditRecord) -> Box<dyn Recorder> + Send + Sync>);
 
-/// A change whose record has been announced. Dropping it withdraws the record.
-#[must_use]
-pub(crate) struct Announced(Option<Settle>);
-
-impl AuditHook {
-    /// Wraps a function that runs under the registry's lock. It receives a record without a time, and what
-    /// [`Registry::fingerprints`](crate::Registry::fingerprints) will have for the record's target.
-    pub fn new(hook: impl Fn(AuditRecord, Option<String>) -> Settle + Send + Sync + 'static) -> Self {
-        Self(Arc::new(hook))
-    }
-
-    /// Announces that `entry` is about to be stored.
-    pub(crate) fn announce(&self, action: &str, source: &str, entry: &Entry, detail: String) -> Announced {
-        let after = fingerprint(&entry.registration, entry.config.as_deref());
-        Announced(Some((self.0)(record(action, source, &entry.registration, detail), Some(after))))
-    }
-
-    /// `detail` must not have the reason of a failure, because that can quote a configuration or a message.
-    pub(crate) fn announce_rollback(&self, entry: &Entry, detail: String) -> Announced {
-        self.announce("extension.rollback", "trial", entry, detail)
-    }
-
-    pub(crate) fn announce_removal(&self, file: &Path, removed: &Registration) -> Announced {
-        let (source, detail) = (file.display().to_string(), format!("version {}", removed.active.version));
-        Announced(Some((self.0)(record("extension.remove", &source, removed, detail), None)))
+impl Default for Recorders {
+    fn default() -> Self {
+        Self(Arc::new(|_| Box::new(())))
     }
 }
 
-fn record(action: &str, source: &str, registration: &Registration, detail: String) -> AuditRecord {
+impl std::fmt::Debug for Recorders {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Recorders")
+    }
+}
+
+/// `detail` must not have the reason of a failure, because that can quote a configuration or a message.
+pub(crate) fn record(action: &str, source: &str, registration: &Registration, detail: String) -> AuditRecord {
     AuditRecord {
         source: source.to_owned(),
         action: action.to_owned(),
@@ -58,28 +53,23 @@ fn record(action: &str, source: &str, registration: &Registration, detail: Strin
     }
 }
 
-impl Announced {
-    /// Reports that the change has taken effect. Call it without the lock.
-    pub(crate) fn confirm(mut self) {
-        self.0.take().into_iter().for_each(|settle| settle(true));
-    }
+pub(crate) fn fingerprint(registration: &Registration, config: Option<&Value>) -> String {
+    let candidate = registration.candidate.as_ref().map(|it| (&it.record.checksums.sha256, &it.config));
+    digest_of(json!([registration.active.checksums.sha256, config, candidate]).to_string().as_bytes())
 }
 
-impl Drop for Announced {
-    fn drop(&mut self) {
-        self.0.take().into_iter().for_each(|settle| settle(false));
-    }
-}
-
-impl Default for AuditHook {
-    /// Returns a hook that discards its records.
-    fn default() -> Self {
-        Self::new(|_, _| Box::new(drop))
-    }
-}
-
-impl std::fmt::Debug for AuditHook {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("AuditHook")
+impl Registry {
+    /// Returns a digest of the version, configuration and candidate of each class, by the text of its key.
+    pub fn fingerprints(&self) -> HashMap<String, String> {
+        let table = self.state.table.load();
+        let entries = table.entries();
+        entries
+            .map(|entry| {
+                (
+                    entry.registration.key.to_string(),
+                    fingerprint(&entry.registration, entry.config.as_deref()),
+                )
+            })
+            .collect()
     }
 }

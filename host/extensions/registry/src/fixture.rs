@@ -16,6 +16,7 @@ use weir_types::{
     CallFailure, CallFailureKind, ClassName, Field, Form, Kind, MessageFilter, Messages, TopicLister, Verdict,
 };
 
+use crate::ClassRequests as _;
 use crate::errors::RegisterError;
 use crate::opener::Opener;
 use crate::options::Options;

@@ -11,7 +11,7 @@
 //!    `trial_policy` and `version_metrics`. `state` joins them and holds the writer lock. `shared` is the
 //!    part that several instances can share.
 //! 6. `operations`: one module for each kind of change. `lookup` has the tables that extensions read.
-//! 7. The entry points: [`Registry`], and [`Watcher`] for the plugin directory.
+//! 7. The entry points: [`Registry`], [`ClassRequests`], and [`Watcher`] for the plugin directory.
 
 mod audit;
 mod builtin;
@@ -25,7 +25,6 @@ mod errors;
 #[cfg(test)]
 mod fixture;
 mod info;
-mod intent;
 mod load_permits;
 mod loader;
 mod lookup;
@@ -38,6 +37,8 @@ mod plugin_files;
 mod records;
 mod reference;
 mod registry;
+mod requests;
+mod retry;
 mod schema;
 mod shared;
 mod signatures;
@@ -55,7 +56,7 @@ mod version;
 mod version_metrics;
 mod watch;
 
-pub use audit::{AuditHook, Settle};
+pub use audit::{ClassChange, Recorders};
 pub use builtin::Builtin;
 pub use candidate::Candidate;
 pub use checksums::digest_of;
@@ -67,20 +68,20 @@ pub use info::{
     CandidateInfo, ClassConfig, ExtensionInfo, GroupRegistration, Inspection, PreviousVersion, RejectedFile,
     RolledBackVersion, Substitute, TrialInfo,
 };
-pub use intent::{Intent, announce_generation, announcing};
 pub use lookup::draft::{NewTable, TableError};
 pub use lookup::reading::Reader;
 pub use lookup::record::SharedTables;
 pub use operations::adopt::FetchArtifact;
 pub use operations::config_check::ConfigCheck;
 pub use operations::draft::Draft;
-pub use operations::publish::ExtensionStore;
 pub use operations::transaction::{ClassChanges, Transaction};
 pub use options::{ClassOptions, ClassSections, MAX_GROUPS, Options, TrialRule};
 pub use outline::{Outline, Place, REQUIRED_STEP, Revisions, Steps, Use};
 pub use persistence::journal::Rest;
 pub use reference::Reference;
 pub use registry::Registry;
+pub use requests::ClassRequests;
+pub use retry::{Patience, retry};
 pub use schema::{MAX_CONFIG_BYTES, check_config_limits};
 pub use shared::{SharedExtensions, TrialOutcomes};
 pub use signatures::{MAX_SIGNATURE_BYTES, SignatureVerifier};

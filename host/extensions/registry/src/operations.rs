@@ -1,28 +1,28 @@
-//! The operations of the registry. Each is a transaction over the shared [`State`](crate::state::State).
+//! The operations of the registry. An operation edits a `draft`, and only a `transaction` writes.
 //!
-//! An operation loads and configures an artifact without a lock, then takes the writer lock to persist the
-//! change and swap the table. Concurrent changes to one key are both applied, and the later swap wins. If the
-//! state that a change was validated against has changed by then, it is validated again.
+//! An operation loads, configures and checks without a lock. If the state has changed by the time its draft is committed,
+//! it runs again. A request is committed by whoever implements [`ClassRequests`](crate::ClassRequests), and a change that
+//! weir makes by itself by `automatic`. With shared state, `adopt` loads the changes of other instances.
 //!
-//! Reading order, bottom-up: `checks`, `config`, `rollback` and `end_trial`; then `commit`, `register`, `files`
-//! and `candidates`. The other modules depend on none of these. A function that is named like a method of
-//! [`Registry`](crate::Registry) implements that method and is documented there.
-//!
-//! With shared state, each change goes through `publish`, and `adopt` loads the changes of other instances.
-//! Those, and the changes in a `draft`, take effect in a `transaction`, together with the bindings and the lister.
+//! Reading order, bottom-up: `transaction`, `draft` and `automatic`; `checks`, `config`, `rollback` and `end_trial`; then
+//! `activation`, `register`, `files` and `candidates`. A function that is named like a public method implements that
+//! method and is documented there.
 
+mod activation;
 pub(crate) mod adopt;
+pub(crate) mod automatic;
 pub(crate) mod baselines;
 pub(crate) mod builtins;
 pub(crate) mod candidates;
+pub(crate) mod change;
 pub(crate) mod checks;
-mod commit;
 pub(crate) mod config;
 pub(crate) mod config_check;
 pub(crate) mod draft;
 pub(crate) mod end_trial;
 pub(crate) mod files;
 pub(crate) mod inspect;
+mod manifest;
 pub(crate) mod publish;
 pub(crate) mod recovery;
 pub(crate) mod register;
@@ -35,6 +35,3 @@ mod sources;
 pub(crate) mod status;
 mod successor;
 pub(crate) mod transaction;
-
-/// Maximum number of validation attempts if the active version or the class configuration keeps changing.
-const MAX_ATTEMPTS: usize = 16;

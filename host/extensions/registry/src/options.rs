@@ -9,7 +9,7 @@ use serde_json::Value;
 use weir_runtime::{ChildCommand, Limits, LoaderOptions, SharedLimits};
 use weir_types::{ClassName, Kind};
 
-use crate::audit::AuditHook;
+use crate::audit::Recorders;
 use crate::signatures::SignatureVerifier;
 
 /// Maximum number of candidates of one tenant.
@@ -49,7 +49,7 @@ pub struct Options {
     /// If set, an artifact is loaded only if this accepts its signature.
     pub verifier: Option<Arc<dyn SignatureVerifier>>,
     /// Receives the changes that no request causes.
-    pub audit: AuditHook,
+    pub audit: Recorders,
     /// Maximum number of classes of one tenant. Zero refuses every upload to a tenant's class. Default: 20.
     pub max_tenant_extensions: usize,
     /// Number of previous versions to retain. Default: 3.
@@ -105,7 +105,7 @@ impl Default for Options {
             max_artifact_size: 64 << 20,
             native_sha256: None,
             verifier: None,
-            audit: AuditHook::default(),
+            audit: Recorders::default(),
             max_tenant_extensions: 20,
             keep_versions: 3,
             trial: TrialRule::default(),

@@ -203,33 +203,20 @@ impl RegistryStore {
         }
     }
 
-    pub(crate) fn write_registration(&self, registration: &Registration) -> io::Result<()> {
-        self.write_one(Write::Register(Box::new(registration.clone())))
-    }
-
     /// Moves a configuration embedded in a registration to its own file.
     fn extract_config(&self, stored: StoredRegistration) -> io::Result<Registration> {
         let StoredRegistration { registration, config } = stored;
         if let Some(config) = config {
-            self.set_config(&registration.key.class, Some(&config))?;
-            self.write_registration(&registration)?;
+            let configure = Write::Configure(registration.key.class.clone(), Some(config));
+            self.commit(vec![configure, Write::Register(Box::new(registration.clone()))], None)?;
         }
         Ok(registration)
-    }
-
-    pub(crate) fn remove_registration(&self, key: &Key) -> io::Result<()> {
-        self.write_one(Write::Remove(key.clone()))
     }
 
     /// Reads the configuration that was set through the REST API.
     pub(crate) fn config(&self, class: &ClassName) -> io::Result<Option<Value>> {
         let all: Vec<StoredConfig> = read_all(&self.configs)?;
         Ok(all.into_iter().find(|stored| stored.class == *class).map(|stored| stored.config))
-    }
-
-    /// Writes the configuration of a class, or removes it if it is `None`.
-    pub(crate) fn set_config(&self, class: &ClassName, config: Option<&Value>) -> io::Result<()> {
-        self.write_one(Write::Configure(class.clone(), config.cloned()))
     }
 
     pub(crate) fn write_files(&self, files: &StoredFiles) -> io::Result<()> {

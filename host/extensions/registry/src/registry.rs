@@ -1,4 +1,4 @@
-//! The entry point of the registry. Lookups read the table, and each change is delegated to an operation.
+//! The entry point of the registry. [`ClassRequests`](crate::ClassRequests) has the changes that someone can ask for.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
 use serde_json::Value;
-use weir_model::{Registered, RolledBack};
+use weir_model::Registered;
+use weir_model::recording::Recorder;
 use weir_runtime::{Loader, LoaderMetrics};
 use weir_types::{ClassName, Key, Kind, Scope};
 
@@ -14,17 +15,17 @@ use crate::builtin::Builtin;
 use crate::candidate::Candidate;
 use crate::checksums::Checksums;
 use crate::configured::ConfiguredExtension;
-use crate::errors::{ActivateError, ConfigError, RegisterError, RemoveError, RollbackError, Unavailable};
+use crate::errors::{ActivateError, RegisterError, Unavailable};
 use crate::info::{ClassConfig, ExtensionInfo, GroupRegistration, Inspection, RejectedFile};
 use crate::loader::ArtifactLoader;
 use crate::opener::Opener;
 use crate::operations::adopt::{self, FetchArtifact};
 use crate::operations::config_check::ConfigCheck;
-use crate::operations::publish::{self, ExtensionStore, Sharing, on_newest};
+use crate::operations::publish::{self, Sharing};
 use crate::operations::transaction::ClassChanges;
 use crate::operations::{
-    baselines, builtins, candidates, checks, config, config_check, end_trial, files, inspect, recovery,
-    register, remove, restore, rollback, status,
+    baselines, builtins, candidates, checks, config_check, end_trial, files, inspect, recovery, restore,
+    status,
 };
 use crate::options::{Options, TrialRule};
 use crate::outline::{Outline, Revisions};
@@ -36,7 +37,7 @@ use crate::state::{ClassUsage, State};
 use crate::trial::{RunningTrial, Trial, TrialOutcome};
 use crate::version_metrics::VersionTotals;
 
-/// The registry of extensions. Artifacts enter through [`register`](Self::register), and callers look up the
+/// The registry of extensions. Artifacts enter through [`register`](crate::ClassRequests::register), and callers look up the
 /// active version with [`configured`](Self::configured).
 pub struct Registry {
     pub(crate) state: State,
@@ -98,13 +99,13 @@ impl Registry {
         files: StoredFiles,
         builtins: Vec<Builtin>,
     ) -> Arc<Self> {
-        let registry = Arc::new_cyclic(|this: &Weak<Self>| {
-            let this = Weak::clone(this);
+        let registry = Arc::new_cyclic(|owner: &Weak<Self>| {
+            let this = Weak::clone(owner);
             // A trial ends on its own thread, which can outlive the registry.
             let end = move |trial: &RunningTrial, outcome: &TrialOutcome| {
                 this.upgrade().map_or(Ok(()), |this| end_trial::end_trial(&this.state, trial, outcome))
             };
-            Self { state: State::new(loader, configs, files, Arc::new(end)) }
+            Self { state: State::new(Weak::clone(owner), loader, configs, files, Arc::new(end)) }
         });
         for builtin in builtins {
             registry.put_builtin(builtin);
@@ -215,55 +216,6 @@ impl Registry {
         self.state.table.installed(class).is_some_and(|entry| entry.registration.behind.is_some())
     }
 
-    /// Reads, validates, loads and activates an artifact. If registrations for one class run concurrently,
-    /// the last to swap wins.
-    ///
-    /// Blocks while a component is compiled, so do not call it on an async thread.
-    ///
-    /// # Errors
-    /// On any error, the active version is unchanged. The error is shown in [`list`](Self::list), or for a
-    /// file in [`rejected_files`](Self::rejected_files).
-    pub fn register(&self, source: Source) -> Result<Registered, RegisterError> {
-        let key = match &source {
-            Source::File(path) => return files::register_file(&self.state, path),
-            Source::Upload { class, .. } => Key::installed(class.clone()),
-            Source::Group { group, class, .. } => Key { scope: group.clone(), class: class.clone() },
-        };
-        // Consumers resend their filter periodically, which must not depend on the store.
-        let is_resent = self.state.sharing.get().is_some()
-            && matches!(&source, Source::Group { group, class, bytes, .. }
-            if self.already_registered(group, class, bytes).is_some());
-        let upload = move || register::register_upload(&self.state, &key, source.clone());
-        if is_resent { upload() } else { on_newest(&self.state, RegisterError::Store, upload) }
-    }
-
-    /// Rolls back to the newest previous version and persists the change. The rolled-back artifact is
-    /// accepted again only by force.
-    ///
-    /// The class keeps its configuration, unless the previous version rejects it; in that case its earlier
-    /// configuration is restored too. With `force`, the rollback proceeds even if the previous version
-    /// rejects a binding's configuration, and delivery pauses for that binding.
-    ///
-    /// Blocks while the version is loaded, usually from cached code, so do not call it on an async thread.
-    ///
-    /// # Errors
-    /// On any error, the active version is unchanged.
-    pub fn rollback(&self, class: &ClassName, by: &str, force: bool) -> Result<RolledBack, RollbackError> {
-        on_newest(&self.state, RollbackError::Store, || rollback::rollback(&self.state, class, by, force))
-    }
-
-    /// Chooses what an automatic rollback has restored, and so resumes the subscriptions that it has paused.
-    ///
-    /// # Errors
-    /// Fails if no rollback waits for that, or the change cannot be stored.
-    pub fn accept_rollback(&self, class: &ClassName) -> Result<RolledBack, RollbackError> {
-        on_newest(&self.state, RollbackError::Store, || {
-            self.state.table.installed(class).ok_or_else(|| RollbackError::Missing(class.clone()))?;
-            let accepted = rollback::accept(&self.state, class, |_| true).map_err(RollbackError::Store)?;
-            accepted.ok_or_else(|| RollbackError::NothingToAccept(class.clone()))
-        })
-    }
-
     /// Returns whether a class is known to be unavailable because of a crash or a temporary failure. Neither is a reason
     /// not to serve everything else.
     pub fn awaits_recovery(&self, class: &ClassName, config: Option<&Value>) -> bool {
@@ -274,18 +226,8 @@ impl Registry {
     ///
     /// # Errors
     /// Fails if the active version is not marked as failed, or the mark cannot be removed.
-    pub fn activate(&self, class: &ClassName) -> Result<(), ActivateError> {
-        recovery::activate(&self.state, class)
-    }
-
-    /// Removes an extension, its previous versions, and any configuration set through the REST API. Calls in
-    /// flight finish on it. Its source file, if any, is left in place and listed in
-    /// [`rejected_files`](Self::rejected_files); rewriting the file restores the class.
-    ///
-    /// # Errors
-    /// Fails if the class is not registered, is built in, or is in use and `force` is not set.
-    pub fn remove(&self, class: &ClassName, force: bool) -> Result<(), RemoveError> {
-        on_newest(&self.state, RemoveError::Store, || remove::remove(&self.state, class, force))
+    pub fn activate(&self, class: &ClassName, recorder: &dyn Recorder) -> Result<(), ActivateError> {
+        recovery::activate(&self.state, class, recorder)
     }
 
     // Class configurations
@@ -294,26 +236,6 @@ impl Registry {
     pub fn config(&self, class: &ClassName) -> Option<ClassConfig> {
         let config = self.state.lock().configs.get(class).cloned()?;
         Some(ClassConfig { config: Value::clone(&config), set_by_file: self.state.set_by_file(class) })
-    }
-
-    /// Sets the configuration of a class. It is validated by the active version's schema and then by the
-    /// extension, persisted, and swapped in. Batches in flight finish with the old configuration. The new one
-    /// is put on trial like a new version and is rolled back if it fails too often.
-    ///
-    /// # Errors
-    /// On any error, the old configuration remains active.
-    pub fn set_config(&self, class: &ClassName, config: Value) -> Result<(), ConfigError> {
-        on_newest(&self.state, ConfigError::Store, move || {
-            config::set_config(&self.state, class, config.clone())
-        })
-    }
-
-    /// Clears the configuration of a class. Callers without their own configuration then use `{}`.
-    ///
-    /// # Errors
-    /// Fails if the configuration file sets it, or the class is in use and requires a configuration.
-    pub fn clear_config(&self, class: &ClassName) -> Result<(), ConfigError> {
-        on_newest(&self.state, ConfigError::Store, || config::change_config(&self.state, class, None))
     }
 
     /// Checks that a class implements `kind`, if given, and accepts `config` or else the class configuration.
@@ -332,44 +254,12 @@ impl Registry {
         self.state.table.installed(class)?.candidate.clone()
     }
 
-    /// Stores an upload as the candidate of its class, replacing any previous candidate. The active version
-    /// is not affected. An artifact that was rolled back can be a candidate.
-    ///
-    /// Blocks while a component is compiled, so do not call it on an async thread.
-    ///
-    /// # Errors
-    /// Fails like [`register`](Self::register). Also fails if the class has no active version, the upload
-    /// equals the active version, or there are too many candidates.
-    pub fn put_candidate(&self, source: Source) -> Result<Registered, RegisterError> {
-        on_newest(&self.state, RegisterError::Store, move || {
-            candidates::put_candidate(&self.state, source.clone())
-        })
-    }
-
     /// Loads an upload as a temporary candidate for a replay. It is neither stored nor registered.
     ///
     /// # Errors
-    /// Fails like [`put_candidate`](Self::put_candidate).
+    /// Fails like [`put_candidate`](crate::ClassRequests::put_candidate).
     pub fn load_for_replay(&self, source: Source) -> Result<Arc<Candidate>, RegisterError> {
         candidates::load_for_replay(&self.state, source)
-    }
-
-    /// Activates the candidate of a class, with the configuration uploaded with it. This is a normal
-    /// registration: the artifact is validated again and put on trial, and the previous version is retained.
-    ///
-    /// # Errors
-    /// Returns [`RegisterError::NoCandidate`], or fails like [`register`](Self::register). The candidate and
-    /// the active version are then unchanged.
-    pub fn promote(&self, class: &ClassName, by: &str, force: bool) -> Result<Registered, RegisterError> {
-        on_newest(&self.state, RegisterError::Store, || candidates::promote(&self.state, class, by, force))
-    }
-
-    /// Removes the candidate of a class.
-    ///
-    /// # Errors
-    /// Fails if there is no candidate or the removal cannot be persisted.
-    pub fn remove_candidate(&self, class: &ClassName) -> Result<(), RemoveError> {
-        on_newest(&self.state, RemoveError::Store, || candidates::remove_candidate(&self.state, class))
     }
 
     // RocketMQ groups
@@ -393,20 +283,11 @@ impl Registry {
         checks::unchanged(&self.state, &key, &Checksums::of(bytes)).ok().flatten()
     }
 
-    /// Removes a group's registration. The group's consumers send it again for as long as they run.
-    pub fn remove_from_group(&self, group: &Scope, class: &ClassName) -> Result<(), RemoveError> {
-        let key = Key { scope: group.clone(), class: class.clone() };
-        on_newest(&self.state, RemoveError::Store, || {
-            remove::remove_key(&self.state, self.state.lock(), &key)
-        })
-    }
-
     // Shared state
 
-    /// Publishes all further changes to `store`; a change that cannot be published fails. A second store is
-    /// ignored.
-    pub fn share(&self, store: Weak<dyn ExtensionStore>) {
-        self.state.sharing.get_or_init(|| Sharing::new(store));
+    /// Declares that other instances share this registry's state.
+    pub fn share(&self) {
+        self.state.sharing.get_or_init(Sharing::default);
     }
 
     /// Loads whatever differs from a generation of the shared state. Also returns a message for each version or
@@ -418,11 +299,10 @@ impl Registry {
     /// Fails if `fetch` does.
     pub fn adopt(
         &self,
-        generation: u64,
         shared: &SharedExtensions,
         fetch: FetchArtifact<'_>,
     ) -> io::Result<(ClassChanges, Vec<String>)> {
-        adopt::adopt(&self.state, generation, shared, fetch)
+        adopt::adopt(&self.state, shared, fetch)
     }
 
     /// Returns the part of this registry that instances share.
@@ -552,7 +432,7 @@ impl Registry {
     /// Loads an artifact and returns its metadata without registering it.
     ///
     /// # Errors
-    /// Fails like [`register`](Self::register), for causes that concern only the artifact.
+    /// Fails like [`register`](crate::ClassRequests::register), for causes that concern only the artifact.
     pub fn inspect(&self, path: &Path) -> Result<Inspection, RegisterError> {
         inspect::inspect(&self.state, path)
     }
@@ -561,7 +441,7 @@ impl Registry {
     /// registration then finds the code in the cache.
     ///
     /// # Errors
-    /// Fails like [`register`](Self::register), for causes that concern only the artifact and its signature.
+    /// Fails like [`register`](crate::ClassRequests::register), for causes that concern only the artifact and its signature.
     pub fn class_of(&self, upload: &Upload, tenant: Option<&str>) -> Result<ClassName, RegisterError> {
         inspect::class_of(&self.state, upload, tenant)
     }

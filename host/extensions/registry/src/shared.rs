@@ -108,6 +108,11 @@ impl SharedExtensions {
         self.installed().eq(other.installed())
     }
 
+    /// Returns whether both have the same for one class or group.
+    pub fn agrees_on(&self, other: &Self, key: &Key) -> bool {
+        self.get(key) == other.get(key)
+    }
+
     fn installed(&self) -> impl Iterator<Item = &SharedExtension> {
         self.0.values().filter(|extension| extension.key.is_installed())
     }

@@ -1,15 +1,18 @@
 //! Sources of artifacts, and an artifact on its way into the registry.
 
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use serde_json::Value;
 use weir_runtime::Description;
 use weir_types::{ClassName, Form, Key, Scope};
 
 use crate::checksums::Checksums;
+use crate::persistence::StagedArtifact;
 use crate::records::{Origin, VersionRecord};
+use crate::version::Version;
 
 /// The source of an artifact.
 #[derive(Clone, Debug)]
@@ -86,6 +89,14 @@ pub(crate) struct IncomingArtifact {
     /// Whether to activate without a trial, even if the artifact was rolled back or rejects a binding's
     /// configuration.
     pub force: bool,
+    pub loading: Loading,
+}
+
+/// The expensive results of a first attempt to register an artifact, which later attempts use again.
+#[derive(Default)]
+pub(crate) struct Loading {
+    pub version: OnceLock<Arc<Version>>,
+    pub staged: Mutex<Option<StagedArtifact>>,
 }
 
 impl IncomingArtifact {

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::SystemTime;
 
 use arc_swap::{ArcSwap, Guard};
@@ -13,6 +13,7 @@ use serde_json::Value;
 use tracing::error;
 use weir_types::{ClassName, Key, Kind, Scope};
 
+use crate::Registry;
 use crate::crashes::Crashes;
 use crate::entry::{Entry, LastError};
 use crate::errors::{RegisterError, Unavailable};
@@ -51,6 +52,9 @@ impl From<Kind> for ClassUsage {
 pub(crate) type UsageFn = dyn Fn(&ClassName) -> Option<ClassUsage> + Send + Sync;
 
 pub(crate) struct State {
+    pub owner: Weak<Registry>,
+    /// The number of transactions that may have changed the bindings or the lister.
+    pub use_changes: AtomicU64,
     pub table: SharedTable,
     /// `None` if the registry holds only built-ins.
     pub loader: Option<ArtifactLoader>,
@@ -120,6 +124,7 @@ impl SharedTable {
 
 impl State {
     pub(crate) fn new(
+        owner: Weak<Registry>,
         loader: Option<ArtifactLoader>,
         configs: ClassConfigs,
         files: StoredFiles,
@@ -128,6 +133,8 @@ impl State {
         let options = loader.as_ref().map(|loader| Arc::clone(&loader.options));
         let files = PluginFiles::new(files);
         Self {
+            owner,
+            use_changes: AtomicU64::new(0),
             table: SharedTable::default(),
             loader,
             trials: TrialPolicy::new(options, end_trial),
@@ -160,8 +167,7 @@ impl State {
         }
     }
 
-    /// Only a transaction changes this, so it is stable under the writer lock. An operation that validates against it
-    /// without the lock has to read it again.
+    /// Only a transaction changes this, so it is stable under the writer lock.
     pub(crate) fn usage_of(&self, class: &ClassName) -> Option<ClassUsage> {
         self.usage.get().and_then(|usage| usage(class))
     }
@@ -230,27 +236,6 @@ impl Writer<'_> {
     /// Swaps in a modified copy of the table, releases the lock and notifies the listeners.
     pub(crate) fn swap(self, change: impl FnOnce(&mut Table)) {
         self.edit(change);
-        self.notify();
-    }
-
-    /// Like [`swap`](Self::swap), and also deletes those `artifacts` that no registration references any
-    /// more.
-    pub(crate) fn swap_and_sweep(
-        self,
-        loader: &ArtifactLoader,
-        artifacts: &[String],
-        change: impl FnOnce(&mut Table),
-    ) {
-        self.edit(change);
-        self.sweep_and_notify(loader, artifacts);
-    }
-
-    /// The second half of [`swap_and_sweep`](Self::swap_and_sweep).
-    pub(crate) fn sweep_and_notify(self, loader: &ArtifactLoader, artifacts: &[String]) {
-        let table = self.state.table.load();
-        for sha256 in artifacts.iter().filter(|sha256| !table.references_artifact(sha256)) {
-            loader.store.delete_artifact(sha256);
-        }
         self.notify();
     }
 

@@ -150,9 +150,9 @@ impl Table {
         }
     }
 
-    /// Returns the entry of the different class that the group registered earlier, which `key` replaces.
-    pub(crate) fn replaced_in_group(&self, key: &Key) -> Option<Arc<Entry>> {
-        self.latest_of_group(&key.scope).filter(|entry| *entry.class() != key.class).cloned()
+    /// Returns the entry that a change of `key` replaces. A group has one registration, whatever its class.
+    pub(crate) fn occupant(&self, key: &Key) -> Option<Arc<Entry>> {
+        self.latest_of_group(&key.scope).or_else(|| self.get(key)).cloned()
     }
 
     /// Returns the classes whose active version comes from a file.

@@ -6,6 +6,7 @@ use std::sync::{Arc, Barrier};
 use serde_json::json;
 use weir_types::Kind;
 
+use crate::ClassRequests as _;
 use crate::errors::{RegisterError, RemoveError, Unavailable};
 use crate::fixture::{
     RegistryFixture, artifact, class, component, configurable, native, upload, with_crc_of,

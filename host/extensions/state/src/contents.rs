@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use weir_commit::{ChosenLister, HISTORY};
 use weir_filter::{Binding, OnFailure, Target};
 use weir_registry::{SharedExtensions, SharedTables};
-use weir_types::{ClassName, millis};
+use weir_types::millis;
 
 use crate::error::StateError;
 
@@ -125,15 +125,6 @@ impl Contents {
         self.bindings == other.bindings
             && self.lister == other.lister
             && self.extensions.has_same_classes(&other.extensions)
-    }
-
-    /// Returns whether both use a class in the same bindings, and in the same way as the lister.
-    pub(crate) fn has_same_uses(&self, other: &Self, class: &ClassName) -> bool {
-        let has_class = |binding: &&Binding| binding.filters.iter().any(|filter| filter.class == *class);
-        let [own_lister, other_lister] =
-            [self, other].map(|it| it.lister.as_ref().filter(|it| it.class == *class));
-        own_lister == other_lister
-            && self.bindings.iter().filter(has_class).eq(other.bindings.iter().filter(has_class))
     }
 
     /// Makes this the next generation.

@@ -54,8 +54,6 @@ pub(crate) enum StateError {
     TooLarge { size: usize, limit: u64 },
     #[error("the store overwrites an object despite If-None-Match, so concurrent changes would be lost")]
     Unconditional,
-    #[error("other instances changed the state first in each of {0} attempts; try again")]
-    Contended(u32),
     #[error("the change was sent, but whether it was stored is unknown: {0}")]
     Unconfirmed(String),
     #[error("cannot write to the data directory: {0}")]

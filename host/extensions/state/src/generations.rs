@@ -14,6 +14,8 @@ use std::time::{Duration, Instant, SystemTime};
 use parking_lot::Mutex;
 use weir_bucket::{Bucket, ListedObject};
 use weir_commit::CommitId;
+use weir_model::recording::Recorder;
+use weir_registry::{Patience, retry};
 
 use crate::contents::{Contents, MAX_BYTES, is_within};
 use crate::error::StateError;
@@ -34,11 +36,6 @@ const LIST_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Number of earlier generations that are searched for dropped marks.
 const MAX_SEARCHED: usize = 16;
-
-const MAX_ATTEMPTS: u32 = 64;
-
-/// After losing a race, a writer waits for a random time of up to this for each attempt so far.
-const BACKOFF: Duration = Duration::from_millis(5);
 
 pub(crate) struct Generations {
     bucket: Arc<Bucket>,
@@ -170,31 +167,27 @@ impl Generations {
         &self,
         change: impl FnMut(&mut Contents) -> io::Result<()>,
     ) -> io::Result<Arc<Contents>> {
-        self.update_announced(change, &|id| weir_registry::announce_generation(id.number, id.nonce))
+        self.update_recorded(change, &())
     }
 
-    /// Like [`update`](Self::update), and calls `announce` before each attempt to write.
-    pub(crate) fn update_announced(
+    /// Like [`update`](Self::update), and announces each attempt to write.
+    pub(crate) fn update_recorded(
         &self,
         mut change: impl FnMut(&mut Contents) -> io::Result<()>,
-        announce: &dyn Fn(CommitId) -> io::Result<()>,
+        recorder: &dyn Recorder,
     ) -> io::Result<Arc<Contents>> {
-        for attempt in 1..=MAX_ATTEMPTS {
+        retry(Patience::Limited, || {
             let newest = self.newest()?;
             let mut next = Contents::clone(&newest);
             change(&mut next)?;
             if next == *newest {
-                return Ok(newest);
+                return Ok(Some(newest));
             }
             let id = getrandom::u64()?;
             next.advance(id, SystemTime::now());
-            announce(CommitId { number: next.generation, nonce: id })?;
-            if let Some(confirmed) = self.write(&next)? {
-                return Ok(confirmed);
-            }
-            std::thread::park_timeout(BACKOFF * attempt * u32::from(id.to_le_bytes()[0]) / 256);
-        }
-        Err(StateError::Contended(MAX_ATTEMPTS).into())
+            recorder.announce(CommitId { number: next.generation, nonce: id }.into())?;
+            Ok(self.write(&next)?)
+        })
     }
 
     /// Creates an empty first generation. Returns false if another writer was first.

@@ -6,8 +6,7 @@ use std::time::SystemTime;
 
 use weir_commit::{CommitId, Outcome, Proposal, SharedStore};
 use weir_filter::{Binding, BindingStore};
-use weir_registry::{ExtensionStore, SharedExtensions};
-use weir_types::ClassName;
+use weir_model::recording::Recorder;
 
 use crate::contents::Contents;
 use crate::error::StateError;
@@ -19,36 +18,44 @@ impl SharedStore for Replica {
         Self::refresh(self)
     }
 
-    fn store(&self, proposal: &Proposal, announce: &dyn Fn(CommitId) -> io::Result<()>) -> io::Result<bool> {
+    fn store(&self, proposal: Proposal, recorder: &dyn Recorder) -> io::Result<bool> {
         if !self.status.borrow().has_followed() {
             // The store may have lost generations, and must not get others in their place.
             Self::refresh(self)?;
         }
-        proposal.classes.artifacts().try_for_each(|(sha256, bytes)| self.put_artifact(sha256, bytes))?;
-        proposal
-            .classes
-            .new_contents()
-            .chain(proposal.classes.renewed_contents())
-            .try_for_each(|(id, content)| tables::put(&self.bucket, id, content))?;
+        let classes = &proposal.classes;
+        for (sha256, bytes) in classes.artifacts() {
+            artifacts::put(&self.bucket, sha256, bytes)?;
+        }
+        for (id, content) in classes.new_contents().chain(classes.renewed_contents()) {
+            tables::put(&self.bucket, id, content)?;
+        }
+        // No generation is applied between the checks and the activation.
+        let mut applied = self.applied.lock();
+        // A plugin file or a trial may have changed the registry since the last adoption.
+        self.apply_locked(&mut applied, self.generations.applied())?;
         let mut is_current = false;
         let change = |contents: &mut Contents| {
-            // In this order, because a generation counts as applied only after it is active.
-            is_current = contents.has_same_choices(&self.generations.applied())
-                && proposal.is_current()
-                && proposal.classes.fits_tables(&contents.tables);
-            if is_current { self.change(contents, proposal) } else { Ok(()) }
+            is_current = self.is_made_from(&proposal, contents);
+            if is_current { self.change(contents, &proposal) } else { Ok(()) }
         };
-        let stored = self.generations.update_announced(change, announce)?;
-        match is_current {
-            true => tables::delete(&self.bucket, proposal.classes.stale_contents()),
-            false => tables::delete(&self.bucket, proposal.classes.new_contents().map(|(id, _)| id)),
+        let stored = self.generations.update_recorded(change, recorder)?;
+        if !is_current {
+            tables::delete(&self.bucket, classes.new_contents().map(|(id, _)| id));
+            self.apply_locked(&mut applied, stored)?;
+            return Ok(false);
         }
-        self.apply(stored).map(|()| is_current).map_err(|error| match is_current {
-            true => io::Error::other(format!(
+        tables::delete(&self.bucket, classes.stale_contents());
+        applied.written = stored.generation;
+        if proposal.changes_one_class() {
+            proposal.classes.activate_stored();
+        }
+        self.apply_locked(&mut applied, stored).map_err(|error| {
+            io::Error::other(format!(
                 "the change was stored, but is not active on this instance yet: {error}"
-            )),
-            false => error,
-        })
+            ))
+        })?;
+        Ok(true)
     }
 
     fn outcome(&self, id: CommitId) -> io::Result<Outcome> {
@@ -58,9 +65,29 @@ impl SharedStore for Replica {
 }
 
 impl Replica {
+    /// Returns whether a generation and this instance still have all that a proposal depends on.
+    fn is_made_from(&self, proposal: &Proposal, contents: &Contents) -> bool {
+        let applied = self.generations.applied();
+        match proposal.classes.group() {
+            Some(group) => {
+                contents.extensions.agrees_on(&applied.extensions, group) && proposal.classes.is_current()
+            }
+            None => {
+                contents.has_same_choices(&applied)
+                    && proposal.is_current()
+                    && proposal.classes.fits_tables(&contents.tables)
+            }
+        }
+    }
+
     /// Makes a proposal's changes, provided that all instances can follow them.
     fn change(&self, contents: &mut Contents, proposal: &Proposal) -> io::Result<()> {
-        let (changes, needed_new_format) = (proposal.binding_changes(), contents.exceeds_released_format());
+        proposal.classes.apply_to(&mut contents.extensions)?;
+        if proposal.changes_one_class() {
+            return Ok(());
+        }
+        let changes = proposal.binding_changes();
+        let needed_new_format = contents.exceeds_released_format();
         let change_bindings = |bindings: &mut Vec<Binding>| {
             let mut all =
                 BTreeMap::from_iter(bindings.drain(..).map(|binding| (binding.id(), Some(binding))));
@@ -72,7 +99,6 @@ impl Replica {
             false => change_bindings(&mut contents.bindings),
         }
         contents.lister.clone_from(&proposal.lister);
-        proposal.classes.apply_to(&mut contents.extensions)?;
         let had_tables = !contents.tables.is_empty();
         proposal.classes.apply_tables_to(&mut contents.tables);
         if !had_tables && !contents.tables.is_empty() {
@@ -134,28 +160,6 @@ impl Replica {
             }
             Ok(())
         })?)
-    }
-}
-
-impl ExtensionStore for Replica {
-    fn refresh(&self) -> io::Result<()> {
-        Self::refresh(self)
-    }
-
-    fn put_artifact(&self, sha256: &str, bytes: &[u8]) -> io::Result<()> {
-        Ok(artifacts::put(&self.bucket, sha256, bytes)?)
-    }
-
-    fn update(
-        &self,
-        class: &ClassName,
-        change: &dyn Fn(&mut SharedExtensions, bool) -> io::Result<()>,
-    ) -> io::Result<u64> {
-        let stored = self.generations.update(|contents| {
-            let has_same_uses = contents.has_same_uses(&self.generations.applied(), class);
-            change(&mut contents.extensions, has_same_uses)
-        });
-        Ok(stored?.generation)
     }
 }
 

@@ -15,7 +15,7 @@ use weir_bucket::Bucket;
 use weir_commit::{Choices, Committer, FollowError, Generation};
 use weir_filter::{Binding, BindingError, Coverage};
 use weir_model::{GatewayInstance, timestamp};
-use weir_registry::{ClassChanges, Registry, Rest};
+use weir_registry::{ClassChanges, Patience, Registry, Rest, retry};
 use weir_types::TopicName;
 
 use crate::artifacts;
@@ -70,14 +70,16 @@ pub(crate) struct Replica {
     pub notices: Notices,
     disk: Disk,
     pub committer: Arc<Committer>,
-    /// Held while a generation is applied, which includes loading its extensions. Delivery never takes it.
-    applied: Mutex<Applied>,
+    /// Held while a generation is committed or applied, which includes loading its extensions. Delivery never takes it.
+    pub applied: Mutex<Applied>,
     removed: ArcSwap<Vec<(Arc<Coverage>, RemovedBinding)>>,
     pub status: watch::Sender<Status>,
 }
 
 #[derive(Default)]
-struct Applied {
+pub(crate) struct Applied {
+    /// The last generation with a commit of this instance. An earlier one would take that back.
+    pub written: u64,
     /// `Some` until this instance has joined.
     unshared: Option<Choices>,
     /// The generation last applied and the registry's counter before that, with the time. The registry also changes
@@ -121,7 +123,6 @@ impl Replica {
         });
         replica.committer.share(Arc::<Self>::downgrade(&replica));
         replica.committer.bindings().share(Arc::<Self>::downgrade(&replica));
-        replica.extensions().share(Arc::<Self>::downgrade(&replica));
         if let Some(saved) = saved.filter(|saved| saved.generation > 0 || !is_required)
             && let Err(error) = replica.restore(&saved)
         {
@@ -220,8 +221,12 @@ impl Replica {
     }
 
     /// Applies a generation, unless a later one has been applied. On an error, nothing has changed.
-    pub(crate) fn apply(&self, mut contents: Arc<Contents>) -> io::Result<()> {
-        let (extensions, mut applied) = (self.extensions(), self.applied.lock());
+    pub(crate) fn apply(&self, contents: Arc<Contents>) -> io::Result<()> {
+        self.apply_locked(&mut self.applied.lock(), contents)
+    }
+
+    pub(crate) fn apply_locked(&self, applied: &mut Applied, mut contents: Arc<Contents>) -> io::Result<()> {
+        let extensions = self.extensions();
         if applied.last.is_none() {
             // The order matters. A change after the report waits for this instance, and a peer can be ahead of the
             // generation that is read last only if the store has lost its own.
@@ -242,25 +247,27 @@ impl Replica {
         let (generation, counter) = (contents.generation, extensions.generation());
         if let Some((last, last_counter, at)) = applied.last {
             let is_retry = self.status.borrow().problems.is_some() && at.elapsed() >= RETRY_INTERVAL;
-            if generation < last || (generation == last && counter == last_counter && !is_retry) {
+            if generation < last.max(applied.written)
+                || (generation == last && counter == last_counter && !is_retry)
+            {
                 return Ok(());
             }
         }
 
         let fetch = |sha256: &str, size| Ok(artifacts::get(&self.bucket, sha256, size)?);
         let fetch_table = |id: &str, size| Ok(crate::tables::get(&self.bucket, id, size)?);
-        let (mut problems, lacking_tables) = loop {
-            let (mut classes, mut problems) = extensions.adopt(generation, &contents.extensions, &fetch)?;
+        let (mut problems, lacking_tables) = retry(Patience::Endless, || -> io::Result<_> {
+            let (mut classes, mut problems) = extensions.adopt(&contents.extensions, &fetch)?;
             let lacking = extensions.adopt_tables(&contents.tables, &fetch_table, &mut classes)?;
             problems.extend(lacking.iter().map(|(name, reason)| format!("the table {name}: {reason}")));
             match self.follow(&contents, classes, applied.saved == Some(generation)) {
                 Ok(()) => applied.saved = Some(generation),
-                Err(FollowError::Outdated) => continue,
+                Err(FollowError::Outdated) => return Ok(None),
                 Err(FollowError::Malformed(error)) => return Err(malformed(&contents, &error).into()),
                 Err(FollowError::Unsaved(error)) => problems.insert(0, StateError::Disk(error).to_string()),
             }
-            break (problems, lacking.into_iter().map(|(name, _)| name).collect());
-        };
+            Ok(Some((problems, lacking.into_iter().map(|(name, _)| name).collect())))
+        })?;
         debug!(generation, "shared state applied");
         applied.last = Some((generation, counter, Instant::now()));
         if problems.len() > MAX_PROBLEMS {

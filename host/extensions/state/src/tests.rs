@@ -21,7 +21,7 @@ use weir_bucket::Bucket;
 use weir_commit::{Choices, Committer, Proposal, Storage};
 use weir_filter::{Binding, BindingError, Bindings, Change, Origin, Target, builtins};
 use weir_listing::Listing;
-use weir_registry::{ExtensionInfo, Registry, Source, digest_of};
+use weir_registry::{ClassRequests as _, ExtensionInfo, Registry, Source, digest_of};
 use weir_rocketmq::group_filters::{GroupFilters, Upload, UploadOutcome};
 use weir_runtime::{ChildCommand, Limits};
 use weir_tests::artifacts::{accepting, salted};
@@ -147,18 +147,22 @@ impl Instance {
         self
     }
 
+    fn committer(&self) -> &Arc<Committer> {
+        &self.state.0.committer
+    }
+
     fn registry(&self) -> &Registry {
         self.bindings.extensions()
     }
 
     fn upload(&self, version: u64) {
-        self.registry().register(upload(version)).unwrap();
+        self.committer().register(upload(version)).unwrap();
     }
 
     fn install_file(&self, version: u64) -> Result<(), String> {
         let path = self.disk.path().join("a.wasm");
         fs::write(&path, artifact(version)).unwrap();
-        self.registry().register(Source::File(path)).map(drop).map_err(|error| error.to_string())
+        self.committer().register(Source::File(path)).map(drop).map_err(|error| error.to_string())
     }
 
     fn info(&self) -> ExtensionInfo {
@@ -258,9 +262,9 @@ fn every_kind_of_change_reaches_running_and_new_instances() {
     a.upload(1);
     b.upload(2);
     a.upload(3);
-    b.registry().rollback(&class(), "a test", false).unwrap();
-    a.registry().set_config(&class(), json!({ "n": 1 })).unwrap();
-    b.registry().put_candidate(upload(4)).unwrap();
+    b.committer().rollback(&class(), "a test", false).unwrap();
+    a.committer().set_config(&class(), json!({ "n": 1 })).unwrap();
+    b.committer().put_candidate(upload(4)).unwrap();
     a.bind("t").unwrap();
     for instance in [&a, b.poll(), &store.instance()] {
         instance.assert_error("");
@@ -270,11 +274,11 @@ fn every_kind_of_change_reaches_running_and_new_instances() {
         assert_eq!(instance.info().candidate.unwrap().state, "judging");
         assert!(instance.info().trial.unwrap().is_config_trial && instance.is_bound("t"));
     }
-    a.registry().promote(&class(), "a test", false).unwrap();
+    a.committer().promote(&class(), "a test", false).unwrap();
     assert_eq!(b.poll().versions(), [4, 2, 1]);
     assert!(b.info().candidate.is_none());
     assert!(b.unbind("t").unwrap());
-    a.registry().remove(&class(), false).unwrap();
+    a.committer().remove(&class(), false).unwrap();
     let b = store.restart(b);
     assert_eq!((b.versions(), b.config(), b.is_bound("t")), (vec![], None, false));
     assert_eq!(fs::read_dir(b.disk.path().join("extensions/artifacts")).unwrap().count(), 0);
@@ -289,9 +293,9 @@ fn tenants_class_is_shared_beside_a_group_of_the_same_name() {
     if let Source::Upload { class, .. } = &mut source {
         class.clone_from(&owned);
     }
-    a.registry().register(source).unwrap();
+    a.committer().register(source).unwrap();
     let (group, bytes) = (Scope::of_group(CLASS, "acme"), artifact(2).into());
-    a.registry()
+    a.committer()
         .register(Source::Group { group: group.clone(), class: class(), bytes, from: "a test".into() })
         .unwrap();
     b.poll().assert_error("");
@@ -299,7 +303,7 @@ fn tenants_class_is_shared_beside_a_group_of_the_same_name() {
     assert_eq!((configured.class(), &configured.identity().sha256), (&owned, &digest_of(&artifact(1))));
     assert_eq!(b.registry().group_registration(&group).unwrap().sha256, digest_of(&artifact(2)));
     assert!(b.registry().info(&class()).is_none());
-    let groups = GroupFilters::new(Arc::clone(&b.bindings), true);
+    let groups = GroupFilters::new(Arc::clone(b.committer()), true);
     assert!(groups.chain("T", "G", Some(&owned)).is_err(), "a consumer cannot name a tenant's class");
 }
 
@@ -309,7 +313,7 @@ fn unrelated_generation_leaves_chains_trials_and_candidates_alone() {
     let (a, b) = (store.instance(), store.instance());
     a.upload(1);
     a.upload(2);
-    a.registry().put_candidate(upload(3)).unwrap();
+    a.committer().put_candidate(upload(3)).unwrap();
     a.bind("t").unwrap();
     for (observer, writer, name) in [(&a, &b, "u"), (&b, &a, "v")] {
         let (chain, counter) =
@@ -370,7 +374,7 @@ fn cleanup_deletes_only_old_unreferenced_artifacts_and_restores_missing_ones() {
     let a = store.instance();
     a.upload(1);
     a.upload(2);
-    a.registry().rollback(&class(), "a test", false).unwrap();
+    a.committer().rollback(&class(), "a test", false).unwrap();
     a.state.0.clean_up(SystemTime::now()).unwrap();
     assert_eq!(store.count("artifacts"), 2);
     a.state.0.clean_up(SystemTime::now() + DAY).unwrap();
@@ -397,7 +401,7 @@ fn corrupt_artifact_does_not_replace_a_working_version() {
     let working = format!("accepting+{:.8}", digest_of(&artifact(1)));
     b.poll().assert_error(&format!("is corrupt in the store; version {working} remains active"));
     assert_eq!((b.versions(), b.is_bound("t")), (vec![1], true));
-    let error = b.registry().set_config(&class(), json!({})).unwrap_err().to_string();
+    let error = b.committer().set_config(&class(), json!({})).unwrap_err().to_string();
     assert!(error.contains("does not have the current shared version of demo.A"), "{error}");
     assert_eq!(a.poll().versions(), [2, 1]);
 }
@@ -412,11 +416,11 @@ fn while_the_store_is_down_changes_fail_and_a_restart_keeps_filtering() {
     store.set_available(false);
     let check_changes_fail = |a: &Instance| {
         for error in [
-            a.registry().register(upload(3)).unwrap_err().to_string(),
-            a.registry().put_candidate(upload(3)).unwrap_err().to_string(),
-            a.registry().rollback(&class(), "a test", false).unwrap_err().to_string(),
-            a.registry().set_config(&class(), json!({})).unwrap_err().to_string(),
-            a.registry().remove(&class(), true).unwrap_err().to_string(),
+            a.committer().register(upload(3)).unwrap_err().to_string(),
+            a.committer().put_candidate(upload(3)).unwrap_err().to_string(),
+            a.committer().rollback(&class(), "a test", false).unwrap_err().to_string(),
+            a.committer().set_config(&class(), json!({})).unwrap_err().to_string(),
+            a.committer().remove(&class(), true).unwrap_err().to_string(),
             a.bind("u").unwrap_err().to_string(),
             a.unbind("t").unwrap_err().to_string(),
         ] {
@@ -458,13 +462,13 @@ fn automatic_rollback_takes_effect_at_once_and_is_published_later() {
     store.set_available(true);
     // Neither a pass elsewhere nor a candidate cancels the rollback.
     a.end_trial(false);
-    a.poll().registry().put_candidate(upload(3)).unwrap();
+    a.poll().committer().put_candidate(upload(3)).unwrap();
     assert_eq!((b.poll().versions(), a.poll().versions()), (vec![1], vec![1]));
     assert!(a.info().candidate.is_some() && b.info().candidate.is_some());
-    assert!(a.registry().register(upload(2)).unwrap_err().to_string().contains("was rolled back"));
+    assert!(a.committer().register(upload(2)).unwrap_err().to_string().contains("was rolled back"));
     assert!(b.registry().trial_outcomes().is_empty() && a.registry().trial_outcomes().is_empty());
 
-    a.registry().set_config(&class(), json!({ "bad": true })).unwrap();
+    a.committer().set_config(&class(), json!({ "bad": true })).unwrap();
     b.poll().end_trial(true);
     assert_eq!((b.poll().config(), a.poll().config()), (None, None));
 }
@@ -536,7 +540,7 @@ fn new_instance_does_not_load_an_emptied_store_while_another_is_running() {
     fs::remove_dir_all(store.path("generations")).unwrap();
     let new = store.instance();
     new.assert_error("the store has no generations, but instance");
-    assert!(new.bind("u").is_err() && new.registry().register(upload(1)).is_err());
+    assert!(new.bind("u").is_err() && new.committer().register(upload(1)).is_err());
     assert_eq!((new.state.instance().generation, store.count("generations")), (None, 0));
 
     running.state.0.instances.leave().unwrap();
@@ -552,7 +556,7 @@ fn instance_adds_what_it_had_before_only_when_it_first_joins() {
     let Instance { disk, .. } = store.instance_on(disk, vec![binding("t"), binding("u")]);
     assert_eq!((other.poll().versions(), other.bindings.list()), (vec![1], vec![binding("t"), binding("u")]));
     other.unbind("u").unwrap();
-    other.registry().remove(&class(), true).unwrap();
+    other.committer().remove(&class(), true).unwrap();
     let again = store.instance_on(disk, vec![binding("u")]);
 
     assert_eq!((again.versions(), again.is_bound("u")), (vec![], false));
@@ -566,7 +570,7 @@ fn files_stay_local_and_an_upload_takes_precedence() {
     b.install_file(2).unwrap();
     assert_eq!([&a, &b, &without].map(|instance| instance.poll().versions()), [vec![1], vec![2], vec![]]);
     assert_eq!(store.count("generations"), 0);
-    a.registry().set_config(&class(), json!({ "n": 1 })).unwrap();
+    a.committer().set_config(&class(), json!({ "n": 1 })).unwrap();
     assert_eq!(b.poll().info().config, Some(json!({ "n": 1 })));
 
     a.upload(3);
@@ -575,7 +579,7 @@ fn files_stay_local_and_an_upload_takes_precedence() {
         [vec![3, 1], vec![3, 2], vec![3]]
     );
     assert!(b.install_file(4).unwrap_err().contains("was uploaded to the shared state"));
-    a.registry().rollback(&class(), "a test", false).unwrap();
+    a.committer().rollback(&class(), "a test", false).unwrap();
     assert_eq!([&a, &b, &without].map(|instance| instance.poll().versions()), [vec![1], vec![2], vec![]]);
     assert_eq!(b.info().rolled_back.len(), 1);
 
@@ -638,7 +642,7 @@ fn removed_bindings_are_remembered_for_a_week_if_the_records_have_gaps() {
 fn instances_agree_on_the_filter_of_a_group_during_a_rolling_deployment() {
     let store = Store::new();
     let (a, b) = (store.instance(), store.instance());
-    let [on_a, on_b] = [&a, &b].map(|instance| GroupFilters::new(Arc::clone(&instance.bindings), true));
+    let [on_a, on_b] = [&a, &b].map(|instance| GroupFilters::new(Arc::clone(instance.committer()), true));
     let is_active = |filters: &GroupFilters, class: &str, body: &'static str| {
         let [topic, group, class, from] = ["T", "G", class, "a test"].map(str::to_owned);
         let upload =

@@ -9,7 +9,7 @@ use tokio::task::JoinError;
 use tracing::info;
 use weir_auth::{Announcer, AuditLog};
 use weir_model::AuditRecord;
-use weir_registry::{Intent, announcing};
+use weir_registry::ClassChange;
 use weir_wire::rocketmq::crc31;
 use weir_wire::rocketmq::header::RegisterFilterClass;
 
@@ -100,9 +100,8 @@ pub(crate) fn register(
     };
     // Source: RocketMQ 4.2 `FilterClassManager.registerFilterClass`.
     let may_replace = declared != 0;
-    let register = || filters.register_with(upload, may_replace, admit);
-    let UploadOutcome::Active(registered) =
-        audited(&security.audit, requester, "extension.register", register)?
+    let recorder = |change: &_| announcer(&security.audit, requester, "extension.register", change);
+    let UploadOutcome::Active(registered) = filters.register_with(upload, may_replace, admit, &recorder)?
     else {
         return Ok(false);
     };
@@ -119,31 +118,23 @@ pub(crate) fn register(
     Ok(true)
 }
 
-/// Runs an operation on the class of one group, whose audit record is stored before its change. Blocks.
-pub(crate) fn audited<T, E>(
+/// Returns the recorder for the change of one group's class.
+pub(crate) fn announcer(
     log: &AuditLog,
     requester: &Requester,
-    action: &'static str,
-    operation: impl FnOnce() -> Result<T, E>,
-) -> Result<T, E> {
-    let announcer = Announcer::new(log);
-    let (attempts, role, address) =
-        (announcer.clone(), requester.access_key().map(str::to_owned), requester.address);
-    let announce = move |intent: &Intent| {
-        let record = AuditRecord {
-            role: role.clone(),
-            source: address.to_string(),
-            action: action.to_owned(),
-            target: intent.key.class.to_string(),
-            sha256: intent.after.clone(),
-            detail: intent.key.scope.group().map(|scope| format!("RocketMQ group {scope}")),
-            ..AuditRecord::default()
-        };
-        attempts.announce_one(intent.generation, intent.key.to_string(), intent.fingerprint.clone(), record)
+    action: &str,
+    change: &ClassChange,
+) -> Announcer {
+    let record = AuditRecord {
+        role: requester.access_key().map(str::to_owned),
+        source: requester.address.to_string(),
+        action: action.to_owned(),
+        target: change.key.class.to_string(),
+        sha256: change.after.clone(),
+        detail: change.key.scope.group().map(|scope| format!("RocketMQ group {scope}")),
+        ..AuditRecord::default()
     };
-    let result = announcing(announce, operation);
-    announcer.finish(result.is_ok());
-    result
+    Announcer::new(log, vec![record])
 }
 
 /// Returns the response remark for a registration, or `None` if the uploaded filter is active.

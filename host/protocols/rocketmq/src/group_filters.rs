@@ -18,10 +18,13 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::warn;
+use weir_commit::Committer;
 use weir_filter::Bindings;
 use weir_model::Registered;
+use weir_model::recording::Recorder;
 use weir_registry::{
-    GroupRegistration, MAX_GROUPS, Reference, RegisterError, Registry, Source, digest_of, source_digest,
+    ClassChange, ClassRequests as _, GroupRegistration, MAX_GROUPS, Reference, RegisterError, Registry,
+    Source, digest_of, source_digest,
 };
 use weir_runtime::NameLocks;
 use weir_types::{ClassName, Key, Scope};
@@ -37,6 +40,7 @@ pub use selection::{NoGroupFilter, Selector};
 
 /// The filters of all RocketMQ consumer groups.
 pub struct GroupFilters {
+    committer: Arc<Committer>,
     bindings: Arc<Bindings>,
     /// Whether consumers may upload artifacts. If not, they can only refer to installed extensions.
     allow_uploads: bool,
@@ -176,21 +180,23 @@ impl GroupError {
 impl GroupFilters {
     /// Creates the group filters of one broker. Unless `allow_uploads` is set,
     /// consumers can only refer to installed extensions.
-    pub fn new(bindings: Arc<Bindings>, allow_uploads: bool) -> Arc<Self> {
-        Self::with_compiler(bindings, allow_uploads, None)
+    pub fn new(committer: Arc<Committer>, allow_uploads: bool) -> Arc<Self> {
+        Self::with_compiler(committer, allow_uploads, None)
     }
 
     /// Like [`new`](Self::new), with a compiler for uploaded Java source.
     pub fn with_compiler(
-        bindings: Arc<Bindings>,
+        committer: Arc<Committer>,
         allow_uploads: bool,
         compiler: Option<Box<dyn SourceCompiler>>,
     ) -> Arc<Self> {
+        let bindings = Arc::clone(committer.bindings());
         let compiler = compiler.filter(|_| allow_uploads && !bindings.extensions().requires_signatures());
         let changed = watch::Sender::new(());
         let notify = changed.clone();
         bindings.extensions().on_change(move || notify.send_modify(|()| {}));
         Arc::new(Self {
+            committer,
             bindings,
             allow_uploads,
             members: Mutex::new(Members::new(Instant::now())),
@@ -213,7 +219,7 @@ impl GroupFilters {
     /// # Errors
     /// See [`GroupError`]. The active version is unchanged.
     pub fn register(&self, upload: &Upload) -> Result<UploadOutcome, GroupError> {
-        self.register_with(upload, true, || Ok(()))
+        self.register_with(upload, true, || Ok(()), &|_| ())
     }
 
     /// As [`register`](Self::register). Unless `may_replace` is set, an existing registration stays active.
@@ -223,11 +229,12 @@ impl GroupFilters {
     ///
     /// # Errors
     /// As `register`, and [`GroupError::Limited`] with the error of `admit`.
-    pub fn register_with(
+    pub fn register_with<R: Recorder>(
         &self,
         upload: &Upload,
         may_replace: bool,
         admit: impl FnOnce() -> Result<(), String>,
+        recorder: &dyn Fn(&ClassChange) -> R,
     ) -> Result<UploadOutcome, GroupError> {
         let scope = Scope::of_group(&upload.topic, &upload.group);
         let name = scope.group().unwrap_or_default();
@@ -310,7 +317,7 @@ impl GroupFilters {
                 (Content::Source(_), None) => unreachable!("source is read only if there is a compiler"),
             };
             let source = Source::Group { group: scope.clone(), class, bytes, from: from.clone() };
-            Ok(UploadOutcome::Active(self.extensions().register(source)?))
+            Ok(UploadOutcome::Active(self.committer.recorded(recorder).register(source)?))
         });
         match &outcome {
             Ok(_) => self.extensions().forget_unbuilt(&key),
@@ -431,28 +438,26 @@ impl GroupFilters {
     pub fn unregister(&self, topic: &str, group: &str) {
         let scope = Scope::of_group(topic, group);
         if let Some(own) = self.extensions().group_registration(&scope)
-            && let Err(error) = self.extensions().remove_from_group(&scope, &own.key.class)
+            && let Err(error) = self.committer.remove_from_group(&scope, &own.key.class)
         {
             warn!(group = scope.group(), %error, "failed to remove the group's filter");
         }
     }
 
-    /// Removes the group's own registrations on all topics. `run` is given each removal to run.
+    /// Removes the group's own registrations on all topics.
     ///
     /// # Errors
     /// If a registration cannot be removed from disk. Others may already have been removed.
-    pub fn unregister_group(
+    pub fn unregister_group<R: Recorder>(
         &self,
         group: &str,
-        run: impl Fn(
-            &dyn Fn() -> Result<(), weir_registry::RemoveError>,
-        ) -> Result<(), weir_registry::RemoveError>,
+        recorder: &dyn Fn(&ClassChange) -> R,
     ) -> Result<(), weir_registry::RemoveError> {
         let suffix = format!("@{group}");
         self.rejections.lock().retain(|name, _| !name.ends_with(&suffix));
         for key in self.extensions().list().into_iter().map(|info| info.key) {
             if key.scope.group().is_some_and(|scope| scope.ends_with(&suffix)) {
-                run(&|| self.extensions().remove_from_group(&key.scope, &key.class))?;
+                self.committer.recorded(recorder).remove_from_group(&key.scope, &key.class)?;
             }
         }
         Ok(())

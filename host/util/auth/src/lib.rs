@@ -28,7 +28,6 @@ pub use audit::AuditLog;
 pub use audit::announcer::Announcer;
 pub use audit::history::Revisions;
 pub use audit::pending::Outcome;
-pub use audit::spool::Spooled;
 pub use authenticator::{AuthError, Authenticator, Caller, Credentials};
 pub use config::Config;
 pub use oidc::check_issuer_url;

@@ -21,6 +21,8 @@ mod message;
 mod preview;
 mod progress;
 mod quarantine;
+#[doc(hidden)]
+pub mod recording;
 mod rocketmq;
 mod subscription;
 mod table;

@@ -6,10 +6,11 @@ use axum::extract::FromRequestParts;
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use tracing::info;
-use weir_auth::Caller;
+use weir_auth::{Announcer, Caller};
 use weir_model::AuditRecord;
 use weir_types::access::Permission;
 
+use super::announced::Announced;
 use super::errors::{ApiError, ApiResult};
 use super::listener::Peer;
 use crate::Shared;
@@ -83,14 +84,15 @@ impl Access {
         }
     }
 
-    /// Records a change that the caller has made outside the plugin host, such as a grant.
-    pub(crate) async fn audit(&self, action: &str, record: AuditRecord) {
-        self.admin.audit.record(self.attribute(action, record)).await;
+    /// Stores the record of a change that the caller is about to make outside the plugin host, such as a grant.
+    pub(crate) async fn announce(&self, action: &str, record: AuditRecord) -> ApiResult<Announced> {
+        Announced::new(self.announcer(action, record)).await
     }
 
-    /// Returns a record as that of an action by the caller.
-    pub(crate) fn attribute(&self, action: &str, record: AuditRecord) -> AuditRecord {
+    /// Returns the recorder for an action by the caller.
+    pub(crate) fn announcer(&self, action: &str, record: AuditRecord) -> Announcer {
         let role = self.caller.role.as_deref().map(str::to_owned);
-        AuditRecord { role, source: self.peer.to_string(), action: action.to_owned(), ..record }
+        let record = AuditRecord { role, source: self.peer.to_string(), action: action.to_owned(), ..record };
+        Announcer::new(&self.admin.audit, vec![record])
     }
 }

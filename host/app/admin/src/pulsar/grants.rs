@@ -16,6 +16,7 @@ use weir_types::{NamespaceName, TopicName};
 
 use super::embedded::Embedded;
 use super::lookup::{info, require_namespace};
+use crate::http::announced::Announced;
 use crate::http::errors::ApiResult;
 use crate::http::extractors::{NoBody, PathNames, RequestBody, from_json};
 use crate::http::route_builder::{Api, delete, get, post};
@@ -88,10 +89,10 @@ pub(crate) async fn change(
     (action, detail): (&str, String),
     change: impl FnOnce(&mut Grants) + Send + 'static,
 ) -> ApiResult<StatusCode> {
-    let record = record(&scope, detail);
-    if admin.broker.change_grants(scope, change).await? {
-        admin.access.audit(action, record).await;
-    }
+    let announced = admin.access.announce(action, record(&scope, detail)).await?;
+    let changed = admin.broker.change_grants(scope, change).await;
+    announced.finish(matches!(changed, Ok(true))).await;
+    changed?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -100,13 +101,14 @@ pub(crate) async fn delete_with(
     admin: &Embedded,
     scope: GrantScope,
     deletion: impl Future<Output = Result<(), BrokerError>>,
-) -> Result<StatusCode, BrokerError> {
-    let had_grants = *admin.broker.grants(&scope) != Grants::default();
-    deletion.await?;
-    if had_grants {
-        admin.access.audit("grant.revoke", record(&scope, "all, by deletion".to_owned())).await;
-    }
-    Ok(StatusCode::NO_CONTENT)
+) -> ApiResult<Result<StatusCode, BrokerError>> {
+    let announced = match *admin.broker.grants(&scope) == Grants::default() {
+        true => Announced::default(),
+        false => admin.access.announce("grant.revoke", record(&scope, "all, by deletion".to_owned())).await?,
+    };
+    let deleted = deletion.await;
+    announced.finish(deleted.is_ok()).await;
+    Ok(deleted.map(|()| StatusCode::NO_CONTENT))
 }
 
 fn record(scope: &GrantScope, detail: String) -> AuditRecord {

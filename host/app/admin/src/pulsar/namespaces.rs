@@ -110,7 +110,7 @@ async fn delete_tenant(
     QueryParams(params): QueryParams<ForceParams>,
 ) -> ApiResult<StatusCode> {
     let deletion = admin.broker.delete_tenant(&path.tenant);
-    let deleted = grants::delete_with(&admin, GrantScope::Tenant(path.tenant.clone()), deletion).await;
+    let deleted = grants::delete_with(&admin, GrantScope::Tenant(path.tenant.clone()), deletion).await?;
     deleted.map_err(|error| deletion_error(error, params.force))
 }
 
@@ -173,6 +173,6 @@ async fn delete_namespace(
     QueryParams(params): QueryParams<ForceParams>,
 ) -> ApiResult<StatusCode> {
     let deletion = admin.broker.delete_namespace(&namespace);
-    let deleted = grants::delete_with(&admin, GrantScope::Namespace(namespace.clone()), deletion).await;
+    let deleted = grants::delete_with(&admin, GrantScope::Namespace(namespace.clone()), deletion).await?;
     deleted.map_err(|error| deletion_error(error, params.force))
 }

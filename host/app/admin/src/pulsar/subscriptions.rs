@@ -16,6 +16,7 @@ use super::lookup::{combine_results, topics};
 use super::messages::MessageIdRequest;
 use crate::Shared;
 use crate::http::access::Access;
+use crate::http::announced::Announced;
 use crate::http::errors::ApiResult;
 use crate::http::extractors::{ForceParams, PathNames, QueryParams, RequestBody, from_json};
 use crate::http::route_builder::{Api, get, post, put};
@@ -71,17 +72,20 @@ async fn create(
         }
         SeekTo::Latest | SeekTo::PublishTime(_) => SubscriptionStart::Latest,
     };
+    let topics = topics(&admin.broker, &name, true).await?;
+    let announced = match properties.get(PROPERTY) {
+        Some(filter) => announce_filter(&admin.access, &name, &path.subscription, Some(filter)).await?,
+        None => Announced::default(),
+    };
     let mut results = Vec::new();
-    for topic in topics(&admin.broker, &name, true).await? {
+    for topic in topics {
         let created = topic.create_subscription_with(&path.subscription, start, properties.clone()).await;
         if created.is_ok() && matches!(to, SeekTo::Message(MessagePosition { index: 1.., .. })) {
             topic.seek(&path.subscription, to).await?;
         }
         results.push(created);
     }
-    if let Some(filter) = properties.get(PROPERTY).filter(|_| results.iter().any(Result::is_ok)) {
-        audit_filter(&admin.access, &name, &path.subscription, Some(filter)).await;
-    }
+    announced.finish(results.iter().any(Result::is_ok)).await;
     combine_results(results, |error| matches!(error, BrokerError::AlreadyExists(_)))
 }
 
@@ -145,23 +149,27 @@ async fn set_properties(
     }
     for topic in topics(&admin.broker, &name, false).await? {
         let is_changed = text_in(&*topic.subscription_properties(&path.subscription)?) != filter;
-        topic.set_subscription_properties(&path.subscription, properties.clone()).await?;
-        if is_changed && !std::mem::replace(&mut is_audited, true) {
-            audit_filter(&admin.access, &name, &path.subscription, filter).await;
-        }
+        let announced = match is_changed && !is_audited {
+            true => announce_filter(&admin.access, &name, &path.subscription, filter).await?,
+            false => Announced::default(),
+        };
+        is_audited |= is_changed;
+        let stored = topic.set_subscription_properties(&path.subscription, properties.clone()).await;
+        announced.finish(stored.is_ok()).await;
+        stored?;
     }
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Records the `weir.filter` that is now stored on a subscription, because it acts like a binding.
-pub(crate) async fn audit_filter(
+/// Records the `weir.filter` that is about to be stored on a subscription, because it acts like a binding.
+pub(crate) async fn announce_filter(
     access: &Access,
     topic: &TopicName,
     subscription: &str,
     filter: Option<&str>,
-) {
+) -> ApiResult<Announced> {
     let detail = format!("subscription {subscription:?}, {}", filter.unwrap_or("no filter"));
-    access.audit("subscription.filter", audit::of_topic(topic, detail)).await;
+    access.announce("subscription.filter", audit::of_topic(topic, detail)).await
 }
 
 #[derive(Deserialize, JsonSchema)]

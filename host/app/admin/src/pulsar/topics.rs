@@ -211,7 +211,7 @@ async fn unload(admin: Embedded, name: TopicName) -> ApiResult<StatusCode> {
 /// work yet.
 async fn delete_durably(admin: &Embedded, name: &TopicName, force: bool) -> ApiResult<StatusCode> {
     let deletion = admin.broker.delete_topic(name, force);
-    match grants::delete_with(admin, GrantScope::Topic(name.clone()), deletion).await {
+    match grants::delete_with(admin, GrantScope::Topic(name.clone()), deletion).await? {
         Ok(status) => Ok(status),
         Err(error @ BrokerError::Storage(_)) => {
             let reason = format!(

@@ -11,8 +11,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use weir_auth::Announcer;
+use weir_commit::Recorded;
 use weir_model::AuditRecord;
-use weir_registry::{Intent, Registry, announcing};
+use weir_registry::ClassChange;
 use weir_types::access::Permission;
 use weir_types::{ClassName, TopicName};
 
@@ -83,27 +84,25 @@ async fn list(
     read.await.map_err(|_cancelled| ApiError::unavailable())?.map(Json)
 }
 
-/// Runs a registry operation on one class, whose audit record is stored before its change. `describe` returns the
-/// record's digest and detail.
+/// Commits the caller's changes of one class.
+pub(crate) type Requests<'a> = Recorded<'a, Announcer>;
+
+/// Commits the change of one class. `describe` returns the digest and the detail of its audit record.
 pub(crate) async fn change_class<T: Send + 'static, E: Into<ApiError>>(
     access: &Access,
     action: &'static str,
-    describe: impl Fn(&Intent) -> (Option<String>, Option<String>) + Send + 'static,
-    operation: impl FnOnce(&Registry) -> Result<T, E> + Send + 'static,
+    describe: impl Fn(&ClassChange) -> (Option<String>, Option<String>) + Send + 'static,
+    operation: impl FnOnce(&Requests<'_>) -> Result<T, E> + Send + 'static,
 ) -> ApiResult<T> {
-    let announcer = Announcer::new(&access.admin.audit);
-    let (caller, attempts) = (access.clone(), announcer.clone());
-    let announce = move |intent: &Intent| {
-        let (sha256, detail) = describe(intent);
-        let record = caller.attribute(action, AuditRecord { sha256, detail, ..of_class(&intent.key.class) });
-        attempts.announce_one(intent.generation, intent.key.to_string(), intent.fingerprint.clone(), record)
-    };
-    let run = move |extensions: &Registry| {
-        let result = announcing(announce, || operation(extensions));
-        announcer.finish(result.is_ok());
-        result.map_err(Into::into)
-    };
-    blocking(&access.admin, run).await?
+    let caller = access.clone();
+    let committed = blocking(&access.admin, move |_| {
+        let recorder = |change: &ClassChange| {
+            let (sha256, detail) = describe(change);
+            caller.announcer(action, AuditRecord { sha256, detail, ..of_class(&change.key.class) })
+        };
+        operation(&caller.admin.committer.recorded(&recorder)).map_err(Into::into)
+    });
+    committed.await?
 }
 
 /// Returns the start of a record about a class.

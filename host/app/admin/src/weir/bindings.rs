@@ -14,9 +14,8 @@ use weir_types::{ClassName, Form, TopicName};
 use super::commit::in_turn;
 use super::extensions::blocking;
 use super::ownership::{check_ownership, check_quota, owner_of, tenant_of};
-use super::recorder::Recorder;
-use super::required;
 use super::table_uses::check_own_tables;
+use super::{recorder, required};
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::{NoBody, QueryParams, RequestBody, from_json};
@@ -202,7 +201,7 @@ pub(crate) async fn commit(
         proposal.change_bindings(&changes, &topics).map_err(|(_, error)| error)?;
         Ok((
             proposal.bindings_before().to_vec(),
-            Recorder::new(&caller, Vec::new(), proposal, request.as_deref()),
+            recorder::of_commit(&caller, Vec::new(), proposal, request.as_deref()),
         ))
     };
     in_turn(&access.admin, |committer| committer.commit(plan)).await?

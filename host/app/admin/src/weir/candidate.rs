@@ -4,7 +4,7 @@
 
 use axum::Json;
 use weir_model::{Diff, Registered, ReplayEvent};
-use weir_registry::Registry;
+use weir_registry::{ClassRequests as _, Registry};
 use weir_types::ClassName;
 
 use super::{audit, replay};
@@ -40,6 +40,6 @@ async fn promote(
     _: NoBody,
 ) -> ApiResult<Json<Registered>> {
     let requester = format!("a request from {}", access.peer);
-    let promote = move |extensions: &Registry| extensions.promote(&class, &requester, force);
+    let promote = move |extensions: &audit::Requests<'_>| extensions.promote(&class, &requester, force);
     audit::change_class(&access, "candidate.promote", |it| (it.after.clone(), None), promote).await.map(Json)
 }

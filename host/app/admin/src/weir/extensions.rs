@@ -10,8 +10,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use tracing::warn;
-use weir_model::{Extension, ExtensionStatus, MissingClass, Registered, RolledBack};
-use weir_registry::{ExtensionInfo, Intent, Registry, RejectedFile, Upload};
+use weir_model::{AuditRecord, Extension, ExtensionStatus, MissingClass, Registered, RolledBack};
+use weir_registry::{ClassChange, ClassRequests as _, ExtensionInfo, Registry, RejectedFile, Upload};
 use weir_types::{ClassName, Scope};
 
 use super::upload::read_upload;
@@ -255,8 +255,8 @@ pub(crate) async fn activate(
     let action = if shadow { "candidate.register" } else { "extension.register" };
     let detail = upload.config.is_some().then(|| "with a configuration".to_owned());
     let describe =
-        move |it: &Intent| (if shadow { &it.candidate } else { &it.after }.clone(), detail.clone());
-    let register = move |extensions: &Registry| match shadow {
+        move |it: &ClassChange| (if shadow { &it.candidate } else { &it.after }.clone(), detail.clone());
+    let register = move |extensions: &audit::Requests<'_>| match shadow {
         false => extensions.register(upload.into_source(class)),
         true => extensions.put_candidate(upload.into_source(class)),
     };
@@ -280,11 +280,11 @@ async fn rollback(
     _: NoBody,
 ) -> ApiResult<Json<RolledBack>> {
     let requester = format!("a request from {}", access.peer);
-    let describe = move |it: &Intent| {
+    let describe = move |it: &ClassChange| {
         let from = it.before.as_ref().map(|sha256| format!("from {sha256}"));
         (it.after.clone(), if accept { Some(audit::ACCEPTANCE.to_owned()) } else { from })
     };
-    let roll_back = move |extensions: &Registry| match accept {
+    let roll_back = move |extensions: &audit::Requests<'_>| match accept {
         true => extensions.accept_rollback(&class),
         false => extensions.rollback(&class, &requester, force),
     };
@@ -293,8 +293,9 @@ async fn rollback(
 
 /// Removes the mark of a crash on this instance. Returns 409 if the active version has none.
 async fn clear_crash(access: Access, class: ClassName, _: NoBody) -> ApiResult<StatusCode> {
-    let activate = move |extensions: &Registry| extensions.activate(&class);
-    audit::change_class(&access, "extension.activate", |it| (it.after.clone(), None), activate).await?;
+    let sha256 = access.admin.extensions.info(&class).map(|info| info.summary.sha256);
+    let announcer = access.announcer("extension.activate", AuditRecord { sha256, ..audit::of_class(&class) });
+    blocking(&access.admin, move |extensions| extensions.activate(&class, &announcer)).await??;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -315,12 +316,13 @@ async fn remove(
         Some(group) => {
             access.require_owner(None).await?;
             let detail = Some(format!("of {group}"));
-            let remove =
-                move |extensions: &Registry| extensions.remove_from_group(&Scope::Group(group), &class);
+            let remove = move |extensions: &audit::Requests<'_>| {
+                extensions.remove_from_group(&Scope::Group(group), &class)
+            };
             audit::change_class(&access, "extension.remove", move |_| (None, detail.clone()), remove).await?;
         }
         None if shadow => {
-            let remove = move |extensions: &Registry| extensions.remove_candidate(&class);
+            let remove = move |extensions: &audit::Requests<'_>| extensions.remove_candidate(&class);
             audit::change_class(&access, "candidate.remove", |_| (None, None), remove).await?;
         }
         None => remove_installed(&access, class, force).await?,
@@ -329,12 +331,12 @@ async fn remove(
 }
 
 pub(crate) async fn remove_installed(access: &Access, class: ClassName, force: bool) -> ApiResult<()> {
-    let remove = move |extensions: &Registry| extensions.remove(&class, force);
+    let remove = move |extensions: &audit::Requests<'_>| extensions.remove(&class, force);
     audit::change_class(access, "extension.remove", |it| (it.before.clone(), None), remove).await
 }
 
 async fn config(admin: Shared, class: ClassName) -> ApiResult<Json<Value>> {
-    // The registry is locked while a change is written to the shared state.
+    // The registry is locked while a change is written to the disk.
     let queried = class.clone();
     match blocking(&admin, move |extensions| extensions.config(&queried)).await? {
         Some(set) => Ok(Json(set.config)),
@@ -364,7 +366,7 @@ pub(crate) async fn configure(
 ) -> ApiResult<()> {
     let sha256 = audit::digest(config.as_ref(), request);
     let action = if config.is_some() { "config.set" } else { "config.remove" };
-    let change = move |extensions: &Registry| match config {
+    let change = move |extensions: &audit::Requests<'_>| match config {
         Some(config) => extensions.set_config(&class, config),
         None => extensions.clear_config(&class),
     };

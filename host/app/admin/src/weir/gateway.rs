@@ -63,13 +63,12 @@ fn shared_state(admin: &Shared) -> ApiResult<&SharedState> {
 }
 
 async fn init(access: Access, _: NoBody) -> ApiResult<Json<GatewayInit>> {
-    let outcome = shared_state(&access.admin)?.init().await.map_err(ApiError::internal)?;
-    if outcome.created {
-        access
-            .audit("state.init", AuditRecord { target: "gateway.state".to_owned(), ..AuditRecord::default() })
-            .await;
-    }
-    Ok(Json(outcome))
+    let state = shared_state(&access.admin)?;
+    let record = AuditRecord { target: "gateway.state".to_owned(), ..AuditRecord::default() };
+    let announced = access.announce("state.init", record).await?;
+    let outcome = state.init().await;
+    announced.finish(outcome.as_ref().is_ok_and(|outcome| outcome.created)).await;
+    outcome.map(Json).map_err(ApiError::internal)
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -83,10 +82,14 @@ async fn forget(
     QueryParams(InstanceName { instance: name }): QueryParams<InstanceName>,
     _: NoBody,
 ) -> ApiResult<StatusCode> {
-    if !shared_state(&access.admin)?.forget(name.clone()).await.map_err(ApiError::internal)? {
+    let state = shared_state(&access.admin)?;
+    let record = AuditRecord { target: name.clone(), ..AuditRecord::default() };
+    let announced = access.announce("instance.forget", record).await?;
+    let forgotten = state.forget(name).await;
+    announced.finish(matches!(forgotten, Ok(true))).await;
+    if !forgotten.map_err(ApiError::internal)? {
         return Err(ApiError::not_found("no other instance has this name; see `weir gateway status`"));
     }
-    access.audit("instance.forget", AuditRecord { target: name, ..AuditRecord::default() }).await;
     Ok(StatusCode::NO_CONTENT)
 }
 

@@ -12,10 +12,9 @@ use weir_registry::Reader;
 use weir_types::access::Permission;
 use weir_types::{ClassName, Kind, ListRequest, Mode, NamespaceName};
 
-use super::audit;
 use super::commit::in_turn;
 use super::ownership::check_use;
-use super::recorder::Recorder;
+use super::{audit, recorder};
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult, check_limit};
 use crate::http::extractors::{NoBody, QueryParams, RequestBody, from_json};
@@ -70,7 +69,7 @@ async fn switch(access: &Access, chosen: Option<ChosenLister>, request: Option<&
             chosen.as_ref().map_or((&file.class, &file.config), |it| (&it.class, &it.config));
         check_usable(proposal, class, config.as_ref()).map_err(ApiError::invalid)?;
         proposal.lister.clone_from(&chosen);
-        Ok(((), Recorder::new(&caller, vec![record.clone()], proposal, None)))
+        Ok(((), recorder::of_commit(&caller, vec![record.clone()], proposal, None)))
     };
     in_turn(&access.admin, |committer| committer.commit(plan)).await?
 }

@@ -13,13 +13,6 @@ use super::audit;
 use super::ownership::owner_of;
 use crate::http::access::Access;
 
-/// What one commit leaves in the audit log and in the histories of its bindings.
-pub(crate) struct Recorder {
-    announcer: Announcer,
-    records: Vec<AuditRecord>,
-    revisions: BTreeMap<String, String>,
-}
-
 /// A `BindingRevision` that has no number and time yet.
 #[derive(Serialize)]
 struct Revision<'a> {
@@ -29,48 +22,34 @@ struct Revision<'a> {
     after: Option<&'a Binding>,
 }
 
-impl Recorder {
-    /// `others` are the records of classes and the lister, with their actions. `request` is the body that asked
-    /// for the changes, if there is one.
-    pub(crate) fn new(
-        access: &Access,
-        others: Vec<AuditRecord>,
-        proposal: &Proposal,
-        request: Option<&[u8]>,
-    ) -> Self {
-        let (changes, before) = (proposal.binding_changes(), proposal.bindings_before());
-        let (role, source) = (access.caller.role.as_deref(), access.peer.to_string());
-        let (mut records, mut revisions) = (others, BTreeMap::new());
-        for (change, before) in
-            changes.iter().zip(before).filter(|(change, before)| change.binding != **before)
-        {
-            let after = change.binding.as_ref();
-            let action = if after.is_some() { "binding.set" } else { "binding.remove" }.to_owned();
-            records.push(AuditRecord { action, sha256: audit::digest(after, request), ..record(change) });
-            let revision = Revision { role, source: &source, before: before.as_ref(), after };
-            revisions.insert(
-                key(&change.id),
-                serde_json::to_string(&revision).expect("a binding has only string keys"),
-            );
-        }
-        for record in &mut records {
-            (record.role, record.source) = (role.map(str::to_owned), source.clone());
-        }
-        Self { announcer: Announcer::new(&access.admin.audit), records, revisions }
+/// Returns what a commit leaves in the audit log and in the histories of its bindings.
+///
+/// `others` are the records of classes and the lister, with their actions. `request` is the body that asked
+/// for the changes, if there is one.
+pub(crate) fn of_commit(
+    access: &Access,
+    others: Vec<AuditRecord>,
+    proposal: &Proposal,
+    request: Option<&[u8]>,
+) -> Announcer {
+    let (changes, before) = (proposal.binding_changes(), proposal.bindings_before());
+    let (role, source) = (access.caller.role.as_deref(), access.peer.to_string());
+    let (mut records, mut revisions) = (others, BTreeMap::new());
+    for (change, before) in changes.iter().zip(before).filter(|(change, before)| change.binding != **before) {
+        let after = change.binding.as_ref();
+        let action = if after.is_some() { "binding.set" } else { "binding.remove" }.to_owned();
+        records.push(AuditRecord { action, sha256: audit::digest(after, request), ..record(change) });
+        let revision = Revision { role, source: &source, before: before.as_ref(), after };
+        revisions.insert(
+            key(&change.id),
+            serde_json::to_string(&revision).expect("a binding has only string keys"),
+        );
     }
-}
-
-impl weir_commit::Recorder for Recorder {
-    fn announce(&self, CommitId { number, nonce }: CommitId) -> io::Result<()> {
-        if self.records.is_empty() {
-            return Ok(());
-        }
-        self.announcer.announce(number, nonce, self.records.clone(), self.revisions.clone())
+    for record in &mut records {
+        record.role = role.map(str::to_owned);
+        record.source.clone_from(&source);
     }
-
-    fn confirm(&self, CommitId { number, nonce }: CommitId) {
-        self.announcer.confirm(number, nonce);
-    }
+    Announcer::new(&access.admin.audit, records).with_revisions(revisions)
 }
 
 fn record(Change { id, binding, .. }: &Change) -> AuditRecord {

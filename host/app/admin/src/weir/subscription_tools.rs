@@ -370,9 +370,8 @@ async fn apply(
     detail: String,
     changes: Vec<impl Future<Output = Result<(), ToolError>>>,
 ) -> ApiResult<StatusCode> {
+    let announced = access.announce(action, audit::of_topic(topic, detail)).await?;
     let results: Vec<_> = stream::iter(changes).buffered(CONCURRENT_PARTITIONS).collect().await;
-    if results.iter().any(Result::is_ok) {
-        access.audit(action, audit::of_topic(topic, detail)).await;
-    }
+    announced.finish(results.iter().any(Result::is_ok)).await;
     combine_results(results, |error| matches!(error, ToolError::SubscriptionNotFound(_)))
 }

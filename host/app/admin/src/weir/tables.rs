@@ -17,8 +17,7 @@ use weir_table::{FileOptions, Parsed, Table, TableName};
 
 use super::commit::in_turn;
 use super::extensions::blocking;
-use super::recorder::Recorder;
-use super::table_uses;
+use super::{recorder, table_uses};
 use crate::Admin;
 use crate::http::access::Access;
 use crate::http::auth::refuse_read_only;
@@ -222,7 +221,7 @@ async fn commit(
         table_uses::check_change(&caller.admin, proposal, &name).map_err(ApiError::conflict)?;
         result.table = proposal.classes.registry().table(name.as_str()).unwrap_or_default();
         let record = record(action, &name, proposal);
-        Ok((result, Recorder::new(&caller, vec![record], proposal, None)))
+        Ok((result, recorder::of_commit(&caller, vec![record], proposal, None)))
     };
     in_turn(&access.admin, |committer| committer.commit(plan)).await?
 }

@@ -51,7 +51,7 @@ pub(super) fn serve(
     stop: CancellationToken,
 ) -> anyhow::Result<(impl Future<Output = ()> + Send + use<>, Sampler)> {
     unready_reason.send_replace(Some("connecting to gateway.rocketmq-name-servers".to_owned()));
-    let filters = super::group_filters::open(&server.bindings, config, listeners.are_loopback());
+    let filters = super::group_filters::open(&server.committer, config, listeners.are_loopback());
     let advertised = advertised.clone();
     let state = server.shared_state.clone();
     let sampler = Sampler::default();

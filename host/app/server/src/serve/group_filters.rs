@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use tracing::warn;
-use weir_filter::Bindings;
+use weir_commit::Committer;
 use weir_project::java::{Compiler, UploadError};
 use weir_rocketmq::group_filters::{BuildError, GroupFilters, SourceCompiler};
 use weir_types::ClassName;
@@ -26,7 +26,7 @@ impl SourceCompiler for JavaCompiler {
 }
 
 /// `on_loopback` is whether RocketMQ is served only on loopback.
-pub(super) fn open(bindings: &Arc<Bindings>, config: &Config, on_loopback: bool) -> Arc<GroupFilters> {
+pub(super) fn open(committer: &Arc<Committer>, config: &Config, on_loopback: bool) -> Arc<GroupFilters> {
     let uploads = config.rocketmq.upload.is_allowed(on_loopback);
     let directory = Some(&config.rocketmq.java_compiler).filter(|path| !path.as_os_str().is_empty());
     let obstacle = directory.and_then(|directory| match Compiler::open(directory) {
@@ -39,5 +39,5 @@ pub(super) fn open(bindings: &Arc<Bindings>, config: &Config, on_loopback: bool)
     }
     let compiler =
         directory.map(|directory| Box::new(JavaCompiler(directory.clone())) as Box<dyn SourceCompiler>);
-    GroupFilters::with_compiler(Arc::clone(bindings), uploads, compiler)
+    GroupFilters::with_compiler(Arc::clone(committer), uploads, compiler)
 }

@@ -7,17 +7,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use anyhow::anyhow;
 use tokio::signal::unix::Signal;
 use tracing::{error, info, warn};
-use weir_auth::AuditLog;
+use weir_auth::{Announcer, AuditLog};
 use weir_commit::Committer;
 use weir_filter::{Binding, Origin};
 use weir_listing::Listing;
 use weir_model::AuditRecord;
+use weir_model::recording::Recorder as _;
+use weir_registry::{Patience, retry};
 
 use super::validate_classes::{ClassReport, Coverage};
 use crate::config::{self, Config, ConfigError, Sources, extensions_dir, registry_options};
-
-/// Number of times that a reload starts again because the state has changed meanwhile.
-const RELOAD_ATTEMPTS: usize = 5;
 
 /// What a reload changes.
 pub(super) struct Reloader {
@@ -70,7 +69,8 @@ impl Reloader {
         };
         let rejected = |(i, error)| invalid(vec![(format!("bindings[{i}]"), format!("is invalid: {error}"))]);
         let from_file = config.bindings().map_err(|reason| anyhow!(reason))?;
-        for _ in 0..RELOAD_ATTEMPTS {
+        let record = Announcer::new(&self.audit, vec![self.record()]);
+        retry(Patience::Limited, || {
             let mut proposal = self.committer.propose();
             let reload = proposal.classes.reload(registry_options(&config, extensions_dir(&config))?.classes);
             reload.map_err(|(class, reason)| {
@@ -94,9 +94,9 @@ impl Reloader {
                     }
                 });
             }
-            let Some(record) = self.committer.try_reload(proposal, || self.audit.spool(self.record())) else {
-                continue;
-            };
+            if !self.committer.try_reload(proposal, &record) {
+                return Ok(None);
+            }
             report
                 .unchecked
                 .iter()
@@ -115,9 +115,8 @@ impl Reloader {
             }
             self.listing.set_rules(config.listing.rules.clone());
             record.finish(true);
-            return differing_keys(&config, &read);
-        }
-        Err(anyhow!("extensions or bindings kept changing during the reload; send the signal again"))
+            differing_keys(&config, &read).map(Some)
+        })
     }
 
     fn record(&self) -> AuditRecord {

@@ -51,7 +51,7 @@ pub(super) fn service(
         decisions: server.pulsar.inspector().group_decisions(),
         security: server.security.for_rocketmq(config, &server.audit),
     };
-    let filters = super::group_filters::open(&server.bindings, config, listeners.are_loopback()?);
+    let filters = super::group_filters::open(&server.committer, config, listeners.are_loopback()?);
     let (queues, workers) = (Arc::clone(&server.queues), Arc::clone(&server.workers));
     Ok(Arc::new(rocketmq::Service::new(queues, filters, workers, options)))
 }

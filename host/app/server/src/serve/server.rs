@@ -6,8 +6,8 @@ use std::thread::available_parallelism;
 
 use anyhow::{Context, anyhow};
 use tracing::info;
-use weir_auth::AuditLog;
 use weir_auth::admin_token::{self, Token};
+use weir_auth::{Announcer, AuditLog};
 use weir_broker::queues::{QueueOptions, Queues};
 use weir_broker::{Broker, Retention};
 use weir_commit::{CommitId, Committer, Outcome};
@@ -18,7 +18,7 @@ use weir_inspect::Inspector;
 use weir_listing::Listing;
 use weir_net::Metrics;
 use weir_pulsar_gateway::Gateway;
-use weir_registry::{AuditHook, Registry, WatchOptions};
+use weir_registry::{Recorders, Registry, WatchOptions};
 use weir_state::SharedState;
 use weir_store::{Records, RolloverPolicy, Store, StoreError};
 use weir_types::Kind;
@@ -123,10 +123,8 @@ impl Server {
         settings.bindings = config.bindings().map_err(|reason| anyhow!(reason))?;
         settings.storage = Some(Box::new(InStore(store.records())));
         let log = audit.clone();
-        settings.registry.audit = AuditHook::new(move |record, state| {
-            let spooled = log.spool_attempt(record, state);
-            Box::new(|has_taken_effect| spooled.finish(has_taken_effect))
-        });
+        settings.registry.audit =
+            Recorders(Arc::new(move |record| Box::new(Announcer::new(&log, vec![record]))));
         let mut opening =
             Opening::start(settings).context("cannot read the registered extensions and bindings")?;
         let Parts { registry, bindings, listing, .. } = opening.parts();

@@ -14,9 +14,10 @@ use serde_json::Value;
 use weir_types::Key;
 
 use super::baselines::{outline, own_uses};
+use super::change::{Cause, Change};
 use super::publish::{Sharing, local, local_keys};
 use super::restore::{load_entry, restore_candidate};
-use super::transaction::{Change, ClassChanges};
+use super::transaction::ClassChanges;
 use crate::checksums::{Checksums, digest_of};
 use crate::entry::Entry;
 use crate::loader::ArtifactLoader;
@@ -44,7 +45,6 @@ struct Adoption<'a> {
 
 pub(crate) fn adopt(
     state: &State,
-    generation: u64,
     shared: &SharedExtensions,
     fetch: FetchArtifact<'_>,
 ) -> io::Result<(ClassChanges, Vec<String>)> {
@@ -55,7 +55,7 @@ pub(crate) fn adopt(
     *sharing.rollbacks.lock() = shared.rollbacks();
     let mut adoption =
         Adoption { state, loader, sharing, unavailable: HashMap::new(), loaded: RefCell::default() };
-    let targets = adoption.targets(generation, shared);
+    let targets = adoption.targets(shared);
     let records = targets.iter().flat_map(|(_, target)| &target.registration).flat_map(Registration::records);
     for record in records.filter(|record| record.is_upload()) {
         adoption.fetch(&record.checksums, fetch)?;
@@ -63,21 +63,18 @@ pub(crate) fn adopt(
     let mut problems = Vec::new();
     let changes =
         targets.into_iter().filter_map(|(local, target)| adoption.load(local, target, &mut problems));
-    let changes = ClassChanges { changes: changes.collect(), is_adopted: true, ..ClassChanges::default() };
+    let changes =
+        ClassChanges { changes: changes.collect(), cause: Cause::Adoption, ..ClassChanges::default() };
     problems.sort();
     Ok((changes, problems))
 }
 
 impl Adoption<'_> {
     /// Returns the classes and groups that differ from the shared state, or whose shared version is not loaded.
-    fn targets(&self, generation: u64, shared: &SharedExtensions) -> Vec<(Local, Target)> {
+    fn targets(&self, shared: &SharedExtensions) -> Vec<(Local, Target)> {
         let writer = self.state.lock();
         let mut keys = local_keys(self.state, &writer);
         keys.extend(shared.keys().map(|key| (shared_name(key), key.clone())));
-        // This instance may have changed some of them since the generation was read.
-        let mut published = self.sharing.published.lock();
-        published.retain(|_, published| *published > generation);
-        keys.retain(|name, _| !published.contains_key(name));
         let target = |key: &Key| {
             let local = local(self.state, &writer, key);
             let target = local.target(shared.get(key), &writer.files).or_else(|| {

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use serde_json::Value;
-use tracing::warn;
 
+use super::automatic::keep_up;
 use crate::entry::Entry;
 use crate::outline::{Baseline, Outline, Substitution, revision};
 use crate::state::State;
@@ -108,17 +108,17 @@ pub(super) fn own_uses(state: &State, old: &Entry, new: &Entry) -> Option<Arc<Ou
 /// Gives a baseline to the trials that began before the bindings were known: during startup, or in an earlier release.
 /// If the configuration file has changed too, the chains in which a plugin file has run are unknown.
 pub(crate) fn complete(state: &State, has_new_settings: bool) {
-    let (writer, table) = (state.lock(), state.table.load());
-    for old in table.entries().filter(|entry| entry.registration.baseline.is_none()) {
-        let found = baseline(state, old, old.trial.as_deref(), old.sha256(), old.config.as_deref());
-        let (Some(found), Some(loader)) = (found, &state.loader) else { continue };
-        let mut entry = Entry::clone(old);
-        let is_unknown = has_new_settings && !old.registration.active.is_upload();
-        entry.registration.baseline =
-            Some(if is_unknown { Baseline { outline: Arc::default(), ..found } } else { found });
-        if let Err(error) = loader.store.write_registration(&entry.registration) {
-            warn!(class = %entry.class(), %error, "failed to persist the bindings with which the trial began");
+    keep_up(state, |draft| {
+        let classes = Arc::clone(&draft.base.table);
+        for old in classes.entries().filter(|entry| entry.registration.baseline.is_none()) {
+            let found = baseline(state, old, old.trial.as_deref(), old.sha256(), old.config.as_deref());
+            let Some(mut found) = found else { continue };
+            if has_new_settings && !old.registration.active.is_upload() {
+                found.outline = Arc::default();
+            }
+            let mut entry = Entry::clone(old);
+            entry.registration.baseline = Some(found);
+            draft.set(entry);
         }
-        writer.edit(|table| table.put(entry));
-    }
+    });
 }

@@ -1,46 +1,27 @@
 //! Candidate lifecycle: upload, removal and promotion. A candidate passes the same validation as a version to
 //! be activated.
 
-use std::io;
 use std::sync::Arc;
 
 use serde_json::Value;
-use tracing::{info, warn};
 use weir_model::Registered;
 use weir_runtime::in_shadow_mode;
-use weir_types::{ClassName, Form, Kind, Scope};
+use weir_types::{ClassName, Form, Key, Kind, Scope};
 
-use super::MAX_ATTEMPTS;
 use super::checks::{check_all_configs, check_class, check_kind};
-use super::publish::{When, is_outdated, publish, publish_artifact};
+use super::draft::Draft;
 use super::register::{admit, prepare_upload};
 use crate::candidate::Candidate;
 use crate::checksums::Checksums;
 use crate::entry::Entry;
-use crate::errors::{RegisterError, RemoveError};
+use crate::errors::RegisterError;
 use crate::loader::ArtifactLoader;
 use crate::options::{MAX_CANDIDATES, MAX_TENANT_CANDIDATES};
 use crate::records::{Origin, StoredCandidate};
 use crate::schema::empty_config;
-use crate::source::{IncomingArtifact, Source};
+use crate::source::{IncomingArtifact, Loading, Source};
 use crate::state::State;
 use crate::version::Version;
-
-pub(crate) fn put_candidate(state: &State, source: Source) -> Result<Registered, RegisterError> {
-    let Source::Upload { class, .. } = &source else {
-        let reason = "a candidate must be uploaded; files in the plugin directory are activated directly";
-        return Err(RegisterError::Rejected(reason.to_owned()));
-    };
-    let class = class.clone();
-    let result = prepare_upload(state, source)
-        .and_then(|(loader, incoming)| admit_candidate(state, loader, &class, &incoming));
-    if let Err(error) = &result
-        && !is_outdated(error)
-    {
-        warn!(%class, %error, "candidate rejected; nothing was changed");
-    }
-    result
-}
 
 pub(crate) fn load_for_replay(state: &State, source: Source) -> Result<Arc<Candidate>, RegisterError> {
     let (loader, incoming) = prepare_upload(state, source)?;
@@ -56,6 +37,7 @@ pub(crate) fn load_for_replay(state: &State, source: Source) -> Result<Arc<Candi
 
 pub(crate) fn promote(
     state: &State,
+    draft: &mut Draft,
     class: &ClassName,
     by: &str,
     force: bool,
@@ -85,28 +67,28 @@ pub(crate) fn promote(
         declared: Some(class.clone()),
         config,
         force,
+        loading: Loading::default(),
     };
-    let (_, registered) = admit(state, loader, &incoming).map_err(|failure| failure.error)?;
+    let (_, registered) = admit(state, draft, &incoming).map_err(|failure| failure.error)?;
     // If the artifact was already active, only its configuration was applied and the candidate still
     // exists.
-    delete_candidate(state, loader, class, Some(&candidate.stored)).map_err(RegisterError::Store)?;
-    info!(%class, version = candidate.version(), sha256 = candidate.sha256(), by, "candidate promoted");
+    remove_candidate(draft, class);
     Ok(registered)
 }
 
-pub(crate) fn remove_candidate(state: &State, class: &ClassName) -> Result<(), RemoveError> {
-    let missing = || RemoveError::NoCandidate(class.clone());
-    let loader = state.loader.as_ref().ok_or_else(missing)?;
-    if !delete_candidate(state, loader, class, None).map_err(RemoveError::Store)? {
-        return Err(missing());
-    }
-    info!(%class, "candidate removed");
-    Ok(())
+/// Returns whether there was one.
+pub(crate) fn remove_candidate(draft: &mut Draft, class: &ClassName) -> bool {
+    let entry = draft.entry(&Key::installed(class.clone()));
+    let Some(mut entry) = entry.filter(|entry| entry.candidate.is_some()) else { return false };
+    entry.candidate = None;
+    entry.registration.candidate = None;
+    draft.set(entry);
+    true
 }
 
-fn admit_candidate(
+pub(crate) fn put_candidate(
     state: &State,
-    loader: &ArtifactLoader,
+    draft: &mut Draft,
     class: &ClassName,
     incoming: &IncomingArtifact,
 ) -> Result<Registered, RegisterError> {
@@ -126,50 +108,40 @@ fn admit_candidate(
         return Ok(registered(false, true));
     }
     check_differs(&entry, checksums, config)?;
+    let loader = state.loader()?;
     let version = open_candidate(state, loader, class, incoming)?;
     let staged = loader.store.stage(&checksums.sha256, bytes).map_err(RegisterError::Store)?;
-    publish_artifact(state, incoming).map_err(RegisterError::Store)?;
-    for _ in 0..MAX_ATTEMPTS {
-        let entry = entry_for_candidate(state, class)?;
-        check_differs(&entry, checksums, config)?;
-        let effective_config = config.or(entry.config.as_deref());
-        // Hold the result until the candidate is in the table, so that it is not configured twice.
-        let key = &entry.registration.key;
-        let _configured = in_shadow_mode(|| check_all_configs(state, key, &version, effective_config))?;
-
-        let writer = state.lock();
-        let Some(current) = state.table.installed(class).filter(|current| current.is_same_as(&entry)) else {
-            continue;
-        };
-        let candidate_count = state.table.load().entries().filter(|entry| entry.candidate.is_some()).count();
-        if current.candidate.is_none() && candidate_count >= MAX_CANDIDATES {
-            return Err(RegisterError::TooManyCandidates);
-        }
-        let is_sibling = |entry: &Entry| {
-            entry.candidate.is_some() && entry.registration.key.class.tenant() == class.tenant()
-        };
-        if current.candidate.is_none()
-            && class.tenant().is_some()
-            && state.table.load().entries().filter(|entry| is_sibling(entry)).count() >= MAX_TENANT_CANDIDATES
-        {
-            return Err(RegisterError::TooManyTenantCandidates);
-        }
-        let candidate = new_candidate(&current, incoming, version);
-        let mut updated = Entry { candidate: Some(Arc::clone(&candidate)), ..Entry::clone(&current) };
-        updated.registration.candidate = Some(candidate.stored.clone());
-        publish(state, &writer, &mut updated.registration, current.config.as_deref(), When::Now)
-            .map_err(RegisterError::Store)?;
-        loader.store.commit_artifact(staged).map_err(RegisterError::Store)?;
-        loader.store.write_registration(&updated.registration).map_err(RegisterError::Store)?;
-        let stale: Vec<_> = current.candidate.iter().map(|replaced| replaced.sha256().to_owned()).collect();
-        writer.swap_and_sweep(loader, &stale, |table| table.put(updated));
-        let (version, sha256) = (candidate.version(), candidate.sha256());
-        info!(%class, version, sha256, "candidate is running in shadow mode");
-        return Ok(registered(current.candidate.is_some(), false));
+    *incoming.loading.staged.lock() = Some(staged);
+    let effective_config = config.or(entry.config.as_deref());
+    // Hold the result until the candidate exists, so that it is not configured twice.
+    let _configured =
+        in_shadow_mode(|| check_all_configs(state, &entry.registration.key, &version, effective_config))?;
+    if entry.candidate.is_none() {
+        check_room(state, class)?;
     }
-    Err(RegisterError::Rejected(format!(
-        "{class} changed repeatedly while the candidate was being validated; retry the upload"
-    )))
+    let candidate = new_candidate(&entry, incoming, version);
+    let mut updated = Entry::clone(&entry);
+    updated.registration.candidate = Some(candidate.stored.clone());
+    updated.candidate = Some(candidate);
+    draft.add_artifact(incoming);
+    draft.set(updated);
+    Ok(registered(entry.candidate.is_some(), false))
+}
+
+fn check_room(state: &State, class: &ClassName) -> Result<(), RegisterError> {
+    let classes = state.table.load();
+    let owners = Vec::from_iter(
+        classes.entries().filter(|entry| entry.candidate.is_some()).map(|entry| entry.class().tenant()),
+    );
+    if owners.len() >= MAX_CANDIDATES {
+        return Err(RegisterError::TooManyCandidates);
+    }
+    if class.tenant().is_some()
+        && owners.iter().filter(|owner| **owner == class.tenant()).count() >= MAX_TENANT_CANDIDATES
+    {
+        return Err(RegisterError::TooManyTenantCandidates);
+    }
+    Ok(())
 }
 
 /// Returns the entry of a class that can have a candidate.
@@ -198,26 +170,6 @@ fn open_candidate(
     check_kind(&version, state.used_as(class).unwrap_or(kind))?;
     check_kind(&version, kind)?;
     Ok(Arc::new(version))
-}
-
-/// Removes the candidate of a class and returns whether there was one. If `only` is set, removes only
-/// that candidate.
-fn delete_candidate(
-    state: &State,
-    loader: &ArtifactLoader,
-    class: &ClassName,
-    only: Option<&StoredCandidate>,
-) -> io::Result<bool> {
-    let writer = state.lock();
-    let Some(entry) = state.table.installed(class) else { return Ok(false) };
-    let is_target = |candidate: &&Candidate| only.is_none_or(|only| candidate.stored == *only);
-    let Some(candidate) = entry.candidate.as_deref().filter(is_target) else { return Ok(false) };
-    let mut updated = Entry { candidate: None, ..Entry::clone(&entry) };
-    updated.registration.candidate = None;
-    publish(state, &writer, &mut updated.registration, entry.config.as_deref(), When::Now)?;
-    loader.store.write_registration(&updated.registration)?;
-    writer.swap_and_sweep(loader, &[candidate.sha256().to_owned()], |table| table.put(updated));
-    Ok(true)
 }
 
 /// Checks that a candidate differs from the active version and could be activated.

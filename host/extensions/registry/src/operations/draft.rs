@@ -2,39 +2,52 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use serde_json::Value;
-use weir_types::{ClassName, Key, Kind};
+use tracing::{error, warn};
+use weir_model::AuditRecord;
+use weir_model::recording::{Evidence, Recorder};
+use weir_types::{ClassName, Key};
 
-use super::checks::{
-    check_class, check_class_config, check_kind, check_new_config, check_not_rolled_back, check_source,
-    unchanged,
-};
-use super::publish::{replace_in, round_times};
-use super::register::prepare_upload;
-use super::successor::{NewVersion, with_config, with_version};
-use super::transaction::{Change, ClassChanges};
+use super::change::{Cause, Change};
+use super::publish::{local, replace_in, round_times};
+use super::transaction::{ClassChanges, NewArtifact};
+use crate::audit::{ClassChange, fingerprint};
 use crate::entry::Entry;
-use crate::errors::{RegisterError, RemoveError};
 use crate::shared::{Local, SharedExtension, SharedExtensions};
-use crate::source::Upload;
-use crate::table::Table;
+use crate::source::IncomingArtifact;
+use crate::state::ClassUsage;
 use crate::{Registry, Snapshot};
 
-/// A copy of a registry that shares its loaded versions. Each class can be changed once.
+/// A copy of a registry that shares its loaded versions.
 pub struct Draft {
     pub(crate) live: Arc<Registry>,
     pub(crate) base: Snapshot,
     pub(crate) staged: ClassChanges,
+    /// The audit record of an automatic change.
+    pub(super) record: Option<AuditRecord>,
+    /// See [`State::use_changes`](crate::state::State::use_changes).
+    use_changes: u64,
+    /// The uses against which a class has been checked. A program that embeds weir changes them without a transaction.
+    checked_uses: Vec<(ClassName, Option<ClassUsage>)>,
     copy: Arc<Registry>,
 }
 
 impl Registry {
     /// Starts a draft.
     pub fn draft(self: &Arc<Self>) -> Draft {
-        let (base, copy) = (self.snapshot(), Self::with_builtins(Vec::new()));
+        let (base, use_changes) = self.snapshot_with(|| self.state.use_changes.load(Ordering::Acquire));
+        let copy = Self::with_builtins(Vec::new());
         copy.state.lock().swap(|table| table.clone_from(&base.table));
-        let draft = Draft { live: Arc::clone(self), base, staged: ClassChanges::default(), copy };
+        let draft = Draft {
+            live: Arc::clone(self),
+            base,
+            staged: ClassChanges::default(),
+            record: None,
+            use_changes,
+            checked_uses: Vec::new(),
+            copy,
+        };
         let entries = draft.base.table.entries().map(Arc::as_ref);
         draft.show(entries.filter(|entry| entry.trial.is_some() || entry.candidate.is_some()));
         draft
@@ -61,117 +74,91 @@ impl Draft {
         });
     }
 
-    /// Gives a class this configuration, and the version in `upload` if there is one. Blocks while that is compiled.
-    /// `confirms` accepts an automatic rollback to the active version.
-    ///
-    /// # Errors
-    /// Fails as the same change of the registry would, except that the caller has to check the bindings.
-    pub fn put(
-        &mut self,
-        class: &ClassName,
-        upload: Option<Upload>,
-        config: Option<&Value>,
-        confirms: bool,
-    ) -> Result<(), RegisterError> {
-        let key = Key::installed(class.clone());
-        check_new_config(class, config)?;
-        let old = self.base.table.get(&key).cloned();
-        let mut entry = match (upload, old.as_deref()) {
-            (Some(upload), old) => {
-                let new = self.load(&key, upload, config)?;
-                with_version(&self.live.state, old, new)
-            }
-            (None, Some(old)) => {
-                let version = old.opened.clone().map_err(RegisterError::Rejected)?;
-                with_config(
-                    &self.live.state,
-                    old,
-                    config.cloned().map(Arc::new),
-                    check_class_config(&version, config)?,
-                )
-            }
-            (None, None) => return Err(RegisterError::Rejected(format!("{class} is not registered"))),
-        };
-        if let Some(rejection) =
-            entry.default.as_ref().err().filter(|_| self.base.table.is_referred_to(class))
-        {
-            return Err(RegisterError::Rejected(format!(
-                "a RocketMQ group needs its configuration: {rejection}"
-            )));
+    /// Returns an entry with the changes so far.
+    pub(super) fn entry(&self, key: &Key) -> Option<Entry> {
+        match self.staged.changes.iter().find(|change| change.local.key == *key) {
+            Some(change) => change.entry.clone(),
+            None => self.base.table.get(key).map(|entry| Entry::clone(entry)),
         }
-        entry.registration.substitution.take_if(|_| confirms);
-        round_times(&mut entry.registration);
-        self.show([&entry].into_iter());
-        self.stage(key, Some(entry));
-        Ok(())
     }
 
-    fn load(
-        &mut self,
-        key: &Key,
-        upload: Upload,
-        config: Option<&Value>,
-    ) -> Result<NewVersion, RegisterError> {
-        let (state, class) = (&self.live.state, &key.class);
-        let (loader, incoming) = prepare_upload(state, upload.into_source(class.clone()))?;
-        let form = loader.check_incoming(&incoming)?;
-        check_source(state, &state.lock(), key, &incoming.origin)?;
-        unchanged(state, key, &incoming.checksums)?;
-        check_not_rolled_back(state, class, &incoming, config)?;
-        self.check_room(class, loader.options.max_tenant_extensions)?;
-        let (_permit, sha256) = (loader.permits.acquire(), &incoming.checksums.sha256);
-        let version = Arc::new(loader.open(&incoming.bytes, sha256, form, &incoming.origin, Some(class))?);
-        check_class(&version, class)?;
-        state.kind_to_replace(&version).map_or(Ok(()), |kind| check_kind(&version, kind))?;
-        let (default, record) =
-            (check_class_config(&version, config)?, incoming.record(version.description(), form));
-        self.staged.artifacts.insert(sha256.clone(), incoming.bytes.clone());
-        let config = config.cloned().map(Arc::new);
-        let names_config = self.base.table.get(key).is_none_or(|old| old.config != config);
-        Ok(NewVersion {
-            names_config,
-            key: key.clone(),
-            record,
-            version,
-            config,
-            default,
-            force: incoming.force,
+    /// Adds or replaces an entry.
+    pub(super) fn set(&mut self, mut entry: Entry) {
+        let is_sharing = self.live.state.sharing.get().is_some();
+        if is_sharing {
+            round_times(&mut entry.registration);
+        }
+        self.show([&entry].into_iter());
+        let local = self.unstage(&entry.registration.key);
+        let config = entry.config.clone().filter(|_| local.shares_config);
+        let before = local.shared_part();
+        let after = SharedExtension::of(&local.key, Some(&entry.registration), config.as_deref());
+        let unpublished = local.registration().and_then(|old| old.unpublished.clone());
+        entry.registration.unpublished = match self.staged.cause {
+            _ if !is_sharing || before == after => unpublished,
+            Cause::Request | Cause::Adoption => None,
+            // The first file of a class has only taken over what is shared.
+            Cause::Automatic if local.entry.is_none() => None,
+            Cause::Automatic | Cause::FailedTrial => {
+                unpublished.or_else(|| Some(local.trial_base(before.as_ref())))
+            }
+            Cause::Upkeep => unpublished,
+        };
+        self.staged.changes.push(Change { local, entry: Some(entry), config });
+    }
+
+    /// Removes an entry. Only a request also removes the configuration of its class.
+    pub(super) fn unset(&mut self, key: &Key) {
+        self.copy.state.lock().swap(|table| table.remove(key));
+        let local = self.unstage(key);
+        let config = local.config.clone().filter(|_| self.staged.cause != Cause::Request);
+        self.staged.changes.push(Change { local, entry: None, config });
+    }
+
+    /// Drops any change of a key, and returns what the draft has started from.
+    fn unstage(&mut self, key: &Key) -> Local {
+        self.staged.changes.retain(|change| change.local.key != *key);
+        let state = &self.live.state;
+        Local { entry: self.base.table.occupant(key), ..local(state, &state.lock(), key) }
+    }
+
+    pub(super) fn add_artifact(&mut self, incoming: &IncomingArtifact) {
+        let artifact =
+            NewArtifact { bytes: incoming.bytes.clone(), staged: incoming.loading.staged.lock().take() };
+        self.staged.artifacts.insert(incoming.checksums.sha256.clone(), artifact);
+    }
+
+    /// Makes the commit depend on the uses that a class has now.
+    pub(super) fn rely_on_uses(&mut self, class: &ClassName) {
+        self.checked_uses.push((class.clone(), self.live.state.usage_of(class)));
+    }
+
+    fn only_change(&self) -> Option<&Change> {
+        match &self.staged.changes[..] {
+            [only] if self.staged.tables.is_empty() => Some(only),
+            _ => None,
+        }
+    }
+
+    /// Describes the change, if it is that of one class or group and no table.
+    pub fn class_change(&self) -> Option<ClassChange> {
+        let Change { local, entry, .. } = self.only_change()?;
+        Some(ClassChange {
+            key: local.key.clone(),
+            before: local.entry.as_ref().map(|old| old.sha256().to_owned()),
+            after: entry.as_ref().map(|new| new.sha256().to_owned()),
+            candidate: entry.as_ref().and_then(|new| Some(new.candidate.as_ref()?.sha256().to_owned())),
         })
     }
 
-    fn stage(&mut self, key: Key, entry: Option<Entry>) {
-        let state = &self.live.state;
-        let (old, shares_config) = (self.base.table.get(&key).cloned(), !state.set_by_file(&key.class));
-        let config = state.lock().class_config(&key).filter(|_| shares_config);
-        let local = Local { key, entry: old, config, shares_config };
-        let config = entry.as_ref().and_then(|entry| entry.config.clone()).filter(|_| shares_config);
-        self.staged.changes.push(Change { local, entry, config });
+    /// Returns the key if only a RocketMQ group changes. That conflicts only with other changes of the same group.
+    pub fn group(&self) -> Option<&Key> {
+        Some(&self.only_change()?.local.key).filter(|key| !key.is_installed())
     }
 
-    /// Counts the classes that the draft has added too.
-    fn check_room(&self, class: &ClassName, limit: usize) -> Result<(), RegisterError> {
-        let table = self.copy.state.table.load();
-        let Some(tenant) = class.tenant().filter(|_| self.copy.state.table.installed(class).is_none()) else {
-            return Ok(());
-        };
-        match table.entries().filter(|entry| entry.class().tenant() == Some(tenant)).count() < limit {
-            true => Ok(()),
-            false => Err(RegisterError::TenantLimitReached { tenant: tenant.to_owned(), limit }),
-        }
-    }
-
-    /// Removes a class.
-    ///
-    /// # Errors
-    /// Fails if a RocketMQ group refers to it.
-    pub fn remove(&mut self, class: &ClassName) -> Result<(), RemoveError> {
-        if self.live.state.table.load().is_referred_to(class) {
-            return Err(RemoveError::InUse { class: class.clone(), kind: Kind::Filter });
-        }
-        let key = Key::installed(class.clone());
-        self.copy.state.lock().swap(|table| table.remove(&key));
-        self.stage(key, None);
-        Ok(())
+    /// Returns whether it changes a class for the other instances too.
+    pub fn is_shared(&self) -> bool {
+        self.live.state.sharing.get().is_some() && self.staged.changes.iter().any(Change::is_shared)
     }
 
     /// Returns whether it changes nothing that is stored.
@@ -188,21 +175,75 @@ impl Draft {
             .filter_map(|it| Some(it.entry.as_ref()?.class()))
     }
 
-    /// Returns whether the installed classes and the tables are still as the draft found them.
+    /// Returns whether what it depends on is unchanged: its group, or else the installed classes and the tables.
     pub fn is_current(&self) -> bool {
-        let (base, now) = (&self.base.table, self.live.state.table.load());
-        let includes = |one: &Table, other: &Table| {
-            other.entries().filter(|entry| entry.registration.key.is_installed()).all(|entry| {
-                one.get(&entry.registration.key)
-                    .is_some_and(|it| Arc::ptr_eq(it, entry) || it.is_same_as(entry))
-            })
+        let base = &self.base.table;
+        let now = self.live.state.table.load();
+        let is_same = |key: &Key| match (base.occupant(key), now.occupant(key)) {
+            (Some(old), Some(new)) => Arc::ptr_eq(&old, &new) || old.is_same_as(&new),
+            (old, new) => old.is_none() && new.is_none(),
         };
-        includes(base, &now) && includes(&now, base) && self.fits_tables(&self.live.shared_tables())
+        if let Some(group) = self.group() {
+            return is_same(group);
+        }
+        let keys = base.entries().chain(now.entries()).map(|entry| &entry.registration.key);
+        keys.filter(|key| key.is_installed()).all(is_same) && self.fits_tables(&self.live.shared_tables())
+    }
+
+    fn has_same_uses(&self) -> bool {
+        let state = &self.live.state;
+        state.use_changes.load(Ordering::Acquire) == self.use_changes
+            && self.checked_uses.iter().all(|(class, usage)| state.usage_of(class) == *usage)
+    }
+
+    /// Stores and activates the change of one class on this instance. Returns false, and does nothing, if the state has
+    /// changed since the draft was made. The caller [finishes](Recorder::finish) the records.
+    ///
+    /// # Errors
+    /// Fails if the disk does.
+    pub fn try_commit(mut self, recorder: &dyn Recorder) -> io::Result<bool> {
+        let evidence =
+            self.only_change().map_or(Evidence::None, |Change { local, entry, .. }| Evidence::Class {
+                key: local.key.to_string(),
+                fingerprint: entry.as_ref().map(|new| fingerprint(&new.registration, new.config.as_deref())),
+            });
+        let cause = self.staged.cause;
+        let is_independent = self.group().is_some();
+        let changes = self.take_changes();
+        let Some(mut transaction) = self.live.begin(changes) else { return Ok(false) };
+        if !(is_independent || (self.is_current() && self.has_same_uses())) {
+            return Ok(false);
+        }
+        match recorder.announce(evidence) {
+            Err(error) if cause != Cause::Request => {
+                error!(%error, "an automatic change may get no audit record")
+            }
+            announced => announced?,
+        }
+        match transaction.persist(None) {
+            Err(error) if cause == Cause::Upkeep => {
+                warn!(%error, "failed to persist a change; it lasts only until the next startup")
+            }
+            persisted => persisted?,
+        }
+        transaction.activate_classes();
+        Ok(true)
+    }
+
+    /// Activates the change of one class that the shared state has stored, with the version that is loaded already. If the
+    /// class has changed meanwhile or the disk fails, that is left to the [adoption](Registry::adopt).
+    pub fn activate_stored(mut self) {
+        let changes = self.take_changes();
+        if let Some(mut transaction) = self.live.begin(changes)
+            && transaction.persist(None).is_ok()
+        {
+            transaction.activate_classes();
+        }
     }
 
     /// Returns the new artifacts, with their digests.
     pub fn artifacts(&self) -> impl Iterator<Item = (&str, &[u8])> {
-        self.staged.artifacts.iter().map(|(sha256, bytes)| (sha256.as_str(), &bytes[..]))
+        self.staged.artifacts.iter().map(|(sha256, artifact)| (sha256.as_str(), &artifact.bytes[..]))
     }
 
     /// Makes the changes in a generation of the shared state.
@@ -210,11 +251,10 @@ impl Draft {
     /// # Errors
     /// Fails if this instance does not have that generation's version of a class that changes.
     pub fn apply_to(&self, shared: &mut SharedExtensions) -> io::Result<()> {
-        self.staged.changes.iter().try_for_each(|Change { local, entry, config }| {
-            let new =
-                SharedExtension::of(&local.key, entry.as_ref().map(|it| &it.registration), config.as_deref());
-            replace_in(shared, &self.live.state.lock(), local, new)
-        })
+        for change in &self.staged.changes {
+            replace_in(shared, &self.live.state.lock(), &change.local, change.shared_part())?;
+        }
+        Ok(())
     }
 
     /// Takes the changes out, for [`Registry::begin`].

@@ -8,19 +8,20 @@ use tracing::{debug, info, warn};
 use weir_model::Registered;
 use weir_types::{ClassName, Key, Scope};
 
+use super::automatic::{self, keep_up};
+use super::change::Cause;
 use super::checks::check_source;
 use super::register::{admit, still_active_suffix};
-use crate::audit::Announced;
+use crate::audit;
 use crate::checksums::Checksums;
-use crate::entry::Entry;
 use crate::errors::{RegisterError, RegisterFailure};
 use crate::info::RejectedFile;
 use crate::loader::{ArtifactLoader, read_artifact};
 use crate::persistence::FileRecord;
 use crate::plugin_files::{FileRejection, Mismatch};
-use crate::records::{Origin, Registration};
+use crate::records::Origin;
 use crate::signatures::read_bundle;
-use crate::source::IncomingArtifact;
+use crate::source::{IncomingArtifact, Loading};
 use crate::state::{State, Writer, WriterState};
 
 pub(crate) fn register_file(state: &State, path: &Path) -> Result<Registered, RegisterError> {
@@ -33,7 +34,8 @@ pub(crate) fn register_file(state: &State, path: &Path) -> Result<Registered, Re
     };
     writer.clear_file_rejection(path);
     writer.clear_last_error(&Key::installed(class.clone()), &registered.sha256);
-    unregister_file_classes(state, loader, writer, path, Some(&class));
+    drop(writer);
+    unregister_file_classes(state, path, Some(&class));
     Ok(registered)
 }
 
@@ -160,9 +162,23 @@ fn load_file(
         Err(error) => return Err(RegisterFailure { class: None, sha256: Some(checksums.sha256), error }),
     };
     let (scope, bytes, declared, config) = (Scope::Installed, bytes.into(), None, None);
-    let incoming =
-        IncomingArtifact { scope, bytes, checksums, origin, signature, declared, config, force: false };
-    admit(state, loader, &incoming).map_err(|failure| {
+    let incoming = IncomingArtifact {
+        scope,
+        bytes,
+        checksums,
+        origin,
+        signature,
+        declared,
+        config,
+        force: false,
+        loading: Loading::default(),
+    };
+    let committed = automatic::commit(state, Cause::Automatic, |draft| admit(state, draft, &incoming));
+    let admitted = committed.unwrap_or_else(|error| {
+        let class = incoming.loading.version.get().map(|version| version.class().clone());
+        Err(RegisterFailure { class, sha256: None, error: RegisterError::Store(error) })
+    });
+    admitted.map_err(|failure| {
         let sha256 = &incoming.checksums.sha256;
         let mut failure = RegisterFailure { sha256: Some(sha256.clone()), ..failure };
         // The active version has been loaded before, so its crash at this start has an outside cause.
@@ -207,7 +223,11 @@ pub(crate) fn file_deleted(state: &State, path: &Path) -> Vec<ClassName> {
     let (with_successor, without_successor): (Vec<_>, Vec<_>) =
         provided.into_iter().partition(|class| writer.files.has_successor(class));
     let retained = with_successor.iter().chain(without_successor.iter().filter(|_| was_rejected));
-    retained.for_each(|class| detach_from_file(state, loader, &writer, class));
+    drop(writer);
+    for class in retained {
+        detach_from_file(state, path, class);
+    }
+    let mut writer = state.lock();
     writer.clear_file_rejection(path);
     if (writer.files.forget_loaded(path) || conflicted)
         && let Err(error) = writer.files.save(&loader.store)
@@ -215,7 +235,8 @@ pub(crate) fn file_deleted(state: &State, path: &Path) -> Vec<ClassName> {
         // This is harmless: the deletion is detected again after a restart.
         warn!(path = %path.display(), %error, "failed to persist the file's deletion");
     }
-    let unregistered = unregister_file_classes(state, loader, writer, path, None);
+    drop(writer);
+    let unregistered = unregister_file_classes(state, path, None);
     if !with_successor.is_empty() {
         // Trigger a retry of the conflicting files.
         state.lock().notify();
@@ -225,60 +246,45 @@ pub(crate) fn file_deleted(state: &State, path: &Path) -> Vec<ClassName> {
 
 pub(crate) fn directory_was_missing(state: &State, directory: &Path) {
     let Some(loader) = &state.loader else { return };
-    let mut writer = state.lock();
-    for path in writer.files.forget_providers(&state.table.load()) {
-        detach_file_classes(state, loader, &writer, &path);
+    let providers = state.lock().files.forget_providers(&state.table.load());
+    for path in providers {
+        detach_file_classes(state, &path);
     }
-    if let Err(error) = writer.files.save(&loader.store) {
+    if let Err(error) = state.lock().files.save(&loader.store) {
         warn!(directory = %directory.display(), %error, "failed to persist that the plugin directory was missing");
     }
 }
 
-fn detach_file_classes(state: &State, loader: &ArtifactLoader, writer: &Writer<'_>, path: &Path) {
+fn detach_file_classes(state: &State, path: &Path) {
     for class in state.table.load().classes_provided_by(path) {
-        detach_from_file(state, loader, writer, &class);
+        detach_from_file(state, path, &class);
     }
 }
 
 /// Detaches a class from its file, so that it remains active without it.
-fn detach_from_file(state: &State, loader: &ArtifactLoader, writer: &Writer<'_>, class: &ClassName) {
-    let Some(entry) = state.table.installed(class) else { return };
-    let Origin::File(path) = entry.registration.active.origin.clone() else { return };
-    let mut entry = Entry::clone(&entry);
-    entry.registration.active.origin = Origin::Detached(path.clone());
-    if let Err(error) = loader.store.write_registration(&entry.registration) {
-        warn!(%class, %error, "failed to persist the loss of the extension's file; it remains active only until the \
-             next startup");
-    }
+fn detach_from_file(state: &State, path: &Path, class: &ClassName) {
+    keep_up(state, |draft| {
+        if let Some(mut entry) = draft.entry(&Key::installed(class.clone()))
+            && entry.origin_file() == Some(path)
+        {
+            entry.registration.active.origin = Origin::Detached(path.to_owned());
+            draft.set(entry);
+        }
+    });
     info!(%class, path = %path.display(), "extension remains active although its file is missing");
-    writer.edit(|table| table.put(entry));
 }
 
 /// Unregisters the classes that are active from a file, except the one that it now provides, and returns
 /// them.
-fn unregister_file_classes(
-    state: &State,
-    loader: &ArtifactLoader,
-    writer: Writer<'_>,
-    path: &Path,
-    current: Option<&ClassName>,
-) -> Vec<ClassName> {
-    let table = state.table.load();
-    let removed = table.classes_provided_by(path).into_iter().filter(|class| Some(class) != current);
-    let removed = removed.filter_map(|class| table.get(&Key::installed(class)));
-    let removed: Vec<_> = removed.map(|entry| entry.registration.clone()).collect();
-    if removed.is_empty() {
-        return Vec::new();
-    }
-    let announced = Vec::from_iter(removed.iter().map(|it| loader.options.audit.announce_removal(path, it)));
-    for registration in &removed {
-        let class = &registration.key.class;
-        if let Err(error) = loader.store.remove_registration(&registration.key) {
-            warn!(%class, %error, "failed to persist the unregistration; it lasts only until the next startup");
+fn unregister_file_classes(state: &State, path: &Path, current: Option<&ClassName>) -> Vec<ClassName> {
+    let cause = current.map_or_else(|| "was deleted".to_owned(), |current| format!("now provides {current}"));
+    let mut removed = Vec::new();
+    for class in state.table.load().classes_provided_by(path) {
+        let used_as = state.used_as(&class);
+        if Some(&class) == current || !unregister(state, path, &class) {
+            continue;
         }
-        let cause =
-            current.map_or_else(|| "was deleted".to_owned(), |current| format!("now provides {current}"));
-        match state.used_as(class) {
+        match used_as {
             None => info!(%class, path = %path.display(), "extension unregistered: its file {cause}"),
             Some(kind) => warn!(
                 %class, path = %path.display(),
@@ -286,15 +292,24 @@ fn unregister_file_classes(
                      wait until it is registered again"
             ),
         }
+        removed.push(class);
     }
-    let artifacts: Vec<String> = removed.iter().flat_map(Registration::artifacts).collect();
-    writer.swap_and_sweep(loader, &artifacts, |table| {
-        for registration in &removed {
-            table.remove(&registration.key);
-        }
-    });
-    announced.into_iter().for_each(Announced::confirm);
-    removed.into_iter().map(|registration| registration.key.class).collect()
+    removed
+}
+
+/// Returns false if the file no longer provides the class.
+fn unregister(state: &State, path: &Path, class: &ClassName) -> bool {
+    let key = Key::installed(class.clone());
+    keep_up(state, |draft| {
+        let Some(entry) = draft.entry(&key).filter(|entry| entry.origin_file() == Some(path)) else {
+            return false;
+        };
+        let detail = format!("version {}", entry.registration.active.version);
+        draft.record =
+            Some(audit::record("extension.remove", &path.display().to_string(), &entry.registration, detail));
+        draft.unset(&key);
+        true
+    })
 }
 
 /// Records that a file was deleted. A new file at this path is loaded whatever its content.
@@ -302,10 +317,11 @@ fn unregister_file_classes(
 /// This precedes [`file_deleted`] and clears the rejection that it looks for, so the last valid version of a
 /// rejected file is detached here.
 pub(crate) fn forget_digest(state: &State, path: &Path) {
-    let mut writer = state.lock();
-    if let Some(loader) = state.loader.as_ref().filter(|_| writer.files.rejection(path).is_some()) {
-        detach_file_classes(state, loader, &writer, path);
+    let is_rejected = state.lock().files.rejection(path).is_some();
+    if is_rejected {
+        detach_file_classes(state, path);
     }
+    let mut writer = state.lock();
     writer.clear_file_rejection(path);
     writer.files.forget_digest(path);
 }

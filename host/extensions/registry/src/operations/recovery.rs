@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use tracing::{error, info};
+use weir_model::recording::{Evidence, Recorder};
 use weir_types::ClassName;
 
-use super::rollback::{RollbackCause, roll_back_to};
+use super::end_trial::fail_version;
 use crate::entry::Entry;
 use crate::errors::ActivateError;
-use crate::intent::Intent;
 use crate::state::State;
 
 /// Returns the entries whose class configuration is needed and may work on another attempt.
@@ -44,29 +44,25 @@ pub(crate) fn roll_back_crashes(state: &State) {
         else {
             continue;
         };
-        let (good, previous) = (&trial.last_good, &entry.registration.previous);
-        let Some(record) = previous.iter().find(|it| it.checksums.sha256 == good.sha256) else { continue };
-        let reason = format!("it ended weir with {crash}");
-        if let Err(error) =
-            roll_back_to(state, entry, record, &good.version, RollbackCause::TrialFailed, &reason)
-        {
+        if let Err(error) = fail_version(state, trial, |_| format!("it ended weir with {crash}")) {
             error!(class = %entry.class(), %error, "cannot roll back the version that has crashed");
         }
     }
 }
 
-pub(crate) fn activate(state: &State, class: &ClassName) -> Result<(), ActivateError> {
-    let writer = state.lock();
+pub(crate) fn activate(
+    state: &State,
+    class: &ClassName,
+    recorder: &dyn Recorder,
+) -> Result<(), ActivateError> {
     let entry = state.table.installed(class).ok_or_else(|| ActivateError::Missing(class.clone()))?;
     let version = entry.opened.as_ref().ok().filter(|_| entry.crash().is_some());
     let version = version.ok_or_else(|| ActivateError::NotFailed(class.clone()))?;
-    let intent =
-        Intent::new(state, &entry.registration.key, Some(&entry.registration), entry.config.as_deref());
-    intent
-        .announce(|| Ok(()))
-        .and_then(|()| version.code.loaded.clear_crash())
-        .map_err(ActivateError::Store)?;
-    info!(%class, "extension activated again after its crash");
-    writer.notify();
-    Ok(())
+    let cleared = recorder.announce(Evidence::None).and_then(|()| version.code.loaded.clear_crash());
+    if cleared.is_ok() {
+        info!(%class, "extension activated again after its crash");
+        state.lock().notify();
+    }
+    recorder.finish(cleared.is_ok());
+    cleared.map_err(ActivateError::Store)
 }

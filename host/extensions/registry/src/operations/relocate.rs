@@ -6,7 +6,9 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
+use super::automatic::keep_up;
 use crate::checksums::digest_of;
 use crate::entry::Entry;
 use crate::loader::read_artifact;
@@ -36,22 +38,23 @@ pub(crate) fn relocate<'a>(
     if moves.is_empty() {
         return Ok(());
     }
-    let mut writer = state.lock();
-    let table = state.table.load();
-    for old in table.entries() {
-        let mut entry = Entry::clone(old);
-        for record in entry.registration.previous.iter_mut().chain([&mut entry.registration.active]) {
-            if let Origin::File(path) = &mut record.origin
-                && let Some(new) = moves.get(path)
-            {
-                path.clone_from(new);
+    keep_up(state, |draft| {
+        let table = Arc::clone(&draft.base.table);
+        for old in table.entries() {
+            let mut entry = Entry::clone(old);
+            for record in entry.registration.previous.iter_mut().chain([&mut entry.registration.active]) {
+                if let Origin::File(path) = &mut record.origin
+                    && let Some(new) = moves.get(path)
+                {
+                    path.clone_from(new);
+                }
+            }
+            if entry.registration != old.registration {
+                draft.set(entry);
             }
         }
-        if entry.registration != old.registration {
-            loader.store.write_registration(&entry.registration)?;
-            writer.edit(|table| table.put(entry));
-        }
-    }
+    });
+    let mut writer = state.lock();
     writer.files.rename(&moves);
     writer.files.save(&loader.store)
 }

@@ -3,25 +3,22 @@
 //! The rolled-back artifact is recorded with the configuration and weir version that it ran with. Neither the
 //! plugin directory nor another upload activates it again unless it is forced.
 
-use std::io;
 use std::iter::once;
 use std::sync::Arc;
 use std::time::SystemTime;
 
 use serde_json::Value;
-use tracing::{info, warn};
 use weir_model::RolledBack;
-use weir_types::ClassName;
+use weir_types::{ClassName, Key};
 
 use super::baselines::{baseline, substitution, unchosen_config};
 use super::checks::{check_all_configs, check_class_config};
-use super::publish::{When, publish};
-use crate::audit::Announced;
+use super::draft::Draft;
+use crate::audit;
 use crate::config_cache::ConfigResult;
 use crate::entry::Entry;
 use crate::errors::{RegisterError, RollbackError};
 use crate::outline::Substitution;
-use crate::persistence::FileRecord;
 use crate::records::{HOST_VERSION, Registration, RollbackRecord, VersionRecord};
 use crate::schema::empty_config;
 use crate::state::State;
@@ -49,80 +46,69 @@ struct RollbackConfig {
 
 pub(crate) fn rollback(
     state: &State,
+    draft: &mut Draft,
     class: &ClassName,
     by: &str,
     force: bool,
 ) -> Result<RolledBack, RollbackError> {
-    loop {
-        let entry = state.table.installed(class).ok_or_else(|| RollbackError::Missing(class.clone()))?;
-        if entry.is_built_in() || state.loader.is_none() {
-            return Err(RollbackError::BuiltIn(class.clone()));
-        }
-        let Some(record) = entry.registration.previous.first() else {
-            let version = entry.registration.active.label();
-            return Err(RollbackError::NoPreviousVersion { class: class.clone(), version });
-        };
-        let version = state.reopen(&entry.registration.key, record).map_err(|reason| {
-            RollbackError::Rejected { class: class.clone(), version: record.label(), reason }
-        })?;
-        let reason = format!("{} to version {} ({by})", RollbackRecord::MANUAL, record.label());
-        let cause = if force { RollbackCause::Forced } else { RollbackCause::Manual };
-        if let Some(outcome) = roll_back_to(state, &entry, record, &version, cause, &reason)? {
-            return Ok(outcome);
-        }
+    let entry =
+        draft.entry(&Key::installed(class.clone())).ok_or_else(|| RollbackError::Missing(class.clone()))?;
+    if entry.is_built_in() || state.loader.is_none() {
+        return Err(RollbackError::BuiltIn(class.clone()));
     }
+    let Some(record) = entry.registration.previous.first() else {
+        let version = entry.registration.active.label();
+        return Err(RollbackError::NoPreviousVersion { class: class.clone(), version });
+    };
+    let version = state.reopen(&entry.registration.key, record).map_err(|reason| {
+        RollbackError::Rejected { class: class.clone(), version: record.label(), reason }
+    })?;
+    let reason = format!("{} to version {} ({by})", RollbackRecord::MANUAL, record.label());
+    let cause = if force { RollbackCause::Forced } else { RollbackCause::Manual };
+    roll_back_to(state, draft, &entry, record, &version, cause, &reason)
 }
 
 /// Accepts an automatic rollback for all chains, if one waits for that and `is_meant`.
 pub(crate) fn accept(
-    state: &State,
+    draft: &mut Draft,
     class: &ClassName,
     is_meant: impl Fn(&Substitution) -> bool,
-) -> io::Result<Option<RolledBack>> {
-    let writer = state.lock();
-    let (Some(old), Some(loader)) = (state.table.installed(class), &state.loader) else { return Ok(None) };
-    let Some(substitution) = old.registration.unconfirmed_rollback().filter(is_meant) else {
-        return Ok(None);
-    };
-    let Registration { active, rolled_back, .. } = &old.registration;
+) -> Option<RolledBack> {
+    let mut entry = draft.entry(&Key::installed(class.clone()))?;
+    let substitution = entry.registration.unconfirmed_rollback().filter(is_meant)?;
+    let Registration { active, rolled_back, .. } = &entry.registration;
     let failed = rolled_back.first().filter(|_| !substitution.is_config_only);
-    let mut entry = Entry::clone(&old);
-    (entry.registration.substitution, entry.registration.own_uses) = (None, None);
-    publish(state, &writer, &mut entry.registration, old.config.as_deref(), When::Now)?;
-    loader.store.write_registration(&entry.registration)?;
-    writer.swap(|table| table.put(entry));
-    info!(%class, "automatic rollback accepted");
-    Ok(Some(RolledBack {
+    let outcome = RolledBack {
         class: class.to_string(),
         sha256: active.checksums.sha256.clone(),
         version: active.version.clone(),
-        from_sha256: failed.map_or(&active.checksums, |it| &it.checksums).sha256.clone(),
-        from_version: failed.map_or(&active.version, |it| &it.version).clone(),
+        from_sha256: failed.map_or(&active.checksums, |failed| &failed.checksums).sha256.clone(),
+        from_version: failed.map_or(&active.version, |failed| &failed.version).clone(),
         configuration_too: substitution.replaces_config,
-    }))
+    };
+    entry.registration.substitution = None;
+    entry.registration.own_uses = None;
+    draft.set(entry);
+    Some(outcome)
 }
 
-/// Activates `record`, a previous version of `entry`. Returns `None` if the entry or its uses have changed in
-/// the meantime.
+/// Activates `record`, a previous version of `entry`.
 pub(crate) fn roll_back_to(
     state: &State,
+    draft: &mut Draft,
     entry: &Entry,
     record: &VersionRecord,
     version: &Arc<Version>,
     cause: RollbackCause,
     reason: &str,
-) -> Result<Option<RolledBack>, RollbackError> {
+) -> Result<RolledBack, RollbackError> {
     let loader = state.loader.as_ref().expect("a registry with previous versions has a loader");
     let Registration { key, active, previous, rolled_back, .. } = &entry.registration;
-    let (class, usage) = (&key.class, state.usage_of(&key.class));
+    let class = &key.class;
+    draft.rely_on_uses(class);
     let RollbackConfig { default, config, restored } = rollback_config(state, entry, record, version, cause)?;
-
-    let mut writer = state.lock();
-    if !state.table.get(key).is_some_and(|now| now.is_same_as(entry)) || state.usage_of(class) != usage {
-        return Ok(None);
-    }
     let now = SystemTime::now();
-    let restored_record = writer.files.reactivated(record, now);
+    let restored_record = state.lock().files.reactivated(record, now);
     let rolled_back_record = RollbackRecord {
         checksums: active.checksums.clone(),
         version: active.version.clone(),
@@ -149,7 +135,7 @@ pub(crate) fn roll_back_to(
     // A configuration that was set for the rolled-back version still has to pass its own trial.
     let trial = state.trials.config_trial(entry, &outcome.sha256, config.as_ref());
     let is_automatic = cause == RollbackCause::TrialFailed;
-    let mut registration = Registration {
+    let registration = Registration {
         key: key.clone(),
         previous: older.cloned().collect(),
         rolled_back: once(rolled_back_record).chain(others.cloned()).take(MAX_ROLLED_BACK).collect(),
@@ -166,41 +152,15 @@ pub(crate) fn roll_back_to(
         own_uses: None,
         behind: entry.registration.behind.clone(),
     };
-    let when = if is_automatic { When::Later } else { When::Now };
-    publish(state, &writer, &mut registration, config.as_deref(), when).map_err(RollbackError::Store)?;
-    let (stale, opened) = (entry.registration.artifacts(), Ok(Arc::clone(version)));
-    let entry = Entry { registration, opened, default, config, last_error: None, trial, candidate };
-    let announced = is_automatic.then(|| {
+    if is_automatic {
         let RolledBack { from_version, from_sha256, .. } = &outcome;
         let detail =
             format!("to version {} from version {from_version}, sha256 {from_sha256}", record.label());
-        loader.options.audit.announce_rollback(&entry, detail)
-    });
-    let written = match &restored {
-        Some(config) => loader.store.write_configured(&entry.registration, Some(config)),
-        None => loader.store.write_registration(&entry.registration),
-    };
-    written.map_err(RollbackError::Store)?;
-    if key.is_installed() {
-        writer.configs.extend(entry.config.clone().map(|config| (class.clone(), config)));
-        let artifact = FileRecord { sha256: outcome.from_sha256.clone(), class: class.clone() };
-        let reason = format!("version {} was rolled back: {reason}", outcome.from_version);
-        writer.files.reject_rolled_back(&artifact, &reason, now);
+        draft.record = Some(audit::record("extension.rollback", "trial", &registration, detail));
     }
-    if let Err(error) = writer.files.save(&loader.store) {
-        // After a restart the file is still not activated, but is not listed until it changes.
-        warn!(%class, %error, "failed to persist the list of rejected files");
-    }
-    warn!(
-        class = %key, version = outcome.version, sha256 = outcome.sha256, from = outcome.from_version,
-        from_sha256 = outcome.from_sha256, reason, "extension rolled back to its previous version"
-    );
-    if is_automatic {
-        state.trials.count_rollback();
-    }
-    writer.swap_and_sweep(loader, &stale, |table| table.put(entry));
-    announced.into_iter().for_each(Announced::confirm);
-    Ok(Some(outcome))
+    let opened = Ok(Arc::clone(version));
+    draft.set(Entry { registration, opened, default, config, last_error: None, trial, candidate });
+    Ok(outcome)
 }
 
 /// Chooses the configuration for a previous version: the current one (or its predecessor, if it is on

@@ -59,8 +59,13 @@ impl Write {
 impl RegistryStore {
     /// Stores all of a commit or nothing.
     pub(crate) fn commit(&self, writes: Vec<Write>, rest: Option<&Rest<'_>>) -> io::Result<()> {
-        let (mut unfinished, write_rest) =
-            (self.unfinished.lock(), || rest.map_or(Ok(()), |rest| (rest.write)()));
+        if writes.len() <= 1 && rest.is_none() {
+            // An unfinished commit is written first, or the next startup would repeat it over this change.
+            self.settle()?;
+            return self.apply(&writes);
+        }
+        let mut unfinished = self.unfinished.lock();
+        let write_rest = || rest.map_or(Ok(()), |rest| (rest.write)());
         if unfinished.is_none() && writes.iter().all(Write::is_of_group) {
             return self.apply(&writes).and_then(|()| write_rest());
         }
@@ -83,22 +88,6 @@ impl RegistryStore {
             Some(journal)
         });
         Ok(())
-    }
-
-    /// Writes a registration and its class configuration atomically.
-    pub(crate) fn write_configured(
-        &self,
-        registration: &Registration,
-        config: Option<&Value>,
-    ) -> io::Result<()> {
-        let configure = Write::Configure(registration.key.class.clone(), config.cloned());
-        self.commit(vec![configure, Write::Register(Box::new(registration.clone()))], None)
-    }
-
-    /// Changes one file. An unfinished commit is written first, or the next startup would repeat it over this change.
-    pub(super) fn write_one(&self, write: Write) -> io::Result<()> {
-        self.settle()?;
-        self.apply(&[write])
     }
 
     /// Writes the files of the commit that a crash has interrupted, if there is one.

@@ -5,21 +5,35 @@ use std::sync::{Arc, OnceLock, Weak};
 use parking_lot::Mutex;
 use serde_json::json;
 use weir_model::AuditRecord;
+use weir_model::recording::{Evidence, Recorder};
 use weir_types::Kind;
 use weir_types::testing::wait_until;
 
-use crate::Registry;
-use crate::audit::AuditHook;
+use crate::audit::Recorders;
 use crate::checksums::digest_of;
 use crate::fixture::{RegistryFixture, class, component, label};
+use crate::{ClassRequests as _, Registry};
+
+struct Spy<A, F>(A, F);
+
+impl<A: Fn(Evidence), F: Fn(bool)> Recorder for Spy<A, F> {
+    fn announce(&self, evidence: Evidence) -> std::io::Result<()> {
+        self.0(evidence);
+        Ok(())
+    }
+
+    fn finish(&self, has_taken_effect: bool) {
+        self.1(has_taken_effect);
+    }
+}
 
 fn audited() -> (RegistryFixture, Arc<Mutex<Vec<AuditRecord>>>) {
     let records = Arc::new(Mutex::new(Vec::new()));
     let sink = Arc::clone(&records);
-    let hook = AuditHook::new(move |record, _| {
+    let hook = Recorders(Arc::new(move |record| {
         let sink = Arc::clone(&sink);
-        Box::new(move |is_done| sink.lock().extend(is_done.then_some(record)))
-    });
+        Box::new(Spy(drop, move |is_done: bool| sink.lock().extend(is_done.then(|| record.clone()))))
+    }));
     (RegistryFixture::with(|options| options.audit = hook), records)
 }
 
@@ -85,11 +99,14 @@ fn change_is_announced_before_it_takes_effect_with_the_state_that_a_restart_find
     let (announced, registry) =
         (Arc::new(Mutex::new(Vec::new())), Arc::new(OnceLock::<Weak<Registry>>::new()));
     let (sink, watched) = (Arc::clone(&announced), Arc::clone(&registry));
-    let hook = AuditHook::new(move |record, after| {
-        let now = watched.get().unwrap().upgrade().unwrap().fingerprints().remove(&record.target);
+    let announce = move |evidence| {
+        let Evidence::Class { key, fingerprint: after } = evidence else {
+            panic!("a restart could not decide it")
+        };
+        let now = watched.get().unwrap().upgrade().unwrap().fingerprints().remove(&key);
         sink.lock().push((now, after));
-        Box::new(drop)
-    });
+    };
+    let hook = Recorders(Arc::new(move |_| Box::new(Spy(announce.clone(), drop))));
     let mut fixture = RegistryFixture::with(|options| options.audit = hook);
     registry.set(Arc::downgrade(&fixture.extensions)).unwrap();
     let state = |fixture: &RegistryFixture| fixture.extensions.fingerprints().remove("demo.F");

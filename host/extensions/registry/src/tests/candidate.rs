@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use weir_model::Registered;
 use weir_types::{Kind, Messages, Verdict};
 
+use crate::ClassRequests as _;
 use crate::errors::{RegisterError, RemoveError, Unavailable};
 use crate::fixture::{
     RegistryFixture, artifact, class, component, configurable, native, upload, with_crc_of,

@@ -6,6 +6,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use weir_types::Kind;
 
+use crate::ClassRequests as _;
 use crate::errors::{ConfigError, ConfigRejection, RegisterError};
 use crate::fixture::{RegistryFixture, artifact, class, component, configurable};
 use crate::options::ClassOptions;

@@ -3,6 +3,7 @@
 
 use weir_types::{Form, Kind};
 
+use crate::ClassRequests as _;
 use crate::errors::RegisterError;
 use crate::fixture::{RegistryFixture, class, component, native, with_crc_of};
 use crate::source::Source;

@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 use weir_types::Kind;
 
+use crate::ClassRequests as _;
 use crate::fixture::{RegistryFixture, artifact, class, configurable};
 use crate::operations::config_check::ConfigCheck;
 use crate::options::ClassOptions;

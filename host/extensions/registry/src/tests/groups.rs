@@ -3,6 +3,7 @@
 use weir_model::Registered;
 use weir_types::{Kind, Scope};
 
+use crate::ClassRequests as _;
 use crate::errors::RegisterError;
 use crate::fixture::{RegistryFixture, class, component, configurable};
 use crate::registry::Registry;

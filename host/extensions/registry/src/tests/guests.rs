@@ -12,6 +12,7 @@ use weir_runtime::{ChildCommand, Limits};
 use weir_types::testing::evaluate;
 use weir_types::{Kind, Messages, Verdict};
 
+use crate::ClassRequests as _;
 use crate::errors::RegisterError;
 use crate::fixture::{class, upload};
 use crate::options::Options;

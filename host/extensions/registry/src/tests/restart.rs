@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use weir_types::Kind;
 
+use crate::ClassRequests as _;
 use crate::checksums::Checksums;
 use crate::errors::{RemoveError, Unavailable};
 use crate::fixture::{FakeOpener, RegistryFixture, class, component, configurable, native};

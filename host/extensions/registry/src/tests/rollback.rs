@@ -5,6 +5,7 @@ use std::fs;
 use serde_json::{Value, json};
 use weir_model::{Registered, RolledBack};
 
+use crate::ClassRequests as _;
 use crate::builtin::Builtin;
 use crate::checksums::digest_of;
 use crate::errors::{RegisterError, RollbackError};

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use weir_types::{Kind, Scope};
 
+use crate::ClassRequests as _;
 use crate::checksums::digest_of;
 use crate::errors::RegisterError;
 use crate::fixture::{RegistryFixture, class, component, native, upload};

@@ -6,6 +6,7 @@ use serde_json::json;
 use weir_runtime::Limits;
 use weir_types::{Kind, Scope};
 
+use crate::ClassRequests as _;
 use crate::errors::RegisterError;
 use crate::fixture::{RegistryFixture, class, component, native, upload};
 use crate::options::ClassOptions;

@@ -3,6 +3,7 @@
 use serde_json::json;
 use weir_types::{CallFailure, CallFailureKind, Kind};
 
+use crate::ClassRequests as _;
 use crate::errors::RegisterError;
 use crate::fixture::{
     ChangeWaiter, RegistryFixture, artifact, class, component, configurable, label, upload,

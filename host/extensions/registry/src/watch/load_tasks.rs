@@ -9,6 +9,7 @@ use std::time::Instant;
 
 use tracing::error;
 
+use crate::ClassRequests as _;
 use crate::registry::Registry;
 use crate::source::Source;
 

@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::{WatchOptions, Watcher};
+use crate::ClassRequests as _;
 use crate::fixture::{ChangeWaiter, RegistryFixture, active_version, class, component, native};
 
 /// Runs a test with file system events only, and then with polling only.

@@ -6,6 +6,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use parking_lot::Mutex;
 use weir_commit::Row;
 use weir_filter::{FilterRef, OnFailure, PauseReason};
+use weir_registry::ClassRequests as _;
 
 use super::*;
 
@@ -108,7 +109,7 @@ fn failed_trial_pauses_changed_and_required_chains_until_its_rollback_is_accepte
     b.put(Binding { on_failure: OnFailure::Pause, ..required("r") }).unwrap();
     b.put(bound("r", 7)).unwrap();
     assert_eq!(a.poll().paused(&all), ["r", "unaware"]);
-    new.registry().accept_rollback(&class()).unwrap();
+    new.committer().accept_rollback(&class()).unwrap();
     assert_eq!((a.poll().paused(&all), a.versions()), (vec![], vec![1]));
 }
 
@@ -121,7 +122,7 @@ fn corrected_version_does_not_resume_a_required_binding_with_the_restored_config
     a.end_trial(true);
     a.poll().upload(3);
     assert_eq!(a.poll().paused(&["t", "r"]), ["r"]);
-    a.registry().set_config(&class(), json!({ "n": 2 })).unwrap();
+    a.committer().set_config(&class(), json!({ "n": 2 })).unwrap();
     assert_eq!(a.poll().pause("r"), None);
 }
 
@@ -130,7 +131,7 @@ fn failed_version_keeps_the_configuration_of_an_earlier_commit() {
     let store = Store::new();
     let a = store.instance();
     a.apply(1, &[Binding { filters: vec![FilterRef { class: class(), config: None }], ..binding("t") }]);
-    a.registry().set_config(&class(), json!({ "n": 2 })).unwrap();
+    a.committer().set_config(&class(), json!({ "n": 2 })).unwrap();
     a.upload(2);
     a.registry().configured_with_trial(&class(), Kind::Filter, None).unwrap().1.unwrap().report_hang();
     wait_until("the rollback", || a.versions() == [1]);
@@ -145,7 +146,7 @@ fn failed_trial_keeps_a_later_configuration_and_sees_a_removed_binding() {
     let pattern = Binding { target: Target::Pattern("public/default/p.*".to_owned()), ..bound("p", 1) };
     a.apply(1, &[by_class, pattern, bound("p1", 5)]);
     a.apply(2, &[]);
-    a.registry().set_config(&class(), json!({ "n": 3 })).unwrap();
+    a.committer().set_config(&class(), json!({ "n": 3 })).unwrap();
     a.unbind("p1").unwrap();
     a.registry().configured_with_trial(&class(), Kind::Filter, None).unwrap().1.unwrap().report_hang();
     wait_until("the rollback", || a.versions() == [1]);
@@ -178,7 +179,7 @@ fn rollback_of_a_file_holds_on_every_instance() {
         instance.install_file(version).unwrap();
     }
     a.put(bound("t", 1)).unwrap();
-    a.registry().rollback(&class(), "a test", false).unwrap();
+    a.committer().rollback(&class(), "a test", false).unwrap();
     assert_eq!((b.poll().versions(), b.pause("t")), (vec![1], None));
     assert!(only_new.poll().pause("t").unwrap().contains("lacks the previous version"));
     for instance in [&a, &b, &only_new] {
@@ -190,7 +191,7 @@ fn rollback_of_a_file_holds_on_every_instance() {
     only_new.install_file(1).unwrap();
     assert_eq!((only_new.poll().versions(), only_new.pause("t")), (vec![1], None));
 
-    a.registry().remove(&class(), true).unwrap();
+    a.committer().remove(&class(), true).unwrap();
     for instance in [&a, &b] {
         instance.poll().install_file(2).unwrap();
         assert_eq!((instance.poll().versions()[0], instance.pause("t")), (2, None));

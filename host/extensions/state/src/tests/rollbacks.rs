@@ -2,7 +2,7 @@
 
 use weir_filter::FilterRef;
 use weir_filter::consumer_filter::{Allowed, ConsumerFilters};
-use weir_registry::{RollbackError, Substitute};
+use weir_registry::{ClassRequests as _, RollbackError, Substitute};
 
 use super::commits::{bound, propose, required};
 use super::*;
@@ -15,7 +15,7 @@ impl Instance {
     fn reload(&self, bindings: &[Binding]) {
         let proposal = self.state.0.committer.propose();
         proposal.bindings().put_all(bindings.iter().cloned().map(in_file)).unwrap();
-        self.state.0.committer.try_reload(proposal, || ()).unwrap();
+        assert!(self.committer().try_reload(proposal, &()));
     }
 
     fn pauses_consumer(&self, name: &str) -> bool {
@@ -70,7 +70,7 @@ fn rollback_pauses_the_bindings_that_only_another_file_has() {
         (b.poll().paused(&all), new.poll().paused(&all)),
         (vec!["own", "r"], vec!["own", "r", "later"])
     );
-    a.registry().accept_rollback(&class()).unwrap();
+    a.committer().accept_rollback(&class()).unwrap();
     assert_eq!((b.poll().paused(&all), new.poll().paused(&all)), (vec![], vec![]));
 }
 
@@ -96,8 +96,8 @@ fn plugin_file_on_one_instance_accepts_no_rollback() {
     for instance in [&a, &b] {
         instance.install_file(1).unwrap();
     }
-    a.registry().set_config(&class(), json!({ "n": 1 })).unwrap();
-    a.registry().set_config(&class(), json!({ "n": 2 })).unwrap();
+    a.committer().set_config(&class(), json!({ "n": 1 })).unwrap();
+    a.committer().set_config(&class(), json!({ "n": 2 })).unwrap();
     a.put(required("r")).unwrap();
     a.put(Binding { required: None, ..required("changed") }).unwrap();
     a.end_trial(true);
@@ -109,7 +109,7 @@ fn plugin_file_on_one_instance_accepts_no_rollback() {
     for instance in [&late, &b, &a] {
         assert!(instance.poll().pause("r").is_some());
     }
-    a.registry().set_config(&class(), json!({ "n": 3 })).unwrap();
+    a.committer().set_config(&class(), json!({ "n": 3 })).unwrap();
     assert_eq!((a.poll().paused(&all), b.poll().paused(&all)), (vec![], vec![]));
 }
 
@@ -164,7 +164,7 @@ fn rollback_is_accepted_only_on_request_or_by_uploading_its_version() {
         a.apply(version, &[bound("t", version)]);
     }
     a.end_trial(false);
-    assert!(matches!(a.poll().registry().accept_rollback(&class()), Err(RollbackError::NothingToAccept(_))));
+    assert!(matches!(a.poll().committer().accept_rollback(&class()), Err(RollbackError::NothingToAccept(_))));
     a.apply(3, &[bound("t", 3)]);
     a.end_trial(true);
     assert_eq!(
@@ -176,7 +176,7 @@ fn rollback_is_accepted_only_on_request_or_by_uploading_its_version() {
 
     a.apply(4, &[]);
     a.end_trial(true);
-    a.poll().registry().rollback(&class(), "a test", false).unwrap();
+    a.poll().committer().rollback(&class(), "a test", false).unwrap();
     assert_eq!((a.versions(), a.info().unaccepted_rollback), (vec![1], None));
 }
 
@@ -207,7 +207,7 @@ fn trial_that_fails_on_an_earlier_release_pauses_the_changed_and_required_chains
         let a = store.instance();
         a.apply(1, &[bound("same", 1), bound("changed", 1), required("r")]);
         if is_config_only {
-            a.registry().set_config(&class(), json!({ "n": 2 })).unwrap();
+            a.committer().set_config(&class(), json!({ "n": 2 })).unwrap();
             a.put(Binding { filters: required("r").filters, ..binding("changed") }).unwrap();
         } else {
             a.apply(2, &[bound("changed", 2)]);
@@ -248,12 +248,11 @@ fn removal_of_a_class_loses_the_race_against_its_binding_on_another_instance() {
     a.upload(1);
     // The binding is stored between the removal's checks and its write.
     let (other, once) = (Arc::clone(&b), std::sync::Once::new());
-    let interfere = move |_: &weir_registry::Intent| {
+    let interfere = move |_: &weir_registry::ClassChange| {
         let other = Arc::clone(&other);
         once.call_once(|| thread::spawn(move || other.put(bound("t", 1)).unwrap()).join().unwrap());
-        Ok(())
     };
-    let removed = weir_registry::announcing(interfere, || a.registry().remove(&class(), false));
+    let removed = a.committer().recorded(&interfere).remove(&class(), false);
     assert!(matches!(removed, Err(weir_registry::RemoveError::InUse { .. })), "{removed:?}");
     assert_eq!(b.poll().versions(), [1]);
 }

@@ -77,7 +77,7 @@ impl Fixture {
             bindings.put(binding, []).unwrap();
         }
         let workers = Arc::new(Workers::with_hang_timeout(2, Duration::from_secs(2)));
-        Self { gate, filters: GroupFilters::new(bindings, true), workers }
+        Self { gate, filters: GroupFilters::new(weir_commit::Committer::in_memory(bindings), true), workers }
     }
 
     /// Returns the disposition of a message for a group, or `None` if the filter cannot be called.

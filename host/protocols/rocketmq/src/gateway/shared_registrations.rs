@@ -261,7 +261,10 @@ mod tests {
             let data_dir = tempfile::tempdir().unwrap();
             let options = Options::new(data_dir.path().to_owned(), Limits::default());
             let extensions = Registry::open(options, builtins()).unwrap();
-            let filters = GroupFilters::new(Arc::new(Bindings::new(extensions)), true);
+            let filters = GroupFilters::new(
+                weir_commit::Committer::in_memory(Arc::new(Bindings::new(extensions))),
+                true,
+            );
             Self { shared: SharedRegistrations::new(directory.path()), filters, _data_dir: data_dir }
         }
 

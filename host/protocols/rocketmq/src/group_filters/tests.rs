@@ -41,7 +41,7 @@ fn letter(class: &str, letter: &'static str) -> Builtin {
 }
 
 fn open(dir: &Path, uploads: bool) -> Arc<GroupFilters> {
-    GroupFilters::new(bindings(dir), uploads)
+    GroupFilters::new(weir_commit::Committer::in_memory(bindings(dir)), uploads)
 }
 
 fn bindings(dir: &Path) -> Arc<Bindings> {
@@ -289,7 +289,7 @@ fn upload_without_checksum_never_replaces_registration() {
         ("p.F", "public class F { }", false),
         ("p.F", "weir:class=demo.A", true),
     ] {
-        let outcome = filters.register_with(&upload("G", class, body), false, || Ok(())).unwrap();
+        let outcome = filters.register_with(&upload("G", class, body), false, || Ok(()), &|_| ()).unwrap();
         assert_eq!(matches!(outcome, UploadOutcome::Active(_)), is_active, "{class} {body}");
         assert_eq!(received_keys(&filters, "G", None), "a ab");
     }
@@ -324,7 +324,7 @@ fn only_new_versions_need_admission() {
     let filters = open(dir.path(), true);
     let send = |member, body: &str, admitted: bool| {
         let admit = || if admitted { Ok(()) } else { Err("limited".to_owned()) };
-        filters.register_with(&Upload { member, ..upload("G", "my.F", body) }, true, admit)
+        filters.register_with(&Upload { member, ..upload("G", "my.F", body) }, true, admit, &|_| ())
     };
     let [old, new, missing] = ["weir:class=demo.A", "weir:class=demo.B", "weir:class=demo.C"];
     send(1, old, true).unwrap();

@@ -13,7 +13,7 @@ use super::errors::{ErrorKind, RequestError};
 use super::peer::{Peer, Response};
 use super::storage::blocking;
 use crate::acl::Requester;
-use crate::class_filter::audited;
+use crate::class_filter::announcer;
 use crate::retry_properties::{DLQ_PREFIX, RETRY_PREFIX};
 
 impl Peer {
@@ -57,8 +57,8 @@ impl Peer {
             if with_offsets {
                 service.queues.delete_offsets(&name)?;
             }
-            Ok(service.filters.unregister_group(&name, |remove| {
-                audited(&service.options.security.audit, &requester, "extension.remove", remove)
+            Ok(service.filters.unregister_group(&name, &|change| {
+                announcer(&service.options.security.audit, &requester, "extension.remove", change)
             }))
         };
         let failed = |error| format!("cannot remove a class filter of {group}: {error}");

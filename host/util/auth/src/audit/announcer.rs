@@ -5,109 +5,92 @@ use std::io;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use tracing::debug;
 use weir_model::AuditRecord;
+use weir_model::recording::{Evidence, Recorder};
 
 use super::AuditLog;
 use super::months::Stamped;
-use super::pending::{Evidence, Outcome, Pending, Stored};
+use super::pending::{self, Pending};
+use super::spool::{Condition, Spooled};
 
-/// Records one change, which may take several attempts. All methods block. Clones refer to the same change.
-#[derive(Clone)]
+/// Records one change, which may take several attempts. The records of a commit go to the store, where any instance can
+/// settle them. Those of other changes go to the data directory first, so they do not wait for the store.
 pub struct Announcer {
     log: AuditLog,
-    attempts: Arc<Mutex<Vec<Arc<Pending>>>>,
+    records: Vec<AuditRecord>,
+    revisions: BTreeMap<String, String>,
+    last_attempt: Mutex<Option<Attempt>>,
+}
+
+enum Attempt {
+    Pending(Arc<Pending>),
+    Spooled(Spooled),
 }
 
 impl Announcer {
     /// Creates an announcer. Nothing is stored yet.
-    pub fn new(log: &AuditLog) -> Self {
-        Self { log: log.clone(), attempts: Arc::default() }
+    pub fn new(log: &AuditLog, records: Vec<AuditRecord>) -> Self {
+        Self { log: log.clone(), records, revisions: BTreeMap::new(), last_attempt: Mutex::default() }
     }
 
-    /// Stores the records of an attempt to commit, in one request. `revisions` has the JSON of a
-    /// [`BindingRevision`](weir_model::BindingRevision), without number and time, by the key of each binding.
-    ///
-    /// # Errors
-    /// Fails if the store does. The change must not be made then.
-    pub fn announce(
-        &self,
-        number: u64,
-        nonce: u64,
-        records: Vec<AuditRecord>,
-        revisions: BTreeMap<String, String>,
-    ) -> io::Result<()> {
-        self.write(Evidence::Commit { number, nonce }, records, revisions)
+    /// Adds the JSON of a [`BindingRevision`](weir_model::BindingRevision), without number and time, by the key of each
+    /// binding that a commit changes.
+    #[must_use]
+    pub fn with_revisions(self, revisions: BTreeMap<String, String>) -> Self {
+        Self { revisions, ..self }
     }
 
-    /// Stores the record of a change that leaves `subject` in `state`, or removes it. Without the number and nonce of
-    /// a `commit`, only this instance keeps the change; see [`AuditLog::resume`].
-    ///
-    /// # Errors
-    /// As [`announce`](Self::announce).
-    pub fn announce_one(
-        &self,
-        commit: Option<(u64, u64)>,
-        subject: String,
-        state: Option<String>,
-        record: AuditRecord,
-    ) -> io::Result<()> {
-        let instance = self.log.0.startup.get().map(|it| it.instance.clone()).unwrap_or_default();
-        let evidence = match commit {
-            Some((number, nonce)) => Evidence::Commit { number, nonce },
-            None => Evidence::Local { instance, subject, state },
-        };
-        self.write(evidence, vec![record], BTreeMap::new())
-    }
-
-    fn write(
-        &self,
-        evidence: Evidence,
-        records: Vec<AuditRecord>,
-        revisions: BTreeMap<String, String>,
-    ) -> io::Result<()> {
-        let written = self.log.write_pending(Stored { evidence, audit: Stamped::now(records)?, revisions });
-        let describe = |error: io::Error| {
-            io::Error::new(error.kind(), format!("cannot store the audit records: {error}"))
-        };
-        self.attempts.lock().push(written.map_err(describe)?);
-        Ok(())
-    }
-
-    /// Reports that a commit has taken effect. The number of requests does not depend on its size. It may call the
-    /// function given to [`AuditLog::start`].
-    pub fn confirm(&self, number: u64, nonce: u64) {
-        let is_it = |it: &Arc<Pending>| matches!(it.stored.evidence, Evidence::Commit { number: a, nonce: b } if (a, b) == (number, nonce));
-        if let Some(pending) = self.take().into_iter().find(is_it) {
-            self.log.confirm(&pending);
+    /// Reports that nobody will learn the outcome of the last attempt. Blocks.
+    pub fn interrupt(&self) {
+        if let Some(Attempt::Spooled(spooled)) = self.take_attempt() {
+            self.log.confirm_spooled(spooled.interrupted());
         }
     }
 
-    /// Reports the end of the operation. Its result does not decide a commit: after a lost race, it succeeds if the
-    /// winner has made the same change, and a write that fails may have been stored nevertheless.
-    pub fn finish(&self, has_succeeded: bool) {
-        let mut is_recorded = false;
-        for pending in self.take().iter().rev() {
-            let outcome = match (pending.number(), has_succeeded) {
-                _ if is_recorded => Outcome::Abandoned,
-                (None, true) => Outcome::Committed,
-                (None, false) => Outcome::Abandoned,
-                // What cannot be looked up now is settled later.
-                (Some(_), true) => self.log.outcome(pending).unwrap_or(Outcome::Undecided),
-                (Some(_), false) => Outcome::Undecided,
-            };
-            if outcome == Outcome::Committed {
-                self.log.confirm(pending);
-                is_recorded = true;
-            } else if outcome == Outcome::Abandoned
-                && let Err(error) = self.log.delete_pending(pending)
-            {
-                debug!(%error, "cannot delete a pending object");
+    fn take_attempt(&self) -> Option<Attempt> {
+        self.last_attempt.lock().take()
+    }
+
+    fn write(&self, evidence: Evidence) -> io::Result<()> {
+        let audit = Stamped::now(self.records.clone())?;
+        let condition = match evidence {
+            Evidence::Commit { number, nonce } => {
+                let evidence = pending::Evidence::Commit { number, nonce };
+                let stored = pending::Stored { evidence, audit, revisions: self.revisions.clone() };
+                *self.last_attempt.lock() = Some(Attempt::Pending(self.log.write_pending(stored)?));
+                return Ok(());
             }
+            Evidence::Class { key, fingerprint } => {
+                Some(Condition::State { subject: key, state: fingerprint })
+            }
+            Evidence::None => Some(Condition::Unknown {}),
+            Evidence::Certain => None,
+        };
+        let spooled = Spooled { audit, condition };
+        let written = self.log.write_spooled(&spooled);
+        // An automatic change is made even if the disk fails, and its records may still reach the store.
+        *self.last_attempt.lock() = Some(Attempt::Spooled(spooled));
+        written
+    }
+}
+
+impl Recorder for Announcer {
+    fn announce(&self, evidence: Evidence) -> io::Result<()> {
+        if self.records.is_empty() {
+            return Ok(());
         }
+        self.write(evidence)
+            .map_err(|error| io::Error::new(error.kind(), format!("cannot store the audit records: {error}")))
     }
 
-    fn take(&self) -> Vec<Arc<Pending>> {
-        std::mem::take(&mut self.attempts.lock())
+    /// The number of requests does not depend on the size of the change. It may call the function given to [`AuditLog::start`].
+    fn finish(&self, has_taken_effect: bool) {
+        match (self.take_attempt(), has_taken_effect) {
+            (Some(Attempt::Pending(pending)), true) => self.log.confirm(&pending),
+            (Some(Attempt::Spooled(spooled)), true) => self.log.confirm_spooled(spooled),
+            (Some(Attempt::Spooled(spooled)), false) => self.log.withdraw_spooled(&spooled),
+            // A write that fails may have been stored nevertheless, so the sequence of commits decides later.
+            (Some(Attempt::Pending(_)), false) | (None, _) => {}
+        }
     }
 }

@@ -108,6 +108,9 @@ impl AuditLog {
         limit: usize,
         select: impl Fn(&AuditRecord) -> bool,
     ) -> io::Result<Vec<AuditRecord>> {
+        if let Err(error) = self.file_spool() {
+            tracing::debug!(%error, "cannot file the audit records in the data directory");
+        }
         // What is no longer pending now is in the listings below.
         let committed = self.settle()?;
         let earlier = |time: &SystemTime| time.checked_sub(FOUR_WEEKS).filter(|time| *time > since);

@@ -19,7 +19,7 @@ const FOLDER: &str = "pending-records";
 /// Room for every binding of the largest shared state, before and after a change, with its audit record.
 const MAX_PENDING_BYTES: u64 = 512 << 20;
 
-const UNKNOWN_NOTE: &str = "interrupted, and it is unknown whether it took effect";
+pub(super) const UNKNOWN_NOTE: &str = "interrupted, and it is unknown whether it took effect";
 
 /// What has become of an attempt to commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,7 +50,7 @@ pub(super) enum Evidence {
         number: u64,
         nonce: u64,
     },
-    /// The instance restarts with its subject in this state.
+    /// The instance restarts with its subject in this state. Only release b5f3e8a4 writes this.
     Local {
         instance: String,
         subject: String,
@@ -105,7 +105,7 @@ impl Pending {
 
 impl AuditLog {
     /// Gives the name of this instance and the state in which each subject was found at startup. They decide the
-    /// [local changes](crate::Announcer::announce_one) that the previous process has left unconfirmed.
+    /// local changes that a process of release b5f3e8a4 has left unconfirmed.
     pub fn resume(&self, instance: String, states: HashMap<String, String>) {
         self.0.startup.get_or_init(|| Startup { instance, states });
     }

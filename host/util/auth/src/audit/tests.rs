@@ -4,9 +4,12 @@ use std::time::{Duration, SystemTime};
 
 use serde_json::{Value, json};
 use weir_bucket::Bucket;
+use weir_model::recording::{Evidence, Recorder as _};
 use weir_model::{AuditRecord, timestamp};
 
 use super::history::folder;
+use super::months::Stamped;
+use super::pending;
 use crate::{Announcer, AuditLog, Outcome, Revisions};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -27,8 +30,8 @@ fn revision(step: u64) -> Value {
 fn announce(log: &AuditLog, number: u64, records: usize) -> Announcer {
     let record = |i| AuditRecord { target: format!("{number}-{i}"), ..AuditRecord::default() };
     let revisions = BTreeMap::from([("key".to_owned(), revision(number).to_string())]);
-    let announcer = Announcer::new(log);
-    announcer.announce(number, 7, (0..records).map(record).collect(), revisions).unwrap();
+    let announcer = Announcer::new(log, (0..records).map(record).collect()).with_revisions(revisions);
+    announcer.announce(Evidence::Commit { number, nonce: 7 }).unwrap();
     announcer
 }
 
@@ -75,7 +78,7 @@ fn confirmed_commits_keep_their_order_while_several_instances_file_them() {
     let store = tempfile::tempdir().unwrap();
     let open = || instance(store.path(), Outcome::Forgotten);
     for (number, size) in [(1, 2001), (2, 1), (3, 20), (4, 20)] {
-        announce(&open(), number, size).confirm(number, 7);
+        announce(&open(), number, size).finish(true);
     }
     let before = records(&open());
     assert_eq!((before.len(), before[2001].target.as_str()), (2042, "2-0"));
@@ -104,8 +107,8 @@ fn pending_changes_precede_what_an_older_release_has_written_since() {
     announce(&log, 3, 1);
     write_as_released(2, 4, SystemTime::now() + Duration::from_secs(2));
     assert_eq!(numbers(&log, Revisions::Last(1)), [4]);
-    announce(&log, 5, 1).confirm(5, 7);
-    announce(&log, 6, 1).confirm(6, 7);
+    announce(&log, 5, 1).finish(true);
+    announce(&log, 6, 1).finish(true);
     assert_eq!(file_all(&log), 0);
     for after in 0..=6 {
         assert_eq!(numbers(&log, Revisions::After(after)), Vec::from_iter(after + 1..=6));
@@ -113,7 +116,7 @@ fn pending_changes_precede_what_an_older_release_has_written_since() {
 }
 
 #[test]
-fn local_change_is_settled_by_the_state_of_its_instance_at_startup() {
+fn local_change_of_the_last_release_is_settled_by_the_state_of_its_instance_at_startup() {
     for (name, found, audited, left) in [("a", "new", 1, 0), ("a", "old", 0, 0), ("b", "new", 0, 1)] {
         let store = tempfile::tempdir().unwrap();
         let start = |name: &str, state: &str| {
@@ -122,9 +125,13 @@ fn local_change_is_settled_by_the_state_of_its_instance_at_startup() {
             log
         };
         let first = start("a", "old");
-        Announcer::new(&first)
-            .announce_one(None, "class".to_owned(), Some("new".to_owned()), AuditRecord::default())
-            .unwrap();
+        let evidence = json!({ "local": { "instance": "a", "subject": "class", "state": "new" } });
+        let stored = pending::Stored {
+            evidence: serde_json::from_value(evidence).unwrap(),
+            audit: Stamped::now(vec![AuditRecord::default()]).unwrap(),
+            revisions: BTreeMap::new(),
+        };
+        first.write_pending(stored).unwrap();
         assert_eq!(records(&first), []);
         let second = start(name, found);
         assert_eq!((records(&second).len(), file_all(&second)), (audited, left), "{name} {found}");
@@ -132,10 +139,10 @@ fn local_change_is_settled_by_the_state_of_its_instance_at_startup() {
 }
 
 #[test]
-fn operation_that_succeeds_after_a_lost_race_has_no_record() {
+fn attempt_that_loses_a_race_has_no_record() {
     let store = tempfile::tempdir().unwrap();
     let log = instance(store.path(), Outcome::Abandoned);
-    announce(&log, 1, 1).finish(true);
+    announce(&log, 1, 1).finish(false);
     assert_eq!(records(&log), []);
 }
 
@@ -145,14 +152,22 @@ fn local_changes_are_recorded_once_after_an_outage_and_a_crash() {
     let open = || AuditLog::new(Bucket::directory(disk.path().join("store")), disk.path().to_owned());
     let record = |target: &str| AuditRecord { target: target.to_owned(), ..AuditRecord::default() };
     let (log, new) = (open(), || Some("new".to_owned()));
-    log.spool_attempt(record("confirmed"), new()).finish(true);
-    log.spool_attempt(record("withdrawn"), None).finish(false);
+    let announce = |target: &str, evidence| {
+        let announcer = Announcer::new(&log, vec![record(target)]);
+        announcer.announce(evidence).unwrap();
+        announcer
+    };
+    let attempt =
+        |key: &str, fingerprint| announce(key, Evidence::Class { key: key.to_owned(), fingerprint });
+    attempt("confirmed", new()).finish(true);
+    attempt("withdrawn", None).finish(false);
     for (target, state) in
         [("stored", new()), ("not-stored", new()), ("removed", None), ("not-removed", None)]
     {
-        drop(log.spool_attempt(record(target), state));
+        drop(attempt(target, state));
     }
-    drop(log.spool(record("reload")));
+    drop(announce("reload", Evidence::Certain));
+    drop(announce("grant", Evidence::None));
 
     let (log, states) = (open(), [("stored", "new"), ("not-stored", "old"), ("not-removed", "old")]);
     log.settle_spool(&states.map(|(key, state)| (key.to_owned(), state.to_owned())).into()).unwrap();
@@ -160,7 +175,8 @@ fn local_changes_are_recorded_once_after_an_outage_and_a_crash() {
     file_all(&log);
     file_all(&open());
     let targets = Vec::from_iter(records(&log).into_iter().map(|it| it.target));
-    assert_eq!(targets, ["confirmed", "stored", "removed", "reload"]);
+    assert_eq!(targets, ["confirmed", "stored", "removed", "reload", "grant"]);
+    assert_eq!(records(&log)[4].detail.as_deref(), Some(pending::UNKNOWN_NOTE));
     assert_eq!(log.0.spool.list("unfiled-records").unwrap().len(), 0);
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use weir_auth::Announcer;
 use weir_commit::{ChosenLister, Proposal};
 use weir_filter::{Binding, BindingError, BindingId, Change, Origin};
 use weir_model::{AuditRecord, Plan};
@@ -17,16 +18,15 @@ use crate::http::errors::ApiResult;
 use crate::weir::bindings::check_tenant_quota;
 use crate::weir::extensions::blocking;
 use crate::weir::ownership::{check_ownership, check_use, owner_of};
-use crate::weir::recorder::Recorder;
 use crate::weir::required::check_schemas;
-use crate::weir::{audit, lister, table_uses};
+use crate::weir::{audit, lister, recorder, table_uses};
 
 /// A valid manifest.
 pub(super) struct Drafted {
     pub(super) plan: Plan,
     /// The state afterwards.
     pub(super) proposal: Proposal,
-    pub(super) recorder: Recorder,
+    pub(super) recorder: Announcer,
 }
 
 struct Planner<'a> {
@@ -72,7 +72,7 @@ pub(super) fn change(
     wanted: Wanted,
     proposal: &mut Proposal,
     problems: Problems,
-) -> ApiResult<(Plan, Recorder)> {
+) -> ApiResult<(Plan, Announcer)> {
     let (admin, managed) = (&*access.admin, Managed::of(&access.admin, options));
     proposal.allows_mixed_state = options.allow_mixed_state;
     let mut planner = Planner { admin, proposal, records: Vec::new(), touched: BTreeMap::new() };
@@ -108,7 +108,7 @@ pub(super) fn change(
     if !access.caller.is_superuser {
         check_tenant_quota(proposal.bindings().list(), options.tenant.as_deref(), &admin.extensions)?;
     }
-    Ok((differ.plan, Recorder::new(access, records, proposal, None)))
+    Ok((differ.plan, recorder::of_commit(access, records, proposal, None)))
 }
 
 impl Planner<'_> {

@@ -51,13 +51,17 @@ impl Quarantine for Arc<Gateway> {
             let may_subscribe =
                 access.has(&Permission::TenantAdmin(to.namespace().tenant().to_owned())).await?;
             let destination = Destination { topic: to, may_be_source: force, may_subscribe };
+            let detail = format!("subscription {:?}, to {}", params.subscription, destination.topic);
+            let announce = |detail| access.announce("quarantine.release", audit::of_topic(&topic, detail));
+            let without_outcome = announce(detail.clone()).await?;
             let result = self.release_quarantined(&topic, &params.subscription, origin, &destination).await;
             // A request that fails may still have published messages.
             let outcome =
                 result.as_ref().map_or_else(ToString::to_string, |it| format!("{} messages", it.messages));
-            let detail =
-                format!("subscription {:?}, to {}: {outcome:.200}", params.subscription, destination.topic);
-            access.audit("quarantine.release", audit::of_topic(&topic, detail)).await;
+            if let Ok(complete) = announce(format!("{detail}: {outcome:.200}")).await {
+                without_outcome.finish(false).await;
+                complete.finish(true).await;
+            }
             Ok(result?)
         })
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use proptest::sample::select;
-use weir_registry::{Options, Registry, Source};
+use weir_registry::{ClassRequests as _, Options, Registry, Source};
 use weir_runtime::{Limits, run_child_task};
 use weir_types::{ClassName, TopicName};
 

@@ -27,7 +27,11 @@ impl SourceCompiler for Refusing {
 #[test]
 fn queue_is_bounded_and_pulls_never_fall_back() {
     let (dir, compiler) = (tempfile::tempdir().unwrap(), Refusing::default());
-    let filters = GroupFilters::with_compiler(bindings(dir.path()), true, Some(Box::new(compiler.clone())));
+    let filters = GroupFilters::with_compiler(
+        weir_commit::Committer::in_memory(bindings(dir.path())),
+        true,
+        Some(Box::new(compiler.clone())),
+    );
     let register =
         |group: usize| filters.register(&upload(&format!("G{group}"), "demo.A", SOURCE)).unwrap_err();
     // The class is also installed.
@@ -60,8 +64,11 @@ fn source_is_not_compiled_if_too_large_or_not_allowed() {
         [(true, &*large, "the limit is 262144"), (false, SOURCE, "is not registered")]
     {
         let (dir, compiler) = (tempfile::tempdir().unwrap(), Refusing::default());
-        let filters =
-            GroupFilters::with_compiler(bindings(dir.path()), uploads, Some(Box::new(compiler.clone())));
+        let filters = GroupFilters::with_compiler(
+            weir_commit::Committer::in_memory(bindings(dir.path())),
+            uploads,
+            Some(Box::new(compiler.clone())),
+        );
         let error = filters.register(&upload("G", "demo.Other", source)).unwrap_err().to_string();
         assert!(error.contains(reason), "{error}");
         assert_eq!(compiler.calls.load(Ordering::Relaxed), 0);
@@ -71,7 +78,11 @@ fn source_is_not_compiled_if_too_large_or_not_allowed() {
 #[test]
 fn source_that_is_withdrawn_during_its_build_is_not_registered() {
     let (dir, compiler) = (tempfile::tempdir().unwrap(), Refusing::default());
-    let filters = GroupFilters::with_compiler(bindings(dir.path()), true, Some(Box::new(compiler.clone())));
+    let filters = GroupFilters::with_compiler(
+        weir_commit::Committer::in_memory(bindings(dir.path())),
+        true,
+        Some(Box::new(compiler.clone())),
+    );
     let earlier = upload("G", "demo.Late", "weir:class=demo.A");
     filters.register(&earlier).unwrap();
     thread::scope(|scope| {

@@ -1,0 +1,123 @@
+//! Changes of classes as a manifest makes them. The caller checks the bindings, which change in the same commit.
+
+use std::sync::Arc;
+
+use serde_json::Value;
+use weir_types::{ClassName, Key, Kind};
+
+use super::checks::{
+    check_class, check_class_config, check_kind, check_new_config, check_not_rolled_back, check_source,
+    unchanged,
+};
+use super::draft::Draft;
+use super::register::prepare_upload;
+use super::successor::{NewVersion, with_config, with_version};
+use crate::errors::{RegisterError, RemoveError};
+use crate::source::Upload;
+
+impl Draft {
+    /// Gives a class this configuration, and the version in `upload` if there is one. Blocks while that is compiled.
+    /// `confirms` accepts an automatic rollback to the active version.
+    ///
+    /// # Errors
+    /// Fails as the same change of the registry would, except that the caller has to check the bindings.
+    pub fn put(
+        &mut self,
+        class: &ClassName,
+        upload: Option<Upload>,
+        config: Option<&Value>,
+        confirms: bool,
+    ) -> Result<(), RegisterError> {
+        let key = Key::installed(class.clone());
+        check_new_config(class, config)?;
+        let old = self.base.table.get(&key).cloned();
+        let mut entry = match (upload, old.as_deref()) {
+            (Some(upload), old) => {
+                let new = self.load(&key, upload, config)?;
+                with_version(&self.live.state, old, new)
+            }
+            (None, Some(old)) => {
+                let version = old.opened.clone().map_err(RegisterError::Rejected)?;
+                with_config(
+                    &self.live.state,
+                    old,
+                    config.cloned().map(Arc::new),
+                    check_class_config(&version, config)?,
+                )
+            }
+            (None, None) => return Err(RegisterError::Rejected(format!("{class} is not registered"))),
+        };
+        if let Some(rejection) =
+            entry.default.as_ref().err().filter(|_| self.base.table.is_referred_to(class))
+        {
+            return Err(RegisterError::Rejected(format!(
+                "a RocketMQ group needs its configuration: {rejection}"
+            )));
+        }
+        if confirms {
+            entry.registration.substitution = None;
+        }
+        self.set(entry);
+        Ok(())
+    }
+
+    fn load(
+        &mut self,
+        key: &Key,
+        upload: Upload,
+        config: Option<&Value>,
+    ) -> Result<NewVersion, RegisterError> {
+        let live = Arc::clone(&self.live);
+        let state = &live.state;
+        let class = &key.class;
+        let (loader, incoming) = prepare_upload(state, upload.into_source(class.clone()))?;
+        let form = loader.check_incoming(&incoming)?;
+        check_source(state, &state.lock(), key, &incoming.origin)?;
+        unchanged(state, key, &incoming.checksums)?;
+        check_not_rolled_back(state, class, &incoming, config)?;
+        self.check_room(class, loader.options.max_tenant_extensions)?;
+        let (_permit, sha256) = (loader.permits.acquire(), &incoming.checksums.sha256);
+        let version = Arc::new(loader.open(&incoming.bytes, sha256, form, &incoming.origin, Some(class))?);
+        check_class(&version, class)?;
+        state.kind_to_replace(&version).map_or(Ok(()), |kind| check_kind(&version, kind))?;
+        let (default, record) =
+            (check_class_config(&version, config)?, incoming.record(version.description(), form));
+        self.add_artifact(&incoming);
+        let config = config.cloned().map(Arc::new);
+        let names_config = self.base.table.get(key).is_none_or(|old| old.config != config);
+        Ok(NewVersion {
+            names_config,
+            key: key.clone(),
+            record,
+            version,
+            config,
+            default,
+            force: incoming.force,
+        })
+    }
+
+    /// Counts the classes that the draft has added too.
+    fn check_room(&self, class: &ClassName, limit: usize) -> Result<(), RegisterError> {
+        let table = self.registry().state.table.load();
+        let Some(tenant) = class.tenant().filter(|_| self.registry().state.table.installed(class).is_none())
+        else {
+            return Ok(());
+        };
+        match table.entries().filter(|entry| entry.class().tenant() == Some(tenant)).count() < limit {
+            true => Ok(()),
+            false => Err(RegisterError::TenantLimitReached { tenant: tenant.to_owned(), limit }),
+        }
+    }
+
+    /// Removes a class.
+    ///
+    /// # Errors
+    /// Fails if a RocketMQ group refers to it.
+    pub fn remove(&mut self, class: &ClassName) -> Result<(), RemoveError> {
+        if self.live.state.table.load().is_referred_to(class) {
+            return Err(RemoveError::InUse { class: class.clone(), kind: Kind::Filter });
+        }
+        self.unset(&Key::installed(class.clone()));
+        Ok(())
+    }
+}

@@ -1,0 +1,195 @@
+//! The changes of one class that someone can ask for.
+
+use std::io;
+use std::sync::Arc;
+
+use serde_json::Value;
+use tracing::{info, warn};
+use weir_model::{Registered, RolledBack};
+use weir_types::{ClassName, Key, Scope};
+
+use crate::errors::{ConfigError, RegisterError, RemoveError, RollbackError};
+use crate::operations::change::Cause;
+use crate::operations::{automatic, candidates, checks, config, files, register, remove, rollback};
+use crate::{Draft, Registry, Source};
+
+/// Something that commits drafts of a registry. Each provided method edits one draft. All of them block.
+pub trait ClassRequests {
+    /// Returns the registry that changes.
+    fn registry(&self) -> &Registry;
+
+    /// Lets `edit` change a draft of the newest state, and commits that. Starts again if someone else commits first.
+    ///
+    /// # Errors
+    /// Fails if the change cannot be stored. The inner error is that of `edit`.
+    fn commit_draft<T, E>(&self, edit: impl FnMut(&mut Draft) -> Result<T, E>) -> io::Result<Result<T, E>>;
+
+    /// Reads, validates, loads and activates an artifact. If registrations for one class run concurrently,
+    /// the last to swap wins.
+    ///
+    /// Blocks while a component is compiled, so do not call it on an async thread.
+    ///
+    /// # Errors
+    /// On any error, the active version is unchanged. The error is shown in [`list`](Registry::list), or for a
+    /// file in [`rejected_files`](Registry::rejected_files).
+    fn register(&self, source: Source) -> Result<Registered, RegisterError> {
+        let state = &self.registry().state;
+        let key = match &source {
+            Source::File(path) => return files::register_file(state, path),
+            Source::Upload { class, .. } => Key::installed(class.clone()),
+            Source::Group { group, class, .. } => Key { scope: group.clone(), class: class.clone() },
+        };
+        let result = register::prepare_upload(state, source).and_then(|(loader, incoming)| {
+            // Consumers resend their filter periodically, which must not depend on the store.
+            if !key.is_installed()
+                && let Some(resent) = checks::unchanged(state, &key, &incoming.checksums)?
+            {
+                loader.check_incoming(&incoming)?;
+                return Ok(resent);
+            }
+            self.commit_draft(|draft| register::register_upload(state, draft, &incoming))
+                .map_err(RegisterError::Store)?
+        });
+        register::report_upload(state, &key, &result);
+        result
+    }
+
+    /// Rolls back to the newest previous version and persists the change. The rolled-back artifact is
+    /// accepted again only by force.
+    ///
+    /// The class keeps its configuration, unless the previous version rejects it; in that case its earlier
+    /// configuration is restored too. With `force`, the rollback proceeds even if the previous version
+    /// rejects a binding's configuration, and delivery pauses for that binding.
+    ///
+    /// Blocks while the version is loaded, usually from cached code, so do not call it on an async thread.
+    ///
+    /// # Errors
+    /// On any error, the active version is unchanged.
+    fn rollback(&self, class: &ClassName, by: &str, force: bool) -> Result<RolledBack, RollbackError> {
+        let state = &self.registry().state;
+        self.commit_draft(|draft| rollback::rollback(state, draft, class, by, force))
+            .map_err(RollbackError::Store)?
+    }
+
+    /// Chooses what an automatic rollback has restored, and so resumes the subscriptions that it has paused.
+    ///
+    /// # Errors
+    /// Fails if no rollback waits for that, or the change cannot be stored.
+    fn accept_rollback(&self, class: &ClassName) -> Result<RolledBack, RollbackError> {
+        let committed = self.commit_draft(|draft| {
+            self.registry()
+                .state
+                .table
+                .installed(class)
+                .ok_or_else(|| RollbackError::Missing(class.clone()))?;
+            rollback::accept(draft, class, |_| true)
+                .ok_or_else(|| RollbackError::NothingToAccept(class.clone()))
+        });
+        committed.map_err(RollbackError::Store)?
+    }
+
+    /// Removes an extension, its previous versions, and any configuration set through the REST API. Calls in
+    /// flight finish on it. Its source file, if any, is left in place and listed in
+    /// [`rejected_files`](Registry::rejected_files); rewriting the file restores the class.
+    ///
+    /// # Errors
+    /// Fails if the class is not registered, is built in, or is in use and `force` is not set.
+    fn remove(&self, class: &ClassName, force: bool) -> Result<(), RemoveError> {
+        let state = &self.registry().state;
+        self.commit_draft(|draft| remove::remove(state, draft, class, force)).map_err(RemoveError::Store)?
+    }
+
+    /// Removes a group's registration. The group's consumers send it again for as long as they run.
+    fn remove_from_group(&self, group: &Scope, class: &ClassName) -> Result<(), RemoveError> {
+        let key = Key { scope: group.clone(), class: class.clone() };
+        self.commit_draft(|draft| remove::remove_key(draft, &key)).map_err(RemoveError::Store)?
+    }
+
+    /// Sets the configuration of a class. It is validated by the active version's schema and then by the
+    /// extension, persisted, and swapped in. Batches in flight finish with the old configuration. The new one
+    /// is put on trial like a new version and is rolled back if it fails too often.
+    ///
+    /// # Errors
+    /// On any error, the old configuration remains active.
+    fn set_config(&self, class: &ClassName, config: Value) -> Result<(), ConfigError> {
+        let state = &self.registry().state;
+        let config = Some(Arc::new(config));
+        self.commit_draft(|draft| config::change_config(state, draft, class, config.clone()))
+            .map_err(ConfigError::Store)?
+    }
+
+    /// Clears the configuration of a class. Callers without their own configuration then use `{}`.
+    ///
+    /// # Errors
+    /// Fails if the configuration file sets it, or the class is in use and requires a configuration.
+    fn clear_config(&self, class: &ClassName) -> Result<(), ConfigError> {
+        let state = &self.registry().state;
+        self.commit_draft(|draft| config::change_config(state, draft, class, None))
+            .map_err(ConfigError::Store)?
+    }
+
+    /// Stores an upload as the candidate of its class, replacing any previous candidate. The active version
+    /// is not affected. An artifact that was rolled back can be a candidate.
+    ///
+    /// Blocks while a component is compiled, so do not call it on an async thread.
+    ///
+    /// # Errors
+    /// Fails like [`register`](Self::register). Also fails if the class has no active version, the upload
+    /// equals the active version, or there are too many candidates.
+    fn put_candidate(&self, source: Source) -> Result<Registered, RegisterError> {
+        let Source::Upload { class, .. } = source.clone() else {
+            let reason = "a candidate must be uploaded; files in the plugin directory are activated directly";
+            return Err(RegisterError::Rejected(reason.to_owned()));
+        };
+        let state = &self.registry().state;
+        let result = register::prepare_upload(state, source).and_then(|(_, incoming)| {
+            self.commit_draft(|draft| candidates::put_candidate(state, draft, &class, &incoming))
+                .map_err(RegisterError::Store)?
+        });
+        match &result {
+            Ok(registered) => {
+                info!(%class, sha256 = registered.sha256, "candidate is running in shadow mode")
+            }
+            Err(error) => warn!(%class, %error, "candidate rejected; nothing was changed"),
+        }
+        result
+    }
+
+    /// Activates the candidate of a class, with the configuration uploaded with it. This is a normal
+    /// registration: the artifact is validated again and put on trial, and the previous version is retained.
+    ///
+    /// # Errors
+    /// Returns [`RegisterError::NoCandidate`], or fails like [`register`](Self::register). The candidate and
+    /// the active version are then unchanged.
+    fn promote(&self, class: &ClassName, by: &str, force: bool) -> Result<Registered, RegisterError> {
+        let state = &self.registry().state;
+        self.commit_draft(|draft| candidates::promote(state, draft, class, by, force))
+            .map_err(RegisterError::Store)?
+    }
+
+    /// Removes the candidate of a class.
+    ///
+    /// # Errors
+    /// Fails if there is no candidate or the removal cannot be persisted.
+    fn remove_candidate(&self, class: &ClassName) -> Result<(), RemoveError> {
+        let committed = self.commit_draft(|draft| match candidates::remove_candidate(draft, class) {
+            true => Ok(()),
+            false => Err(RemoveError::NoCandidate(class.clone())),
+        });
+        committed.map_err(RemoveError::Store)?
+    }
+}
+
+/// For a registry that is used alone. It keeps no audit records of requests.
+impl ClassRequests for Registry {
+    fn registry(&self) -> &Registry {
+        self
+    }
+
+    fn commit_draft<T, E>(&self, edit: impl FnMut(&mut Draft) -> Result<T, E>) -> io::Result<Result<T, E>> {
+        if self.state.sharing.get().is_some() {
+            return Err(io::Error::other("a shared registry changes only through its committer"));
+        }
+        automatic::commit(&self.state, Cause::Request, edit)
+    }
+}
