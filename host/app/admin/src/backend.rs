@@ -10,35 +10,31 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use schemars::JsonSchema;
 use serde::Serialize;
-use serde_json::Value;
 use weir_broker::usage::BrokerUsage;
 use weir_broker::{Broker, BrokerMetrics, Measured};
-use weir_filter::Binding;
-use weir_inspect::{BacklogAnalysis, Diagnosis, Inspector, Replay, Start, SubscriptionRoles, ToolError};
+use weir_inspect::{BacklogAnalysis, Diagnosis, Inspector, ToolError};
 use weir_listing::{AcceptedQuery, ListResponse, Listing};
 use weir_model::GatewayReport;
-use weir_pipeline::{SchemaSource, SubscriptionFilterStats};
+use weir_pipeline::SubscriptionFilterStats;
+use weir_plan::Cluster;
 use weir_pulsar_gateway::Gateway;
-use weir_types::access::Permission;
-use weir_types::{Mode, NamespaceName, Position, SeekTo, TopicName};
+use weir_types::{NamespaceName, Position, SeekTo, TopicName};
 
-use crate::Shared;
 use crate::http::errors::ApiResult;
-use crate::pulsar::lookup::partition_names;
 use crate::weir::quarantine::{MessageId, Quarantine};
 
 /// The mode in which Pulsar clients are served.
-pub struct PulsarBackend(pub(crate) Box<dyn Backend>);
+pub struct PulsarBackend(pub(crate) Arc<dyn Backend>);
 
 impl PulsarBackend {
     /// The embedded broker, whose topics are in the index of `listing`.
     pub fn embedded(broker: Arc<Broker>, listing: Arc<Listing>) -> Self {
-        Self(Box::new(embedded::EmbeddedBackend { broker, listing }))
+        Self(Arc::new(embedded::EmbeddedBackend { broker, listing }))
     }
 
     /// The cluster behind a gateway.
     pub fn gateway(gateway: Arc<Gateway>) -> Self {
-        Self(Box::new(gateway::GatewayBackend(gateway)))
+        Self(Arc::new(gateway::GatewayBackend(gateway)))
     }
 }
 
@@ -46,7 +42,7 @@ impl PulsarBackend {
 ///
 /// The futures are boxed by hand. Under the lifetime bounds of `async_trait`, the compiler proves again for each method that
 /// the whole broker is `Send`, which takes minutes.
-pub(crate) trait Backend: Send + Sync {
+pub(crate) trait Backend: Cluster {
     /// Returns `embedded` or `gateway`.
     fn mode(&self) -> &'static str;
 
@@ -62,20 +58,7 @@ pub(crate) trait Backend: Send + Sync {
     /// Returns the status of a gateway's brokers, connections and subscriptions.
     fn gateway_status(&self) -> BoxFuture<'_, Option<GatewayReport>>;
 
-    /// Returns whether a role that is not a superuser has a permission.
-    fn is_granted<'a>(
-        &'a self,
-        role: &'a str,
-        permission: &'a Permission,
-    ) -> BoxFuture<'a, Result<bool, ToolError>>;
-
     fn tenants(&self) -> BoxFuture<'_, Result<Vec<String>, ToolError>>;
-
-    /// Returns the namespaces of a tenant, or of all tenants.
-    fn namespaces<'a>(
-        &'a self,
-        tenant: Option<&'a str>,
-    ) -> BoxFuture<'a, Result<Vec<NamespaceName>, ToolError>>;
 
     /// Returns whether a namespace is known not to exist. Otherwise its listing may still find that out.
     fn lacks_namespace(&self, namespace: &NamespaceName) -> bool;
@@ -86,34 +69,8 @@ pub(crate) trait Backend: Send + Sync {
     /// Lists topics through the lister.
     fn list(&self, query: AcceptedQuery) -> BoxFuture<'_, ApiResult<ListResponse>>;
 
-    /// Lists topics without the lister, including system topics.
-    fn all_topics(&self, namespace: NamespaceName, mode: Mode) -> BoxFuture<'_, ApiResult<ListResponse>>;
-
-    /// Returns the topics that are known without a request, on which two patterns must not overlap.
-    fn known_topics(&self) -> Vec<TopicName>;
-
     /// Returns what is known of a base topic without a request, and without loading it.
     fn topic_details<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Option<TopicDetails>>;
-
-    /// Returns the number of partitions, or `None` if the name is not that of a partitioned topic.
-    fn partition_count<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<Option<u32>, ToolError>>;
-
-    /// Returns the statistics in Pulsar's format, with the reasons for paused subscriptions.
-    fn stats<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<Value, ToolError>>;
-
-    /// Returns the position after the last entry of each ledger, oldest first.
-    fn ledger_ends<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<Vec<Position>, ToolError>>;
-
-    /// Opens the stored messages. Filters see `subscription` and its properties.
-    fn replay<'a>(
-        &'a self,
-        topic: &'a TopicName,
-        subscription: Option<&'a str>,
-        start: Start,
-    ) -> BoxFuture<'a, Result<Replay, ToolError>>;
-
-    /// Returns the schemas of one topic, as filters see them.
-    fn schema_source(&self) -> Arc<dyn SchemaSource>;
 
     /// Returns the first stored entry that a subscription has not acknowledged, if there is one.
     fn first_unacknowledged<'a>(
@@ -144,14 +101,6 @@ pub(crate) trait Backend: Send + Sync {
         force: bool,
     ) -> BoxFuture<'a, Result<(), ToolError>>;
 
-    /// Returns the roles that use a subscription. Reading the recorded one can cost a request.
-    fn roles<'a>(
-        &'a self,
-        topic: &'a TopicName,
-        subscription: &'a str,
-        with_record: bool,
-    ) -> BoxFuture<'a, Result<SubscriptionRoles, ToolError>>;
-
     /// Records the role that a subscription serves.
     fn assign_role<'a>(
         &'a self,
@@ -159,14 +108,6 @@ pub(crate) trait Backend: Send + Sync {
         subscription: &'a str,
         role: &'a str,
     ) -> BoxFuture<'a, Result<(), ToolError>>;
-
-    /// Returns the warnings about a binding that apply only in this mode.
-    fn binding_warnings<'a>(
-        &'a self,
-        admin: &'a Shared,
-        binding: &'a Binding,
-        reads_consumer: bool,
-    ) -> BoxFuture<'a, ApiResult<Vec<String>>>;
 
     fn quarantine(&self) -> &dyn Quarantine;
 
@@ -190,11 +131,12 @@ pub(crate) trait Backend: Send + Sync {
 
     /// Returns the statistics of the filtered subscriptions, sorted by name. Blocks briefly.
     fn filter_stats(&self) -> Vec<SubscriptionFilterStats>;
+}
 
-    /// Returns the partitions of a partitioned topic, or else the name itself, which need not exist.
-    fn partitions<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<Vec<TopicName>, ToolError>> {
-        Box::pin(async move { Ok(partition_names(topic, self.partition_count(topic).await?)) })
-    }
+fn served_topics(backend: &dyn Backend) -> Vec<TopicName> {
+    let mut topics = Vec::new();
+    backend.visit_subscriptions(&mut |topic, _, _| topics.push(topic.base()));
+    topics
 }
 
 pub(crate) struct TopicDetails {

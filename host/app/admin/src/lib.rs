@@ -37,6 +37,7 @@ use weir_inspect::DryRuns;
 use weir_listing::Listing;
 use weir_net::memory::Pool;
 use weir_net::{AdvertisedAddress, Limits, Listener, Metrics, ServiceUrls};
+use weir_plan::{Groups, Instance};
 use weir_registry::Registry;
 use weir_state::SharedState;
 use weir_store::Records;
@@ -149,6 +150,29 @@ pub struct Admin {
 impl Admin {
     fn backend(&self) -> &dyn Backend {
         &*self.backend.0
+    }
+
+    /// Returns the parts that planning uses.
+    fn instance(&self) -> Instance {
+        let groups: Option<Arc<dyn Groups>> = match (self.rocketmq_gateway.clone(), self.rocketmq.clone()) {
+            (Some(gateway), _) => Some(Arc::new(gateway)),
+            (None, Some(embedded)) => Some(embedded),
+            (None, None) => None,
+        };
+        Instance {
+            cluster: Arc::<dyn Backend>::clone(&self.backend.0),
+            groups,
+            extensions: Arc::clone(&self.extensions),
+            bindings: Arc::clone(&self.bindings),
+            listing: Arc::clone(&self.listing),
+            committer: Arc::clone(&self.committer),
+            audit: self.audit.clone(),
+            scans: self.permits.scans.clone(),
+            stop: self.stop.clone(),
+            has_authentication: self.authenticator.is_enabled(),
+            consumer_filters: self.options.consumer_filters,
+            max_artifact_size: self.options.max_artifact_size.0,
+        }
     }
 
     /// Applies what other instances have just changed.
@@ -267,7 +291,7 @@ fn extension_routes() -> Api {
         .merge(logs::routes())
         .merge(tables::routes())
         .merge(bindings::routes())
-        .merge(preview::routes::routes())
+        .merge(preview::routes())
         .merge(history::routes())
         .merge(manifest::routes())
         .merge(lister::routes())

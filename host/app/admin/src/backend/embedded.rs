@@ -8,16 +8,16 @@ use futures_util::future::BoxFuture;
 use serde_json::{Value, json};
 use weir_broker::usage::BrokerUsage;
 use weir_broker::{Broker, BrokerError, Measured};
-use weir_filter::Binding;
 use weir_inspect::{BacklogAnalysis, Diagnosis, Inspector, Replay, Start, SubscriptionRoles, ToolError};
 use weir_listing::{AcceptedQuery, ListResponse, Listing};
 use weir_model::GatewayReport;
 use weir_pipeline::{SchemaSource, SubscriptionFilterStats};
+use weir_plan::{Cluster, PlanResult};
+use weir_pulsar_gateway::Gateway;
 use weir_types::access::Permission;
 use weir_types::{Mode, NamespaceName, Position, SeekTo, TopicName};
 
 use super::{Backend, Findings, TopicActivity, TopicDetails, Totals};
-use crate::Shared;
 use crate::http::errors::{ApiError, ApiResult};
 use crate::pulsar::lookup::partition_names;
 use crate::weir::quarantine::{MessageId, Quarantine, topic_of_message};
@@ -30,37 +30,13 @@ pub(super) struct EmbeddedBackend {
     pub(super) listing: Arc<Listing>,
 }
 
-impl Backend for EmbeddedBackend {
-    fn mode(&self) -> &'static str {
-        "embedded"
-    }
-
-    fn embedded(&self) -> Option<&Arc<Broker>> {
-        Some(&self.broker)
-    }
-
-    fn inspector(&self) -> &Inspector {
-        self.broker.inspector()
-    }
-
-    fn unready_reason(&self) -> BoxFuture<'_, Option<String>> {
-        Box::pin(async move { None })
-    }
-
-    fn gateway_status(&self) -> BoxFuture<'_, Option<GatewayReport>> {
-        Box::pin(async move { None })
-    }
-
+impl Cluster for EmbeddedBackend {
     fn is_granted<'a>(
         &'a self,
         role: &'a str,
         permission: &'a Permission,
     ) -> BoxFuture<'a, Result<bool, ToolError>> {
         Box::pin(async move { Ok(self.broker.is_granted(role, permission)) })
-    }
-
-    fn tenants(&self) -> BoxFuture<'_, Result<Vec<String>, ToolError>> {
-        Box::pin(async move { Ok(self.broker.tenants()) })
     }
 
     fn namespaces<'a>(
@@ -78,36 +54,12 @@ impl Backend for EmbeddedBackend {
         })
     }
 
-    fn lacks_namespace(&self, namespace: &NamespaceName) -> bool {
-        !self.broker.has_namespace(namespace)
-    }
-
-    fn check_bundle(&self, namespace: &NamespaceName, bundle: &str) -> ApiResult<()> {
-        if bundle.trim() == BUNDLE {
-            return Ok(());
-        }
-        let reason = format!("{namespace} has no bundle {bundle:?}; its only bundle is {BUNDLE}");
-        Err(ApiError::new(StatusCode::PRECONDITION_FAILED, reason))
-    }
-
-    fn list(&self, query: AcceptedQuery) -> BoxFuture<'_, ApiResult<ListResponse>> {
-        Box::pin(async move { Ok(self.listing.prepare(self.listing.index(), query).await?.finish().await?) })
-    }
-
-    fn all_topics(&self, namespace: NamespaceName, mode: Mode) -> BoxFuture<'_, ApiResult<ListResponse>> {
+    fn all_topics(&self, namespace: NamespaceName, mode: Mode) -> BoxFuture<'_, PlanResult<ListResponse>> {
         Box::pin(async move { Ok(self.listing.all(namespace, mode).await?) })
     }
 
     fn known_topics(&self) -> Vec<TopicName> {
         self.broker.topic_names()
-    }
-
-    fn topic_details<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Option<TopicDetails>> {
-        Box::pin(async move {
-            let info = self.broker.info(topic)?;
-            let activity = activity(&self.broker, topic, info.partitions).await;
-            Some(TopicDetails { properties: info.properties, activity })
-        })
     }
 
     fn partition_count<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<Option<u32>, ToolError>> {
@@ -139,6 +91,73 @@ impl Backend for EmbeddedBackend {
 
     fn schema_source(&self) -> Arc<dyn SchemaSource> {
         self.broker.schema_source()
+    }
+
+    fn roles<'a>(
+        &'a self,
+        topic: &'a TopicName,
+        subscription: &'a str,
+        _: bool,
+    ) -> BoxFuture<'a, Result<SubscriptionRoles, ToolError>> {
+        Box::pin(async move { Ok(self.broker.topic(topic, false).await?.roles(subscription).await?) })
+    }
+
+    fn served_topics(&self) -> Vec<TopicName> {
+        super::served_topics(self)
+    }
+
+    fn gateway(&self) -> Option<&Gateway> {
+        None
+    }
+}
+
+impl Backend for EmbeddedBackend {
+    fn mode(&self) -> &'static str {
+        "embedded"
+    }
+
+    fn embedded(&self) -> Option<&Arc<Broker>> {
+        Some(&self.broker)
+    }
+
+    fn inspector(&self) -> &Inspector {
+        self.broker.inspector()
+    }
+
+    fn unready_reason(&self) -> BoxFuture<'_, Option<String>> {
+        Box::pin(async move { None })
+    }
+
+    fn gateway_status(&self) -> BoxFuture<'_, Option<GatewayReport>> {
+        Box::pin(async move { None })
+    }
+
+    fn tenants(&self) -> BoxFuture<'_, Result<Vec<String>, ToolError>> {
+        Box::pin(async move { Ok(self.broker.tenants()) })
+    }
+
+    fn lacks_namespace(&self, namespace: &NamespaceName) -> bool {
+        !self.broker.has_namespace(namespace)
+    }
+
+    fn check_bundle(&self, namespace: &NamespaceName, bundle: &str) -> ApiResult<()> {
+        if bundle.trim() == BUNDLE {
+            return Ok(());
+        }
+        let reason = format!("{namespace} has no bundle {bundle:?}; its only bundle is {BUNDLE}");
+        Err(ApiError::new(StatusCode::PRECONDITION_FAILED, reason))
+    }
+
+    fn list(&self, query: AcceptedQuery) -> BoxFuture<'_, ApiResult<ListResponse>> {
+        Box::pin(async move { Ok(self.listing.prepare(self.listing.index(), query).await?.finish().await?) })
+    }
+
+    fn topic_details<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Option<TopicDetails>> {
+        Box::pin(async move {
+            let info = self.broker.info(topic)?;
+            let activity = activity(&self.broker, topic, info.partitions).await;
+            Some(TopicDetails { properties: info.properties, activity })
+        })
     }
 
     fn first_unacknowledged<'a>(
@@ -185,15 +204,6 @@ impl Backend for EmbeddedBackend {
         })
     }
 
-    fn roles<'a>(
-        &'a self,
-        topic: &'a TopicName,
-        subscription: &'a str,
-        _: bool,
-    ) -> BoxFuture<'a, Result<SubscriptionRoles, ToolError>> {
-        Box::pin(async move { Ok(self.broker.topic(topic, false).await?.roles(subscription).await?) })
-    }
-
     fn assign_role<'a>(
         &'a self,
         topic: &'a TopicName,
@@ -203,15 +213,6 @@ impl Backend for EmbeddedBackend {
         Box::pin(
             async move { Ok(self.broker.topic(topic, false).await?.assign_role(subscription, role).await?) },
         )
-    }
-
-    fn binding_warnings<'a>(
-        &'a self,
-        _: &'a Shared,
-        _: &'a Binding,
-        _: bool,
-    ) -> BoxFuture<'a, ApiResult<Vec<String>>> {
-        Box::pin(async move { Ok(Vec::new()) })
     }
 
     fn quarantine(&self) -> &dyn Quarantine {

@@ -6,50 +6,22 @@ use futures_util::future::BoxFuture;
 use serde_json::{Value, json};
 use weir_broker::usage::BrokerUsage;
 use weir_broker::{Broker, BrokerMetrics, Measured};
-use weir_filter::Binding;
 use weir_inspect::{BacklogAnalysis, Diagnosis, Inspector, Replay, Start, SubscriptionRoles, ToolError};
 use weir_listing::{AcceptedQuery, ListResponse};
 use weir_model::{GatewayDetails, GatewayReport, GatewaySubscription};
 use weir_pipeline::{SchemaSource, SubscriptionFilterStats};
+use weir_plan::{Cluster, PlanResult};
 use weir_pulsar_gateway::Gateway;
 use weir_types::access::Permission;
 use weir_types::{Mode, NamespaceName, Position, SeekTo, TopicName};
 
 use super::{Backend, Findings, TopicDetails, Totals};
-use crate::Shared;
 use crate::http::errors::{ApiError, ApiResult};
-use crate::weir::preview::gateway::warnings;
 use crate::weir::quarantine::{MessageId, Quarantine};
 
 pub(super) struct GatewayBackend(pub(super) Arc<Gateway>);
 
-impl Backend for GatewayBackend {
-    fn mode(&self) -> &'static str {
-        "gateway"
-    }
-
-    fn embedded(&self) -> Option<&Arc<Broker>> {
-        None
-    }
-
-    fn inspector(&self) -> &Inspector {
-        self.0.inspector()
-    }
-
-    fn unready_reason(&self) -> BoxFuture<'_, Option<String>> {
-        Box::pin(async move { self.0.cluster_error().await })
-    }
-
-    fn gateway_status(&self) -> BoxFuture<'_, Option<GatewayReport>> {
-        Box::pin(async move {
-            let (cluster_error, status) = tokio::join!(self.0.cluster_error(), self.0.status_with_advice());
-            let mut report = GatewayReport::default();
-            (report.status, report.namespaces) =
-                (GatewayDetails { cluster_error, ..status }, self.0.indexed_namespaces());
-            Some(report)
-        })
-    }
-
+impl Cluster for GatewayBackend {
     fn is_granted<'a>(
         &'a self,
         role: &'a str,
@@ -64,10 +36,6 @@ impl Backend for GatewayBackend {
         })
     }
 
-    fn tenants(&self) -> BoxFuture<'_, Result<Vec<String>, ToolError>> {
-        Box::pin(async move { self.0.tenants().await })
-    }
-
     fn namespaces<'a>(
         &'a self,
         tenant: Option<&'a str>,
@@ -75,28 +43,12 @@ impl Backend for GatewayBackend {
         Box::pin(async move { self.0.namespaces(tenant).await })
     }
 
-    fn lacks_namespace(&self, _: &NamespaceName) -> bool {
-        false
-    }
-
-    fn check_bundle(&self, _: &NamespaceName, _: &str) -> ApiResult<()> {
-        Err(ApiError::unsupported("a gateway cannot list one bundle; use the cluster's admin URL"))
-    }
-
-    fn list(&self, query: AcceptedQuery) -> BoxFuture<'_, ApiResult<ListResponse>> {
-        Box::pin(async move { Ok(Gateway::list(&self.0, query).await?) })
-    }
-
-    fn all_topics(&self, namespace: NamespaceName, mode: Mode) -> BoxFuture<'_, ApiResult<ListResponse>> {
+    fn all_topics(&self, namespace: NamespaceName, mode: Mode) -> BoxFuture<'_, PlanResult<ListResponse>> {
         Box::pin(async move { Ok(self.0.all_topics(namespace, mode).await?) })
     }
 
     fn known_topics(&self) -> Vec<TopicName> {
         self.0.filtered_topics()
-    }
-
-    fn topic_details<'a>(&'a self, _: &'a TopicName) -> BoxFuture<'a, Option<TopicDetails>> {
-        Box::pin(async move { None })
     }
 
     fn partition_count<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<Option<u32>, ToolError>> {
@@ -132,6 +84,71 @@ impl Backend for GatewayBackend {
 
     fn schema_source(&self) -> Arc<dyn SchemaSource> {
         self.0.schema_source()
+    }
+
+    fn roles<'a>(
+        &'a self,
+        topic: &'a TopicName,
+        subscription: &'a str,
+        with_record: bool,
+    ) -> BoxFuture<'a, Result<SubscriptionRoles, ToolError>> {
+        Box::pin(self.0.roles(topic, subscription, with_record))
+    }
+
+    fn served_topics(&self) -> Vec<TopicName> {
+        super::served_topics(self)
+    }
+
+    fn gateway(&self) -> Option<&Gateway> {
+        Some(&self.0)
+    }
+}
+
+impl Backend for GatewayBackend {
+    fn mode(&self) -> &'static str {
+        "gateway"
+    }
+
+    fn embedded(&self) -> Option<&Arc<Broker>> {
+        None
+    }
+
+    fn inspector(&self) -> &Inspector {
+        self.0.inspector()
+    }
+
+    fn unready_reason(&self) -> BoxFuture<'_, Option<String>> {
+        Box::pin(async move { self.0.cluster_error().await })
+    }
+
+    fn gateway_status(&self) -> BoxFuture<'_, Option<GatewayReport>> {
+        Box::pin(async move {
+            let (cluster_error, status) = tokio::join!(self.0.cluster_error(), self.0.status_with_advice());
+            let mut report = GatewayReport::default();
+            (report.status, report.namespaces) =
+                (GatewayDetails { cluster_error, ..status }, self.0.indexed_namespaces());
+            Some(report)
+        })
+    }
+
+    fn tenants(&self) -> BoxFuture<'_, Result<Vec<String>, ToolError>> {
+        Box::pin(async move { self.0.tenants().await })
+    }
+
+    fn lacks_namespace(&self, _: &NamespaceName) -> bool {
+        false
+    }
+
+    fn check_bundle(&self, _: &NamespaceName, _: &str) -> ApiResult<()> {
+        Err(ApiError::unsupported("a gateway cannot list one bundle; use the cluster's admin URL"))
+    }
+
+    fn list(&self, query: AcceptedQuery) -> BoxFuture<'_, ApiResult<ListResponse>> {
+        Box::pin(async move { Ok(Gateway::list(&self.0, query).await?) })
+    }
+
+    fn topic_details<'a>(&'a self, _: &'a TopicName) -> BoxFuture<'a, Option<TopicDetails>> {
+        Box::pin(async move { None })
     }
 
     fn first_unacknowledged<'a>(
@@ -173,15 +190,6 @@ impl Backend for GatewayBackend {
         Box::pin(async move { self.0.delete_subscription(topic, subscription, force).await })
     }
 
-    fn roles<'a>(
-        &'a self,
-        topic: &'a TopicName,
-        subscription: &'a str,
-        with_record: bool,
-    ) -> BoxFuture<'a, Result<SubscriptionRoles, ToolError>> {
-        Box::pin(self.0.roles(topic, subscription, with_record))
-    }
-
     fn assign_role<'a>(
         &'a self,
         topic: &'a TopicName,
@@ -189,15 +197,6 @@ impl Backend for GatewayBackend {
         role: &'a str,
     ) -> BoxFuture<'a, Result<(), ToolError>> {
         Box::pin(async move { self.0.assign_role(topic, subscription, role).await })
-    }
-
-    fn binding_warnings<'a>(
-        &'a self,
-        admin: &'a Shared,
-        binding: &'a Binding,
-        reads_consumer: bool,
-    ) -> BoxFuture<'a, ApiResult<Vec<String>>> {
-        Box::pin(async move { warnings(admin, &self.0, binding, reads_consumer).await })
     }
 
     fn quarantine(&self) -> &dyn Quarantine {

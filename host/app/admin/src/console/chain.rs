@@ -5,9 +5,9 @@ use serde::Serialize;
 use serde_json::Value;
 use weir_filter::{Binding, ChainActivity, FilterRef, OnFailure};
 use weir_model::VerdictCounts;
+use weir_plan::ownership::tenant_of;
 
 use crate::http::access::Access;
-use crate::weir::ownership::tenant_of;
 
 /// The filters that apply, with this instance's counts since they last changed.
 #[derive(Serialize, JsonSchema)]

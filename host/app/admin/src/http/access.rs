@@ -8,6 +8,8 @@ use axum::http::request::Parts;
 use tracing::info;
 use weir_auth::{Announcer, Caller};
 use weir_model::AuditRecord;
+use weir_plan::Requester;
+use weir_types::TopicName;
 use weir_types::access::Permission;
 
 use super::announced::Announced;
@@ -35,6 +37,25 @@ impl FromRequestParts<Shared> for Access {
 }
 
 impl Access {
+    pub(crate) fn requester(&self) -> Requester {
+        Requester {
+            instance: self.admin.instance(),
+            caller: self.caller.clone(),
+            address: self.peer.address,
+            may_bind: self.may_bind,
+        }
+    }
+
+    /// See [`Requester::require_originals`].
+    pub(crate) async fn require_originals(&self, topic: &TopicName) -> ApiResult<()> {
+        Ok(self.requester().require_originals(topic).await?)
+    }
+
+    /// See [`Requester::require_any_subscription`].
+    pub(crate) async fn require_any_subscription(&self, topic: &TopicName) -> ApiResult<()> {
+        Ok(self.requester().require_any_subscription(topic).await?)
+    }
+
     /// Returns whether the caller has a permission. A gateway asks its cluster.
     pub(crate) async fn has(&self, permission: &Permission) -> ApiResult<bool> {
         Ok(self.caller.is_superuser

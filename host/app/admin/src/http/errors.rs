@@ -13,6 +13,7 @@ use weir_broker::BrokerError;
 use weir_filter::BindingError;
 use weir_inspect::ToolError;
 use weir_listing::ListError;
+use weir_plan::{ErrorKind, PlanError};
 use weir_pulsar_gateway::AdminListError;
 use weir_registry::{ActivateError, ConfigError, RegisterError, RemoveError, RollbackError};
 use weir_schema::SchemaError;
@@ -177,21 +178,31 @@ impl From<BrokerError> for ApiError {
     }
 }
 
+impl From<PlanError> for ApiError {
+    fn from(PlanError { kind, reason }: PlanError) -> Self {
+        let status = match kind {
+            ErrorKind::Forbidden => StatusCode::FORBIDDEN,
+            ErrorKind::TimedOut => StatusCode::GATEWAY_TIMEOUT,
+            ErrorKind::NotFound => StatusCode::NOT_FOUND,
+            ErrorKind::Precondition => StatusCode::PRECONDITION_FAILED,
+            ErrorKind::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
+            ErrorKind::Malformed => StatusCode::BAD_REQUEST,
+            ErrorKind::Conflict => StatusCode::CONFLICT,
+            ErrorKind::Invalid => StatusCode::UNPROCESSABLE_ENTITY,
+            ErrorKind::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+            ErrorKind::Internal => StatusCode::INTERNAL_SERVER_ERROR,
+            ErrorKind::Busy => StatusCode::TOO_MANY_REQUESTS,
+        };
+        Self::new(status, reason)
+    }
+}
+
 impl From<ToolError> for ApiError {
     fn from(error: ToolError) -> Self {
-        let status = match &error {
-            ToolError::TopicNotFound(_)
-            | ToolError::SubscriptionNotFound(_)
-            | ToolError::MessageNotFound(_)
-            | ToolError::NotQuarantined(_) => StatusCode::NOT_FOUND,
-            ToolError::ConsumerBusy(_) | ToolError::NotAllowed(_) => StatusCode::CONFLICT,
-            ToolError::Invalid(_) | ToolError::TooMany(_) => StatusCode::UNPROCESSABLE_ENTITY,
-            ToolError::InvalidName(error) => name_status(error),
-            ToolError::TooSlow(_) => StatusCode::GATEWAY_TIMEOUT,
-            ToolError::Aborted(_) | ToolError::Cluster(_) => StatusCode::SERVICE_UNAVAILABLE,
-            ToolError::Embedded(_) => return BrokerError::from(error).into(),
-        };
-        Self::new(status, error.to_string())
+        match error {
+            ToolError::Embedded(_) => BrokerError::from(error).into(),
+            error => PlanError::from(error).into(),
+        }
     }
 }
 
@@ -203,43 +214,19 @@ impl From<StoreError> for ApiError {
 
 impl From<BindingError> for ApiError {
     fn from(error: BindingError) -> Self {
-        let status = match &error {
-            BindingError::Conflict { .. } | BindingError::DefinedInFile { .. } => StatusCode::CONFLICT,
-            BindingError::Filter(_) | BindingError::TooManyBindings => StatusCode::UNPROCESSABLE_ENTITY,
-            BindingError::Changed { .. } => StatusCode::PRECONDITION_FAILED,
-            BindingError::Store(_) => StatusCode::INTERNAL_SERVER_ERROR,
-            _ => StatusCode::BAD_REQUEST,
-        };
-        Self::new(status, error.to_string())
+        PlanError::from(error).into()
     }
 }
 
 impl From<ListError> for ApiError {
     fn from(error: ListError) -> Self {
-        let status = match &error {
-            ListError::BadPattern { .. }
-            | ListError::TooManyProperties { .. }
-            | ListError::PropertyTooLong { .. }
-            // The client can succeed by requesting fewer topics.
-            | ListError::TooManyTopics { .. }
-            | ListError::ResponseTooLarge { .. } => StatusCode::BAD_REQUEST,
-            ListError::TooManyListings { .. }
-            | ListError::TooManyWaiting { .. }
-            | ListError::MemoryTimeout { .. } => StatusCode::TOO_MANY_REQUESTS,
-            ListError::Aborted => StatusCode::SERVICE_UNAVAILABLE,
-            _ => StatusCode::INTERNAL_SERVER_ERROR,
-        };
-        Self::new(status, error.to_string())
+        PlanError::from(error).into()
     }
 }
 
 impl From<AdminListError> for ApiError {
     fn from(error: AdminListError) -> Self {
-        match error {
-            AdminListError::NoNamespace => Self::not_found(error.to_string()),
-            AdminListError::Cluster(reason) => Self::new(StatusCode::SERVICE_UNAVAILABLE, reason),
-            AdminListError::Listing(error) => error.into(),
-        }
+        PlanError::from(error).into()
     }
 }
 

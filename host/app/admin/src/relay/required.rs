@@ -5,6 +5,7 @@ use axum::http::request::Parts;
 use serde_json::Value;
 use weir_auth::Caller;
 use weir_filter::consumer_filter::PROPERTY;
+use weir_plan::reader::refuse_if_applied;
 use weir_types::TopicName;
 
 use super::{Peer, decode};
@@ -12,7 +13,6 @@ use crate::Shared;
 use crate::http::access::Access;
 use crate::http::auth;
 use crate::http::errors::ApiResult;
-use crate::weir::required::refuse_if_applied;
 
 /// The topic property that makes a topic a shadow of another.
 const SHADOW_SOURCE: &str = "PULSAR.SHADOW_SOURCE";
@@ -69,7 +69,7 @@ pub(super) async fn check(admin: &Shared, peer: &Peer, parts: &Parts, body: &[u8
     };
     let all = admin.bindings.policy_of_all_topics(&prefix, access.caller.role.as_deref());
     let relevant = all.lifting(|name| name.tenant().is_some_and(|tenant| !segments.contains(&tenant)));
-    refuse_if_applied(&access.lift_own(relevant).await?)
+    Ok(refuse_if_applied(&access.requester().lift_own(relevant).await?)?)
 }
 
 /// Returns whether a change makes the cluster copy the messages of the topic or namespace in its path.

@@ -8,23 +8,21 @@ use axum::Json;
 use axum::http::StatusCode;
 use parking_lot::Mutex;
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
+use serde::Deserialize;
+use sha2::Digest as _;
 use weir_auth::Announcer;
 use weir_commit::Recorded;
 use weir_model::AuditRecord;
+use weir_plan::audit::of_class;
 use weir_registry::ClassChange;
 use weir_types::access::Permission;
-use weir_types::{ClassName, TopicName};
+use weir_types::TopicName;
 
 use super::extensions::blocking;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult, check_limit};
 use crate::http::extractors::QueryParams;
 use crate::http::route_builder::{Api, get};
-
-/// The detail of an `extension.rollback` that only accepts one.
-pub(crate) const ACCEPTANCE: &str = "accepts the automatic rollback";
 
 const DEFAULT_AGE: Duration = Duration::from_secs(30 * 24 * 3600);
 
@@ -105,23 +103,8 @@ pub(crate) async fn change_class<T: Send + 'static, E: Into<ApiError>>(
     committed.await?
 }
 
-/// Returns the start of a record about a class.
-pub(crate) fn of_class(class: &ClassName) -> AuditRecord {
-    AuditRecord {
-        target: class.to_string(),
-        tenant: class.tenant().map(str::to_owned),
-        ..AuditRecord::default()
-    }
-}
-
 /// Returns a record about a topic.
 pub(crate) fn of_topic(topic: &TopicName, detail: String) -> AuditRecord {
     let (target, tenant) = (topic.to_string(), Some(topic.namespace().tenant().to_owned()));
     AuditRecord { target, tenant, detail: Some(detail), ..AuditRecord::default() }
-}
-
-/// Returns the SHA-256 of the request body that held a value, or else of the value as JSON, in hex. A removal has none.
-pub(crate) fn digest(value: Option<&impl Serialize>, request: Option<&[u8]>) -> Option<String> {
-    let json = serde_json::to_vec(value?).ok()?;
-    Some(format!("{:x}", Sha256::digest(request.unwrap_or(&json))))
 }

@@ -4,18 +4,17 @@ use axum::Json;
 use axum::http::StatusCode;
 use schemars::JsonSchema;
 use serde::Deserialize;
-use serde::de::IgnoredAny;
 use weir_commit::Proposal;
-use weir_filter::{Binding, BindingId, Change, FilterRef, OnFailure, Origin, RequiredName, Target, revision};
+use weir_filter::{
+    Binding, BindingId, Change, RequiredName, Target, owner_of, revision,
+};
 use weir_model::{BindingChange, BindingDetails};
-use weir_registry::Registry;
-use weir_types::{ClassName, Form, TopicName};
+use weir_plan::audit;
+use weir_plan::bindings::{BindingRequest, details, overridden, target};
+use weir_types::TopicName;
 
 use super::commit::in_turn;
 use super::extensions::blocking;
-use super::ownership::{check_ownership, check_quota, owner_of, tenant_of};
-use super::table_uses::check_own_tables;
-use super::{recorder, required};
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::{NoBody, QueryParams, RequestBody, from_json};
@@ -70,56 +69,6 @@ struct Condition {
     expect: Option<String>,
 }
 
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case")]
-pub(crate) struct BindingRequest {
-    topic: Option<TopicName>,
-    pattern: Option<String>,
-    /// RocketMQ `topic@group`.
-    group: Option<String>,
-    subscription: Option<String>,
-    #[schemars(with = "Vec<weir_model::Filter>")]
-    filters: Vec<FilterRef>,
-    #[serde(default)]
-    on_failure: OnFailure,
-    /// Whether the binding of a RocketMQ group also applies after a consumer's own expression or class.
-    #[serde(default)]
-    all_consumers: bool,
-    /// The name of a required binding: `NAME` for a superuser's, or `NAME@TENANT`.
-    required: Option<RequiredName>,
-    /// The roles to which a required binding does not apply.
-    #[serde(default)]
-    except_roles: Vec<String>,
-    /// Ignored, so that a listed binding can be sent back.
-    #[serde(default, rename = "origin")]
-    #[schemars(with = "Option<String>")]
-    _origin: IgnoredAny,
-    /// Ignored, so that a listed binding can be sent back.
-    #[serde(default, rename = "revision")]
-    #[schemars(with = "Option<String>")]
-    _revision: IgnoredAny,
-}
-
-impl BindingRequest {
-    pub(crate) fn into_binding(self) -> ApiResult<Binding> {
-        Ok(Binding {
-            target: target(self.topic, self.pattern, self.group)?,
-            subscription: self.subscription,
-            filters: self.filters,
-            on_failure: self.on_failure,
-            all_consumers: self.all_consumers,
-            required: self.required,
-            except_roles: self.except_roles,
-            origin: Origin::Rest,
-        })
-    }
-}
-
-/// Returns a binding in the form of the API.
-pub(crate) fn details(binding: &Binding) -> BindingDetails {
-    serde_json::from_value(serde_json::json!(binding)).expect("both types have the same JSON")
-}
-
 async fn list(access: Access) -> ApiResult<Json<Vec<BindingDetails>>> {
     let show = |mut binding: Binding| {
         // A revision would confirm a guess at the configuration.
@@ -155,30 +104,8 @@ async fn require_owner(access: &Access, id: &BindingId) -> ApiResult<Option<Stri
 
 /// Checks that the caller may set a binding.
 pub(crate) async fn check(access: &Access, binding: &Binding) -> ApiResult<()> {
-    let tenant = require_owner(access, &binding.id()).await?;
-    check_ownership(binding)?;
-    check_own_tables(access, binding).await?;
-    required::check_schemas(access, binding).await?;
-    if access.caller.is_superuser {
-        return Ok(());
-    }
-    let mut all = access.admin.bindings.list();
-    all.retain(|it| it.id() != binding.id());
-    all.push(binding.clone());
-    check_tenant_quota(all, tenant.as_deref(), &access.admin.extensions)
-}
-
-/// Checks the quota of one tenant's part of `bindings`.
-pub(crate) fn check_tenant_quota(
-    mut bindings: Vec<Binding>,
-    tenant: Option<&str>,
-    extensions: &Registry,
-) -> ApiResult<()> {
-    bindings.retain(|it| owner_of(&it.id()).as_deref() == tenant);
-    let is_built_in = |class: &ClassName| {
-        extensions.info(class).is_some_and(|info| info.summary.form == Form::BuiltIn.as_str())
-    };
-    check_quota(&bindings, is_built_in)
+    require_owner(access, &binding.id()).await?;
+    Ok(weir_plan::bindings::check(&access.requester(), binding).await?)
 }
 
 /// Parses a binding, and checks that the caller may set it.
@@ -195,30 +122,16 @@ pub(crate) async fn commit(
     changes: Vec<Change>,
     request: Option<&[u8]>,
 ) -> ApiResult<Vec<Option<Binding>>> {
-    let (caller, request) = (access.clone(), request.map(<[u8]>::to_vec));
+    let (caller, request) = (access.requester(), request.map(<[u8]>::to_vec));
     let topics = access.admin.backend().known_topics();
     let plan = move |proposal: &mut Proposal| -> ApiResult<_> {
         proposal.change_bindings(&changes, &topics).map_err(|(_, error)| error)?;
         Ok((
             proposal.bindings_before().to_vec(),
-            recorder::of_commit(&caller, Vec::new(), proposal, request.as_deref()),
+            audit::of_commit(&caller, Vec::new(), proposal, request.as_deref()),
         ))
     };
     in_turn(&access.admin, |committer| committer.commit(plan)).await?
-}
-
-/// Returns the less specific bindings that `binding` takes the place of. Of a pattern that spans tenants, only a
-/// superuser sees more than the classes. Blocks.
-pub(crate) fn overridden(access: &Access, table: &weir_filter::Bindings, binding: &Binding) -> Vec<Binding> {
-    let is_pattern = matches!(binding.target, Target::Pattern(_));
-    let known = if is_pattern { access.admin.backend().known_topics() } else { Vec::new() };
-    let mut found = table.overridden_by(binding, &known);
-    for other in found.iter_mut().filter(|it| !access.caller.is_superuser && tenant_of(&it.target).is_none())
-    {
-        other.target = Target::Pattern("<visible only to superusers>".to_owned());
-        other.filters.iter_mut().for_each(|filter| filter.config = None);
-    }
-    found
 }
 
 /// Creates a binding, or replaces the one with the same target and subscription. The binding is active and
@@ -235,8 +148,8 @@ async fn post(
 ) -> ApiResult<Json<BindingChange>> {
     let binding = read(&access, &body).await?;
     let mut report = BindingChange::default();
-    let (caller, new) = (access.clone(), binding.clone());
-    let others = blocking(&access.admin, move |_| overridden(&caller, &caller.admin.bindings, &new));
+    let (caller, new) = (access.requester(), binding.clone());
+    let others = blocking(&access.admin, move |_| overridden(&caller, &caller.instance.bindings, &new));
     report.overrides = others.await?.iter().map(details).collect();
     let change = Change { expected: expect, ..Change::set(binding.clone()) };
     let before = commit(&access, vec![change], Some(&body)).await?.remove(0);
@@ -257,14 +170,4 @@ async fn remove(
     let change = selector.removal(&access).await?;
     let missing = ApiError::not_found(format!("no such binding for {}", change.id));
     commit(&access, vec![change], None).await?.remove(0).map(|_| StatusCode::NO_CONTENT).ok_or(missing)
-}
-
-fn target(topic: Option<TopicName>, pattern: Option<String>, group: Option<String>) -> ApiResult<Target> {
-    match (topic, pattern, group) {
-        (Some(topic), None, None) => Ok(Target::Topic(topic)),
-        (None, Some(pattern), None) => Ok(Target::Pattern(pattern)),
-        (None, None, Some(group)) => Ok(Target::Group(group)),
-        (None, None, None) => Err(ApiError::bad_request("one of topic, pattern or group is required")),
-        _ => Err(ApiError::bad_request("only one of topic, pattern and group may be specified")),
-    }
 }

@@ -4,7 +4,7 @@
 
 use axum::Json;
 use weir_model::{Diff, Registered, ReplayEvent};
-use weir_registry::{ClassRequests as _, Registry};
+use weir_registry::ClassRequests as _;
 use weir_types::ClassName;
 
 use super::{audit, replay};

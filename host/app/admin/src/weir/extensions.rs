@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use tracing::warn;
 use weir_model::{AuditRecord, Extension, ExtensionStatus, MissingClass, Registered, RolledBack};
+use weir_plan::audit::{ACCEPTANCE, digest, of_class};
 use weir_registry::{ClassChange, ClassRequests as _, ExtensionInfo, Registry, RejectedFile, Upload};
 use weir_types::{ClassName, Scope};
 
@@ -282,7 +283,7 @@ async fn rollback(
     let requester = format!("a request from {}", access.peer);
     let describe = move |it: &ClassChange| {
         let from = it.before.as_ref().map(|sha256| format!("from {sha256}"));
-        (it.after.clone(), if accept { Some(audit::ACCEPTANCE.to_owned()) } else { from })
+        (it.after.clone(), if accept { Some(ACCEPTANCE.to_owned()) } else { from })
     };
     let roll_back = move |extensions: &audit::Requests<'_>| match accept {
         true => extensions.accept_rollback(&class),
@@ -294,7 +295,7 @@ async fn rollback(
 /// Removes the mark of a crash on this instance. Returns 409 if the active version has none.
 async fn clear_crash(access: Access, class: ClassName, _: NoBody) -> ApiResult<StatusCode> {
     let sha256 = access.admin.extensions.info(&class).map(|info| info.summary.sha256);
-    let announcer = access.announcer("extension.activate", AuditRecord { sha256, ..audit::of_class(&class) });
+    let announcer = access.announcer("extension.activate", AuditRecord { sha256, ..of_class(&class) });
     blocking(&access.admin, move |extensions| extensions.activate(&class, &announcer)).await??;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -364,7 +365,7 @@ pub(crate) async fn configure(
     config: Option<Value>,
     request: Option<&[u8]>,
 ) -> ApiResult<()> {
-    let sha256 = audit::digest(config.as_ref(), request);
+    let sha256 = digest(config.as_ref(), request);
     let action = if config.is_some() { "config.set" } else { "config.remove" };
     let change = move |extensions: &audit::Requests<'_>| match config {
         Some(config) => extensions.set_config(&class, config),

@@ -8,11 +8,12 @@ use weir_auth::Revisions;
 use weir_filter::{Binding, BindingId, Bindings, Change, Target, revision};
 use weir_inspect::{Start, ToolError};
 use weir_model::{BindingRevision, BindingRollback, Rewind};
+use weir_plan::bindings::{BindingRequest, details};
+use weir_plan::topics::{MAX_PATTERN_TOPICS, matching_topics};
 use weir_types::{Domain, Position, TopicName};
 
-use super::bindings::{self, BindingRequest, BindingSelector, details};
+use super::bindings::{self, BindingSelector};
 use super::extensions::blocking;
-use super::preview::topics::{MAX_PATTERN_TOPICS, matching_topics};
 use super::subscription_tools;
 use crate::Shared;
 use crate::http::access::Access;
@@ -116,7 +117,7 @@ async fn add_rewinds(
     };
     let topics = match &target {
         Target::Topic(topic) => vec![topic.clone()],
-        Target::Pattern(_) => matching_topics(admin, &target).await?,
+        Target::Pattern(_) => matching_topics(&admin.instance(), &target).await?,
         Target::Group(_) => {
             report.warnings.push(
                 "to deliver the group's messages again, use RocketMQ's mqadmin resetOffsetByTime".to_owned(),

@@ -3,25 +3,24 @@
 use axum::Json;
 use schemars::JsonSchema;
 use serde::Deserialize;
-use serde_json::Value;
 use weir_auth::Caller;
 use weir_commit::{ChosenLister, Proposal};
 use weir_listing::{Client, Query};
-use weir_model::{ActiveLister, AuditRecord, ListingPreview};
-use weir_registry::Reader;
+use weir_model::{ActiveLister, ListingPreview};
+use weir_plan::audit;
+use weir_plan::lister::{check_usable, record};
+use weir_plan::ownership::check_use;
 use weir_types::access::Permission;
-use weir_types::{ClassName, Kind, ListRequest, Mode, NamespaceName};
+use weir_types::{ListRequest, Mode, NamespaceName};
 
 use super::commit::in_turn;
-use super::ownership::check_use;
-use super::{audit, recorder};
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult, check_limit};
 use crate::http::extractors::{NoBody, QueryParams, RequestBody, from_json};
 use crate::http::properties;
 use crate::http::route_builder::{Api, get};
 use crate::pulsar::lookup::require_namespace;
-use crate::{Admin, Shared};
+use crate::Shared;
 
 const BODY: &str = "a lister such as {\"class\": \"…\", \"config\": {…}}";
 
@@ -62,40 +61,17 @@ async fn reset(access: Access, _: NoBody) -> ApiResult<Json<ActiveLister>> {
 
 /// Validates, stores and activates a lister. `None` is the configured one. `request` is the body that asked for it.
 async fn switch(access: &Access, chosen: Option<ChosenLister>, request: Option<&[u8]>) -> ApiResult<()> {
-    let (caller, record) = (access.clone(), record(&access.admin, chosen.as_ref(), request));
+    let caller = access.requester();
+    let record = record(&caller.instance, chosen.as_ref(), request);
     let plan = move |proposal: &mut Proposal| -> ApiResult<_> {
-        let file = caller.admin.listing.config();
+        let file = caller.instance.listing.config();
         let (class, config) =
             chosen.as_ref().map_or((&file.class, &file.config), |it| (&it.class, &it.config));
         check_usable(proposal, class, config.as_ref()).map_err(ApiError::invalid)?;
         proposal.lister.clone_from(&chosen);
-        Ok(((), recorder::of_commit(&caller, vec![record.clone()], proposal, None)))
+        Ok(((), audit::of_commit(&caller, vec![record.clone()], proposal, None)))
     };
     in_turn(&access.admin, |committer| committer.commit(plan)).await?
-}
-
-/// Checks that a class can list topics in the state of a proposal. Blocks.
-pub(crate) fn check_usable(
-    proposal: &Proposal,
-    class: &ClassName,
-    config: Option<&Value>,
-) -> Result<(), String> {
-    let classes = proposal.classes.registry();
-    let lister = classes.configured(class, Kind::Lister, config);
-    lister
-        .and_then(|it| classes.snapshot().check_tables(&it, &Reader::Operator(None)))
-        .map_err(|error| error.to_string())
-}
-
-/// Returns the audit record of a switch.
-pub(crate) fn record(admin: &Admin, chosen: Option<&ChosenLister>, request: Option<&[u8]>) -> AuditRecord {
-    let (action, class) =
-        chosen.map_or(("lister.reset", &admin.listing.config().class), |it| ("lister.use", &it.class));
-    AuditRecord {
-        action: action.to_owned(),
-        sha256: audit::digest(chosen, request),
-        ..audit::of_class(class)
-    }
 }
 
 #[derive(Default, Deserialize, JsonSchema)]

@@ -7,13 +7,13 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use weir_inspect::{Decision, Diagnosis, Reevaluation};
 use weir_model::{ExplainedDiagnosis, Explanation, FilterVerdict, MessageDiagnosis, TableRead};
+use weir_plan::tables::tenant_of;
 use weir_rocketmq::server::is_message_id as is_rocketmq_id;
 use weir_table::TableName;
 use weir_types::TopicName;
 use weir_types::access::Permission;
 
 use super::quarantine::MessageId;
-use super::tables::tenant_of;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::QueryParams;

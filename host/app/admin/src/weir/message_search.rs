@@ -9,13 +9,13 @@ use serde::Deserialize;
 use weir_filter::{MessageLocation, Viewable as _};
 use weir_inspect::{ReplayBatch, ToolError};
 use weir_model::{DecodedMessage, DecodedMessages, MessageSchema, SchemaWithProperties, StoredMessage};
+use weir_plan::reader::Reader;
+use weir_plan::recent::{Item, MAX_BYTES, Scan, number, with_view};
 use weir_schema::Schema;
 use weir_schema::decode::{ByteOrder, FormatSpec, PayloadSettings};
 use weir_types::{Cell, Field, Messages, TopicName};
 
 use super::quarantine::MessageId;
-use super::recent::{Item, MAX_BYTES, Scan, number, with_view};
-use super::required::Reader;
 use crate::Shared;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
@@ -70,10 +70,10 @@ async fn search(
         Some(id) => vec![id.topic_in_cluster(&params.topic)?],
         None => admin.backend().partitions(&params.topic).await?,
     };
-    let reader = Reader { as_role: params.role, ..Reader::new(&access) };
+    let reader = Reader { as_role: params.role, ..Reader::new(access.requester()) };
     let required = reader.policy(&params.topic).await?.names().map(ToString::to_string).collect();
     let scan = Scan { topics, count, entry: params.message.map(|id| id.position), reader: Some(reader) };
-    let mut recent = scan.run(&admin, move |_, batch| search.select(batch)).await?;
+    let mut recent = scan.run(&admin.instance(), move |_, batch| search.select(batch)).await?;
     let (mut response, mut schemas, mut newest) =
         (DecodedMessages::default(), BTreeMap::new(), FormatSpec::default());
     for (message, spec) in recent.take() {

@@ -1,181 +1,98 @@
-//! The preview of a change. It evaluates recent messages with each subscription's chain in two whole states.
-//!
-//! | Module | Job |
-//! | --- | --- |
-//! | `changes` | The bindings and classes in which the states differ |
-//! | `topics` | The topics that those can concern |
-//! | `audiences` | The subscriptions and roles of a topic, with their two chains |
-//! | `compare`, `groups` | Evaluation of a Pulsar topic's messages, and of a RocketMQ group's |
-//! | `effects`, `reveal` | What happens to each message, and which of that deserves a warning |
-//! | `binding`, `gateway` | Likely mistakes in a binding |
-//! | `report`, `routes` | The result, and the routes that preview a change of bindings |
+//! Admin routes that preview a change of bindings without making it.
 
-mod audiences;
-mod binding;
-mod changes;
-mod compare;
-mod effects;
-pub(crate) mod gateway;
-mod groups;
-mod report;
-mod reveal;
-pub(crate) mod routes;
-pub(crate) mod topics;
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::time::Duration;
+use axum::Json;
+use schemars::JsonSchema;
+use serde::Deserialize;
+use weir_filter::Change;
+use weir_model::{BindingDryRun, ChangePreview};
+use weir_plan::bindings::BindingRequest;
+use weir_plan::preview::{self, PreviewParams};
 
-use axum::http::StatusCode;
-use futures_util::future::BoxFuture;
-use futures_util::{FutureExt as _, StreamExt as _, stream};
-use tokio::time::{Instant, timeout_at};
-use weir_filter::{BindingId, Bindings};
-use weir_model::LookupCounts;
-use weir_table::scope::Lookups;
-use weir_types::TopicName;
-
-use self::changes::Changes;
-use self::report::Report;
-use super::extensions::blocking;
-use super::recent::check_count;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
+use crate::http::extractors::{QueryParams, RequestBody, from_json};
+use crate::http::route_builder::{Api, post};
+use crate::weir::bindings::{self, BindingSelector};
 
-const DEFAULT_COUNT: usize = 1000;
+/// The default time of a dry run, and the time of a check. Their clients do not wait for a full preview.
+const DRY_RUN_SECONDS: u64 = 25;
+const CHECK_SECONDS: u64 = 8;
 
-/// The default and maximum time of a preview.
-const COMPARISON_TIMEOUT: Duration = Duration::from_secs(300);
+/// Maximum number of changes in one request. Each is checked as it would be by itself.
+const MAX_PREVIEW_EDITS: usize = 16;
 
-/// Maximum number of Pulsar topics, and of RocketMQ groups, whose messages a preview reads.
-const MAX_PREVIEW_TOPICS: usize = 1000;
+pub(super) const COMPARING: &str = "comparing recent messages";
 
-/// Number of results after which a preview examines no further topic.
-const MAX_PREVIEW_RESULTS: usize = 5000;
+const BODY: &str = "bindings to set and to remove";
 
-/// Number of topics or bindings that are examined at a time.
-const CONCURRENCY: usize = 4;
-
-/// How much a preview examines.
-pub(crate) struct Extent {
-    /// The number of recent messages of each topic.
-    count: usize,
-    timeout: Duration,
-    /// The only tenant whose topics are examined. A caller that is not a superuser must be its admin.
-    tenant: Option<String>,
-    /// Bindings that are examined even if they do not change.
-    focus: Vec<BindingId>,
+pub(crate) fn routes() -> Api {
+    let diff = post(diff, "Preview what setting and removing bindings would do to each subscription");
+    let dry_run = post(dry_run, "Evaluate recent messages with a binding, without setting it");
+    let check = post(check, "List likely mistakes in a binding, without setting it");
+    Api::new()
+        .route("/bindings/diff", diff.body::<Edits>(BODY))
+        .route("/bindings/preview", dry_run.body::<BindingRequest>("a binding"))
+        .route("/bindings/check", check.body::<BindingRequest>("a binding"))
 }
 
-impl Extent {
-    /// Checks the parameters of a request.
-    pub(crate) fn new(count: Option<usize>, seconds: Option<u64>, tenant: Option<String>) -> ApiResult<Self> {
-        let max = COMPARISON_TIMEOUT.as_secs();
-        let seconds = seconds.unwrap_or(max);
-        if !(1..=max).contains(&seconds) {
-            return Err(ApiError::bad_request(format!("timeout is {seconds}, expected 1 to {max} seconds")));
-        }
-        let count = check_count(count.unwrap_or(DEFAULT_COUNT))?;
-        Ok(Self { count, timeout: Duration::from_secs(seconds), tenant, focus: Vec::new() })
-    }
-
-    fn covers(&self, tenant: Option<&str>) -> bool {
-        self.tenant.is_none() || self.tenant.as_deref() == tenant
-    }
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Edits {
+    #[serde(default)]
+    bindings: Vec<BindingRequest>,
+    #[serde(default)]
+    remove: Vec<BindingSelector>,
 }
 
-/// A preview in progress.
-struct Comparison {
+async fn diff(
     access: Access,
-    /// The state now and afterwards. Every pair in this module has that order.
-    tables: [Bindings; 2],
-    changes: Changes,
-    extent: Extent,
-    deadline: Instant,
-}
-
-impl Comparison {
-    fn late(&self) -> ApiError {
-        let reason = format!("the preview stopped at the limit of {} s", self.extent.timeout.as_secs());
-        ApiError::new(StatusCode::GATEWAY_TIMEOUT, reason)
+    QueryParams(params): QueryParams<PreviewParams>,
+    RequestBody(body): RequestBody,
+) -> ApiResult<Json<ChangePreview>> {
+    let (edits, mut changes) = (from_json::<Edits>(&body, BODY)?, Vec::new());
+    if !(1..=MAX_PREVIEW_EDITS).contains(&(edits.bindings.len() + edits.remove.len())) {
+        return Err(ApiError::bad_request(format!(
+            "expected 1 to {MAX_PREVIEW_EDITS} {BODY}; a manifest can have more"
+        )));
     }
-
-    /// Leaves out the tables that the caller may not read, because hits reveal keys.
-    fn visible(&self, lookups: &Lookups) -> BTreeMap<String, LookupCounts> {
-        let own = lookups
-            .iter()
-            .filter(|(name, _)| self.access.caller.is_superuser || self.extent.covers(name.tenant()));
-        own.map(|(name, counts)| (name.to_string(), *counts)).collect()
-    }
-
-    fn check_time(&self) -> ApiResult<()> {
-        if Instant::now() < self.deadline { Ok(()) } else { Err(self.late()) }
-    }
-
-    /// Awaits `work` until the deadline, and does not start it afterwards.
-    async fn in_time<T>(&self, work: BoxFuture<'_, ApiResult<T>>) -> ApiResult<T> {
-        self.check_time()?;
-        timeout_at(self.deadline, work).await.unwrap_or_else(|_elapsed| Err(self.late()))
-    }
-
-    async fn blocking<T: Send + 'static>(
-        self: &Arc<Self>,
-        work: impl FnOnce(&Self) -> ApiResult<T> + Send + 'static,
-    ) -> ApiResult<T> {
-        let comparison = Arc::clone(self);
-        blocking(&self.access.admin, move |_| work(&comparison)).await?
-    }
-}
-
-/// Compares the present state with the draft `planned`. What cannot be examined is part of the report.
-pub(crate) fn run(access: &Access, planned: Bindings, extent: Extent) -> BoxFuture<'_, ApiResult<Report>> {
-    Box::pin(async move {
-        access.peer.activity.enter("comparing recent messages");
-        let (own, deadline) = (access.clone(), Instant::now() + extent.timeout);
-        let start = blocking(&access.admin, move |_| {
-            let tables = [own.admin.bindings.draft(None), planned];
-            Arc::new(Comparison {
-                changes: Changes::between(&tables, &extent),
-                access: own,
-                tables,
-                extent,
-                deadline,
-            })
-        });
-        let comparison = start.await?;
-        let (mut report, reviews) =
-            tokio::join!(examine(&comparison).boxed(), binding::review_all(&comparison).boxed());
-        report.finish(&comparison.changes, reviews);
-        Ok(report)
-    })
-}
-
-/// Examines what bindings name first, so that a slow listing cannot use up its time.
-async fn examine(comparison: &Arc<Comparison>) -> Report {
-    let (mut report, named) = (Report::default(), comparison.changes.named_topics());
-    examine_topics(comparison, &named, &mut report).await;
-    groups::examine(comparison, &mut report).await;
-    let others = topics::search(comparison, &named, &mut report).await;
-    examine_topics(comparison, &others, &mut report).await;
-    report
-}
-
-async fn examine_topics(comparison: &Arc<Comparison>, topics: &[TopicName], report: &mut Report) {
-    let work = topics.iter().map(|topic| comparison.in_time(compare::topic(comparison, topic).boxed()));
-    let mut results = stream::iter(Vec::from_iter(work)).buffered(CONCURRENCY);
-    for topic in topics {
-        let has_room =
-            report.examined < MAX_PREVIEW_TOPICS && report.preview.subscriptions.len() < MAX_PREVIEW_RESULTS;
-        match if has_room { results.next().await } else { None } {
-            Some(Ok(examined)) => report.add(topic.as_str(), examined),
-            Some(Err(error)) if error.status == StatusCode::NOT_FOUND => report.add_missing(topic, error),
-            Some(Err(error)) => report.add_failure(topic.as_str(), error),
-            None => report.skip(
-                topic.as_str(),
-                format!(
-                    "a preview stops after {MAX_PREVIEW_TOPICS} topics or {MAX_PREVIEW_RESULTS} subscriptions"
-                ),
-            ),
+    // Another instance may just have changed something. Without the store, the preview is of the last known state.
+    drop(access.admin.refresh().await);
+    for selector in edits.remove {
+        let change = selector.removal(&access).await?;
+        if access.admin.bindings.find(&change.id).is_none() {
+            return Err(ApiError::not_found(format!("no such binding for {}", change.id)));
         }
+        changes.push(change);
     }
+    for request in edits.bindings {
+        let binding = request.into_binding()?;
+        bindings::check(&access, &binding).await?;
+        changes.push(Change::set(binding));
+    }
+    access.peer.activity.enter(COMPARING);
+    Ok(Json(preview::of_bindings(&access.requester(), changes, params).await?))
+}
+
+async fn check(access: Access, RequestBody(body): RequestBody) -> ApiResult<Json<Vec<String>>> {
+    let change = Change::set(bindings::read(&access, &body).await?);
+    access.peer.activity.enter(COMPARING);
+    let found = preview::of_bindings(
+        &access.requester(),
+        vec![change],
+        PreviewParams { count: None, timeout: Some(CHECK_SECONDS) },
+    )
+    .await?;
+    Ok(Json(found.objections().cloned().collect()))
+}
+
+async fn dry_run(
+    access: Access,
+    QueryParams(mut params): QueryParams<PreviewParams>,
+    RequestBody(body): RequestBody,
+) -> ApiResult<Json<BindingDryRun>> {
+    let binding = bindings::read(&access, &body).await?;
+    params.timeout.get_or_insert(DRY_RUN_SECONDS);
+    access.peer.activity.enter(COMPARING);
+    Ok(Json(preview::dry_run(&access.requester(), binding, params).await?))
 }

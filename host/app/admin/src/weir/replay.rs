@@ -20,12 +20,12 @@ use tracing::info;
 use weir_filter::ShadowReplay;
 use weir_inspect::{Replay, Start};
 use weir_model::ReplayEvent;
+use weir_plan::ownership::check_use;
+use weir_plan::reader::Reader;
 use weir_registry::Candidate;
 use weir_types::{ClassName, Position, TopicName};
 
 use super::extensions::blocking;
-use super::ownership::check_use;
-use super::required::Reader;
 use super::upload::read_upload;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
@@ -132,7 +132,7 @@ pub(crate) async fn replay(
         let reason = format!("too many replays are running (the limit is {MAX_REPLAYS})");
         ApiError::new(StatusCode::SERVICE_UNAVAILABLE, reason)
     })?;
-    let restriction = Reader::new(&access).through([&class]).chain(&name).await?;
+    let restriction = Reader::new(access.requester()).through([&class]).chain(&name).await?;
     let candidate = candidate(&admin, &class, access.peer, &headers, body).await?;
     let config = binding_config(&admin, &name, params.subscription.as_deref(), &class)?;
     let replay = admin

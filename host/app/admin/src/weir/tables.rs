@@ -11,13 +11,14 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use weir_commit::Proposal;
-use weir_model::{AuditRecord, TableChange, TableDetails, TableList, TableOptions};
-use weir_registry::{NewTable, TableError};
-use weir_table::{FileOptions, Parsed, Table, TableName};
+use weir_model::{TableChange, TableDetails, TableList, TableOptions};
+use weir_plan::tables::{FileSettings, check_size, parse, record, tenant_of};
+use weir_plan::{audit, table_uses};
+use weir_registry::TableError;
+use weir_table::{Table, TableName};
 
 use super::commit::in_turn;
 use super::extensions::blocking;
-use super::{recorder, table_uses};
 use crate::Admin;
 use crate::http::access::Access;
 use crate::http::auth::refuse_read_only;
@@ -57,11 +58,6 @@ impl From<TableError> for ApiError {
     }
 }
 
-/// Returns the tenant in the name of a table.
-pub(crate) fn tenant_of(name: &str) -> Option<String> {
-    Some(name.split_once('@')?.1.to_owned())
-}
-
 async fn list(access: Access) -> ApiResult<Json<TableList>> {
     let mut list = TableList::default();
     list.tables = access.own(access.admin.extensions.tables(), |table| tenant_of(&table.name)).await?;
@@ -72,62 +68,17 @@ async fn list(access: Access) -> ApiResult<Json<TableList>> {
 async fn show(access: Access, name: TableName) -> ApiResult<Json<TableDetails>> {
     let mut table =
         access.admin.extensions.table(name.as_str()).ok_or_else(|| TableError::Missing(name.clone()))?;
-    let admin = access.admin.clone();
+    let instance = access.admin.instance();
     table.used_by =
-        blocking(&access.admin, move |_| table_uses::users(&admin, &admin.committer.propose(), &name))
+        blocking(&access.admin, move |_| table_uses::users(&instance, &instance.committer.propose(), &name))
             .await?;
     Ok(Json(table))
-}
-
-/// What a request says about a file.
-pub(crate) struct FileSettings {
-    /// Without it, the table keeps its key column.
-    pub(crate) key: Option<String>,
-    pub(crate) format: Option<String>,
-    pub(crate) encoding: Option<String>,
-    pub(crate) columns: Option<Vec<String>>,
-}
-
-/// Returns the rows of a file, and the warnings about it. Blocks.
-pub(crate) fn parse(
-    access: &Access,
-    name: &TableName,
-    file: &[u8],
-    settings: &FileSettings,
-) -> Result<(NewTable, Vec<String>), String> {
-    let known =
-        access.admin.extensions.table(name.as_str()).and_then(|it| it.active.columns.into_iter().next());
-    let key = settings
-        .key
-        .as_deref()
-        .or(known.as_deref())
-        .ok_or_else(|| format!("the table {name} is new, so it needs a key column (--key)"))?;
-    let options = FileOptions {
-        key,
-        format: settings.format.as_deref(),
-        encoding: settings.encoding.as_deref(),
-        columns: settings.columns.as_deref(),
-        max_bytes: access.admin.options.max_artifact_size.0,
-    };
-    let Parsed { table, warnings } =
-        Table::parse(file, options).map_err(|error| format!("the file is not a valid table: {error}"))?;
-    let new = NewTable::new(table, format!("a request from {}", access.peer));
-    Ok((new.matched_to(&access.admin.extensions, name), warnings))
 }
 
 /// Refuses an oversized file by its declared length, before any of it is buffered.
 fn check_length(admin: &Admin, headers: &HeaderMap) -> ApiResult<()> {
     let length = headers.get(header::CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
-    length.map_or(Ok(()), |length| check_size(admin, length))
-}
-
-pub(crate) fn check_size(admin: &Admin, size: u64) -> ApiResult<()> {
-    match admin.options.max_artifact_size.0 {
-        limit if size > limit => {
-            Err(ApiError::too_large("the file", size, limit, "plugins.max-artifact-size"))
-        }
-        _ => Ok(()),
-    }
+    Ok(check_size(&admin.instance(), length.unwrap_or(0))?)
 }
 
 async fn read_file(admin: &Admin, body: Body) -> ApiResult<Bytes> {
@@ -156,7 +107,7 @@ async fn put(
     let columns = options.columns.map(|names| names.split(',').map(str::to_owned).collect());
     let settings =
         FileSettings { key: options.key, format: options.format, encoding: options.encoding, columns };
-    let (caller, table) = (access.clone(), name.clone());
+    let (caller, table) = (access.requester(), name.clone());
     let (mut new, warnings) = blocking(admin, move |_| parse(&caller, &table, &file, &settings))
         .await?
         .map_err(ApiError::invalid)?;
@@ -214,32 +165,16 @@ async fn commit(
     change: impl Fn(&mut Proposal, &TableName) -> Result<&'static str, TableError> + Send + 'static,
 ) -> ApiResult<TableChange> {
     access.peer.activity.enter("storing the change");
-    let (caller, name) = (access.clone(), name.clone());
+    let (caller, name) = (access.requester(), name.clone());
     let plan = move |proposal: &mut Proposal| -> ApiResult<_> {
         let mut result = TableChange::default();
         result.outcome = change(proposal, &name)?.to_owned();
-        table_uses::check_change(&caller.admin, proposal, &name).map_err(ApiError::conflict)?;
+        table_uses::check_change(&caller.instance, proposal, &name).map_err(ApiError::conflict)?;
         result.table = proposal.classes.registry().table(name.as_str()).unwrap_or_default();
         let record = record(action, &name, proposal);
-        Ok((result, recorder::of_commit(&caller, vec![record], proposal, None)))
+        Ok((result, audit::of_commit(&caller, vec![record], proposal, None)))
     };
     in_turn(&access.admin, |committer| committer.commit(plan)).await?
-}
-
-/// Returns the audit record of a change in a proposal.
-pub(crate) fn record(action: &str, name: &TableName, proposal: &Proposal) -> AuditRecord {
-    let table = proposal.classes.registry().table(name.as_str());
-    AuditRecord {
-        action: action.to_owned(),
-        target: name.to_string(),
-        tenant: name.tenant().map(str::to_owned),
-        sha256: table.as_ref().map(|table| table.active.sha256.clone()),
-        detail: table.map(|TableDetails { active, max_age, .. }| {
-            let limit = max_age.map(|seconds| format!(", maximum age: {seconds} s"));
-            format!("rows: {}{}", active.rows, limit.unwrap_or_default())
-        }),
-        ..AuditRecord::default()
-    }
 }
 
 /// Fails unless every known instance confirms the tables. `done` says what has happened to them.

@@ -47,7 +47,7 @@ async fn list_unfiltered(
             "includeSystemTopic lists all topics and cannot be combined with properties",
         ));
     }
-    listing_response(admin, admin.backend().all_topics(namespace, mode).await)
+    listing_response(admin, admin.backend().all_topics(namespace, mode).await.map_err(Into::into))
 }
 
 #[derive(Default, Deserialize, JsonSchema)]

@@ -10,27 +10,46 @@ use weir_registry::Registry;
 use weir_types::ClassName;
 
 use super::difference::{ClassChange, Differ, NewClass, configured_lister, label};
-use super::request::{Problems, Wanted};
-use super::{Managed, Options};
-use crate::Admin;
-use crate::http::access::Access;
-use crate::http::errors::ApiResult;
-use crate::weir::bindings::check_tenant_quota;
-use crate::weir::extensions::blocking;
-use crate::weir::ownership::{check_ownership, check_use, owner_of};
-use crate::weir::required::check_schemas;
-use crate::weir::{audit, lister, recorder, table_uses};
+use super::managed::Managed;
+use super::options::Options;
+use super::problems::Problems;
+use super::wanted::Wanted;
+use crate::bindings::check_tenant_quota;
+use crate::context::{Instance, Requester};
+use crate::error::{ErrorKind, PlanError, PlanResult};
+use crate::ownership::{check_ownership, check_use, owner_of};
+use crate::schemas::check_schemas;
+use crate::{audit, lister, preview, table_uses};
 
 /// A valid manifest.
-pub(super) struct Drafted {
-    pub(super) plan: Plan,
+pub struct Drafted {
+    /// What it changes.
+    pub plan: Plan,
     /// The state afterwards.
     pub(super) proposal: Proposal,
     pub(super) recorder: Announcer,
 }
 
+impl Drafted {
+    /// Adds the preview to the plan, if the options ask for one. Fails if `strict` forbids the change.
+    pub async fn add_preview(&mut self, requester: &Requester, options: &Options) -> PlanResult<()> {
+        if !options.preview && !options.strict {
+            return Ok(());
+        }
+        let report = preview::run(requester, self.proposal.bindings().draft(None), options.extent()?).await?;
+        let objections = Vec::from_iter(report.preview.objections().map(|it| it.replace('\n', " ")));
+        if options.strict && !objections.is_empty() {
+            let reason = format!("{}\n{}", weir_model::STRICT_REFUSAL, objections.join("\n"));
+            return Err(PlanError::new(ErrorKind::Precondition, reason));
+        }
+        self.plan.verdicts = report.verdicts.into_values().collect();
+        self.plan.preview = Some(report.preview);
+        Ok(())
+    }
+}
+
 struct Planner<'a> {
-    admin: &'a Admin,
+    instance: &'a Instance,
     proposal: &'a mut Proposal,
     /// The audit records of tables, classes and the lister.
     records: Vec<AuditRecord>,
@@ -38,45 +57,46 @@ struct Planner<'a> {
     touched: BTreeMap<ClassName, String>,
 }
 
-pub(super) async fn draft(access: &Access, options: Options, wanted: Wanted) -> ApiResult<Drafted> {
+/// Validates a manifest, by making its changes in a proposal.
+pub async fn draft(requester: &Requester, options: Options, wanted: Wanted) -> PlanResult<Drafted> {
     let mut problems = Problems::default();
     for (i, binding) in wanted.bindings.iter().enumerate() {
-        let is_new = access.admin.bindings.find(&binding.id()).as_ref() != Some(binding);
+        let is_new = requester.instance.bindings.find(&binding.id()).as_ref() != Some(binding);
         // The planner refuses a binding of someone else's topics, whose schemas must not be revealed.
         let is_own = options.covers(owner_of(&binding.id()).as_deref()) && check_ownership(binding).is_ok();
         if is_new
             && is_own
-            && let Err(error) = check_new_binding(access, binding).await
+            && let Err(error) = check_new_binding(requester, binding).await
         {
             problems.add(&format!("bindings[{i}]"), error.reason);
         }
     }
-    let caller = access.clone();
+    let caller = requester.clone();
     let work = move |_: &Registry| {
-        let mut proposal = caller.admin.committer.propose();
+        let mut proposal = caller.instance.committer.propose();
         let (plan, recorder) = change(&caller, &options, wanted, &mut proposal, problems)?;
         Ok(Drafted { plan, proposal, recorder })
     };
-    blocking(&access.admin, work).await?
+    requester.instance.blocking(work).await?
 }
 
-async fn check_new_binding(access: &Access, binding: &Binding) -> ApiResult<()> {
-    table_uses::check_own_tables(access, binding).await?;
-    check_schemas(access, binding).await
+async fn check_new_binding(requester: &Requester, binding: &Binding) -> PlanResult<()> {
+    table_uses::check_own_tables(requester, binding).await?;
+    check_schemas(requester, binding).await
 }
 
 /// Makes a manifest's changes in a proposal. `problems` are those that are known already. Blocks.
 pub(super) fn change(
-    access: &Access,
+    requester: &Requester,
     options: &Options,
     wanted: Wanted,
     proposal: &mut Proposal,
     problems: Problems,
-) -> ApiResult<(Plan, Announcer)> {
-    let (admin, managed) = (&*access.admin, Managed::of(&access.admin, options));
+) -> PlanResult<(Plan, Announcer)> {
+    let (instance, managed) = (&requester.instance, Managed::of(&requester.instance, options));
     proposal.allows_mixed_state = options.allow_mixed_state;
-    let mut planner = Planner { admin, proposal, records: Vec::new(), touched: BTreeMap::new() };
-    let mut differ = Differ::new(admin, options, problems);
+    let mut planner = Planner { instance, proposal, records: Vec::new(), touched: BTreeMap::new() };
+    let mut differ = Differ::new(instance, options, problems);
     let tables = differ.tables(wanted.tables);
     for table in &tables {
         planner
@@ -97,18 +117,18 @@ pub(super) fn change(
     differ.problems.check()?;
     let mut records = planner.records;
     if new_lister.is_some() {
-        records.push(lister::record(admin, wanted.lister.as_ref(), None));
+        records.push(lister::record(instance, wanted.lister.as_ref(), None));
         proposal.lister = wanted.lister;
     }
     for table in tables {
-        table_uses::check_change(admin, proposal, &table.name)
+        table_uses::check_change(instance, proposal, &table.name)
             .unwrap_or_else(|it| differ.problems.add(&table.item, it));
     }
     differ.problems.check()?;
-    if !access.caller.is_superuser {
-        check_tenant_quota(proposal.bindings().list(), options.tenant.as_deref(), &admin.extensions)?;
+    if !requester.caller.is_superuser {
+        check_tenant_quota(proposal.bindings().list(), options.tenant.as_deref(), &instance.extensions)?;
     }
-    Ok((differ.plan, recorder::of_commit(access, records, proposal, None)))
+    Ok((differ.plan, audit::of_commit(requester, records, proposal, None)))
 }
 
 impl Planner<'_> {
@@ -125,7 +145,7 @@ impl Planner<'_> {
                 self.record(
                     "extension.remove",
                     &class,
-                    self.admin.extensions.upload_of(&class).map(|it| it.0),
+                    self.instance.extensions.upload_of(&class).map(|it| it.0),
                     None,
                 );
                 class
@@ -159,7 +179,7 @@ impl Planner<'_> {
     }
 
     fn bindings(&mut self, mut changes: Vec<Change>, mut items: Vec<String>, problems: &mut Problems) {
-        let topics = self.admin.backend().known_topics();
+        let topics = self.instance.cluster.known_topics();
         while !changes.is_empty()
             && !problems.is_full()
             && let Err((i, error)) = self.proposal.change_bindings(&changes, &topics)
@@ -178,10 +198,10 @@ impl Planner<'_> {
             lister::check_usable(self.proposal, class, config.as_ref())
         };
         new.map_or(Ok(()), check).unwrap_or_else(|reason| problems.add("lister", reason));
-        let active = self.admin.listing.choice();
+        let active = self.instance.listing.choice();
         let active = ChosenLister { class: active.class.clone(), config: active.config.clone() };
         // Startup needs the configured lister too.
-        for lister in [new.unwrap_or(&active), &configured_lister(self.admin)] {
+        for lister in [new.unwrap_or(&active), &configured_lister(self.instance)] {
             if let Some(item) = self.touched.get(&lister.class)
                 && let Err(reason) = check(lister)
             {

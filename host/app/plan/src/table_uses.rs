@@ -2,22 +2,19 @@
 
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use weir_commit::Proposal;
 use weir_filter::Binding;
 use weir_registry::{ConfiguredExtension, Reader, Registry, Unavailable};
 use weir_table::TableName;
 use weir_types::Kind;
 
-use super::extensions::blocking;
-use super::ownership::owner_of;
-use crate::Admin;
-use crate::http::access::Access;
-use crate::http::errors::{ApiError, ApiResult};
+use crate::context::{Instance, Requester};
+use crate::error::{ErrorKind, PlanError, PlanResult};
+use crate::ownership::owner_of;
 
 /// Returns each extension that reads a table in the state of a proposal, with a description of its place. Blocks.
 fn uses(
-    admin: &Admin,
+    instance: &Instance,
     proposal: &Proposal,
     name: &TableName,
 ) -> Vec<(String, Arc<ConfiguredExtension>, Reader)> {
@@ -27,7 +24,7 @@ fn uses(
         found.extend(configured(classes, &binding).flatten().map(|it| (place.clone(), it, binding.reader())));
     }
     // The configured lister returns with a reset.
-    let file = admin.listing.config();
+    let file = instance.listing.config();
     for (class, config) in
         proposal.lister.iter().map(|it| (&it.class, &it.config)).chain([(&file.class, &file.config)])
     {
@@ -48,15 +45,15 @@ pub(crate) fn configured(
 }
 
 /// Describes the bindings and listers that read a table. Blocks.
-pub(crate) fn users(admin: &Admin, proposal: &Proposal, name: &TableName) -> Vec<String> {
-    let mut places = Vec::from_iter(uses(admin, proposal, name).into_iter().map(|(place, ..)| place));
+pub fn users(instance: &Instance, proposal: &Proposal, name: &TableName) -> Vec<String> {
+    let mut places = Vec::from_iter(uses(instance, proposal, name).into_iter().map(|(place, ..)| place));
     places.dedup();
     places
 }
 
 /// Checks that a proposal leaves a table, with the columns that they need, to all who read it. Blocks.
-pub(crate) fn check_change(admin: &Admin, proposal: &Proposal, name: &TableName) -> Result<(), String> {
-    let [before, after] = [&admin.extensions, proposal.classes.registry()]
+pub fn check_change(instance: &Instance, proposal: &Proposal, name: &TableName) -> Result<(), String> {
+    let [before, after] = [&instance.extensions, proposal.classes.registry()]
         .map(|it| it.table(name.as_str()).map(|it| it.active));
     // Rows may change every minute, and finding the uses configures every binding.
     let Some(before) =
@@ -64,7 +61,7 @@ pub(crate) fn check_change(admin: &Admin, proposal: &Proposal, name: &TableName)
     else {
         return Ok(());
     };
-    for (place, extension, _) in uses(admin, proposal, name) {
+    for (place, extension, _) in uses(instance, proposal, name) {
         let Some(after) = &after else {
             return Err(format!("the table {name} is in use by {place}; change or remove that first"));
         };
@@ -83,12 +80,12 @@ pub(crate) fn check_change(admin: &Admin, proposal: &Proposal, name: &TableName)
 }
 
 /// Checks that a tenant's admin binds only that tenant's tables, because verdicts reveal the keys of a table.
-pub(crate) async fn check_own_tables(access: &Access, binding: &Binding) -> ApiResult<()> {
-    if access.caller.is_superuser {
+pub(crate) async fn check_own_tables(requester: &Requester, binding: &Binding) -> PlanResult<()> {
+    if requester.caller.is_superuser {
         return Ok(());
     }
     let (owner, binding) = (owner_of(&binding.id()), binding.clone());
-    let refusal = blocking(&access.admin, move |classes| {
+    let refusal = requester.instance.blocking(move |classes| {
         configured(classes, &binding).zip(&binding.filters).find_map(|(found, filter)| match found {
             Ok(it) => it.tables().keys().find(|table| table.tenant() != owner.as_deref()).map(|table| {
                 format!(
@@ -110,5 +107,5 @@ pub(crate) async fn check_own_tables(access: &Access, binding: &Binding) -> ApiR
             Err(_) => None,
         })
     });
-    refusal.await?.map_or(Ok(()), |reason| Err(ApiError::new(StatusCode::FORBIDDEN, reason)))
+    refusal.await?.map_or(Ok(()), |reason| Err(PlanError::new(ErrorKind::Forbidden, reason)))
 }

@@ -14,12 +14,13 @@ use weir_pipeline::SchemaSource;
 use weir_schema::decode::Format;
 use weir_types::{Cell, Field, RuleMatches, TopicName};
 
+use super::comparison::Comparison;
 use super::effects::Fate;
-use super::{CONCURRENCY, Comparison};
-use crate::http::errors::{ApiError, ApiResult};
-use crate::weir::bindings::overridden;
-use crate::weir::recent::with_view;
-use crate::weir::required::earlier_formats;
+use super::extent::CONCURRENCY;
+use crate::bindings::overridden;
+use crate::error::{PlanError, PlanResult};
+use crate::recent::with_view;
+use crate::schemas::earlier_formats;
 
 /// Maximum number of bindings that get the checks that need no message.
 const MAX_REVIEWED_BINDINGS: usize = 1000;
@@ -36,7 +37,7 @@ pub(super) struct Review {
     pub(super) warnings: Vec<String>,
     pub(super) overrides: Vec<String>,
     /// Why the review is incomplete.
-    pub(super) failure: Option<ApiError>,
+    pub(super) failure: Option<PlanError>,
 }
 
 /// Reviews the bindings that are set.
@@ -47,7 +48,7 @@ pub(super) async fn review_all(comparison: &Arc<Comparison>) -> BTreeMap<Binding
             let mut review = Review::default();
             review.failure = match index < MAX_REVIEWED_BINDINGS {
                 true => comparison.in_time(review.check(comparison, &affected.binding).boxed()).await.err(),
-                false => Some(ApiError::invalid(format!(
+                false => Some(PlanError::invalid(format!(
                     "a preview checks at most {MAX_REVIEWED_BINDINGS} bindings"
                 ))),
             };
@@ -59,15 +60,19 @@ pub(super) async fn review_all(comparison: &Arc<Comparison>) -> BTreeMap<Binding
 }
 
 impl Review {
-    async fn check(&mut self, comparison: &Arc<Comparison>, binding: &Binding) -> ApiResult<()> {
-        let (admin, id) = (&comparison.access.admin, binding.id());
+    async fn check(&mut self, comparison: &Arc<Comparison>, binding: &Binding) -> PlanResult<()> {
+        let (instance, id) = (&comparison.requester.instance, binding.id());
         let local =
-            comparison.blocking(move |Comparison { access, tables: [_, planned], changes, .. }| {
+            comparison.blocking(move |Comparison { requester, tables: [_, planned], changes, .. }| {
                 let affected = &changes.bindings[&id];
                 let own =
                     affected.pin(planned).filter(|_| !matches!(affected.binding.target, Target::Group(_)));
                 let general = own.map(|own| own.warnings(Format::schemaless())).unwrap_or_default();
-                Ok((general, own.is_some_and(reads_consumer), overridden(access, planned, &affected.binding)))
+                Ok((
+                    general,
+                    own.is_some_and(reads_consumer),
+                    overridden(requester, planned, &affected.binding),
+                ))
             });
         let (general, reads_consumer, others) = local.await?;
         self.warnings = general;
@@ -78,12 +83,15 @@ impl Review {
                 other.scope()
             ));
         }
-        if !binding.except_roles.is_empty() && !admin.authenticator.is_enabled() {
+        if !binding.except_roles.is_empty() && !instance.has_authentication {
             self.warnings.push(
                 "authentication is off, so a consumer may have no role, and is then not exempt".to_owned(),
             );
         }
-        self.warnings.extend(admin.backend().binding_warnings(admin, binding, reads_consumer).await?);
+        if let Some(gateway) = instance.cluster.gateway() {
+            self.warnings
+                .extend(super::gateway::warnings(instance, gateway, binding, reads_consumer).boxed().await?);
+        }
         Ok(())
     }
 }
@@ -368,11 +376,11 @@ pub(super) fn find_properties(
 fn property_warning(name: &str, presence: Presence, messages: u64) -> Option<String> {
     let is_identifier = name.starts_with(|first: char| first.is_ascii_alphabetic())
         && name.chars().all(|next| next.is_ascii_alphanumeric() || next == '_');
-    let access = if is_identifier { format!("payload.{name}") } else { format!("payload[{name:?}]") };
+    let path = if is_identifier { format!("payload.{name}") } else { format!("payload[{name:?}]") };
     let hint = match presence {
         Presence::InProperties => return None,
         Presence::InPayload => {
-            format!("; their JSON payloads have such a field, which weir.Cel (--cel) reads as {access}")
+            format!("; their JSON payloads have such a field, which weir.Cel (--cel) reads as {path}")
         }
         Presence::Missing => String::new(),
     };

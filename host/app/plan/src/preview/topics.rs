@@ -4,22 +4,16 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use futures_util::FutureExt as _;
 use weir_filter::consumer_filter::Allowed;
 use weir_filter::{Coverage, Target};
 use weir_registry::Unavailable;
 use weir_types::{ClassName, Kind, Mode, NamespaceName, TopicName};
 
-use super::Comparison;
+use super::comparison::Comparison;
 use super::report::Report;
-use crate::Shared;
-use crate::http::errors::ApiResult;
-use crate::weir::extensions::blocking;
-use crate::weir::ownership::tenant_of;
-
-/// Maximum number of topics and partitions that [`matching_topics`] returns.
-pub(crate) const MAX_PATTERN_TOPICS: usize = 100;
+use crate::error::{ErrorKind, PlanResult};
+use crate::ownership::tenant_of;
 
 /// Maximum number of topics whose subscriptions a preview looks up, although no binding names them.
 const MAX_SEARCHED_TOPICS: usize = 20_000;
@@ -49,8 +43,8 @@ struct Search {
 }
 
 impl Search {
-    fn new(comparison: &Comparison, named: BTreeSet<TopicName>) -> ApiResult<Self> {
-        let (admin, mut search) = (&comparison.access.admin, Self { named, ..Self::default() });
+    fn new(comparison: &Comparison, named: BTreeSet<TopicName>) -> PlanResult<Self> {
+        let (instance, mut search) = (&comparison.requester.instance, Self { named, ..Self::default() });
         for (target, binding) in comparison.changes.targets() {
             comparison.check_time()?;
             match target {
@@ -65,15 +59,15 @@ impl Search {
             }
         }
         let is_filter = |class: &&ClassName| {
-            let status = admin.extensions.check_available(class, Kind::Filter, None);
+            let status = instance.extensions.check_available(class, Kind::Filter, None);
             !matches!(status, Err(Unavailable::Missing { .. } | Unavailable::WrongKind { .. }))
         };
-        if admin.options.consumer_filters == Allowed::All {
+        if instance.consumer_filters == Allowed::All {
             let classes = comparison.changes.classes.iter().filter(is_filter);
             search.class_tenants = classes.map(|class| class.tenant().map(str::to_owned)).collect();
         }
         if !search.class_tenants.is_empty() {
-            admin.backend().visit_subscriptions(&mut |topic, _, _| search.filtered.extend([topic.base()]));
+            search.filtered.extend(instance.cluster.served_topics());
         }
         search.tenants.extend(search.class_tenants.iter().cloned());
         if search.tenants.contains(&None) {
@@ -118,7 +112,7 @@ pub(super) async fn search(
     for namespace in &search.namespaces {
         match comparison.in_time(list(comparison, Arc::clone(&search), namespace.clone()).boxed()).await {
             Ok(topics) => found.extend(topics),
-            Err(error) if error.status == StatusCode::NOT_FOUND => {}
+            Err(error) if error.kind == ErrorKind::NotFound => {}
             Err(error) => report.add_failure(&format!("namespace {namespace}"), error),
         }
         while found.len() > MAX_SEARCHED_TOPICS + 1 {
@@ -131,11 +125,11 @@ pub(super) async fn search(
     found.into_iter().take(MAX_SEARCHED_TOPICS).map(|(_, topic)| topic).collect()
 }
 
-async fn prepare(comparison: &Arc<Comparison>, named: &[TopicName]) -> ApiResult<Search> {
+async fn prepare(comparison: &Arc<Comparison>, named: &[TopicName]) -> PlanResult<Search> {
     let named = named.iter().cloned().collect();
     let mut search = comparison.blocking(move |comparison| Search::new(comparison, named)).await?;
     for tenant in &search.tenants {
-        search.namespaces.extend(comparison.access.admin.backend().namespaces(tenant.as_deref()).await?);
+        search.namespaces.extend(comparison.requester.instance.cluster.namespaces(tenant.as_deref()).await?);
     }
     search.namespaces.retain(|namespace| comparison.extent.covers(Some(namespace.tenant())));
     Ok(search)
@@ -145,8 +139,8 @@ async fn list(
     comparison: &Arc<Comparison>,
     search: Arc<Search>,
     namespace: NamespaceName,
-) -> ApiResult<BTreeSet<(Relevance, TopicName)>> {
-    let names = comparison.access.admin.backend().all_topics(namespace, Mode::All).await?.topics;
+) -> PlanResult<BTreeSet<(Relevance, TopicName)>> {
+    let names = comparison.requester.instance.cluster.all_topics(namespace, Mode::All).await?.topics;
     let select = move |comparison: &Comparison| {
         let mut found = BTreeSet::new();
         let topics = names.iter().filter_map(|name| Some(TopicName::new(name).ok()?.base()));
@@ -160,24 +154,4 @@ async fn list(
         Ok(found)
     };
     comparison.blocking(select).await
-}
-
-/// Returns the first persistent topics and partitions that a pattern covers.
-pub(crate) async fn matching_topics(admin: &Shared, pattern: &Target) -> ApiResult<Vec<TopicName>> {
-    let coverage = Arc::new(Coverage::new(pattern.clone(), None)?);
-    let mut topics = Vec::new();
-    for namespace in admin.backend().namespaces(tenant_of(pattern).as_deref()).await? {
-        let (names, coverage) =
-            (admin.backend().all_topics(namespace, Mode::Persistent).await?.topics, Arc::clone(&coverage));
-        let room = MAX_PATTERN_TOPICS - topics.len();
-        let matching = blocking(admin, move |_| {
-            let names = names.iter().filter_map(|name| TopicName::new(name).ok());
-            names.filter(|topic| coverage.covers(topic, "")).take(room).collect::<Vec<_>>()
-        });
-        topics.extend(matching.await?);
-        if topics.len() == MAX_PATTERN_TOPICS {
-            break;
-        }
-    }
-    Ok(topics)
 }

@@ -12,9 +12,10 @@ use weir_model::SubscriptionChange;
 use weir_pipeline::{ConsumerIdentity, DeliveryTarget};
 use weir_types::TopicName;
 
+use super::comparison::Comparison;
 use super::effects::Side;
-use super::{CONCURRENCY, Comparison};
-use crate::http::errors::ApiResult;
+use super::extent::CONCURRENCY;
+use crate::error::PlanResult;
 
 /// Maximum number of audiences that are examined on one topic.
 const MAX_AUDIENCES: usize = 1000;
@@ -52,11 +53,11 @@ pub(super) async fn survey(
     comparison: &Comparison,
     topic: &TopicName,
     partitions: &[TopicName],
-) -> ApiResult<Vec<Subscription>> {
-    let backend = comparison.access.admin.backend();
+) -> PlanResult<Vec<Subscription>> {
+    let cluster = &comparison.requester.instance.cluster;
     let with_record = comparison.tables.iter().any(|table| table.policy(topic, None).depends_on_role());
     let mut all = BTreeMap::<_, Subscription>::new();
-    let requests = Vec::from_iter(partitions.iter().map(|partition| backend.stats(partition)));
+    let requests = Vec::from_iter(partitions.iter().map(|partition| cluster.stats(partition)));
     let mut responses = stream::iter(requests).buffered(CONCURRENCY).enumerate();
     while let Some((index, response)) = responses.next().await {
         let stats = match response {
@@ -88,7 +89,7 @@ pub(super) async fn survey(
             subscription.partitions.insert(partitions[index].to_string());
             subscription.consumers.extend(consumers);
             if has_news {
-                let roles = backend.roles(&partitions[index], name, with_record).await?;
+                let roles = cluster.roles(&partitions[index], name, with_record).await?;
                 subscription.roles.recorded = roles.recorded;
                 subscription.roles.connected.extend(roles.connected);
             }
@@ -101,7 +102,7 @@ impl Comparison {
     /// Returns whether a required binding hides something from the caller, who can neither remove it nor is exempt.
     /// Even a count of verdicts on originals would let the caller guess their values.
     pub(super) fn restricts_caller(&self, binding: &Binding) -> bool {
-        let caller = &self.access.caller;
+        let caller = &self.requester.caller;
         !caller.is_superuser && is_of_superusers(binding) && !binding.exempts(caller.role.as_deref())
     }
 }
@@ -124,7 +125,7 @@ pub(super) struct Finder<'a> {
 impl<'a> Finder<'a> {
     pub(super) fn new(comparison: &'a Comparison, topic: &'a TopicName) -> Self {
         let (tables, allowed) =
-            (comparison.tables.each_ref(), comparison.access.admin.options.consumer_filters);
+            (comparison.tables.each_ref(), comparison.requester.instance.consumer_filters);
         let filters = tables.map(|table| ConsumerFilters::new(Arc::clone(table.extensions()), allowed));
         Self {
             comparison,
@@ -136,7 +137,7 @@ impl<'a> Finder<'a> {
     }
 
     /// Returns those of any new subscription, of `existing`, and of missing subscriptions that bindings name. Blocks.
-    pub(super) fn find(&mut self, existing: Vec<Subscription>) -> ApiResult<Vec<Audience>> {
+    pub(super) fn find(&mut self, existing: Vec<Subscription>) -> PlanResult<Vec<Audience>> {
         let mut missing = self.comparison.changes.named_subscriptions(self.topic);
         for name in existing.iter().filter_map(|it| it.name.as_ref()) {
             missing.remove(name);

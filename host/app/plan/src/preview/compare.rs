@@ -12,14 +12,14 @@ use weir_inspect::{ReplayBatch, ToolError};
 use weir_table::scope::{self, Lookups};
 use weir_types::{Domain, Field, RuleMatches, TopicName};
 
-use super::Comparison;
 use super::audiences::{Audience, Finder, Subscription, survey};
 use super::binding::{Observation, Tally, find_properties, properties_read, schema_warnings};
+use super::comparison::Comparison;
 use super::effects::{Effect, Side, summarize};
 use super::report::Examined;
 use super::reveal::{hidden_in_keys, reveals};
-use crate::http::errors::ApiResult;
-use crate::weir::recent::{Item, Scan, with_view};
+use crate::error::PlanResult;
+use crate::recent::{Item, Scan, with_view};
 
 /// The chains to evaluate on a topic.
 struct Chains {
@@ -55,9 +55,9 @@ struct Evaluated {
 /// The verdicts of each step on each message of a batch, the changes of transforms, and the matches of their rules.
 type Pass = (Vec<Vec<StepVerdict>>, Rewrites, Vec<(usize, RuleMatches)>);
 
-pub(super) async fn topic(comparison: &Arc<Comparison>, topic: &TopicName) -> ApiResult<Examined> {
-    let (admin, name) = (&comparison.access.admin, topic.clone());
-    let partitions = admin.backend().partitions(topic).await?;
+pub(super) async fn topic(comparison: &Arc<Comparison>, topic: &TopicName) -> PlanResult<Examined> {
+    let (instance, name) = (&comparison.requester.instance, topic.clone());
+    let partitions = instance.cluster.partitions(topic).await?;
     let existing = survey(comparison, topic, &partitions).await?;
     let (chains, mut examined) = comparison.blocking(move |it| Chains::find(it, &name, existing)).await?;
     let (chains, mut messages) = (Arc::new(chains), Vec::new());
@@ -66,7 +66,7 @@ pub(super) async fn topic(comparison: &Arc<Comparison>, topic: &TopicName) -> Ap
         // Each chain starts with the required bindings that restrict the caller.
         let scan = Scan { topics: partitions, count: comparison.extent.count, entry: None, reader: None };
         let (shared, chains) = (Arc::clone(comparison), Arc::clone(&chains));
-        match scan.run(admin, move |worker, batch| chains.evaluate(&shared, worker, batch)).await {
+        match scan.run(instance, move |worker, batch| chains.evaluate(&shared, worker, batch)).await {
             Ok(mut recent) => {
                 messages = recent.take();
                 examined.gaps.extend(recent.stopped);
@@ -96,11 +96,12 @@ impl Chains {
         comparison: &Comparison,
         topic: &TopicName,
         existing: Vec<Subscription>,
-    ) -> ApiResult<(Self, Examined)> {
+    ) -> PlanResult<(Self, Examined)> {
         let mut finder = Finder::new(comparison, topic);
         let audiences = finder.find(existing)?;
         let mut examined = Examined { gaps: finder.gaps, ..Examined::default() };
-        let (planned, schemas) = (&comparison.tables[1], comparison.access.admin.backend().schema_source());
+        let (planned, schemas) =
+            (&comparison.tables[1], comparison.requester.instance.cluster.schema_source());
         let pin = |policy: Policy| Some(planned.required_chain(topic, &policy)?.pin());
         let mut probes = Vec::<Probe>::new();
         for (index, Audience { sides: [_, side], .. }) in audiences.iter().enumerate() {

@@ -7,7 +7,7 @@ use weir_filter::Rewrites;
 use weir_inspect::{ReplayBatch, ToolError};
 use weir_types::{Field, Messages, Rewrite};
 
-use crate::weir::recent::with_view;
+use crate::recent::with_view;
 
 /// Length from which equal texts are not taken for a coincidence.
 const TELLING_CHARS: usize = 4;

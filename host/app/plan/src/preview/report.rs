@@ -9,7 +9,7 @@ use weir_types::{Domain, TopicName};
 use super::binding::{Review, Tally};
 use super::changes::Changes;
 use super::effects::Summary;
-use crate::http::errors::ApiError;
+use crate::error::PlanError;
 
 /// Maximum number of different texts of one kind, such as warnings about subscriptions.
 const MAX_REMARKS: usize = 100;
@@ -25,7 +25,7 @@ pub(super) struct Examined {
     /// Why they are incomplete.
     pub(super) gaps: BTreeSet<String>,
     /// Why no message could be read.
-    pub(super) failure: Option<ApiError>,
+    pub(super) failure: Option<PlanError>,
 }
 
 #[derive(Default)]
@@ -35,10 +35,10 @@ pub(crate) struct Report {
     pub(crate) verdicts: BTreeMap<BindingId, VerdictChange>,
     pub(super) tallies: BTreeMap<BindingId, Tally>,
     /// The first reason why the messages of a topic could not be read.
-    pub(super) failure: Option<ApiError>,
+    pub(super) failure: Option<PlanError>,
     /// The number of topics and groups that have results or do not exist.
     pub(super) examined: usize,
-    missing: BTreeMap<TopicName, ApiError>,
+    missing: BTreeMap<TopicName, PlanError>,
     warnings: Remarks,
     gaps: Remarks,
 }
@@ -73,7 +73,7 @@ impl Report {
         }
     }
 
-    pub(super) fn add_missing(&mut self, topic: &TopicName, error: ApiError) {
+    pub(super) fn add_missing(&mut self, topic: &TopicName, error: PlanError) {
         self.examined += 1;
         // A non-persistent topic exists only while it is in use.
         if topic.domain() == Domain::Persistent {
@@ -81,7 +81,7 @@ impl Report {
         }
     }
 
-    pub(super) fn add_failure(&mut self, subject: &str, error: ApiError) {
+    pub(super) fn add_failure(&mut self, subject: &str, error: PlanError) {
         self.skip(subject, error.reason.clone());
         self.failure.get_or_insert(error);
     }
@@ -109,7 +109,7 @@ impl Report {
             let missing = match &affected.binding.target {
                 Target::Topic(topic) => self.missing.get(topic).cloned(),
                 Target::Pattern(_) if is_complete && !self.verdicts.contains_key(id) => {
-                    Some(ApiError::not_found(
+                    Some(PlanError::not_found(
                         "no persistent topic matches the pattern, or more specific bindings apply to all that do",
                     ))
                 }

@@ -3,43 +3,17 @@
 
 use std::collections::BTreeSet;
 
-use axum::body::Bytes;
-use serde::Deserialize;
 use serde_json::{Value, json};
 use weir_commit::Proposal;
 use weir_model::{AuditRecord, ManifestTable, TableVersion, build_label};
 use weir_registry::NewTable;
 use weir_table::{TableName, column_name};
 
-use super::Options;
 use super::difference::Differ;
-use crate::Admin;
-use crate::http::access::Access;
-use crate::weir::tables::{FileSettings, check_size, parse, record, tenant_of};
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case")]
-pub(super) struct TableItem {
-    name: TableName,
-    key: Option<String>,
-    format: Option<String>,
-    encoding: Option<String>,
-    columns: Option<Vec<String>>,
-    size: Option<usize>,
-    max_age: Option<u64>,
-    /// Ignored, so that an export can be sent back.
-    #[serde(default, rename = "has-file")]
-    _has_file: bool,
-}
-
-#[derive(Clone)]
-pub(super) struct WantedTable {
-    pub(super) name: TableName,
-    key: Option<String>,
-    pub(super) rows: Option<NewTable>,
-    warnings: Vec<String>,
-    max_age: Option<u64>,
-}
+use super::options::Options;
+use super::table_item::WantedTable;
+use crate::context::Instance;
+use crate::tables::{record, tenant_of};
 
 /// What happens to a table, with the item of the manifest that causes it.
 pub(super) struct TableChange {
@@ -49,39 +23,8 @@ pub(super) struct TableChange {
     after: Option<(Option<NewTable>, Option<u64>)>,
 }
 
-impl TableItem {
-    /// Takes its file from `files`, and parses it. `room` is what is left of the memory for all rows. Blocks.
-    pub(super) fn read(
-        self,
-        files: &mut Bytes,
-        room: &mut u64,
-        access: &Access,
-        options: &Options,
-    ) -> Result<WantedTable, String> {
-        let Self { name, key, format, encoding, columns, size, max_age, .. } = self;
-        let settings = FileSettings { key, format, encoding, columns };
-        if let Some(size) = size.filter(|size| *size > files.len()) {
-            return Err(format!("the body ends before the {size} bytes of its file"));
-        }
-        let file = size.map(|size| files.split_to(size));
-        // An error in the file could reveal the key column of someone else's table.
-        options.check_tenant(name.tenant(), ", whose tables are named NAME@TENANT")?;
-        check_size(&access.admin, size.unwrap_or(0) as u64).map_err(|error| error.reason)?;
-        let (mut rows, warnings) =
-            file.map(|file| parse(access, &name, &file, &settings)).transpose()?.unzip();
-        if let Some(rows) = &mut rows {
-            *room = room.checked_sub(rows.details().size).ok_or(
-                "the tables together are too large for one manifest; put some with `weir table put`",
-            )?;
-            (rows.source, rows.is_from_manifest, rows.force) =
-                (format!("a manifest from {}", access.peer), true, options.force);
-        }
-        Ok(WantedTable { name, key: settings.key, rows, warnings: warnings.unwrap_or_default(), max_age })
-    }
-}
-
-pub(super) fn export(admin: &Admin, options: &Options) -> Vec<ManifestTable> {
-    let (all, records) = (admin.extensions.tables().into_iter(), admin.extensions.shared_tables());
+pub(super) fn export(instance: &Instance, options: &Options) -> Vec<ManifestTable> {
+    let (all, records) = (instance.extensions.tables().into_iter(), instance.extensions.shared_tables());
     let own = all.filter(|table| options.covers(tenant_of(&table.name).as_deref())).map(|table| {
         let mut entry = ManifestTable::default();
         (entry.has_file, entry.max_age) = (records.is_from_manifest(&table.name), table.max_age);
@@ -116,11 +59,11 @@ impl Differ<'_> {
             };
             changes.extend(change.map_err(|reason| self.problems.add(&item, reason)).ok().flatten());
         }
-        let managed = export(self.admin, self.options)
+        let managed = export(self.instance, self.options)
             .into_iter()
             .filter(|it| it.has_file && !seen.contains(it.name.as_str()));
         for name in managed.filter_map(|table| TableName::new(&table.name).ok()) {
-            if let Some(old) = self.admin.extensions.table(name.as_str())
+            if let Some(old) = self.instance.extensions.table(name.as_str())
                 && self.prunes(format!("the table {name}"))
             {
                 self.add("table", name.as_str(), label(&old.active, old.max_age), Value::Null);
@@ -136,7 +79,7 @@ impl Differ<'_> {
         item: &str,
     ) -> Result<Option<TableChange>, String> {
         self.plan.warnings.extend(warnings.iter().map(|warning| format!("the table {name}, {warning}")));
-        let old = self.admin.extensions.table(name.as_str());
+        let old = self.instance.extensions.table(name.as_str());
         let Some(version) =
             rows.as_ref().map(NewTable::details).or_else(|| Some(old.as_ref()?.active.clone()))
         else {
@@ -162,7 +105,7 @@ impl Differ<'_> {
             let before = old.map_or(Value::Null, |old| label(&old.active, old_age));
             self.add("table", name.as_str(), before, label(&version, max_age));
         } else if rows.is_none()
-            || (max_age.is_none() && self.admin.extensions.shared_tables().is_from_manifest(name.as_str()))
+            || (max_age.is_none() && self.instance.extensions.shared_tables().is_from_manifest(name.as_str()))
         {
             // Otherwise the same rows renew the table, or make it the manifest's.
             return Ok(None);

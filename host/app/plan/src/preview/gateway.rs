@@ -2,15 +2,14 @@
 
 use std::time::Duration;
 
-use axum::http::StatusCode;
 use weir_filter::{Binding, OnFailure, Target};
 use weir_pulsar_gateway::Gateway;
 use weir_types::TopicName;
 
-use super::topics::matching_topics;
-use crate::Shared;
-use crate::http::errors::{ApiError, ApiResult};
-use crate::weir::ownership::tenant_of;
+use crate::context::Instance;
+use crate::error::{ErrorKind, PlanError, PlanResult};
+use crate::ownership::tenant_of;
+use crate::topics::matching_topics;
 
 /// Time allowed for checking quarantines. The command line waits for it.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -22,11 +21,11 @@ const ROUTING: &str = "a filter reads the consumer or its role, so it can route 
 
 /// Returns the warnings, also for topics that do not exist yet. An incomplete check fails unless it has some.
 pub(crate) async fn warnings(
-    admin: &Shared,
+    instance: &Instance,
     gateway: &Gateway,
     binding: &Binding,
     reads_consumer: bool,
-) -> ApiResult<Vec<String>> {
+) -> PlanResult<Vec<String>> {
     let mut warnings = Vec::new();
     if let Target::Group(_) = binding.target {
         return Ok(warnings);
@@ -34,17 +33,17 @@ pub(crate) async fn warnings(
     warnings.extend(reads_consumer.then(|| ROUTING.to_owned()));
     let named = named_topic(&binding.target);
     let (checked, of_settings) = tokio::join!(
-        tokio::time::timeout(TIMEOUT, check_quarantines(admin, gateway, binding, &mut warnings)),
+        tokio::time::timeout(TIMEOUT, check_quarantines(instance, gateway, binding, &mut warnings)),
         gateway.delivery_warnings(named.as_ref()),
     );
     warnings.extend(of_settings);
-    let late = ApiError::new(StatusCode::GATEWAY_TIMEOUT, "the cluster's admin API did not answer in time");
+    let late = PlanError::new(ErrorKind::TimedOut, "the cluster's admin API did not answer in time");
     if let Err(error) = checked.unwrap_or(Err(late)) {
         let suffix = TopicName::DEAD_LETTER_SUFFIX;
         let reason =
             format!("the quarantine in TOPIC-SUBSCRIPTION{suffix} could not be checked: {}", error.reason);
         if warnings.is_empty() {
-            return Err(ApiError { reason, ..error });
+            return Err(PlanError { reason, ..error });
         }
         warnings.push(reason);
     }
@@ -64,17 +63,17 @@ fn named_topic(target: &Target) -> Option<TopicName> {
 
 /// Checks the quarantine of one topic in each namespace.
 async fn check_quarantines(
-    admin: &Shared,
+    instance: &Instance,
     gateway: &Gateway,
     binding: &Binding,
     warnings: &mut Vec<String>,
-) -> ApiResult<()> {
+) -> PlanResult<()> {
     if !matches!(binding.on_failure, OnFailure::Withhold | OnFailure::Discard) {
         return Ok(());
     }
     let mut topics = match &binding.target {
         Target::Topic(topic) => vec![topic.clone()],
-        pattern => matching_topics(admin, pattern).await?,
+        pattern => matching_topics(instance, pattern).await?,
     };
     if topics.is_empty() {
         topics.extend(named_topic(&binding.target));

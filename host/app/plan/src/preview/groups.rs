@@ -5,17 +5,17 @@ use std::sync::Arc;
 
 use futures_util::FutureExt as _;
 use weir_filter::{BindingId, Target, Worker};
-use weir_inspect::ToolError;
 use weir_model::SubscriptionChange;
 use weir_rocketmq::sample::Sample;
 use weir_table::scope::{self, Lookups};
 use weir_types::Scope;
 
 use super::binding::{Observation, Tally};
+use super::comparison::Comparison;
 use super::effects::{Effect, Side, summarize};
+use super::extent::MAX_PREVIEW_TOPICS;
 use super::report::{Examined, Report};
-use super::{Comparison, MAX_PREVIEW_TOPICS};
-use crate::http::errors::{ApiError, ApiResult};
+use crate::error::{PlanError, PlanResult};
 
 pub(super) async fn examine(comparison: &Arc<Comparison>, report: &mut Report) {
     for (index, name) in concerned(comparison).into_iter().enumerate() {
@@ -32,17 +32,18 @@ pub(super) async fn examine(comparison: &Arc<Comparison>, report: &mut Report) {
 }
 
 /// Returns `topic@group` for the groups whose binding is affected, or whose own filter is a class that changes.
-fn concerned(Comparison { access, changes, extent, .. }: &Comparison) -> BTreeSet<String> {
-    let admin = &access.admin;
+fn concerned(Comparison { requester, changes, extent, .. }: &Comparison) -> BTreeSet<String> {
+    let instance = &requester.instance;
     let uses_changed_class = |name: &String| {
         let Some((topic, group)) = name.split_once('@') else { return false };
-        let own = admin.bindings.group_activity(topic, group).and_then(|it| it.filters.into_iter().next());
-        let key = own.map(|own| admin.extensions.locate(&Scope::of_group(topic, group), &own.class, None).0);
+        let own = instance.bindings.group_activity(topic, group).and_then(|it| it.filters.into_iter().next());
+        let key =
+            own.map(|own| instance.extensions.locate(&Scope::of_group(topic, group), &own.class, None).0);
         key.is_some_and(|key| key.is_installed() && changes.classes.contains(&key.class))
     };
     let mut names = BTreeSet::new();
     if extent.covers(None) && !changes.classes.is_empty() {
-        names.extend(admin.bindings.filtered_groups().into_iter().filter(uses_changed_class));
+        names.extend(instance.bindings.filtered_groups().into_iter().filter(uses_changed_class));
     }
     for (target, _) in changes.targets() {
         if let Target::Group(name) = target {
@@ -52,22 +53,16 @@ fn concerned(Comparison { access, changes, extent, .. }: &Comparison) -> BTreeSe
     names
 }
 
-async fn group(comparison: &Arc<Comparison>, name: String) -> ApiResult<Examined> {
-    let (admin, count) = (&comparison.access.admin, comparison.extent.count);
+async fn group(comparison: &Arc<Comparison>, name: String) -> PlanResult<Examined> {
+    let (instance, count) = (&comparison.requester.instance, comparison.extent.count);
     let (topic, group) = name.split_once('@').unwrap_or_default();
-    let sample = match (&admin.rocketmq_gateway, admin.rocketmq.clone()) {
-        (Some(gateway), _) => gateway
-            .sample(topic, group, count)
-            .await
-            .map_err(|error| ToolError::Cluster(error.to_string()))?,
-        (None, Some(service)) => {
-            let (topic, group) = (topic.to_owned(), group.to_owned());
-            comparison.blocking(move |_| Ok(service.sample(&topic, &group, count)?)).await?
-        }
-        (None, None) => return Err(ApiError::conflict("this instance does not serve RocketMQ")),
-    };
+    let groups = instance
+        .groups
+        .clone()
+        .ok_or_else(|| PlanError::conflict("this instance does not serve RocketMQ"))?;
+    let sample = groups.recent(topic.to_owned(), group.to_owned(), count).await?;
     let shared = Arc::clone(comparison);
-    admin.permits.scans.run(move |worker| Ok(compare(&shared, worker, &name, &sample))).await
+    instance.scans.run(move |worker| Ok(compare(&shared, worker, &name, &sample))).await
 }
 
 fn compare(comparison: &Comparison, worker: &mut Worker, name: &str, sample: &Sample) -> Examined {

@@ -10,15 +10,17 @@ use weir_model::{Plan, PlannedChange, build_label};
 use weir_registry::{ExtensionInfo, Substitute, Upload};
 use weir_types::ClassName;
 
-use super::request::{Problems, WantedClass};
-use super::{ManagedClass, Options};
-use crate::Admin;
-use crate::weir::bindings::details;
-use crate::weir::ownership::{check_ownership, check_use, owner_of};
+use super::managed::ManagedClass;
+use super::options::Options;
+use super::problems::Problems;
+use super::wanted::WantedClass;
+use crate::bindings::details;
+use crate::context::Instance;
+use crate::ownership::{check_ownership, check_use, owner_of};
 
 /// Collects the changes. Compare the classes first.
 pub(super) struct Differ<'a> {
-    pub(super) admin: &'a Admin,
+    pub(super) instance: &'a Instance,
     pub(super) options: &'a Options,
     pub(super) plan: Plan,
     /// The installed classes afterwards.
@@ -50,10 +52,10 @@ pub(super) struct NewClass {
 pub(super) type MakeChange<'a> = &'a mut dyn FnMut(&mut Plan, ClassChange, &str) -> Result<(), String>;
 
 impl<'a> Differ<'a> {
-    pub(super) fn new(admin: &'a Admin, options: &'a Options, problems: Problems) -> Self {
-        let installed = admin.extensions.list().into_iter().filter(|it| it.key.is_installed());
+    pub(super) fn new(instance: &'a Instance, options: &'a Options, problems: Problems) -> Self {
+        let installed = instance.extensions.list().into_iter().filter(|it| it.key.is_installed());
         Self {
-            admin,
+            instance,
             options,
             plan: Plan::default(),
             classes: installed.map(|it| it.key.class).collect(),
@@ -104,7 +106,7 @@ impl<'a> Differ<'a> {
                 self.add(
                     "extension",
                     class.as_str(),
-                    label(self.admin.extensions.info(&class).as_ref()),
+                    label(self.instance.extensions.info(&class).as_ref()),
                     Value::Null,
                 );
                 self.classes.remove(&class);
@@ -116,12 +118,12 @@ impl<'a> Differ<'a> {
     fn class(&mut self, wanted: WantedClass) -> Result<Option<ClassChange>, String> {
         let WantedClass { class, sha256: named, upload, config } = wanted;
         self.options.check_tenant(class.tenant(), ", whose classes are named CLASS@TENANT")?;
-        if self.admin.extensions.is_behind(&class) {
+        if self.instance.extensions.is_behind(&class) {
             return Err(format!(
                 "the shared version or configuration of {class} does not work on this instance; apply at another one, or see `weir gateway status`"
             ));
         }
-        let info = self.admin.extensions.info(&class);
+        let info = self.instance.extensions.info(&class);
         let (old, name) = (info.as_ref(), class.as_str());
         let (old_sha256, old_config) =
             (old.map(|it| &it.summary.sha256), old.and_then(|it| it.config.as_ref()));
@@ -174,7 +176,7 @@ impl<'a> Differ<'a> {
             } else if let Err(reason) = self.check_binding(&binding, is_same) {
                 self.problems.add(&item, reason);
             } else if !is_same {
-                let before = self.admin.bindings.find(&binding.id());
+                let before = self.instance.bindings.find(&binding.id());
                 self.add(
                     "binding",
                     &binding.scope(),
@@ -229,7 +231,8 @@ impl<'a> Differ<'a> {
             (None, Some(chosen)) => self.prunes(format!("the choice of the lister {}", chosen.class)),
             _ => wanted != managed,
         };
-        let lister = is_changed.then(|| wanted.cloned().unwrap_or_else(|| configured_lister(self.admin)))?;
+        let lister =
+            is_changed.then(|| wanted.cloned().unwrap_or_else(|| configured_lister(self.instance)))?;
         self.add("lister", lister.class.as_str(), json!(managed), json!(wanted));
         let checked =
             self.options.check_tenant(None, "").inspect_err(|reason| self.problems.add("lister", reason));
@@ -238,8 +241,8 @@ impl<'a> Differ<'a> {
 }
 
 /// Returns the lister of the configuration file.
-pub(super) fn configured_lister(admin: &Admin) -> ChosenLister {
-    let file = admin.listing.config();
+pub(super) fn configured_lister(instance: &Instance) -> ChosenLister {
+    let file = instance.listing.config();
     ChosenLister { class: file.class.clone(), config: file.config.clone() }
 }
 

@@ -14,15 +14,15 @@ use weir_inspect::{ReplayBatch, Start, ToolError};
 use weir_types::position::next;
 use weir_types::{Cell, Domain, Field, Messages, Position, TopicName};
 
-use super::required::Reader;
-use crate::Shared;
-use crate::http::errors::{ApiError, ApiResult};
+use crate::context::Instance;
+use crate::error::{PlanError, PlanResult};
+use crate::reader::Reader;
 
 /// Maximum number of messages that a scan keeps.
 const MAX_COUNT: usize = 10_000;
 
 /// Maximum size of what a scan keeps, except that one message is always kept.
-pub(crate) const MAX_BYTES: usize = 16 << 20;
+pub const MAX_BYTES: usize = 16 << 20;
 
 /// Time after which a scan returns what it has found.
 const TIME_LIMIT: Duration = Duration::from_secs(20);
@@ -34,40 +34,45 @@ const GROWTH: u64 = 8;
 const WINDOW_BYTES: u64 = 16 << 20;
 
 /// What to keep of the message in a row.
-pub(crate) struct Item<T> {
-    pub(crate) row: u32,
-    pub(crate) bytes: usize,
-    pub(crate) value: T,
+pub struct Item<T> {
+    /// The row in its batch.
+    pub row: u32,
+    /// The size of `value`.
+    pub bytes: usize,
+    /// What is kept.
+    pub value: T,
 }
 
 /// The messages to scan.
-pub(crate) struct Scan {
+pub struct Scan {
     /// Non-partitioned topics and partitions.
-    pub(crate) topics: Vec<TopicName>,
+    pub topics: Vec<TopicName>,
     /// The number of items to keep.
-    pub(crate) count: usize,
+    pub count: usize,
     /// The only entry to read, if not the most recent ones.
-    pub(crate) entry: Option<Position>,
+    pub entry: Option<Position>,
     /// Only what required bindings let this reader see is scanned. Without one, the caller must apply them.
-    pub(crate) reader: Option<Reader>,
+    pub reader: Option<Reader>,
 }
 
 /// The order of messages: publish time, partition, start of the window, and number within the window.
 type Order = (i64, usize, Position, u64);
 
 /// The items of the newest messages.
-pub(crate) struct Recent<T> {
+pub struct Recent<T> {
     items: BTreeMap<Order, Item<T>>,
     count: usize,
     bytes: usize,
     /// Messages up to this one are too old to be kept.
     floor: Option<Order>,
-    pub(crate) scanned: u64,
-    pub(crate) unreadable: u64,
+    /// The messages that have been read.
+    pub scanned: u64,
+    /// Those that could not be decoded.
+    pub unreadable: u64,
     /// The messages that required bindings have kept from the reader.
-    pub(crate) withheld: u64,
+    pub withheld: u64,
     /// The limit that ended the scan early.
-    pub(crate) stopped: Option<String>,
+    pub stopped: Option<String>,
 }
 
 impl<T> Recent<T> {
@@ -102,7 +107,7 @@ impl<T> Recent<T> {
     }
 
     /// Takes the values, oldest first.
-    pub(crate) fn take(&mut self) -> Vec<T> {
+    pub fn take(&mut self) -> Vec<T> {
         std::mem::take(&mut self.items).into_values().map(|item| item.value).collect()
     }
 }
@@ -143,14 +148,14 @@ impl Unread {
 impl Scan {
     /// Passes batches to `select` on a dry-run thread, until it has returned items for the newest messages. The scan
     /// ends if this future is dropped.
-    pub(crate) async fn run<T: Send + 'static>(
+    pub async fn run<T: Send + 'static>(
         self,
-        admin: &Shared,
+        instance: &Instance,
         mut select: impl FnMut(&mut Worker, &ReplayBatch) -> Result<Vec<Item<T>>, ToolError> + Send + 'static,
-    ) -> ApiResult<Recent<T>> {
+    ) -> PlanResult<Recent<T>> {
         check_count(self.count)?;
         if let Some(topic) = self.topics.iter().find(|topic| topic.domain() != Domain::Persistent) {
-            return Err(ApiError::conflict(format!("{topic} is non-persistent and stores no messages")));
+            return Err(PlanError::conflict(format!("{topic} is non-persistent and stores no messages")));
         }
         let mut chains = Vec::new();
         for topic in &self.topics {
@@ -159,17 +164,18 @@ impl Scan {
                 None => None,
             });
         }
-        let (shared, runtime, stop) = (admin.clone(), Handle::current(), admin.stop.child_token());
+        let (shared, runtime, stop) = (instance.clone(), Handle::current(), instance.stop.child_token());
         let _cancel = stop.clone().drop_guard();
         let work = move |worker: &mut Worker| {
-            self.read((&shared, &chains), &runtime, &stop, |batch| select(worker, batch))
+            self.read(&shared, &chains, &runtime, &stop, |batch| select(worker, batch))
         };
-        Ok(admin.permits.scans.run(work).await?)
+        Ok(instance.scans.run(work).await?)
     }
 
     fn read<T>(
         &self,
-        (admin, chains): (&Shared, &[Option<Pinned>]),
+        instance: &Instance,
+        chains: &[Option<Pinned>],
         runtime: &Handle,
         stop: &CancellationToken,
         mut select: impl FnMut(&ReplayBatch) -> Result<Vec<Item<T>>, ToolError>,
@@ -184,9 +190,9 @@ impl Scan {
             && Some(order) > recent.floor
         {
             let topic = &self.topics[index];
-            let mut unread = unread.map_or_else(|| runtime.block_on(self.open(admin, topic)), Ok)?;
+            let mut unread = unread.map_or_else(|| runtime.block_on(self.open(instance, topic)), Ok)?;
             let Some((first, last)) = unread.take_window() else { continue };
-            let replay = admin.backend().replay(topic, None, Start::At(first));
+            let replay = instance.cluster.replay(topic, None, Start::At(first));
             let mut replay = runtime.block_on(replay)?.until(last).restricted(chains[index].clone());
             let (mut messages, mut items, mut bytes) = (0, 0, 0);
             while !is_over()
@@ -218,8 +224,8 @@ impl Scan {
         Ok(recent)
     }
 
-    async fn open(&self, admin: &Shared, topic: &TopicName) -> Result<Unread, ToolError> {
-        let ends = match admin.backend().ledger_ends(topic).await {
+    async fn open(&self, instance: &Instance, topic: &TopicName) -> Result<Unread, ToolError> {
+        let ends = match instance.cluster.ledger_ends(topic).await {
             // Pulsar may create a partition only when it is first used.
             Err(ToolError::TopicNotFound(_)) if self.topics.len() > 1 => Vec::new(),
             ends => ends?,
@@ -243,13 +249,13 @@ impl Scan {
     }
 }
 
-pub(crate) fn check_count(count: usize) -> ApiResult<usize> {
+pub(crate) fn check_count(count: usize) -> PlanResult<usize> {
     let valid = Some(count).filter(|count| (1..=MAX_COUNT).contains(count));
-    valid.ok_or_else(|| ApiError::bad_request(format!("count is {count}, expected 1 to {MAX_COUNT}")))
+    valid.ok_or_else(|| PlanError::malformed(format!("count is {count}, expected 1 to {MAX_COUNT}")))
 }
 
 /// Returns the result of `read` for a view of a batch.
-pub(crate) fn with_view<T>(
+pub fn with_view<T>(
     batch: &ReplayBatch,
     fields: &Arc<[Field]>,
     mut read: impl FnMut(&Messages<'_>) -> T,
@@ -259,7 +265,8 @@ pub(crate) fn with_view<T>(
     Ok(result.expect("a successful view calls back once"))
 }
 
-pub(crate) fn number(cell: Cell<'_>) -> Option<i64> {
+/// Returns the value of a numeric cell.
+pub fn number(cell: Cell<'_>) -> Option<i64> {
     if let Cell::Number(number) = cell { Some(number) } else { None }
 }
 

@@ -5,17 +5,19 @@ use weir_model::{ChangePreview, Plan};
 use weir_registry::Registry;
 
 use super::difference::Differ;
-use super::request::{Problems, Wanted};
-use super::{Managed, Options};
-use crate::Admin;
-use crate::http::errors::ApiResult;
+use super::managed::Managed;
+use super::options::Options;
+use super::problems::Problems;
+use super::wanted::Wanted;
+use crate::context::Instance;
+use crate::error::PlanResult;
 
 const UNEXAMINED: &str = "a read-only role gets only the list of changes: artifacts and configurations were not validated, and no messages were evaluated";
 
 /// Returns the changes that an apply would make, if the manifest's artifacts and configurations are valid. Blocks.
-pub(super) fn diff(admin: &Admin, options: &Options, wanted: Wanted) -> ApiResult<Plan> {
+pub fn diff(instance: &Instance, options: &Options, wanted: Wanted) -> PlanResult<Plan> {
     let (managed, mut differ) =
-        (Managed::of(admin, options), Differ::new(admin, options, Problems::default()));
+        (Managed::of(instance, options), Differ::new(instance, options, Problems::default()));
     differ.tables(wanted.tables);
     differ.classes(wanted.classes, managed.classes, &mut |_, _, _| Ok(()));
     differ.problems.check()?;
@@ -37,10 +39,10 @@ pub(super) fn diff(admin: &Admin, options: &Options, wanted: Wanted) -> ApiResul
 /// Checks that no binding that stays needs a class that is pruned.
 fn check_removals(differ: &mut Differ<'_>, wanted: &[Binding]) {
     let of_file =
-        Vec::from_iter(differ.admin.bindings.list().into_iter().filter(|it| it.origin == Origin::File));
+        Vec::from_iter(differ.instance.bindings.list().into_iter().filter(|it| it.origin == Origin::File));
     for binding in wanted.iter().chain(&of_file) {
         for class in binding.filters.iter().map(|filter| &filter.class) {
-            if !differ.classes.contains(class) && differ.admin.extensions.info(class).is_some() {
+            if !differ.classes.contains(class) && differ.instance.extensions.info(class).is_some() {
                 let reason = format!("the binding of {} would stop working", binding.scope());
                 differ.problems.add(&format!("removing {class}"), reason);
             }
@@ -56,7 +58,7 @@ fn check_forms(differ: &mut Differ<'_>, changes: Vec<Change>, items: &[String]) 
         .filter_map(|(change, item)| Some((Change::set(change.binding?), item)));
     let (changes, items): (Vec<_>, Vec<_>) = new.unzip();
     for (Change { id, .. }, item) in changes.iter().zip(&items) {
-        if differ.admin.bindings.find(id).is_some_and(|old| old.origin == Origin::File) {
+        if differ.instance.bindings.find(id).is_some_and(|old| old.origin == Origin::File) {
             differ.problems.add(item, BindingError::DefinedInFile { id: id.clone() });
         }
     }

@@ -1,17 +1,20 @@
 //! The audit records and the history of a commit.
 
 use std::collections::BTreeMap;
-use std::io;
 
 use serde::Serialize;
+use sha2::{Digest as _, Sha256};
 use weir_auth::Announcer;
-use weir_commit::{CommitId, Proposal, key};
+use weir_commit::{Proposal, key};
 use weir_filter::{Binding, BindingId, Change, Target};
 use weir_model::AuditRecord;
+use weir_types::ClassName;
 
-use super::audit;
-use super::ownership::owner_of;
-use crate::http::access::Access;
+use crate::context::Requester;
+use crate::ownership::owner_of;
+
+/// The detail of an `extension.rollback` that only accepts one.
+pub const ACCEPTANCE: &str = "accepts the automatic rollback";
 
 /// A `BindingRevision` that has no number and time yet.
 #[derive(Serialize)]
@@ -26,19 +29,19 @@ struct Revision<'a> {
 ///
 /// `others` are the records of classes and the lister, with their actions. `request` is the body that asked
 /// for the changes, if there is one.
-pub(crate) fn of_commit(
-    access: &Access,
+pub fn of_commit(
+    requester: &Requester,
     others: Vec<AuditRecord>,
     proposal: &Proposal,
     request: Option<&[u8]>,
 ) -> Announcer {
     let (changes, before) = (proposal.binding_changes(), proposal.bindings_before());
-    let (role, source) = (access.caller.role.as_deref(), access.peer.to_string());
+    let (role, source) = (requester.caller.role.as_deref(), requester.address.to_string());
     let (mut records, mut revisions) = (others, BTreeMap::new());
     for (change, before) in changes.iter().zip(before).filter(|(change, before)| change.binding != **before) {
         let after = change.binding.as_ref();
         let action = if after.is_some() { "binding.set" } else { "binding.remove" }.to_owned();
-        records.push(AuditRecord { action, sha256: audit::digest(after, request), ..record(change) });
+        records.push(AuditRecord { action, sha256: digest(after, request), ..record(change) });
         let revision = Revision { role, source: &source, before: before.as_ref(), after };
         revisions.insert(
             key(&change.id),
@@ -49,7 +52,7 @@ pub(crate) fn of_commit(
         record.role = role.map(str::to_owned);
         record.source.clone_from(&source);
     }
-    Announcer::new(&access.admin.audit, records).with_revisions(revisions)
+    Announcer::new(&requester.instance.audit, records).with_revisions(revisions)
 }
 
 fn record(Change { id, binding, .. }: &Change) -> AuditRecord {
@@ -68,4 +71,19 @@ fn record(Change { id, binding, .. }: &Change) -> AuditRecord {
     let classes = binding.iter().flat_map(|binding| &binding.filters).map(|filter| filter.class.to_string());
     let detail = Some(Vec::from_iter([scope].into_iter().chain(classes)).join(", "));
     AuditRecord { target, tenant: owner_of(id), detail, ..AuditRecord::default() }
+}
+
+/// Returns the start of a record about a class.
+pub fn of_class(class: &ClassName) -> AuditRecord {
+    AuditRecord {
+        target: class.to_string(),
+        tenant: class.tenant().map(str::to_owned),
+        ..AuditRecord::default()
+    }
+}
+
+/// Returns the SHA-256 of the request body that held a value, or else of the value as JSON, in hex. A removal has none.
+pub fn digest(value: Option<&impl Serialize>, request: Option<&[u8]>) -> Option<String> {
+    let json = serde_json::to_vec(value?).ok()?;
+    Some(format!("{:x}", Sha256::digest(request.unwrap_or(&json))))
 }

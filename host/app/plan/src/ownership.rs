@@ -2,12 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use axum::http::StatusCode;
 use weir_filter::{Binding, FilterRef};
-pub(crate) use weir_filter::{owner_of, tenant_of_target as tenant_of};
+pub use weir_filter::{owner_of, tenant_of_target as tenant_of};
 use weir_types::ClassName;
 
-use crate::http::errors::{ApiError, ApiResult};
+use crate::error::{ErrorKind, PlanError, PlanResult};
 
 /// Maximum number of a tenant's bindings.
 const MAX_BINDINGS: usize = 1000;
@@ -20,7 +19,7 @@ const MAX_CONFIG_BYTES: usize = 1 << 20;
 const MAX_INSTALLED_CONFIGS: usize = 32;
 
 /// Checks that a binding covers only its owner's topics, and that nobody else can replace its classes.
-pub(crate) fn check_ownership(binding: &Binding) -> ApiResult<()> {
+pub(crate) fn check_ownership(binding: &Binding) -> PlanResult<()> {
     let owner = owner_of(&binding.id());
     let foreign = binding.filters.iter().find(|it| it.class.tenant().is_some());
     let reason = match (&binding.required, &owner, foreign) {
@@ -35,16 +34,16 @@ pub(crate) fn check_ownership(binding: &Binding) -> ApiResult<()> {
         ),
         _ => return binding.filters.iter().try_for_each(|filter| check_use(&filter.class, owner.as_deref())),
     };
-    Err(ApiError::new(StatusCode::FORBIDDEN, reason))
+    Err(PlanError::new(ErrorKind::Forbidden, reason))
 }
 
 /// Checks that a class may see the messages of `tenant`. This applies to superusers too, because the class's owner
 /// can read whatever it logs.
-pub(crate) fn check_use(class: &ClassName, tenant: Option<&str>) -> ApiResult<()> {
+pub fn check_use(class: &ClassName, tenant: Option<&str>) -> PlanResult<()> {
     match class.tenant() {
         Some(owner) if Some(owner) != tenant => {
             let reason = format!("{class} can be used only for the topics of its own tenant");
-            Err(ApiError::new(StatusCode::FORBIDDEN, reason))
+            Err(PlanError::new(ErrorKind::Forbidden, reason))
         }
         _ => Ok(()),
     }
@@ -52,7 +51,7 @@ pub(crate) fn check_use(class: &ClassName, tenant: Option<&str>) -> ApiResult<()
 
 /// Checks that one tenant's bindings leave room for the others'. `is_built_in` identifies the classes that are cheap to
 /// configure.
-pub(crate) fn check_quota(bindings: &[Binding], is_built_in: impl Fn(&ClassName) -> bool) -> ApiResult<()> {
+pub(crate) fn check_quota(bindings: &[Binding], is_built_in: impl Fn(&ClassName) -> bool) -> PlanResult<()> {
     let filters = bindings.iter().flat_map(|binding| &binding.filters);
     let configs: Vec<_> =
         filters.filter_map(|it| Some((&it.class, it.config.as_ref()?.to_string()))).collect();
@@ -71,7 +70,7 @@ pub(crate) fn check_quota(bindings: &[Binding], is_built_in: impl Fn(&ClassName)
         ),
     ] {
         if count > limit {
-            return Err(ApiError::conflict(format!(
+            return Err(PlanError::conflict(format!(
                 "the tenant would have {count} {what}, but the limit is {limit}"
             )));
         }

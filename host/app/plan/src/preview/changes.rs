@@ -6,11 +6,11 @@ use std::sync::OnceLock;
 use weir_filter::{Binding, BindingId, Bindings, Pinned, Target};
 use weir_types::{ClassName, TopicName};
 
-use super::Extent;
-use crate::weir::ownership::owner_of;
-use crate::weir::required::own_table;
-use crate::weir::table_uses::configured;
-use crate::weir::tables::tenant_of;
+use super::extent::Extent;
+use crate::ownership::owner_of;
+use crate::schemas::own_table;
+use crate::table_uses::configured;
+use crate::tables::tenant_of;
 
 pub(super) struct Changes {
     /// The classes that are added or removed, or get another version or configuration.

@@ -1,0 +1,120 @@
+//! What planning reads of the topics, in either mode.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use serde_json::Value;
+use weir_inspect::{Replay, Start, SubscriptionRoles, ToolError};
+use weir_listing::ListResponse;
+use weir_pipeline::SchemaSource;
+use weir_pulsar_gateway::Gateway;
+use weir_rocketmq::sample::Sample;
+use weir_types::access::Permission;
+use weir_types::{Mode, NamespaceName, Position, TopicName};
+
+use crate::error::{PlanError, PlanResult};
+
+/// The embedded broker, or the Pulsar cluster behind a gateway. Except where noted, a topic is a non-partitioned topic or
+/// one partition.
+pub trait Cluster: Send + Sync {
+    /// Returns whether a role that is not a superuser has a permission.
+    fn is_granted<'a>(
+        &'a self,
+        role: &'a str,
+        permission: &'a Permission,
+    ) -> BoxFuture<'a, Result<bool, ToolError>>;
+
+    /// Returns the namespaces of a tenant, or of all tenants.
+    fn namespaces<'a>(
+        &'a self,
+        tenant: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<Vec<NamespaceName>, ToolError>>;
+
+    /// Lists topics without the lister, including system topics.
+    fn all_topics(&self, namespace: NamespaceName, mode: Mode) -> BoxFuture<'_, PlanResult<ListResponse>>;
+
+    /// Returns the topics that are known without a request, on which two patterns must not overlap.
+    fn known_topics(&self) -> Vec<TopicName>;
+
+    /// Returns the number of partitions, or `None` if the name is not that of a partitioned topic.
+    fn partition_count<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<Option<u32>, ToolError>>;
+
+    /// Returns the statistics in Pulsar's format, with the reasons for paused subscriptions.
+    fn stats<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<Value, ToolError>>;
+
+    /// Returns the position after the last entry of each ledger, oldest first.
+    fn ledger_ends<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<Vec<Position>, ToolError>>;
+
+    /// Opens the stored messages. Filters see `subscription` and its properties.
+    fn replay<'a>(
+        &'a self,
+        topic: &'a TopicName,
+        subscription: Option<&'a str>,
+        start: Start,
+    ) -> BoxFuture<'a, Result<Replay, ToolError>>;
+
+    /// Returns the schemas of one topic, as filters see them.
+    fn schema_source(&self) -> Arc<dyn SchemaSource>;
+
+    /// Returns the roles that use a subscription. Reading the recorded one can cost a request.
+    fn roles<'a>(
+        &'a self,
+        topic: &'a TopicName,
+        subscription: &'a str,
+        with_record: bool,
+    ) -> BoxFuture<'a, Result<SubscriptionRoles, ToolError>>;
+
+    /// Returns the base topic of each subscription that this instance serves. Blocks briefly.
+    fn served_topics(&self) -> Vec<TopicName>;
+
+    /// Returns the gateway, unless the broker is embedded.
+    fn gateway(&self) -> Option<&Gateway>;
+
+    /// Returns the partitions of a partitioned topic, or else the name itself, which need not exist.
+    fn partitions<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<Vec<TopicName>, ToolError>> {
+        Box::pin(async move {
+            Ok(match self.partition_count(topic).await? {
+                None => vec![topic.clone()],
+                Some(count) => (0..count).map(|index| topic.with_partition(index)).collect(),
+            })
+        })
+    }
+}
+
+/// The embedded RocketMQ broker, or those behind a gateway.
+pub trait Groups: Send + Sync {
+    /// Returns the last `count` messages of a topic, as a group would get them.
+    fn recent(
+        self: Arc<Self>,
+        topic: String,
+        group: String,
+        count: usize,
+    ) -> BoxFuture<'static, PlanResult<Sample>>;
+}
+
+impl Groups for weir_rocketmq::gateway::Sampler {
+    fn recent(
+        self: Arc<Self>,
+        topic: String,
+        group: String,
+        count: usize,
+    ) -> BoxFuture<'static, PlanResult<Sample>> {
+        Box::pin(async move {
+            self.sample(&topic, &group, count)
+                .await
+                .map_err(|error| ToolError::Cluster(error.to_string()).into())
+        })
+    }
+}
+
+impl Groups for weir_rocketmq::server::Service {
+    fn recent(
+        self: Arc<Self>,
+        topic: String,
+        group: String,
+        count: usize,
+    ) -> BoxFuture<'static, PlanResult<Sample>> {
+        let sample = tokio::task::spawn_blocking(move || self.sample(&topic, &group, count));
+        Box::pin(async move { Ok(sample.await.map_err(PlanError::internal)??) })
+    }
+}

@@ -1,0 +1,78 @@
+//! Where a change is planned, and for whom.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use tokio_util::sync::CancellationToken;
+use weir_auth::{AuditLog, Caller};
+use weir_commit::Committer;
+use weir_filter::Bindings;
+use weir_filter::consumer_filter::Allowed;
+use weir_inspect::DryRuns;
+use weir_listing::Listing;
+use weir_registry::Registry;
+use weir_types::access::Permission;
+
+use crate::cluster::{Cluster, Groups};
+use crate::error::{PlanError, PlanResult};
+
+/// The parts of a running weir that planning uses. Cheap to clone.
+#[derive(Clone)]
+pub struct Instance {
+    /// The Pulsar topics.
+    pub cluster: Arc<dyn Cluster>,
+    /// The RocketMQ groups, if that protocol is served.
+    pub groups: Option<Arc<dyn Groups>>,
+    /// The active classes and tables.
+    pub extensions: Arc<Registry>,
+    /// The active bindings.
+    pub bindings: Arc<Bindings>,
+    /// The active lister.
+    pub listing: Arc<Listing>,
+    /// Changes those three.
+    pub committer: Arc<Committer>,
+    /// Where changes are recorded.
+    pub audit: AuditLog,
+    /// The limit on concurrent scans of recent messages.
+    pub scans: DryRuns,
+    /// Cancelled on shutdown.
+    pub stop: CancellationToken,
+    /// Whether clients have roles.
+    pub has_authentication: bool,
+    /// `broker.consumer-filters`.
+    pub consumer_filters: Allowed,
+    /// `plugins.max-artifact-size`.
+    pub max_artifact_size: u64,
+}
+
+/// Someone who asks an instance for something.
+#[derive(Clone)]
+pub struct Requester {
+    /// The instance.
+    pub instance: Instance,
+    /// The identity.
+    pub caller: Caller,
+    /// Where the request comes from.
+    pub address: SocketAddr,
+    /// False if the caller's rights are unproven, because authentication is off and an admin token guards the bindings.
+    pub may_bind: bool,
+}
+
+impl Instance {
+    /// Runs work that compiles, calls an extension or uses the disk on a blocking thread.
+    pub(crate) async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Registry) -> T + Send + 'static,
+    ) -> PlanResult<T> {
+        let extensions = Arc::clone(&self.extensions);
+        let done = tokio::task::spawn_blocking(move || work(&extensions)).await;
+        done.map_err(|error| PlanError::internal(format!("the operation was aborted: {error}")))
+    }
+}
+
+impl Requester {
+    pub(crate) async fn has(&self, permission: &Permission) -> PlanResult<bool> {
+        Ok(self.caller.is_superuser
+            || self.instance.cluster.is_granted(self.caller.name(), permission).await?)
+    }
+}

@@ -1,0 +1,147 @@
+//! Why a change cannot be planned.
+
+use weir_broker::BrokerError;
+use weir_filter::BindingError;
+use weir_inspect::ToolError;
+use weir_listing::ListError;
+use weir_pulsar_gateway::AdminListError;
+
+/// What a caller can conclude from an error.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ErrorKind {
+    /// The request cannot be understood.
+    Malformed,
+    /// The caller lacks a right.
+    Forbidden,
+    /// It names something that does not exist.
+    NotFound,
+    /// The present state does not allow it.
+    Conflict,
+    /// A condition of the request does not hold.
+    Precondition,
+    /// It exceeds a size limit.
+    TooLarge,
+    /// The result would not work.
+    Invalid,
+    /// Too many requests are in progress.
+    Busy,
+    /// The time is up.
+    TimedOut,
+    /// The cluster does not answer, or weir is shutting down.
+    Unavailable,
+    /// Anything else.
+    Internal,
+}
+
+/// A refusal or a failure.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PlanError {
+    /// Its kind.
+    pub kind: ErrorKind,
+    /// The text for the caller.
+    pub reason: String,
+}
+
+/// The result of planning.
+pub type PlanResult<T> = Result<T, PlanError>;
+
+impl PlanError {
+    pub(crate) fn new(kind: ErrorKind, reason: impl Into<String>) -> Self {
+        Self { kind, reason: reason.into() }
+    }
+
+    pub(crate) fn malformed(reason: impl Into<String>) -> Self {
+        Self::new(ErrorKind::Malformed, reason)
+    }
+
+    pub(crate) fn not_found(reason: impl Into<String>) -> Self {
+        Self::new(ErrorKind::NotFound, reason)
+    }
+
+    pub(crate) fn conflict(reason: impl Into<String>) -> Self {
+        Self::new(ErrorKind::Conflict, reason)
+    }
+
+    pub(crate) fn invalid(reason: impl Into<String>) -> Self {
+        Self::new(ErrorKind::Invalid, reason)
+    }
+
+    pub(crate) fn internal(reason: impl std::fmt::Display) -> Self {
+        Self::new(ErrorKind::Internal, reason.to_string())
+    }
+}
+
+/// Planning only reads, so it meets few of the embedded broker's errors.
+impl From<BrokerError> for PlanError {
+    fn from(error: BrokerError) -> Self {
+        let kind = match &error {
+            BrokerError::TopicNotFound(_)
+            | BrokerError::NamespaceNotFound(_)
+            | BrokerError::TenantNotFound(_) => ErrorKind::NotFound,
+            BrokerError::Closing(_) => ErrorKind::Unavailable,
+            _ => ErrorKind::Internal,
+        };
+        Self::new(kind, error.to_string())
+    }
+}
+
+impl From<ToolError> for PlanError {
+    fn from(error: ToolError) -> Self {
+        let kind = match &error {
+            ToolError::TopicNotFound(_)
+            | ToolError::SubscriptionNotFound(_)
+            | ToolError::MessageNotFound(_)
+            | ToolError::NotQuarantined(_) => ErrorKind::NotFound,
+            ToolError::ConsumerBusy(_) | ToolError::NotAllowed(_) => ErrorKind::Conflict,
+            ToolError::Invalid(_) | ToolError::TooMany(_) => ErrorKind::Invalid,
+            ToolError::InvalidName(error) if error.is_too_long => ErrorKind::Malformed,
+            ToolError::InvalidName(_) => ErrorKind::Precondition,
+            ToolError::TooSlow(_) => ErrorKind::TimedOut,
+            ToolError::Aborted(_) | ToolError::Cluster(_) => ErrorKind::Unavailable,
+            ToolError::Embedded(_) => return BrokerError::from(error).into(),
+        };
+        Self::new(kind, error.to_string())
+    }
+}
+
+impl From<BindingError> for PlanError {
+    fn from(error: BindingError) -> Self {
+        let kind = match &error {
+            BindingError::Conflict { .. } | BindingError::DefinedInFile { .. } => ErrorKind::Conflict,
+            BindingError::Filter(_) | BindingError::TooManyBindings => ErrorKind::Invalid,
+            BindingError::Changed { .. } => ErrorKind::Precondition,
+            BindingError::Store(_) => ErrorKind::Internal,
+            _ => ErrorKind::Malformed,
+        };
+        Self::new(kind, error.to_string())
+    }
+}
+
+impl From<ListError> for PlanError {
+    fn from(error: ListError) -> Self {
+        let kind = match &error {
+            ListError::BadPattern { .. }
+            | ListError::TooManyProperties { .. }
+            | ListError::PropertyTooLong { .. }
+            // The client can succeed by requesting fewer topics.
+            | ListError::TooManyTopics { .. }
+            | ListError::ResponseTooLarge { .. } => ErrorKind::Malformed,
+            ListError::TooManyListings { .. }
+            | ListError::TooManyWaiting { .. }
+            | ListError::MemoryTimeout { .. } => ErrorKind::Busy,
+            ListError::Aborted => ErrorKind::Unavailable,
+            _ => ErrorKind::Internal,
+        };
+        Self::new(kind, error.to_string())
+    }
+}
+
+impl From<AdminListError> for PlanError {
+    fn from(error: AdminListError) -> Self {
+        match error {
+            AdminListError::NoNamespace => Self::not_found(error.to_string()),
+            AdminListError::Cluster(reason) => Self::new(ErrorKind::Unavailable, reason),
+            AdminListError::Listing(error) => error.into(),
+        }
+    }
+}

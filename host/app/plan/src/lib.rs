@@ -1,0 +1,28 @@
+//! Planning of changes: their checks, their previews and manifests. It knows nothing of HTTP.
+//!
+//! Reading order, bottom-up:
+//!
+//! 1. `error`, `cluster` and `context`: what every function gets and returns.
+//! 2. `reader`, `recent` and `topics`: the messages and topics that a caller may examine.
+//! 3. `ownership`, `schemas`, `table_uses`, `bindings`, `tables` and `lister`: the checks of one item. `audit` has its records.
+//! 4. `preview`, and `manifest`, which uses all of them.
+
+pub mod audit;
+pub mod bindings;
+mod cluster;
+mod context;
+mod error;
+pub mod lister;
+pub mod manifest;
+pub mod ownership;
+pub mod preview;
+pub mod reader;
+pub mod recent;
+mod schemas;
+pub mod table_uses;
+pub mod tables;
+pub mod topics;
+
+pub use cluster::{Cluster, Groups};
+pub use context::{Instance, Requester};
+pub use error::{ErrorKind, PlanError, PlanResult};

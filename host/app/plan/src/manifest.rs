@@ -1,0 +1,54 @@
+//! Declarative management: the export, comparison and application of a manifest.
+//!
+//! | Module | Job |
+//! | --- | --- |
+//! | `options`, `wanted` | A request, and its manifest with the artifacts |
+//! | `managed` | What there is now |
+//! | `difference` | Finds its changes |
+//! | `table_item`, `tables` | The same for its lookup tables, and their export |
+//! | `plan` | Makes them in a proposal, which validates them |
+//! | `structure` | Lists them without a proposal, for read-only roles |
+//! | `apply` | Commits the proposal |
+
+mod apply;
+mod difference;
+mod managed;
+mod options;
+mod plan;
+mod problems;
+mod structure;
+mod table_item;
+mod tables;
+mod wanted;
+
+use weir_model::{Manifest, ManifestExtension, ManifestLister};
+
+pub use self::apply::commit;
+use self::managed::{Managed, ManagedClass};
+pub use self::options::Options;
+pub use self::plan::{Drafted, draft};
+pub use self::structure::diff as diff_structure;
+pub use self::wanted::{Document, Wanted};
+use crate::bindings;
+use crate::context::Instance;
+
+/// Returns the manifest of what has been set through the API.
+pub fn export(instance: &Instance, options: &Options) -> Manifest {
+    let (Managed { classes, bindings, lister }, mut manifest) =
+        (Managed::of(instance, options), Manifest::default());
+    for (class, ManagedClass { upload, config }) in classes {
+        let mut entry = ManifestExtension::default();
+        (entry.class, entry.config) = (class.to_string(), config);
+        (entry.sha256, entry.signature) =
+            upload.map_or((None, None), |(sha256, signature)| (Some(sha256), signature));
+        manifest.extensions.push(entry);
+    }
+    manifest.tables = tables::export(instance, options);
+    manifest.bindings = bindings.iter().map(bindings::details).collect();
+    manifest.lister = lister.map(|chosen| {
+        let mut lister = ManifestLister::default();
+        (lister.class, lister.config) = (chosen.class.to_string(), chosen.config);
+        lister
+    });
+    manifest
+}

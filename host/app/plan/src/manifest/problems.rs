@@ -1,0 +1,28 @@
+//! The problems that make a manifest invalid.
+
+use std::fmt::Display;
+
+use crate::error::{PlanError, PlanResult};
+
+/// Maximum number of problems in one response.
+const MAX_PROBLEMS: usize = 20;
+
+/// What is wrong with a manifest. Each line starts with the item that it is about.
+#[derive(Default)]
+pub(super) struct Problems(Vec<String>);
+
+impl Problems {
+    pub(super) fn add(&mut self, item: &str, reason: impl Display) {
+        if !self.is_full() {
+            self.0.push(format!("{item}: {reason}").replace('\n', " "));
+        }
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.0.len() >= MAX_PROBLEMS
+    }
+
+    pub(super) fn check(&self) -> PlanResult<()> {
+        if self.0.is_empty() { Ok(()) } else { Err(PlanError::invalid(self.0.join("\n"))) }
+    }
+}

@@ -1,0 +1,183 @@
+//! The preview of a change. It evaluates recent messages with each subscription's chain in two whole states.
+//!
+//! | Module | Job |
+//! | --- | --- |
+//! | `extent`, `comparison` | The limits of a preview, and what its parts share |
+//! | `changes` | The bindings and classes in which the states differ |
+//! | `topics` | The topics that those can concern |
+//! | `audiences` | The subscriptions and roles of a topic, with their two chains |
+//! | `compare`, `groups` | Evaluation of a Pulsar topic's messages, and of a RocketMQ group's |
+//! | `effects`, `reveal` | What happens to each message, and which of that deserves a warning |
+//! | `binding`, `gateway` | Likely mistakes in a binding |
+//! | `report` | The result |
+
+mod audiences;
+mod binding;
+mod changes;
+mod compare;
+mod comparison;
+mod effects;
+pub(crate) mod extent;
+mod gateway;
+mod groups;
+mod report;
+mod reveal;
+mod topics;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt as _, StreamExt as _, stream};
+use schemars::JsonSchema;
+use serde::Deserialize;
+use tokio::time::Instant;
+use weir_filter::{Binding, Bindings, Change, OnFailure, Target, owner_of};
+use weir_model::{BindingDryRun, BindingPreview, ChangePreview};
+use weir_types::{Domain, TopicName};
+
+use self::changes::Changes;
+use self::comparison::Comparison;
+use self::extent::{CONCURRENCY, Extent, MAX_PREVIEW_RESULTS, MAX_PREVIEW_TOPICS};
+use self::report::Report;
+use crate::context::Requester;
+use crate::error::{ErrorKind, PlanError, PlanResult};
+
+/// The limits that a request sets.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PreviewParams {
+    /// The number of recent messages of each topic.
+    pub count: Option<usize>,
+    /// The seconds after which the preview returns what it has found.
+    pub timeout: Option<u64>,
+}
+
+/// Previews changes of bindings that the caller may make.
+pub async fn of_bindings(
+    requester: &Requester,
+    changes: Vec<Change>,
+    params: PreviewParams,
+) -> PlanResult<ChangePreview> {
+    Ok(preview(requester, changes, params).await?.preview)
+}
+
+/// Evaluates recent messages with a binding that the caller may set.
+pub async fn dry_run(
+    requester: &Requester,
+    binding: Binding,
+    params: PreviewParams,
+) -> PlanResult<BindingDryRun> {
+    check_has_verdicts(requester, &binding)?;
+    let Report { preview, mut tallies, failure, .. } =
+        preview(requester, vec![Change::set(binding.clone())], params).await?;
+    let tally = tallies.remove(&binding.id()).unwrap_or_default();
+    let pause = || preview.subscriptions.first().and_then(|row| row.paused.as_ref()).map(PlanError::invalid);
+    if let Some(error) = failure.or_else(pause).filter(|_| tally.counts.messages == 0) {
+        return Err(error);
+    }
+    let warnings = preview.objections().chain(&preview.overrides).cloned().collect();
+    let mut result = BindingDryRun::default();
+    result.binding = BindingPreview { counts: tally.counts, filters: tally.into_filters(&binding), warnings };
+    result.subscriptions = preview.subscriptions;
+    Ok(result)
+}
+
+/// Refuses a dry run that could evaluate no message.
+fn check_has_verdicts(requester: &Requester, binding: &Binding) -> PlanResult<()> {
+    match (&binding.target, requester.instance.bindings.missing_class(binding)) {
+        (Target::Topic(topic), _) if topic.is_system() => {
+            Err(PlanError::conflict(format!("the system topic {topic} is never filtered")))
+        }
+        (Target::Topic(topic), _) if topic.domain() != Domain::Persistent => {
+            Err(PlanError::conflict(format!("{topic} is non-persistent and stores no messages")))
+        }
+        (_, Some(class)) if binding.on_failure != OnFailure::Deliver => {
+            Err(PlanError::invalid(format!("{class} is not registered")))
+        }
+        _ => Ok(()),
+    }
+}
+
+async fn preview(
+    requester: &Requester,
+    mut changes: Vec<Change>,
+    params: PreviewParams,
+) -> PlanResult<Report> {
+    let mut owners = BTreeSet::from_iter(changes.iter().map(|change| owner_of(&change.id)));
+    let tenant = owners.pop_first().flatten().filter(|_| owners.is_empty());
+    if tenant.is_none() && !requester.caller.is_superuser {
+        return Err(PlanError::malformed(
+            "the bindings belong to several tenants; preview those of each tenant separately",
+        ));
+    }
+    let focus = changes.iter().map(|change| change.id.clone()).collect();
+    let extent = Extent { focus, ..Extent::new(params.count, params.timeout, tenant)? };
+    let instance = requester.instance.clone();
+    let draft = requester.instance.blocking(move |_| {
+        let table = instance.bindings.draft(None);
+        // A change to a binding of the configuration file can be previewed too.
+        for binding in changes.iter_mut().filter_map(|change| change.binding.as_mut()) {
+            binding.origin = table.find(&binding.id()).map_or(binding.origin, |old| old.origin);
+        }
+        table.change(&changes, &instance.cluster.known_topics()).map_err(|(_, error)| error)?;
+        PlanResult::Ok(table)
+    });
+    run(requester, draft.await??, extent).await
+}
+
+/// Compares the present state with the draft `planned`. What cannot be examined is part of the report.
+pub(crate) fn run(
+    requester: &Requester,
+    planned: Bindings,
+    extent: Extent,
+) -> BoxFuture<'_, PlanResult<Report>> {
+    Box::pin(async move {
+        let (own, deadline) = (requester.clone(), Instant::now() + extent.timeout);
+        let start = requester.instance.blocking(move |_| {
+            let tables = [own.instance.bindings.draft(None), planned];
+            Arc::new(Comparison {
+                changes: Changes::between(&tables, &extent),
+                requester: own,
+                tables,
+                extent,
+                deadline,
+            })
+        });
+        let comparison = start.await?;
+        let (mut report, reviews) =
+            tokio::join!(examine(&comparison).boxed(), binding::review_all(&comparison).boxed());
+        report.finish(&comparison.changes, reviews);
+        Ok(report)
+    })
+}
+
+/// Examines what bindings name first, so that a slow listing cannot use up its time.
+async fn examine(comparison: &Arc<Comparison>) -> Report {
+    let (mut report, named) = (Report::default(), comparison.changes.named_topics());
+    examine_topics(comparison, &named, &mut report).await;
+    groups::examine(comparison, &mut report).await;
+    let others = topics::search(comparison, &named, &mut report).await;
+    examine_topics(comparison, &others, &mut report).await;
+    report
+}
+
+async fn examine_topics(comparison: &Arc<Comparison>, topics: &[TopicName], report: &mut Report) {
+    let work = topics.iter().map(|topic| comparison.in_time(compare::topic(comparison, topic).boxed()));
+    let mut results = stream::iter(Vec::from_iter(work)).buffered(CONCURRENCY);
+    for topic in topics {
+        let has_room =
+            report.examined < MAX_PREVIEW_TOPICS && report.preview.subscriptions.len() < MAX_PREVIEW_RESULTS;
+        match if has_room { results.next().await } else { None } {
+            Some(Ok(examined)) => report.add(topic.as_str(), examined),
+            Some(Err(error)) if error.kind == ErrorKind::NotFound => report.add_missing(topic, error),
+            Some(Err(error)) => report.add_failure(topic.as_str(), error),
+            None => report.skip(
+                topic.as_str(),
+                format!(
+                    "a preview stops after {MAX_PREVIEW_TOPICS} topics or {MAX_PREVIEW_RESULTS} subscriptions"
+                ),
+            ),
+        }
+    }
+}

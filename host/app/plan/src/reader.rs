@@ -1,0 +1,107 @@
+//! What required bindings let a caller read.
+//!
+//! A caller sees originals only if each binding of the topic exempts its role, or is one that it could remove.
+
+use std::collections::BTreeSet;
+
+use weir_filter::{Pinned, Policy};
+use weir_types::access::Permission;
+use weir_types::{ClassName, TopicName};
+
+use crate::context::Requester;
+use crate::error::{ErrorKind, PlanError, PlanResult};
+use crate::ownership::owner_of;
+
+/// Who reads stored messages.
+#[derive(Clone)]
+pub struct Reader {
+    /// The caller.
+    pub requester: Requester,
+    /// A role whose required bindings apply too.
+    pub as_role: Option<String>,
+    /// Whether a tenant's class gets the messages. The tenant's admins can read its log, regardless of the caller.
+    pub is_seen_by_tenant: bool,
+}
+
+impl Reader {
+    /// Reads as the caller alone.
+    pub fn new(requester: Requester) -> Self {
+        Self { requester, as_role: None, is_seen_by_tenant: false }
+    }
+
+    /// Declares the classes that get the messages.
+    #[must_use]
+    pub fn through<'a>(self, classes: impl IntoIterator<Item = &'a ClassName>) -> Self {
+        Self { is_seen_by_tenant: classes.into_iter().any(|class| class.tenant().is_some()), ..self }
+    }
+
+    /// Returns the required bindings of a topic, as they apply to the reader.
+    pub async fn policy(&self, topic: &TopicName) -> PlanResult<Policy> {
+        let own = self.requester.policy(topic).await?;
+        Ok(own.applying(|binding| {
+            self.as_role.as_ref().is_some_and(|role| !binding.exempts(Some(role)))
+                || (self.is_seen_by_tenant && owner_of(&binding.id()).is_none())
+        }))
+    }
+
+    /// Returns the required bindings through which the reader sees a topic, ready to be called.
+    pub async fn chain(&self, topic: &TopicName) -> PlanResult<Option<Pinned>> {
+        let policy = self.policy(topic).await?;
+        policy.check_readable(topic).map_err(|reason| PlanError::new(ErrorKind::Forbidden, reason))?;
+        let Some(chain) = self.requester.instance.bindings.required_chain(topic, &policy) else {
+            return Ok(None);
+        };
+        chain.pin_async().await.map(Some).map_err(PlanError::internal)
+    }
+}
+
+impl Requester {
+    /// Returns the required bindings of a topic, as they apply to what the caller reads through this API.
+    pub(crate) async fn policy(&self, topic: &TopicName) -> PlanResult<Policy> {
+        self.lift_own(self.instance.bindings.policy(topic, self.caller.role.as_deref())).await
+    }
+
+    /// Lifts the bindings that the caller could remove.
+    pub async fn lift_own(&self, policy: Policy) -> PlanResult<Policy> {
+        if !self.may_bind {
+            return Ok(policy);
+        }
+        let mut own = BTreeSet::new();
+        for tenant in
+            BTreeSet::from_iter(policy.restricting().filter_map(|it| it.required.as_ref()?.tenant()))
+        {
+            own.extend(
+                self.has(&Permission::TenantAdmin(tenant.to_owned())).await?.then(|| tenant.to_owned()),
+            );
+        }
+        Ok(policy
+            .lifting(|name| self.caller.is_superuser || name.tenant().is_some_and(|it| own.contains(it))))
+    }
+
+    /// Refuses a request that could reveal the originals of a topic to a caller who must not see them.
+    pub async fn require_originals(&self, topic: &TopicName) -> PlanResult<()> {
+        refuse_if_applied(&self.policy(topic).await?)
+    }
+
+    /// Refuses a request that makes a subscription evaluate for the caller, if that subscription could be exempt.
+    pub async fn require_any_subscription(&self, topic: &TopicName) -> PlanResult<()> {
+        let policy = self.policy(topic).await?;
+        if policy.depends_on_role() || policy.restricting().any(|it| !it.except_roles.is_empty()) {
+            refuse_if_applied(&policy)
+        } else {
+            Ok(())
+        }
+    }
+}
+
+/// Refuses a request if a required binding applies to its caller.
+pub fn refuse_if_applied(policy: &Policy) -> PlanResult<()> {
+    let Some(name) = policy.restricting().find_map(|binding| binding.required.as_ref()) else {
+        return Ok(());
+    };
+    let reason = format!(
+        "the required binding {name} applies to the caller, and this request could reveal what it hides; ask an \
+         exempt role or the binding's owner"
+    );
+    Err(PlanError::new(ErrorKind::Forbidden, reason))
+}
