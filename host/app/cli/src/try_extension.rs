@@ -171,7 +171,7 @@ impl Try {
             .as_deref()
             .map(|file| read_hash_key(file).with_context(|| file.display().to_string()));
         let host = Opening::start(Settings { hash_key: key.transpose()?, ..Settings::new(options) })
-            .map(Opening::finish)
+            .map(|opening| opening.without_plugins().finish())
             .with_context(|| format!("cannot use {}", directory.path().display()))?;
         self.tables.iter().try_for_each(|table| table.load(Parts::of(&host)))?;
         let log = LogCapture::start();

@@ -10,7 +10,7 @@ use tracing::{error, warn};
 use weir_filter::{Binding, BindingError, Bindings, Origin};
 use weir_listing::Listing;
 use weir_model::recording::{Evidence, Recorder};
-use weir_registry::{ClassChanges, Patience, Rest, Transaction, Use as _, digest_of, retry};
+use weir_registry::{ClassChanges, Outline, Patience, Rest, Transaction, Use as _, digest_of, retry};
 
 use crate::{Choices, ChosenLister, CommitId, HISTORY, Outcome, Proposal, Row, SharedStore, Storage, stored};
 
@@ -115,12 +115,13 @@ impl Committer {
         let has_new_settings =
             !known.is_ok_and(|known| known.is_none_or(|known| known == self.file_digest()));
         self.bindings.extensions().set_outliner(has_new_settings, move |class, revisions| {
-            let outline = weak.upgrade().map(|this| {
-                let mut lister = this.listing.choice().steps(revisions);
-                lister.retain(|step| step.0 == *class);
-                this.bindings.outline(class, revisions, lister)
-            });
-            outline.unwrap_or_default()
+            let Some(this) = weak.upgrade() else { return Outline::default() };
+            let lister =
+                this.listing.choice().steps(revisions).into_iter().filter(|step| step.class == *class);
+            Outline {
+                lister: lister.map(|step| (step.class, step.revision)).collect(),
+                ..this.bindings.outline(class, revisions)
+            }
         });
         self.remember_file();
     }

@@ -45,7 +45,7 @@ pub const DEFAULT_SHADOW_CPU_PPM: u32 = 100_000;
 /// A server never changes its table directly. A commit changes a [draft](Self::draft), and [installs](Self::install) that.
 pub struct Bindings {
     shadows: Arc<Shadows>,
-    table: Arc<ArcSwap<Table>>,
+    table: Arc<ArcSwap<BindingMap>>,
     /// Serializes changes to the table. Never held across a call into an extension.
     write_lock: Mutex<()>,
     /// Set if the bindings are shared with other instances.
@@ -57,11 +57,12 @@ pub struct Bindings {
 }
 
 #[derive(Clone, Default)]
-struct Table {
+struct BindingMap {
     generation: u64,
     all: BTreeMap<BindingId, Arc<Entry>>,
     /// The bindings of the REST API that are inactive because the configuration file has the same key.
     overridden: BTreeMap<BindingId, Arc<Entry>>,
+    outlines: Arc<outline::Compilations>,
 }
 
 /// A binding in the table. Dropped when the binding is removed or replaced.
@@ -136,7 +137,7 @@ impl Bindings {
             bindings.into_iter().enumerate().map(validate_one).collect::<Result<_, _>>()?;
         let _guard = self.write_lock.lock();
         let current = self.table.load();
-        let mut table = Table::clone(&current);
+        let mut table = BindingMap::clone(&current);
         table.all.retain(|_, entry| entry.binding.origin != Origin::File);
         table.all.append(&mut table.overridden);
         for (i, entry) in entries.into_iter().enumerate() {
@@ -168,11 +169,11 @@ impl Bindings {
     /// Takes the bindings of a draft, if they differ.
     pub fn install(&self, draft: &Self) {
         let (_guard, current, next) = (self.write_lock.lock(), self.table.load(), draft.table.load_full());
-        let entries = |table: &Table| {
+        let entries = |table: &BindingMap| {
             [&table.all, &table.overridden].map(|it| Vec::from_iter(it.values().map(Arc::as_ptr)))
         };
         if entries(&current) != entries(&next) {
-            self.publish(Table { generation: current.generation, ..Table::clone(&next) });
+            self.publish(BindingMap { generation: current.generation, ..BindingMap::clone(&next) });
         }
     }
 
@@ -213,7 +214,7 @@ impl Bindings {
     /// precedence.
     pub fn restore(&self, bindings: impl IntoIterator<Item = Binding>) -> Vec<Result<(), BindingError>> {
         let _guard = self.write_lock.lock();
-        let mut table = Table::clone(&self.table.load());
+        let mut table = BindingMap::clone(&self.table.load());
         let restore = |binding| {
             let entry = Arc::new(Entry::new(binding)?);
             table.insert(Arc::clone(&entry)).inspect_err(|error| {
@@ -413,10 +414,10 @@ impl Bindings {
     }
 
     /// Replaces the current table. The caller must hold `write_lock`.
-    fn publish(&self, table: Table) {
+    fn publish(&self, table: BindingMap) {
         let is_same =
             self.table.load().required().map(|it| &it.binding).eq(table.required().map(|it| &it.binding));
-        self.table.store(Arc::new(Table { generation: table.generation + 1, ..table }));
+        self.table.store(Arc::new(BindingMap { generation: table.generation + 1, ..table }));
         self.required_changes.send_if_modified(|()| !is_same);
     }
 }
@@ -444,7 +445,7 @@ fn key(target: &Target, subscription: Option<&str>) -> BindingId {
     BindingId::Ordinary(target.clone(), subscription.map(str::to_owned))
 }
 
-impl Table {
+impl BindingMap {
     fn insert(&mut self, entry: Arc<Entry>) -> Result<(), BindingError> {
         let key = entry.key();
         match self.all.get(&key) {

@@ -336,10 +336,10 @@ impl Chain {
         }
         let Some(resolved) = cached else {
             let mut filters = self.binding.filters.iter().enumerate().take(self.essential_steps());
-            let unavailable = filters.find_map(|filter| {
-                let (key, config) = self.locate(&classes, filter);
+            let unavailable = filters.find_map(|(index, filter)| {
+                let (key, config) = self.locate(&classes, index, filter);
                 self.extensions
-                    .check_key_available(&key, self.kind_of(&classes, filter.0, &key.class), config.as_ref())
+                    .check_key_available(&key, self.kind_of(&classes, index, &key.class), config.as_ref())
                     .err()
             });
             return unavailable.map(PauseReason::from);
@@ -370,27 +370,35 @@ impl Chain {
         Pinned::new(self, self.resolve(now), now)
     }
 
-    fn locate(&self, classes: &Snapshot, (index, filter): (usize, &FilterRef)) -> (Key, Option<Value>) {
+    fn locate(&self, classes: &Snapshot, index: usize, filter: &FilterRef) -> (Key, Option<Value>) {
         let scope = if index == 0 { &self.scope } else { &Scope::Installed };
         classes.locate(scope, &filter.class, filter.config.as_ref())
     }
 
     /// Returns why the chain must not run with these classes. Calls no extension.
     fn obstacle(&self, classes: &Snapshot, bindings: &Applicable<'_>) -> Option<PauseReason> {
-        let unchosen = |filter: (usize, &FilterRef)| {
-            let (key, config) = self.locate(classes, filter);
-            let (class, config) = (&key.class, config.as_ref());
-            if self.consumer_filter.is_some() && filter.0 + 1 == self.binding.filters.len() {
-                let own_revision = config.map(|config| classes.revision(class, Some(config)));
-                let chain = ConsumerUse { bindings, class, own_revision };
-                return classes.check_chosen(&key, config, Place::Ordinary, &chain).err();
+        if self.blocked.is_some() {
+            return self.blocked.clone();
+        }
+        if !bindings.make_up(self) {
+            return Some(PauseReason::Outdated);
+        }
+        for (index, filter) in self.binding.filters.iter().enumerate() {
+            let (key, config) = self.locate(classes, index, filter);
+            let config = config.as_ref();
+            let is_of_consumer = self.consumer_filter.is_some() && index + 1 == self.binding.filters.len();
+            let checked = if is_of_consumer {
+                let own_revision = config.map(|config| classes.revision(&key.class, Some(config)));
+                let chain = ConsumerUse { bindings, class: &key.class, own_revision };
+                classes.check_chosen(&key, config, Place::Ordinary, &chain)
+            } else {
+                classes.check_chosen(&key, config, self.place_of(index), bindings)
+            };
+            if let Err(unchosen) = checked {
+                return Some(unchosen.into());
             }
-            classes.check_chosen(&key, config, self.place_of(filter.0), bindings).err()
-        };
-        self.blocked.clone().or_else(|| match bindings.make_up(self) {
-            true => self.binding.filters.iter().enumerate().find_map(unchosen).map(PauseReason::from),
-            false => Some(PauseReason::Outdated),
-        })
+        }
+        None
     }
 
     /// Returns the cached filters if they are still current.
@@ -406,11 +414,11 @@ impl Chain {
         }
         let (classes, bindings) = self.source.snapshot(&self.extensions);
         let mut obstacle = self.obstacle(&classes, &bindings);
-        let resolve_filter = |filter: (usize, &FilterRef)| {
-            let (key, config) = self.locate(&classes, filter);
+        let resolve_filter = |(index, filter): (usize, &FilterRef)| {
+            let (key, config) = self.locate(&classes, index, filter);
             let found = classes.configured(
                 &key,
-                self.kind_of(&classes, filter.0, &key.class),
+                self.kind_of(&classes, index, &key.class),
                 config.as_ref(),
                 &bindings,
             );

@@ -94,19 +94,21 @@ impl Builder {
             trial: TrialRule { messages: 0, ..TrialRule::default() },
             ..Options::default()
         };
-        let mut opening = Opening::start(Settings { hash_key, ..Settings::new(registry) })
+        let opening = Opening::start(Settings { hash_key, ..Settings::new(registry) })
             .map_err(|error| unusable("data", &data, error))?;
-        if let Some(plugins) = &self.plugins {
-            std::path::absolute(plugins)
+        let loaded = match &self.plugins {
+            None => opening.without_plugins(),
+            Some(plugins) => std::path::absolute(plugins)
                 .and_then(|plugins| opening.load_plugins(&plugins, WatchOptions::default()))
-                .map_err(|error| unusable("plugin", plugins, error))?;
-        }
+                .map_err(|error| unusable("plugin", plugins, error))?,
+        };
+        let host = loaded.finish();
         for (class, _) in classes.iter().filter(|(_, options)| options.config.is_some()) {
-            if let ConfigCheck::Invalid(reason) = opening.parts().registry.check_config(class, None, None) {
+            if let ConfigCheck::Invalid(reason) = host.parts.registry.check_config(class, None, None) {
                 return Err(Error::refused(format!("the configuration of {class} is invalid: {reason}")));
             }
         }
-        Ok(Host { _lock: Some(Arc::new(lock)), ..opening.finish() })
+        Ok(Host { _lock: Some(Arc::new(lock)), ..host })
     }
 
     fn class(&mut self, class: &str) -> &mut ClassOptions {

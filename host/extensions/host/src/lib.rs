@@ -37,5 +37,5 @@ pub use topics::Topics;
 #[doc(hidden)]
 pub mod unstable {
     pub use crate::message::{Delivery, MessageFields, RocketmqFields};
-    pub use crate::opening::{Opening, Parts, Settings, builtins};
+    pub use crate::opening::{Loaded, Opening, Parts, Settings, builtins};
 }

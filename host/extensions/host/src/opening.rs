@@ -73,11 +73,14 @@ impl Parts {
     }
 }
 
-/// A host whose plugin directory is not loaded yet. Call the methods in the order in which they are declared.
+/// A host whose plugin directory is not loaded yet.
 pub struct Opening {
     parts: Parts,
     from_file: Vec<Binding>,
 }
+
+/// A host that has all its classes.
+pub struct Loaded(Opening);
 
 impl Opening {
     /// Loads the registered extensions, the bindings and the lister.
@@ -114,23 +117,30 @@ impl Opening {
     ///
     /// # Errors
     /// Fails if the directory cannot be read.
-    pub fn load_plugins(&mut self, directory: &Path, options: WatchOptions) -> io::Result<()> {
+    pub fn load_plugins(mut self, directory: &Path, options: WatchOptions) -> io::Result<Loaded> {
         let watcher = Watcher::start(Arc::clone(&self.parts.registry), directory.to_owned(), options)?;
         self.parts.watcher = Some(watcher);
-        Ok(())
+        Ok(Loaded(self))
     }
 
+    /// Goes on without a plugin directory.
+    pub fn without_plugins(self) -> Loaded {
+        Loaded(self)
+    }
+}
+
+impl Loaded {
     /// Checks the bindings of the configuration file against the classes.
     ///
     /// # Errors
     /// Returns the index of a binding that is refused, and the reason.
     pub fn check_configured(&self) -> Result<(), (usize, BindingError)> {
-        self.parts.bindings.draft(None).put_all(self.from_file.iter().cloned())
+        self.0.parts.bindings.draft(None).put_all(self.0.from_file.iter().cloned())
     }
 
     /// Returns the open host.
     pub fn finish(self) -> Host {
-        Host::new(self.parts)
+        Host::new(self.0.parts)
     }
 }
 

@@ -61,7 +61,7 @@ pub(crate) fn fingerprint(registration: &Registration, config: Option<&Value>) -
 impl Registry {
     /// Returns a digest of the version, configuration and candidate of each class, by the text of its key.
     pub fn fingerprints(&self) -> HashMap<String, String> {
-        let table = self.state.table.load();
+        let table = self.state.classes.load();
         let entries = table.entries();
         entries
             .map(|entry| {

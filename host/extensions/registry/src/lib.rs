@@ -6,7 +6,8 @@
 //! 1. Vocabulary: `options`, `errors`, `schema`, `reference`, `stats`, `info`, `checksums` and `audit`.
 //! 2. Stored data: `outline`, `records` and `persistence`; `source` and `signatures` for what arrives.
 //! 3. A loaded version: `configured`, `config_cache` and `version`; `builtin` for those built into weir.
-//! 4. What lookups read: `candidate`, `trial`, `entry`, `table` and `snapshot`.
+//! 4. What lookups read: `candidate`, `trial`, `entry`, `class_map` and `snapshot`. `substitute` decides where a previous
+//!    version may run.
 //! 5. The parts that own state: `loader` (with `opener` and `load_permits`), `plugin_files`, `crashes`,
 //!    `trial_policy` and `version_metrics`. `state` joins them and holds the writer lock. `shared` is the
 //!    part that several instances can share.
@@ -17,6 +18,7 @@ mod audit;
 mod builtin;
 mod candidate;
 mod checksums;
+mod class_map;
 mod config_cache;
 mod configured;
 mod crashes;
@@ -47,7 +49,7 @@ mod source;
 mod source_digest;
 mod state;
 mod stats;
-mod table;
+mod substitute;
 #[cfg(test)]
 mod tests;
 mod trial;
@@ -76,7 +78,9 @@ pub use operations::config_check::ConfigCheck;
 pub use operations::draft::Draft;
 pub use operations::transaction::{ClassChanges, Transaction};
 pub use options::{ClassOptions, ClassSections, MAX_GROUPS, Options, TrialRule};
-pub use outline::{Outline, Place, REQUIRED_STEP, Revisions, Steps, Use};
+pub use outline::{
+    Outline, OutlinedBinding, OutlinedBindings, OutlinedTarget, Revisions, Setting, Step, Use,
+};
 pub use persistence::journal::Rest;
 pub use reference::Reference;
 pub use registry::Registry;
@@ -90,6 +94,7 @@ pub use source::{Source, Upload};
 pub use source_digest::{source_digest, with_source_digest};
 pub use state::ClassUsage;
 pub use stats::{BatchStats, CallStats};
+pub use substitute::Place;
 pub use trial::Trial;
 pub use version_metrics::VersionTotals;
 pub use watch::{WatchOptions, Watcher};

@@ -1,4 +1,4 @@
-//! Lookup tables in the registry. (`table` is the registry's own map of classes.)
+//! Lookup tables in the registry.
 //!
 //! | Module | Job |
 //! | --- | --- |
@@ -80,7 +80,7 @@ impl Registry {
     /// Returns all lookup tables, sorted by name, without their uses.
     pub fn tables(&self) -> Vec<TableDetails> {
         self.state
-            .table
+            .classes
             .load()
             .lookup
             .values()
@@ -90,12 +90,12 @@ impl Registry {
 
     /// Returns one of [`tables`](Self::tables).
     pub fn table(&self, name: &str) -> Option<TableDetails> {
-        self.state.table.load().lookup.get(name).map(|entry| entry.details(&self.state.lookups.lock()))
+        self.state.classes.load().lookup.get(name).map(|entry| entry.details(&self.state.lookups.lock()))
     }
 
     /// Returns the rows of a table's active version, even if it is too old for extensions, or why this instance lacks them.
     pub fn table_rows(&self, name: &str) -> Option<Result<Arc<Table>, String>> {
-        self.state.table.load().lookup.get(name).map(|entry| entry.loaded.clone())
+        self.state.classes.load().lookup.get(name).map(|entry| entry.loaded.clone())
     }
 
     /// Adds the lookups of a batch to the counts of their tables.
@@ -103,7 +103,7 @@ impl Registry {
         let mut all = self.state.lookups.lock();
         for (name, counts) in lookups {
             if !all.contains_key(name) {
-                let table = self.state.table.load();
+                let table = self.state.classes.load();
                 all.retain(|known, _| table.lookup.contains_key(known));
             }
             *all.entry(name.clone()).or_default() += *counts;
@@ -112,6 +112,6 @@ impl Registry {
 
     /// Returns the records of all tables.
     pub fn shared_tables(&self) -> SharedTables {
-        self.state.table.load().lookup.values().map(|entry| entry.record.clone()).collect()
+        self.state.classes.load().lookup.values().map(|entry| entry.record.clone()).collect()
     }
 }

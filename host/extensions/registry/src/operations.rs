@@ -11,7 +11,6 @@
 mod activation;
 pub(crate) mod adopt;
 pub(crate) mod automatic;
-pub(crate) mod baselines;
 pub(crate) mod builtins;
 pub(crate) mod candidates;
 pub(crate) mod change;

@@ -7,12 +7,12 @@ use std::time::SystemTime;
 
 use weir_types::{ClassName, Key};
 
+use crate::class_map::ClassMap;
 use crate::entry::Entry;
 use crate::info::RejectedFile;
 use crate::persistence::{FileRecord, RegistryStore, StoredFiles};
 use crate::records::{Origin, VersionRecord};
 use crate::source::IncomingArtifact;
-use crate::table::Table;
 
 pub(crate) struct FileRejection {
     pub file: RejectedFile,
@@ -172,7 +172,7 @@ impl PluginFiles {
     }
 
     /// Returns the files that were loaded but whose class has since been removed or replaced.
-    pub(crate) fn superseded(&self, table: &Table) -> Vec<RejectedFile> {
+    pub(crate) fn superseded(&self, table: &ClassMap) -> Vec<RejectedFile> {
         let loaded = self
             .stored
             .loaded
@@ -182,7 +182,7 @@ impl PluginFiles {
     }
 
     /// Describes a file that was loaded but whose artifact is no longer active.
-    fn superseded_file(&self, path: &Path, record: &FileRecord, table: &Table) -> Option<RejectedFile> {
+    fn superseded_file(&self, path: &Path, record: &FileRecord, table: &ClassMap) -> Option<RejectedFile> {
         let class = &record.class;
         let (reason, since) = match table.get(&Key::installed(class.clone())) {
             // The file is about to be reloaded; see `forget_digest`.
@@ -254,7 +254,7 @@ impl PluginFiles {
     /// that the operator wants it active. A rewrite does not revert an upload, because a mounted volume is
     /// rewritten entirely when any of its files changes. If the file is rejected, the rejection is logged
     /// again.
-    pub(crate) fn record_rewrite(&mut self, path: &Path, table: &Table) {
+    pub(crate) fn record_rewrite(&mut self, path: &Path, table: &ClassMap) {
         if let Some(rejection) = self.rejected.get_mut(path) {
             rejection.sha256 = None;
         }
@@ -279,7 +279,7 @@ impl PluginFiles {
     }
 
     /// Forgets the files that provide an active version, and returns them.
-    pub(crate) fn forget_providers(&mut self, table: &Table) -> Vec<PathBuf> {
+    pub(crate) fn forget_providers(&mut self, table: &ClassMap) -> Vec<PathBuf> {
         let providers =
             self.stored.loaded.extract_if(.., |path, _| !table.classes_provided_by(path).is_empty());
         providers.map(|(path, _)| path).collect()

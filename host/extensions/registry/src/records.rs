@@ -12,7 +12,8 @@ use weir_types::{Form, Key, Kind, millis};
 
 use crate::checksums::Checksums;
 use crate::info::{PreviousVersion, RolledBackVersion};
-use crate::outline::{Baseline, Outline, Substitution};
+use crate::outline::Outline;
+use crate::substitute::mark::{Baseline, Substitution};
 
 /// The weir version stored in rollback records.
 pub(crate) const HOST_VERSION: &str = env!("CARGO_PKG_VERSION");

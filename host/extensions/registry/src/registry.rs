@@ -24,8 +24,7 @@ use crate::operations::config_check::ConfigCheck;
 use crate::operations::publish::{self, Sharing};
 use crate::operations::transaction::ClassChanges;
 use crate::operations::{
-    baselines, builtins, candidates, checks, config_check, end_trial, files, inspect, recovery, restore,
-    status,
+    builtins, candidates, checks, config_check, end_trial, files, inspect, recovery, restore, status,
 };
 use crate::options::{Options, TrialRule};
 use crate::outline::{Outline, Revisions};
@@ -127,7 +126,7 @@ impl Registry {
         kind: Kind,
         config: Option<&Value>,
     ) -> Result<Arc<ConfiguredExtension>, Unavailable> {
-        self.state.table.require(&Key::installed(class.clone()))?.configured(kind, config)
+        self.state.classes.require(&Key::installed(class.clone()))?.configured(kind, config)
     }
 
     /// Like [`configured`](Self::configured), but also returns the trial if one is running.
@@ -147,7 +146,7 @@ impl Registry {
         kind: Kind,
         config: Option<&Value>,
     ) -> Result<(Arc<ConfiguredExtension>, Option<Trial>), Unavailable> {
-        let entry = self.state.table.require(key)?;
+        let entry = self.state.classes.require(key)?;
         Ok((entry.configured(kind, config)?, entry.trial(kind, config)))
     }
 
@@ -174,20 +173,20 @@ impl Registry {
         kind: Kind,
         config: Option<&Value>,
     ) -> Result<(), Unavailable> {
-        self.state.table.require(key)?.check_available(kind, config)
+        self.state.classes.require(key)?.check_available(kind, config)
     }
 
     /// Returns a counter that increases whenever the result of [`configured`](Self::configured) may have
     /// changed. It costs one atomic load. Read it before a lookup, and repeat the lookup when it has
     /// increased.
     pub fn generation(&self) -> u64 {
-        self.state.table.generation()
+        self.state.classes.generation()
     }
 
     /// Registers a listener for changes of [`generation`](Self::generation). It runs on the thread that made
     /// the change, so it should only wake another task.
     pub fn on_change(&self, listener: impl Fn() + Send + Sync + 'static) {
-        self.state.table.on_change(Arc::new(listener));
+        self.state.classes.on_change(Arc::new(listener));
     }
 
     // Changes
@@ -207,19 +206,19 @@ impl Registry {
         outliner: impl Fn(&ClassName, Revisions<'_>) -> Outline + Send + Sync + 'static,
     ) {
         self.state.outliner.get_or_init(|| Box::new(outliner));
-        baselines::complete(&self.state, has_new_settings);
+        restore::complete_baselines(&self.state, has_new_settings);
         recovery::roll_back_crashes(&self.state);
     }
 
     /// Returns whether this instance keeps an earlier version or configuration, because the shared one does not work here.
     pub fn is_behind(&self, class: &ClassName) -> bool {
-        self.state.table.installed(class).is_some_and(|entry| entry.registration.behind.is_some())
+        self.state.classes.installed(class).is_some_and(|entry| entry.registration.behind.is_some())
     }
 
     /// Returns whether a class is known to be unavailable because of a crash or a temporary failure. Neither is a reason
     /// not to serve everything else.
     pub fn awaits_recovery(&self, class: &ClassName, config: Option<&Value>) -> bool {
-        self.state.table.installed(class).is_some_and(|entry| entry.awaits_recovery(config))
+        self.state.classes.installed(class).is_some_and(|entry| entry.awaits_recovery(config))
     }
 
     /// Lets this instance call a native library again that has ended an earlier process.
@@ -251,7 +250,7 @@ impl Registry {
 
     /// Returns the candidate of a class.
     pub fn candidate(&self, class: &ClassName) -> Option<Arc<Candidate>> {
-        self.state.table.installed(class)?.candidate.clone()
+        self.state.classes.installed(class)?.candidate.clone()
     }
 
     /// Loads an upload as a temporary candidate for a replay. It is neither stored nor registered.
@@ -267,12 +266,12 @@ impl Registry {
     /// Resolves a class name in a scope to a key and a configuration. A group's own registration takes
     /// precedence over an installed class, and a reference resolves to its target.
     pub fn locate(&self, scope: &Scope, class: &ClassName, config: Option<&Value>) -> (Key, Option<Value>) {
-        self.state.table.load().locate(scope, class, config)
+        self.state.classes.load().locate(scope, class, config)
     }
 
     /// Returns the latest registration of a group on a topic, if any.
     pub fn group_registration(&self, group: &Scope) -> Option<GroupRegistration> {
-        self.state.table.load().group_registration(group)
+        self.state.classes.load().group_registration(group)
     }
 
     /// Returns the result of registering these bytes if they are already active for the group. Changes
@@ -381,7 +380,7 @@ impl Registry {
     }
 
     pub(crate) fn file_rewritten(&self, path: &Path) {
-        self.state.lock().files.record_rewrite(path, &self.state.table.load());
+        self.state.lock().files.record_rewrite(path, &self.state.classes.load());
     }
 
     pub(crate) fn forget_digest(&self, path: &Path) {
@@ -395,7 +394,7 @@ impl Registry {
 
     /// Returns the files that were loaded or rejected, or that provide an active version.
     pub(crate) fn known_files(&self) -> BTreeSet<PathBuf> {
-        let (writer, table) = (self.state.lock(), self.state.table.load());
+        let (writer, table) = (self.state.lock(), self.state.classes.load());
         let origins = table.entries().filter_map(|entry| entry.origin_file());
         writer.files.paths().chain(origins).map(Path::to_owned).collect()
     }
@@ -405,7 +404,7 @@ impl Registry {
     /// Returns all registered extensions, sorted by class name. See [`rejected_files`](Self::rejected_files)
     /// for rejected files.
     pub fn list(&self) -> Vec<ExtensionInfo> {
-        let table = self.state.table.load();
+        let table = self.state.classes.load();
         let mut list: Vec<_> = table.entries().map(|entry| status::info_of(&self.state, entry)).collect();
         list.sort_by(|a, b| (&a.key.class, &a.key.scope).cmp(&(&b.key.class, &b.key.scope)));
         list
@@ -413,7 +412,7 @@ impl Registry {
 
     /// Returns the classes whose active version comes from the plugin directory, each with its SHA-256.
     pub fn local_versions(&self) -> Vec<(ClassName, String)> {
-        let table = self.state.table.load();
+        let table = self.state.classes.load();
         let local =
             table.entries().filter(|entry| !entry.is_built_in() && !entry.registration.active.is_upload());
         local.map(|entry| (entry.registration.key.class.clone(), entry.sha256().to_owned())).collect()
@@ -421,12 +420,12 @@ impl Registry {
 
     /// Returns the [`list`](Self::list) entry of an installed class.
     pub fn info(&self, class: &ClassName) -> Option<ExtensionInfo> {
-        self.state.table.installed(class).map(|entry| status::info_of(&self.state, &entry))
+        self.state.classes.installed(class).map(|entry| status::info_of(&self.state, &entry))
     }
 
     /// Returns the configuration schema of an installed class, if its active version is loaded.
     pub fn schema(&self, class: &ClassName) -> Option<Value> {
-        Some(self.state.table.installed(class)?.opened.as_ref().ok()?.description().schema.clone())
+        Some(self.state.classes.installed(class)?.opened.as_ref().ok()?.description().schema.clone())
     }
 
     /// Loads an artifact and returns its metadata without registering it.

@@ -79,7 +79,7 @@ pub trait ClassRequests {
         let committed = self.commit_draft(|draft| {
             self.registry()
                 .state
-                .table
+                .classes
                 .installed(class)
                 .ok_or_else(|| RollbackError::Missing(class.clone()))?;
             rollback::accept(draft, class, |_| true)
@@ -148,7 +148,7 @@ pub trait ClassRequests {
         });
         match &result {
             Ok(registered) => {
-                info!(%class, sha256 = registered.sha256, "candidate is running in shadow mode")
+                info!(%class, sha256 = registered.sha256, "candidate is running in shadow mode");
             }
             Err(error) => warn!(%class, %error, "candidate rejected; nothing was changed"),
         }

@@ -13,12 +13,12 @@ use serde_json::Value;
 use weir_types::{ClassName, Form, Key};
 
 use crate::entry::Entry;
-use crate::outline::{Baseline, Substitution};
 use crate::plugin_files::PluginFiles;
 use crate::records::{
     Deactivation, Origin, PreviousConfig, Registration, RollbackRecord, StoredCandidate, TrialBase,
     VersionRecord,
 };
+use crate::substitute::mark::{Baseline, Substitution, Unchosen};
 
 /// The shared registrations and configurations: at most one for each installed class and each RocketMQ group.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -238,12 +238,10 @@ impl SharedExtension {
             [&self, earlier].map(|it| it.active.as_ref().map(|it| it.checksums.sha256.clone()));
         let is_same_config = self.config == earlier.config;
         // The mark of a trial that has failed on the old instance.
-        let failed = |is_config_only| {
+        let failed = |has_version| {
             Some(Substitution {
                 sha256: active.clone().unwrap_or_default(),
-                is_config_only,
-                replaces_config: !is_same_config,
-                is_required_only: false,
+                unchosen: Unchosen::new(has_version, !is_same_config),
                 is_shared: true,
                 before: Arc::clone(&earlier.baseline.as_ref()?.outline),
                 after: None,
@@ -253,15 +251,16 @@ impl SharedExtension {
             let is_on_trial =
                 (&self.last_good, &self.previous_config) == (&earlier.last_good, &earlier.previous_config);
             self.baseline = earlier.baseline.clone().filter(|_| is_on_trial);
-            let kept = earlier.substitution.clone().filter(|it| is_same_config || !it.is_config_only);
+            let kept =
+                earlier.substitution.clone().filter(|mark| is_same_config || mark.unchosen.has_version());
             let is_restored = earlier.previous_config.as_ref().is_some_and(|it| it.config == self.config);
-            let is_config_only = kept.as_ref().is_none_or(|it| it.is_config_only);
-            self.substitution = failed(is_config_only).filter(|_| is_restored && !is_same_config).or(kept);
+            let has_version = kept.as_ref().is_some_and(|mark| mark.unchosen.has_version());
+            self.substitution = failed(has_version).filter(|_| is_restored && !is_same_config).or(kept);
         } else if let (Some(_), Some(last)) = (&active, self.rolled_back.first())
             && Some(&last.checksums.sha256) == was_active.as_ref()
             && !last.is_manual()
         {
-            self.substitution = failed(false);
+            self.substitution = failed(true);
         }
         self
     }

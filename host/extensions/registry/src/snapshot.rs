@@ -6,16 +6,17 @@ use serde_json::Value;
 use weir_types::{ClassName, Key, Kind, Scope};
 
 use crate::Registry;
+use crate::class_map::ClassMap;
 use crate::configured::ConfiguredExtension;
 use crate::errors::Unavailable;
-use crate::outline::{CheckedStep, Outline, Place, Substitution, Use, revision};
-use crate::table::Table;
+use crate::outline::Use;
+use crate::substitute::{CheckedStep, Place};
 use crate::trial::Trial;
 
 /// The active versions and configurations at one moment.
 #[derive(Clone)]
 pub struct Snapshot {
-    pub(crate) table: Arc<Table>,
+    pub(crate) classes: Arc<ClassMap>,
     generation: u64,
 }
 
@@ -24,7 +25,7 @@ impl Registry {
     pub fn snapshot(&self) -> Snapshot {
         // Read the generation first, so that the caller detects a concurrent change later.
         let generation = self.generation();
-        Snapshot { table: Arc::clone(&self.state.table.load()), generation }
+        Snapshot { classes: Arc::clone(&self.state.classes.load()), generation }
     }
 
     /// Also calls `read`, which sees the bindings and the lister of the same [commit](crate::Transaction::activate).
@@ -43,17 +44,17 @@ impl Snapshot {
 
     /// See [`Registry::locate`].
     pub fn locate(&self, scope: &Scope, class: &ClassName, config: Option<&Value>) -> (Key, Option<Value>) {
-        self.table.locate(scope, class, config)
+        self.classes.locate(scope, class, config)
     }
 
     /// See [`Registry::kind_of_step`].
     pub fn kind_of_step(&self, class: &ClassName) -> Kind {
-        self.table.kind_of_step(class).unwrap_or(Kind::Filter)
+        self.classes.kind_of_step(class).unwrap_or(Kind::Filter)
     }
 
     /// See [`Revisions`](crate::Revisions).
     pub fn revision(&self, class: &ClassName, config: Option<&Value>) -> String {
-        self.table.revision(class, config)
+        self.classes.revision(class, config)
     }
 
     /// Like [`Registry::configured_with_trial`], for one step of `chain`.
@@ -65,25 +66,19 @@ impl Snapshot {
         chain: &dyn Use,
     ) -> Result<(Arc<ConfiguredExtension>, Option<Trial>), Unavailable> {
         let class = &key.class;
-        let entry = self.table.get(key).ok_or_else(|| Unavailable::Missing { class: class.clone() })?;
-        let (configured, mut trial) = (entry.configured(kind, config)?, entry.trial(kind, config));
-        if let (Some(trial), Some(running), Some(baseline)) =
-            (&mut trial, &entry.trial, &entry.registration.baseline)
-        {
-            let class_config = entry.config_before_trial().unwrap_or(&entry.config).as_deref();
-            let steps =
-                chain.steps(&self.table.revisions_with(class, &running.last_good.sha256, class_config));
-            // Each step falls back by itself, so two steps of one class could use different versions.
-            let is_single = steps.iter().filter(|step| step.0 == *class).count() <= 1;
-            let has_config = config.is_some() || class_config == running.last_good.config.as_deref();
-            trial.may_fall_back = is_single && has_config && steps == chain.steps_in(&baseline.outline);
+        let entry = self.classes.get(key).ok_or_else(|| Unavailable::Missing { class: class.clone() })?;
+        let configured = entry.configured(kind, config)?;
+        let mut trial = entry.trial(kind, config);
+        if let Some(trial) = &mut trial {
+            trial.may_fall_back =
+                CheckedStep { classes: &self.classes, entry, config, chain }.may_fall_back();
         }
         Ok((configured, trial))
     }
 
     /// Returns the active version with a configuration, if it has accepted that before. Calls no extension.
     pub fn cached(&self, key: &Key, config: Option<&Value>) -> Option<Arc<ConfiguredExtension>> {
-        let entry = self.table.get(key)?;
+        let entry = self.classes.get(key)?;
         config
             .map_or_else(|| Some(entry.default.clone()), |config| entry.opened.as_ref().ok()?.cached(config))?
             .ok()
@@ -101,47 +96,11 @@ impl Snapshot {
         chain: &dyn Use,
     ) -> Result<(), Unavailable> {
         let class = &key.class;
-        let Some(entry) = self.table.get(key) else { return Ok(()) };
-        let registration = &entry.registration;
-        let pauses = |it: &Substitution, seen: Option<&Outline>| {
-            let now = &|| chain.steps(&|class, config| self.revision(class, config));
-            let revision = revision(&it.sha256, config.or(entry.config.as_deref()));
-            let step = CheckedStep { class, revision, place, chain, now };
-            // An instance that has not seen the rollback cannot tell since when its file has had a binding.
-            let is_undated = it.is_shared && place == Place::Ordinary && chain.has_file_binding();
-            (!it.is_config_only || config.is_none())
-                && (it.pauses(&step, it.after.as_deref())
-                    || ((seen.is_some() || is_undated) && it.pauses(&step, seen)))
-        };
-        let risk = |it: &Substitution| {
-            let substitute = match it.is_config_only {
-                true => "the previous configuration".to_owned(),
-                false => format!("version {}", registration.active.label()),
-            };
-            match place {
-                Place::Ordinary => {
-                    format!("{substitute} may never have run with today's bindings and configurations")
-                }
-                _ => format!("{substitute} could let through what a required binding now holds back"),
-            }
-        };
-        let reason = if let Some(reason) = registration.revocation().or_else(|| entry.crash()) {
-            reason
-        } else if let Some(it) = registration.behind.as_ref().filter(|it| pauses(it, None)) {
-            format!(
-                "its latest change does not work on this instance, and {}; see `weir gateway status`",
-                risk(it)
-            )
-        } else if let Some(it) =
-            registration.unconfirmed_rollback().filter(|it| pauses(it, registration.own_uses.as_deref()))
-        {
-            format!(
-                "it failed its trial, and {}; correct it, or accept the rollback with `weir extension rollback {class} --accept`",
-                risk(&it)
-            )
-        } else {
-            return Ok(());
-        };
-        Err(Unavailable::Rejected { class: class.clone(), reason })
+        let Some(entry) = self.classes.get(key) else { return Ok(()) };
+        let step = CheckedStep { classes: &self.classes, entry, config, chain };
+        match entry.registration.revocation().or_else(|| entry.crash()).or_else(|| step.pause_reason(place)) {
+            Some(reason) => Err(Unavailable::Rejected { class: class.clone(), reason }),
+            None => Ok(()),
+        }
     }
 }

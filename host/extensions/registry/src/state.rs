@@ -14,6 +14,7 @@ use tracing::error;
 use weir_types::{ClassName, Key, Kind, Scope};
 
 use crate::Registry;
+use crate::class_map::ClassMap;
 use crate::crashes::Crashes;
 use crate::entry::{Entry, LastError};
 use crate::errors::{RegisterError, Unavailable};
@@ -25,7 +26,6 @@ use crate::persistence::StoredFiles;
 use crate::plugin_files::PluginFiles;
 use crate::records::VersionRecord;
 use crate::schema::ClassConfigs;
-use crate::table::Table;
 use crate::trial::EndTrial;
 use crate::trial_policy::TrialPolicy;
 use crate::version::Version;
@@ -55,7 +55,7 @@ pub(crate) struct State {
     pub owner: Weak<Registry>,
     /// The number of transactions that may have changed the bindings or the lister.
     pub use_changes: AtomicU64,
-    pub table: SharedTable,
+    pub classes: ActiveClasses,
     /// `None` if the registry holds only built-ins.
     pub loader: Option<ArtifactLoader>,
     pub trials: TrialPolicy,
@@ -76,8 +76,8 @@ pub(crate) struct State {
 
 /// The current table. A reader needs one atomic load and never blocks. Only a [`Writer`] can replace it.
 #[derive(Default)]
-pub(crate) struct SharedTable {
-    current: ArcSwap<Table>,
+pub(crate) struct ActiveClasses {
+    current: ArcSwap<ClassMap>,
     /// Incremented after each swap that can change the result of a lookup.
     generation: AtomicU64,
     listeners: Mutex<Vec<Arc<dyn Fn() + Send + Sync>>>,
@@ -96,8 +96,8 @@ pub(crate) struct Writer<'a> {
     guard: MutexGuard<'a, WriterState>,
 }
 
-impl SharedTable {
-    pub(crate) fn load(&self) -> Guard<Arc<Table>> {
+impl ActiveClasses {
+    pub(crate) fn load(&self) -> Guard<Arc<ClassMap>> {
         self.current.load()
     }
 
@@ -135,7 +135,7 @@ impl State {
         Self {
             owner,
             use_changes: AtomicU64::new(0),
-            table: SharedTable::default(),
+            classes: ActiveClasses::default(),
             loader,
             trials: TrialPolicy::new(options, end_trial),
             totals: VersionMetrics::default(),
@@ -173,7 +173,7 @@ impl State {
     }
 
     pub(crate) fn used_as(&self, class: &ClassName) -> Option<Kind> {
-        let referred_to = || self.table.load().is_referred_to(class).then_some(Kind::Filter);
+        let referred_to = || self.classes.load().is_referred_to(class).then_some(Kind::Filter);
         match self.usage_of(class).map(|usage| usage.kind) {
             Some(Kind::Transform) => Some(self.kind_of_step(class).unwrap_or(Kind::Transform)),
             kind => kind.or_else(referred_to),
@@ -182,7 +182,7 @@ impl State {
 
     /// Returns whether a class is a filter or a transform, if it is loaded.
     pub(crate) fn kind_of_step(&self, class: &ClassName) -> Option<Kind> {
-        self.table.load().kind_of_step(class)
+        self.classes.load().kind_of_step(class)
     }
 
     /// Returns the kind that a new version of a class must have. A filter must not take the place of a transform,
@@ -195,7 +195,7 @@ impl State {
     /// Returns whether anything relies on the configuration of a class.
     pub(crate) fn needs_config(&self, class: &ClassName) -> bool {
         let usage = self.usage_of(class);
-        usage.is_some_and(|usage| usage.needs_class_config) || self.table.load().is_referred_to(class)
+        usage.is_some_and(|usage| usage.needs_class_config) || self.classes.load().is_referred_to(class)
     }
 
     /// Returns the configurations that the bindings of a class specify.
@@ -227,14 +227,14 @@ impl State {
 
 impl Writer<'_> {
     /// Swaps in a modified copy of the table without notification. The change must not affect any lookup.
-    pub(crate) fn edit(&self, change: impl FnOnce(&mut Table)) {
-        let mut table = Table::clone(&self.state.table.load());
+    pub(crate) fn edit(&self, change: impl FnOnce(&mut ClassMap)) {
+        let mut table = ClassMap::clone(&self.state.classes.load());
         change(&mut table);
-        self.state.table.current.store(Arc::new(table));
+        self.state.classes.current.store(Arc::new(table));
     }
 
     /// Swaps in a modified copy of the table, releases the lock and notifies the listeners.
-    pub(crate) fn swap(self, change: impl FnOnce(&mut Table)) {
+    pub(crate) fn swap(self, change: impl FnOnce(&mut ClassMap)) {
         self.edit(change);
         self.notify();
     }
@@ -242,23 +242,23 @@ impl Writer<'_> {
     /// Starts a new generation, releases the lock and notifies the listeners.
     pub(crate) fn notify(self) {
         let Self { state, guard } = self;
-        state.table.generation.fetch_add(1, Ordering::Release);
+        state.classes.generation.fetch_add(1, Ordering::Release);
         drop(guard);
-        let listeners = state.table.listeners.lock().clone();
+        let listeners = state.classes.listeners.lock().clone();
         listeners.iter().for_each(|listener| listener());
     }
 
     /// Records a rejection as the last error of the entry for `key`, if there is one. `file` is the rejected
     /// file, if any.
     pub(crate) fn record_error(&self, key: &Key, reason: String, file: Option<PathBuf>) {
-        if let Some(entry) = self.state.table.get(key) {
+        if let Some(entry) = self.state.classes.get(key) {
             self.set_last_error(&entry, Some(LastError { reason, at: SystemTime::now(), file }));
         }
     }
 
     /// Clears the entry's last error when the active artifact is registered again.
     pub(crate) fn clear_last_error(&self, key: &Key, sha256: &str) {
-        if let Some(entry) = self.state.table.get(key)
+        if let Some(entry) = self.state.classes.get(key)
             && entry.last_error.is_some()
             && entry.sha256() == sha256
         {
@@ -274,7 +274,7 @@ impl Writer<'_> {
         let has_file_error = |entry: &&Arc<Entry>| {
             entry.last_error.as_ref().is_some_and(|last| last.file.as_deref() == Some(path))
         };
-        let table = self.state.table.load();
+        let table = self.state.classes.load();
         for entry in table.entries().filter(has_file_error) {
             self.set_last_error(entry, None);
         }

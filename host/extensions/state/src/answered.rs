@@ -5,13 +5,13 @@ use std::io;
 use weir_bucket::Bucket;
 use weir_registry::digest_of;
 
-use crate::records::{Records, WRITE_TIMEOUT, blocking, request};
+use crate::stores::{Stores, blocking, store_is_down};
 
 fn object(url: &str) -> String {
     format!("answered-urls/{}", digest_of(url.as_bytes()))
 }
 
-impl Records {
+impl Stores {
     /// Returns whether exactly this URL is known to have answered this instance, or another one of its state.
     pub async fn has_answered(&self, url: &str) -> bool {
         let name = object(url);
@@ -19,8 +19,7 @@ impl Records {
         if matches!(blocking(&self.local, exists.clone()).await, Ok(true)) {
             return true;
         }
-        let Some(replica) = &self.replica else { return false };
-        request(replica, WRITE_TIMEOUT, exists).await == Some(true)
+        matches!(self.ask(exists).await, Ok(Some(true)))
     }
 
     /// Records that a URL has answered.
@@ -31,8 +30,6 @@ impl Records {
         let name = object(url);
         let put = move |bucket: &Bucket| bucket.put(&name, b"");
         blocking(&self.local, put.clone()).await?;
-        let Some(replica) = &self.replica else { return Ok(()) };
-        let written = request(replica, WRITE_TIMEOUT, put).await;
-        written.ok_or_else(|| io::Error::other("the shared state does not answer"))
+        self.ask(put).await?.ok_or_else(store_is_down)
     }
 }

@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use weir_bucket::Bucket;
 
 use crate::facts::MAX_BYTES;
-use crate::records::{Records, WRITE_TIMEOUT, blocking, request};
+use crate::stores::{Stores, blocking, store_is_down};
 
 fn read<T: DeserializeOwned>(bucket: &Bucket, object: &str) -> io::Result<Option<T>> {
     Ok(bucket.read(object, MAX_BYTES)?.map(|json| serde_json::from_slice(&json)).transpose()?)
@@ -18,11 +18,7 @@ pub(crate) fn write<T: Serialize>(bucket: &Bucket, object: &str, value: Option<&
     value.map_or_else(|| bucket.delete(object), |value| bucket.put(object, &serde_json::to_vec(value)?))
 }
 
-pub(crate) fn store_is_down() -> io::Error {
-    io::Error::other("the shared state does not answer")
-}
-
-impl Records {
+impl Stores {
     /// Returns the value of an object. If it has none yet, it gets `proposal`, if that is given. While the store is
     /// down, the answer is the last value that this instance has had.
     ///
@@ -41,19 +37,15 @@ impl Records {
             }
             (known, _) => Ok(known),
         };
-        let Some(replica) = &self.replica else { return blocking(&self.local, find).await };
-        let found = request(replica, WRITE_TIMEOUT, find).await;
+        let found = self.ask(find).await?;
+        if self.replica.is_none() {
+            return Ok(found.flatten());
+        }
         blocking(&self.local, move |local| match (found, read::<T>(local, &object)) {
             (None, known) => known?.map(Some).ok_or_else(store_is_down),
             (Some(found), Ok(known)) if found == known => Ok(found),
             (Some(found), _) => write(local, &object, found.as_ref()).map(|()| found),
         })
         .await
-    }
-
-    /// Returns a handle that uses only the data directory.
-    #[must_use]
-    pub fn unshared(&self) -> Self {
-        Self { replica: None, ..self.clone() }
     }
 }

@@ -12,10 +12,10 @@ use std::time::{Duration, Instant, SystemTime};
 use weir_bucket::{Bucket, ListedObject};
 use weir_types::TopicName;
 
-use crate::claims::store_is_down;
 use crate::contents::is_within;
 use crate::facts::{self, FOLDER, Mark};
-use crate::records::{READ_TIMEOUT, Records, blocking};
+use crate::records::Records;
+use crate::stores::{READ_TIMEOUT, blocking, store_is_down};
 
 /// The start of a fence's name. Each deleter has its own.
 const FENCE: &str = "deleting-";
@@ -56,7 +56,7 @@ impl Records {
         may_hold_batches: bool,
         is_gone: impl Future<Output = bool>,
     ) -> io::Result<bool> {
-        let status = self.replica.as_ref().map(|it| {
+        let status = self.stores.replica.as_ref().map(|it| {
             let status = it.status.borrow();
             (status.failure.is_some() || it.outbox.is_store_down(), status.has_peers_without_fences)
         });
@@ -67,9 +67,8 @@ impl Records {
         if must_keep {
             return Ok(false);
         }
-        let (key, store) =
-            (facts::key(topic, subscription), self.replica.as_ref().map_or(&self.local, |it| &it.bucket));
-        if self.replica.as_ref().is_some_and(|it| it.outbox.has_any(&key)) {
+        let (key, store) = (facts::key(topic, subscription), self.stores.primary());
+        if self.stores.replica.as_ref().is_some_and(|it| it.outbox.has_any(&key)) {
             return Ok(false);
         }
         let list = async |bucket| {
@@ -78,7 +77,7 @@ impl Records {
             let is_left = |object: &ListedObject| !is_fenced(std::slice::from_ref(object));
             io::Result::Ok(Vec::from_iter(objects.into_iter().filter(is_left).map(|object| object.name)))
         };
-        let (mut stored, mut copied) = (list(store).await?, list(&self.local).await?);
+        let (mut stored, mut copied) = (list(store).await?, list(&self.stores.local).await?);
         let has = |wanted: &dyn Fn(&str) -> bool| stored.iter().chain(&copied).any(|name| wanted(name));
         let mut keeps_marks = may_hold_batches && has(&|name| name == Mark::Rewritten.name());
         let needs_fence = !keeps_marks && has(&|name| name != facts::FILTER);
@@ -100,7 +99,7 @@ impl Records {
             unused.0 = None;
         }
         // One blocking task does the rest, so that a shutdown does not interrupt it.
-        let local = Arc::clone(&self.local);
+        let local = Arc::clone(&self.stores.local);
         blocking(store, move |store| {
             // The copy goes first, because a reader would restore the store's marks from it. After a failure the fence
             // stays until it expires, because a deletion may still be on its way.

@@ -16,9 +16,9 @@ use weir_types::TopicName;
 
 use crate::notices::NoticesByInstance;
 use crate::peers::{self, Peer};
-use crate::records::blocking;
 use crate::replica::{Options, Replica};
 use crate::reporter::Reporter;
+use crate::stores::blocking;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 

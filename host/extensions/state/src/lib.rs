@@ -52,6 +52,7 @@ mod reporter;
 mod roles;
 mod setup;
 mod status;
+mod stores;
 mod tables;
 #[cfg(test)]
 mod tests;
@@ -64,3 +65,4 @@ pub use overview::{Overview, check_writes};
 pub use property_log::{LogSurvey, Needs, PropertyLog};
 pub use records::Records;
 pub use replica::Options;
+pub use stores::Stores;

@@ -10,7 +10,7 @@ use weir_bucket::{Bucket, ListedObject};
 
 use crate::facts::{self, Fact};
 use crate::forget::is_fenced;
-use crate::records::READ_TIMEOUT;
+use crate::stores::READ_TIMEOUT;
 
 const FOLDER: &str = "outbox";
 

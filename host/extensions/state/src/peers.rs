@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use serde::{Deserialize, Serialize};
 use weir_model::GatewayInstance;
 
-use crate::contents::{Contents, FORMAT_WITHOUT_TABLES};
+use crate::contents::{Contents, FORMAT, FORMAT_WITHOUT_TABLES};
 use crate::error::StateError;
 use crate::setup::Setup;
 
@@ -34,6 +34,21 @@ pub(crate) struct Details {
     pub lacking_tables: Vec<String>,
 }
 
+/// What an instance supports. Each level includes those before it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Level {
+    /// Release 33351de.
+    First,
+    /// It writes subscription records, and knows the policy `pause` and `all-consumers`.
+    Records,
+    /// Release 5917f951.
+    RequiredBindings,
+    AtomicCommits,
+    Tables,
+    /// It expects that records are deleted. Release b5f3e8a4.
+    Fences,
+}
+
 /// Another instance, as it last reported itself.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Peer {
@@ -57,12 +72,17 @@ impl Peer {
         applied.map_or(last_error.is_none(), |applied| applied < generation)
     }
 
-    pub(crate) fn supports_required_bindings(&self) -> bool {
-        self.details.as_ref().is_some_and(|details| details.format >= FORMAT_WITHOUT_TABLES)
-    }
-
-    pub(crate) fn is_atomic(&self) -> bool {
-        self.details.as_ref().is_some_and(|details| details.is_atomic)
+    /// Returns whether it has all that a level has.
+    pub(crate) fn supports(&self, wanted: Level) -> bool {
+        let level = match &self.details {
+            None => Level::First,
+            Some(details) if details.format < FORMAT_WITHOUT_TABLES => Level::Records,
+            Some(details) if !details.is_atomic => Level::RequiredBindings,
+            Some(details) if details.format < FORMAT => Level::AtomicCommits,
+            Some(details) if !details.heeds_fences => Level::Tables,
+            Some(_) => Level::Fences,
+        };
+        level >= wanted
     }
 
     /// Returns what operators see.

@@ -18,11 +18,10 @@ use weir_bucket::Bucket;
 use weir_registry::digest_of;
 use weir_types::NamespaceName;
 
-use crate::claims::store_is_down;
 use crate::contents::is_within;
 use crate::instances::REPORT_INTERVAL;
 use crate::peers::LIVE_PERIOD;
-use crate::records::{Records, WRITE_TIMEOUT, blocking};
+use crate::stores::{Stores, WRITE_TIMEOUT, blocking, store_is_down};
 
 const FOLDER: &str = "topic-properties";
 const NEEDS: &str = "needs.";
@@ -36,7 +35,7 @@ pub type Needs = BTreeMap<String, u64>;
 
 /// An instance's access to the log. Without shared state, the log is in the data directory.
 pub struct PropertyLog {
-    records: Records,
+    stores: Stores,
     /// The name of this instance's object of needs.
     own: String,
     announced: (Needs, Instant),
@@ -68,17 +67,11 @@ impl LogSurvey {
 }
 
 impl PropertyLog {
-    /// Opens the log in the store of these records.
-    pub fn new(records: Records) -> Self {
+    /// Opens the log in the store that decides.
+    pub fn new(stores: Stores) -> Self {
         let own =
-            NEEDS.to_owned() + &records.replica.as_ref().map(|it| it.instance().name).unwrap_or_default();
-        Self {
-            records,
-            own,
-            announced: (Needs::new(), Instant::now()),
-            others: HashMap::new(),
-            cleanup: None,
-        }
+            NEEDS.to_owned() + &stores.replica.as_ref().map(|it| it.instance().name).unwrap_or_default();
+        Self { stores, own, announced: (Needs::new(), Instant::now()), others: HashMap::new(), cleanup: None }
     }
 
     /// Returns whether this instance's announced needs must be replaced by these, or renewed.
@@ -110,7 +103,7 @@ impl PropertyLog {
     pub async fn survey(&mut self, needs: Needs) -> io::Result<LogSurvey> {
         if self.must_announce(&needs) {
             let (path, content) = (format!("{FOLDER}/{}", self.own), serde_json::to_vec(&needs)?);
-            let (is_empty, is_shared) = (needs.is_empty(), self.records.replica.is_some());
+            let (is_empty, is_shared) = (needs.is_empty(), self.stores.replica.is_some());
             self.announced = (needs, Instant::now());
             self.request(move |store| match is_empty || !is_shared {
                 true => store.delete(&path),
@@ -156,7 +149,7 @@ impl PropertyLog {
     /// Deletes objects in the background. What fails is found again by a later survey.
     fn delete(&mut self, names: Vec<String>) {
         if !names.is_empty() && self.cleanup.as_ref().is_none_or(tokio::task::JoinHandle::is_finished) {
-            let store = Arc::clone(self.store());
+            let store = Arc::clone(self.stores.primary());
             self.cleanup = Some(tokio::task::spawn_blocking(move || {
                 names
                     .iter()
@@ -166,18 +159,14 @@ impl PropertyLog {
         }
     }
 
-    fn store(&self) -> &Arc<Bucket> {
-        self.records.replica.as_ref().map_or(&self.records.local, |replica| &replica.bucket)
-    }
-
     async fn request<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Bucket) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        if self.records.replica.as_ref().is_some_and(|replica| replica.status.borrow().failure.is_some()) {
+        if self.stores.replica.as_ref().is_some_and(|replica| replica.status.borrow().failure.is_some()) {
             return Err(store_is_down());
         }
-        timeout(WRITE_TIMEOUT, blocking(self.store(), work)).await?
+        timeout(WRITE_TIMEOUT, blocking(self.stores.primary(), work)).await?
     }
 }
 

@@ -10,6 +10,7 @@ use weir_model::recording::Recorder;
 
 use crate::contents::Contents;
 use crate::error::StateError;
+use crate::peers::Level;
 use crate::replica::Replica;
 use crate::{artifacts, tables};
 
@@ -115,13 +116,13 @@ impl Replica {
         if !needed_new_format
             && contents.exceeds_released_format()
             && let Some(old) =
-                self.survey()?.into_iter().find(|peer| peer.is_live() && peer.details.is_none())
+                self.survey()?.into_iter().find(|peer| peer.is_live() && !peer.supports(Level::Records))
         {
             return Err(StateError::NotUpgraded(old.instance.name).into());
         }
         // An instance that is unreachable may still follow the store.
         if let Some(class) = proposal.class_with_uses().filter(|_| !proposal.allows_mixed_state)
-            && let Some(old) = self.survey()?.into_iter().find(|peer| !peer.is_atomic())
+            && let Some(old) = self.survey()?.into_iter().find(|peer| !peer.supports(Level::AtomicCommits))
         {
             return Err(
                 StateError::NotAtomic { instance: old.instance.name, class: class.to_string() }.into()
@@ -132,7 +133,7 @@ impl Replica {
 
     /// Fails unless every known instance supports required bindings. One that is unreachable may still deliver.
     pub(crate) fn ensure_required_is_supported(&self) -> io::Result<()> {
-        let other = self.survey()?.into_iter().find(|peer| !peer.supports_required_bindings());
+        let other = self.survey()?.into_iter().find(|peer| !peer.supports(Level::RequiredBindings));
         other.map_or(Ok(()), |peer| Err(StateError::LacksRequiredBindings(peer.instance.name).into()))
     }
 

@@ -4,25 +4,15 @@
 //! directory has a copy of all that this instance has read or written, which answers while the store does not.
 
 use std::io;
-use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::Semaphore;
-use tokio::task::spawn_blocking;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tracing::{error, warn};
 use weir_bucket::Bucket;
 use weir_types::TopicName;
 
 use crate::facts::{self, Fact, Mark, Record, missing_marks};
-use crate::handle::SharedState;
-use crate::replica::Replica;
-
-pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Longer than a read, because other instances do not see a fact that goes to the outbox.
-pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
+use crate::stores::{READ_TIMEOUT, Stores, WRITE_TIMEOUT, blocking, request};
 
 /// Interval between attempts to write a mark that neither the store nor the data directory accepts.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
@@ -31,31 +21,14 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 const FENCE_CHECKS: usize = 25;
 const FENCE_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Maximum number of concurrent operations. Each uses a thread.
-const MAX_OPERATIONS: usize = 64;
-
 /// The records of all subscriptions. A partition has its own. Clones are cheap.
 #[derive(Clone)]
 pub struct Records {
-    pub(crate) local: Arc<Bucket>,
-    pub(crate) replica: Option<Arc<Replica>>,
-    pub(crate) operations: Arc<Semaphore>,
+    /// Where they are kept.
+    pub stores: Stores,
 }
 
 impl Records {
-    /// Keeps the records in the shared state if there is one, and in `directory` in any case.
-    ///
-    /// # Errors
-    /// Fails if the directory cannot be created.
-    pub fn open(directory: PathBuf, shared: Option<&SharedState>) -> io::Result<Self> {
-        std::fs::create_dir_all(&directory)?;
-        Ok(Self {
-            local: Arc::new(Bucket::directory(directory)),
-            replica: shared.map(|state| Arc::clone(&state.0)),
-            operations: Arc::new(Semaphore::new(MAX_OPERATIONS)),
-        })
-    }
-
     /// Reads a record from the store. If the store is known to be down, or does not answer within two seconds, returns
     /// what this instance has read or written before. Returns `None` if the record stays in the middle of its deletion.
     pub async fn read(&self, topic: &TopicName, subscription: &str) -> Option<Record> {
@@ -70,17 +43,17 @@ impl Records {
     }
 
     async fn try_read(&self, topic: &TopicName, subscription: &str) -> Option<Record> {
-        let _permit = self.operations.acquire().await;
+        let _permit = self.stores.operations.acquire().await;
         let key = facts::key(topic, subscription);
         let read = {
             let key = key.clone();
             move |bucket: &Bucket| facts::read(bucket, &key)
         };
-        let known = blocking(&self.local, read.clone()).await.unwrap_or_else(|error| {
+        let known = blocking(&self.stores.local, read.clone()).await.unwrap_or_else(|error| {
             warn!(%topic, subscription, %error, "cannot read a subscription's record in storage.data");
             Some(Record { is_stale: true, ..Record::default() })
         })?;
-        let Some(replica) = &self.replica else { return Some(known) };
+        let Some(replica) = &self.stores.replica else { return Some(known) };
         let has_unsent_filter = replica.outbox.has(&key, facts::FILTER);
         let mut record = match request(replica, READ_TIMEOUT, read).await {
             Some(record) => record?,
@@ -107,7 +80,7 @@ impl Records {
     /// the data directory, from where it reaches the store later. Waits for as long as neither can be written.
     pub async fn mark(&self, topic: &TopicName, subscription: &str, mark: Mark) {
         loop {
-            let permit = self.operations.acquire().await;
+            let permit = self.stores.operations.acquire().await;
             let Err(error) = self.write(Fact::mark(&facts::key(topic, subscription), mark)).await else {
                 return;
             };
@@ -119,7 +92,7 @@ impl Records {
 
     /// Records the text of the stored `weir.filter`, or that there is none. The last writer wins.
     pub async fn set_filter(&self, topic: &TopicName, subscription: &str, text: Option<&str>) {
-        let _permit = self.operations.acquire().await;
+        let _permit = self.stores.operations.acquire().await;
         if let Err(error) = self.write(Fact::filter(&facts::key(topic, subscription), text)).await {
             error!(%topic, subscription, %error, "cannot record a subscription's filter in storage.data");
         }
@@ -127,7 +100,9 @@ impl Records {
 
     async fn write(&self, fact: Fact) -> io::Result<()> {
         let put = |fact: Fact| move |bucket: &Bucket| fact.put(bucket);
-        let Some(replica) = &self.replica else { return blocking(&self.local, put(fact)).await };
+        let Some(replica) = &self.stores.replica else {
+            return blocking(&self.stores.local, put(fact)).await;
+        };
         // A fact must not overtake its predecessor.
         if replica.outbox.has(&fact.key, &fact.name)
             || request(replica, WRITE_TIMEOUT, put(fact.clone())).await.is_none()
@@ -144,36 +119,10 @@ impl Records {
     async fn copy(&self, facts: Vec<Fact>) {
         if !facts.is_empty()
             && let Err(error) =
-                blocking(&self.local, move |local| facts.iter().try_for_each(|fact| fact.put(local))).await
+                blocking(&self.stores.local, move |local| facts.iter().try_for_each(|fact| fact.put(local)))
+                    .await
         {
             warn!(%error, "cannot copy a subscription's record to storage.data");
         }
     }
-}
-
-/// Makes a request to the store, unless it is known to be down.
-pub(crate) async fn request<T: Send + 'static>(
-    replica: &Replica,
-    limit: Duration,
-    work: impl FnOnce(&Bucket) -> io::Result<T> + Send + 'static,
-) -> Option<T> {
-    if replica.outbox.is_store_down() || replica.status.borrow().failure.is_some() {
-        return None;
-    }
-    let result = timeout(limit, blocking(&replica.bucket, work)).await.map_err(io::Error::from).flatten();
-    if let Err(error) = &result
-        && replica.outbox.set_store_down()
-    {
-        warn!(%error, "cannot use the subscriptions' records in the shared state; using the local copies");
-    }
-    result.ok()
-}
-
-/// Runs `work` on a blocking thread.
-pub(crate) async fn blocking<S: Send + Sync + 'static, T: Send + 'static>(
-    subject: &Arc<S>,
-    work: impl FnOnce(&S) -> io::Result<T> + Send + 'static,
-) -> io::Result<T> {
-    let subject = Arc::clone(subject);
-    spawn_blocking(move || work(&subject)).await?
 }

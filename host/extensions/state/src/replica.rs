@@ -27,7 +27,7 @@ use crate::generations::{Generations, object_name};
 use crate::instances::Instances;
 use crate::notices::{self, Notices};
 use crate::outbox::Outbox;
-use crate::peers::{Details, Peer, ensure_not_behind};
+use crate::peers::{Details, Level, Peer, ensure_not_behind};
 use crate::setup::Setup;
 use crate::status::Status;
 
@@ -199,7 +199,7 @@ impl Replica {
     pub(crate) fn survey(&self) -> io::Result<Vec<Peer>> {
         let peers = self.instances.others(SystemTime::now())?;
         self.status.send_if_modified(|status| status.compare(&peers));
-        if peers.iter().any(|peer| peer.details.is_none()) {
+        if peers.iter().any(|peer| !peer.supports(Level::Records)) {
             self.gaps.note().map_err(StateError::Disk)?;
         }
         match self.gaps.share(&self.bucket) {

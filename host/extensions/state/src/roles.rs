@@ -9,9 +9,9 @@ use weir_bucket::Bucket;
 use weir_filter::{RoleRecord, Successor};
 use weir_types::TopicName;
 
-use crate::claims::{store_is_down, write};
+use crate::claims::write;
 use crate::facts;
-use crate::records::{Records, WRITE_TIMEOUT, blocking, request};
+use crate::records::Records;
 
 /// `None` stands for clients without a role.
 type Role = Option<String>;
@@ -37,7 +37,8 @@ impl Records {
         let [first, successors] = objects(topic, subscription);
         // An empty list is stored too, so that an outage finds an answer in the data directory.
         let none = claim.as_ref().map(|_| Vec::new());
-        let (first, successors) = tokio::join!(self.claim(first, claim), self.claim(successors, none));
+        let (first, successors) =
+            tokio::join!(self.stores.claim(first, claim), self.stores.claim(successors, none));
         let Some(first) = first? else { return Ok(None) };
         // A data directory of an earlier release has no list.
         Ok(Some(RoleRecord { first, successors: successors.ok().flatten().unwrap_or_default() }))
@@ -54,7 +55,7 @@ impl Records {
         successors: Vec<Successor>,
     ) -> io::Result<()> {
         let [_, object] = objects(topic, subscription);
-        self.write_both(move |bucket| write(bucket, &object, Some(&successors))).await
+        self.stores.write_both(move |bucket| write(bucket, &object, Some(&successors))).await
     }
 
     /// Sets the role that a subscription serves, or with `None` leaves it to the next consumer.
@@ -71,18 +72,6 @@ impl Records {
         let set = move |bucket: &Bucket| {
             bucket.delete(&successors).and_then(|()| write(bucket, &first, role.as_ref()))
         };
-        self.write_both(set).await
-    }
-
-    /// Writes to the store, and then to the data directory.
-    async fn write_both(
-        &self,
-        set: impl Fn(&Bucket) -> io::Result<()> + Clone + Send + 'static,
-    ) -> io::Result<()> {
-        let _permit = self.operations.acquire().await;
-        if let Some(replica) = &self.replica {
-            request(replica, WRITE_TIMEOUT, set.clone()).await.ok_or_else(store_is_down)?;
-        }
-        blocking(&self.local, set).await
+        self.stores.write_both(set).await
     }
 }

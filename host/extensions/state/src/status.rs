@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use tracing::{info, warn};
 
-use crate::peers::{Details, Peer};
+use crate::peers::{Details, Level, Peer};
 
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct Status {
@@ -89,9 +89,8 @@ impl Status {
 
     /// Compares the local setup with those of the live peers, and returns whether the result has changed.
     pub(crate) fn compare(&mut self, peers: &[Peer]) -> bool {
-        self.has_older_peers = peers.iter().any(|peer| peer.is_live() && peer.details.is_none());
-        self.has_peers_without_fences =
-            peers.iter().any(|peer| !peer.details.as_ref().is_some_and(|details| details.heeds_fences));
+        self.has_older_peers = peers.iter().any(|peer| peer.is_live() && !peer.supports(Level::Records));
+        self.has_peers_without_fences = peers.iter().any(|peer| !peer.supports(Level::Fences));
         let disagreement = |Peer { instance, details, .. }: &Peer| {
             // An upload hides a file of the same class, so only equal generations can be compared.
             let differences = match instance.generation == self.generation {

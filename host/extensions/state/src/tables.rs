@@ -10,12 +10,11 @@ use tracing::warn;
 use weir_bucket::Bucket;
 use weir_registry::SharedTables;
 
-use crate::contents::FORMAT;
 use crate::error::StateError;
 use crate::handle::{CONFIRM_INTERVAL, SharedState};
-use crate::peers::{MAX_NAMED, Peer};
-use crate::records::blocking;
+use crate::peers::{Level, MAX_NAMED, Peer};
 use crate::replica::Replica;
+use crate::stores::blocking;
 
 const FOLDER: &str = "tables";
 
@@ -41,7 +40,7 @@ pub(crate) fn delete<'a>(bucket: &Bucket, ids: impl Iterator<Item = &'a str>) {
 impl Replica {
     /// Fails unless every known instance supports tables. An earlier release would stop following the state.
     pub(crate) fn ensure_tables_are_supported(&self) -> io::Result<()> {
-        let is_old = |peer: &Peer| peer.details.as_ref().is_none_or(|details| details.format < FORMAT);
+        let is_old = |peer: &Peer| !peer.supports(Level::Tables);
         self.survey()?
             .into_iter()
             .find(is_old)

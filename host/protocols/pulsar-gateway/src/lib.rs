@@ -47,7 +47,7 @@ use weir_model::{GatewayDetails, IndexedNamespace};
 use weir_net::{Limits, Listener, Metrics};
 use weir_pipeline::SubscriptionFilterStats;
 use weir_pulsar_common::PulsarEntryDecoder;
-use weir_state::{Records, SharedState};
+use weir_state::{Records, SharedState, Stores};
 use weir_types::TopicName;
 use weir_wire::pulsar::FRAME_PADDING;
 
@@ -100,7 +100,7 @@ pub struct Options {
     /// `gateway.state`. Clients are refused until it has been loaded.
     pub shared_state: Option<SharedState>,
     /// Durable facts about subscriptions.
-    pub records: Records,
+    pub stores: Stores,
 }
 
 /// The settings for messages on which a filter fails.
@@ -167,7 +167,7 @@ impl Gateway {
             topics: TopicCache::new(
                 options.index,
                 Box::new(ClusterSource(Arc::clone(&cluster), Arc::clone(&rest))),
-                options.records.clone(),
+                options.stores.clone(),
             ),
             watches: listing::topic_watch::SharedWatches::default(),
             schemas: Arc::new(SchemaLookups::new(Arc::clone(&cluster), Arc::clone(&rest))),
@@ -196,7 +196,7 @@ impl Gateway {
             workers: options.workers,
             listing: options.listing,
             shared_state: options.shared_state,
-            records: options.records,
+            records: Records { stores: options.stores },
             subscriptions: Subscriptions::default(),
             held_bytes: Arc::default(),
             overdraft: Arc::new(Semaphore::new(1)),

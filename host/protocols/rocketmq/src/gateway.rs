@@ -53,7 +53,7 @@ use tracing::{Instrument, debug, error, info_span};
 use weir_filter::Workers;
 use weir_net::memory::Memory;
 use weir_net::{Acceptor, Listener, Metrics};
-use weir_state::Records;
+use weir_state::Stores;
 
 use crate::acl::Security;
 use crate::evaluate::Evaluator;
@@ -123,7 +123,7 @@ pub struct Options {
     /// Directory in which instances share the filters that groups register.
     pub registrations: Option<PathBuf>,
     /// Where the deployment's ID and the brokers' ports are recorded.
-    pub records: Records,
+    pub stores: Stores,
     /// Whether weir has run in this data directory before.
     pub has_used_directory: bool,
     /// Whether the shared state has had a change.

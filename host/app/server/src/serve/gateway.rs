@@ -65,7 +65,7 @@ pub(super) fn serve(
         delay_levels: config.rocketmq.delay_levels.0.clone(),
         max_attempts: config.broker.quarantine_after,
         registrations: Some(config.gateway.registrations.clone()).filter(|dir| !dir.as_os_str().is_empty()),
-        records: super::shared_state::records(config, state.as_ref())?,
+        stores: super::shared_state::stores(config, state.as_ref())?,
         has_used_directory,
         // `weir gateway init` writes the first generation.
         has_used_state: state

@@ -52,7 +52,7 @@ pub(super) fn create(config: &Config, security: &Security, core: Core) -> anyhow
         bindings,
         workers,
         listing,
-        records: shared_state::records(config, shared_state.as_ref())?,
+        stores: shared_state::stores(config, shared_state.as_ref())?,
         shared_state,
     }))
 }

@@ -13,7 +13,7 @@ use weir_broker::{Broker, Retention};
 use weir_commit::{CommitId, Committer, Outcome};
 use weir_filter::{Bindings, Workers};
 use weir_host::Host;
-use weir_host::unstable::{Opening, Parts};
+use weir_host::unstable::{Loaded, Opening, Parts};
 use weir_inspect::Inspector;
 use weir_listing::Listing;
 use weir_net::Metrics;
@@ -125,7 +125,7 @@ impl Server {
         let log = audit.clone();
         settings.registry.audit =
             Recorders(Arc::new(move |record| Box::new(Announcer::new(&log, vec![record]))));
-        let mut opening =
+        let opening =
             Opening::start(settings).context("cannot read the registered extensions and bindings")?;
         let Parts { registry, bindings, listing, .. } = opening.parts();
         let (extensions, bindings, listing) =
@@ -137,7 +137,7 @@ impl Server {
         let committer = Arc::clone(&opening.parts().committer);
         // Load the plugin directory first, because the lister and bindings with a configuration depend on it.
         gate.step("loading the plugin directory (plugins.directory)");
-        watch(config, &mut opening)?;
+        let loaded = watch(config, opening)?;
         gate.step("loading the shared state (gateway.state)");
         let shared_state = shared_state::start(config, &committer)?;
         let startup = shared_state::Startup::new(shared_state.as_ref());
@@ -146,10 +146,13 @@ impl Server {
             let issues = issues.into_iter().map(|(key, reason)| origins.issue(key, reason));
             return Err(config::ConfigError::Invalid(issues.collect()).into());
         }
-        opening
+        loaded
             .check_configured()
             .map_err(|(i, error)| anyhow!(error).context(format!("bindings[{i}] of the configuration")))?;
-        committer.restored();
+        // The shared state does this itself, between its copy on disk and its first poll.
+        if shared_state.is_none() {
+            committer.restored();
+        }
         // With shared state the lister may still arrive. weir is not ready until then.
         let (class, lister_config) = (&config.listing.class, config.listing.config.as_ref());
         if shared_state.is_none()
@@ -215,7 +218,7 @@ impl Server {
             security,
             audit,
             metrics,
-            _host: opening.finish(),
+            _host: loaded.finish(),
         })
     }
 }
@@ -259,7 +262,7 @@ fn open_store(config: &Config, data: &mut StartupDir) -> anyhow::Result<Store> {
     Ok(store)
 }
 
-fn watch(config: &Config, opening: &mut Opening) -> anyhow::Result<()> {
+fn watch(config: &Config, opening: Opening) -> anyhow::Result<Loaded> {
     let dir = &config.plugins.directory;
     let options = WatchOptions { poll: config.plugins.poll, ..WatchOptions::default() };
     let started = opening.load_plugins(dir, options);

@@ -10,7 +10,7 @@ use tracing::{debug, info};
 use weir_bucket::Bucket;
 use weir_client::admin::model::GatewayInit;
 use weir_commit::Committer;
-use weir_state::{Records, SharedState};
+use weir_state::{SharedState, Stores};
 
 use super::object_store::variables;
 use crate::config::{Config, hash_key};
@@ -93,8 +93,8 @@ impl Drop for Startup {
 }
 
 /// Opens the records of the Pulsar gateway's subscriptions.
-pub(super) fn records(config: &Config, state: Option<&SharedState>) -> anyhow::Result<Records> {
-    let opened = Records::open(config.storage.data.join(STATE_DIR), state);
+pub(super) fn stores(config: &Config, state: Option<&SharedState>) -> anyhow::Result<Stores> {
+    let opened = Stores::open(config.storage.data.join(STATE_DIR), state);
     opened.context("cannot keep the records of subscriptions in storage.data")
 }
 

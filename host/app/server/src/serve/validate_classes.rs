@@ -5,11 +5,12 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::sync::Arc;
 
 use anyhow::Context as _;
 use tempfile::TempDir;
 use weir_filter::FilterRef;
-use weir_host::unstable::{Opening, Settings};
+use weir_host::unstable::{Loaded, Opening, Settings};
 use weir_net::FileError;
 use weir_registry::{ConfigCheck, ExtensionInfo, Registry, RejectedFile, WatchOptions};
 use weir_types::{Form, Kind};
@@ -147,7 +148,7 @@ fn open_copy(config: &Config) -> anyhow::Result<(TempDir, Opening)> {
     Ok((temp_dir, opening))
 }
 
-fn check_extensions(config: &Config, temp_dir: &Path, mut opening: Opening) -> DryRunReport {
+fn check_extensions(config: &Config, temp_dir: &Path, opening: Opening) -> DryRunReport {
     let mut coverage = Coverage::Complete;
     let (mut checked, mut not_checked) = (Vec::new(), Vec::new());
     let registry_dir = extensions_dir(config);
@@ -157,8 +158,10 @@ fn check_extensions(config: &Config, temp_dir: &Path, mut opening: Opening) -> D
         not_checked.push(format!("{}: does not exist yet, so nothing is registered", registry_dir.display()));
     }
     let dir = &config.plugins.directory;
-    match scan_once(&mut opening, dir) {
-        Ok(()) => checked.push(format!("the files in {}", dir.display())),
+    let extensions = &Arc::clone(&opening.parts().registry);
+    let loaded = scan_once(opening, dir);
+    match &loaded {
+        Ok(_) => checked.push(format!("the files in {}", dir.display())),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
             not_checked.push(format!("{}: does not exist yet", dir.display()));
         }
@@ -167,7 +170,6 @@ fn check_extensions(config: &Config, temp_dir: &Path, mut opening: Opening) -> D
             not_checked.push(format!("{}: {error}", dir.display()));
         }
     }
-    let extensions = &opening.parts().registry;
     let mut rejected = extensions.rejected_files();
     if is_noexec(temp_dir) {
         let unchecked = take_unchecked_libraries(&mut rejected, &extensions.list(), temp_dir);
@@ -177,7 +179,7 @@ fn check_extensions(config: &Config, temp_dir: &Path, mut opening: Opening) -> D
         not_checked.extend(unchecked);
     }
     let class_report = ClassReport::validate(config, extensions, coverage);
-    let classes = Some(opening.finish().extensions().len());
+    let classes = Some(extensions.list().len());
     DryRunReport { class_report, rejected, classes, checked, not_checked }
 }
 
@@ -224,7 +226,7 @@ fn take_unchecked_libraries(
 }
 
 /// Loads every file in the plugin directory once, without watching for changes.
-fn scan_once(opening: &mut Opening, dir: &Path) -> std::io::Result<()> {
+fn scan_once(opening: Opening, dir: &Path) -> std::io::Result<Loaded> {
     let never = std::time::Duration::from_secs(24 * 3600);
     let options = WatchOptions { quiet: never, poll: never, events: false, retry_delay: never };
     opening.load_plugins(dir, options)

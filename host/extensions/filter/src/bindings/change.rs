@@ -5,7 +5,7 @@ use std::sync::Arc;
 use weir_registry::digest_of;
 use weir_types::TopicName;
 
-use super::{Bindings, Entry, Table};
+use super::{BindingMap, Bindings, Entry};
 use crate::binding::{Binding, BindingError, BindingId, Origin};
 
 /// The revision of a binding that does not exist.
@@ -64,7 +64,7 @@ impl Bindings {
         };
         let entries: Vec<_> = changes.iter().enumerate().map(validate).collect::<Result<_, _>>()?;
         let _guard = self.write_lock.lock();
-        let mut table = Table::clone(&self.table.load());
+        let mut table = BindingMap::clone(&self.table.load());
         let before = table.apply(changes, &entries, known_topics)?;
         if before.iter().any(Option::is_some) || entries.iter().any(Option::is_some) {
             self.publish(table);
@@ -73,7 +73,7 @@ impl Bindings {
     }
 }
 
-impl Table {
+impl BindingMap {
     /// Removes first, so that a new pattern does not conflict with the one that it replaces.
     fn apply(
         &mut self,

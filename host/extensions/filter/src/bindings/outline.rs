@@ -1,4 +1,4 @@
-//! The bindings in an [`Outline`]. The serde names are the stored format.
+//! The bindings in an [`Outline`].
 //!
 //! An outline lists only the bindings that can share a chain with its class, so that it grows with the uses of that class.
 //! A Pulsar consumer can name the class on any topic. For those chains, it sums up all bindings in a fixed number of buckets.
@@ -6,34 +6,30 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Bound;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
-use serde::{Deserialize, Serialize};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
-use weir_registry::{Outline, REQUIRED_STEP, Revisions, Steps, Use, digest_of};
+use weir_registry::{
+    Outline, OutlinedBinding, OutlinedBindings, OutlinedTarget, Revisions, Setting, Step, Use, digest_of,
+};
 use weir_types::{ClassName, TopicName};
 
 use super::source::{Applicable, Subject};
-use super::{Bindings, Entry, Table};
-use crate::binding::{Binding, FilterRef, Origin, Target};
+use super::{BindingMap, Bindings, Entry};
+use crate::binding::{Binding, BindingId, FilterRef, Origin, Target};
 use crate::pattern::TopicPattern;
 
 const BUCKETS: u64 = 128;
 
-#[derive(Default, Serialize, Deserialize)]
-struct Stored {
-    /// With [digests](outlined) in place of their configurations.
-    bindings: Vec<Binding>,
-    /// The buckets that are not empty.
-    buckets: Vec<(u64, u64)>,
-    /// Of the class, with the class configuration.
-    revision: String,
-}
+/// The bindings of the outlines in use, with their patterns compiled.
+#[derive(Default)]
+pub(super) struct Compilations(Mutex<Vec<(Weak<Outline>, Arc<Compiled>)>>);
 
-struct Parsed {
-    table: Table,
-    buckets: BTreeMap<u64, u64>,
-    revision: String,
+#[derive(Default)]
+struct Compiled {
+    bindings: BindingMap,
+    steps: BTreeMap<BindingId, Vec<Step>>,
 }
 
 /// The chain of a Pulsar subscription, as it concerns the class that its consumers have named.
@@ -46,7 +42,7 @@ pub(crate) struct ConsumerUse<'a> {
 
 impl Bindings {
     /// Outlines the chains that have a class.
-    pub fn outline(&self, class: &ClassName, revisions: Revisions<'_>, lister: Steps) -> Outline {
+    pub fn outline(&self, class: &ClassName, revisions: Revisions<'_>) -> Outline {
         let table = self.table.load_full();
         let has_class =
             |entry: &&Arc<Entry>| entry.binding.filters.iter().any(|filter| filter.class == *class);
@@ -56,7 +52,7 @@ impl Bindings {
             Some(prefix) => shares_a_name(prefix, &prefixes),
             None => entry.binding.all_consumers || has_class(entry),
         };
-        let stored = Stored {
+        let bindings = OutlinedBindings {
             bindings: table
                 .all
                 .values()
@@ -66,7 +62,8 @@ impl Bindings {
             buckets: table.buckets(revisions, |_| true).into_iter().collect(),
             revision: revisions(class, None),
         };
-        Outline::new(json!(stored), using.iter().any(|entry| entry.binding.required.is_some()), lister)
+        let is_required = using.iter().any(|entry| entry.binding.required.is_some());
+        Outline { bindings: Some(bindings), is_required, lister: Vec::new() }
     }
 }
 
@@ -78,16 +75,16 @@ fn shares_a_name(prefix: &str, others: &BTreeSet<&str>) -> bool {
 }
 
 impl Use for Applicable<'_> {
-    fn steps(&self, revisions: Revisions<'_>) -> Steps {
-        let filters = self.subject.bindings(&self.table).flat_map(|it| outlined(it, revisions).filters);
-        filters.map(|filter| step(&filter)).collect()
+    fn steps(&self, revisions: Revisions<'_>) -> Vec<Step> {
+        self.subject.bindings(&self.table).flat_map(|binding| steps_of(binding, revisions)).collect()
     }
 
-    fn steps_in(&self, outline: &Outline) -> Steps {
+    fn steps_in(&self, outline: &Arc<Outline>) -> Vec<Step> {
+        let compiled = self.table.outlines.of(outline);
         self.subject
-            .bindings(&outline.bindings(Parsed::new).table)
-            .flat_map(|it| &it.filters)
-            .map(step)
+            .bindings(&compiled.bindings)
+            .flat_map(|binding| &compiled.steps[&binding.id()])
+            .cloned()
             .collect()
     }
 
@@ -104,17 +101,15 @@ impl ConsumerUse<'_> {
         }
     }
 
-    fn step(&self, class_revision: &str, buckets: &BTreeMap<u64, u64>) -> Steps {
-        let sums = Vec::from_iter(self.own_buckets().iter().map(|bucket| buckets.get(bucket)));
-        vec![(
-            self.class.clone(),
-            format!("{} {sums:?}", self.own_revision.as_deref().unwrap_or(class_revision)),
-        )]
+    fn step(&self, class_revision: &str, buckets: &BTreeMap<u64, u64>) -> Vec<Step> {
+        let sums = Vec::from_iter(self.own_buckets().iter().map(|bucket| buckets.get(bucket).copied()));
+        let revision = self.own_revision.as_deref().unwrap_or(class_revision).to_owned();
+        vec![Step { class: self.class.clone(), revision, setting: Setting::Consumer(sums) }]
     }
 }
 
 impl Use for ConsumerUse<'_> {
-    fn steps(&self, revisions: Revisions<'_>) -> Steps {
+    fn steps(&self, revisions: Revisions<'_>) -> Vec<Step> {
         let own = self.own_buckets();
         self.step(
             &revisions(self.class, None),
@@ -122,9 +117,11 @@ impl Use for ConsumerUse<'_> {
         )
     }
 
-    fn steps_in(&self, outline: &Outline) -> Steps {
-        let Parsed { buckets, revision, .. } = outline.bindings(Parsed::new);
-        self.step(revision, buckets)
+    fn steps_in(&self, outline: &Arc<Outline>) -> Vec<Step> {
+        match &outline.bindings {
+            Some(known) => self.step(&known.revision, &known.buckets.iter().copied().collect()),
+            None => self.step("", &BTreeMap::new()),
+        }
     }
 
     fn has_file_binding(&self) -> bool {
@@ -132,17 +129,27 @@ impl Use for ConsumerUse<'_> {
     }
 }
 
-impl Parsed {
-    /// What cannot be read is left out. Its chains then count as changed, which is the safe side.
-    fn new(stored: &Value) -> Self {
-        let Stored { bindings, buckets, revision } = Stored::deserialize(stored).unwrap_or_default();
-        let all =
-            bindings.into_iter().flat_map(Entry::new).map(|entry| (entry.key(), Arc::new(entry))).collect();
-        Self { table: Table { all, ..Table::default() }, buckets: buckets.into_iter().collect(), revision }
+impl Compilations {
+    fn of(&self, outline: &Arc<Outline>) -> Arc<Compiled> {
+        let mut all = self.0.lock();
+        if let Some((_, known)) = all.iter().find(|(source, _)| source.as_ptr() == Arc::as_ptr(outline)) {
+            return Arc::clone(known);
+        }
+        let mut compiled = Compiled::default();
+        for outlined in outline.bindings.iter().flat_map(|known| &known.bindings) {
+            // What cannot be read is left out. Its chains then count as changed, which is the safe side.
+            let Some(entry) = entry_of(outlined) else { continue };
+            compiled.steps.insert(entry.binding.id(), outlined.steps.clone());
+            compiled.bindings.all.insert(entry.key(), Arc::new(entry));
+        }
+        let compiled = Arc::new(compiled);
+        all.retain(|(source, _)| source.strong_count() > 0);
+        all.push((Arc::downgrade(outline), Arc::clone(&compiled)));
+        compiled
     }
 }
 
-impl Table {
+impl BindingMap {
     /// Returns the sum of the digests of the bindings and their classes, for each wanted bucket.
     fn buckets(&self, revisions: Revisions<'_>, is_wanted: impl Fn(u64) -> bool) -> BTreeMap<u64, u64> {
         let (mut sums, mut classes, any_config) = (BTreeMap::<u64, u64>::new(), HashMap::new(), json!({}));
@@ -205,22 +212,45 @@ fn options(binding: &Binding) -> Value {
     json!([binding.on_failure, binding.all_consumers, binding.required, binding.except_roles])
 }
 
-/// Returns a binding whose configurations are digests of all that decides each filter's results.
-fn outlined(binding: &Binding, revisions: Revisions<'_>) -> Binding {
-    let options = digest_of(options(binding).to_string().as_bytes());
-    let place = if binding.required.is_some() { REQUIRED_STEP } else { "" };
-    let filters = binding.filters.iter().map(|FilterRef { class, config }| {
-        let digest = format!("{} {options:.8}{place}", revisions(class, config.as_ref()));
-        FilterRef { class: class.clone(), config: Some(digest.into()) }
-    });
-    Binding {
+fn steps_of(binding: &Binding, revisions: Revisions<'_>) -> Vec<Step> {
+    let options = digest_of(options(binding).to_string().as_bytes())[..8].to_owned();
+    let setting =
+        if binding.required.is_some() { Setting::Required(options) } else { Setting::Binding(options) };
+    let step = |FilterRef { class, config }: &FilterRef| Step {
+        class: class.clone(),
+        revision: revisions(class, config.as_ref()),
+        setting: setting.clone(),
+    };
+    binding.filters.iter().map(step).collect()
+}
+
+fn outlined(binding: &Binding, revisions: Revisions<'_>) -> OutlinedBinding {
+    OutlinedBinding {
+        target: match binding.target.clone() {
+            Target::Topic(topic) => OutlinedTarget::Topic(topic),
+            Target::Pattern(pattern) => OutlinedTarget::Pattern(pattern),
+            Target::Group(group) => OutlinedTarget::Group(group),
+        },
         subscription: binding.subscription.clone(),
-        required: binding.required.clone(),
+        required: binding.required.clone().map(String::from),
         all_consumers: binding.all_consumers,
-        ..Binding::new(binding.target.clone(), filters.collect())
+        steps: steps_of(binding, revisions),
     }
 }
 
-fn step(outlined: &FilterRef) -> (ClassName, String) {
-    (outlined.class.clone(), outlined.config.as_ref().and_then(Value::as_str).unwrap_or_default().to_owned())
+/// Returns an entry that applies where the outlined binding did.
+fn entry_of(outlined: &OutlinedBinding) -> Option<Entry> {
+    let target = match &outlined.target {
+        OutlinedTarget::Topic(topic) => Target::Topic(topic.clone()),
+        OutlinedTarget::Pattern(pattern) => Target::Pattern(pattern.clone()),
+        OutlinedTarget::Group(group) => Target::Group(group.clone()),
+    };
+    let filters = outlined.steps.iter().map(|step| FilterRef { class: step.class.clone(), config: None });
+    let binding = Binding {
+        subscription: outlined.subscription.clone(),
+        required: outlined.required.clone().map(TryInto::try_into).transpose().ok()?,
+        all_consumers: outlined.all_consumers,
+        ..Binding::new(target, filters.collect())
+    };
+    Entry::new(binding).ok()
 }

@@ -6,7 +6,7 @@ use tokio::sync::watch;
 use weir_types::TopicName;
 
 use super::source::Parts;
-use super::{Bindings, Entry, Table};
+use super::{BindingMap, Bindings, Entry};
 use crate::binding::{Binding, BindingId, FilterRef, MAX_FILTERS, Target};
 use crate::chain::{Chain, PauseReason};
 use crate::required::Policy;
@@ -77,7 +77,7 @@ impl Entry {
     }
 }
 
-impl Table {
+impl BindingMap {
     /// Returns the required bindings that cover a topic, last first.
     pub(super) fn required_of(&self, topic: &TopicName) -> Vec<&Arc<Entry>> {
         if self.required().next().is_none() {

@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 
 use weir_types::TopicName;
 
-use super::{Bindings, Entry, Table};
+use super::{BindingMap, Bindings, Entry};
 use crate::binding::{Binding, BindingError, Origin, Target};
 use crate::pattern::TopicPattern;
 
@@ -62,7 +62,7 @@ impl Bindings {
     /// Fails if a binding is malformed. The table is left unchanged.
     pub fn replace(&self, shared: &[Binding]) -> Result<(), BindingError> {
         let (_guard, current) = (self.write_lock.lock(), self.table.load());
-        let mut table = Table::clone(&current);
+        let mut table = BindingMap::clone(&current);
         table.all.retain(|_, entry| entry.binding.origin == Origin::File);
         table.overridden.clear();
         for binding in shared {

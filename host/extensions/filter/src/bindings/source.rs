@@ -6,14 +6,14 @@ use arc_swap::ArcSwap;
 use weir_registry::{Registry, Snapshot};
 use weir_types::{Scope, TopicName};
 
-use super::{Bindings, Entry, Table, key};
+use super::{BindingMap, Bindings, Entry, key};
 use crate::binding::{Binding, Target};
 use crate::chain::Chain;
 use crate::shadow::Shadows;
 
 /// The table that has built a chain, and for whom.
 pub(crate) struct ChainSource {
-    pub(super) table: Arc<ArcSwap<Table>>,
+    pub(super) table: Arc<ArcSwap<BindingMap>>,
     pub(super) subject: Subject,
 }
 
@@ -33,7 +33,7 @@ pub(super) enum Parts {
 
 /// The bindings of a chain's subject at one moment.
 pub(crate) struct Applicable<'a> {
-    pub(super) table: Arc<Table>,
+    pub(super) table: Arc<BindingMap>,
     pub(super) subject: &'a Subject,
 }
 
@@ -73,7 +73,7 @@ impl Applicable<'_> {
 }
 
 impl Subject {
-    fn ordinary<'a>(&self, table: &'a Table) -> Option<&'a Arc<Entry>> {
+    fn ordinary<'a>(&self, table: &'a BindingMap) -> Option<&'a Arc<Entry>> {
         match self {
             Self::Subscription(topic, name, _) => {
                 table.find(topic, &[Some(name), None]).map(|(entry, _)| entry)
@@ -85,7 +85,7 @@ impl Subject {
         }
     }
 
-    pub(super) fn bindings<'a>(&self, table: &'a Table) -> impl Iterator<Item = &'a Binding> {
+    pub(super) fn bindings<'a>(&self, table: &'a BindingMap) -> impl Iterator<Item = &'a Binding> {
         let required = match self {
             Self::Subscription(topic, ..) => table.required_of(topic),
             Self::Group(..) => Vec::new(),

@@ -47,10 +47,10 @@ impl Chain {
 
     /// Returns why a filter could not read its tables now, as far as is known without calling an extension.
     pub(super) fn table_obstacle(&self, classes: &Snapshot) -> Option<Unavailable> {
-        self.binding.filters.iter().enumerate().find_map(|filter| {
-            let (key, config) = self.locate(classes, filter);
+        self.binding.filters.iter().enumerate().find_map(|(index, filter)| {
+            let (key, config) = self.locate(classes, index, filter);
             let configured = classes.cached(&key, config.as_ref()).filter(|it| !it.tables().is_empty())?;
-            classes.with_tables(&configured, &self.reader_of(filter.0)).err()
+            classes.with_tables(&configured, &self.reader_of(index)).err()
         })
     }
 
@@ -58,8 +58,8 @@ impl Chain {
     pub fn may_read_tables(&self) -> bool {
         let classes = self.extensions.snapshot();
         classes.has_tables()
-            && self.binding.filters.iter().enumerate().any(|filter| {
-                let (key, config) = self.locate(&classes, filter);
+            && self.binding.filters.iter().enumerate().any(|(index, filter)| {
+                let (key, config) = self.locate(&classes, index, filter);
                 classes.cached(&key, config.as_ref()).is_none_or(|it| !it.tables().is_empty())
             })
     }

@@ -7,7 +7,9 @@ use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwapOption;
 use serde_json::Value;
-use weir_registry::{ClassUsage, ConfiguredExtension, Outline, Revisions, Snapshot, Steps, Trial, Use};
+use weir_registry::{
+    ClassUsage, ConfiguredExtension, Outline, Revisions, Setting, Snapshot, Step, Trial, Use,
+};
 use weir_types::{ClassName, Kind, ListRequest};
 
 use super::Listing;
@@ -68,12 +70,18 @@ impl Choice {
 }
 
 impl Use for Choice {
-    fn steps(&self, revisions: Revisions<'_>) -> Steps {
-        vec![(self.class.clone(), revisions(&self.class, self.config.as_ref()))]
+    fn steps(&self, revisions: Revisions<'_>) -> Vec<Step> {
+        let revision = revisions(&self.class, self.config.as_ref());
+        vec![Step { class: self.class.clone(), revision, setting: Setting::Lister }]
     }
 
-    fn steps_in(&self, outline: &Outline) -> Steps {
-        outline.lister().clone()
+    fn steps_in(&self, outline: &Arc<Outline>) -> Vec<Step> {
+        outline
+            .lister
+            .iter()
+            .cloned()
+            .map(|(class, revision)| Step { class, revision, setting: Setting::Lister })
+            .collect()
     }
 }
 

@@ -58,7 +58,7 @@ impl NewTable {
     /// Takes the active version's order and checksum if it has the same rows, so that a put only renews it. Blocks.
     #[must_use]
     pub fn matched_to(mut self, registry: &Registry, name: &TableName) -> Self {
-        let active = registry.state.table.load().lookup.get(name).cloned();
+        let active = registry.state.classes.load().lookup.get(name).cloned();
         if let Some(TableEntry { record, loaded: Ok(rows) }) = active.as_deref()
             && record.active.details.sha256 != self.sha256
             && rows.has_same_rows(&self.rows)
@@ -119,7 +119,7 @@ impl Draft {
     fn table(&self, name: &TableName) -> Result<Arc<TableEntry>, TableError> {
         self.registry()
             .state
-            .table
+            .classes
             .load()
             .lookup
             .get(name)
@@ -205,7 +205,7 @@ impl Draft {
     }
 
     fn check_table_limits(&self, name: &TableName, size: u64) -> Result<(), TableError> {
-        let (options, all) = (self.options(), Arc::clone(&self.registry().state.table.load().lookup));
+        let (options, all) = (self.options(), Arc::clone(&self.registry().state.classes.load().lookup));
         let (is_new, others) = (!all.contains_key(name), all.values().filter(|it| it.record.name != *name));
         let own = Vec::from_iter(others.filter(|it| it.record.name.tenant() == name.tenant()));
         let (count, bytes) = (options.max_tenant_extensions, options.max_artifact_size);
@@ -231,7 +231,7 @@ impl Draft {
     }
 
     fn stage_table(&mut self, name: &TableName, entry: Option<TableEntry>) {
-        let (before, after) = (self.base.table.lookup.get(name).cloned(), entry.map(Arc::new));
+        let (before, after) = (self.base.classes.lookup.get(name).cloned(), entry.map(Arc::new));
         let change = TableChange { name: name.clone(), before, after };
         self.registry().state.lock().swap(|table| table.apply_lookup(&change));
         self.staged.tables.retain(|earlier| earlier.name != *name);
@@ -265,7 +265,8 @@ impl Draft {
     /// Returns whether the draft holds for these tables too. Other tables may have new rows, because they can change every
     /// minute, and no check depends on them.
     pub fn fits_tables(&self, tables: &SharedTables) -> bool {
-        let base = SharedTables::from_iter(self.base.table.lookup.values().map(|entry| entry.record.clone()));
+        let base =
+            SharedTables::from_iter(self.base.classes.lookup.values().map(|entry| entry.record.clone()));
         base.has_same_columns(tables)
             && self.changed_tables().all(|name| base.0.get(name) == tables.0.get(name))
     }

@@ -126,7 +126,7 @@ impl Registry {
         fetch: FetchArtifact<'_>,
         changes: &mut ClassChanges,
     ) -> io::Result<Vec<(String, String)>> {
-        let (own, mut lacking) = (Arc::clone(&self.state.table.load().lookup), Vec::new());
+        let (own, mut lacking) = (Arc::clone(&self.state.classes.load().lookup), Vec::new());
         for (name, entry) in own.iter().filter(|(name, _)| !shared.0.contains_key(*name)) {
             changes.tables.push(TableChange {
                 name: name.clone(),
@@ -156,13 +156,13 @@ impl Registry {
             TableChange { name: name.clone(), before: Some(Arc::clone(entry)), after: Some(Arc::new(after)) }
         };
         let mut changes = ClassChanges::default();
-        changes.tables.extend(self.state.table.load().lookup.iter().map(withdraw));
+        changes.tables.extend(self.state.classes.load().lookup.iter().map(withdraw));
         changes
     }
 
     /// Returns the content with an id, unless it is missing or damaged.
     pub fn table_content(&self, id: &str) -> Option<Vec<u8>> {
-        let tables = Arc::clone(&self.state.table.load().lookup);
+        let tables = Arc::clone(&self.state.classes.load().lookup);
         self.state
             .stored_content(tables.values().flat_map(|it| it.record.versions()).find(|it| it.id == id)?)
             .ok()

@@ -85,7 +85,7 @@ pub(crate) fn declared<'a>(
 impl Snapshot {
     /// Returns whether any table exists.
     pub fn has_tables(&self) -> bool {
-        !self.table.lookup.is_empty()
+        !self.classes.lookup.is_empty()
     }
 
     /// Checks that `reader` may read an extension's tables, and that they exist with the columns that it needs.
@@ -93,7 +93,7 @@ impl Snapshot {
     /// # Errors
     /// Returns why a binding of it would pause on every instance.
     pub fn check_tables(&self, configured: &ConfiguredExtension, reader: &Reader) -> Result<(), Unavailable> {
-        declared(&self.table.lookup, configured, reader).try_for_each(|entry| entry.map(drop))
+        declared(&self.classes.lookup, configured, reader).try_for_each(|entry| entry.map(drop))
     }
 
     /// Returns the extension with this snapshot's version of each table that it declares. It has its own
@@ -110,7 +110,7 @@ impl Snapshot {
             return Ok(Arc::clone(configured));
         }
         let (mut tables, mut versions, now) = (Tables::new(), Vec::new(), SystemTime::now());
-        for entry in declared(&self.table.lookup, configured, reader) {
+        for entry in declared(&self.classes.lookup, configured, reader) {
             let entry = entry?;
             let rows: &Arc<Table> = entry
                 .usable(now)
@@ -130,7 +130,7 @@ impl Snapshot {
     /// Returns when [`with_tables`](Self::with_tables) has to be asked again, because a table may have become too old.
     pub fn tables_expire(&self, configured: &ConfiguredExtension) -> Option<Instant> {
         let times =
-            configured.tables().keys().filter_map(|name| self.table.lookup.get(name)?.record.expires_at());
+            configured.tables().keys().filter_map(|name| self.classes.lookup.get(name)?.record.expires_at());
         let left = times.min()?.saturating_sub(timestamp(SystemTime::now()));
         Some(Instant::now() + Duration::from_millis(left).min(MAX_VALIDITY))
     }
@@ -138,7 +138,7 @@ impl Snapshot {
     /// Returns whether an extension from [`with_tables`](Self::with_tables) holds a version that is not active here.
     pub fn has_replaced_tables(&self, identity: &VersionIdentity) -> bool {
         identity.tables.iter().any(|(name, sha256)| {
-            self.table.lookup.get(name).is_none_or(|entry| entry.record.active.details.sha256 != *sha256)
+            self.classes.lookup.get(name).is_none_or(|entry| entry.record.active.details.sha256 != *sha256)
         })
     }
 }

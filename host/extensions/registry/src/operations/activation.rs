@@ -87,7 +87,7 @@ fn check(
 ) -> Result<ConfigResult, RegisterError> {
     let class = &key.class;
     check_reference(state, version)?;
-    state.table.load().check_group_limits(key, &incoming.checksums)?;
+    state.classes.load().check_group_limits(key, &incoming.checksums)?;
     let expected = if key.is_installed() { state.kind_to_replace(version) } else { Some(Kind::Filter) };
     if let Some(expected) = expected {
         check_kind(version, expected)?;

@@ -1,7 +1,7 @@
 //! Adoption of a generation of the shared state: the registry changes whatever differs from it.
 //!
 //! Artifacts are fetched and loaded first, without the lock. A version that cannot be loaded here does not replace
-//! one that works, which then is a [substitute](crate::outline).
+//! one that works, which then is a [substitute](crate::substitute).
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -13,7 +13,6 @@ use bytes::Bytes;
 use serde_json::Value;
 use weir_types::Key;
 
-use super::baselines::{outline, own_uses};
 use super::change::{Cause, Change};
 use super::publish::{Sharing, local, local_keys};
 use super::restore::{load_entry, restore_candidate};
@@ -21,10 +20,10 @@ use super::transaction::ClassChanges;
 use crate::checksums::{Checksums, digest_of};
 use crate::entry::Entry;
 use crate::loader::ArtifactLoader;
-use crate::outline::Substitution;
 use crate::records::{Registration, VersionRecord};
 use crate::shared::{Local, SharedExtensions, Target, shared_name};
 use crate::state::State;
+use crate::substitute::marking::{behind, own_uses};
 use crate::version::Version;
 
 /// Time for which an artifact that failed to load is not loaded again, because compiling it may be expensive.
@@ -146,23 +145,13 @@ impl Adoption<'_> {
 
     /// Marks the entry that stays in place of `wanted`, unless it has that mark.
     fn fall_behind(&self, local: Local, working: &Entry, wanted: &Entry) -> Option<Change> {
-        let (known, sha256) = (working.registration.behind.as_ref(), working.sha256().to_owned());
-        let before = known.map(|known| Arc::clone(&known.before));
-        let before = before.or_else(|| outline(self.state, working, &sha256, working.config.as_deref()))?;
-        let behind = Substitution {
-            is_config_only: sha256 == wanted.sha256(),
-            replaces_config: working.config != wanted.config,
-            is_required_only: false,
-            is_shared: false,
-            sha256,
-            before,
-            after: None,
-        };
-        (known != Some(&behind)).then(|| {
-            let mut entry = working.clone();
-            entry.registration.behind = Some(behind);
-            Change { config: local.config.clone(), local, entry: Some(entry) }
-        })
+        let mark = behind(self.state, working, wanted)?;
+        if working.registration.behind.as_ref() == Some(&mark) {
+            return None;
+        }
+        let mut entry = working.clone();
+        entry.registration.behind = Some(mark);
+        Some(Change { config: local.config.clone(), local, entry: Some(entry) })
     }
 
     /// Builds an entry that keeps the code, trial and candidate of `old` as far as they are unchanged.
@@ -209,7 +198,7 @@ impl Adoption<'_> {
         let loaded = active
             .or_else(|| last_good.filter(|good| good.sha256 == *sha256).map(|good| Arc::clone(&good.version)))
             .or_else(|| self.loaded.borrow().get(&name).cloned())
-            .or_else(|| self.state.table.load().already_loaded(key, sha256));
+            .or_else(|| self.state.classes.load().already_loaded(key, sha256));
         if let Some(version) = loaded {
             return Ok(version);
         }

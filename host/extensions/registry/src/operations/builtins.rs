@@ -29,7 +29,7 @@ pub(crate) fn put_builtin(state: &State, builtin: Builtin) {
 pub(crate) fn remove_builtin(state: &State, class: &ClassName) -> bool {
     let key = Key::installed(class.clone());
     let writer = state.lock();
-    let is_present = state.table.get(&key).is_some_and(|entry| entry.is_built_in());
+    let is_present = state.classes.get(&key).is_some_and(|entry| entry.is_built_in());
     if is_present {
         writer.swap(|table| table.remove(&key));
     }
@@ -39,7 +39,7 @@ pub(crate) fn remove_builtin(state: &State, class: &ClassName) -> bool {
 pub(crate) fn put_built_in_candidate(state: &State, builtin: Builtin) {
     let version = Version::new(Arc::new(builtin), "", None).expect("a built-in has a valid JSON Schema");
     let class = version.description().class.clone();
-    let entry = state.table.installed(&class).expect("the class has an active version");
+    let entry = state.classes.installed(&class).expect("the class has an active version");
     let stored = StoredCandidate { record: VersionRecord::built_in(version.description()), config: None };
     let candidate = Candidate::new(class, stored, Ok(Arc::new(version)), entry.config.as_ref());
     let entry = Entry { candidate: Some(candidate), ..Entry::clone(&entry) };
@@ -48,9 +48,9 @@ pub(crate) fn put_built_in_candidate(state: &State, builtin: Builtin) {
 
 pub(crate) fn put_on_trial(state: &State, builtin: Builtin, rule: TrialRule) {
     let class = builtin.description.class.clone();
-    let before = state.table.installed(&class).expect("the class is already registered");
+    let before = state.classes.installed(&class).expect("the class is already registered");
     put_builtin(state, builtin);
-    let entry = state.table.installed(&class).expect("the built-in was just added");
+    let entry = state.classes.installed(&class).expect("the built-in was just added");
     let last_good = before.last_good().expect("a built-in is always loaded");
     let kind = trial_kind(|kind| last_good.version.implements(kind))
         .expect("a version implements at least one kind");

@@ -45,7 +45,7 @@ pub(crate) fn promote(
     let missing = || RegisterError::NoCandidate(class.clone());
     let loader = state.loader.as_ref().ok_or_else(missing)?;
     let candidate =
-        state.table.installed(class).and_then(|entry| entry.candidate.clone()).ok_or_else(missing)?;
+        state.classes.installed(class).and_then(|entry| entry.candidate.clone()).ok_or_else(missing)?;
     let StoredCandidate { record, config } = &candidate.stored;
     let sha256 = &record.checksums.sha256;
     let bytes = loader.store.artifact(sha256).map_err(RegisterError::Store)?;
@@ -129,7 +129,7 @@ pub(crate) fn put_candidate(
 }
 
 fn check_room(state: &State, class: &ClassName) -> Result<(), RegisterError> {
-    let classes = state.table.load();
+    let classes = state.classes.load();
     let owners = Vec::from_iter(
         classes.entries().filter(|entry| entry.candidate.is_some()).map(|entry| entry.class().tenant()),
     );
@@ -146,7 +146,8 @@ fn check_room(state: &State, class: &ClassName) -> Result<(), RegisterError> {
 
 /// Returns the entry of a class that can have a candidate.
 fn entry_for_candidate(state: &State, class: &ClassName) -> Result<Arc<Entry>, RegisterError> {
-    let entry = state.table.installed(class).ok_or_else(|| RegisterError::NoActiveVersion(class.clone()))?;
+    let entry =
+        state.classes.installed(class).ok_or_else(|| RegisterError::NoActiveVersion(class.clone()))?;
     match entry.is_built_in() {
         true => Err(RegisterError::BuiltIn(class.clone())),
         false => Ok(entry),

@@ -43,7 +43,7 @@ pub(crate) fn check_tenant_limit(
     class: &ClassName,
 ) -> Result<(), RegisterError> {
     let Some(tenant) = class.tenant() else { return Ok(()) };
-    let (limit, table) = (state.loader()?.options.max_tenant_extensions, state.table.load());
+    let (limit, table) = (state.loader()?.options.max_tenant_extensions, state.classes.load());
     let classes = table.entries().map(|entry| entry.class()).chain(writer.configs.keys());
     let owned: HashSet<&ClassName> = classes.filter(|class| class.tenant() == Some(tenant)).collect();
     match owned.len() < limit || (limit > 0 && owned.contains(class)) {
@@ -67,7 +67,7 @@ pub(crate) fn check_not_rolled_back(
 ) -> Result<(), RegisterError> {
     let sha256 = &incoming.checksums.sha256;
     let key = incoming.key(class);
-    let own = state.table.get(&key).map(|entry| entry.registration.rolled_back.clone());
+    let own = state.classes.get(&key).map(|entry| entry.registration.rolled_back.clone());
     // A file is registered with the shared rollbacks instead, so that its subscriptions pause.
     let sharing = state.sharing.get().filter(|_| matches!(incoming.origin, Origin::Upload(_)));
     let records =
@@ -93,7 +93,7 @@ pub(crate) fn check_all_configs(
     version: &Version,
     config: Option<&Value>,
 ) -> Result<ConfigResult, RegisterError> {
-    let active = state.table.get(key).filter(|_| key.is_installed());
+    let active = state.classes.get(key).filter(|_| key.is_installed());
     let Some(active) = active.and_then(|entry| entry.opened.clone().ok()) else {
         // A first version is registered during an outage, and starts when that ends.
         return match version.configured_or_empty(config) {
@@ -132,7 +132,7 @@ pub(crate) fn check_new_tables(
 ) -> Result<(), ConfigRejection> {
     let of_binding = new.tables().keys().find_map(TableName::tenant).filter(|_| is_of_binding);
     let reader = Reader::Operator(new.class().tenant().or(of_binding).map(str::to_owned));
-    declared(&state.table.load().lookup, new, &reader).try_for_each(|entry| entry.map(drop)).map_err(
+    declared(&state.classes.load().lookup, new, &reader).try_for_each(|entry| entry.map(drop)).map_err(
         |error| match error {
             Unavailable::Rejected { reason, .. } => ConfigRejection::whole(reason),
             other => ConfigRejection::whole(other.to_string()),
@@ -172,24 +172,24 @@ pub(crate) fn check_source(
     origin: &Origin,
 ) -> Result<(), RegisterError> {
     let class = &key.class;
-    if state.table.get(key).is_some_and(|entry| entry.is_built_in()) {
+    if state.classes.get(key).is_some_and(|entry| entry.is_built_in()) {
         return Err(RegisterError::BuiltIn(class.clone()));
     }
     let Origin::File(path) = origin else { return Ok(()) };
-    let is_uploaded = || state.table.get(key).is_some_and(|entry| entry.registration.active.is_upload());
+    let is_uploaded = || state.classes.get(key).is_some_and(|entry| entry.registration.active.is_upload());
     if state.sharing.get().is_some() && is_uploaded() {
         return Err(RegisterError::SharedUpload(class.clone()));
     }
     // The class that the file provided before would be unregistered, which is not allowed while it is in
     // use.
     let previous =
-        state.table.load().classes_provided_by(path).into_iter().find(|previous| previous != class);
+        state.classes.load().classes_provided_by(path).into_iter().find(|previous| previous != class);
     if let Some(previous) = previous
         && let Some(kind) = state.used_as(&previous)
     {
         return Err(RegisterError::ClassChanged { class: class.clone(), previous, kind });
     }
-    if state.table.get(key).is_none() {
+    if state.classes.get(key).is_none() {
         return Ok(());
     }
     match writer.files.other_provider(class, path) {
@@ -206,7 +206,7 @@ pub(crate) fn unchanged(
     checksums: &Checksums,
 ) -> Result<Option<Registered>, RegisterError> {
     let class = &key.class;
-    let Some(entry) = state.table.get(key) else { return Ok(None) };
+    let Some(entry) = state.classes.get(key) else { return Ok(None) };
     if entry.is_built_in() {
         return Err(RegisterError::BuiltIn(class.clone()));
     }
@@ -224,7 +224,7 @@ pub(crate) fn unchanged(
 pub(crate) fn check_reference(state: &State, version: &Version) -> Result<(), RegisterError> {
     let Some(Reference { class, config }) = &version.refers_to else { return Ok(()) };
     check_new_config(class, config.as_ref())?;
-    let target = state.table.require(&Key::installed(class.clone()));
+    let target = state.classes.require(&Key::installed(class.clone()));
     let found = target.and_then(|target| target.configured(Kind::Filter, config.as_ref()));
     found
         .and_then(|it| it.check_reader(&Reader::Consumer))

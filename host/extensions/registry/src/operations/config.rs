@@ -6,7 +6,6 @@ use std::time::SystemTime;
 use serde_json::Value;
 use weir_types::{ClassName, Key};
 
-use super::baselines::substitution;
 use super::checks::check_new_tables;
 use super::draft::Draft;
 use super::successor::with_config;
@@ -15,6 +14,7 @@ use crate::entry::{Entry, LastError};
 use crate::errors::{ConfigError, ConfigRejection};
 use crate::schema::check_config_limits;
 use crate::state::State;
+use crate::substitute::marking::substitution;
 
 /// Sets or clears the configuration of a class.
 pub(crate) fn change_config(

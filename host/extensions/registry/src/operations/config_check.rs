@@ -33,7 +33,7 @@ pub(crate) fn check_config(
     if let Some(Err(reason)) = in_file.map(check_config_limits) {
         return ConfigCheck::Invalid(format!("{class} rejects this configuration: {reason}"));
     }
-    let Some(entry) = state.table.installed(class) else { return check_unregistered(state, class, kind) };
+    let Some(entry) = state.classes.installed(class) else { return check_unregistered(state, class, kind) };
     let version = match &entry.opened {
         Ok(version) => version,
         Err(reason) => return ConfigCheck::Unknown(format!("{class} is not loaded: {reason}")),

@@ -38,7 +38,7 @@ impl Registry {
     pub fn draft(self: &Arc<Self>) -> Draft {
         let (base, use_changes) = self.snapshot_with(|| self.state.use_changes.load(Ordering::Acquire));
         let copy = Self::with_builtins(Vec::new());
-        copy.state.lock().swap(|table| table.clone_from(&base.table));
+        copy.state.lock().swap(|table| table.clone_from(&base.classes));
         let draft = Draft {
             live: Arc::clone(self),
             base,
@@ -48,7 +48,7 @@ impl Registry {
             checked_uses: Vec::new(),
             copy,
         };
-        let entries = draft.base.table.entries().map(Arc::as_ref);
+        let entries = draft.base.classes.entries().map(Arc::as_ref);
         draft.show(entries.filter(|entry| entry.trial.is_some() || entry.candidate.is_some()));
         draft
     }
@@ -56,7 +56,7 @@ impl Registry {
     /// Returns the digest and the signature of a class's active version, if that was uploaded.
     pub fn upload_of(&self, class: &ClassName) -> Option<(String, Option<String>)> {
         let entry =
-            self.state.table.installed(class).filter(|entry| entry.registration.active.is_upload())?;
+            self.state.classes.installed(class).filter(|entry| entry.registration.active.is_upload())?;
         Some((entry.sha256().to_owned(), entry.registration.active.signature.as_deref().map(str::to_owned)))
     }
 }
@@ -78,7 +78,7 @@ impl Draft {
     pub(super) fn entry(&self, key: &Key) -> Option<Entry> {
         match self.staged.changes.iter().find(|change| change.local.key == *key) {
             Some(change) => change.entry.clone(),
-            None => self.base.table.get(key).map(|entry| Entry::clone(entry)),
+            None => self.base.classes.get(key).map(|entry| Entry::clone(entry)),
         }
     }
 
@@ -119,7 +119,7 @@ impl Draft {
     fn unstage(&mut self, key: &Key) -> Local {
         self.staged.changes.retain(|change| change.local.key != *key);
         let state = &self.live.state;
-        Local { entry: self.base.table.occupant(key), ..local(state, &state.lock(), key) }
+        Local { entry: self.base.classes.occupant(key), ..local(state, &state.lock(), key) }
     }
 
     pub(super) fn add_artifact(&mut self, incoming: &IncomingArtifact) {
@@ -177,8 +177,8 @@ impl Draft {
 
     /// Returns whether what it depends on is unchanged: its group, or else the installed classes and the tables.
     pub fn is_current(&self) -> bool {
-        let base = &self.base.table;
-        let now = self.live.state.table.load();
+        let base = &self.base.classes;
+        let now = self.live.state.classes.load();
         let is_same = |key: &Key| match (base.occupant(key), now.occupant(key)) {
             (Some(old), Some(new)) => Arc::ptr_eq(&old, &new) || old.is_same_as(&new),
             (old, new) => old.is_none() && new.is_none(),
@@ -216,13 +216,13 @@ impl Draft {
         }
         match recorder.announce(evidence) {
             Err(error) if cause != Cause::Request => {
-                error!(%error, "an automatic change may get no audit record")
+                error!(%error, "an automatic change may get no audit record");
             }
             announced => announced?,
         }
         match transaction.persist(None) {
             Err(error) if cause == Cause::Upkeep => {
-                warn!(%error, "failed to persist a change; it lasts only until the next startup")
+                warn!(%error, "failed to persist a change; it lasts only until the next startup");
             }
             persisted => persisted?,
         }

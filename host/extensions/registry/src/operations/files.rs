@@ -137,7 +137,7 @@ fn load_file(
         && record.sha256 == checksums.sha256
         && !is_active_but_unloaded(state, &record.class, &checksums.sha256)
     {
-        if state.table.installed(&record.class).is_none() {
+        if state.classes.installed(&record.class).is_none() {
             info!(path = %path.display(), class = %record.class, "file not loaded: its class was removed");
         }
         return Ok((record.class.clone(), checksums.outcome(&record.class, true, false)));
@@ -193,7 +193,7 @@ fn load_file(
 /// Returns whether this artifact is the active one but failed to load at startup, for example because its
 /// stored copy is corrupt.
 fn is_active_but_unloaded(state: &State, class: &ClassName, sha256: &str) -> bool {
-    state.table.installed(class).is_some_and(|entry| entry.opened.is_err() && entry.sha256() == sha256)
+    state.classes.installed(class).is_some_and(|entry| entry.opened.is_err() && entry.sha256() == sha256)
 }
 
 /// Returns whether the cause of an error is outside the artifact, so that the same bytes may be accepted
@@ -219,7 +219,7 @@ pub(crate) fn file_deleted(state: &State, path: &Path) -> Vec<ClassName> {
     let mut writer = state.lock();
     let was_rejected = writer.files.was_rejected(path);
     let conflicted = writer.files.set_conflict(path, None);
-    let provided = state.table.load().classes_provided_by(path);
+    let provided = state.classes.load().classes_provided_by(path);
     let (with_successor, without_successor): (Vec<_>, Vec<_>) =
         provided.into_iter().partition(|class| writer.files.has_successor(class));
     let retained = with_successor.iter().chain(without_successor.iter().filter(|_| was_rejected));
@@ -246,7 +246,7 @@ pub(crate) fn file_deleted(state: &State, path: &Path) -> Vec<ClassName> {
 
 pub(crate) fn directory_was_missing(state: &State, directory: &Path) {
     let Some(loader) = &state.loader else { return };
-    let providers = state.lock().files.forget_providers(&state.table.load());
+    let providers = state.lock().files.forget_providers(&state.classes.load());
     for path in providers {
         detach_file_classes(state, &path);
     }
@@ -256,7 +256,7 @@ pub(crate) fn directory_was_missing(state: &State, directory: &Path) {
 }
 
 fn detach_file_classes(state: &State, path: &Path) {
-    for class in state.table.load().classes_provided_by(path) {
+    for class in state.classes.load().classes_provided_by(path) {
         detach_from_file(state, path, &class);
     }
 }
@@ -279,7 +279,7 @@ fn detach_from_file(state: &State, path: &Path, class: &ClassName) {
 fn unregister_file_classes(state: &State, path: &Path, current: Option<&ClassName>) -> Vec<ClassName> {
     let cause = current.map_or_else(|| "was deleted".to_owned(), |current| format!("now provides {current}"));
     let mut removed = Vec::new();
-    for class in state.table.load().classes_provided_by(path) {
+    for class in state.classes.load().classes_provided_by(path) {
         let used_as = state.used_as(&class);
         if Some(&class) == current || !unregister(state, path, &class) {
             continue;
@@ -329,7 +329,7 @@ pub(crate) fn forget_digest(state: &State, path: &Path) {
 pub(crate) fn rejected_files(state: &State) -> Vec<RejectedFile> {
     let writer = state.lock();
     let mut files: Vec<_> = writer.files.rejections().map(|rejection| rejection.file.clone()).collect();
-    let superseded = writer.files.superseded(&state.table.load());
+    let superseded = writer.files.superseded(&state.classes.load());
     drop(writer);
     // The watcher will soon notice a deleted file. Check without the lock, so that a stalled disk blocks
     // only this caller.

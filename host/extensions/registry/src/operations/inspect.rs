@@ -51,7 +51,7 @@ pub(crate) fn activate_unstored(
 ) -> Result<ClassName, RegisterError> {
     let (version, checksums, form) = load_file(state, path)?;
     let class = version.class().clone();
-    if state.table.installed(&class).is_some_and(|entry| entry.is_built_in()) {
+    if state.classes.installed(&class).is_some_and(|entry| entry.is_built_in()) {
         return Err(RegisterError::BuiltIn(class));
     }
     state.totals.enroll(&version);
@@ -90,7 +90,7 @@ pub(crate) fn class_of(
 
 /// Returns the class of `tenant` whose active version has this digest.
 fn active_class(state: &State, sha256: &str, tenant: Option<&str>) -> Option<ClassName> {
-    let table = state.table.load();
+    let table = state.classes.load();
     let mut keys =
         table.entries().filter(|entry| entry.sha256() == sha256).map(|entry| &entry.registration.key);
     keys.find(|key| key.is_installed() && key.class.tenant() == tenant).map(|key| key.class.clone())

@@ -30,7 +30,7 @@ impl Draft {
     ) -> Result<(), RegisterError> {
         let key = Key::installed(class.clone());
         check_new_config(class, config)?;
-        let old = self.base.table.get(&key).cloned();
+        let old = self.base.classes.get(&key).cloned();
         let mut entry = match (upload, old.as_deref()) {
             (Some(upload), old) => {
                 let new = self.load(&key, upload, config)?;
@@ -48,7 +48,7 @@ impl Draft {
             (None, None) => return Err(RegisterError::Rejected(format!("{class} is not registered"))),
         };
         if let Some(rejection) =
-            entry.default.as_ref().err().filter(|_| self.base.table.is_referred_to(class))
+            entry.default.as_ref().err().filter(|_| self.base.classes.is_referred_to(class))
         {
             return Err(RegisterError::Rejected(format!(
                 "a RocketMQ group needs its configuration: {rejection}"
@@ -84,7 +84,7 @@ impl Draft {
             (check_class_config(&version, config)?, incoming.record(version.description(), form));
         self.add_artifact(&incoming);
         let config = config.cloned().map(Arc::new);
-        let names_config = self.base.table.get(key).is_none_or(|old| old.config != config);
+        let names_config = self.base.classes.get(key).is_none_or(|old| old.config != config);
         Ok(NewVersion {
             names_config,
             key: key.clone(),
@@ -98,8 +98,9 @@ impl Draft {
 
     /// Counts the classes that the draft has added too.
     fn check_room(&self, class: &ClassName, limit: usize) -> Result<(), RegisterError> {
-        let table = self.registry().state.table.load();
-        let Some(tenant) = class.tenant().filter(|_| self.registry().state.table.installed(class).is_none())
+        let table = self.registry().state.classes.load();
+        let Some(tenant) =
+            class.tenant().filter(|_| self.registry().state.classes.installed(class).is_none())
         else {
             return Ok(());
         };
@@ -114,7 +115,7 @@ impl Draft {
     /// # Errors
     /// Fails if a RocketMQ group refers to it.
     pub fn remove(&mut self, class: &ClassName) -> Result<(), RemoveError> {
-        if self.live.state.table.load().is_referred_to(class) {
+        if self.live.state.classes.load().is_referred_to(class) {
             return Err(RemoveError::InUse { class: class.clone(), kind: Kind::Filter });
         }
         self.unset(&Key::installed(class.clone()));

@@ -9,13 +9,13 @@ use parking_lot::Mutex;
 use weir_model::timestamp;
 use weir_types::Key;
 
-use super::baselines::for_publication;
 use crate::entry::Entry;
 use crate::records::{Origin, Registration};
 use crate::shared::{
     Local, Rollbacks, SharedExtension, SharedExtensions, SharedName, TrialOutcomes, shared_name,
 };
 use crate::state::{State, Writer};
+use crate::substitute::marking::for_publication;
 
 /// What a registry remembers of the shared state.
 #[derive(Default)]
@@ -60,13 +60,13 @@ pub(crate) fn with_shared_rollbacks(state: &State, mut entry: Entry) -> Entry {
 
 /// Returns whether an upload has to be registered even if a file provides the same artifact, so that it is shared.
 pub(crate) fn replaces_file(state: &State, key: &Key, origin: &Origin) -> bool {
-    let is_from_file = || state.table.get(key).is_some_and(|entry| !entry.registration.active.is_upload());
+    let is_from_file = || state.classes.get(key).is_some_and(|entry| !entry.registration.active.is_upload());
     state.sharing.get().is_some() && matches!(origin, Origin::Upload(_)) && is_from_file()
 }
 
 /// Returns what this instance has for the class or group of `key`.
 pub(crate) fn local(state: &State, writer: &Writer<'_>, key: &Key) -> Local {
-    let entry = state.table.load().occupant(key);
+    let entry = state.classes.load().occupant(key);
     let shares_config = key.is_installed() && !state.set_by_file(&key.class);
     let config = writer.configs.get(&key.class).filter(|_| shares_config).cloned();
     Local { key: key.clone(), entry, config, shares_config }
@@ -74,7 +74,7 @@ pub(crate) fn local(state: &State, writer: &Writer<'_>, key: &Key) -> Local {
 
 /// Returns the key of every class and group that has a registration or a configuration, by its shared name.
 pub(crate) fn local_keys(state: &State, writer: &Writer<'_>) -> HashMap<SharedName, Key> {
-    let table = state.table.load();
+    let table = state.classes.load();
     let registered = table.entries().map(|entry| entry.registration.key.clone());
     let keys = registered.chain(writer.configs.keys().cloned().map(Key::installed));
     keys.map(|key| (shared_name(&key), key)).collect()
@@ -89,7 +89,7 @@ pub(crate) fn shared_extensions(state: &State) -> SharedExtensions {
 }
 
 pub(crate) fn trial_outcomes(state: &State) -> TrialOutcomes {
-    let table = Arc::clone(&state.table.load());
+    let table = Arc::clone(&state.classes.load());
     let unpublished = table.entries().filter(|entry| entry.registration.unpublished.is_some());
     let outcomes = unpublished.map(|entry| {
         let local = local(state, &state.lock(), &entry.registration.key);

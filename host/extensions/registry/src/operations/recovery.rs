@@ -18,7 +18,7 @@ pub(crate) fn failed_constructors(state: &State) -> Vec<Arc<Entry>> {
             it.call_failed || (it.may_pass && (entry.config.is_some() || state.needs_config(entry.class())))
         })
     };
-    let table = Arc::clone(&state.table.load());
+    let table = Arc::clone(&state.classes.load());
     let native =
         table.entries().filter(|it| it.opened.as_ref().is_ok_and(|it| it.code.advisory_limits.is_some()));
     native.filter(is_failing).cloned().collect()
@@ -29,7 +29,7 @@ pub(crate) fn retry_constructor(state: &State, failed: &Entry) {
     let Ok(version) = &failed.opened else { return };
     let Ok(configured) = version.configured_or_empty(failed.config.as_deref()) else { return };
     let writer = state.lock();
-    if let Some(now) = state.table.get(&failed.registration.key).filter(|now| now.is_same_as(failed)) {
+    if let Some(now) = state.classes.get(&failed.registration.key).filter(|now| now.is_same_as(failed)) {
         info!(class = %failed.class(), "the extension's constructor works again");
         writer.swap(|table| table.put(Entry { default: Ok(configured), ..Entry::clone(&now) }));
     }
@@ -37,7 +37,7 @@ pub(crate) fn retry_constructor(state: &State, failed: &Entry) {
 
 /// Rolls back each version that has ended the previous process during its trial. If that fails, it stays marked as failed.
 pub(crate) fn roll_back_crashes(state: &State) {
-    let table = Arc::clone(&state.table.load());
+    let table = Arc::clone(&state.classes.load());
     for entry in table.entries() {
         let crash = entry.opened.as_ref().ok().and_then(|version| version.code.loaded.crash());
         let (Some(crash), Some(trial)) = (crash, entry.trial.as_ref().filter(|it| !it.is_config_trial))
@@ -55,7 +55,7 @@ pub(crate) fn activate(
     class: &ClassName,
     recorder: &dyn Recorder,
 ) -> Result<(), ActivateError> {
-    let entry = state.table.installed(class).ok_or_else(|| ActivateError::Missing(class.clone()))?;
+    let entry = state.classes.installed(class).ok_or_else(|| ActivateError::Missing(class.clone()))?;
     let version = entry.opened.as_ref().ok().filter(|_| entry.crash().is_some());
     let version = version.ok_or_else(|| ActivateError::NotFailed(class.clone()))?;
     let cleared = recorder.announce(Evidence::None).and_then(|()| version.code.loaded.clear_crash());

@@ -31,7 +31,7 @@ pub(crate) fn register_upload(
     let (class, outcome) = admit(state, draft, incoming).map_err(|failure| failure.error)?;
     if incoming.scope == Scope::Installed {
         // Uploading the version that a failed trial has restored accepts the rollback.
-        accept(draft, &class, |mark| !mark.is_config_only && mark.sha256 == outcome.sha256);
+        accept(draft, &class, |mark| mark.unchosen.has_version() && mark.sha256 == outcome.sha256);
     }
     Ok(outcome)
 }
@@ -101,7 +101,7 @@ pub(crate) fn prepare_upload(
 /// Returns a log message suffix that names the version that remains active, or an empty string if there
 /// is none.
 pub(crate) fn still_active_suffix(state: &State, key: Option<&Key>) -> String {
-    let entry = key.and_then(|key| state.table.get(key)).filter(|entry| entry.opened.is_ok());
+    let entry = key.and_then(|key| state.classes.get(key)).filter(|entry| entry.opened.is_ok());
     entry.map_or_else(String::new, |entry| {
         format!("; version {} remains active", entry.registration.active.label())
     })
@@ -157,13 +157,14 @@ fn load(
     let _permit = loader.permits.acquire();
     if let Some(key) = incoming.declared.as_ref().map(|class| incoming.key(class)) {
         // The same artifact may have been activated while this thread waited, or for another group.
-        let active = state.table.get(&key).filter(|entry| {
+        let active = state.classes.get(&key).filter(|entry| {
             entry.sha256() == checksums.sha256
                 && entry.is_configured()
                 && entry.registration.active.is_upload()
         });
         let loaded = active.and_then(|entry| entry.opened.clone().ok());
-        if let Some(version) = loaded.or_else(|| state.table.load().already_loaded(&key, &checksums.sha256)) {
+        if let Some(version) = loaded.or_else(|| state.classes.load().already_loaded(&key, &checksums.sha256))
+        {
             return Ok(version);
         }
     }

@@ -79,7 +79,7 @@ impl Reload {
         };
         // Groups with the same artifact share its version.
         let loaded = RefCell::new(HashMap::<String, Arc<Version>>::new());
-        let table = Arc::clone(&state.table.load());
+        let table = Arc::clone(&state.classes.load());
         for old in table.entries().filter(|entry| entry.class() == class) {
             let key = &old.registration.key;
             if let Some(version) = old.opened.as_ref().ok().filter(|_| !has_new_limits || old.is_built_in()) {

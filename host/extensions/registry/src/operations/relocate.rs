@@ -39,7 +39,7 @@ pub(crate) fn relocate<'a>(
         return Ok(());
     }
     keep_up(state, |draft| {
-        let table = Arc::clone(&draft.base.table);
+        let table = Arc::clone(&draft.base.classes);
         for old in table.entries() {
             let mut entry = Entry::clone(old);
             for record in entry.registration.previous.iter_mut().chain([&mut entry.registration.active]) {

@@ -20,7 +20,7 @@ pub(crate) fn remove(
 }
 
 pub(crate) fn remove_key(draft: &mut Draft, key: &Key) -> Result<(), RemoveError> {
-    let entry = draft.base.table.occupant(key).filter(|entry| entry.registration.key == *key);
+    let entry = draft.base.classes.occupant(key).filter(|entry| entry.registration.key == *key);
     if entry.ok_or_else(|| RemoveError::Missing(key.class.clone()))?.is_built_in() {
         return Err(RemoveError::BuiltIn(key.class.clone()));
     }

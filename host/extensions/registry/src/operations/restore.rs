@@ -6,10 +6,12 @@ use serde_json::Value;
 use tracing::{error, info, warn};
 use weir_types::Key;
 
+use super::automatic::keep_up;
 use crate::candidate::Candidate;
 use crate::entry::{Entry, EntryState};
 use crate::records::{Registration, StoredCandidate, VersionRecord};
 use crate::state::State;
+use crate::substitute::marking::baseline;
 use crate::trial::{LastGood, RunningTrial};
 use crate::trial_policy::trial_kind;
 use crate::version::Version;
@@ -22,7 +24,7 @@ pub(crate) fn restore(state: &State, registration: Registration) {
     let key = registration.key.clone();
     let config = state.lock().class_config(&key);
     let open = |record: &VersionRecord| {
-        let shared = state.table.load().already_loaded(&key, &record.checksums.sha256);
+        let shared = state.classes.load().already_loaded(&key, &record.checksums.sha256);
         shared.map_or_else(|| state.reopen(&key, record), Ok)
     };
     let mut entry = load_entry(state, registration, config, &open);
@@ -42,7 +44,7 @@ pub(crate) fn restore(state: &State, registration: Registration) {
         }
     }
     let writer = state.lock();
-    if state.table.get(&key).is_some_and(|entry| entry.is_built_in()) {
+    if state.classes.get(&key).is_some_and(|entry| entry.is_built_in()) {
         error!(class = %key.class, "a built-in extension now has this class name; ignoring the registered extension");
         return;
     }
@@ -133,4 +135,22 @@ fn restore_config_trial(
     };
     let kind = trial_kind(|kind| version.implements(kind))?;
     state.trials.start(&registration.key, kind, true, last_good)
+}
+
+/// Gives a baseline to the trials that began before the bindings were known: during startup, or in an earlier release.
+/// If the configuration file has changed too, the chains in which a plugin file has run are unknown.
+pub(crate) fn complete_baselines(state: &State, has_new_settings: bool) {
+    keep_up(state, |draft| {
+        let classes = Arc::clone(&draft.base.classes);
+        for old in classes.entries().filter(|entry| entry.registration.baseline.is_none()) {
+            let found = baseline(state, old, old.trial.as_deref(), old.sha256(), old.config.as_deref());
+            let Some(mut found) = found else { continue };
+            if has_new_settings && !old.registration.active.is_upload() {
+                found.outline = Arc::default();
+            }
+            let mut entry = Entry::clone(old);
+            entry.registration.baseline = Some(found);
+            draft.set(entry);
+        }
+    });
 }

@@ -11,17 +11,17 @@ use serde_json::Value;
 use weir_model::RolledBack;
 use weir_types::{ClassName, Key};
 
-use super::baselines::{baseline, substitution, unchosen_config};
 use super::checks::{check_all_configs, check_class_config};
 use super::draft::Draft;
 use crate::audit;
 use crate::config_cache::ConfigResult;
 use crate::entry::Entry;
 use crate::errors::{RegisterError, RollbackError};
-use crate::outline::Substitution;
 use crate::records::{HOST_VERSION, Registration, RollbackRecord, VersionRecord};
 use crate::schema::empty_config;
 use crate::state::State;
+use crate::substitute::mark::Substitution;
+use crate::substitute::marking::{baseline, substitution};
 use crate::trial::RunningTrial;
 use crate::version::Version;
 
@@ -77,14 +77,14 @@ pub(crate) fn accept(
     let mut entry = draft.entry(&Key::installed(class.clone()))?;
     let substitution = entry.registration.unconfirmed_rollback().filter(is_meant)?;
     let Registration { active, rolled_back, .. } = &entry.registration;
-    let failed = rolled_back.first().filter(|_| !substitution.is_config_only);
+    let failed = rolled_back.first().filter(|_| substitution.unchosen.has_version());
     let outcome = RolledBack {
         class: class.to_string(),
         sha256: active.checksums.sha256.clone(),
         version: active.version.clone(),
         from_sha256: failed.map_or(&active.checksums, |failed| &failed.checksums).sha256.clone(),
         from_version: failed.map_or(&active.version, |failed| &failed.version).clone(),
-        configuration_too: substitution.replaces_config,
+        configuration_too: substitution.unchosen.has_config(),
     };
     entry.registration.substitution = None;
     entry.registration.own_uses = None;
@@ -147,7 +147,7 @@ pub(crate) fn roll_back_to(
         baseline: baseline(state, entry, trial.as_deref(), &outcome.sha256, config.as_deref()),
         substitution: match is_automatic {
             true => substitution(state, entry, &outcome.sha256, config.as_deref()),
-            false => entry.registration.substitution.as_ref().and_then(unchosen_config),
+            false => entry.registration.substitution.as_ref().and_then(Substitution::with_chosen_version),
         },
         own_uses: None,
         behind: entry.registration.behind.clone(),

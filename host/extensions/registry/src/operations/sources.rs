@@ -14,7 +14,7 @@ impl Registry {
 
     /// Returns the active or a previous artifact of a key, if it was built from the source with this digest. Blocks.
     pub fn built_from(&self, key: &Key, source_digest: &str) -> Option<Bytes> {
-        let entry = self.state.table.get(key)?;
+        let entry = self.state.classes.get(key)?;
         let Registration { active, previous, .. } = &entry.registration;
         let record =
             previous.iter().chain([active]).find(|it| it.source_digest.as_deref() == Some(source_digest))?;
@@ -24,7 +24,7 @@ impl Registry {
     /// Records why the source of a key has not been built: as the last error of its active version if it has one, and
     /// otherwise for [`unbuilt`](Self::unbuilt).
     pub fn record_unbuilt(&self, key: &Key, reason: String) {
-        if self.state.table.get(key).is_some() {
+        if self.state.classes.get(key).is_some() {
             return self.state.lock().record_error(key, reason, None);
         }
         let mut unbuilt = self.state.unbuilt.lock();

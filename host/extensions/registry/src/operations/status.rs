@@ -4,12 +4,13 @@ use serde_json::Map;
 use weir_model::{Extension, ExtensionStatus, timestamp};
 use weir_types::{Field, Form, Key, Kind};
 
-use super::baselines::outline;
 use crate::candidate::Candidate;
 use crate::entry::Entry;
 use crate::info::{ExtensionInfo, Substitute};
 use crate::records::{Registration, RollbackRecord, VersionRecord};
 use crate::state::State;
+use crate::substitute::mark::Unchosen;
+use crate::substitute::marking::outline;
 use crate::trial::RunningTrial;
 
 /// Returns the status of an entry, with its statistics and limits.
@@ -35,7 +36,7 @@ pub(crate) fn info_of(state: &State, entry: &Entry) -> ExtensionInfo {
         None => (entry.config.as_deref().cloned(), entry.config.is_some().then(|| set_by.to_owned())),
     };
     let target_error = entry.refers_to().and_then(|reference| {
-        let target = state.table.require(&Key::installed(reference.class.clone()));
+        let target = state.classes.require(&Key::installed(reference.class.clone()));
         target.and_then(|target| target.check_available(Kind::Filter, reference.config.as_ref())).err()
     });
     let (status, sentence) = match target_error {
@@ -43,8 +44,10 @@ pub(crate) fn info_of(state: &State, entry: &Entry) -> ExtensionInfo {
         None => (entry.state().status(), entry.state().to_string()),
     };
     let is_required = || outline(state, entry, entry.sha256(), None).is_some_and(|uses| uses.is_required);
-    let rollback =
-        entry.registration.unconfirmed_rollback().filter(|it| !it.is_required_only || is_required());
+    let rollback = entry
+        .registration
+        .unconfirmed_rollback()
+        .filter(|mark| mark.unchosen != Unchosen::ConfigOfRequired || is_required());
     ExtensionInfo {
         status,
         code: code.to_owned(),
@@ -65,9 +68,9 @@ pub(crate) fn info_of(state: &State, entry: &Entry) -> ExtensionInfo {
         trial: entry.trial.as_deref().map(RunningTrial::info),
         candidate: entry.candidate.as_deref().map(Candidate::info),
         rolled_back: rolled_back.iter().map(RollbackRecord::info).collect(),
-        unaccepted_rollback: rollback.map(|it| match it.is_config_only {
-            true => Substitute::Configuration,
-            false => Substitute::Version,
+        unaccepted_rollback: rollback.map(|mark| match mark.unchosen.has_version() {
+            true => Substitute::Version,
+            false => Substitute::Configuration,
         }),
         notes: entry.opened.as_ref().map(|version| version.code.loaded.notes()).unwrap_or_default(),
         counts,

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use serde_json::Value;
 use weir_types::Key;
 
-use super::baselines::{baseline, unchosen_config};
 use crate::config_cache::ConfigResult;
 use crate::entry::Entry;
 use crate::options::GROUP_PREVIOUS_VERSIONS;
 use crate::records::{Deactivation, Registration, VersionRecord};
 use crate::state::State;
+use crate::substitute::mark::Substitution;
+use crate::substitute::marking::baseline;
 use crate::trial::RunningTrial;
 use crate::version::Version;
 
@@ -48,7 +49,7 @@ pub(super) fn with_version(state: &State, old: Option<&Entry>, new: NewVersion) 
         let substitution = match state.sharing.get() {
             // Other instances get a new file at another time, so its arrival here decides nothing for them.
             Some(_) if !active.is_upload() => mark.cloned(),
-            _ => mark.filter(|_| !names_config).and_then(unchosen_config),
+            _ => mark.filter(|_| !names_config).and_then(Substitution::with_chosen_version),
         };
         registration = Registration {
             previous: old.registration.previous_after_swap(sha256, n, deactivation, last_good),
@@ -83,10 +84,7 @@ pub(super) fn with_config(
         }
     };
     registration.previous_config = trial.as_deref().and_then(RunningTrial::stored_previous_config);
-    registration.substitution.take_if(|it| it.is_config_only);
-    if let Some(substitution) = &mut registration.substitution {
-        substitution.replaces_config = false;
-    }
+    registration.substitution = registration.substitution.as_ref().and_then(Substitution::with_chosen_config);
     let candidate = old.candidate.as_ref().map(|candidate| candidate.restarted(config.as_ref()));
     Entry { registration, opened: old.opened.clone(), default, config, last_error: None, trial, candidate }
 }

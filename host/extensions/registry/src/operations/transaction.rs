@@ -62,7 +62,7 @@ impl Registry {
                 .retain(|change| change.local.key.is_installed() || change.is_current(state, &writer));
         }
         let is_unchanged = |change: &TableChange| {
-            state.table.load().lookup.get(&change.name).map(|now| &now.record)
+            state.classes.load().lookup.get(&change.name).map(|now| &now.record)
                 == change.before.as_ref().map(|before| &before.record)
         };
         let is_current = staged.changes.iter().all(|change| change.is_current(state, &writer))
@@ -88,7 +88,7 @@ impl Transaction<'_> {
             let runs_it = |entry: &Arc<Entry>| entry.sha256() == sha256 && entry.opened.is_ok();
             match staged {
                 Some(staged) => store.commit_artifact(staged)?,
-                None if self.state.table.load().entries().any(runs_it) => {}
+                None if self.state.classes.load().entries().any(runs_it) => {}
                 None => store.commit_artifact(store.stage(&sha256, &bytes)?)?,
             }
         }
@@ -170,7 +170,7 @@ impl Transaction<'_> {
             }
             for sha256 in &replaced_artifacts {
                 // A built-in has no artifact.
-                if !sha256.is_empty() && !state.table.load().references_artifact(sha256) {
+                if !sha256.is_empty() && !state.classes.load().references_artifact(sha256) {
                     store.delete_artifact(sha256);
                 }
             }

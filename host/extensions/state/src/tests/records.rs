@@ -9,7 +9,7 @@ use crate::{Mark, Record, Records, facts};
 
 impl Instance {
     fn records(&self) -> Records {
-        Records::open(self.disk.path().join("state"), Some(&self.state)).unwrap()
+        Records { stores: crate::Stores::open(self.disk.path().join("state"), Some(&self.state)).unwrap() }
     }
 
     async fn record(&self) -> Record {
@@ -86,7 +86,7 @@ async fn late_filter_does_not_replace_a_newer_one_and_lost_marks_are_restored() 
 #[tokio::test]
 async fn unshared_records_are_durable_but_never_complete() {
     let (store, disk) = (Store::new(), TempDir::new().unwrap());
-    let open = || Records::open(disk.path().join("state"), None).unwrap();
+    let open = || Records { stores: crate::Stores::open(disk.path().join("state"), None).unwrap() };
     open().mark(&topic("t"), "s", Mark::NoIndexAcks).await;
     let expected = Record { marks: vec![Mark::NoIndexAcks], ..Record::default() };
     assert_eq!(open().read(&topic("t"), "s").await.unwrap(), expected);
@@ -180,7 +180,8 @@ async fn property_log_gives_a_list_to_the_instance_that_has_needed_it_longest() 
     use std::time::{Duration, SystemTime};
     let (store, namespace) = (Store::new(), topic("t").namespace());
     let instances = [store.instance(), store.instance()];
-    let [mut a, mut b] = [&instances[0], &instances[1]].map(|it| crate::PropertyLog::new(it.records()));
+    let [mut a, mut b] =
+        [&instances[0], &instances[1]].map(|it| crate::PropertyLog::new(it.records().stores));
     let needs =
         |lists: &[(&str, u64)]| lists.iter().map(|(list, since)| ((*list).to_owned(), *since)).collect();
     a.survey(needs(&[("x", 1), ("y", 5)])).await.unwrap();

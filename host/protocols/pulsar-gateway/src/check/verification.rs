@@ -58,7 +58,7 @@ impl Gateway {
 
     async fn record_answers(&self, urls: &[String]) -> bool {
         for url in urls {
-            if let Err(error) = self.records.set_answered(url).await {
+            if let Err(error) = self.records.stores.set_answered(url).await {
                 debug!(url, %error, "cannot record that a URL has answered");
                 return false;
             }
@@ -86,7 +86,7 @@ impl Gateway {
         let has_credentials = identity.token_file.is_some() || identity.has_certificate;
         let url = if has_credentials { url } else { format!("{url} without credentials") };
         let is_needed = self.consumer_filters.allowed() != Allowed::Off;
-        let must_answer = is_needed && !self.records.has_answered(&url).await;
+        let must_answer = is_needed && !self.records.stores.has_answered(&url).await;
         let answer = match must_answer {
             true => Ok(survey.admin_api().await),
             false => timeout(OUTAGE_TIMEOUT, survey.admin_api()).await,
@@ -150,7 +150,7 @@ impl Gateway {
             match fetched {
                 Ok(()) => answered.push(url),
                 Err(cause) => {
-                    is_outage |= self.records.has_answered(&url).await;
+                    is_outage |= self.records.stores.has_answered(&url).await;
                     unknown.push(format!("{url}: {cause}"));
                 }
             }

@@ -264,7 +264,7 @@ impl Script {
             workers: Arc::new(Workers::new(2)),
             listing: Arc::new(Listing::new(extensions, Arc::default(), weir_listing::Config::default())),
             shared_state: None,
-            records: Records::open(records.path().to_owned(), None).unwrap(),
+            stores: weir_state::Stores::open(records.path().to_owned(), None).unwrap(),
         };
         change(&mut options);
         let (gateway, stop) = (Gateway::new(options), CancellationToken::new());

@@ -240,7 +240,7 @@ impl Gateway {
         if !self.deployment.initialized() || self.proxies.state.lock().proxies.len() >= MAX_PROXIES {
             return None;
         }
-        let sockets = ports.assign(&broker, &self.options.records).await;
+        let sockets = ports.assign(&broker, &self.options.stores).await;
         self.open_proxy(broker, address, sockets)
     }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::warn;
 use weir_registry::digest_of;
-use weir_state::Records;
+use weir_state::Stores;
 
 use super::{Gateway, Options};
 
@@ -33,11 +33,11 @@ pub(super) struct Deployment {
 impl Gateway {
     /// Reads or creates the deployment's records. The cluster lists `broker_names` different names.
     pub(super) async fn open_deployment(self: &Arc<Self>, broker_names: usize) -> io::Result<Deployment> {
-        let Options { records, registrations, has_used_directory, has_used_state, .. } = &self.options;
+        let Options { stores, registrations, has_used_directory, has_used_state, .. } = &self.options;
         let proposal = (RandomState::new().hash_one(&self.client_id) >> 34) as i32 | 1 << 30;
         let shared = match registrations {
-            Some(directory) => &Records::open(directory.clone(), None)?,
-            None => records,
+            Some(directory) => &Stores::open(directory.clone(), None)?,
+            None => stores,
         };
         let id = shared.claim("rocketmq/deployment".to_owned(), Some(proposal)).await?.unwrap_or(proposal);
         let Some(port) = self.proxies.first_port else {
@@ -45,11 +45,11 @@ impl Gateway {
         };
         // An instance with an address of its own has clients of its own, so each has a mark too.
         let marks = [
-            (records.clone(), format!("rocketmq/routes-{id}-{port}")),
-            (records.unshared(), format!("rocketmq/own-routes-{id}-{port}")),
+            (stores.clone(), format!("rocketmq/routes-{id}-{port}")),
+            (stores.unshared(), format!("rocketmq/own-routes-{id}-{port}")),
         ];
-        let (records, mark) = &marks[usize::from(*has_used_directory)];
-        let is_known = exists(records, mark.clone()).await
+        let (stores, mark) = &marks[usize::from(*has_used_directory)];
+        let is_known = exists(stores, mark.clone()).await
             || (broker_names == 1 && !has_used_directory && !has_used_state);
         if !is_known {
             warn!(
@@ -64,8 +64,8 @@ impl Gateway {
                 sleep(ROUTE_REFRESH_TIME).await;
                 sleep_until(since + gateway.refresh_time(true)).await;
             }
-            for (records, mark) in marks {
-                create(&records, mark).await;
+            for (stores, mark) in marks {
+                create(&stores, mark).await;
             }
         }));
         Ok(Deployment { id, new_routes_since: (!is_known).then_some(since) })
@@ -96,7 +96,7 @@ impl Gateway {
 
     /// Settings that have worked before are right, so an outage of the cluster keeps no instance out of service.
     pub(super) async fn load_readiness(&self) {
-        if exists(&self.options.records, self.reached_mark()).await {
+        if exists(&self.options.stores, self.reached_mark()).await {
             self.options.unready_reason.send_replace(None);
         }
     }
@@ -104,9 +104,9 @@ impl Gateway {
     /// Records that a broker has answered.
     pub(super) fn set_ready(&self) {
         if self.options.unready_reason.send_replace(None).is_some() {
-            let (records, mark) = (self.options.records.clone(), self.reached_mark());
+            let (stores, mark) = (self.options.stores.clone(), self.reached_mark());
             self.tasks.spawn(
-                self.stop.clone().run_until_cancelled_owned(async move { create(&records, mark).await }),
+                self.stop.clone().run_until_cancelled_owned(async move { create(&stores, mark).await }),
             );
         }
     }
@@ -124,12 +124,12 @@ impl Gateway {
 }
 
 /// A mark that cannot be read counts as missing, which is the safe assumption.
-async fn exists(records: &Records, mark: String) -> bool {
-    matches!(records.claim::<bool>(mark, None).await, Ok(Some(_)))
+async fn exists(stores: &Stores, mark: String) -> bool {
+    matches!(stores.claim::<bool>(mark, None).await, Ok(Some(_)))
 }
 
-async fn create(records: &Records, mark: String) {
-    while let Err(error) = records.claim(mark.clone(), Some(true)).await {
+async fn create(stores: &Stores, mark: String) {
+    while let Err(error) = stores.claim(mark.clone(), Some(true)).await {
         warn!(mark, %error, "cannot write a record of the RocketMQ gateway; retrying");
         sleep(RECORD_RETRY_INTERVAL).await;
     }

@@ -6,7 +6,7 @@
 use std::io;
 use std::net::{SocketAddr, TcpListener as Socket};
 
-use weir_state::Records;
+use weir_state::Stores;
 
 use super::broker_proxies::BrokerKey;
 
@@ -42,7 +42,7 @@ pub(super) struct Ports {
 
 impl Ports {
     /// Binds the broker's recorded slot. If it has none, or another process has taken the port, it gets the next one.
-    pub(super) async fn assign(&mut self, broker: &BrokerKey, records: &Records) -> io::Result<SocketPair> {
+    pub(super) async fn assign(&mut self, broker: &BrokerKey, stores: &Stores) -> io::Result<SocketPair> {
         let address = self.configured_address;
         if address.port() == 0 {
             return self.first.take().map_or_else(|| SocketPair::find(address), Ok);
@@ -63,7 +63,7 @@ impl Ports {
             if index == self.owners.len() {
                 let proposal = sockets.as_ref().map(|_| broker.clone());
                 self.owners
-                    .push(records.claim(format!("rocketmq/port-{slot}"), Some(proposal)).await?.flatten());
+                    .push(stores.claim(format!("rocketmq/port-{slot}"), Some(proposal)).await?.flatten());
             }
             if let Some(sockets) = sockets.filter(|_| self.owners[index].as_ref() == Some(broker)) {
                 return Ok(sockets);

@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 use tracing::debug;
 use weir_listing::Properties;
 use weir_model::timestamp;
-use weir_state::{LogSurvey, Needs, PropertyLog, Records};
+use weir_state::{LogSurvey, Needs, PropertyLog, Stores};
 use weir_types::{NamespaceName, TopicName};
 
 use super::{Namespace, TopicCache};
@@ -38,7 +38,7 @@ type Entry = (TopicName, u64, Option<Properties>);
 
 pub(super) struct Sharing {
     /// Taken by the task, when it is first needed.
-    records: Mutex<Option<Records>>,
+    stores: Mutex<Option<Stores>>,
     wake: Notify,
     /// The changes through this instance that the others do not know yet.
     changes: Mutex<HashMap<NamespaceName, Vec<Entry>>>,
@@ -54,8 +54,8 @@ pub(super) struct Unshared {
 }
 
 impl Sharing {
-    pub(super) fn new(records: Records) -> Self {
-        Self { records: Some(records).into(), wake: Notify::new(), changes: Mutex::default() }
+    pub(super) fn new(stores: Stores) -> Self {
+        Self { stores: Some(stores).into(), wake: Notify::new(), changes: Mutex::default() }
     }
 }
 
@@ -113,8 +113,8 @@ async fn append(
 impl TopicCache {
     /// Makes the task look for work.
     pub(super) fn wake_sharing(self: &Arc<Self>) {
-        if let Some(records) = self.sharing.records.lock().take() {
-            tokio::spawn(Arc::clone(self).share(PropertyLog::new(records)));
+        if let Some(stores) = self.sharing.stores.lock().take() {
+            tokio::spawn(Arc::clone(self).share(PropertyLog::new(stores)));
         }
         self.sharing.wake.notify_one();
     }

@@ -33,8 +33,8 @@ impl Source for Scripted {
 fn cache() -> (Arc<TopicCache>, mpsc::UnboundedReceiver<Reply>, TempDir) {
     let ((sender, requests), data) = (mpsc::unbounded_channel(), TempDir::new().unwrap());
     let options = IndexOptions { refresh: Duration::from_secs(3600), rate: 200, memory: 1 << 20 };
-    let records = Records::open(data.path().to_owned(), None).unwrap();
-    (TopicCache::new(options, Box::new(Scripted(sender)), records), requests, data)
+    let stores = Stores::open(data.path().to_owned(), None).unwrap();
+    (TopicCache::new(options, Box::new(Scripted(sender)), stores), requests, data)
 }
 
 impl TopicCache {

@@ -1,6 +1,6 @@
-//! The immutable registry table, which maps each key to its entry.
+//! The immutable map from each key to its entry.
 //!
-//! A change creates a new table that shares all entries but one. With ten thousand entries that copies ten
+//! A change creates a new map that shares all entries but one. With ten thousand entries that copies ten
 //! thousand pointers, about 100 µs per registration, at no cost to readers.
 
 use std::collections::HashMap;
@@ -22,14 +22,14 @@ use crate::reference::Reference;
 use crate::version::Version;
 
 #[derive(Clone, Default)]
-pub(crate) struct Table {
+pub(crate) struct ClassMap {
     entries: HashMap<Key, Arc<Entry>>,
     /// The class that each group registered last, keyed by `topic@group`.
     groups: HashMap<String, ClassName>,
     pub lookup: Arc<TableEntries>,
 }
 
-impl Table {
+impl ClassMap {
     pub(crate) fn apply_lookup(&mut self, TableChange { name, after, .. }: &TableChange) {
         let lookup = Arc::make_mut(&mut self.lookup);
         lookup.remove(name);

@@ -4,27 +4,27 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
-use super::automatic::keep_up;
+use super::mark::{Baseline, Substitution, Unchosen};
 use crate::entry::Entry;
-use crate::outline::{Baseline, Outline, Substitution, revision};
+use crate::outline::{Outline, revision};
 use crate::state::State;
 use crate::trial::{LastGood, RunningTrial};
 
 /// Outlines today's uses of an entry's class, as if it had this artifact and configuration. A group's own upload has no
 /// outline, because no commit changes it together with anything else.
-pub(super) fn outline(
+pub(crate) fn outline(
     state: &State,
     entry: &Entry,
     sha256: &str,
     config: Option<&Value>,
 ) -> Option<Arc<Outline>> {
     let outliner = state.outliner.get().filter(|_| entry.registration.key.is_installed())?;
-    let table = Arc::clone(&state.table.load());
+    let table = Arc::clone(&state.classes.load());
     Some(Arc::new(outliner(entry.class(), &table.revisions_with(entry.class(), sha256, config))))
 }
 
 /// Returns the baseline of a trial that begins when this artifact and configuration replace `old`.
-pub(super) fn baseline(
+pub(crate) fn baseline(
     state: &State,
     old: &Entry,
     trial: Option<&RunningTrial>,
@@ -36,39 +36,55 @@ pub(super) fn baseline(
     let is_first_version = good == old.sha256() && good != sha256;
     let previous_config = if is_first_version { &old.config } else { good_config };
     let is_continued = good != old.sha256() || *previous_config != old.config;
-    let continued = old.registration.baseline.as_ref().filter(|_| is_continued).map(|it| &it.outline);
-    let own_uses = old.registration.own_uses.as_ref();
-    let unchosen = old.registration.unconfirmed_rollback().filter(|it| {
-        !it.is_required_only
-            && (it.concerns_outlined_chains() || own_uses.is_some_and(|own| *own != it.before))
-    });
-    let earlier = continued.cloned().or(unchosen.map(|it| it.before));
-    let outline = earlier.or_else(|| outline(state, old, good, previous_config.as_deref()))?;
+    let outline = match (&old.registration.baseline, old.registration.unconfirmed_rollback()) {
+        (Some(running), _) if is_continued => Arc::clone(&running.outline),
+        // Today's chains are paused, so the version has not run in them.
+        (_, Some(mark)) if may_pause_ordinary_chains(old, &mark) => mark.before,
+        _ => outline(state, old, good, previous_config.as_deref())?,
+    };
     let restores_config = good == sha256
         || *good_config == old.config
         || (!is_first_version && old.config_before_trial().is_some());
     Some(Baseline { outline, began_with: restores_config.then(|| revision(sha256, config)) })
 }
 
+fn may_pause_ordinary_chains(entry: &Entry, mark: &Substitution) -> bool {
+    let differs_here = entry.registration.own_uses.as_ref().is_some_and(|own| *own != mark.before);
+    mark.unchosen != Unchosen::ConfigOfRequired && (mark.concerns_outlined_chains() || differs_here)
+}
+
+/// Returns the mark for `working`, which stays active because `wanted` does not work on this instance.
+pub(crate) fn behind(state: &State, working: &Entry, wanted: &Entry) -> Option<Substitution> {
+    let before = match &working.registration.behind {
+        Some(known) => Arc::clone(&known.before),
+        None => outline(state, working, working.sha256(), working.config.as_deref())?,
+    };
+    let unchosen = Unchosen::new(working.sha256() != wanted.sha256(), working.config != wanted.config);
+    Some(Substitution {
+        sha256: working.sha256().to_owned(),
+        unchosen,
+        is_shared: false,
+        before,
+        after: None,
+    })
+}
+
 /// Returns the mark for an artifact and a configuration that return because the trial of `failed` has failed.
-pub(super) fn substitution(
+pub(crate) fn substitution(
     state: &State,
     failed: &Entry,
     sha256: &str,
     config: Option<&Value>,
 ) -> Option<Substitution> {
     let now = outline(state, failed, sha256, config)?;
-    let before = Arc::clone(failed.registration.baseline.as_ref().map_or(&now, |it| &it.outline));
-    let is_config_only = sha256 == failed.sha256()
-        && failed.registration.unconfirmed_rollback().is_none_or(|it| it.is_config_only);
-    let replaces_config = config != failed.config.as_deref()
-        || failed.registration.unconfirmed_rollback().is_some_and(|it| it.replaces_config);
+    let before = Arc::clone(failed.registration.baseline.as_ref().map_or(&now, |baseline| &baseline.outline));
+    let earlier = failed.registration.unconfirmed_rollback().map(|mark| mark.unchosen);
+    let has_version = sha256 != failed.sha256() || earlier.is_some_and(Unchosen::has_version);
+    let has_config = config != failed.config.as_deref() || earlier.is_some_and(Unchosen::has_config);
     let substitution = Substitution {
-        replaces_config,
-        is_required_only: false,
+        unchosen: Unchosen::new(has_version, has_config),
         is_shared: state.sharing.get().is_some(),
         sha256: sha256.to_owned(),
-        is_config_only,
         before,
         after: None,
     };
@@ -79,17 +95,11 @@ pub(super) fn substitution(
     Some(Substitution { after: Some(now), ..substitution }).filter(Substitution::concerns_outlined_chains)
 }
 
-/// Returns the mark that stays when someone chooses another version but no configuration.
-pub(super) fn unchosen_config(mark: &Substitution) -> Option<Substitution> {
-    mark.for_another_version()
-        .filter(|it| it.is_shared || it.after.as_ref().is_none_or(|after| after.is_required))
-}
-
 /// Returns an entry as it is to be published, given that this instance has the newest bindings. The mark of a rollback is
 /// published even if it pauses nothing here, because other instances may have other configuration files.
-pub(super) fn for_publication(state: &State, entry: &Entry) -> Entry {
+pub(crate) fn for_publication(state: &State, entry: &Entry) -> Entry {
     let mut published = entry.clone();
-    if let Some(open) = published.registration.substitution.as_mut().filter(|it| it.after.is_none()) {
+    if let Some(open) = published.registration.substitution.as_mut().filter(|mark| mark.after.is_none()) {
         open.after = outline(state, entry, &open.sha256, entry.config.as_deref());
     }
     published
@@ -97,28 +107,10 @@ pub(super) fn for_publication(state: &State, entry: &Entry) -> Entry {
 
 /// Returns the [uses on this instance](crate::records::Registration::own_uses), if `new` is the published rollback of
 /// what `old` was running.
-pub(super) fn own_uses(state: &State, old: &Entry, new: &Entry) -> Option<Arc<Outline>> {
-    let mark = new.registration.unconfirmed_rollback().filter(|it| it.after.is_some())?;
-    let is_unpublished = old.registration.unconfirmed_rollback().is_some_and(|it| it.after.is_none());
+pub(crate) fn own_uses(state: &State, old: &Entry, new: &Entry) -> Option<Arc<Outline>> {
+    let mark = new.registration.unconfirmed_rollback().filter(|mark| mark.after.is_some())?;
+    let is_unpublished = old.registration.unconfirmed_rollback().is_some_and(|mark| mark.after.is_none());
     let is_taken_back = old.sha256() != new.sha256() || (old.trial.is_some() && old.config != new.config);
-    let is_rollback = is_unpublished || (is_taken_back && !mark.is_required_only);
+    let is_rollback = is_unpublished || (is_taken_back && mark.unchosen != Unchosen::ConfigOfRequired);
     is_rollback.then(|| outline(state, new, &mark.sha256, new.config.as_deref()))?
-}
-
-/// Gives a baseline to the trials that began before the bindings were known: during startup, or in an earlier release.
-/// If the configuration file has changed too, the chains in which a plugin file has run are unknown.
-pub(crate) fn complete(state: &State, has_new_settings: bool) {
-    keep_up(state, |draft| {
-        let classes = Arc::clone(&draft.base.table);
-        for old in classes.entries().filter(|entry| entry.registration.baseline.is_none()) {
-            let found = baseline(state, old, old.trial.as_deref(), old.sha256(), old.config.as_deref());
-            let Some(mut found) = found else { continue };
-            if has_new_settings && !old.registration.active.is_upload() {
-                found.outline = Arc::default();
-            }
-            let mut entry = Entry::clone(old);
-            entry.registration.baseline = Some(found);
-            draft.set(entry);
-        }
-    });
 }
