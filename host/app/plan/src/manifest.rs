@@ -34,11 +34,12 @@ use crate::context::Instance;
 
 /// Returns the manifest of what has been set through the API.
 pub fn export(instance: &Instance, options: &Options) -> Manifest {
-    let (Managed { classes, bindings, lister }, mut manifest) =
-        (Managed::of(instance, options), Manifest::default());
+    let Managed { classes, bindings, lister } = Managed::of(instance, options);
+    let mut manifest = Manifest::default();
     for (class, ManagedClass { upload, config }) in classes {
         let mut entry = ManifestExtension::default();
-        (entry.class, entry.config) = (class.to_string(), config);
+        entry.class = class.to_string();
+        entry.config = config;
         (entry.sha256, entry.signature) =
             upload.map_or((None, None), |(sha256, signature)| (Some(sha256), signature));
         manifest.extensions.push(entry);
@@ -47,7 +48,8 @@ pub fn export(instance: &Instance, options: &Options) -> Manifest {
     manifest.bindings = bindings.iter().map(bindings::details).collect();
     manifest.lister = lister.map(|chosen| {
         let mut lister = ManifestLister::default();
-        (lister.class, lister.config) = (chosen.class.to_string(), chosen.config);
+        lister.class = chosen.class.to_string();
+        lister.config = chosen.config;
         lister
     });
     manifest

@@ -89,7 +89,7 @@ impl Committer {
                 Err(error) => error!(key, %error, "failed to restore binding"),
             }
         }
-        this.listing.choose(lister.map(|it| (it.class, it.config)));
+        this.listing.choose(lister.map(|chosen| (chosen.class, chosen.config)));
         Ok(this)
     }
 
@@ -128,14 +128,14 @@ impl Committer {
 
     fn file_digest(&self) -> String {
         let bindings =
-            Vec::from_iter(self.bindings.list().into_iter().filter(|it| it.origin == Origin::File));
+            Vec::from_iter(self.bindings.list().into_iter().filter(|binding| binding.origin == Origin::File));
         let classes = self
             .bindings
             .extensions()
             .list()
             .into_iter()
-            .filter(|it| it.key.is_installed() && it.config_set_by.as_deref() == Some("file"));
-        digest_of(json!([bindings, Vec::from_iter(classes.map(|it| it.config))]).to_string().as_bytes())
+            .filter(|info| info.key.is_installed() && info.config_set_by.as_deref() == Some("file"));
+        digest_of(json!([bindings, Vec::from_iter(classes.map(|info| info.config))]).to_string().as_bytes())
     }
 
     fn remember_file(&self) {
@@ -262,8 +262,8 @@ impl Committer {
             return store.outcome(id);
         }
         let recent = self.recent.lock();
-        let stored = recent.iter().find(|it| it.number == id.number);
-        Ok(id.outcome(recent.first().map_or(0, |it| it.number), stored.map(|it| it.nonce)))
+        let stored = recent.iter().find(|commit| commit.number == id.number);
+        Ok(id.outcome(recent.first().map_or(0, |commit| commit.number), stored.map(|commit| commit.nonce)))
     }
 
     fn store_locally(&self, mut proposal: Proposal, recorder: &dyn Recorder) -> io::Result<bool> {
@@ -298,7 +298,7 @@ impl Committer {
     fn activate(&self, transaction: Transaction<'_>, bindings: &Bindings, lister: Option<&ChosenLister>) {
         transaction.activate(|| {
             self.bindings.install(bindings);
-            self.listing.choose(lister.cloned().map(|it| (it.class, it.config)));
+            self.listing.choose(lister.cloned().map(|chosen| (chosen.class, chosen.config)));
         });
         self.bindings.release_replaced_tables();
     }

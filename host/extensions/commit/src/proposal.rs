@@ -34,7 +34,8 @@ struct Base {
 impl Proposal {
     /// A commit between the copies is noticed by [`is_current`](Self::is_current).
     pub(crate) fn new(live: &Arc<Bindings>, listing: &Arc<Listing>) -> Self {
-        let (classes, lister) = (live.extensions().draft(), chosen(listing));
+        let classes = live.extensions().draft();
+        let lister = chosen(listing);
         let bindings = live.draft(Some(&classes));
         let base = Base {
             bindings: Arc::clone(live),
@@ -85,7 +86,7 @@ impl Proposal {
     }
 
     fn changes_uses(&self) -> bool {
-        self.changes_lister() || self.changes.iter().map(|it| &it.binding).ne(&self.before)
+        self.changes_lister() || self.changes.iter().map(|change| &change.binding).ne(&self.before)
     }
 
     /// Returns whether it changes one class or group, and nothing else.

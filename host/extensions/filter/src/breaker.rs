@@ -215,7 +215,9 @@ impl Breaker {
             |first_failure_at: Instant| now.saturating_duration_since(first_failure_at) > FAILURE_WINDOW;
         self.record_no_verdict(filter, messages);
         if self.open.is_none() && self.first_failure_at.is_some_and(is_expired) {
-            (self.failed_batches, self.messages, self.first_failure_at) = (0, 0, None);
+            self.failed_batches = 0;
+            self.messages = 0;
+            self.first_failure_at = None;
         }
         self.first_failure_at.get_or_insert(now);
         self.missed_deadline |= failure.kind == CallFailureKind::Deadline;

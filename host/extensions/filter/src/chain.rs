@@ -191,14 +191,16 @@ impl Chain {
 
     /// Declares that the first filters are those of the bindings that `policy` applies.
     pub(crate) fn enforce(&mut self, policy: &Policy, topic: &TopicName) {
-        self.required = policy.applied().flat_map(|it| it.filters.iter().map(|_| it.on_failure)).collect();
+        self.required =
+            policy.applied().flat_map(|binding| binding.filters.iter().map(|_| binding.on_failure)).collect();
         self.has_copies = holds_copies(topic);
         self.policy = policy.clone();
     }
 
     /// Returns the binding that each filter comes from, unless consumers have chosen it.
     fn bindings_of_steps(&self) -> impl Iterator<Item = Option<BindingId>> {
-        let required = self.policy.applied().flat_map(|it| it.filters.iter().map(|_| Some(it.id())));
+        let required =
+            self.policy.applied().flat_map(|binding| binding.filters.iter().map(|_| Some(binding.id())));
         let last = self.binding.filters.len() - usize::from(self.consumer_filter.is_some());
         let is_bound = move |step: usize| {
             self.is_from_table() && step < last && (step > 0 || self.scope == Scope::Installed)
@@ -209,7 +211,8 @@ impl Chain {
 
     /// Returns the trend of each filter, or none for a chain that is not listed.
     fn trends(&self) -> &[trends::SharedTrend] {
-        let adopt = |it: &live::Membership| it.trends(self.bindings_of_steps().zip(&self.binding.filters));
+        let adopt =
+            |member: &live::Membership| member.trends(self.bindings_of_steps().zip(&self.binding.filters));
         self.trends.get_or_init(|| self.membership.as_ref().map(adopt).unwrap_or_default())
     }
 
@@ -224,7 +227,12 @@ impl Chain {
     }
 
     fn place_of(&self, step: usize) -> Place {
-        match self.policy.applied().flat_map(|it| it.filters.iter().map(|_| it.origin)).nth(step) {
+        match self
+            .policy
+            .applied()
+            .flat_map(|binding| binding.filters.iter().map(|_| binding.origin))
+            .nth(step)
+        {
             Some(Origin::File) => Place::RequiredByFile,
             Some(Origin::Rest) => Place::Required,
             None => Place::Ordinary,
@@ -434,7 +442,8 @@ impl Chain {
         };
         // A client's configuration must not roll back a version for everyone, or stop its candidate.
         if let (Some(_), Some(Ok(last))) = (&self.consumer_filter, filters.last_mut()) {
-            (last.trial, last.shadow) = (None, None);
+            last.trial = None;
+            last.shadow = None;
         }
         let (tables_expire, lacks_table) = self.add_tables(&classes, &mut filters, now);
         obstacle = obstacle.or(lacks_table.map(PauseReason::from));
@@ -443,17 +452,20 @@ impl Chain {
             called.is_waived = may_differ;
         }
         let has_config_error = filters.iter().any(|found| matches!(found, Err(Unavailable::Rejected { .. })));
-        let names = self.policy.applied().flat_map(|it| it.filters.iter().map(|_| it.required.as_ref()));
+        let names = self
+            .policy
+            .applied()
+            .flat_map(|binding| binding.filters.iter().map(|_| binding.required.as_ref()));
         let own = filters.iter().zip(names.chain(std::iter::repeat(None))).skip(self.covers_copies().into());
         let own = Vec::from_iter(
-            own.filter_map(|(it, name)| Some((it.as_ref().ok().filter(|it| !it.is_waived)?, name))),
+            own.filter_map(|(step, name)| Some((step.as_ref().ok().filter(|step| !step.is_waived)?, name))),
         );
         let (certain, possible): (Vec<_>, Vec<_>) =
             hidden::find(own.iter().map(|(it, name)| (&it.filter, *name)))
                 .into_iter()
-                .partition(|it| it.is_certain);
-        obstacle =
-            obstacle.or(certain.into_iter().next().map(|it| PauseReason::ReadsHidden { reason: it.text }));
+                .partition(|read| read.is_certain);
+        obstacle = obstacle
+            .or(certain.into_iter().next().map(|read| PauseReason::ReadsHidden { reason: read.text }));
         let called = || own.iter().flat_map(|(it, _)| it.versions());
         // A transform's result replaces the payload, so that must be readable even if the transform ignores it.
         let transforms = called().any(|filter| filter.is_transform());
@@ -472,7 +484,7 @@ impl Chain {
             revisions: self.step_revisions(&classes),
             reads,
             own_reads,
-            hidden_reads: possible.into_iter().map(|it| it.text).collect(),
+            hidden_reads: possible.into_iter().map(|read| read.text).collect(),
             all_components,
             transforms: transforms || self.covers_copies(),
             filters,

@@ -26,10 +26,10 @@ use crate::call::{FilterCaller, RowResult};
 use crate::chain::{CallableFilter, ChainCounts, Evaluation, PauseReason, Paused, Pinned};
 use crate::rewrites::Rewrites;
 use crate::shadow::ShadowBatch;
-use admission::Admission;
+use admission::{Admission, Input};
 use batch::Batch;
 pub use dry_run::StepVerdict;
-use fallback::evaluate_with_fallback;
+use fallback::{CallContext, evaluate_with_fallback};
 
 /// Time that a filter may spend in failed calls for one batch before the remaining messages are deferred.
 /// Each message can take a full deadline, and as long again to recreate the instance, while other
@@ -223,18 +223,13 @@ impl Worker {
                 continue;
             }
             if time_sliced {
-                let (caller, callable) = (&mut self.caller, (callable, step.on_failure));
-                admission.check_samples(
-                    caller,
-                    callable,
-                    breaker,
-                    (messages, &batch.rewrites),
-                    &batch.rows,
-                )?;
+                let input = Input { messages, rewrites: &batch.rewrites, rows: &batch.rows };
+                admission.check_samples(&mut self.caller, callable, step.on_failure, breaker, input)?;
             }
             let n_requested = batch.rows.len();
             let mut own_lookups = Lookups::new();
-            let run = || self.run_filter(callable, messages, (time_sliced, step.is_required), &mut batch);
+            let context = CallContext { time_sliced, is_required: step.is_required };
+            let run = || self.run_filter(callable, messages, context, &mut batch);
             let result = scope::counting(&mut own_lookups, run);
             if !own_lookups.is_empty() {
                 lookups.push((filter_index.into(), own_lookups));
@@ -242,8 +237,7 @@ impl Worker {
             match result {
                 Ok((mut results, lacks_fallback)) => {
                     self.matches.extend(self.caller.matches.take().map(|it| (filter_index.into(), it)));
-                    let policy =
-                        admission.record((filter, step.on_failure), breaker, &results, n_requested)?;
+                    let policy = admission.record(filter, step.on_failure, breaker, &results, n_requested)?;
                     // Only the version on trial is at fault, so its messages are neither discarded nor let through.
                     let policy = if lacks_fallback && policy != OnFailure::Pause {
                         OnFailure::Withhold
@@ -274,7 +268,7 @@ impl Worker {
         &mut self,
         callable: &CallableFilter,
         messages: &Messages<'_>,
-        manner: (bool, bool),
+        context: CallContext,
         batch: &mut Batch,
     ) -> Result<(Vec<RowResult>, bool), Unavailable> {
         let CallableFilter { filter, shadow, .. } = callable;
@@ -282,7 +276,14 @@ impl Worker {
         let mut lacks_fallback = false;
         self.caller.matches = None;
         let results = batch.rewrites.view(messages, |view| {
-            evaluate_with_fallback(&mut self.caller, callable, view, &batch.rows, manner, &mut lacks_fallback)
+            evaluate_with_fallback(
+                &mut self.caller,
+                callable,
+                view,
+                &batch.rows,
+                context,
+                &mut lacks_fallback,
+            )
         })?;
         if let Some(end) = batch.rows.get(results.len()).copied() {
             batch.end_at(end);

@@ -99,7 +99,8 @@ impl<'a> RetryPolicy<'a> {
         use RetryCause::{Failed, NotEvaluated, Rescheduled, Unreadable};
 
         let before = previous.unwrap_or_default();
-        let (counted, backoffs) = (before.counted.saturating_add(1), before.backoffs.saturating_add(1));
+        let counted = before.counted.saturating_add(1);
+        let backoffs = before.backoffs.saturating_add(1);
         let (attempts, step) = match (self.backoff, cause) {
             (Exponential { .. }, Failed | Unreadable) => (Attempts { counted, backoffs }, backoffs),
             (Exponential { .. }, NotEvaluated) => (Attempts { backoffs, ..before }, backoffs),

@@ -122,7 +122,8 @@ impl Entry {
 
     /// Returns why the active version is not called, if it has ended an earlier process.
     pub(crate) fn crash(&self) -> Option<String> {
-        let (crash, class) = (self.opened.as_ref().ok()?.code.loaded.crash()?, self.class());
+        let crash = self.opened.as_ref().ok()?.code.loaded.crash()?;
+        let class = self.class();
         let version = self.registration.active.label();
         Some(format!(
             "version {version} ended weir with {crash}; replace it, or run `weir extension activate {class}`"
@@ -134,7 +135,7 @@ impl Entry {
             (Some(config), Ok(version)) => version.check_cached(config).err(),
             _ => self.default.clone().err(),
         };
-        self.crash().is_some() || rejection.is_some_and(|it| it.is_temporary)
+        self.crash().is_some() || rejection.is_some_and(|rejection| rejection.is_temporary)
     }
 
     fn rejected(&self, reason: String) -> Unavailable {

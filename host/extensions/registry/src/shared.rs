@@ -118,9 +118,9 @@ impl SharedExtensions {
     }
 
     pub(crate) fn rollbacks(&self) -> HashMap<Key, Rollbacks> {
-        let rollbacks = |it: &SharedExtension| Rollbacks {
-            records: it.rolled_back.clone(),
-            substitution: it.substitution.clone(),
+        let rollbacks = |extension: &SharedExtension| Rollbacks {
+            records: extension.rolled_back.clone(),
+            substitution: extension.substitution.clone(),
         };
         self.installed().map(|extension| (extension.key.clone(), rollbacks(extension))).collect()
     }
@@ -131,7 +131,8 @@ impl SharedExtensions {
         for (name, extension) in &mut self.0 {
             let restored = earlier.0.get(name).map(|earlier| extension.clone().with_marks_of(earlier));
             if let Some(restored) = restored.filter(|restored| restored != extension) {
-                (*extension, has_changed) = (restored, true);
+                *extension = restored;
+                has_changed = true;
             }
         }
         has_changed
@@ -230,12 +231,14 @@ impl SharedExtension {
 
     fn with_marks_of(mut self, earlier: &Self) -> Self {
         for record in &mut self.rolled_back {
-            let known =
-                earlier.rolled_back.iter().find(|it| it.checksums == record.checksums && it.at == record.at);
+            let known = earlier
+                .rolled_back
+                .iter()
+                .find(|known| known.checksums == record.checksums && known.at == record.at);
             record.restored = known.and_then(|known| known.restored.clone());
         }
-        let [active, was_active] =
-            [&self, earlier].map(|it| it.active.as_ref().map(|it| it.checksums.sha256.clone()));
+        let [active, was_active] = [&self, earlier]
+            .map(|extension| extension.active.as_ref().map(|record| record.checksums.sha256.clone()));
         let is_same_config = self.config == earlier.config;
         // The mark of a trial that has failed on the old instance.
         let failed = |has_version| {
@@ -253,7 +256,8 @@ impl SharedExtension {
             self.baseline = earlier.baseline.clone().filter(|_| is_on_trial);
             let kept =
                 earlier.substitution.clone().filter(|mark| is_same_config || mark.unchosen.has_version());
-            let is_restored = earlier.previous_config.as_ref().is_some_and(|it| it.config == self.config);
+            let is_restored =
+                earlier.previous_config.as_ref().is_some_and(|previous| previous.config == self.config);
             let has_version = kept.as_ref().is_some_and(|mark| mark.unchosen.has_version());
             self.substitution = failed(has_version).filter(|_| is_restored && !is_same_config).or(kept);
         } else if let (Some(_), Some(last)) = (&active, self.rolled_back.first())
@@ -425,7 +429,8 @@ fn restored_after<'a>(
 
 /// Merges two lists that are ordered newest first. Each keeps its order, even if clocks disagreed.
 fn interleave<T>(shared: Vec<T>, own: Vec<T>, time: impl Fn(&T) -> Option<SystemTime>) -> Vec<T> {
-    let (mut merged, mut own) = (Vec::new(), own.into_iter().peekable());
+    let mut merged = Vec::new();
+    let mut own = own.into_iter().peekable();
     for record in shared {
         while let Some(newer) = own.next_if(|own| time(own) > time(&record)) {
             merged.push(newer);

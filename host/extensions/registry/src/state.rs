@@ -245,7 +245,9 @@ impl Writer<'_> {
         state.classes.generation.fetch_add(1, Ordering::Release);
         drop(guard);
         let listeners = state.classes.listeners.lock().clone();
-        listeners.iter().for_each(|listener| listener());
+        for listener in listeners {
+            listener();
+        }
     }
 
     /// Records a rejection as the last error of the entry for `key`, if there is one. `file` is the rejected

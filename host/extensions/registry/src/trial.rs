@@ -126,7 +126,9 @@ impl RunningTrial {
         last_good: LastGood,
         end: &Arc<EndTrial>,
     ) -> Arc<Self> {
-        let (key, rule, end) = (key.clone(), rule.for_kind(kind), Arc::clone(end));
+        let key = key.clone();
+        let rule = rule.for_kind(kind);
+        let end = Arc::clone(end);
         let counts = TrialCounts::default();
         Arc::new(Self { key, kind, rule, last_good, is_config_trial, was_reset: false, counts, end })
     }
@@ -162,7 +164,9 @@ impl RunningTrial {
 
     /// Returns the same trial with its counts reset, after a configuration change.
     pub(crate) fn restarted(&self) -> Arc<Self> {
-        let (key, last_good, end) = (self.key.clone(), self.last_good.clone(), Arc::clone(&self.end));
+        let key = self.key.clone();
+        let last_good = self.last_good.clone();
+        let end = Arc::clone(&self.end);
         Arc::new(Self { key, last_good, end, was_reset: true, counts: TrialCounts::default(), ..*self })
     }
 
@@ -189,7 +193,8 @@ impl RunningTrial {
         if !(failed || evaluated >= self.rule.messages) || self.counts.decided.swap(true, Ordering::Relaxed) {
             return;
         }
-        let (this, outcome) = (Arc::clone(self), TrialOutcome { failed, evaluated, failures });
+        let this = Arc::clone(self);
+        let outcome = TrialOutcome { failed, evaluated, failures };
         // Ending a trial writes to disk, which must not block a filter worker.
         let builder = std::thread::Builder::new().name("weir-trial".to_owned());
         if let Err(error) = builder.spawn(move || this.finish(&outcome)) {
@@ -220,7 +225,8 @@ impl RunningTrial {
     }
 
     fn failed(&self, evaluated: u64, failures: u64) -> bool {
-        let (part, whole) = (u128::from(failures) * 1_000_000, u128::from(evaluated));
+        let part = u128::from(failures) * 1_000_000;
+        let whole = u128::from(evaluated);
         self.counts.has_hung.load(Ordering::Relaxed)
             || evaluated >= self.rule.minimum && part > whole * u128::from(self.rule.max_failures_per_million)
     }

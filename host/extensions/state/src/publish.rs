@@ -151,7 +151,8 @@ impl Replica {
     /// Publishes the outcomes of trials. They describe the bindings that this instance has, so after another commit they
     /// wait for the next poll.
     pub(crate) fn publish_outcomes(&self) -> io::Result<()> {
-        let (applied, outcomes) = (self.generations.applied(), self.extensions().trial_outcomes());
+        let applied = self.generations.applied();
+        let outcomes = self.extensions().trial_outcomes();
         if outcomes.is_empty() {
             return Ok(());
         }

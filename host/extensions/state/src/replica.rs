@@ -93,9 +93,11 @@ impl Replica {
     /// Connects the registry and the binding table, and restores the generation on disk. Does not use the store.
     pub(crate) fn open(options: Options) -> io::Result<Arc<Self>> {
         let Options { committer, is_required, max_outage, configured, .. } = options;
-        let (bucket, disk) = (Arc::new(options.bucket), Disk::open(options.directory)?);
+        let bucket = Arc::new(options.bucket);
+        let disk = Disk::open(options.directory)?;
         committer.bindings().extensions().finish_commit(|rest| disk.finish(rest))?;
-        let (saved, gaps) = (disk.generation()?.map(Arc::new), Gaps::open(disk.bucket())?);
+        let saved = disk.generation()?.map(Arc::new);
+        let gaps = Gaps::open(disk.bucket())?;
         let unshared = (!disk.has_joined()?).then_some(options.unshared);
         // The store knows nothing of what an instance filtered before it joined.
         let has_filtered_alone = match &unshared {
@@ -244,7 +246,8 @@ impl Replica {
             contents = self.join(&contents, choices)?;
             applied.unshared = None;
         }
-        let (generation, counter) = (contents.generation, extensions.generation());
+        let generation = contents.generation;
+        let counter = extensions.generation();
         if let Some((last, last_counter, at)) = applied.last {
             let is_retry = self.status.borrow().problems.is_some() && at.elapsed() >= RETRY_INTERVAL;
             if generation < last.max(applied.written)
@@ -288,8 +291,10 @@ impl Replica {
         };
         self.status.send_if_modified(|status| {
             let before = status.clone();
-            (status.generation, status.details) = (Some(generation), details);
-            (status.problems, status.is_behind) = (problems, false);
+            status.generation = Some(generation);
+            status.details = details;
+            status.problems = problems;
+            status.is_behind = false;
             *status != before
         });
         Ok(())
@@ -326,7 +331,8 @@ impl Replica {
         self.removed.store(Arc::new(removed));
         let write = || if is_saved { Ok(()) } else { self.disk.set_generation(contents) };
         let copy = Rest { describe: &|| Disk::describe(contents), write: &write, is_decided: true };
-        let (bindings, lister) = (&contents.bindings, contents.lister.as_ref());
+        let bindings = &contents.bindings;
+        let lister = contents.lister.as_ref();
         let followed = self.committer.follow(Generation { classes, bindings, lister, copy });
         if matches!(followed, Ok(()) | Err(FollowError::Unsaved(_))) {
             self.generations.set_applied(Arc::clone(contents));
@@ -354,7 +360,8 @@ impl Replica {
             contents.tables.extend(own_tables.missing_from(&contents.tables));
             contents.extensions.extend(own.missing_from(&contents.extensions));
             let taken: HashSet<_> = contents.bindings.iter().map(Binding::id).collect();
-            let added = Vec::from_iter(bindings.iter().filter(|it| !taken.contains(&it.id())).cloned());
+            let added =
+                Vec::from_iter(bindings.iter().filter(|binding| !taken.contains(&binding.id())).cloned());
             if added.iter().any(|binding| binding.required.is_some()) {
                 self.ensure_required_is_supported()?;
             }

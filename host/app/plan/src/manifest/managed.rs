@@ -31,7 +31,7 @@ impl Managed {
             .extensions
             .list()
             .into_iter()
-            .filter(|it| it.key.is_installed() && options.covers(it.key.class.tenant()))
+            .filter(|info| info.key.is_installed() && options.covers(info.key.class.tenant()))
         {
             let config = info.config.filter(|_| info.config_set_by.as_deref() == Some("rest"));
             let upload = instance.extensions.upload_of(&info.key.class);
@@ -41,13 +41,16 @@ impl Managed {
             );
         }
         let mut bindings = [instance.bindings.list(), instance.bindings.hidden()].concat();
-        bindings.retain(|it| it.origin == Origin::Rest && options.covers(owner_of(&it.id()).as_deref()));
+        bindings.retain(|binding| {
+            binding.origin == Origin::Rest && options.covers(owner_of(&binding.id()).as_deref())
+        });
         let choice =
             Some(instance.listing.choice()).filter(|choice| !choice.is_configured && options.covers(None));
         Self {
             classes,
             bindings,
-            lister: choice.map(|it| ChosenLister { class: it.class.clone(), config: it.config.clone() }),
+            lister: choice
+                .map(|choice| ChosenLister { class: choice.class.clone(), config: choice.config.clone() }),
         }
     }
 }

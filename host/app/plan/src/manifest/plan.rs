@@ -37,7 +37,7 @@ impl Drafted {
             return Ok(());
         }
         let report = preview::run(requester, self.proposal.bindings().draft(None), options.extent()?).await?;
-        let objections = Vec::from_iter(report.preview.objections().map(|it| it.replace('\n', " ")));
+        let objections = Vec::from_iter(report.preview.objections().map(|text| text.replace('\n', " ")));
         if options.strict && !objections.is_empty() {
             let reason = format!("{}\n{}", weir_model::STRICT_REFUSAL, objections.join("\n"));
             return Err(PlanError::new(ErrorKind::Precondition, reason));
@@ -93,7 +93,8 @@ pub(super) fn change(
     proposal: &mut Proposal,
     problems: Problems,
 ) -> PlanResult<(Plan, Announcer)> {
-    let (instance, managed) = (&requester.instance, Managed::of(&requester.instance, options));
+    let instance = &requester.instance;
+    let managed = Managed::of(&requester.instance, options);
     proposal.allows_mixed_state = options.allow_mixed_state;
     let mut planner = Planner { instance, proposal, records: Vec::new(), touched: BTreeMap::new() };
     let mut differ = Differ::new(instance, options, problems);
@@ -122,7 +123,7 @@ pub(super) fn change(
     }
     for table in tables {
         table_uses::check_change(instance, proposal, &table.name)
-            .unwrap_or_else(|it| differ.problems.add(&table.item, it));
+            .unwrap_or_else(|reason| differ.problems.add(&table.item, reason));
     }
     differ.problems.check()?;
     if !requester.caller.is_superuser {
@@ -133,7 +134,8 @@ pub(super) fn change(
 
 impl Planner<'_> {
     fn record(&mut self, action: &str, class: &ClassName, sha256: Option<String>, detail: Option<&str>) {
-        let (action, detail) = (action.to_owned(), detail.map(str::to_owned));
+        let action = action.to_owned();
+        let detail = detail.map(str::to_owned);
         self.records.push(AuditRecord { action, sha256, detail, ..audit::of_class(class) });
     }
 
@@ -145,7 +147,7 @@ impl Planner<'_> {
                 self.record(
                     "extension.remove",
                     &class,
-                    self.instance.extensions.upload_of(&class).map(|it| it.0),
+                    self.instance.extensions.upload_of(&class).map(|upload| upload.0),
                     None,
                 );
                 class
@@ -212,9 +214,10 @@ impl Planner<'_> {
 
     /// Checks the other bindings that use a class that changes.
     fn check_uses(&self, changed: &BTreeSet<BindingId>, problems: &mut Problems) {
-        let (table, classes) = (self.proposal.bindings(), self.proposal.classes.registry());
+        let table = self.proposal.bindings();
+        let classes = self.proposal.classes.registry();
         let mut using = [table.list(), table.hidden()].concat();
-        using.retain(|it| it.origin == Origin::File || !changed.contains(&it.id()));
+        using.retain(|binding| binding.origin == Origin::File || !changed.contains(&binding.id()));
         for (binding, filter) in
             using.iter().flat_map(|binding| binding.filters.iter().map(move |filter| (binding, filter)))
         {
@@ -222,7 +225,7 @@ impl Planner<'_> {
             if let Some(item) = self.touched.get(class)
                 && let Err(error) = classes
                     .configured(class, binding.kind_of(class, classes), filter.config.as_ref())
-                    .and_then(|it| classes.snapshot().check_tables(&it, &binding.reader()))
+                    .and_then(|filter| classes.snapshot().check_tables(&filter, &binding.reader()))
             {
                 problems.add(item, format!("the binding of {} would stop working: {error}", binding.scope()));
             }

@@ -31,7 +31,9 @@ impl ChainCache {
     /// Returns whether the policy has changed.
     pub(super) fn set_audience(&mut self, audience: Audience) -> bool {
         let is_changed = std::mem::replace(&mut self.audience, audience).policy != self.audience.policy;
-        self.generation.take_if(|_| is_changed);
+        if is_changed {
+            self.generation = None;
+        }
         is_changed
     }
 }
@@ -53,14 +55,16 @@ impl Subscription {
                 (Some(cached), Some(found)) if cached.is_same(&found) => Some(cached),
                 (_, found) => found,
             };
-            (cache.generation, cache.chain) = (Some(generation), chain);
+            cache.generation = Some(generation);
+            cache.chain = chain;
         }
         cache.chain.clone()
     }
 
     /// Returns the reason why delivery is paused, if it is, and the number of quarantined messages.
     pub(crate) fn health(&self) -> (Option<String>, u64) {
-        let (state, mut totals) = (self.lock_refreshed_state(), BrokerMetrics::default());
+        let state = self.lock_refreshed_state();
+        let mut totals = BrokerMetrics::default();
         state.add_metrics_to(&mut totals);
         // The full statistics cost much more than the totals.
         let paused = if totals.paused_subscriptions > 0 { state.stats().0.paused } else { None };

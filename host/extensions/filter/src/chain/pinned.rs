@@ -366,7 +366,7 @@ impl Pinned {
     /// Returns the filters that can be called, each with its circuit breaker.
     pub(crate) fn breakers(&self) -> impl Iterator<Item = (&Arc<ConfiguredExtension>, &SharedBreaker)> {
         self.filters().filter_map(|(called, breaker)| {
-            Some((&called.as_ref().ok().filter(|it| !it.is_waived)?.filter, breaker))
+            Some((&called.as_ref().ok().filter(|step| !step.is_waived)?.filter, breaker))
         })
     }
 

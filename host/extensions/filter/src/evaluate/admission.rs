@@ -26,6 +26,14 @@ pub(super) struct Admission<'a> {
     is_retry: bool,
 }
 
+/// The rows that reach a filter, with the changes of earlier transforms.
+#[derive(Clone, Copy)]
+pub(super) struct Input<'a> {
+    pub(super) messages: &'a Messages<'a>,
+    pub(super) rewrites: &'a Rewrites,
+    pub(super) rows: &'a [u32],
+}
+
 impl<'a> Admission<'a> {
     pub(super) fn new(chain: &'a Pinned, start: Instant, is_retry: bool) -> Self {
         Self { chain, start, real_start: Instant::now(), is_retry }
@@ -39,7 +47,8 @@ impl<'a> Admission<'a> {
         breaker: &SharedBreaker,
         batch: &mut Batch,
     ) -> Result<bool, Paused> {
-        let (id, class) = (filter.id(), filter.class());
+        let id = filter.id();
+        let class = filter.class();
         if self.chain.is_disabled(filter) {
             batch.skip_hung(filter).map_err(|paused| self.chain.pause_on(id, paused))?;
             return Ok(false);
@@ -56,12 +65,13 @@ impl<'a> Admission<'a> {
     pub(super) fn check_samples(
         &self,
         caller: &mut FilterCaller,
-        (CallableFilter { filter, trial, .. }, policy): (&CallableFilter, OnFailure),
+        CallableFilter { filter, trial, .. }: &CallableFilter,
+        policy: OnFailure,
         breaker: &SharedBreaker,
-        (messages, rewrites): (&Messages<'_>, &Rewrites),
-        rows: &[u32],
+        Input { messages, rewrites, rows }: Input<'_>,
     ) -> Result<(), Paused> {
-        let (id, class) = (filter.id(), filter.class());
+        let id = filter.id();
+        let class = filter.class();
         let is_suspect = trial.is_none()
             && policy != OnFailure::Deliver
             && filter.failures_without_verdict() >= MIN_FAILED_MESSAGES as u64
@@ -87,12 +97,14 @@ impl<'a> Admission<'a> {
     /// failed, or a pause if the breaker opens.
     pub(super) fn record(
         &self,
-        (filter, policy): (&ConfiguredExtension, OnFailure),
+        filter: &ConfiguredExtension,
+        policy: OnFailure,
         breaker: &SharedBreaker,
         results: &[RowResult],
         n_requested: usize,
     ) -> Result<OnFailure, Paused> {
-        let (id, class) = (filter.id(), filter.class());
+        let id = filter.id();
+        let class = filter.class();
         let Some(cause) = all_failed(results) else {
             breaker.record_success(id);
             return Ok(policy);

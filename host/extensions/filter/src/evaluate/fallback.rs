@@ -10,6 +10,13 @@ use weir_types::{CallFailure, CallFailureKind, Messages};
 use crate::call::{FilterCaller, RowResult};
 use crate::chain::CallableFilter;
 
+#[derive(Clone, Copy)]
+pub(super) struct CallContext {
+    pub(super) time_sliced: bool,
+    /// Whether the filter is in a required binding, which never uses the results of the last good version.
+    pub(super) is_required: bool,
+}
+
 /// Evaluates rows with one filter and reports to its trial, if it has one. In a time slice, rows beyond the
 /// returned results are left for the next slice. Sets `lacks_fallback` if the last good version has a result that
 /// must not be used.
@@ -18,7 +25,7 @@ pub(super) fn evaluate_with_fallback(
     CallableFilter { filter, trial, .. }: &CallableFilter,
     messages: &Messages<'_>,
     rows: &[u32],
-    (time_sliced, is_required): (bool, bool),
+    CallContext { time_sliced, is_required }: CallContext,
     lacks_fallback: &mut bool,
 ) -> Result<Vec<RowResult>, Unavailable> {
     let mut evaluate = |filter, rows: &[u32]| caller.evaluate(filter, messages, rows, time_sliced);
@@ -26,7 +33,8 @@ pub(super) fn evaluate_with_fallback(
     // A version with a hung call cannot serve as the fallback.
     let Some(last_good) = trial.last_good().filter(|good| good.hung_calls() == 0) else {
         let results = evaluate(filter, rows)?;
-        let failures = || results.iter().filter(|it| !it.is_temporary()).filter_map(RowResult::failure);
+        let failures =
+            || results.iter().filter(|result| !result.is_temporary()).filter_map(RowResult::failure);
         trial.count(count_verdicts(&results), failures().count() as u64, failures().next_back());
         return Ok(results);
     };
@@ -55,7 +63,8 @@ pub(super) fn evaluate_with_fallback(
         results.truncate(*end);
     }
     let verdicts = count_verdicts(&results);
-    let (mut failed, mut last_failure) = (0, None);
+    let mut failed = 0;
+    let mut last_failure = None;
     for (position, result) in positions.into_iter().zip(fallback) {
         if !result.is_verdict() {
             // It is not known yet whether the last good version fails too.

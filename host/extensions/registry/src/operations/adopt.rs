@@ -92,7 +92,8 @@ impl Adoption<'_> {
 
     /// Copies an artifact to the local disk. Fails only if the store does.
     fn fetch(&mut self, checksums: &Checksums, fetch: FetchArtifact<'_>) -> io::Result<()> {
-        let (Checksums { sha256, size, .. }, store) = (checksums, &self.loader.store);
+        let Checksums { sha256, size, .. } = checksums;
+        let store = &self.loader.store;
         if store.has_artifact(checksums) || self.unavailable.contains_key(sha256) {
             return Ok(());
         }

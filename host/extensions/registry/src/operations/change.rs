@@ -41,9 +41,11 @@ impl Change {
     /// Returns whether the registry still has what it replaces.
     pub(super) fn is_current(&self, state: &State, writer: &Writer<'_>) -> bool {
         let now = local(state, writer, &self.local.key);
-        now.registration() == self.local.registration()
-            && now.config == self.local.config
-            && now.shares_config == self.local.shares_config
+        let is_same_entry = match (&now.entry, &self.local.entry) {
+            (Some(now), Some(then)) => now.is_same_as(then),
+            (now, then) => now.is_none() && then.is_none(),
+        };
+        is_same_entry && now.config == self.local.config && now.shares_config == self.local.shares_config
     }
 
     /// Returns what the shared state has afterwards.
@@ -56,6 +58,14 @@ impl Change {
             (None, Some(old)) if !old.active.is_upload() => self.local.shared_part()?.without_rollbacks(),
             (None, _) => None,
         }
+    }
+
+    /// Returns whether only the origin of the active version differs, which no lookup sees.
+    pub(super) fn only_moves(&self) -> bool {
+        let (Some(old), Some(new)) = (&self.local.entry, &self.entry) else { return false };
+        let mut moved = Entry::clone(old);
+        moved.registration.active.origin.clone_from(&new.registration.active.origin);
+        moved.registration != old.registration && moved.is_same_as(new)
     }
 
     pub(super) fn is_shared(&self) -> bool {

@@ -28,7 +28,8 @@ pub(crate) fn check_class(version: &Version, declared: &ClassName) -> Result<(),
 }
 
 pub(crate) fn check_kind(version: &Version, expected: Kind) -> Result<(), RegisterError> {
-    let (class, kinds) = (version.class(), &version.description().kinds);
+    let class = version.class();
+    let kinds = &version.description().kinds;
     match version.implements(expected) {
         true => Ok(()),
         false => Err(RegisterError::WrongKind { class: class.clone(), expected, found: kinds.clone() }),
@@ -43,7 +44,8 @@ pub(crate) fn check_tenant_limit(
     class: &ClassName,
 ) -> Result<(), RegisterError> {
     let Some(tenant) = class.tenant() else { return Ok(()) };
-    let (limit, table) = (state.loader()?.options.max_tenant_extensions, state.classes.load());
+    let limit = state.loader()?.options.max_tenant_extensions;
+    let table = state.classes.load();
     let classes = table.entries().map(|entry| entry.class()).chain(writer.configs.keys());
     let owned: HashSet<&ClassName> = classes.filter(|class| class.tenant() == Some(tenant)).collect();
     match owned.len() < limit || (limit > 0 && owned.contains(class)) {
@@ -106,7 +108,7 @@ pub(crate) fn check_all_configs(
         (&default, active.configured_or_empty(config), state.needs_config(&key.class))
     {
         check_new_tables(state, new, false)
-            .map_err(|it| RegisterError::ConfigRejected(key.class.clone(), it))?;
+            .map_err(|rejection| RegisterError::ConfigRejected(key.class.clone(), rejection))?;
     }
     let binding_configs = state.configs_in_use(&key.class);
     for config in binding_configs.into_iter().filter(|config| active.configured(config).is_ok()) {
@@ -227,7 +229,7 @@ pub(crate) fn check_reference(state: &State, version: &Version) -> Result<(), Re
     let target = state.classes.require(&Key::installed(class.clone()));
     let found = target.and_then(|target| target.configured(Kind::Filter, config.as_ref()));
     found
-        .and_then(|it| it.check_reader(&Reader::Consumer))
+        .and_then(|filter| filter.check_reader(&Reader::Consumer))
         .map_err(|error| RegisterError::Rejected(error.to_string()))
 }
 

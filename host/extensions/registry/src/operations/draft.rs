@@ -70,7 +70,9 @@ impl Draft {
     /// Puts entries into the copy. A dry run must not count for their trials and candidates.
     pub(super) fn show<'a>(&self, entries: impl Iterator<Item = &'a Entry>) {
         self.copy.state.lock().swap(|table| {
-            entries.for_each(|entry| table.put(Entry { trial: None, candidate: None, ..entry.clone() }));
+            for entry in entries {
+                table.put(Entry { trial: None, candidate: None, ..entry.clone() });
+            }
         });
     }
 
@@ -171,8 +173,8 @@ impl Draft {
         self.staged
             .changes
             .iter()
-            .filter(|it| it.local.entry.is_some())
-            .filter_map(|it| Some(it.entry.as_ref()?.class()))
+            .filter(|change| change.local.entry.is_some())
+            .filter_map(|change| Some(change.entry.as_ref()?.class()))
     }
 
     /// Returns whether what it depends on is unchanged: its group, or else the installed classes and the tables.

@@ -49,8 +49,9 @@ pub(crate) fn file_is_being_written(state: &State, path: &Path) {
 
 /// Returns whether a file's name is that of Java code.
 pub(crate) fn is_java(path: &Path) -> bool {
-    path.extension()
-        .is_some_and(|it| ["jar", "nar", "java", "class"].iter().any(|java| it.eq_ignore_ascii_case(java)))
+    path.extension().is_some_and(|extension| {
+        ["jar", "nar", "java", "class"].iter().any(|java| extension.eq_ignore_ascii_case(java))
+    })
 }
 
 /// Logs and records the rejection of a file, and returns its error.
@@ -61,7 +62,9 @@ fn reject_file(
     path: &Path,
     RegisterFailure { class, sha256, error }: RegisterFailure,
 ) -> RegisterError {
-    let (reason, is_blocked, is_truncated) = (error.to_string(), is_blocked(&error), error.is_truncated());
+    let reason = error.to_string();
+    let is_blocked = is_blocked(&error);
+    let is_truncated = error.is_truncated();
     // Assume that the file still holds the class that it provided before.
     let class = class.or_else(|| writer.files.loaded(path).map(|record| record.class.clone()));
     let key = class.clone().map(Key::installed);
@@ -161,7 +164,10 @@ fn load_file(
         Err(_not_needed) if loader.options.verifier.is_none() => None,
         Err(error) => return Err(RegisterFailure { class: None, sha256: Some(checksums.sha256), error }),
     };
-    let (scope, bytes, declared, config) = (Scope::Installed, bytes.into(), None, None);
+    let scope = Scope::Installed;
+    let bytes = bytes.into();
+    let declared = None;
+    let config = None;
     let incoming = IncomingArtifact {
         scope,
         bytes,

@@ -76,12 +76,13 @@ impl Draft {
         unchanged(state, key, &incoming.checksums)?;
         check_not_rolled_back(state, class, &incoming, config)?;
         self.check_room(class, loader.options.max_tenant_extensions)?;
-        let (_permit, sha256) = (loader.permits.acquire(), &incoming.checksums.sha256);
+        let _permit = loader.permits.acquire();
+        let sha256 = &incoming.checksums.sha256;
         let version = Arc::new(loader.open(&incoming.bytes, sha256, form, &incoming.origin, Some(class))?);
         check_class(&version, class)?;
         state.kind_to_replace(&version).map_or(Ok(()), |kind| check_kind(&version, kind))?;
-        let (default, record) =
-            (check_class_config(&version, config)?, incoming.record(version.description(), form));
+        let default = check_class_config(&version, config)?;
+        let record = incoming.record(version.description(), form);
         self.add_artifact(&incoming);
         let config = config.cloned().map(Arc::new);
         let names_config = self.base.classes.get(key).is_none_or(|old| old.config != config);

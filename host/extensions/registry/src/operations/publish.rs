@@ -48,7 +48,10 @@ pub(super) fn replace_in(
 /// Returns the entry of a file whose class is new to this instance, with the rollbacks that others have published. They
 /// hold from its first message on.
 pub(crate) fn with_shared_rollbacks(state: &State, mut entry: Entry) -> Entry {
-    let shared = state.sharing.get().and_then(|it| it.rollbacks.lock().get(&entry.registration.key).cloned());
+    let shared = state
+        .sharing
+        .get()
+        .and_then(|sharing| sharing.rollbacks.lock().get(&entry.registration.key).cloned());
     let Some(Rollbacks { records, substitution }) = shared else { return entry };
     entry.registration.rolled_back = records;
     entry.registration.substitution = substitution;
@@ -81,7 +84,8 @@ pub(crate) fn local_keys(state: &State, writer: &Writer<'_>) -> HashMap<SharedNa
 }
 
 pub(crate) fn shared_extensions(state: &State) -> SharedExtensions {
-    let (writer, mut shared) = (state.lock(), SharedExtensions::default());
+    let writer = state.lock();
+    let mut shared = SharedExtensions::default();
     for key in local_keys(state, &writer).values() {
         shared.set(key, local(state, &writer, key).shared_part());
     }
@@ -107,7 +111,11 @@ pub(super) fn round_times(registration: &mut Registration) {
     let records = [&mut registration.active].into_iter().chain(&mut registration.previous).chain(candidate);
     for record in records.filter(|record| record.is_upload()) {
         round(&mut record.since);
-        record.deactivation.iter_mut().for_each(|deactivation| round(&mut deactivation.at));
+        if let Some(deactivation) = &mut record.deactivation {
+            round(&mut deactivation.at);
+        }
     }
-    registration.rolled_back.iter_mut().for_each(|record| round(&mut record.at));
+    for record in &mut registration.rolled_back {
+        round(&mut record.at);
+    }
 }

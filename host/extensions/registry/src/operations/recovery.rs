@@ -14,13 +14,15 @@ use crate::state::State;
 /// Returns the entries whose class configuration is needed and may work on another attempt.
 pub(crate) fn failed_constructors(state: &State) -> Vec<Arc<Entry>> {
     let is_failing = |entry: &&Arc<Entry>| {
-        entry.default.as_ref().is_err_and(|it| {
-            it.call_failed || (it.may_pass && (entry.config.is_some() || state.needs_config(entry.class())))
+        entry.default.as_ref().is_err_and(|rejection| {
+            rejection.call_failed
+                || (rejection.may_pass && (entry.config.is_some() || state.needs_config(entry.class())))
         })
     };
     let table = Arc::clone(&state.classes.load());
-    let native =
-        table.entries().filter(|it| it.opened.as_ref().is_ok_and(|it| it.code.advisory_limits.is_some()));
+    let native = table
+        .entries()
+        .filter(|entry| entry.opened.as_ref().is_ok_and(|version| version.code.advisory_limits.is_some()));
     native.filter(is_failing).cloned().collect()
 }
 
@@ -40,7 +42,7 @@ pub(crate) fn roll_back_crashes(state: &State) {
     let table = Arc::clone(&state.classes.load());
     for entry in table.entries() {
         let crash = entry.opened.as_ref().ok().and_then(|version| version.code.loaded.crash());
-        let (Some(crash), Some(trial)) = (crash, entry.trial.as_ref().filter(|it| !it.is_config_trial))
+        let (Some(crash), Some(trial)) = (crash, entry.trial.as_ref().filter(|trial| !trial.is_config_trial))
         else {
             continue;
         };

@@ -78,7 +78,8 @@ pub(crate) fn prepare_upload(
         // The commit checks again, but by then the artifact has been compiled.
         check_tenant_limit(state, &state.lock(), &class)?;
     }
-    let (origin, config) = (Origin::Upload(from), config.map(Arc::new));
+    let origin = Origin::Upload(from);
+    let config = config.map(Arc::new);
     if config.is_some() && state.set_by_file(&class) {
         return Err(RegisterError::ConfigSetByFile(class));
     }

@@ -32,7 +32,8 @@ impl Draft {
     /// # Errors
     /// Returns a class that would stop working, and why.
     pub fn reload(&mut self, sections: ClassSections) -> Result<(), (ClassName, String)> {
-        let (state, generation) = (&self.live.state, self.base.generation());
+        let state = &self.live.state;
+        let generation = self.base.generation();
         let old = &state.loader.as_ref().expect("a server's registry has a loader").options;
         let new = Options { classes: sections.clone(), ..Options::clone(old) };
         let classes: BTreeSet<ClassName> =
@@ -54,7 +55,9 @@ impl Reload {
     /// Activates the settings, and returns the entries for the table.
     pub(super) fn install(self, options: &Options, writer: &mut Writer<'_>) -> Vec<Entry> {
         options.classes.0.store(self.sections.0.load_full());
-        self.configs.into_iter().for_each(|(class, config)| writer.set_config(&class, config));
+        for (class, config) in self.configs {
+            writer.set_config(&class, config);
+        }
         self.entries
     }
 
@@ -96,7 +99,9 @@ impl Reload {
             };
             let mut registration = old.registration.clone();
             // The file's configuration is never rolled back.
-            registration.previous_config.take_if(|_| in_file.is_some());
+            if in_file.is_some() {
+                registration.previous_config = None;
+            }
             let own_config = if key.is_installed() { &config } else { &in_file };
             let mut entry = load_entry(state, registration, own_config.clone(), &open);
             entry.candidate = entry.registration.candidate.clone().map(|stored| {

@@ -61,7 +61,8 @@ pub(super) fn load_entry(
     let opened = registration.revocation().map_or_else(|| open(&registration.active), Err);
     let mut entry = Entry::new(registration, opened, config);
     if let Ok(version) = &entry.opened {
-        let (registration, config) = (&entry.registration, entry.config.as_ref());
+        let registration = &entry.registration;
+        let config = entry.config.as_ref();
         entry.trial = restore_version_trial(state, registration, config, open);
         if entry.trial.is_none() && entry.default.is_ok() {
             entry.trial = restore_config_trial(state, registration, version, config);
@@ -79,7 +80,8 @@ pub(super) fn restore_candidate(
     let class = &key.class;
     let opened = state.reopen(key, &stored.record);
     let candidate = Candidate::new(class.clone(), stored, opened, class_config);
-    let (version, candidate_state) = (candidate.version(), candidate.state());
+    let version = candidate.version();
+    let candidate_state = candidate.state();
     match candidate.stopped() {
         None => info!(%class, version, sha256 = candidate.sha256(), "candidate restored"),
         Some(_) => {
@@ -96,7 +98,8 @@ fn restore_version_trial(
     config: Option<&Arc<Value>>,
     open: Open<'_>,
 ) -> Option<Arc<RunningTrial>> {
-    let (key, sha256) = (&registration.key, registration.last_good.clone()?);
+    let key = &registration.key;
+    let sha256 = registration.last_good.clone()?;
     let record = registration.previous.iter().find(|record| record.checksums.sha256 == sha256)?;
     let version = open(record).inspect_err(|reason| {
         warn!(class = %key, version = record.version, sha256 = record.checksums.sha256, reason, "cannot load the last good version for the trial");

@@ -16,8 +16,10 @@ impl Registry {
     pub fn built_from(&self, key: &Key, source_digest: &str) -> Option<Bytes> {
         let entry = self.state.classes.get(key)?;
         let Registration { active, previous, .. } = &entry.registration;
-        let record =
-            previous.iter().chain([active]).find(|it| it.source_digest.as_deref() == Some(source_digest))?;
+        let record = previous
+            .iter()
+            .chain([active])
+            .find(|record| record.source_digest.as_deref() == Some(source_digest))?;
         self.state.loader.as_ref()?.store.artifact(&record.checksums.sha256).ok().map(Bytes::from)
     }
 

@@ -37,14 +37,15 @@ pub(super) fn with_version(state: &State, old: Option<&Entry>, new: NewVersion) 
         .and_then(|old| state.trials.version_trial(old, &version, sha256, config.as_ref()));
     let candidate = old.and_then(|old| old.candidate_after_swap(sha256, config.as_ref()));
     if let (Some(old), Some(loader)) = (old, &state.loader) {
-        let (active, last_good) =
-            (&registration.active, trial.as_deref().and_then(RunningTrial::last_good_digest));
+        let active = &registration.active;
+        let last_good = trial.as_deref().and_then(RunningTrial::last_good_digest);
         let reason = format!("replaced by version {} ({})", active.label(), active.origin);
         let deactivation =
             Deactivation { at: active.since, reason, config: old.good_config().as_deref().cloned() };
         let max_previous = if registration.key.is_installed() { usize::MAX } else { GROUP_PREVIOUS_VERSIONS };
         let n = loader.options.keep_versions.min(max_previous);
-        let rolled_back = old.registration.rolled_back.iter().filter(|it| it.checksums.sha256 != *sha256);
+        let rolled_back =
+            old.registration.rolled_back.iter().filter(|record| record.checksums.sha256 != *sha256);
         let mark = old.registration.substitution.as_ref();
         let substitution = match state.sharing.get() {
             // Other instances get a new file at another time, so its arrival here decides nothing for them.

@@ -123,6 +123,7 @@ impl Transaction<'_> {
         let Self { state, mut writer, staged } = self;
         let ClassChanges { changes, tables, reload, cause, .. } = staged;
         let has_changes = !changes.is_empty() || !tables.is_empty() || reload.is_some();
+        let is_visible = !changes.iter().all(Change::only_moves) || !tables.is_empty() || reload.is_some();
         let mut replaced_artifacts = HashSet::new();
         for change in &changes {
             change.log(cause);
@@ -175,7 +176,9 @@ impl Transaction<'_> {
                 }
             }
         }
-        writer.notify();
+        if is_visible {
+            writer.notify();
+        }
     }
 
     /// Updates what the writer knows of the plugin files.
@@ -198,11 +201,12 @@ impl Transaction<'_> {
         }
         if let Some((path, record)) = self.staged.loaded_file.take() {
             files.record_loaded(&path, record);
+            self.writer.clear_file_rejection(&path);
             must_save = true;
         }
         if must_save
             && let Some(loader) = &self.state.loader
-            && let Err(error) = files.save(&loader.store)
+            && let Err(error) = self.writer.files.save(&loader.store)
         {
             // After a restart, the files are read again. One that was rolled back is still not activated.
             warn!(%error, "failed to persist the digests of the plugin files");

@@ -51,9 +51,9 @@ fn restart_does_not_revert_an_upload_or_removal() {
     assert_eq!(fixture.active_version("demo.G").as_deref(), Some("2"));
 }
 
-/// The configuration cannot be deleted, because a directory has taken its file name.
+/// Directories take the names of the journal, and then of the configuration's file.
 #[test]
-fn failed_removal_changes_nothing() {
+fn removal_happens_completely_or_not_at_all() {
     let mut fixture = RegistryFixture::new();
     fixture.upload_with("demo.F", &configurable("demo.F", "1"), serde_json::json!({ "minutes": 5 })).unwrap();
     let configs = fixture.options.directory.join("configs");
@@ -61,17 +61,20 @@ fn failed_removal_changes_nothing() {
     else {
         panic!("expected one configuration file")
     };
-    let stored = fs::read(file).unwrap();
-    fs::remove_file(file).unwrap();
-    fs::create_dir(file).unwrap();
+    let journal = fixture.options.directory.join("commit.json");
+    fs::create_dir(&journal).unwrap();
     let error = fixture.extensions.remove(&class("demo.F"), false).unwrap_err();
     assert!(matches!(error, RemoveError::Store(_)), "{error}");
     assert_eq!(fixture.active_version("demo.F").as_deref(), Some("1"));
-    fs::remove_dir(file).unwrap();
-    fs::write(file, stored).unwrap();
+    fs::remove_dir(journal).unwrap();
     fixture.restart();
     assert_eq!(fixture.active_version("demo.F").as_deref(), Some("1"));
+    let stored = fs::read(file).unwrap();
+    fs::remove_file(file).unwrap();
+    fs::create_dir(file).unwrap();
     fixture.extensions.remove(&class("demo.F"), false).unwrap();
+    fs::remove_dir(file).unwrap();
+    fs::write(file, stored).unwrap();
     fixture.restart();
     assert_eq!((fixture.active_version("demo.F"), fixture.extensions.config(&class("demo.F"))), (None, None));
 }

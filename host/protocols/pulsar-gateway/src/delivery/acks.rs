@@ -89,7 +89,8 @@ impl Acks {
     /// Records a delivery. Returns its command and the permits that the client will return for it, or `None` if it
     /// must wait for the subscription's record or for the client's grouped acknowledgements.
     pub(crate) fn deliver(&mut self, delivery: &Delivery, now: Instant) -> Option<(CommandMessage, u32)> {
-        let (entry, stored) = (&delivery.entry, delivery.numbering());
+        let entry = &delivery.entry;
+        let stored = delivery.numbering();
         let is_early = self.grouping.may_be_pending()
             && entry.messages > 1
             && self.numberings(entry.position()).may_be_rewritten();
@@ -99,7 +100,9 @@ impl Acks {
         if entry.messages > 1 {
             self.remember(delivery);
         }
-        let (slots, shown, offered) = (delivery.slots(), delivery.shown(), entry.unacked());
+        let slots = delivery.slots();
+        let shown = delivery.shown();
+        let offered = entry.unacked();
         let hides = shown.count(entry.messages) < slots
             && (matches!(delivery.layout, Layout::Masked { .. })
                 || self.forms.completes_by_index(&self.numberings(entry.position())));
@@ -136,7 +139,8 @@ impl Acks {
     /// Translates an acknowledgement.
     pub(crate) fn translate(&mut self, mut ack: CommandAck, now: Instant) -> Translated {
         self.forms.observe(&ack, now);
-        let (mut translated, mut is_refused) = (Translated::default(), false);
+        let mut translated = Translated::default();
+        let mut is_refused = false;
         let is_cumulative = ack.ack_type() == AckType::Cumulative;
         for id in std::mem::take(&mut ack.message_id) {
             let position = position(&id);
@@ -203,13 +207,16 @@ impl Acks {
 
     fn forget(&mut self, position: Position) -> Option<Batch> {
         self.grouping.remove_stuck(position);
-        self.batches.remove(&position).inspect(|batch| self.hidden -= u64::from(batch.hidden))
+        let batch = self.batches.remove(&position)?;
+        self.hidden -= u64::from(batch.hidden);
+        Some(batch)
     }
 
     fn reject_hidden(&mut self, position: Position) {
         if let Some(batch) = self.batches.get_mut(&position).filter(|batch| batch.hidden > 0) {
             self.hidden -= u64::from(std::mem::take(&mut batch.hidden));
-            (batch.is_split, batch.has_plain_rejections) = (true, true);
+            batch.is_split = true;
+            batch.has_plain_rejections = true;
             self.rejections.push(only(position, batch.messages, |index| {
                 batch.is_hidden(index) && !batch.is_stand_in(index)
             }));
@@ -246,7 +253,8 @@ impl Acks {
     /// Returns whether the client may be unable to complete a batch unless this individual acknowledgement does. See
     /// [`Grouping`].
     fn may_be_stuck(&mut self, id: &MessageIdData) -> bool {
-        let (numberings, merges) = (self.numberings(position(id)), self.forms.client.merges_index_acks());
+        let numberings = self.numberings(position(id));
+        let merges = self.forms.client.merges_index_acks();
         let batch = self.batches.get_mut(&position(id));
         match batch.filter(|_| merges && numberings.may_be_rewritten()) {
             None => false,
@@ -276,7 +284,8 @@ impl Acks {
         if batch.is_masked && unacked.is_empty() {
             self.first_completed.get_or_insert(position);
         }
-        (batch.stand_ins, batch.has_plain_rejections) = (Vec::new(), true);
+        batch.stand_ins = Vec::new();
+        batch.has_plain_rejections = true;
         batch.unacked = Indexes::Only(unacked.as_slice().into());
         Some(batch.id(position, unacked))
     }

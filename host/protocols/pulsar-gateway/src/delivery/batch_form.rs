@@ -148,7 +148,8 @@ impl FormChooser {
         if ack.message_id.iter().any(|id| !id.ack_set.is_empty()) {
             let is_transactional = ack.txnid_most_bits.is_some();
             *(if is_transactional { &mut self.has_transactions } else { &mut self.has_index_acks }) = true;
-            (self.unanswered, self.resend) = (None, None);
+            self.unanswered = None;
+            self.resend = None;
             match self.client.masking {
                 Masking::ByDefault => self.mark(Mark::IndexAcks),
                 Masking::WithIndexAcks if is_transactional => self.mark(Mark::Transactions),
@@ -156,7 +157,10 @@ impl FormChooser {
                 _ => {}
             }
         } else if self.resend.is_some_and(names) {
-            (self.unanswered, self.resend, self.is_assumed, self.has_fallen_back) = (None, None, false, true);
+            self.unanswered = None;
+            self.resend = None;
+            self.is_assumed = false;
+            self.has_fallen_back = true;
             self.mark(Mark::NoIndexAcks);
         } else if let (AckType::Cumulative, [id]) = (ack.ack_type(), &ack.message_id[..]) {
             // It completes the earlier masked batches.
@@ -177,7 +181,8 @@ impl FormChooser {
     pub(crate) fn start_resend(&mut self, now: Instant) -> Option<Delivery> {
         self.resend_due().filter(|due| *due <= now)?;
         let (delivery, _) = self.unanswered.take()?;
-        (self.resend, self.resend_delay) = (Some(delivery.entry.position()), self.resend_delay * 2);
+        self.resend = Some(delivery.entry.position());
+        self.resend_delay *= 2;
         Some(delivery)
     }
 

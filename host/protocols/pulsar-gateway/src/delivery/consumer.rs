@@ -292,7 +292,8 @@ impl Consumer {
             acks.grouping = Grouping::after_subscribe(Instant::now());
         }
         Filtered::new(
-            (self.serial, self.client),
+            self.serial,
+            self.client,
             evaluator,
             acks,
             rules,

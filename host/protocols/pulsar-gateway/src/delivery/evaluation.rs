@@ -175,7 +175,8 @@ impl Evaluator {
             }
             None => Arc::default(),
         };
-        let (mut context, purpose) = (self.context(properties), work.purpose);
+        let mut context = self.context(properties);
+        let purpose = work.purpose;
         let mut lacks_version = false;
         if chain.reads().iter().any(Field::is_schema_field) {
             let fetched = self.fetch_schemas(&mut work, &chain).await?;
@@ -183,18 +184,23 @@ impl Evaluator {
             context.schemas = Arc::new(fetched.schemas);
         }
         let begin = {
-            let (this, context, chain) = (Arc::clone(&self), context.clone(), chain.clone());
+            let this = Arc::clone(&self);
+            let context = context.clone();
+            let chain = chain.clone();
             move |worker: &mut Worker| this.begin(worker, &context, &chain, work)
         };
         // Only now, so that no slot is held while the cluster is asked.
         if let Some(schedule) = &mut schedule {
             schedule.before_evaluation(Some(&chain)).await;
         }
-        let (workers, is_scan) = (&self.gateway.workers, schedule.as_ref().is_none_or(|it| it.is_busy()));
+        let workers = &self.gateway.workers;
+        let is_scan = schedule.as_ref().is_none_or(|schedule| schedule.is_busy());
         let job = workers.submit(is_scan, &chain, begin).await;
         let (mut batch, probe_has_verdict) = job.wait_or_abandon(&chain).await??;
         while batch.has_partial_entry() {
-            let (this, context, pinned) = (Arc::clone(&self), context.clone(), chain.clone());
+            let this = Arc::clone(&self);
+            let context = context.clone();
+            let pinned = chain.clone();
             let resume = move |worker: &mut Worker| {
                 this.subscription.evaluator.resume(worker, &context, purpose, &pinned, batch)
             };
@@ -262,7 +268,8 @@ impl Evaluator {
         let evaluator = &self.subscription.evaluator;
         let probe = work.probe.and_then(|task| self.prepare(task, chain).ok());
         let probe_has_verdict = probe.is_some_and(|probe| evaluator.probe(worker, context, chain, &probe));
-        let (mut tasks, mut decided) = (Vec::with_capacity(work.tasks.len()), Vec::new());
+        let mut tasks = Vec::with_capacity(work.tasks.len());
+        let mut decided = Vec::new();
         for task in work.tasks {
             match self.prepare(task, chain) {
                 Ok(task) => tasks.push(task),
@@ -279,7 +286,8 @@ impl Evaluator {
         task.target.consumer = Some(self.consumer.clone());
         let open = |bytes: &Bytes| Entry::parse(bytes).and_then(|entry| entry.open(MAX_UNCOMPRESSED_SIZE));
         if task.messages > MAX_UNCHECKED_MESSAGES && !open(&task.bytes).is_ok_and(|batch| batch.is_batch()) {
-            (task.messages, task.action) = (1, TaskAction::Evaluate(Indexes::All));
+            task.messages = 1;
+            task.action = TaskAction::Evaluate(Indexes::All);
         }
         if !chain.reads().contains(&Field::Payload) {
             task.chunks = FollowingChunks::None;

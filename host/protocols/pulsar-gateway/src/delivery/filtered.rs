@@ -101,7 +101,8 @@ pub(crate) enum ConsumerEvent {
 impl Filtered {
     /// `permits` are those that the broker already has.
     pub(crate) fn new(
-        (serial, client): (u64, ClientKind),
+        serial: u64,
+        client: ClientKind,
         evaluator: Evaluator,
         acks: Acks,
         rules: Rules,
@@ -151,7 +152,7 @@ impl Filtered {
     /// Prepares for a redelivery of these entries, or without any, of all.
     pub(crate) fn redeliver(&mut self, positions: &[Position]) {
         if self.acks.forms.client.is_java
-            && self.acks.first_completed.is_some_and(|it| positions.contains(&it))
+            && self.acks.first_completed.is_some_and(|first| positions.contains(&first))
         {
             self.evaluator.subscription.warn(advice::ACK_TIMEOUT);
         }
@@ -203,7 +204,9 @@ impl Filtered {
         }
         self.last_entry =
             Some(position(&response.last_message_id)).filter(|last| last.entry.cast_signed() >= 0);
-        self.last_entry.inspect(|last| self.evaluator.topic.record_end(*last));
+        if let Some(last) = self.last_entry {
+            self.evaluator.topic.record_end(last);
+        }
     }
 
     pub(crate) fn handle(&mut self, event: ConsumerEvent) {
@@ -213,7 +216,8 @@ impl Filtered {
                     self.notice_changes(Instant::now());
                     self.revision = Some(revision);
                 }
-                (self.is_busy, self.schedule) = (schedule.is_busy(), Some(schedule));
+                self.is_busy = schedule.is_busy();
+                self.schedule = Some(schedule);
                 self.queue.evaluated(evaluated, Instant::now());
             }
             ConsumerEvent::Published(result) => self.queue.published(result, Instant::now()),
@@ -282,7 +286,8 @@ impl Filtered {
         self.queue.retry_now(now);
         self.revision = None;
         self.restarts += 1;
-        (self.tail, self.searched) = (None, None);
+        self.tail = None;
+        self.searched = None;
         self.prepare_for_tables();
     }
 
@@ -295,15 +300,16 @@ impl Filtered {
 
     /// Returns a job that adds a mark to the subscription's record.
     pub(crate) fn record(&self, mark: Mark) -> impl Future<Output = ()> + use<> {
-        let (gateway, subscription) =
-            (Arc::clone(&self.evaluator.gateway), Arc::clone(&self.evaluator.subscription));
+        let gateway = Arc::clone(&self.evaluator.gateway);
+        let subscription = Arc::clone(&self.evaluator.subscription);
         async move { gateway.records.mark(&subscription.topic, &subscription.name, mark).await }
     }
 
     /// Starts the jobs and sends the frames that are due. `event` wraps the result of a job.
     pub(crate) fn advance<E: Send + 'static>(
         &mut self,
-        (to_client, to_broker): (&mut Outbound, &mut Outbound),
+        to_client: &mut Outbound,
+        to_broker: &mut Outbound,
         credentials: &Credentials,
         jobs: &mut JoinSet<E>,
         event: impl Fn(ConsumerEvent) -> E + Copy + Send + Sync + 'static,
@@ -313,7 +319,8 @@ impl Filtered {
         self.account();
         self.request_redeliveries(to_broker, now);
         if let Some(work) = self.queue.work(now) {
-            let (evaluator, chain) = (Arc::clone(&self.evaluator), self.chain.clone());
+            let evaluator = Arc::clone(&self.evaluator);
+            let chain = self.chain.clone();
             let mut schedule = self.schedule.take().expect("the queue has one evaluation at a time");
             jobs.spawn(async move {
                 event(ConsumerEvent::Evaluated(evaluator.deliver(chain, work, &mut schedule).await, schedule))
@@ -408,8 +415,8 @@ impl Filtered {
     }
 
     fn redelivery(&self, positions: &[Position]) -> CommandRedeliverUnacknowledgedMessages {
-        let (consumer_id, message_ids) =
-            (self.evaluator.consumer.0, positions.iter().copied().map(whole).collect());
+        let consumer_id = self.evaluator.consumer.0;
+        let message_ids = positions.iter().copied().map(whole).collect();
         CommandRedeliverUnacknowledgedMessages { consumer_id, message_ids, consumer_epoch: None }
     }
 
@@ -419,13 +426,15 @@ impl Filtered {
         letters: Vec<DeadLetters>,
         credentials: &Credentials,
     ) -> impl Future<Output = Result<(), String>> + use<> {
-        let (evaluator, has_quarantine) = (Arc::clone(&self.evaluator), self.rules.has_quarantine);
+        let evaluator = Arc::clone(&self.evaluator);
+        let has_quarantine = self.rules.has_quarantine;
         // A client that chooses the filter also chooses what fails, so it must not borrow the gateway's rights.
         let has_own_filter = self.chain.as_ref().is_some_and(|chain| chain.consumer_filter().is_some());
         let client = has_own_filter.then(|| credentials.clone());
         async move {
             let Evaluator { gateway, subscription: shared, .. } = &*evaluator;
-            let (topic, subscription) = (&shared.topic, &*shared.name);
+            let topic = &shared.topic;
+            let subscription = &*shared.name;
             let messages: usize = letters.iter().map(|letters| letters.messages.len()).sum();
             if !has_quarantine {
                 let Position { ledger, entry } = letters[0].entry.position();
@@ -472,7 +481,8 @@ impl Filtered {
             return None;
         }
         self.running.index_acks = true;
-        let (evaluator, credentials) = (Arc::clone(&self.evaluator), credentials.clone());
+        let evaluator = Arc::clone(&self.evaluator);
+        let credentials = credentials.clone();
         Some(async move {
             let Evaluator { gateway, subscription, index_acks, .. } = &*evaluator;
             let subscription = (&subscription.topic, &*subscription.name);
@@ -505,7 +515,8 @@ impl Filtered {
     }
 
     fn answer_broker(&mut self, to_broker: &mut Outbound, now: Instant) {
-        let (consumer_id, mut output) = (self.evaluator.consumer.0, self.queue.output(now));
+        let consumer_id = self.evaluator.consumer.0;
+        let mut output = self.queue.output(now);
         output.rejected.append(&mut self.acks.take_rejections());
         for rejected in output.rejected.chunks(MAX_IDS) {
             to_broker.send(individual(consumer_id, rejected.to_vec()));

@@ -314,7 +314,10 @@ impl Queue {
 
     /// Applies the result of the last [`work`](Self::work).
     pub(crate) fn evaluated(&mut self, mut evaluated: Evaluated, now: Instant) {
-        self.pause = evaluated.pause.inspect(|pause| self.resume_at = now + pause.delay);
+        self.pause = evaluated.pause;
+        if let Some(pause) = &self.pause {
+            self.resume_at = now + pause.delay;
+        }
         self.traits = evaluated.traits.unwrap_or(self.traits);
         let mut unfinished: BTreeSet<u64> = self.evaluating.drain(..).collect();
         if self.traits.pauses {
@@ -343,7 +346,9 @@ impl Queue {
 
     /// Ends the pause and all backoffs, because the filters have changed.
     pub(crate) fn retry_now(&mut self, now: Instant) {
-        (self.resume_at, self.failures.latest_verdict, self.failures.witness) = (now, None, None);
+        self.resume_at = now;
+        self.failures.latest_verdict = None;
+        self.failures.witness = None;
         for id in self.timers.iter().map(|(_, id)| *id).collect::<Vec<_>>() {
             self.set_stage(id, Stage::Recheck(now));
         }
@@ -360,7 +365,8 @@ impl Queue {
         {
             let delivery = first.remove();
             self.permits.delivered(permits);
-            (self.queued, self.bytes) = (self.queued - delivery.permits(), self.bytes - delivery.memory());
+            self.queued -= delivery.permits();
+            self.bytes -= delivery.memory();
         }
     }
 
@@ -370,7 +376,8 @@ impl Queue {
         self.open_messages.tick(now, self.permits.may_receive() && !self.has_discarded);
         self.output.rewinds = self.rewinds.deadline.take_if(|deadline| *deadline <= now).is_some();
         if self.permits.has_scanned_ahead && self.lacks_entries() {
-            self.grace.get_or_insert(Some(now + RECONNECT_GRACE)).take_if(|end| *end <= now);
+            let end = self.grace.unwrap_or(Some(now + RECONNECT_GRACE));
+            self.grace = Some(end.filter(|end| now < *end));
         }
         std::mem::take(&mut self.output)
     }
@@ -433,7 +440,8 @@ impl Queue {
     fn hold(&mut self, held: Held) -> u64 {
         let id = self.next_id;
         self.next_id += 1;
-        (self.queued, self.bytes) = (self.queued + i64::from(held.queued), self.bytes + held.entry.memory());
+        self.queued += i64::from(held.queued);
+        self.bytes += held.entry.memory();
         self.held.insert(id, held);
         id
     }
@@ -539,12 +547,15 @@ impl Queue {
         }
         let mut delay = held.wait(waits, &self.rules.retry, now);
         // A message that fails only together with the others would otherwise pass each retry, forever.
-        held.waiting.values_mut().for_each(|it| it.is_exhausted |= was_assembled && it.cause.is_final());
+        for waiting in held.waiting.values_mut() {
+            waiting.is_exhausted |= was_assembled && waiting.cause.is_final();
+        }
         if waits.is_empty() {
             return self.finish(id, None);
         }
         if stops && held.waiting.values().any(Waiting::has_failed) {
-            (held.treatment, held.accepted) = (Treatment::Stop, Vec::new());
+            held.treatment = Treatment::Stop;
+            held.accepted = Vec::new();
         } else if self.rules.dispatch == Dispatch::Shared
             && self.traits.is_per_attempt
             && held.is_rescheduled()
@@ -588,7 +599,8 @@ impl Queue {
             let outbound =
                 outbound.take().or_else(|| chunk().accept(clearance).outbound).expect("it has been accepted");
             let delivery = Delivery::new(entry, &outbound, self.rules.consumer_id, form);
-            (self.queued, self.bytes) = (self.queued + delivery.permits(), self.bytes + delivery.memory());
+            self.queued += delivery.permits();
+            self.bytes += delivery.memory();
             self.permits.decided(delivery.entry.charged(), delivery.permits());
             self.ready.insert(id, delivery);
         }
@@ -612,8 +624,8 @@ impl Queue {
             if let Some(due) = held.stage.due() {
                 self.timers.remove(&(due, id));
             }
-            (self.queued, self.bytes) =
-                (self.queued - i64::from(held.queued), self.bytes - held.entry.memory());
+            self.queued -= i64::from(held.queued);
+            self.bytes -= held.entry.memory();
             Some((id, held.entry))
         };
         std::iter::once(first).chain(chunks).filter_map(remove).collect()

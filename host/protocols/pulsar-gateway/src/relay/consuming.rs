@@ -149,8 +149,13 @@ impl Relay {
                 continue;
             };
             let event = move |event| Event { consumer: Some((id, serial, event)), ..Event::default() };
-            let outbound = (&mut self.to_client, &mut self.to_broker);
-            filtered.advance(outbound, &self.login.credentials, &mut self.jobs, event);
+            filtered.advance(
+                &mut self.to_client,
+                &mut self.to_broker,
+                &self.login.credentials,
+                &mut self.jobs,
+                event,
+            );
             waiting.extend(filtered.wants_positions().then_some((id, serial)));
             if filtered.queue.must_reconnect() {
                 let reason = "a consumer needs its entries again: it exceeded its memory while it waited, or the \

@@ -39,16 +39,18 @@ impl Evaluator {
             paused => return Ok(paused),
         };
         let is_orderly = batch.dispositions.iter().any(Disposition::is_undecided) && is_orderly.await;
-        let pauses = |it: &Disposition| chain.on_failure() == OnFailure::Pause && it.failure().is_some();
+        let pauses =
+            |outcome: &Disposition| chain.on_failure() == OnFailure::Pause && outcome.failure().is_some();
         let waits =
             batch.dispositions.iter().any(Disposition::is_temporary) && (is_orderly || !has_retries.await);
-        let stops = |it: &Disposition| {
-            pauses(it) || (is_orderly && it.is_undecided()) || (waits && it.is_temporary())
+        let stops = |outcome: &Disposition| {
+            pauses(outcome) || (is_orderly && outcome.is_undecided()) || (waits && outcome.is_temporary())
         };
         match batch.dispositions.iter().position(stops) {
             None => {}
             Some(0) => {
-                let (head, message) = (&batch.dispositions[0], first.clone());
+                let head = &batch.dispositions[0];
+                let message = first.clone();
                 let cause = head.failure().unwrap_or_else(|| "the filter rescheduled the message".to_owned());
                 if pauses(head) {
                     return Ok(Err(stopped.stop(first, PauseReason::Stopped { message, cause })));

@@ -38,7 +38,8 @@ impl DispatchState {
     }
 
     fn acknowledge_one(&mut self, consumer_id: u64, kind: AckKind, ack: &Ack) {
-        let (id, is_whole) = (ack.position, is_whole(ack));
+        let id = ack.position;
+        let is_whole = is_whole(ack);
         let Some(consumer) = self.consumers.get_mut(consumer_id) else { return };
         consumer.acks_by_index |= !is_whole;
         let Some((part, open)) = self.parts.find(id).and_then(|part| Some((part, self.parts.get(part)?)))
@@ -149,7 +150,8 @@ impl DispatchState {
         let remaining: Arc<[u32]> = open.unacked.iter(open.messages).filter(is_unacked).collect();
         let completed: Vec<WaitingMessage> =
             open.waiting.extract_if(.., |waiting| !is_unacked(&waiting.index)).collect();
-        let (acked_count, state) = (open.unacked_count() - remaining.len() as u64, open.state);
+        let acked_count = open.unacked_count() - remaining.len() as u64;
+        let state = open.state;
         if acked_count == 0 && completed.is_empty() {
             return;
         }

@@ -103,7 +103,13 @@ impl DispatchState {
 
     /// Ends the halt if its part has been skipped or acknowledged, or has expired.
     pub(super) fn end_obsolete_halt(&mut self) {
-        self.halt.take_if(|halt| !self.parts.contains(halt.part) && !self.read.is_unread(halt.part.position));
+        if self
+            .halt
+            .as_ref()
+            .is_some_and(|halt| !self.parts.contains(halt.part) && !self.read.is_unread(halt.part.position))
+        {
+            self.halt = None;
+        }
     }
 
     /// Returns whether a halt keeps an open part from being read now.

@@ -47,7 +47,9 @@ impl DispatchState {
 
     fn apply_one(&mut self, result: TaskResult, reservation: &mut Reservation, now: Instant) {
         let part = result.tag.part;
-        self.halt.take_if(|halt| halt.part == part);
+        if self.halt.as_ref().is_some_and(|halt| halt.part == part) {
+            self.halt = None;
+        }
         if !result.waits.is_empty() {
             self.history.record_held_back(&mut self.version);
         }
@@ -109,7 +111,8 @@ impl DispatchState {
 
     /// Advances the frontier to a newly read entry, and opens the entry unless it is complete.
     fn open_new(&mut self, result: &TaskResult) {
-        let (part, position) = (result.tag.part, result.tag.part.position);
+        let part = result.tag.part;
+        let position = result.tag.part.position;
         self.read.advance_to(Some(position));
         // Rejected entries are not tracked, because a filter may reject nearly all.
         let is_rejected = result.is_rejected() && self.keys.is_none() && !self.chunks.is_chunk(position);
@@ -142,9 +145,10 @@ impl DispatchState {
         before.sort_unstable_by_key(|waiting| waiting.index);
         let mut after: Vec<WaitingMessage> =
             before.iter().filter(|message| !evaluated.contains(message.index)).copied().collect();
-        let (not_evaluated, now_millis) = (after.len(), clock::now());
-        let (messages, may_wait_forever) =
-            (open.messages, result.only_for_consumer.is_some() || self.evidence.pauses);
+        let not_evaluated = after.len();
+        let now_millis = clock::now();
+        let messages = open.messages;
+        let may_wait_forever = result.only_for_consumer.is_some() || self.evidence.pauses;
         let mut has_quarantined = false;
         for (index, wait) in &result.waits {
             let previous =
@@ -155,8 +159,8 @@ impl DispatchState {
                 // indefinitely. The policy `pause` skips no message.
                 waiting.attempts = self.limits.retry.below_limit(waiting.attempts);
                 if try_next_consumer {
-                    (waiting.until, waiting.attempts) =
-                        (now, previous.map_or(0, |previous| previous.attempts));
+                    waiting.until = now;
+                    waiting.attempts = previous.map_or(0, |previous| previous.attempts);
                 }
             }
             let withheld_before = previous.is_some_and(|previous| previous.was_withheld);
@@ -227,7 +231,9 @@ impl DispatchState {
     fn withdraw_later_chunks(&mut self, part: Part) {
         let is_prepared = |other: &Part| *other > part && self.parts.prepared().contains_key(other);
         let later: Vec<Part> = self.chunks.other_chunks(part).filter(is_prepared).collect();
-        later.into_iter().for_each(|other| self.set_state(other, PartState::Ready));
+        for other in later {
+            self.set_state(other, PartState::Ready);
+        }
     }
 
     /// Makes the later chunks due if `part` has been evaluated again, possibly early, and no longer waits.
@@ -238,7 +244,9 @@ impl DispatchState {
         let later: Vec<Part> = self.chunks.other_chunks(part).filter(|other| *other > part).collect();
         for other in later {
             if let Some(open @ OpenPart { state: PartState::Waiting(_), .. }) = self.parts.get_mut(other) {
-                open.waiting.iter_mut().for_each(|waiting| waiting.until = now);
+                for waiting in &mut open.waiting {
+                    waiting.until = now;
+                }
                 self.set_state(other, PartState::Ready);
             }
         }

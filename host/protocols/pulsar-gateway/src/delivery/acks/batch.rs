@@ -47,8 +47,9 @@ pub(super) struct Batch {
 impl Batch {
     /// `previous` is the delivery that this one replaces.
     pub(super) fn new(delivery: &Delivery, previous: Option<Self>) -> Self {
-        let (messages, offered, shown) =
-            (delivery.entry.messages, delivery.entry.unacked(), delivery.shown());
+        let messages = delivery.entry.messages;
+        let offered = delivery.entry.unacked();
+        let shown = delivery.shown();
         let is_first_delivery = previous.is_none();
         // A broker that offers the whole batch again has ignored them.
         let has_plain_rejections =
@@ -67,7 +68,8 @@ impl Batch {
             0 => carrier.filter(|(message, _)| !offered.contains(*message)),
             _ => shown.stored_index(0).map(|first| (first, offered.clone())),
         };
-        let (accepted, unacked) = (delivery.accepted.clone(), Indexes::All);
+        let accepted = delivery.accepted.clone();
+        let unacked = Indexes::All;
         Self {
             messages,
             offered,

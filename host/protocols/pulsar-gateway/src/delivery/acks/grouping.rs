@@ -52,7 +52,9 @@ impl Grouping {
 
     /// Advances the time, and returns the batches to deliver again.
     pub(crate) fn tick(&mut self, now: Instant) -> BTreeSet<Position> {
-        self.flushed_at.take_if(|at| *at <= now);
+        if self.flushed_at.as_ref().is_some_and(|at| *at <= now) {
+            self.flushed_at = None;
+        }
         if self.return_at.is_none_or(|at| now < at) {
             return BTreeSet::new();
         }

@@ -60,7 +60,9 @@ impl OpenMessages {
     /// Advances the time. It counts towards the timeout only while the broker has permits.
     pub(super) fn tick(&mut self, now: Instant, has_permits: bool) {
         if let Some((before, true)) = self.ticked.replace((now, has_permits)) {
-            self.open.values_mut().for_each(|open| open.waited += now - before.max(open.since));
+            for open in self.open.values_mut() {
+                open.waited += now - before.max(open.since);
+            }
         }
     }
 

@@ -114,7 +114,8 @@ impl Queue {
 
     /// Applies the result of publishing the last [`dead_letters`](Self::dead_letters).
     pub(crate) fn published(&mut self, result: Result<(), String>, now: Instant) {
-        (self.failures.awaits_publish, self.failures.publish_error) = (false, result.err());
+        self.failures.awaits_publish = false;
+        self.failures.publish_error = result.err();
         for id in self.waiting_in(Stage::Publishing) {
             if self.failures.publish_error.is_some() {
                 self.set_stage(id, Stage::Recheck(now + self.rules.retry.max_delay().min(MAX_PUBLISH_DELAY)));
@@ -229,7 +230,14 @@ impl Queue {
     /// Gives up on the entries that have used their attempts, and on final failures.
     pub(super) fn give_up(&mut self) {
         if let Some(oldest) = self.held.values().next() {
-            self.failures.witness.take_if(|witness| witness.entry.position() < oldest.entry.position());
+            if self
+                .failures
+                .witness
+                .as_ref()
+                .is_some_and(|witness| witness.entry.position() < oldest.entry.position())
+            {
+                self.failures.witness = None;
+            }
         }
         let is_hopeless = |id: &u64| {
             let held = &self.held[id];

@@ -168,7 +168,8 @@ impl Received {
 
 impl Held {
     pub(super) fn new(entry: Received, form: Form) -> Self {
-        let (queued, waiting) = (entry.charged(), BTreeMap::new());
+        let queued = entry.charged();
+        let waiting = BTreeMap::new();
         Self {
             entry,
             form,
@@ -190,7 +191,8 @@ impl Held {
         policy: &RetryPolicy<'_>,
         now: Instant,
     ) -> Duration {
-        let (before, mut longest) = (std::mem::take(&mut self.waiting), Duration::ZERO);
+        let before = std::mem::take(&mut self.waiting);
+        let mut longest = Duration::ZERO;
         for (index, reason) in waits {
             let cause = WithholdCause::for_quarantine(reason).unwrap_or(WithholdCause::NotEvaluated);
             let retry_cause = match reason {

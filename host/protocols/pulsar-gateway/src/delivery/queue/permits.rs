@@ -73,7 +73,8 @@ impl Queue {
     /// Returns what to ask the broker for. While memory is short, that is one message at a time.
     pub(super) fn demand(&self) -> Demand {
         let window = self.rules.max_bytes / WINDOW_DIVISOR;
-        let (active, is_stalled) = (self.bytes - self.waiting_bytes(), self.is_stalled());
+        let active = self.bytes - self.waiting_bytes();
+        let is_stalled = self.is_stalled();
         // What was read too far ahead is discarded, and only a persistent topic sends it again.
         let scans_ahead = self.rules.dispatch == Dispatch::Single
             && self.rules.is_persistent
@@ -155,9 +156,11 @@ impl Permits {
 
     /// Records the verdicts on an entry for which the broker has charged `permits`.
     pub(super) fn decided(&mut self, permits: u32, accepted: i64) {
-        (self.decided, self.accepted) = (self.decided + i64::from(permits), self.accepted + accepted);
+        self.decided += i64::from(permits);
+        self.accepted += accepted;
         if self.accepted >= 32 || self.decided >= PASS_RATE_WINDOW {
-            (self.decided, self.accepted) = (self.decided / 2, self.accepted / 2);
+            self.decided /= 2;
+            self.accepted /= 2;
         }
     }
 
@@ -167,7 +170,8 @@ impl Permits {
         self.entry_messages = i64::from(permits).max(self.entry_messages * 7 / 8);
         let size = bytes.div_ceil(permits as usize);
         let decayed = if self.is_measured { self.message_bytes - self.message_bytes / 8 } else { 0 };
-        (self.message_bytes, self.is_measured) = (size.max(decayed), true);
+        self.message_bytes = size.max(decayed);
+        self.is_measured = true;
     }
 
     /// Returns whether the client can take another entry.

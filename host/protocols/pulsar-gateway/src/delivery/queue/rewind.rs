@@ -60,7 +60,8 @@ impl Queue {
             return true;
         }
         if self.rewinds.latest.replace(position).is_some_and(|latest| position <= latest) {
-            (self.rewinds.is_awaited, self.rewinds.deadline) = (false, None);
+            self.rewinds.is_awaited = false;
+            self.rewinds.deadline = None;
             self.drop_all();
         } else if self.rewinds.is_awaited {
             self.rewinds.deadline.get_or_insert(now + REWIND_TIMEOUT);
@@ -71,7 +72,8 @@ impl Queue {
     /// Drops all entries, and those that still arrive, so that the consumer [must reconnect](Self::must_reconnect).
     pub(super) fn discard_all(&mut self) {
         self.drop_all();
-        (self.has_discarded, self.pause) = (true, None);
+        self.has_discarded = true;
+        self.pause = None;
     }
 
     fn drop_all(&mut self) {
@@ -100,7 +102,8 @@ impl Queue {
         for (_, ready) in
             self.ready.extract_if(.., |_, ready| is_dropped(ready.entry.position(), ready.entry.is_chunk()))
         {
-            (self.queued, self.bytes) = (self.queued - ready.permits(), self.bytes - ready.memory());
+            self.queued -= ready.permits();
+            self.bytes -= ready.memory();
         }
     }
 }
