@@ -29,8 +29,8 @@ def main(arguments: argparse.Namespace) -> bool:
                 except StepError as error:
                     stage.problems += [str(error), *(weir.log.read_text()[-3000:] for weir in stage.weirs)]
                 stage.problems += [problem for traffic in stage.traffic for problem in traffic.problems()]
-                sent = sum(len(it.allowed) for it in stage.traffic)
-                delivered = sum(len(it.received) for it in stage.traffic)
+                sent = stage.sent + sum(len(it.allowed) for it in stage.traffic)
+                delivered = stage.delivered + sum(len(it.received) for it in stage.traffic)
                 result = f"{sent} messages, {delivered} deliveries, {time.monotonic() - start:.0f} s"
                 print(
                     f"{'FAILED' if stage.problems else 'ok'} --only {name} --seed {seed}: {result}",
@@ -47,6 +47,8 @@ add_arguments(parser)
 parser.add_argument("--only", default="", help="a regular expression for the names of scenarios")
 parser.add_argument("--seed", type=int, default=1, help="the first seed")
 parser.add_argument("--seeds", type=int, default=1, help="the number of seeds")
-parser.add_argument("--previous", help="the binary of release 5917f951, from which gateway-roll upgrades")
+parser.add_argument(
+    "--previous", help="the binary to upgrade from: release b5f3e8a4, or for gateway-roll also 5917f951"
+)
 # The client's listener threads must not call into an interpreter that is shutting down.
 os._exit(0 if main(parser.parse_args()) else 1)

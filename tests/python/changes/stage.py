@@ -26,12 +26,15 @@ class Stage(contextlib.ExitStack):
         self.store = pathlib.Path(self.enter_context(tempfile.TemporaryDirectory()))
         self.weirs: list[Weir] = []
         self.traffic: list[Traffic] = []
+        # The counts of messages that are not part of `traffic`.
+        self.sent = self.delivered = 0
         self.problems: list[str] = []
 
-    def start(self, count: int, binary: str | None = None) -> list[Weir]:
+    def start(self, count: int, binary: str | None = None, extra_settings: tuple[str, ...] = ()) -> list[Weir]:
         """Starts gateways if there is a cluster, and otherwise embedded brokers. Several share their state."""
         settings = [f"gateway.state={self.store}"] if count > 1 else []
         settings = self.cluster.gateway_settings(self.store) if self.cluster else settings
+        settings += extra_settings
         for _ in range(count):
             plugins = [self.operator.guests / "late-flights.so"]
             self.weirs.append(Weir(binary or self.arguments.weir, [*settings, "storage.sync=false"], plugins))
