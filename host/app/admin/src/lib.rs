@@ -8,6 +8,7 @@
 //! maps errors to status codes, and `http::permissions` says who may call each route.
 
 mod backend;
+mod blocking;
 mod console;
 mod http;
 mod metrics;
@@ -178,7 +179,7 @@ impl Admin {
     /// Applies what other instances have just changed.
     async fn refresh(&self) -> errors::ApiResult<()> {
         let Some(state) = self.shared_state.clone() else { return Ok(()) };
-        extensions::blocking(self, move |_| state.refresh()).await?.map_err(ApiError::internal)
+        blocking::blocking(self, move |_| state.refresh()).await?.map_err(ApiError::internal)
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use weir_filter::{Binding, FilterRef};
-pub use weir_filter::{owner_of, tenant_of_target as tenant_of};
+pub(crate) use weir_filter::{owner_of, tenant_of_target as tenant_of};
 use weir_types::ClassName;
 
 use crate::error::{ErrorKind, PlanError, PlanResult};

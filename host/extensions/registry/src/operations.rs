@@ -1,4 +1,5 @@
-//! The operations of the registry. An operation edits a `draft`, and only a `transaction` writes.
+//! The operations of the registry. An operation edits a `draft`, and only a `transaction` writes. What is not stored,
+//! such as a built-in or the last error, is swapped in directly.
 //!
 //! An operation loads, configures and checks without a lock. If the state has changed by the time its draft is committed,
 //! it runs again. A request is committed by whoever implements [`ClassRequests`](crate::ClassRequests), and a change that

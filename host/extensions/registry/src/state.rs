@@ -5,10 +5,10 @@ use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use arc_swap::{ArcSwap, Guard};
-use parking_lot::{Mutex, MutexGuard, RwLock};
+use parking_lot::{Mutex, MutexGuard, ReentrantMutex, ReentrantMutexGuard, RwLock};
 use serde_json::Value;
 use tracing::error;
 use weir_types::{ClassName, Key, Kind, Scope};
@@ -30,6 +30,9 @@ use crate::trial::EndTrial;
 use crate::trial_policy::TrialPolicy;
 use crate::version::Version;
 use crate::version_metrics::VersionMetrics;
+
+/// Time for which a change waits for one that has precedence, and may be stuck in a constructor.
+const PRECEDENCE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How a class is currently used.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,6 +65,7 @@ pub(crate) struct State {
     pub totals: VersionMetrics,
     /// Never held across a call into an extension.
     writer: Mutex<WriterState>,
+    precedence: ReentrantMutex<()>,
     /// Held exclusively while a transaction swaps the table, the bindings and the lister.
     pub gate: RwLock<()>,
     usage: OnceLock<Box<UsageFn>>,
@@ -140,6 +144,7 @@ impl State {
             trials: TrialPolicy::new(options, end_trial),
             totals: VersionMetrics::default(),
             writer: Mutex::new(WriterState { configs, files, crashes: Crashes::default() }),
+            precedence: ReentrantMutex::default(),
             gate: RwLock::default(),
             usage: OnceLock::new(),
             outliner: OnceLock::new(),
@@ -152,6 +157,14 @@ impl State {
 
     pub(crate) fn lock(&self) -> Writer<'_> {
         Writer { state: self, guard: self.writer.lock() }
+    }
+
+    /// Keeps other threads from beginning a transaction, for a limited time. Correctness does not depend on it.
+    pub(crate) fn take_precedence(&self) -> Option<ReentrantMutexGuard<'_, ()>> {
+        let guard = self.precedence.try_lock_for(PRECEDENCE_TIMEOUT);
+        // Wait for the transaction that has begun already.
+        drop(self.lock());
+        guard
     }
 
     /// Returns the loader, or the error for a registry that accepts no artifacts.

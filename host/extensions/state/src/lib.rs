@@ -17,6 +17,7 @@
 //! | `generations` | Finding the newest generation, and writing the next |
 //! | `artifacts`, `tables`, `instances`, `notices` | Those four folders |
 //! | `setup`, `peers`, `status` | What instances compare, and what follows for readiness and warnings |
+//! | `stores` | The choice between the store and the data directory, for all that follows |
 //! | `facts`, `outbox`, `gaps`, `records`, `forget` | The [`Records`] of subscriptions, and their deletion |
 //! | `property_log` | The [`PropertyLog`] |
 //! | `claims` | Values that the first writer decides, such as the ports of RocketMQ brokers |

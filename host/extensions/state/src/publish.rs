@@ -48,15 +48,14 @@ impl SharedStore for Replica {
         }
         tables::delete(&self.bucket, classes.stale_contents());
         applied.written = stored.generation;
-        if proposal.changes_one_class() {
-            proposal.classes.activate_stored();
-        }
-        self.apply_locked(&mut applied, stored).map_err(|error| {
-            io::Error::other(format!(
+        let is_active = proposal.changes_one_class() && proposal.classes.activate_stored()?;
+        match self.apply_locked(&mut applied, stored) {
+            Err(error) if !is_active => Err(io::Error::other(format!(
                 "the change was stored, but is not active on this instance yet: {error}"
-            ))
-        })?;
-        Ok(true)
+            ))),
+            // The next poll reports a failure to follow the changes of others.
+            _ => Ok(true),
+        }
     }
 
     fn outcome(&self, id: CommitId) -> io::Result<Outcome> {

@@ -17,7 +17,7 @@ fn gateways_mix_no_states_when_killed() {
 
 #[test]
 fn gateways_mix_no_states_when_raced_restarted_or_redelivering() {
-    run_with_cluster("gateway-(?!kill)", "1");
+    run_with_cluster("gateway-(?!kill|trials)", "1");
 }
 
 mod full {

@@ -3,9 +3,8 @@
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::Value;
-use weir_filter::{Binding, ChainActivity, FilterRef, OnFailure};
+use weir_filter::{Binding, ChainActivity, FilterRef, OnFailure, tenant_of_target as tenant_of};
 use weir_model::VerdictCounts;
-use weir_plan::ownership::tenant_of;
 
 use crate::http::access::Access;
 

@@ -8,12 +8,12 @@ use serde::{Deserialize, Serialize};
 
 use super::chain::ChainView;
 use super::paging::Page;
+use crate::blocking::blocking;
 use crate::http::access::Access;
 use crate::http::errors::ApiResult;
 use crate::http::extractors::QueryParams;
 use crate::http::route_builder::{Api, get};
 use crate::weir::attention::{self, Attention, AttentionKind};
-use crate::weir::extensions::blocking;
 use crate::weir::rocketmq::describe_topic;
 use crate::{Admin, Shared};
 

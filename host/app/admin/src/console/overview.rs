@@ -9,11 +9,12 @@ use weir_filter::chain::add_counts;
 use weir_model::{VerdictCounts, build_label, timestamp};
 use weir_registry::{ExtensionInfo, Registry, RolledBackVersion};
 
+use crate::blocking::blocking;
 use crate::http::access::Access;
 use crate::http::errors::ApiResult;
 use crate::http::route_builder::{Api, get};
 use crate::weir::attention::{self, Attention, AttentionKind};
-use crate::weir::extensions::{blocking, is_for_everyone, missing};
+use crate::weir::extensions::{is_for_everyone, missing};
 use crate::weir::{bindings, status};
 
 const MAX_ITEMS_PER_KIND: usize = 20;

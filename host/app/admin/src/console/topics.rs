@@ -14,12 +14,12 @@ use weir_types::{Mode, NamespaceName, TopicName};
 use super::paging::Page;
 use crate::Admin;
 use crate::backend::TopicActivity;
+use crate::blocking::blocking;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::QueryParams;
 use crate::http::route_builder::{Api, get};
 use crate::pulsar::lookup::require_namespace;
-use crate::weir::extensions::blocking;
 
 /// A namespace with fewer topics is listed again for each request.
 const MIN_CACHED_TOPICS: usize = 10_000;

@@ -12,9 +12,9 @@ use weir_filter::{BindingId, RoleRefusal, StepReport, Stop, Target};
 use weir_model::timestamp;
 use weir_types::TopicName;
 
-use super::extensions::blocking;
 use crate::Admin;
 use crate::backend::Findings;
+use crate::blocking::blocking;
 use crate::http::access::Access;
 use crate::http::errors::ApiResult;
 

@@ -15,10 +15,10 @@ use weir_commit::Recorded;
 use weir_model::AuditRecord;
 use weir_plan::audit::of_class;
 use weir_registry::ClassChange;
-use weir_types::access::Permission;
 use weir_types::TopicName;
+use weir_types::access::Permission;
 
-use super::extensions::blocking;
+use crate::blocking::blocking;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult, check_limit};
 use crate::http::extractors::QueryParams;

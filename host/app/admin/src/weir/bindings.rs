@@ -5,16 +5,14 @@ use axum::http::StatusCode;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use weir_commit::Proposal;
-use weir_filter::{
-    Binding, BindingId, Change, RequiredName, Target, owner_of, revision,
-};
+use weir_filter::{Binding, BindingId, Change, RequiredName, Target, owner_of, revision};
 use weir_model::{BindingChange, BindingDetails};
 use weir_plan::audit;
 use weir_plan::bindings::{BindingRequest, details, overridden, target};
 use weir_types::TopicName;
 
 use super::commit::in_turn;
-use super::extensions::blocking;
+use crate::blocking::blocking;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::{NoBody, QueryParams, RequestBody, from_json};

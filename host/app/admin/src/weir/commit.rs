@@ -6,8 +6,8 @@ use std::sync::Arc;
 use weir_commit::Committer;
 use weir_store::StoreError;
 
-use super::extensions::blocking;
 use crate::Admin;
+use crate::blocking::blocking;
 use crate::http::errors::{ApiError, ApiResult};
 
 /// Runs `work` on a blocking thread, and to its end even if the caller disconnects. Requests take turns, so that those

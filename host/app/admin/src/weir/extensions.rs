@@ -1,7 +1,6 @@
 //! Admin routes to list, register, remove and configure extensions.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use axum::Json;
 use axum::body::Body;
@@ -17,11 +16,12 @@ use weir_types::{ClassName, Scope};
 
 use super::upload::read_upload;
 use super::{audit, bindings};
+use crate::blocking::blocking;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::{NoBody, QueryParams, RequestBody, from_json};
 use crate::http::route_builder::{Api, get, post};
-use crate::{Admin, Shared};
+use crate::Shared;
 
 pub(crate) fn routes() -> Api {
     let extension = get(show, "Get an extension")
@@ -372,14 +372,4 @@ pub(crate) async fn configure(
         None => extensions.clear_config(&class),
     };
     audit::change_class(access, action, move |_| (sha256.clone(), None), change).await
-}
-
-/// Runs a registry operation that compiles, loads or accesses the disk on a blocking thread.
-pub(crate) async fn blocking<T: Send + 'static>(
-    admin: &Admin,
-    work: impl FnOnce(&Registry) -> T + Send + 'static,
-) -> ApiResult<T> {
-    let extensions = Arc::clone(&admin.extensions);
-    let done = tokio::task::spawn_blocking(move || work(&extensions)).await;
-    done.map_err(|error| ApiError::internal(format!("the operation was aborted: {error}")))
 }

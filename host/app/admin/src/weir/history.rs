@@ -13,9 +13,9 @@ use weir_plan::topics::{MAX_PATTERN_TOPICS, matching_topics};
 use weir_types::{Domain, Position, TopicName};
 
 use super::bindings::{self, BindingSelector};
-use super::extensions::blocking;
 use super::subscription_tools;
 use crate::Shared;
+use crate::blocking::blocking;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::{NoBody, QueryParams};

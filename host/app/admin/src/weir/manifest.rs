@@ -2,7 +2,6 @@
 
 mod request;
 
-
 use axum::Json;
 use axum::body::Body;
 use axum::http::{HeaderMap, header};
@@ -12,14 +11,14 @@ use weir_plan::manifest::{self, Options};
 use weir_types::ClassName;
 
 use super::commit::in_turn;
-use super::extensions::blocking;
 use super::preview::COMPARING;
+use crate::Shared;
+use crate::blocking::blocking;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::QueryParams;
 use crate::http::route_builder::{Api, get, post};
 use crate::http::signature::Content;
-use crate::Shared;
 
 const BODY: &str =
     "a manifest; with X-Weir-Manifest-Bytes, the artifacts and then the tables whose size it gives follow it";

@@ -25,8 +25,8 @@ use weir_plan::reader::Reader;
 use weir_registry::Candidate;
 use weir_types::{ClassName, Position, TopicName};
 
-use super::extensions::blocking;
 use super::upload::read_upload;
+use crate::blocking::blocking;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::QueryParams;

@@ -16,9 +16,9 @@ use weir_types::{Domain, MessagePosition, Position, SeekTo, TopicName};
 
 use super::attention::{self, Attention, AttentionKind};
 use super::audit;
-use super::extensions::blocking;
 use super::quarantine::MessageId;
 use crate::Admin;
+use crate::blocking::blocking;
 use crate::console::chain::ChainView;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};

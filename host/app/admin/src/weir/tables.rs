@@ -18,8 +18,8 @@ use weir_registry::TableError;
 use weir_table::{Table, TableName};
 
 use super::commit::in_turn;
-use super::extensions::blocking;
 use crate::Admin;
+use crate::blocking::blocking;
 use crate::http::access::Access;
 use crate::http::auth::refuse_read_only;
 use crate::http::errors::{ApiError, ApiResult};

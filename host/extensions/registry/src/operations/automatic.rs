@@ -17,7 +17,11 @@ pub(crate) fn commit<T, E>(
     mut edit: impl FnMut(&mut Draft) -> Result<T, E>,
 ) -> io::Result<Result<T, E>> {
     let registry = state.owner.upgrade().expect("the caller holds the registry");
+    let mut is_repeated = false;
     retry(Patience::Endless, || {
+        // Otherwise a stream of quick requests could overtake a rollback forever.
+        let precedence = if is_repeated { state.take_precedence() } else { None };
+        is_repeated = true;
         let mut draft = registry.draft();
         draft.staged.cause = cause;
         let result = edit(&mut draft);
@@ -29,6 +33,7 @@ pub(crate) fn commit<T, E>(
             _ => Box::new(()),
         };
         let committed = draft.try_commit(&*recorder);
+        drop(precedence);
         recorder.finish(matches!(committed, Ok(true)));
         Ok(committed?.then_some(result))
     })

@@ -232,14 +232,28 @@ impl Draft {
         Ok(true)
     }
 
-    /// Activates the change of one class that the shared state has stored, with the version that is loaded already. If the
-    /// class has changed meanwhile or the disk fails, that is left to the [adoption](Registry::adopt).
-    pub fn activate_stored(mut self) {
+    /// Activates the change of one class that the shared state has stored, with the version that is loaded already. Returns
+    /// false if the class has changed meanwhile or the disk fails, which leaves that to the [adoption](Registry::adopt).
+    ///
+    /// # Errors
+    /// Fails instead for the removal of a plugin file's class, which no adoption makes.
+    pub fn activate_stored(mut self) -> io::Result<bool> {
+        let removed = self.only_change().filter(|change| change.entry.is_none());
+        let removes_file =
+            removed.and_then(|change| change.local.registration()).is_some_and(|old| !old.active.is_upload());
         let changes = self.take_changes();
-        if let Some(mut transaction) = self.live.begin(changes)
-            && transaction.persist(None).is_ok()
-        {
+        let activate = || {
+            let mut transaction = self
+                .live
+                .begin(changes)
+                .ok_or_else(|| io::Error::other("the class has just changed; try again"))?;
+            transaction.persist(None)?;
             transaction.activate_classes();
+            Ok(())
+        };
+        match activate() {
+            Err(error) if removes_file => Err(error),
+            activated => Ok(activated.is_ok()),
         }
     }
 

@@ -54,7 +54,9 @@ impl Registry {
     /// Waits for other writers. Returns `None` if one of the classes has changed since `staged` was prepared.
     pub fn begin(&self, mut staged: ClassChanges) -> Option<Transaction<'_>> {
         let state = &self.state;
+        let precedence = state.take_precedence();
         let writer = state.lock();
+        drop(precedence);
         if staged.cause == Cause::Adoption {
             // Nothing else depends on a group's upload, so that is left to the next adoption.
             staged

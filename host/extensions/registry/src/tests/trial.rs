@@ -1,6 +1,11 @@
 //! Trial tests. A new version either passes or is automatically rolled back to the last good version.
 
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
 use serde_json::json;
+use weir_types::testing::wait_until;
 use weir_types::{CallFailure, CallFailureKind, Kind};
 
 use crate::ClassRequests as _;
@@ -397,4 +402,28 @@ fn detects_large_changes_in_reject_rate() {
     assert_eq!(reject_rate_change(&counts(1000, 500), &counts(100, 60), 100), None, "a small change");
     assert_eq!(reject_rate_change(&counts(1000, 500), &counts(99, 99), 100), None, "too few messages");
     assert_eq!(reject_rate_change(&counts(0, 0), &counts(100, 100), 1), None, "no baseline");
+}
+
+#[test]
+fn requests_cannot_starve_an_automatic_rollback() {
+    let fixture = RegistryFixture::new();
+    for (name, version) in [("demo.G", "1"), ("demo.F", "1"), ("demo.F", "2")] {
+        fixture.upload(name, &component(name, version)).unwrap();
+    }
+    let registry = Arc::downgrade(&fixture.extensions);
+    let requests = AtomicU64::new(0);
+    // A request overtakes each attempt, unless it has to wait.
+    fixture.extensions.set_outliner(false, move |outlined, _| {
+        if *outlined == class("demo.F") {
+            let (done, finished) = mpsc::channel();
+            let registry = registry.upgrade().unwrap();
+            let config = json!({ "n": requests.fetch_add(1, Ordering::Relaxed) });
+            std::thread::spawn(move || done.send(registry.set_config(&class("demo.G"), config).is_ok()));
+            assert_ne!(finished.recv_timeout(Duration::from_millis(500)), Ok(false));
+        }
+        crate::Outline::default()
+    });
+    let (_, trial) = fixture.extensions.configured_with_trial(&class("demo.F"), Kind::Filter, None).unwrap();
+    trial.unwrap().count(0, 1000, None);
+    wait_until("the rollback", || fixture.extensions.auto_rollbacks() == 1);
 }

@@ -15,7 +15,6 @@ use weir_filter::{Binding, Bindings, FilterRef, OnFailure, Origin, RetryPolicy, 
 use weir_listing::Listing;
 use weir_net::tls::ClientTls;
 use weir_registry::{Builtin, Registry};
-use weir_state::Records;
 use weir_types::{
     CallFailure, Cell, ClassName, Field, MessageFilter, Messages, Position, TopicName, Verdict,
 };

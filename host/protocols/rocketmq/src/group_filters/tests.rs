@@ -41,7 +41,7 @@ fn letter(class: &str, letter: &'static str) -> Builtin {
 }
 
 fn open(dir: &Path, uploads: bool) -> Arc<GroupFilters> {
-    GroupFilters::new(weir_commit::Committer::in_memory(bindings(dir)), uploads)
+    GroupFilters::new(Committer::in_memory(bindings(dir)), uploads)
 }
 
 fn bindings(dir: &Path) -> Arc<Bindings> {

@@ -1,6 +1,5 @@
 //! Reads the body of a request that has a manifest.
 
-
 use axum::body::{Body, Bytes, to_bytes};
 use axum::http::{HeaderMap, StatusCode, header};
 use tokio::sync::SemaphorePermit;
@@ -8,10 +7,10 @@ use weir_model::MANIFEST_BYTES_HEADER;
 use weir_plan::manifest::{Document, Options, Wanted};
 
 use crate::MAX_UPLOADS;
+use crate::blocking::blocking;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::from_json;
-use crate::weir::extensions::blocking;
 
 /// A manifest can be this many times as large as other requests, because it holds all bindings.
 const MANIFEST_BODY_FACTOR: u64 = 16;

@@ -229,15 +229,11 @@ impl Queue {
 
     /// Gives up on the entries that have used their attempts, and on final failures.
     pub(super) fn give_up(&mut self) {
-        if let Some(oldest) = self.held.values().next() {
-            if self
-                .failures
-                .witness
-                .as_ref()
-                .is_some_and(|witness| witness.entry.position() < oldest.entry.position())
-            {
-                self.failures.witness = None;
-            }
+        if let Some(oldest) = self.held.values().next()
+            && let Some(witness) = &self.failures.witness
+            && witness.entry.position() < oldest.entry.position()
+        {
+            self.failures.witness = None;
         }
         let is_hopeless = |id: &u64| {
             let held = &self.held[id];

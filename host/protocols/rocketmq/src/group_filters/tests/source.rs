@@ -28,7 +28,7 @@ impl SourceCompiler for Refusing {
 fn queue_is_bounded_and_pulls_never_fall_back() {
     let (dir, compiler) = (tempfile::tempdir().unwrap(), Refusing::default());
     let filters = GroupFilters::with_compiler(
-        weir_commit::Committer::in_memory(bindings(dir.path())),
+        Committer::in_memory(bindings(dir.path())),
         true,
         Some(Box::new(compiler.clone())),
     );
@@ -65,7 +65,7 @@ fn source_is_not_compiled_if_too_large_or_not_allowed() {
     {
         let (dir, compiler) = (tempfile::tempdir().unwrap(), Refusing::default());
         let filters = GroupFilters::with_compiler(
-            weir_commit::Committer::in_memory(bindings(dir.path())),
+            Committer::in_memory(bindings(dir.path())),
             uploads,
             Some(Box::new(compiler.clone())),
         );
@@ -79,7 +79,7 @@ fn source_is_not_compiled_if_too_large_or_not_allowed() {
 fn source_that_is_withdrawn_during_its_build_is_not_registered() {
     let (dir, compiler) = (tempfile::tempdir().unwrap(), Refusing::default());
     let filters = GroupFilters::with_compiler(
-        weir_commit::Committer::in_memory(bindings(dir.path())),
+        Committer::in_memory(bindings(dir.path())),
         true,
         Some(Box::new(compiler.clone())),
     );
