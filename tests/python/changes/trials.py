@@ -18,8 +18,14 @@ from .operator import check
 from .stage import Stage
 
 INTERVAL_SECONDS = 0.05
-# The first failure ends a trial, and nothing else does.
-SETTINGS = ("plugins.trial-messages=1000000000", "plugins.trial-minimum=1", "plugins.trial-max-failure-rate=0%")
+SETTINGS = (
+    # The first failure ends a trial, and nothing else does.
+    "plugins.trial-messages=1000000000",
+    "plugins.trial-minimum=1",
+    "plugins.trial-max-failure-rate=0%",
+    # Otherwise the message that ends it may be quarantined before the rollback.
+    "broker.final-failures=retry",
+)
 # What the version on trial does with a message. The previous version accepts all three.
 ACCEPT, REJECT, FAIL = "accept", "reject", "error"
 PAUSED = ("changed", "required")
