@@ -16,12 +16,12 @@ use weir_types::{ClassName, Scope};
 
 use super::upload::read_upload;
 use super::{audit, bindings};
+use crate::Shared;
 use crate::blocking::blocking;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::{NoBody, QueryParams, RequestBody, from_json};
 use crate::http::route_builder::{Api, get, post};
-use crate::Shared;
 
 pub(crate) fn routes() -> Api {
     let extension = get(show, "Get an extension")

@@ -14,13 +14,13 @@ use weir_types::access::Permission;
 use weir_types::{ListRequest, Mode, NamespaceName};
 
 use super::commit::in_turn;
+use crate::Shared;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult, check_limit};
 use crate::http::extractors::{NoBody, QueryParams, RequestBody, from_json};
 use crate::http::properties;
 use crate::http::route_builder::{Api, get};
 use crate::pulsar::lookup::require_namespace;
-use crate::Shared;
 
 const BODY: &str = "a lister such as {\"class\": \"…\", \"config\": {…}}";
 

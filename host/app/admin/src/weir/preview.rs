@@ -1,6 +1,5 @@
 //! Admin routes that preview a change of bindings without making it.
 
-
 use axum::Json;
 use schemars::JsonSchema;
 use serde::Deserialize;

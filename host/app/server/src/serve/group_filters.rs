@@ -31,7 +31,9 @@ pub(super) fn open(committer: &Arc<Committer>, config: &Config, on_loopback: boo
     let directory = Some(&config.rocketmq.java_compiler).filter(|path| !path.as_os_str().is_empty());
     let obstacle = directory.and_then(|directory| match Compiler::open(directory) {
         _ if !uploads => Some("rocketmq.upload does not allow uploads on these addresses".to_owned()),
-        _ if committer.bindings().extensions().requires_signatures() => Some("plugins.trusted-keys is set".to_owned()),
+        _ if committer.bindings().extensions().requires_signatures() => {
+            Some("plugins.trusted-keys is set".to_owned())
+        }
         opened => opened.err().map(|error| error.to_string()),
     });
     if let Some(obstacle) = obstacle {
