@@ -24,6 +24,8 @@ TYPES = {
 }
 JAVA_TYPES = {"java-exclusive": "exclusive", "java-key-shared": "key-shared"}
 MAX_PENDING = 600
+# On a busy machine, the slowest subscription could otherwise fall so far behind that it seems stalled.
+MAX_LEAD = 2000
 TIMEOUT_SECONDS = 50
 
 
@@ -71,10 +73,14 @@ class Traffic:
         self.publisher = threading.Thread(target=self.publish, daemon=True)
         self.publisher.start()
 
+    def may_publish(self):
+        return self.sent - self.answered < MAX_PENDING and self.sent - min(self.newest.values()) < MAX_LEAD
+
     def publish(self):
         while not self.is_stopping:
             with self.changed:
-                self.changed.wait_for(lambda: self.sent - self.answered < MAX_PENDING)
+                if not self.changed.wait_for(self.may_publish, 1):
+                    continue
                 number = self.sent
                 self.sent += 1
             self.producer.send_async(
