@@ -103,9 +103,10 @@ pub(crate) fn busy_broker() -> (Weir, [Script; 2]) {
     let mut connection = weir_tests::rocketmq::Remoting::connect(weir.rocketmq.unwrap());
     assert_eq!(connection.request(15, &commit, b"").code, 0);
     let rules = json!({ "class": "weir.Redact", "config": { "fields": [{ "property": "phone", "action": "remove" }] } });
-    let _ =
-        weir.put("/weir/v1/bindings", &json!({ "required": "pii", "topic": TOPIC, "filters": [rules] })).ok();
     let _ = weir.call("PUT", "/weir/v1/tables/plans?key=id", b"id\n1\n").ok();
+    let lookup = json!({ "class": "weir.Cel", "config": { "expression": "!(topic in table('plans'))" } });
+    let binding = json!({ "required": "pii", "topic": TOPIC, "filters": [lookup, rules] });
+    let _ = weir.put("/weir/v1/bindings", &binding).ok();
     let consumers = filter_messages(&weir, TOPIC);
     wait_for(
         &weir,

@@ -9,7 +9,6 @@ use axum::http::StatusCode;
 use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::Deserialize;
-use sha2::Digest as _;
 use weir_auth::Announcer;
 use weir_commit::Recorded;
 use weir_model::AuditRecord;
