@@ -2,7 +2,7 @@
 //! such as a built-in or the last error, is swapped in directly.
 //!
 //! An operation loads, configures and checks without a lock. If the state has changed by the time its draft is committed,
-//! it runs again. A request is committed by whoever implements [`ClassRequests`](crate::ClassRequests), and a change that
+//! it runs again. A request is committed by an implementation of [`ClassRequests`](crate::ClassRequests), and a change that
 //! weir makes by itself by `automatic`. With shared state, `adopt` loads the changes of other instances.
 //!
 //! Reading order, bottom-up: `transaction`, `draft` and `automatic`; `checks`, `config`, `rollback` and `end_trial`; then

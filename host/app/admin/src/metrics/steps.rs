@@ -64,7 +64,7 @@ pub(super) fn register(admin: &Admin, registry: &mut Registry) {
     series.gauge("weir_filter_stopped_accepting", help, |values| values.is_stopped.into());
 
     let mut series = Series::new(registry, tables.iter().map(|(labels, values)| (labels.clone(), values)));
-    let help = "1 while lookups that used to find rows in a table find none, 0 otherwise";
+    let help = "1 while lookups in a table have stopped finding rows, 0 otherwise";
     series.gauge("weir_table_stopped_matching", help, |values| values.is_stopped.into());
 
     let mut series = Series::new(registry, rules.iter().map(|(labels, values)| (labels.clone(), values)));
