@@ -46,6 +46,7 @@ initPodAnnotations: {}
 
 # weir's configuration, with the sections and keys of conf/host.toml. The chart sets the listeners, the data directory
 # and the paths of the secrets below. This goes into a ConfigMap, so keep credentials out of it.
+# The listeners keep an IPv6 host, as in listen.pulsar: "[::]:6650".
 config:
   gateway:
     # Required.

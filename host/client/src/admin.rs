@@ -18,6 +18,7 @@ mod progress;
 mod pulsar;
 mod quarantine;
 mod required;
+mod rollback;
 mod subscriptions;
 mod tables;
 mod weir;
@@ -123,6 +124,11 @@ impl AdminError {
         }
         let (method, path, reason) = (method.clone(), path.to_owned(), root_cause(&error));
         Self::Transport { method, path, reason, source: Box::new(error) }
+    }
+
+    /// Returns whether the change is stored despite the error, because only an instance's confirmation is missing.
+    pub fn is_stored(&self) -> bool {
+        matches!(self, Self::Refused { status: StatusCode::GATEWAY_TIMEOUT, reason, .. } if reason.contains(model::UNCONFIRMED_TABLE))
     }
 
     /// Returns the HTTP status if the server rejected the request, and `None` for any other error.

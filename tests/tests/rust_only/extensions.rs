@@ -13,6 +13,7 @@ mod native_vs_wasm;
 mod plugin_directory;
 pub(crate) mod projects;
 pub(crate) mod races;
+mod recovery;
 pub(crate) mod reload;
 pub(crate) mod required_bindings;
 pub(crate) mod shadow;

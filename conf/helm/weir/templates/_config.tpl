@@ -57,6 +57,13 @@
   {{- $_ := unset $config.gateway "state-required" }}
   {{- if include "weir.requiresState" . }}{{ $_ := set $config.gateway "state-required" true }}{{ end }}
 
+  {{- /* The services and probes depend on the ports, so only an IPv6 host is kept. */}}
+  {{- $listenHosts := dict }}
+  {{- range list "pulsar" "admin" }}
+    {{- $plain := get $config.listen . | toString | regexFind `^\[.+\]` }}
+    {{- $tls := get $config.listen (print . "-tls") | toString | regexFind `^\[.+\]` }}
+    {{- $_ := set $listenHosts . (coalesce $tls $plain "0.0.0.0") }}
+  {{- end }}
   {{- range list "pulsar" "admin" "rocketmq-name-server" "rocketmq-broker" "rocketmq-filter-server" }}
     {{- $_ := set $config.listen . "" }}
   {{- end }}
@@ -66,8 +73,8 @@
     {{- $_ := set $config.tls "cert-file" "/run/weir/tls/tls.crt" }}
     {{- $_ := set $config.tls "key-file" "/run/weir/tls/tls.key" }}
   {{- end }}
-  {{- $_ := set $config.listen (print "pulsar" $suffix) (print "0.0.0.0:" (include "weir.pulsarPort" .)) }}
-  {{- $_ := set $config.listen (print "admin" $suffix) (print "0.0.0.0:" (include "weir.adminPort" .)) }}
+  {{- $_ := set $config.listen (print "pulsar" $suffix) (print $listenHosts.pulsar ":" (include "weir.pulsarPort" .)) }}
+  {{- $_ := set $config.listen (print "admin" $suffix) (print $listenHosts.admin ":" (include "weir.adminPort" .)) }}
   {{- if (.Values.ingress).enabled }}
     {{- /* Otherwise the console's requests count as cross-site if the controller changes the Host header. */}}
     {{- $hosts := append (get $config.listen "allowed-hosts" | default list) .Values.ingress.host }}

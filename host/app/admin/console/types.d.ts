@@ -200,7 +200,10 @@ interface BindingChange {
 
 interface Rollback {
   since: number;
-  rewinds: { topic: string; subscription: string; to: number; oldest: number | null }[];
+  rewinds: { topic: string; subscription: string; position: string; missing: string[] }[];
+  resets: { topic: string; group: string; to: number }[];
+  unconfirmed: string | null;
+  "may-reveal": boolean;
   warnings: string[];
 }
 

@@ -11,7 +11,7 @@ use futures_util::future::BoxFuture;
 use schemars::JsonSchema;
 use serde::Serialize;
 use weir_broker::usage::BrokerUsage;
-use weir_broker::{Broker, BrokerMetrics, Measured};
+use weir_broker::{Broker, BrokerMetrics, Measured, Retention};
 use weir_inspect::{BacklogAnalysis, Diagnosis, Inspector, ToolError};
 use weir_listing::{AcceptedQuery, ListResponse, Listing};
 use weir_model::GatewayReport;
@@ -27,9 +27,9 @@ use crate::weir::quarantine::{MessageId, Quarantine};
 pub struct PulsarBackend(pub(crate) Arc<dyn Backend>);
 
 impl PulsarBackend {
-    /// The embedded broker, whose topics are in the index of `listing`.
-    pub fn embedded(broker: Arc<Broker>, listing: Arc<Listing>) -> Self {
-        Self(Arc::new(embedded::EmbeddedBackend { broker, listing }))
+    /// The embedded broker, whose topics are in the index of `listing`. `retention` is its default.
+    pub fn embedded(broker: Arc<Broker>, listing: Arc<Listing>, retention: Retention) -> Self {
+        Self(Arc::new(embedded::EmbeddedBackend { broker, listing, retention }))
     }
 
     /// The cluster behind a gateway.
@@ -71,13 +71,6 @@ pub(crate) trait Backend: Cluster {
 
     /// Returns what is known of a base topic without a request, and without loading it.
     fn topic_details<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Option<TopicDetails>>;
-
-    /// Returns the first stored entry that a subscription has not acknowledged, if there is one.
-    fn first_unacknowledged<'a>(
-        &'a self,
-        topic: &'a TopicName,
-        subscription: &'a str,
-    ) -> BoxFuture<'a, Result<Option<Position>, ToolError>>;
 
     /// Evaluates the backlog of a subscription as a dry run.
     fn analyze_backlog<'a>(

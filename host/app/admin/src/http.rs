@@ -19,3 +19,4 @@ pub(crate) mod responses;
 pub(crate) mod route_builder;
 pub(crate) mod signature;
 pub(crate) mod startup_gate;
+pub(crate) mod warned;

@@ -57,7 +57,8 @@ use http::{auth, browser_guard, drain_body, errors, query_validation, responses,
 use pulsar::{brokers, embedded, namespaces, schemas, topics, unsupported};
 use weir::{
     audit, bindings, candidate, extensions, gateway, history, lister, logs, manifest, message_diagnosis,
-    message_search, preview, quarantine, rocketmq, status, subscription_tools, tables, topic_lists, trace,
+    message_search, preview, quarantine, rewind, rocketmq, status, subscription_tools, tables, topic_lists,
+    trace,
 };
 
 /// The configuration values that the admin API applies or reports.
@@ -162,6 +163,11 @@ impl Admin {
         };
         Instance {
             cluster: Arc::<dyn Backend>::clone(&self.backend.0),
+            own_broker: self
+                .backend()
+                .embedded()
+                .and(self.shared_state.as_ref())
+                .map(|state| state.instance().name),
             groups,
             extensions: Arc::clone(&self.extensions),
             bindings: Arc::clone(&self.bindings),
@@ -277,7 +283,7 @@ fn router(admin: Shared, budget: Pool) -> Router {
         .layer(DefaultBodyLimit::max(body_limit))
         .layer(middleware::from_fn_with_state(response_limits, responses::limit))
         .layer(middleware::from_fn_with_state(operations, query_validation::validate_query))
-        .layer(middleware::from_fn_with_state(admin.clone(), gateway::confirm_changes))
+        .layer(middleware::from_fn(gateway::confirm_changes))
         .layer(middleware::from_fn_with_state(admin.clone(), embedded::guard))
         .layer(middleware::from_fn_with_state(admin.clone(), auth::guard))
         .layer(middleware::from_fn_with_state(admin.clone(), browser_guard::guard))
@@ -313,6 +319,7 @@ fn all_routes() -> Api {
                 .merge(console::routes())
                 .merge(message_search::routes())
                 .merge(subscription_tools::routes())
+                .merge(rewind::routes())
                 .merge(status::routes())
                 .merge(gateway::routes())
                 .merge(rocketmq::routes())

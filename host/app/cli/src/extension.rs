@@ -13,6 +13,7 @@ use weir_registry::Inspection;
 use super::candidate::Replay;
 use super::config_argument::read_config;
 use super::output::{self, Table, confirm, or_dash};
+use super::recovery::Recover;
 use super::{Format, GlobalOptions, arguments, artifact, candidate};
 
 #[derive(Debug, Subcommand)]
@@ -84,8 +85,11 @@ pub(super) enum Extension {
     /// Evaluate stored messages with both the candidate and the active version of a class, without delivering
     /// them.
     Replay(Replay),
-    /// Roll back to the previous version. The current version can then be activated again only with --force.
-    #[command(after_help = "Example:\n  weir extension rollback demo.LateFlights")]
+    /// Roll back to the previous version, and print the commands that recover rejected messages. The current version can
+    /// then be activated again only with --force.
+    #[command(
+        after_help = "Examples:\n  weir extension rollback demo.LateFlights --rewind\n  weir extension rollback demo.LateFlights --to 1.2.0+3fa9c1d2"
+    )]
     Rollback {
         /// Class name.
         #[arg(value_parser = arguments::class)]
@@ -96,8 +100,13 @@ pub(super) enum Extension {
         force: bool,
         /// Go no further back, but accept what a failed trial has restored. That resumes the subscriptions that the
         /// automatic rollback has paused.
-        #[arg(long, conflicts_with = "force")]
+        #[arg(long, conflicts_with_all = ["force", "to", "rewind"])]
         accept: bool,
+        /// Restore this version from weir extension show, and discard the later ones. Safe to repeat.
+        #[arg(long, value_name = "VERSION")]
+        to: Option<String>,
+        #[command(flatten)]
+        recover: Recover,
     },
     /// Let this server call a native library again that has crashed it. If the cause remains, it crashes again.
     #[command(after_help = "Example:\n  weir extension activate demo.LateFlights")]
@@ -164,7 +173,9 @@ impl Extension {
             Self::Push { file, reference } => artifact::push(&file, &reference, global.output).await,
             Self::Register(register) => register.run(global).await,
             Self::Rollback { class, accept: true, .. } => accept_rollback(global, &class).await,
-            Self::Rollback { class, force, .. } => roll_back(global, &class, force).await,
+            Self::Rollback { class, force, to, recover, .. } => {
+                roll_back(global, &class, to.as_deref(), force, recover).await
+            }
             Self::Activate { class } => {
                 global.admin()?.activate_extension(&class).await?;
                 confirm(global.output, &format!("{class} is active again"))
@@ -288,17 +299,25 @@ async fn logs(global: &GlobalOptions, class: &str, follow: bool, n: u64) -> anyh
     Ok(())
 }
 
-async fn roll_back(global: &GlobalOptions, class: &str, force: bool) -> anyhow::Result<()> {
-    let rolled_back = global.admin()?.roll_back_extension(class, force).await?;
-    if global.output == Format::Json {
-        return output::json(&rolled_back);
+async fn roll_back(
+    global: &GlobalOptions,
+    class: &str,
+    to: Option<&str>,
+    force: bool,
+    recover: Recover,
+) -> anyhow::Result<()> {
+    let rollback = global.admin()?.restore_extension(class, to, force).await?;
+    let model::RolledBack { version, sha256, from_version, from_sha256, configuration_too, .. } =
+        &rollback.restored;
+    let config_note = if *configuration_too { " and its previous configuration" } else { "" };
+    let (to, from) = (build_label(version, sha256), build_label(from_version, from_sha256));
+    if rollback.recovery.unchanged {
+        confirm(global.output, &format!("{class} already has version {to}; nothing changed"))?;
+    } else {
+        confirm(global.output, &format!("rolled back {class} to version {to}{config_note}"))?;
+        confirm(global.output, &format!("version {from} can be activated again only with --force"))?;
     }
-    let model::RolledBack { version, sha256, from_version, from_sha256, configuration_too, .. } = rolled_back;
-    let config_note = if configuration_too { " and its previous configuration" } else { "" };
-    let (to, from) = (build_label(&version, &sha256), build_label(&from_version, &from_sha256));
-    output::line(&format!("rolled back {class} to version {to}{config_note}"));
-    output::line(&format!("version {from} can be activated again only with --force"));
-    Ok(())
+    recover.run(global, &rollback).await
 }
 
 async fn accept_rollback(global: &GlobalOptions, class: &str) -> anyhow::Result<()> {

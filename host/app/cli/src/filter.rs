@@ -13,11 +13,14 @@ use weir_client::admin::model::{
 };
 use weir_text::nearest;
 
-pub(super) use self::describe::{describe_audience, describe_filters, describe_scope, unbind_hint};
+pub(super) use self::describe::{
+    describe_audience, describe_filters, describe_scope, shell_option, shell_quote, unbind_hint,
+};
 use self::describe::{describe_id, print, selectors};
 use super::config_argument::read_config;
 use super::output::{self, Table, confirm};
 use super::preview::{self, warn};
+use super::recovery::Recover;
 use super::trace::Trace;
 use super::{GlobalOptions, arguments};
 
@@ -36,7 +39,7 @@ pub(super) enum Filter {
     History(BindingSelector),
     /// Undo the last change of a binding, and print the commands that recover the messages it rejected.
     #[command(
-        after_help = "Examples:\n  weir filter rollback --topic orders -s urgent\n  weir filter rollback --topic orders -s urgent --to 3"
+        after_help = "Examples:\n  weir filter rollback --topic orders -s urgent --rewind\n  weir filter rollback --topic orders -s urgent --to 3"
     )]
     Rollback {
         #[command(flatten)]
@@ -44,6 +47,8 @@ pub(super) enum Filter {
         /// Return to the state after this change of the history.
         #[arg(long, value_name = "NUMBER", value_parser = arguments::number)]
         to: Option<u64>,
+        #[command(flatten)]
+        recover: Recover,
     },
     /// Stream filter decisions as they are made: topic, subscription, message, filter versions and reason.
     #[command(
@@ -163,7 +168,9 @@ impl Filter {
                 output::result(global.output, &admin.binding_details().await?, |bindings| print(bindings))
             }
             Self::History(which) => history::list(global, &which.binding()).await,
-            Self::Rollback { which, to } => history::roll_back(global, &which.binding(), to).await,
+            Self::Rollback { which, to, recover } => {
+                history::roll_back(global, &which.binding(), to, recover).await
+            }
             Self::Trace(trace) => trace.run(global).await,
             Self::Bind(bind) => bind.run(global).await,
             Self::Unbind(unbind) => unbind.run(global).await,

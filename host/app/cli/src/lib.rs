@@ -31,6 +31,7 @@ mod produce;
 mod progress;
 mod project;
 mod quarantine;
+mod recovery;
 #[cfg(test)]
 mod reference;
 mod rocketmq;

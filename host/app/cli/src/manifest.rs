@@ -34,6 +34,9 @@ struct Location {
 pub(super) struct Export {
     #[command(flatten)]
     location: Location,
+    /// Write what this instance runs, with the rows of all tables. This works while gateway.state is down, empty or older.
+    #[arg(long)]
+    running: bool,
 }
 
 #[derive(Debug, Args)]
@@ -69,7 +72,10 @@ pub(super) struct Diff {
 impl Export {
     pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
         let (admin, Location { directory, tenant }) = (global.admin_showing_progress(true)?, self.location);
-        let manifest = admin.manifest(tenant.as_deref()).await?;
+        let manifest = match self.running {
+            true => admin.running_manifest(tenant.as_deref()).await?,
+            false => admin.manifest(tenant.as_deref()).await?,
+        };
         let file = write::write(&directory, &manifest, &admin).await?;
         output::result(global.output, &manifest, |manifest| {
             let classes = pluralize(manifest.extensions.len() as u64, "extension", "extensions");
@@ -165,6 +171,7 @@ fn lacks_preview(error: &AdminError) -> bool {
 fn warn(plan: &Plan) {
     preview::warn(&plan.warnings);
     preview::warn(plan.preview.iter().flat_map(|it| it.overrides.iter().chain(it.objections())));
+    plan.preview.iter().for_each(preview::advise);
 }
 
 fn print(Plan { changes, kept, verdicts, preview, .. }: &Plan) {

@@ -76,6 +76,18 @@ pub(super) fn json_line(value: &impl Serialize) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// The error of a rollback that is stored, but whose later steps are not done.
+#[derive(Debug)]
+pub(super) struct Unfinished(pub(super) String);
+
+impl std::fmt::Display for Unfinished {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}. The rollback is stored; do not repeat it", self.0)
+    }
+}
+
+impl std::error::Error for Unfinished {}
+
 /// Writes an error and any hint to standard error.
 pub(super) fn error(error: &anyhow::Error, format: Format) {
     let (description, hint) = (format_error(error), hint(error));
@@ -134,6 +146,9 @@ fn error_to_json(error: &anyhow::Error, description: &str, hint: Option<&str>) -
     for cause in error.chain() {
         if let Some(status) = cause.downcast_ref::<AdminError>().and_then(AdminError::status) {
             value["status"] = status.as_u16().into();
+        }
+        if cause.is::<Unfinished>() || cause.downcast_ref().is_some_and(AdminError::is_stored) {
+            value["stored"] = true.into();
         }
         if let Some(weir_client::Error::Server { error, .. }) = cause.downcast_ref::<weir_client::Error>() {
             value["code"] = error.to_string().into();

@@ -76,6 +76,11 @@ pub(super) fn note(preview: &ChangePreview) {
         ));
     }
     warn(preview.objections());
+    advise(preview);
+}
+
+pub(super) fn advise(preview: &ChangePreview) {
+    preview.advice.iter().for_each(|advice| output::note(&format!("advice: {advice}")));
 }
 
 /// Prints the effects on subscriptions, the most serious first.

@@ -22,7 +22,8 @@ pub(super) enum Subscription {
     Rewind {
         #[command(flatten)]
         which: Selector,
-        /// earliest, latest, an age such as 15m, a time in UTC, or a message ID, which moves only its partition.
+        /// earliest, latest, an age such as 15m, a time in UTC, or message IDs separated by commas, each of which
+        /// moves only its partition.
         #[arg(long, value_name = "POSITION", default_value = "earliest", value_parser = position)]
         to: String,
         /// Allow a time or ID that skips unacknowledged messages. They then count as acknowledged.
@@ -93,7 +94,8 @@ fn position(text: &str) -> Result<String, String> {
     }
     // A bare 0 may be meant as the start. As an age, it would skip the backlog.
     let time = audit::since(text).ok().filter(|_| text.parse::<u64>().is_err());
-    let position = time.map(|time| timestamp(time).to_string()).or(arguments::message_or_chunks(text).ok());
+    let ids: Result<Vec<_>, _> = text.split(',').map(arguments::message_or_chunks).collect();
+    let position = time.map(|time| timestamp(time).to_string()).or(ids.ok().map(|ids| ids.join(",")));
     position.ok_or_else(|| {
         "expected earliest, latest, an age such as 15m, a time such as 2026-01-31T08:00:00Z, or a message ID".to_owned()
     })

@@ -8,15 +8,17 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use bytes::Bytes;
 use clap::{Args, Subcommand};
+use http::{Method, StatusCode};
 use serde_json::Value;
-use weir_client::Admin;
 use weir_client::admin::ManifestOptions;
 use weir_client::admin::model::{
-    LookupCounts, Manifest, ManifestTable, TableChange, TableDetails, TableList, TableOptions, TableVersion,
+    LookupCounts, Manifest, ManifestTable, TableDetails, TableList, TableOptions, TableVersion,
     build_label,
 };
+use weir_client::{Admin, AdminError};
 
-use super::output::{self, pluralize};
+use super::output::{self, Unfinished, pluralize};
+use super::recovery::Recover;
 use super::{GlobalOptions, arguments, manifest, preview};
 
 #[derive(Debug, Subcommand)]
@@ -41,9 +43,19 @@ pub(super) enum Table {
         #[arg(allow_negative_numbers = true)]
         key: String,
     },
-    /// Restore the previous version, and discard the active one.
-    #[command(after_help = "Example:\n  weir table rollback opted-out")]
-    Rollback(Name),
+    /// Restore the previous version, discard the active one, and print the commands that recover rejected messages.
+    #[command(
+        after_help = "Examples:\n  weir table rollback opted-out --rewind\n  weir table rollback opted-out --to 3fa9c1d2"
+    )]
+    Rollback {
+        #[command(flatten)]
+        table: Name,
+        /// Restore this version from weir table show, and discard the later ones. Safe to repeat.
+        #[arg(long, value_name = "VERSION")]
+        to: Option<String>,
+        #[command(flatten)]
+        recover: Recover,
+    },
     /// Remove a table that nothing reads, with all its versions.
     #[command(after_help = "Example:\n  weir table remove opted-out")]
     Remove(Name),
@@ -106,8 +118,24 @@ impl Table {
                     table.print();
                 })
             }
-            Self::Rollback(Name { name }) => {
-                output::result(format, &admin.roll_back_table(&name).await?, print_change)
+            Self::Rollback { table, to, recover } => {
+                let rollback = admin.restore_table(&table.name, to.as_deref()).await?;
+                output::confirm(
+                    format,
+                    &describe_change(&rollback.restored.outcome, &rollback.restored.table),
+                )?;
+                recover.run(global, &rollback).await?;
+                match &rollback.recovery.unconfirmed {
+                    // Scripts know this by the same status as for a put.
+                    Some(reason) => Err(AdminError::Refused {
+                        method: Method::POST,
+                        path: format!("/weir/v1/tables/{}/rollback", table.name),
+                        status: StatusCode::GATEWAY_TIMEOUT,
+                        reason: Unfinished(reason.clone()).to_string(),
+                    }
+                    .into()),
+                    None => Ok(()),
+                }
             }
             Self::Remove(Name { name }) => {
                 admin.remove_table(&name).await?;
@@ -130,7 +158,9 @@ impl Put {
         options.encoding = self.encoding;
         options.columns = self.columns.map(|names| names.join(","));
         let change = admin.put_table(&self.table.name, file, &options).await?;
-        output::result(global.output, &change, print_change)?;
+        output::result(global.output, &change, |change| {
+            output::line(&describe_change(&change.outcome, &change.table));
+        })?;
         preview::warn(&change.warnings);
         Ok(())
     }
@@ -148,7 +178,7 @@ impl Put {
         table.columns = self.columns;
         wanted.tables.push(table);
         let mut plan = match admin.diff_manifest(&wanted, &[file], &options).await {
-            Err(weir_client::AdminError::Refused { reason, .. }) if reason.starts_with("tables[0]: ") => {
+            Err(AdminError::Refused { reason, .. }) if reason.starts_with("tables[0]: ") => {
                 bail!("{}", reason.trim_start_matches("tables[0]: "))
             }
             result => result?,
@@ -192,10 +222,14 @@ pub(super) fn describe_lookups(counts: LookupCounts) -> String {
     format!("{}, {}", pluralize(counts.hits, "hit", "hits"), pluralize(counts.misses, "miss", "misses"))
 }
 
-fn print_change(TableChange { outcome, table: TableDetails { name, active, .. }, .. }: &TableChange) {
-    let (rows, version) = (pluralize(active.rows, "row", "rows"), version_label(&active.sha256));
-    let note = if outcome == "renewed" { ", unchanged" } else { "" };
-    output::line(&format!("{} the table {name}: {rows}, version {version}{note}", outcome.replace('-', " ")));
+fn describe_change(outcome: &str, TableDetails { name, active, .. }: &TableDetails) -> String {
+    let version =
+        format!("{}, version {}", pluralize(active.rows, "row", "rows"), version_label(&active.sha256));
+    match outcome {
+        "unchanged" => format!("the table {name} already has {version}; nothing changed"),
+        "renewed" => format!("renewed the table {name}: {version}, unchanged"),
+        _ => format!("{} the table {name}: {version}", outcome.replace('-', " ")),
+    }
 }
 
 fn print_list(TableList { tables, .. }: &TableList) {

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use serde_json::Value;
-use weir_inspect::{Replay, Start, SubscriptionRoles, ToolError};
+use weir_inspect::{NoRetention, Positions, Replay, Start, SubscriptionRoles, ToolError};
 use weir_listing::ListResponse;
 use weir_pipeline::SchemaSource;
 use weir_pulsar_gateway::Gateway;
 use weir_rocketmq::sample::Sample;
 use weir_types::access::Permission;
-use weir_types::{Mode, NamespaceName, Position, TopicName};
+use weir_types::{Mode, NamespaceName, TopicName};
 
 use crate::error::{PlanError, PlanResult};
 
@@ -42,8 +42,15 @@ pub trait Cluster: Send + Sync {
     /// Returns the statistics in Pulsar's format, with the reasons for paused subscriptions.
     fn stats<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<Value, ToolError>>;
 
-    /// Returns the position after the last entry of each ledger, oldest first.
-    fn ledger_ends<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<Vec<Position>, ToolError>>;
+    /// Returns the ledgers, and the backlogs of those `subscriptions` that exist.
+    fn positions<'a>(
+        &'a self,
+        topic: &'a TopicName,
+        subscriptions: &'a [String],
+    ) -> BoxFuture<'a, Result<Positions, ToolError>>;
+
+    /// Returns where a base topic is known to lack retention.
+    fn missing_retention<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Option<NoRetention>>;
 
     /// Opens the stored messages. Filters see `subscription` and its properties.
     fn replay<'a>(
@@ -83,6 +90,13 @@ pub trait Cluster: Send + Sync {
 
 /// The embedded RocketMQ broker, or those behind a gateway.
 pub trait Groups: Send + Sync {
+    /// Returns the store time of the oldest message that a group has not consumed, if there is one.
+    fn backlog_time(
+        self: Arc<Self>,
+        topic: String,
+        group: String,
+    ) -> BoxFuture<'static, PlanResult<Option<u64>>>;
+
     /// Returns the last `count` messages of a topic, as a group would get them.
     fn recent(
         self: Arc<Self>,
@@ -93,6 +107,18 @@ pub trait Groups: Send + Sync {
 }
 
 impl Groups for weir_rocketmq::gateway::Sampler {
+    fn backlog_time(
+        self: Arc<Self>,
+        topic: String,
+        group: String,
+    ) -> BoxFuture<'static, PlanResult<Option<u64>>> {
+        Box::pin(async move {
+            Self::backlog_time(&self, &topic, &group)
+                .await
+                .map_err(|error| ToolError::Cluster(error.to_string()).into())
+        })
+    }
+
     fn recent(
         self: Arc<Self>,
         topic: String,
@@ -108,6 +134,15 @@ impl Groups for weir_rocketmq::gateway::Sampler {
 }
 
 impl Groups for weir_rocketmq::server::Service {
+    fn backlog_time(
+        self: Arc<Self>,
+        topic: String,
+        group: String,
+    ) -> BoxFuture<'static, PlanResult<Option<u64>>> {
+        let time = tokio::task::spawn_blocking(move || Self::backlog_time(&self, &topic, &group));
+        Box::pin(async move { Ok(time.await.map_err(PlanError::internal)??) })
+    }
+
     fn recent(
         self: Arc<Self>,
         topic: String,

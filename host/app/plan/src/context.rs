@@ -21,6 +21,8 @@ use crate::error::{PlanError, PlanResult};
 pub struct Instance {
     /// The Pulsar topics.
     pub cluster: Arc<dyn Cluster>,
+    /// This instance's name, if it shares its state but has Pulsar topics of its own.
+    pub own_broker: Option<String>,
     /// The RocketMQ groups, if that protocol is served.
     pub groups: Option<Arc<dyn Groups>>,
     /// The active classes and tables.

@@ -1,11 +1,11 @@
-//! Planning of changes: their checks, their previews and manifests. It knows nothing of HTTP.
+//! Planning of changes: their checks, their previews, manifests, and the recovery after a rollback. It knows nothing of HTTP.
 //!
 //! Reading order, bottom-up:
 //!
 //! 1. `error`, `cluster` and `context`: what every function gets and returns.
 //! 2. `reader`, `recent` and `topics`: the messages and topics that a caller may examine.
 //! 3. `ownership`, `schemas`, `table_uses`, `bindings`, `tables` and `lister`: the checks of one item. `audit` has its records.
-//! 4. `preview`, and `manifest`, which uses all of them.
+//! 4. `preview` and `recovery`, and `manifest`, which uses all of them.
 
 pub mod audit;
 pub mod bindings;
@@ -18,10 +18,11 @@ pub mod ownership;
 pub mod preview;
 pub mod reader;
 pub mod recent;
+pub mod recovery;
 mod schemas;
 pub mod table_uses;
 pub mod tables;
-pub mod topics;
+mod topics;
 
 pub use cluster::{Cluster, Groups};
 pub use context::{Instance, Requester};

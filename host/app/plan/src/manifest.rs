@@ -45,6 +45,9 @@ pub fn export(instance: &Instance, options: &Options) -> Manifest {
         manifest.extensions.push(entry);
     }
     manifest.tables = tables::export(instance, options);
+    for table in &mut manifest.tables {
+        table.has_file |= options.running;
+    }
     manifest.bindings = bindings.iter().map(bindings::details).collect();
     manifest.lister = lister.map(|chosen| {
         let mut lister = ManifestLister::default();

@@ -8,7 +8,7 @@
 //! | `audiences` | The subscriptions and roles of a topic, with their two chains |
 //! | `compare`, `groups` | Evaluation of a Pulsar topic's messages, and of a RocketMQ group's |
 //! | `effects`, `reveal` | What happens to each message, and which of that deserves a warning |
-//! | `binding`, `gateway` | Likely mistakes in a binding |
+//! | `binding`, `gateway`, `retention` | Likely mistakes in a binding, and advice |
 //! | `report` | The result |
 
 mod audiences;
@@ -21,6 +21,7 @@ pub(crate) mod extent;
 mod gateway;
 mod groups;
 mod report;
+mod retention;
 mod reveal;
 mod topics;
 
@@ -148,6 +149,7 @@ pub(crate) fn run(
         let (mut report, reviews) =
             tokio::join!(examine(&comparison).boxed(), binding::review_all(&comparison).boxed());
         report.finish(&comparison.changes, reviews);
+        report.preview.advice = retention::advice(&comparison, &report.preview.subscriptions).boxed().await;
         Ok(report)
     })
 }

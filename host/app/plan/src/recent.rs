@@ -225,7 +225,7 @@ impl Scan {
     }
 
     async fn open(&self, instance: &Instance, topic: &TopicName) -> Result<Unread, ToolError> {
-        let ends = match instance.cluster.ledger_ends(topic).await {
+        let ends = match instance.cluster.positions(topic, &[]).await.map(|positions| positions.ends) {
             // Pulsar may create a partition only when it is first used.
             Err(ToolError::TopicNotFound(_)) if self.topics.len() > 1 => Vec::new(),
             ends => ends?,

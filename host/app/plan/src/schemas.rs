@@ -13,7 +13,7 @@ use crate::context::Requester;
 use crate::error::{PlanError, PlanResult};
 use crate::reader::Reader;
 use crate::recent::{Item, Scan, with_view};
-use crate::topics::matching_topics;
+use crate::topics::{MAX_PATTERN_TOPICS, matching_topics};
 
 /// Number of a topic's recent messages in which a path is looked for, if its JSON schema lacks it.
 const SAMPLED_MESSAGES: usize = 1000;
@@ -36,7 +36,7 @@ pub(crate) async fn check_schemas(requester: &Requester, binding: &Binding) -> P
     let Ok(table) = instance.blocking(move |_| own_table(&state, own)).await? else { return Ok(()) };
     let topics = match &binding.target {
         Target::Topic(topic) => vec![topic.clone()],
-        pattern => matching_topics(instance, pattern).await.unwrap_or_default(),
+        pattern => matching_topics(instance, pattern, MAX_PATTERN_TOPICS).await.unwrap_or_default(),
     };
     // A copy need not have the schema of its source.
     let is_source = |topic: &TopicName| topics.len() == 1 || !holds_copies(topic);

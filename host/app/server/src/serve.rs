@@ -47,7 +47,7 @@ use weir_pulsar::Service;
 use crate::config::{self, Config, truncation};
 use endpoint::Endpoint;
 use security::Security;
-use server::{PulsarMode, Server};
+use server::{Progress, PulsarMode, Server};
 use shared_state::once_loaded;
 use signals::Signals;
 use startup_dirs::StartupDir;
@@ -116,27 +116,34 @@ pub async fn run(
         .with_context(|| format!("cannot create data directory {}", config.storage.data.display()))?;
 
     let (stop_clients, stop_admin) = (CancellationToken::new(), CancellationToken::new());
-    let gate = weir_admin::StartupGate::new();
+    let progress = Arc::new(Progress::new());
+    let gate = Arc::clone(&progress.gate);
     let serving =
         weir_admin::serve(admin_listeners, config.limits.clone(), Arc::clone(&gate), stop_admin.clone());
     let mut admin_task = tokio::spawn(serving);
     info!(admin = %admin_endpoint.first(), "starting");
     config.exposure_warnings().iter().for_each(|warning| warn!("{warning}"));
     let opening = {
-        let (config, gate) = (config.clone(), Arc::clone(&gate));
+        let (config, progress) = (config.clone(), Arc::clone(&progress));
         tokio::task::spawn_blocking(move || {
-            let opened = Server::open(&config, &origins, security, loopback, &mut data, &gate)?;
+            let opened = Server::open(&config, &origins, security, loopback, &mut data, &progress)?;
             data.keep();
             truncation::remember(&config, &origins);
             anyhow::Ok(opened)
         })
     };
     let (server, token) = tokio::select! {
-        opened = opening => opened.context("startup was aborted")??,
+        opened = opening => {
+            if !matches!(opened, Ok(Ok(_))) {
+                progress.abandon().await;
+            }
+            opened.context("startup was aborted")??
+        }
         name = signals.next() => {
             // Startup may be blocked on an extension, so do not wait for it. The next startup recovers as
             // after a crash.
             info!(signal = name, "stopped before startup completed");
+            progress.abandon().await;
             return Ok(());
         }
     };
@@ -195,7 +202,11 @@ pub async fn run(
                 metrics: server.metrics.clone(),
             });
             let serving = weir_pulsar::serve(pulsar_listeners, service, stop_clients.clone());
-            let backend = PulsarBackend::embedded(Arc::clone(broker), Arc::clone(&server.listing));
+            let backend = PulsarBackend::embedded(
+                Arc::clone(broker),
+                Arc::clone(&server.listing),
+                config.storage.retention(),
+            );
             (backend, tokio::spawn(once_loaded(state, &stop_clients, serving)))
         }
     };

@@ -43,6 +43,16 @@ impl Admin {
         self.fetch_json(self.call(Method::GET, &["weir", "v1", "manifest"], &query)).await
     }
 
+    /// Like [`manifest`](Self::manifest), for the state that the instance runs. It does not read the shared state's store.
+    ///
+    /// # Errors
+    /// 409 if the instance has never loaded a state. See [`AdminError`].
+    pub async fn running_manifest(&self, tenant: Option<&str>) -> Result<Manifest, AdminError> {
+        let mut query = vec![("running", "true")];
+        query.extend(tenant.map(|tenant| ("tenant", tenant)));
+        self.fetch_json(self.call(Method::GET, &["weir", "v1", "manifest"], &query)).await
+    }
+
     /// Downloads the active version of an uploaded class.
     ///
     /// # Errors

@@ -24,8 +24,8 @@ impl Admin {
         self.fetch_json(self.call(Method::GET, PATH, &[("topic", topic)])).await
     }
 
-    /// Moves a subscription to `earliest`, `latest`, a time in milliseconds since the Unix epoch, or a message
-    /// id. An id moves only its own partition. Consumers reconnect.
+    /// Moves a subscription to `earliest`, `latest`, a time in milliseconds since the Unix epoch, or message
+    /// ids separated by commas. An id moves only its own partition. Consumers reconnect.
     ///
     /// # Errors
     /// 409 if a time or id would skip unacknowledged messages, unless `force` is set.

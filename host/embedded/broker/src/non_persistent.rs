@@ -147,6 +147,10 @@ impl Inbox {
 }
 
 impl EntryLog for NonPersistentLog {
+    fn deleted_before(&self, _: TopicId) -> Position {
+        Position::MIN
+    }
+
     fn append_in(&self, _: &AppendSequence, _: TopicId, bytes: Bytes, messages: u32, done: AppendCallback) {
         let mut state = self.state.lock();
         let position = Position { ledger: 0, entry: state.next };

@@ -42,7 +42,9 @@ impl Default for Retention {
 }
 
 impl Retention {
-    pub(crate) fn with_overrides(self, policy: Option<RetentionPolicy>) -> Self {
+    /// Applies the policy of a namespace or topic.
+    #[must_use]
+    pub fn with_overrides(self, policy: Option<RetentionPolicy>) -> Self {
         let Some(RetentionPolicy { time, size }) = policy else { return self };
         Self {
             size: u64::try_from(size).ok().map(|size| size.saturating_mul(1024 * 1024)),

@@ -143,6 +143,9 @@ pub trait EntryLog: Send + Sync {
     /// version creates its ledger rows, at two more reads per ledger.
     fn ledgers(&self, topic: TopicId) -> Result<Vec<LedgerInfo>, StoreError>;
 
+    /// Returns the position before which the ledgers of a topic have been trimmed.
+    fn deleted_before(&self, topic: TopicId) -> Position;
+
     /// Returns, for each of a topic's ledgers from oldest to newest, its ID and the number of entries
     /// appended to the topic before it, including deleted entries. Costs the same as
     /// [`ledgers`](Self::ledgers).

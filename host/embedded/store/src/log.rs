@@ -139,6 +139,10 @@ impl Log {
 }
 
 impl EntryLog for Log {
+    fn deleted_before(&self, topic: TopicId) -> Position {
+        self.floor(topic)
+    }
+
     fn append_in(
         &self,
         sequence: &AppendSequence,

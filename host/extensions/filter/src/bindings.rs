@@ -25,8 +25,8 @@ use crate::chain::{Chain, LinkedBinding, LiveChains, PauseReason};
 use crate::consumer_filter::ConsumerFilter;
 use crate::pattern::TopicPattern;
 use crate::payload_rules::PayloadRules;
+use crate::refusals::Refusals;
 use crate::required::Policy;
-use crate::required::roles::RoleRefusals;
 use crate::retry_topic::{is_named_by, is_retry_topic};
 use crate::shadow::Shadows;
 use change::Change;
@@ -53,7 +53,7 @@ pub struct Bindings {
     pub(crate) live: Arc<LiveChains>,
     payload_rules: Arc<PayloadRules>,
     required_changes: watch::Sender<()>,
-    refusals: RoleRefusals,
+    refusals: Refusals,
 }
 
 #[derive(Clone, Default)]
@@ -89,7 +89,7 @@ impl Bindings {
             store: OnceLock::new(),
             live: Arc::default(),
             required_changes: watch::Sender::default(),
-            refusals: RoleRefusals::default(),
+            refusals: Refusals::default(),
         }
     }
 
@@ -103,8 +103,8 @@ impl Bindings {
         &self.shadows
     }
 
-    /// Returns the consumers that required bindings have recently refused.
-    pub fn refusals(&self) -> &RoleRefusals {
+    /// Returns the consumers that have recently been refused.
+    pub fn refusals(&self) -> &Refusals {
         &self.refusals
     }
 

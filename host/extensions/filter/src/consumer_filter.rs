@@ -66,6 +66,11 @@ impl ConsumerFilter {
         &self.text
     }
 
+    /// Returns the class that evaluates it, unless it is malformed.
+    pub fn class(&self) -> Option<&ClassName> {
+        self.parsed.as_ref().ok().map(|filter| &filter.class)
+    }
+
     fn is_expression(&self) -> bool {
         self.parsed.as_ref().is_ok_and(is_expression)
     }

@@ -23,6 +23,7 @@ pub mod binding;
 mod breaker;
 mod payload_rules;
 
+mod refusals;
 mod required;
 pub mod retry;
 mod tenant;
@@ -66,7 +67,8 @@ pub use evaluate::{StepVerdict, Worker};
 pub use pattern::{literal, pattern_covers};
 pub use payload_rules::{PayloadRule, PayloadRules};
 pub use redact::HashKey;
-pub use required::roles::{RoleRecord, RoleRefusal, RoleRefusals, Successor};
+pub use refusals::{Applicant, ConsumerRefusal, Refusals};
+pub use required::roles::{RoleRecord, Successor};
 pub use required::{Policy, RequiredName};
 pub use retry::RetryPolicy;
 pub use retry_topic::holds_copies;

@@ -40,6 +40,7 @@ mod records;
 mod reference;
 mod registry;
 mod requests;
+mod retained;
 mod retry;
 mod schema;
 mod shared;

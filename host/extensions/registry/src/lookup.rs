@@ -98,6 +98,13 @@ impl Registry {
         self.state.classes.load().lookup.get(name).map(|entry| entry.loaded.clone())
     }
 
+    /// Like [`table_rows`](Self::table_rows), but reads the data directory if extensions may not use the table, as
+    /// after a restart without the shared state. Blocks.
+    pub fn stored_table_rows(&self, name: &str) -> Option<Result<Arc<Table>, String>> {
+        let entry = Arc::clone(self.state.classes.load().lookup.get(name)?);
+        Some(self.state.load_table(&entry.record.active))
+    }
+
     /// Adds the lookups of a batch to the counts of their tables.
     pub fn count_lookups(&self, lookups: &Lookups) {
         let mut all = self.state.lookups.lock();

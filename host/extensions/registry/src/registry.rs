@@ -418,6 +418,14 @@ impl Registry {
         local.map(|entry| (entry.registration.key.class.clone(), entry.sha256().to_owned())).collect()
     }
 
+    /// Returns the installed classes whose active version is loaded.
+    pub fn loaded_classes(&self) -> BTreeSet<ClassName> {
+        let classes = self.state.classes.load();
+        let loaded =
+            classes.entries().filter(|entry| entry.registration.key.is_installed() && entry.opened.is_ok());
+        loaded.map(|entry| entry.class().clone()).collect()
+    }
+
     /// Returns the [`list`](Self::list) entry of an installed class.
     pub fn info(&self, class: &ClassName) -> Option<ExtensionInfo> {
         self.state.classes.installed(class).map(|entry| status::info_of(&self.state, &entry))

@@ -66,8 +66,20 @@ pub trait ClassRequests {
     /// # Errors
     /// On any error, the active version is unchanged.
     fn rollback(&self, class: &ClassName, by: &str, force: bool) -> Result<RolledBack, RollbackError> {
+        self.rollback_to(class, None, by, force)
+    }
+
+    /// Like [`rollback`](Self::rollback). If `to` names a retained version, that is restored and the later ones are
+    /// dropped. If it names the active one, nothing changes.
+    fn rollback_to(
+        &self,
+        class: &ClassName,
+        to: Option<&str>,
+        by: &str,
+        force: bool,
+    ) -> Result<RolledBack, RollbackError> {
         let state = &self.registry().state;
-        self.commit_draft(|draft| rollback::rollback(state, draft, class, by, force))
+        self.commit_draft(|draft| rollback::rollback(state, draft, class, to, by, force))
             .map_err(RollbackError::Store)?
     }
 

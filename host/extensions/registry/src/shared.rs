@@ -91,6 +91,11 @@ impl SharedExtensions {
         self.0.values().flat_map(SharedExtension::records).map(|record| record.checksums.sha256.as_str())
     }
 
+    /// Returns the classes whose active version is an upload.
+    pub fn uploaded_classes(&self) -> impl Iterator<Item = &ClassName> {
+        self.installed().filter(|extension| extension.active.is_some()).map(|extension| &extension.key.class)
+    }
+
     /// Returns those for whose class or group `other` has nothing.
     #[must_use]
     pub fn missing_from(&self, other: &Self) -> Self {

@@ -2,32 +2,37 @@
 
 use std::io;
 
+/// The remedy for a store that has lost what an instance still runs.
+const SAVE: &str = "before you stop that instance, save its state with `weir export --running DIR`; then restore the \
+                    store as docs/guides/recover-from-a-mistake.md describes";
+
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StateError {
     #[error("cannot {action} {name}: {source}")]
     Store { action: &'static str, name: String, source: io::Error },
-    #[error("{name} is corrupt: {reason}; delete it to return to the generation before it")]
+    #[error(
+        "{name} is corrupt: {reason}; save a running instance's state with `weir export --running DIR`, and then delete the object to return to the generation before it"
+    )]
     Corrupt { name: String, reason: String },
     #[error("{name} has format {format}, which a newer weir wrote; upgrade this instance")]
     NewerFormat { name: String, format: u64 },
     #[error(
         "the store's newest generation, {newest}, does not follow generation {applied}, which this instance has \
-         applied; restore the store, or start with an empty data directory to use it as it is"
+         applied; {SAVE}"
     )]
     Replaced { applied: u64, newest: u64 },
     #[error(
-        "the store has no generations, but instance {instance} has applied generation {generation}; restore the \
-         store, or stop the other instances to start with an empty state"
+        "the store has no generations, but instance {instance} has applied generation {generation}; {SAVE}"
     )]
     Emptied { instance: String, generation: u64 },
     #[error(
         "the store's newest generation, {newest}, does not follow generation {generation}, which instance \
-         {instance} has applied; restore the store, or stop the other instances to use it as it is"
+         {instance} has applied; {SAVE}"
     )]
     Behind { instance: String, generation: u64, newest: u64 },
     #[error(
-        "the store is empty, and gateway.state-required is set; check the address or restore the store, or run \
-         `weir gateway init` if this is a new installation"
+        "the store is empty, and gateway.state-required is set; check the address, or run `weir gateway init` if this \
+         is a new installation. If the store was lost, first save a running instance's state with `weir export --running DIR`"
     )]
     Uninitialized,
     #[error(

@@ -4,7 +4,7 @@
 //! component to compile or for the others. They end when the last handle is dropped.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
 
 use crossbeam_channel::{Sender, bounded};
@@ -25,7 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval at which a change reads the reports while it waits for them.
 pub(crate) const CONFIRM_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Time that a request waits for the notices of the other instances.
+/// Time that a request waits for the reports or notices of the other instances.
 const NOTICES_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Time that a shutdown waits for the store.
@@ -39,13 +39,15 @@ impl SharedState {
     /// Makes the registry and the binding table follow the shared state and publish their changes to it.
     ///
     /// Blocks while it tries once to load the newest generation. If that fails, the generation on disk is active, or
-    /// else [`unready_reason`](Self::unready_reason) gives the cause.
+    /// else [`unready_reason`](Self::unready_reason) gives the cause. `joined` gets the handle before the first report,
+    /// so that a startup which is interrupted can [`leave`](Self::leave).
     ///
     /// # Errors
     /// Fails if the local directory cannot be used or a thread cannot be started.
-    pub fn start(options: Options) -> io::Result<Self> {
+    pub fn start(options: Options, joined: &OnceLock<Self>) -> io::Result<Self> {
         let extensions = Arc::clone(options.committer.bindings().extensions());
         let replica = Replica::open(options)?;
+        joined.get_or_init(|| Self(Arc::clone(&replica)));
         replica.poll();
         let (mut reporter, mut status) = (Reporter::new(&replica), replica.status.subscribe());
         let report = spawn("weir-reports", &replica, move |replica| reporter.step(replica))?;
@@ -69,7 +71,7 @@ impl SharedState {
     }
 
     /// Returns why this instance must not accept clients: it has never loaded the state, it has started behind a live
-    /// instance, or it has a [`stale_reason`](Self::stale_reason).
+    /// instance or without one of its classes, or it has a [`stale_reason`](Self::stale_reason).
     pub fn unready_reason(&self) -> Option<String> {
         let reason = self.0.status.borrow().unready_reason();
         reason.or_else(|| self.stale_reason())
@@ -105,8 +107,7 @@ impl SharedState {
         let wait = async {
             let generation = blocking(&self.0, |replica| Ok(replica.generations.newest()?)).await?.generation;
             loop {
-                let peers =
-                    blocking(&self.0, |replica| Ok(replica.instances.others(SystemTime::now())?)).await?;
+                let peers = blocking(&self.0, |replica| Ok(replica.instances.serving()?)).await?;
                 warning = peers::warning(&peers, generation);
                 if !peers.iter().any(|peer| peer.is_live() && peer.lacks(generation)) {
                     return io::Result::Ok(());
@@ -151,18 +152,32 @@ impl SharedState {
         self.0.instance()
     }
 
-    /// Returns the live and the unreachable instances, sorted by name. If the store cannot be read, that is only this
-    /// one, with the cause as its error.
+    /// Returns the live and the unreachable instances, sorted by name. If the store cannot be read, the others are those
+    /// that it last listed, and their errors say so.
     pub async fn instances(&self) -> Vec<GatewayInstance> {
-        let others = blocking(&self.0, Replica::survey).await;
+        let others = timeout(NOTICES_TIMEOUT, blocking(&self.0, Replica::survey)).await;
         let mut own = self.instance();
-        let mut all = others.map(|peers| peers.iter().map(Peer::status).collect()).unwrap_or_else(|error| {
-            own.last_error.get_or_insert_with(|| error.to_string());
-            Vec::new()
-        });
+        let mut all = match others.map_err(io::Error::from).flatten() {
+            Ok(peers) => peers.iter().map(Peer::status).collect(),
+            Err(error) => {
+                own.last_error
+                    .get_or_insert_with(|| format!("cannot read the reports in gateway.state: {error}"));
+                let mut unseen = self.0.instances.last_known.lock().clone();
+                for instance in &mut unseen {
+                    instance.last_error =
+                        Some("it cannot be seen while gateway.state does not answer".to_owned());
+                }
+                unseen
+            }
+        };
         all.push(own);
         all.sort_by(|a, b| a.name.cmp(&b.name));
         all
+    }
+
+    /// Returns the names of the other instances, as the store last listed them.
+    pub fn known_peers(&self) -> Vec<String> {
+        self.0.instances.last_known.lock().iter().map(|instance| instance.name.clone()).collect()
     }
 
     /// Shares what `source` returns with the other instances, from now on. It is called about once a second, and may block.
@@ -182,11 +197,6 @@ impl SharedState {
     /// again. Fails if the store does.
     pub async fn forget(&self, name: String) -> io::Result<bool> {
         blocking(&self.0, move |replica| Ok(replica.instances.forget(&name)?)).await
-    }
-
-    /// Like [`leave`](Self::leave), for a startup that fails. Blocks, and fails if the store does.
-    pub fn abandon(&self) -> io::Result<()> {
-        Ok(self.0.instances.leave()?)
     }
 
     /// Removes this instance from the list, at shutdown. If that fails, the others show it as unreachable.

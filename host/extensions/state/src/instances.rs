@@ -52,6 +52,10 @@ pub(crate) struct Instances {
     unreachable: Mutex<HashMap<String, Peer>>,
     /// Whether the report has been withdrawn. Held while it is written, so that it cannot reappear.
     has_left: Mutex<bool>,
+    /// When the last successful report began.
+    pub reported: Mutex<Option<Instant>>,
+    /// The other instances, when the store last answered.
+    pub last_known: Mutex<Vec<GatewayInstance>>,
 }
 
 impl Instances {
@@ -63,6 +67,8 @@ impl Instances {
             sent_elsewhere: Mutex::default(),
             unreachable: Mutex::default(),
             has_left: Mutex::default(),
+            reported: Mutex::default(),
+            last_known: Mutex::default(),
         }
     }
 
@@ -84,11 +90,12 @@ impl Instances {
         };
         let bytes = serde_json::to_vec(&Report { instance, sent, details: Some(details) })
             .expect("a report has only string keys");
-        if *has_left {
-            Ok(())
-        } else {
-            self.bucket.put(&name, &bytes).map_err(StateError::store("write", &name))
+        if !*has_left {
+            let began = Instant::now();
+            self.bucket.put(&name, &bytes).map_err(StateError::store("write", &name))?;
+            *self.reported.lock() = Some(began);
         }
+        Ok(())
     }
 
     /// Withdraws this instance's report for good.
@@ -134,7 +141,15 @@ impl Instances {
         }
         *self.unreachable.lock() = unreachable;
         others.sort_by(|a, b| a.instance.name.cmp(&b.instance.name));
+        *self.last_known.lock() = others.iter().map(|peer| peer.instance.clone()).collect();
         Ok(others)
+    }
+
+    /// Returns the other instances that may be evaluating messages.
+    pub(crate) fn serving(&self) -> Result<Vec<Peer>, StateError> {
+        let mut peers = self.others(SystemTime::now())?;
+        peers.retain(|peer| !peer.has_paused());
+        Ok(peers)
     }
 
     /// Lists the reports of the others, newest first.

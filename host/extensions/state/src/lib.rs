@@ -20,9 +20,11 @@
 //! | `stores` | The choice between the store and the data directory, for all that follows |
 //! | `facts`, `outbox`, `gaps`, `records`, `forget` | The [`Records`] of subscriptions, and their deletion |
 //! | `property_log` | The [`PropertyLog`] |
+//! | `board` | Values that outlive the process which has written them, until they expire |
 //! | `claims` | Values that the first writer decides, such as the ports of RocketMQ brokers |
 //! | `disk` | What an instance keeps in its data directory |
 //! | `replica` | Follows the generations |
+//! | `serving` | The lease under `gateway.state-max-outage`, and the check of a new instance's classes |
 //! | `publish` | Stores this instance's changes as generations |
 //! | `init`, `overview` | Creating the first generation, and checking a store, without joining it |
 //! | `answered` | The URLs that have answered an instance |
@@ -30,6 +32,7 @@
 
 mod answered;
 mod artifacts;
+mod board;
 mod claims;
 mod contents;
 mod disk;
@@ -51,6 +54,7 @@ mod records;
 mod replica;
 mod reporter;
 mod roles;
+mod serving;
 mod setup;
 mod status;
 mod stores;

@@ -1,13 +1,13 @@
 //! What needs attention on each instance, so that any instance can answer for all. All functions block.
 //!
-//! An instance has an object only while it has something to report. Its content is opaque here. It is apart from the
+//! An instance has an object only while it has something to report. It is apart from the
 //! instance's report, which every change reads many times.
 
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
 
 use parking_lot::Mutex;
-use serde_json::Value;
+use serde_json::{Value, json};
 use weir_bucket::Bucket;
 
 use crate::contents::is_within;
@@ -20,7 +20,7 @@ pub(crate) const FOLDER: &str = "notices";
 /// Interval at which an instance looks for new notices, and the time for which it reuses those of the others.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Maximum size of one instance's notices. Further ones are left out.
+/// Maximum size of one instance's notices. A warning replaces further ones.
 const MAX_NOTICE_BYTES: usize = 4 << 20;
 
 /// Returns this instance's notices, the most important first.
@@ -31,6 +31,7 @@ pub type NoticesByInstance = Arc<[(String, Vec<Value>)]>;
 
 pub(crate) struct Notices {
     bucket: Arc<Bucket>,
+    instance: String,
     object: String,
     pub(crate) source: OnceLock<NoticeSource>,
     /// Held while the object is written, so that it cannot reappear after a shutdown.
@@ -49,7 +50,14 @@ struct Written {
 impl Notices {
     pub(crate) fn new(bucket: Arc<Bucket>, instance: &str) -> Self {
         let object = format!("{FOLDER}/{instance}.json");
-        Self { bucket, object, source: OnceLock::new(), written: Mutex::default(), others: Mutex::default() }
+        Self {
+            bucket,
+            instance: instance.to_owned(),
+            object,
+            source: OnceLock::new(),
+            written: Mutex::default(),
+            others: Mutex::default(),
+        }
     }
 
     /// Stores this instance's notices if their number has changed, or they are due to be renewed. Their texts have
@@ -75,12 +83,22 @@ impl Notices {
         if notices.is_empty() {
             return self.bucket.delete(&self.object).map_err(StateError::store("delete", &self.object));
         }
-        let mut size = 1;
+        let omission = json!({
+            "kind": "warning",
+            "instance": self.instance,
+            "reason": "it has more to report than fits into the shared state; ask it directly, with --url",
+        })
+        .to_string();
+        let mut size = omission.len() + 2;
         let texts = notices.iter().map(Value::to_string).take_while(|text| {
             size += text.len() + 1;
             size <= MAX_NOTICE_BYTES
         });
-        let json = format!("[{}]", Vec::from_iter(texts).join(","));
+        let mut texts = Vec::from_iter(texts);
+        if texts.len() < notices.len() {
+            texts.push(omission);
+        }
+        let json = format!("[{}]", texts.join(","));
         self.bucket.put(&self.object, json.as_bytes()).map_err(StateError::store("write", &self.object))
     }
 

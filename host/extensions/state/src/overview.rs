@@ -7,6 +7,7 @@ use std::time::SystemTime;
 use weir_bucket::Bucket;
 use weir_filter::Binding;
 use weir_model::GatewayInstance;
+use weir_types::ClassName;
 
 use crate::error::StateError;
 use crate::generations::Generations;
@@ -14,11 +15,16 @@ use crate::instances::Instances;
 use crate::peers::{Peer, ensure_not_behind};
 
 /// What a new instance would find in a store.
+#[derive(Default)]
 pub struct Overview {
     /// The newest generation, or 0 if the store is empty.
     pub generation: u64,
     /// The bindings of that generation.
     pub bindings: Vec<Binding>,
+    /// Its chosen lister.
+    pub lister: Option<ClassName>,
+    /// The classes that it provides.
+    pub uploads: Vec<ClassName>,
     /// The live and the unreachable instances.
     pub instances: Vec<GatewayInstance>,
 }
@@ -33,7 +39,13 @@ impl Overview {
         let newest = Generations::new(bucket, false).newest()?;
         ensure_not_behind(&peers, &newest)?;
         let instances = peers.iter().map(Peer::status).collect();
-        Ok(Self { generation: newest.generation, bindings: newest.bindings.clone(), instances })
+        Ok(Self {
+            generation: newest.generation,
+            bindings: newest.bindings.clone(),
+            lister: newest.lister.as_ref().map(|lister| lister.class.clone()),
+            uploads: newest.extensions.uploaded_classes().cloned().collect(),
+            instances,
+        })
     }
 }
 

@@ -1,9 +1,11 @@
 //! What the reports of the other instances mean for this one. No I/O.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
 use weir_model::GatewayInstance;
+use weir_types::ClassName;
 
 use crate::contents::{Contents, FORMAT, FORMAT_WITHOUT_TABLES};
 use crate::error::StateError;
@@ -11,6 +13,9 @@ use crate::setup::Setup;
 
 /// An instance is live while its report is younger than this.
 pub(crate) const LIVE_PERIOD: Duration = Duration::from_secs(35);
+
+/// The difference between the clocks of an instance and the store that is allowed for.
+const CLOCK_MARGIN: Duration = Duration::from_secs(5);
 
 /// Maximum number of instances that one part of a warning names.
 pub(crate) const MAX_NAMED: usize = 20;
@@ -32,6 +37,10 @@ pub(crate) struct Details {
     /// The lookup tables of the applied generation that it could not load.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub lacking_tables: Vec<String>,
+    /// The first of the installed classes that it has loaded. `None` from release b5f3e8a4 and earlier.
+    pub classes: Option<BTreeSet<ClassName>>,
+    /// The time after this report at which it pauses, unless it reports again and then follows the store.
+    pub pauses_after: Option<Duration>,
 }
 
 /// What an instance supports. Each level includes those before it.
@@ -65,6 +74,19 @@ impl Peer {
         self.age < LIVE_PERIOD
     }
 
+    /// Returns whether it has been silent for so long that it evaluates nothing until it has the newest generation.
+    pub(crate) fn has_paused(&self) -> bool {
+        let limit = self.details.as_ref().and_then(|details| details.pauses_after);
+        limit.is_some_and(|limit| self.age > limit.saturating_add(CLOCK_MARGIN))
+    }
+
+    pub(crate) fn has_class(&self, class: &ClassName) -> bool {
+        self.details.as_ref().is_some_and(|details| match &details.classes {
+            Some(classes) => classes.contains(class),
+            None => details.setup.as_ref().is_some_and(|setup| setup.has_plugin_file(class)),
+        })
+    }
+
     /// Returns whether it may filter with an earlier generation. An instance that has failed to load any serves no
     /// clients, but one that is still loading may have read an earlier one.
     pub(crate) fn lacks(&self, generation: u64) -> bool {
@@ -88,14 +110,21 @@ impl Peer {
     /// Returns what operators see.
     pub(crate) fn status(&self) -> GatewayInstance {
         let mut instance = self.instance.clone();
-        if !self.is_live() {
-            instance.set_unreachable();
-            instance.last_error = Some(format!(
-                "unreachable: no report for {} s; if it has stopped, run `weir gateway forget {}`",
-                self.age.as_secs(),
+        let seconds = self.age.as_secs();
+        let error = if self.has_paused() {
+            format!(
+                "unreachable: no report for {seconds} s, so it has stopped or paused, and changes do not wait for it"
+            )
+        } else if !self.is_live() {
+            format!(
+                "unreachable: no report for {seconds} s, so what needs attention on it is unknown; if it has stopped, run `weir gateway forget {}`",
                 instance.name
-            ));
-        }
+            )
+        } else {
+            return instance;
+        };
+        instance.set_unreachable();
+        instance.last_error = Some(error);
         instance
     }
 }

@@ -28,7 +28,7 @@ use crate::instances::Instances;
 use crate::notices::{self, Notices};
 use crate::outbox::Outbox;
 use crate::peers::{Details, Level, Peer, ensure_not_behind};
-use crate::setup::Setup;
+use crate::setup::{Setup, plugin_file};
 use crate::status::Status;
 
 /// Interval at which a generation is applied again while part of it does not work on this instance.
@@ -36,6 +36,9 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Maximum number of extensions that an error names.
 const MAX_PROBLEMS: usize = 5;
+
+/// Maximum number of classes in a report.
+const MAX_REPORTED_CLASSES: usize = 1000;
 
 /// Maximum length of an error in characters. It may quote a stored value.
 const MAX_ERROR_CHARS: usize = 4096;
@@ -162,6 +165,7 @@ impl Replica {
 
     /// Applies the newest generation, publishes the outcomes of trials, and records how that went.
     pub(crate) fn poll(&self) {
+        let lease = self.max_outage.map(|limit| self.renew_lease(limit));
         let polled = self.generations.poll().map_err(io::Error::from).and_then(|newest| {
             self.apply(newest)?;
             // An instance that can only read the store still follows it.
@@ -182,12 +186,14 @@ impl Replica {
             });
         }
         if failure.is_none()
-            && self.max_outage.is_some()
+            && lease.as_ref().is_some_and(|lease| lease.is_renewed)
             && let Err(error) = self.confirm_saved()
         {
             debug!(%error, "after a restart, the local copy of the shared state will count as older than it is");
         }
-        self.status.send_if_modified(|status| status.set_polled(failure, self.max_outage));
+        self.status
+            .send_if_modified(|status| status.set_polled(failure, lease.and_then(|lease| lease.deadline)));
+        self.check_startup();
     }
 
     /// Records that the generation on disk is current, unless the applied one could not be saved.
@@ -217,7 +223,13 @@ impl Replica {
             let status = self.status.borrow();
             (
                 self.describe(&status),
-                Details { format: FORMAT, is_atomic: true, heeds_fences: true, ..status.details.clone() },
+                Details {
+                    format: FORMAT,
+                    is_atomic: true,
+                    heeds_fences: true,
+                    pauses_after: self.max_outage,
+                    ..status.details.clone()
+                },
             )
         })
     }
@@ -287,6 +299,7 @@ impl Replica {
             generation_id: contents.id_of(generation),
             setup: Some(self.setup()),
             lacking_tables,
+            classes: Some(extensions.loaded_classes().into_iter().take(MAX_REPORTED_CLASSES).collect()),
             ..Details::default()
         };
         self.status.send_if_modified(|status| {
@@ -302,8 +315,7 @@ impl Replica {
 
     fn setup(&self) -> Setup {
         let files = self.extensions().local_versions().into_iter();
-        let files =
-            files.map(|(class, sha256)| (format!("the version of {class} in plugins.directory"), sha256));
+        let files = files.map(|(class, sha256)| (plugin_file(&class), sha256));
         Setup::new(files.chain(self.configured.clone()).collect())
     }
 

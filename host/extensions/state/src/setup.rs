@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use weir_registry::digest_of;
+use weir_types::ClassName;
 
 /// Maximum number of items in a report. Further ones are compared as one.
 const MAX_ITEMS: usize = 200;
@@ -15,7 +16,16 @@ const MAX_NAMED: usize = 3;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Setup(BTreeMap<String, String>);
 
+/// Returns the description of a class's plugin file.
+pub(crate) fn plugin_file(class: &ClassName) -> String {
+    format!("the version of {class} in plugins.directory")
+}
+
 impl Setup {
+    pub(crate) fn has_plugin_file(&self, class: &ClassName) -> bool {
+        self.0.contains_key(&plugin_file(class))
+    }
+
     /// Takes descriptions and values.
     pub(crate) fn new(items: BTreeMap<String, String>) -> Self {
         let digest = |value: &str| digest_of(value.as_bytes())[..16].to_owned();

@@ -1,14 +1,26 @@
 //! How well this instance follows the shared state. No I/O.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use tracing::{info, warn};
 
 use crate::peers::{Details, Level, Peer};
 
+/// Whether a new instance can serve what the running ones can.
+#[derive(Clone, Default, PartialEq)]
+pub(crate) enum Startup {
+    #[default]
+    Unchecked,
+    /// It lacks a class, for this reason.
+    Blocked(String),
+    /// This is final, so that no running instance is taken out of service.
+    Passed,
+}
+
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct Status {
+    pub startup: Startup,
     /// `None` if the state has never been loaded.
     pub generation: Option<u64>,
     pub details: Details,
@@ -39,17 +51,26 @@ impl Status {
         match self.generation {
             None => Some(format!("this instance has never loaded the shared state: {cause}")),
             _ if self.is_behind => Some(format!("another instance has a later shared state: {cause}")),
-            _ => None,
+            _ => match &self.startup {
+                Startup::Unchecked => {
+                    Some("this instance has not yet compared its classes with those of the others".to_owned())
+                }
+                Startup::Blocked(reason) => Some(reason.clone()),
+                Startup::Passed => None,
+            },
         }
     }
 
     /// The text leaves out the failure, which can differ at each poll.
     pub(crate) fn stale_reason(&self, now: Instant) -> Option<&'static str> {
         if self.is_behind {
-            return Some("this instance cannot load the shared state, and another instance has a later one");
+            return Some(
+                "this instance cannot load the shared state, and another instance has a later one; restore gateway.state",
+            );
         }
         self.deadline.is_some_and(|deadline| now >= deadline).then_some(
-            "this instance has been cut off from the shared state for longer than gateway.state-max-outage",
+            "this instance has been cut off from the shared state for longer than gateway.state-max-outage; \
+             it pauses delivery and refuses connections until it can read and write gateway.state again",
         )
     }
 
@@ -59,12 +80,13 @@ impl Status {
         });
         let stale =
             self.stale_reason(Instant::now()).filter(|_| self.generation.is_some()).map(str::to_owned);
-        let errors = [stale, self.failure.clone().or_else(|| self.problems.clone()), disagreement];
+        let blocked = if let Startup::Blocked(reason) = &self.startup { Some(reason.clone()) } else { None };
+        let errors = [blocked, stale, self.failure.clone().or_else(|| self.problems.clone()), disagreement];
         errors.into_iter().flatten().reduce(|all, error| format!("{all}; {error}"))
     }
 
-    /// Records how a poll went, and returns whether that is worth a report.
-    pub(crate) fn set_polled(&mut self, failure: Option<String>, max_outage: Option<Duration>) -> bool {
+    /// Records how a poll went, and returns whether that is worth a report. A successful one sets the deadline.
+    pub(crate) fn set_polled(&mut self, failure: Option<String>, deadline: Option<Instant>) -> bool {
         match (&self.failure, &failure, self.generation) {
             (None, Some(error), None) => {
                 warn!(error, "cannot load the shared state; weir is not ready until it can");
@@ -81,7 +103,7 @@ impl Status {
         let summary = |status: &Self| (status.failure.is_some(), status.stale_reason(Instant::now()));
         let before = summary(self);
         if failure.is_none() {
-            self.deadline = max_outage.and_then(|limit| Instant::now().checked_add(limit));
+            self.deadline = deadline;
         }
         self.failure = failure;
         summary(self) != before

@@ -100,7 +100,7 @@ fn describe(own: &str, peers: &[Peer], generation: u64, table: &str) -> Option<S
 
 impl SharedState {
     /// Waits for at most `limit` until every known instance has a table as this one has it. One that is unreachable may
-    /// still filter with an earlier version.
+    /// still filter with an earlier version, unless its `gateway.state-max-outage` has passed.
     ///
     /// # Errors
     /// Says where the table is active.
@@ -116,8 +116,7 @@ impl SharedState {
         let (mut problem, generation) = (Some(unknown), own.generation.unwrap_or(0));
         let wait = async {
             loop {
-                let peers =
-                    blocking(&self.0, |replica| Ok(replica.instances.others(SystemTime::now())?)).await?;
+                let peers = blocking(&self.0, |replica| Ok(replica.instances.serving()?)).await?;
                 problem = describe(&own.name, &peers, generation, table);
                 if !peers.iter().any(|peer| peer.is_live() && !has_table(peer, generation, table)) {
                     return io::Result::Ok(());

@@ -672,7 +672,7 @@ async fn started_instances_follow_the_store_and_list_each_other() {
     store.set_available(false);
     let options = disks.each_ref().map(|disk| store.options(disk));
 
-    let [a, b] = options.map(|options| SharedState::start(options).unwrap());
+    let [a, b] = options.map(|options| SharedState::start(options, &std::sync::OnceLock::new()).unwrap());
     assert!(a.instances().await[0].last_error.as_ref().unwrap().contains("the directory does not exist"));
     store.set_available(true);
     b.loaded().await;

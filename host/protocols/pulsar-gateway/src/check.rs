@@ -4,6 +4,7 @@ pub(crate) mod survey;
 mod verification;
 
 use std::collections::BTreeSet;
+use std::slice::from_ref;
 use std::sync::Arc;
 
 use futures_util::stream::{self, StreamExt as _};
@@ -14,18 +15,19 @@ use weir_filter::Binding;
 use weir_inspect::Findings;
 use weir_inspect::Level::{Error, NotChecked, Warning};
 use weir_pulsar_common::RequestError;
+use weir_types::NamespaceName;
 use weir_wire::pulsar::ServerError;
 
 use self::survey::{CHECK_CREDENTIALS, Setback, Survey, heartbeat_topic, in_time, namespaces_of};
 use crate::cluster::rest::{AdminUrl, Rest, read_body};
-use crate::cluster::unavailable;
-use crate::cluster::{broker_settings, probe};
+use crate::cluster::{broker_settings, probe, unavailable};
 
 const SERVICE_URL: &str = "pulsar.service-url";
 const ADMIN_URL: &str = "pulsar.admin-url";
 const RIGHTS: &str = "pulsar.rights";
 const ADDRESS: &str = "pulsar.address";
 const VERSION: &str = "pulsar.version";
+const RETENTION: &str = "pulsar.retention";
 const SETTINGS: &str = "pulsar.settings";
 
 const CONCURRENT_CHECKS: usize = 8;
@@ -159,7 +161,7 @@ impl Survey {
         if ids.is_ok() {
             findings.ok(RIGHTS, "the gateway has a superuser's rights");
         }
-        let checks = namespaces.iter().map(|namespace| self.check_namespace(namespace));
+        let checks = namespaces.iter().map(|namespace| self.check_namespace(namespace, bindings));
         let mut checks = stream::iter(checks).buffered(CONCURRENT_CHECKS);
         while let Some(of_namespace) = checks.next().await {
             findings.append(of_namespace);
@@ -167,11 +169,14 @@ impl Survey {
         ids
     }
 
-    async fn check_namespace(&self, namespace: &str) -> Findings {
+    async fn check_namespace(&self, namespace: &str, bindings: &[Binding]) -> Findings {
         let mut findings = Findings::default();
         let is_denied = |error: &RequestError| error.code == ServerError::AuthorizationError;
         match self.rest.get_path::<IgnoredAny>(&format!("namespaces/{namespace}"), None).await {
-            Ok(Some(_)) => findings.ok(RIGHTS, format!("the gateway may administer {namespace}")),
+            Ok(Some(_)) => {
+                findings.ok(RIGHTS, format!("the gateway may administer {namespace}"));
+                findings.append(self.check_retention(namespace, bindings).await);
+            }
             Ok(None) => {
                 let message = format!("a binding names the namespace {namespace}, which does not exist");
                 findings.add(Warning, RIGHTS, message, "create the namespace, or correct the binding");
@@ -195,6 +200,24 @@ impl Survey {
                 findings.add(level, RIGHTS, message, "add its role to the tenant's admin roles");
             }
             Err(error) => findings.add(NotChecked, RIGHTS, error.text, CHECK_AGAIN),
+        }
+        findings
+    }
+
+    /// The policies of single topics are not read, because that would load their bundles.
+    async fn check_retention(&self, namespace: &str, bindings: &[Binding]) -> Findings {
+        let mut findings = Findings::default();
+        if let Ok(name) = NamespaceName::new(namespace)
+            && let Some(missing) = self.rest.namespace_without_retention(name).await
+            && let Some(example) =
+                bindings.iter().find(|binding| namespaces_of(from_ref(*binding)).contains(namespace))
+        {
+            let message = format!(
+                "{}, unless a topic has a policy of its own; this concerns bindings such as that of {}",
+                missing.problem(),
+                example.scope()
+            );
+            findings.add(Warning, RETENTION, message, missing.remedy());
         }
         findings
     }

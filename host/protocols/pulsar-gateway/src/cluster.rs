@@ -15,6 +15,7 @@ pub(crate) mod lookup;
 pub(crate) mod probe;
 pub(crate) mod reader;
 pub(crate) mod rest;
+mod retention;
 pub(crate) mod schema_lookups;
 pub(crate) mod schema_reuse;
 pub(crate) mod schemas;

@@ -250,9 +250,13 @@ impl Relay {
             _ => request_id,
         };
         let error = match request {
-            Ok(Request::Subscribe(_)) if self.consumers.len() >= limit => RequestError::not_allowed(format!(
-                "too many consumers on this connection; the limit is {limit}"
-            )),
+            Ok(Request::Subscribe(consumer)) if self.consumers.len() >= limit => {
+                let reason = format!(
+                    "too many consumers on this connection; the limit is {limit} (limits.handles-per-connection)"
+                );
+                self.gateway.bindings.refusals().refused(consumer.admission.applicant(), &reason);
+                RequestError::not_allowed(reason)
+            }
             Ok(_) if !self.has_room_for_request() => RequestError::new(
                 ServerError::TooManyRequests,
                 format!("too many pending requests; the limit is {limit}"),

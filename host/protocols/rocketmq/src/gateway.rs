@@ -21,7 +21,7 @@
 //! | `broker_proxies` | Broker discovery and the proxy address of each broker |
 //! | `retry` | Messages that a filter reschedules or fails on |
 //! | `broker_session` | weir's own connection to a broker: filter server registration and retry processing |
-//! | `sample` | Recent messages for the preview of a change |
+//! | `sample` | What the admin API reads: recent messages, backlogs and waiting retries |
 //! | `relay` | A client connection and its upstream connection, with filtered pulls and route rewriting |
 
 mod broker_proxies;
@@ -66,6 +66,7 @@ pub use check::Check;
 pub use connector::Connector;
 use deployment::Deployment;
 pub use ports::Listeners;
+pub use retry::waiting::WaitingRetries;
 pub use sample::Sampler;
 use shared_registrations::SharedRegistrations;
 use upstream::{Upstream, UpstreamReader};
@@ -156,6 +157,7 @@ pub struct Gateway {
     preferred_name_server: AtomicUsize,
     /// Whether the cluster has the dead-letter topic of the filter servers' group.
     has_stray_retries: AtomicBool,
+    schedule: retry::waiting::Schedule,
     /// The locks that clients have requested through this instance.
     locks: Locks,
     shared: Option<SharedRegistrations>,
@@ -192,6 +194,7 @@ impl Gateway {
                 deployment: OnceCell::new(),
                 preferred_name_server: AtomicUsize::new(0),
                 has_stray_retries: AtomicBool::new(false),
+                schedule: retry::waiting::Schedule::default(),
                 locks: Locks::default(),
                 oversized_permits: Arc::new(Semaphore::new(frames::MAX_CONCURRENT_OVERSIZED)),
                 registration_permits: Arc::new(Semaphore::new(class_filter::MAX_CONCURRENT_REGISTRATIONS)),
@@ -214,11 +217,13 @@ impl Gateway {
             tokio::select! {
                 () = stop.cancelled() => {}
                 () = gateway.discover_brokers() => {}
+                () = gateway.keep_posting_retries() => {}
                 () = gateway.poll_shared_registrations() => {}
             }
             gateway.tasks.close();
             gateway.tasks.wait().await;
             gateway.acceptor.drain().await;
+            gateway.post_retries().await;
         })
     }
 

@@ -31,6 +31,12 @@ pub(crate) enum Selection {
     Expression,
 }
 
+/// Returns when a message was stored, in milliseconds since the Unix epoch, or 0 if it cannot be decoded.
+pub(crate) fn store_time(message: &[u8]) -> u64 {
+    Message::decode_leniently(message)
+        .map_or(0, |(message, _)| message.store_timestamp.max(0).cast_unsigned())
+}
+
 impl Sample {
     pub(crate) fn new(topic: &str, group: &str, max_decompressed_size: usize) -> Self {
         let (topic, group) = (topic.to_owned(), group.to_owned());

@@ -12,8 +12,10 @@
 //! | `spool` | Records of local changes, which do not wait for the store |
 //! | `months` | Audit records in `audit-YYYY-MM/` |
 //! | `history` | Numbered changes in `binding-history/` |
+//! | `checkpoints` | Where subscriptions stood before recent changes, in `checkpoints/` |
 
 pub(crate) mod announcer;
+mod checkpoints;
 mod filing;
 pub(crate) mod history;
 mod months;

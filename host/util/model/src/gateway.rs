@@ -45,6 +45,8 @@ pub struct GatewayReport {
     pub status: GatewayDetails,
     /// The namespaces whose topics' properties it holds for listings.
     pub namespaces: Vec<IndexedNamespace>,
+    /// What needs attention and is not listed with an instance, including what this status lacks.
+    pub attention: Vec<Notice>,
 }
 
 /// What an instance knows of the properties of a namespace's topics.

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::BindingDetails;
+use crate::{BindingDetails, Rewind};
 
 /// The result of setting a binding.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -52,20 +52,4 @@ pub struct BindingRollback {
     pub rewinds: Vec<Rewind>,
     /// Why that list may be incomplete.
     pub warnings: Vec<String>,
-}
-
-/// A subscription that can be rewound after a rollback.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
-#[serde(rename_all = "kebab-case", default)]
-#[non_exhaustive]
-pub struct Rewind {
-    /// Its topic.
-    pub topic: String,
-    /// Its name.
-    pub subscription: String,
-    /// The publish time to rewind to: that of the change, or of an older message that is still unacknowledged.
-    pub to: u64,
-    /// The publish time from which every partition still stores its messages. `None` if the topic stores none.
-    pub oldest: Option<u64>,
 }

@@ -23,6 +23,7 @@ mod progress;
 mod quarantine;
 #[doc(hidden)]
 pub mod recording;
+mod recovery;
 mod rocketmq;
 mod subscription;
 mod table;
@@ -44,7 +45,7 @@ pub use gateway::{
     GatewayBroker, GatewayDetails, GatewayInit, GatewayInstance, GatewayReport, GatewayStatus,
     GatewayStatusOf, GatewaySubscription, GatewaySubscriptionDetails, IndexedNamespace, WARNING_HEADER,
 };
-pub use history::{BindingChange, BindingRevision, BindingRollback, Rewind};
+pub use history::{BindingChange, BindingRevision, BindingRollback};
 pub use listing::{ActiveLister, ListingPreview};
 pub use manifest::{
     MANIFEST_BYTES_HEADER, Manifest, ManifestExtension, ManifestLister, Plan, PlannedChange, VerdictChange,
@@ -57,6 +58,9 @@ pub use preview::{
 pub use progress::{PROGRESS_HEADER, RequestProgress};
 pub use quarantine::{
     MessageView, QuarantineChanged, QuarantinePage, QuarantineReleased, Quarantined, QuarantinedMessage,
+};
+pub use recovery::{
+    OffsetReset, Recovery, RestoredBinding, RestoredTable, Rewind, Rollback, UNCONFIRMED_TABLE,
 };
 pub use rocketmq::{RocketmqGroup, RocketmqQueue, RocketmqTopic};
 pub use subscription::{Notice, SubscriptionDetails, SubscriptionSummary};

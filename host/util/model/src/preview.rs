@@ -23,6 +23,8 @@ pub struct ChangePreview {
     pub unexamined: Vec<String>,
     /// Which less specific bindings would no longer apply.
     pub overrides: Vec<String>,
+    /// Recommendations, which do not refuse a strict change.
+    pub advice: Vec<String>,
 }
 
 impl ChangePreview {

@@ -44,6 +44,7 @@ pub struct SubscriptionDetails {
 
 /// Something that an operator should look at.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
 #[non_exhaustive]
 pub struct Notice {
@@ -57,6 +58,8 @@ pub struct Notice {
     pub subscription: Option<String>,
     /// A RocketMQ `TOPIC@GROUP`.
     pub group: Option<String>,
+    /// A lookup table.
+    pub table: Option<String>,
     /// A plugin file.
     pub path: Option<String>,
     /// The instance on which it has happened, if instances share their state.

@@ -12,7 +12,7 @@ use weir_tests::weir::{Home, Weir};
 const CLASS: &str = "demo.A";
 const BIND: &str = "filter bind --topic t --cel true";
 
-fn home(state: &Path) -> Home {
+pub(super) fn home(state: &Path) -> Home {
     Home::new().set(&format!("gateway.state={}", state.display()))
 }
 

@@ -40,8 +40,23 @@ fn a_replaced_schema_and_a_cleared_backlog_are_followed() {
     run("gateway_stale.py", &[]);
 }
 
+#[test]
+fn printed_commands_recover_from_every_wrong_change() {
+    run("gateway_recovery.py", &[]);
+}
+
+#[test]
+fn recovery_guide_works_as_written() {
+    run("gateway_recovery.py", &["--guide"]);
+}
+
 mod full {
     use super::*;
+
+    #[test]
+    fn recovery_holds_with_more_seeds_and_messages() {
+        run("gateway_recovery.py", &["--seeds", "4", "--scale", "10"]);
+    }
 
     /// `make full-pulsar-versions` has the other cases and versions.
     #[test]

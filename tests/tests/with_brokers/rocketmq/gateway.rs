@@ -95,7 +95,7 @@ fn weir_serves_as_filter_server_for_real_broker() {
     check_bodies(&receive_all(&second, 10), (0..20).filter(|n| n % 2 == 0));
 
     check_filter_swap_under_traffic(&cluster, &weir, &mut first, &even);
-    check_failed_and_rescheduled_messages(&cluster, &directory);
+    check_failed_and_rescheduled_messages(&cluster, &weir, &directory);
 
     // A second instance shares the registrations of the first, and consumers pull from either.
     let other = start_filter_server(&cluster, shared.path());
@@ -189,7 +189,7 @@ fn check_filter_swap_under_traffic(cluster: &Cluster, weir: &Weir, consumer: &mu
 
 /// Failed and rescheduled messages wait at the broker while the queue continues. A message that keeps failing
 /// is dead-lettered, and a rescheduled one waits until its verdict changes.
-fn check_failed_and_rescheduled_messages(cluster: &Cluster, directory: &Path) {
+fn check_failed_and_rescheduled_messages(cluster: &Cluster, weir: &Weir, directory: &Path) {
     let misbehaving = component(directory, "misbehaving");
     let lines = ["error", "accept", "reschedule"].map(|action| format!("TagA\t{action}\tdo={action}\tms=10"));
     produce(cluster, "4.2.0", "L", "batch", &lines);
@@ -201,6 +201,11 @@ fn check_failed_and_rescheduled_messages(cluster: &Cluster, directory: &Path) {
         found => Err(found),
     });
     assert_eq!(messages(cluster, "%RETRY%later"), 0, "messages without a verdict should not be delivered");
+    let status = run(weir, "gateway status").unwrap();
+    assert!(
+        status.contains("group L@later: messages") && status.contains("do not stop the last one"),
+        "{status}"
+    );
     consumer.send(&source(directory, "accepts", &artifacts::constant_filter_wat("demo.Misbehaving", 0)));
     assert_eq!(receive(&consumer).body, "reschedule");
 }

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use serde_json::json;
 use weir_tests::cluster::Cluster;
-use weir_tests::java::{NameServer, bodies, start_java};
+use weir_tests::java::{NameServer, admin_tool, bodies, check_bodies, consume, receive_all, start_java};
 use weir_tests::python::Script;
 use weir_tests::rocketmq::{Remoting, send_header};
 use weir_tests::wait::until;
+use weir_tests::weir::Weir;
 use weir_tests::workspace;
 
 use super::gateway::{gateway_to, messages, send};
@@ -37,6 +38,18 @@ fn driver(file: &str) -> String {
     workspace().join("tests/java").join(file).display().to_string()
 }
 
+/// The reset that a rollback prints includes the backlog from before the change.
+fn check_offset_reset(weir: &Weir) {
+    bind(weir, "recovering", " --all-consumers");
+    let consumer = consume(weir, "5.4.0", &["T", "recovering", "TAG", "*"]);
+    check_bodies(&receive_all(&consumer, 4), 6..10);
+    let printed = run(weir, "filter rollback --group T@recovering").unwrap().replace('\'', "");
+    let reset = printed.lines().find_map(|line| line.strip_prefix("  mqadmin ")).unwrap();
+    assert!(!printed.contains("unknown"), "{printed}");
+    admin_tool(weir, &Vec::from_iter(reset.split(' ')));
+    check_bodies(&receive_all(&consumer, 10), 0..10);
+}
+
 #[test]
 fn binding_covers_every_consumer_of_the_gateway() {
     let mut cluster = Cluster::start("5.4.0");
@@ -48,6 +61,7 @@ fn binding_covers_every_consumer_of_the_gateway() {
     assert_eq!(broker.request(CREATE_TOPIC, &topic, b"").code, 0);
     let weir = gateway_to(&cluster).start();
     check_pulls(&weir);
+    check_offset_reset(&weir);
     let refusal = run(&weir, "filter bind --group %LMQ%x@G --cel true --all-consumers").unwrap_err();
     assert!(refusal.contains("light message queue"), "{refusal}");
 

@@ -59,6 +59,12 @@ pub(crate) fn check_recovery(site: &Site) {
         .map(|it| it["after"]["filters"][0]["config"]["expression"].as_str());
     let (eu, us) = (Some("properties.region=='eu'"), Some("properties.region=='us'"));
     assert_eq!(Vec::from_iter(expressions), [eu, us, eu, us, eu, None, us]);
+
+    // A subscription that is younger than the change may have started anywhere.
+    site.run(&format!("filter bind --topic {topic} -s late --cel false"), 0);
+    client.subscribe(&topic, "late", "");
+    let printed = run(&site.weir, &format!("filter rollback --topic {topic} -s late --rewind")).unwrap_err();
+    assert!(printed.contains("--to earliest") && !printed.contains("done:"), "{printed}");
 }
 
 #[test]

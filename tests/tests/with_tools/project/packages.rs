@@ -344,6 +344,12 @@ fn chart_renders_without_tls_and_explains_bad_values() {
         "env": [{ "name": "WEIR_LOG_FILTER", "value": "debug" }],
     }));
     assert_ports(&objects, "", "HTTP");
+    let ipv6 = json!({ "config": { "listen": { "pulsar": "[::]:6650", "admin-tls": "[::]:1" } } });
+    let listen = &weir_config(&chart.render(&ipv6))["listen"];
+    assert_eq!(
+        [&listen["pulsar-tls"], &listen["admin-tls"], &listen["pulsar"]],
+        ["[::]:6651", "[::]:8443", ""]
+    );
 
     for (overrides, reason) in [
         (json!({ "image": { "repository": "" } }), "image.repository is required"),

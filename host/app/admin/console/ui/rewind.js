@@ -12,22 +12,11 @@ const POSITIONS = [
   ["earliest", "The earliest stored message"],
 ];
 
-/** Returns a time as the value of a `datetime-local` input.
- * @param {number} millis */
-const localValue = (millis) =>
-  new Date(millis - new Date(millis).getTimezoneOffset() * 60_000).toISOString().slice(0, -1);
-
 /** @param {{ topic: string, subscription: string }} target
- * @param {number} [since] The publish time to propose. */
-export function rewind({ topic, subscription }, since) {
+ * @param {string} [proposed] Message ids, or `earliest`. */
+export function rewind({ topic, subscription }, proposed) {
   const kind = select(POSITIONS, { onchange: adapt });
-  const time = input({
-    type: "datetime-local",
-    step: "any",
-    required: true,
-    value: since && localValue(since),
-  });
-  const proposed = time.value;
+  const time = input({ type: "datetime-local", step: "any", required: true });
   // The pattern keeps out `latest` and times, which the same parameter accepts.
   const id = input({ required: true, pattern: "\\d+:.+", placeholder: "ledger:entry:partition" });
   const [timeField, idField] = [field("Time", time, "In your time zone."), field("Message id", id)];
@@ -41,10 +30,15 @@ export function rewind({ topic, subscription }, since) {
 
   function position() {
     if (kind.value !== "time") return kind.value === "message" ? id.value : kind.value;
-    // A local time is ambiguous in the hour that repeats when the clocks go back.
-    return String(time.value === proposed ? since : Math.max(0, new Date(time.value).getTime()));
+    return String(Math.max(0, new Date(time.value).getTime()));
   }
 
+  if (proposed === "earliest") {
+    kind.value = proposed;
+  } else if (proposed) {
+    kind.value = "message";
+    id.value = proposed;
+  }
   adapt();
   const effect = `The subscription ${subscription} of ${shortTopic(topic)} gets the stored messages from this position again, including those that it has acknowledged. The active filters evaluate them, and its consumers reconnect.`;
   const body = [h("p", "", effect), field("Rewind to", kind), timeField, idField, force.node];

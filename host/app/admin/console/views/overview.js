@@ -18,6 +18,7 @@ const KINDS = {
   "rejects-all": ["Rejects everything", "bad"],
   "rule-unmatched": ["Stopped matching", "bad"],
   "refused-role": ["Refused role", "warn"],
+  "refused-consumer": ["Refused consumer", "warn"],
   quarantine: ["Quarantine", "warn"],
   warning: ["Warning", "warn"],
   skipped: ["Skipped", "warn"],

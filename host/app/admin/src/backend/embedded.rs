@@ -1,14 +1,18 @@
 //! The embedded broker as the backend.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::http::StatusCode;
 use futures_util::future::BoxFuture;
 use serde_json::{Value, json};
 use weir_broker::usage::BrokerUsage;
-use weir_broker::{Broker, BrokerError, Measured};
-use weir_inspect::{BacklogAnalysis, Diagnosis, Inspector, Replay, Start, SubscriptionRoles, ToolError};
+use weir_broker::{Broker, BrokerError, Measured, PolicyScope, Retention};
+use weir_inspect::{
+    BacklogAnalysis, Diagnosis, Inspector, NoRetention, Positions, Replay, Start, SubscriptionRoles,
+    ToolError,
+};
 use weir_listing::{AcceptedQuery, ListResponse, Listing};
 use weir_model::GatewayReport;
 use weir_pipeline::{SchemaSource, SubscriptionFilterStats};
@@ -28,6 +32,7 @@ const BUNDLE: &str = "0x00000000_0xffffffff";
 pub(super) struct EmbeddedBackend {
     pub(super) broker: Arc<Broker>,
     pub(super) listing: Arc<Listing>,
+    pub(super) retention: Retention,
 }
 
 impl Cluster for EmbeddedBackend {
@@ -70,8 +75,41 @@ impl Cluster for EmbeddedBackend {
         Box::pin(async move { Ok(json!(self.broker.topic(topic, false).await?.stats().await?)) })
     }
 
-    fn ledger_ends<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<Vec<Position>, ToolError>> {
-        Box::pin(async move { Ok(self.broker.topic(topic, false).await?.ledger_ends().await?) })
+    fn positions<'a>(
+        &'a self,
+        topic: &'a TopicName,
+        subscriptions: &'a [String],
+    ) -> BoxFuture<'a, Result<Positions, ToolError>> {
+        Box::pin(async move {
+            let topic = self.broker.topic(topic, false).await?;
+            let mut positions = Positions {
+                ends: topic.ledger_ends().await?,
+                floor: topic.floor(),
+                backlogs: BTreeMap::new(),
+            };
+            for name in subscriptions {
+                let start = match topic.peek(name, 1).await {
+                    Err(BrokerError::SubscriptionNotFound(_)) => continue,
+                    Err(BrokerError::MessageNotFound(_)) => positions.next_from(Position::MAX),
+                    entry => entry?.0,
+                };
+                positions.backlogs.insert(name.clone(), start);
+            }
+            Ok(positions)
+        })
+    }
+
+    fn missing_retention<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Option<NoRetention>> {
+        Box::pin(async move {
+            let Retention { size, time, .. } =
+                self.retention.with_overrides(self.broker.topic_rule(topic).retention);
+            let own = self.broker.topic_policy(&PolicyScope::Topic(topic.clone()));
+            match own.ok().and_then(|policy| policy.retention) {
+                _ if size != Some(0) && time != Some(Duration::ZERO) => None,
+                Some(_) => Some(NoRetention::Topic(topic.clone())),
+                None => Some(NoRetention::Namespace(topic.namespace())),
+            }
+        })
     }
 
     fn replay<'a>(
@@ -157,19 +195,6 @@ impl Backend for EmbeddedBackend {
             let info = self.broker.info(topic)?;
             let activity = activity(&self.broker, topic, info.partitions).await;
             Some(TopicDetails { properties: info.properties, activity })
-        })
-    }
-
-    fn first_unacknowledged<'a>(
-        &'a self,
-        topic: &'a TopicName,
-        subscription: &'a str,
-    ) -> BoxFuture<'a, Result<Option<Position>, ToolError>> {
-        Box::pin(async move {
-            match self.broker.topic(topic, false).await?.peek(subscription, 1).await {
-                Err(BrokerError::MessageNotFound(_) | BrokerError::SubscriptionNotFound(_)) => Ok(None),
-                entry => Ok(Some(entry?.0)),
-            }
         })
     }
 

@@ -6,7 +6,10 @@ use futures_util::future::BoxFuture;
 use serde_json::{Value, json};
 use weir_broker::usage::BrokerUsage;
 use weir_broker::{Broker, BrokerMetrics, Measured};
-use weir_inspect::{BacklogAnalysis, Diagnosis, Inspector, Replay, Start, SubscriptionRoles, ToolError};
+use weir_inspect::{
+    BacklogAnalysis, Diagnosis, Inspector, NoRetention, Positions, Replay, Start, SubscriptionRoles,
+    ToolError,
+};
 use weir_listing::{AcceptedQuery, ListResponse};
 use weir_model::{GatewayDetails, GatewayReport, GatewaySubscription};
 use weir_pipeline::{SchemaSource, SubscriptionFilterStats};
@@ -69,8 +72,16 @@ impl Cluster for GatewayBackend {
         })
     }
 
-    fn ledger_ends<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<Vec<Position>, ToolError>> {
-        Box::pin(async move { self.0.ledger_ends(topic).await })
+    fn positions<'a>(
+        &'a self,
+        topic: &'a TopicName,
+        subscriptions: &'a [String],
+    ) -> BoxFuture<'a, Result<Positions, ToolError>> {
+        Box::pin(self.0.positions(topic, subscriptions))
+    }
+
+    fn missing_retention<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Option<NoRetention>> {
+        Box::pin(self.0.missing_retention(topic))
     }
 
     fn replay<'a>(
@@ -149,18 +160,6 @@ impl Backend for GatewayBackend {
 
     fn topic_details<'a>(&'a self, _: &'a TopicName) -> BoxFuture<'a, Option<TopicDetails>> {
         Box::pin(async move { None })
-    }
-
-    fn first_unacknowledged<'a>(
-        &'a self,
-        topic: &'a TopicName,
-        subscription: &'a str,
-    ) -> BoxFuture<'a, Result<Option<Position>, ToolError>> {
-        Box::pin(async move {
-            let Some(start) = self.0.backlog_start(topic, subscription).await? else { return Ok(None) };
-            let end = self.0.ledger_ends(topic).await?.into_iter().find(|end| end.entry > 0 && *end > start);
-            Ok(end.map(|end| start.max(Position { entry: 0, ..end })))
-        })
     }
 
     fn analyze_backlog<'a>(

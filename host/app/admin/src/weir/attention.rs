@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use weir_filter::chain::TenantActivity;
-use weir_filter::{BindingId, RoleRefusal, StepReport, Stop, Target};
+use weir_filter::{Applicant, BindingId, ConsumerRefusal, StepReport, Stop, Target};
 use weir_model::timestamp;
 use weir_types::TopicName;
 
@@ -33,6 +33,8 @@ pub(crate) enum AttentionKind {
     RuleUnmatched,
     MissingClass,
     RefusedRole,
+    RefusedConsumer,
+    WaitingRetries,
     Warning,
     Quarantine,
     Skipped,
@@ -71,11 +73,27 @@ impl Attention {
         Self { kind, reason, ..Self::default() }
     }
 
+    fn of_target(kind: AttentionKind, reason: String, target: &Target, subscription: &str) -> Self {
+        match target {
+            Target::Topic(topic) => Self::of_subscription(kind, reason, topic, subscription),
+            Target::Group(name) | Target::Pattern(name) => {
+                Self { group: Some(name.clone()), ..Self::new(kind, reason) }
+            }
+        }
+    }
+
     fn of_subscription(kind: AttentionKind, reason: String, topic: &TopicName, name: &str) -> Self {
         Self {
             topic: Some(topic.to_string()),
             subscription: Some(name.to_owned()),
             ..Self::new(kind, reason)
+        }
+    }
+
+    /// Adds the remedy to a pause for a missing class. That error is also the answer to many requests, which need none.
+    fn advise_on_missing_class(&mut self) {
+        if self.kind == AttentionKind::Paused && self.reason.ends_with(" is not registered") {
+            self.reason.push_str("; register it, add its file to the plugin directory, or remove the filter");
         }
     }
 
@@ -120,7 +138,8 @@ impl Scan {
         let mut items = subscriptions(admin);
         items.extend(paused_groups(admin).chain(refused_files(admin)).chain(unusable_tables(admin)));
         items.extend(admin.bindings.step_reports().iter().flat_map(stops));
-        items.extend(admin.bindings.refusals().recent().iter().map(refusal));
+        items.extend(admin.bindings.refusals().recent().into_iter().map(refusal));
+        items.iter_mut().for_each(Attention::advise_on_missing_class);
         items.sort_by_key(|item| item.kind);
         let instance = own_name(admin);
         items.iter_mut().for_each(|item| item.instance.clone_from(&instance));
@@ -171,7 +190,11 @@ pub(crate) async fn find(
                 all.iter().flat_map(|(_, it)| it).filter_map(|it| Attention::deserialize(it).ok()).collect()
             }
             Err(error) => {
-                let reason = format!("what needs attention on other instances is unknown: {error}");
+                let names = state.known_peers().join(", ");
+                let unseen = if names.is_empty() { "any that run" } else { &names };
+                let reason = format!(
+                    "what needs attention on other instances is unknown: {error}; ask {unseen} directly, with --url"
+                );
                 vec![Attention {
                     instance: own_name(&access.admin),
                     ..Attention::new(AttentionKind::Warning, reason)
@@ -201,12 +224,7 @@ fn stops(step: &StepReport) -> Vec<Attention> {
         if let Some(BindingId::Required(name)) = &step.binding { Some(name.to_string()) } else { None };
     let place = required.as_ref().map(|name| format!(" in the required binding {name}")).unwrap_or_default();
     let item = |kind, reason, Stop { messages, since }| {
-        let item = match &step.target {
-            Target::Topic(topic) => Attention::of_subscription(kind, reason, topic, &step.subscription),
-            Target::Group(name) | Target::Pattern(name) => {
-                Attention { group: Some(name.clone()), ..Attention::new(kind, reason) }
-            }
-        };
+        let item = Attention::of_target(kind, reason, &step.target, &step.subscription);
         let (class, command) = (Some(step.class.to_string()), rewind_command(step, since));
         Attention {
             class,
@@ -219,8 +237,8 @@ fn stops(step: &StepReport) -> Vec<Attention> {
     };
     let filter = step.stop.map(|stop| {
         let reason = format!(
-            "{}{place} used to accept messages, and has rejected the last {}; if a producer has changed a field, copy \
-             the rewind command, correct the filter, and then run the command",
+            "{}{place} has rejected the last {} messages, although earlier ones were accepted. If the filter or its table was \
+             changed by mistake, roll that back with --rewind. If a producer has changed a field, copy the rewind command, correct the filter, and then run the command",
             step.class, stop.messages
         );
         item(AttentionKind::RejectsAll, reason, stop)
@@ -267,12 +285,17 @@ fn rewind_command(step: &StepReport, since: u64) -> Option<String> {
     }
 }
 
-fn refusal(RoleRefusal { topic, subscription, reason, role, at }: &RoleRefusal) -> Attention {
-    let role = role.as_ref().map_or("without a role".to_owned(), |role| format!("with the role {role:?}"));
-    let reason = format!("a consumer {role} was refused: {reason}");
+fn refusal((applicant, refusal): (Applicant, ConsumerRefusal)) -> Attention {
+    let role = match &applicant.role {
+        Some(role) => format!(" with the role {role:?}"),
+        None if refusal.is_for_role => " without a role".to_owned(),
+        None => String::new(),
+    };
+    let kind = if refusal.is_for_role { AttentionKind::RefusedRole } else { AttentionKind::RefusedConsumer };
+    let reason = format!("a consumer{role} was refused: {}", refusal.reason);
     Attention {
-        at: Some(timestamp(*at)),
-        ..Attention::of_subscription(AttentionKind::RefusedRole, reason, topic, subscription)
+        at: Some(timestamp(refusal.at)),
+        ..Attention::of_target(kind, reason, &applicant.target, &applicant.subscription)
     }
 }
 

@@ -1,6 +1,7 @@
 //! Admin route for the audit log, and the subjects of its records.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -10,10 +11,10 @@ use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use weir_auth::Announcer;
-use weir_commit::Recorded;
 use weir_model::AuditRecord;
 use weir_plan::audit::of_class;
-use weir_registry::ClassChange;
+use weir_plan::{Instance, recovery};
+use weir_registry::{ClassChange, ClassRequests, Draft, Registry};
 use weir_types::TopicName;
 use weir_types::access::Permission;
 
@@ -82,7 +83,26 @@ async fn list(
 }
 
 /// Commits the caller's changes of one class.
-pub(crate) type Requests<'a> = Recorded<'a, Announcer>;
+pub(crate) struct Requests<'a> {
+    instance: Instance,
+    recorder: &'a dyn Fn(&ClassChange) -> Announcer,
+}
+
+impl ClassRequests for Requests<'_> {
+    fn registry(&self) -> &Registry {
+        &self.instance.extensions
+    }
+
+    fn commit_draft<T, E>(
+        &self,
+        mut edit: impl FnMut(&mut Draft) -> Result<T, E>,
+    ) -> io::Result<Result<T, E>> {
+        recovery::commit(&self.instance, |proposal| {
+            let value = edit(&mut proposal.classes)?;
+            Ok((value, proposal.classes.class_change().as_ref().map(self.recorder)))
+        })
+    }
+}
 
 /// Commits the change of one class. `describe` returns the digest and the detail of its audit record.
 pub(crate) async fn change_class<T: Send + 'static, E: Into<ApiError>>(
@@ -97,7 +117,7 @@ pub(crate) async fn change_class<T: Send + 'static, E: Into<ApiError>>(
             let (sha256, detail) = describe(change);
             caller.announcer(action, AuditRecord { sha256, detail, ..of_class(&change.key.class) })
         };
-        operation(&caller.admin.committer.recorded(&recorder)).map_err(Into::into)
+        operation(&Requests { instance: caller.admin.instance(), recorder: &recorder }).map_err(Into::into)
     });
     committed.await?
 }

@@ -129,7 +129,7 @@ pub(crate) async fn commit(
             audit::of_commit(&caller, Vec::new(), proposal, request.as_deref()),
         ))
     };
-    in_turn(&access.admin, |committer| committer.commit(plan)).await?
+    in_turn(&access.admin, |instance| weir_plan::recovery::commit(instance, plan)).await?
 }
 
 /// Creates a binding, or replaces the one with the same target and subscription. The binding is active and

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use weir_commit::Committer;
+use weir_plan::Instance;
 use weir_store::StoreError;
 
 use crate::Admin;
@@ -14,13 +14,13 @@ use crate::http::errors::{ApiError, ApiResult};
 /// of one instance do not compete for a generation, and those that wait occupy no thread.
 pub(crate) async fn in_turn<T: Send + 'static>(
     admin: &Admin,
-    work: impl FnOnce(&Committer) -> io::Result<T> + Send + 'static,
+    work: impl FnOnce(&Instance) -> io::Result<T> + Send + 'static,
 ) -> ApiResult<T> {
-    let (turn, committer) =
-        (Arc::clone(&admin.permits.commits).acquire_owned().await, Arc::clone(&admin.committer));
+    let turn = Arc::clone(&admin.permits.commits).acquire_owned().await;
+    let instance = admin.instance();
     let done = blocking(admin, move |_| {
         let _turn = turn;
-        work(&committer)
+        work(&instance)
     });
     done.await?.map_err(|error| match error.downcast::<StoreError>() {
         Ok(error) => error.into(),

@@ -9,11 +9,17 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use tracing::warn;
-use weir_model::{AuditRecord, Extension, ExtensionStatus, MissingClass, Registered, RolledBack};
+use weir_model::{
+    AuditRecord, Extension, ExtensionStatus, MissingClass, Recovery, Registered, Rollback, RolledBack,
+    timestamp,
+};
 use weir_plan::audit::{ACCEPTANCE, digest, of_class};
+use weir_plan::recovery::{Subject, Undone};
 use weir_registry::{ClassChange, ClassRequests as _, ExtensionInfo, Registry, RejectedFile, Upload};
 use weir_types::{ClassName, Scope};
 
+use super::gateway::{CONFIRM_TIMEOUT, confirm};
+use super::recovery::{RollbackResponse, Stored};
 use super::upload::read_upload;
 use super::{audit, bindings};
 use crate::Shared;
@@ -22,6 +28,7 @@ use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::{NoBody, QueryParams, RequestBody, from_json};
 use crate::http::route_builder::{Api, get, post};
+use crate::http::warned::Warned;
 
 pub(crate) fn routes() -> Api {
     let extension = get(show, "Get an extension")
@@ -271,15 +278,22 @@ struct RollbackParams {
     force: bool,
     /// Accepts an automatic rollback instead, and goes no further back.
     accept: bool,
+    /// The retained version to restore: its label, declared version or SHA-256. If it is active, nothing changes.
+    to: Option<String>,
 }
 
 /// Rolls back to the previous version. Returns 409 if none is retained, or if there is nothing to accept.
 async fn rollback(
     class: ClassName,
-    QueryParams(RollbackParams { force, accept }): QueryParams<RollbackParams>,
+    QueryParams(RollbackParams { force, accept, to }): QueryParams<RollbackParams>,
     access: Access,
     _: NoBody,
-) -> ApiResult<Json<RolledBack>> {
+) -> RollbackResponse<RolledBack> {
+    if accept && to.is_some() {
+        return Err(ApiError::bad_request("accept and to are mutually exclusive"));
+    }
+    let subject = Subject::Class(class.clone());
+    let previous = access.admin.extensions.info(&class).map(|info| info.previous).unwrap_or_default();
     let requester = format!("a request from {}", access.peer);
     let describe = move |it: &ClassChange| {
         let from = it.before.as_ref().map(|sha256| format!("from {sha256}"));
@@ -287,9 +301,24 @@ async fn rollback(
     };
     let roll_back = move |extensions: &audit::Requests<'_>| match accept {
         true => extensions.accept_rollback(&class),
-        false => extensions.rollback(&class, &requester, force),
+        false => extensions.rollback_to(&class, to.as_deref(), &requester, force),
     };
-    audit::change_class(&access, "extension.rollback", describe, roll_back).await.map(Json)
+    let restored = audit::change_class(&access, "extension.rollback", describe, roll_back).await?;
+    let replaced_at =
+        previous.iter().find(|version| version.sha256 == restored.sha256).and_then(|version| version.until);
+    let undone = Undone {
+        subject,
+        restored: restored.sha256.clone(),
+        since: replaced_at.map_or(0, timestamp),
+        state: access.admin.bindings.draft(None),
+        is_removal: false,
+    };
+    let unconfirmed = confirm(&access, CONFIRM_TIMEOUT).await;
+    if accept {
+        return Ok(Warned(Json(Rollback { restored, recovery: Recovery::default() }), unconfirmed));
+    }
+    let is_unchanged = restored.sha256 == restored.from_sha256;
+    Stored { restored, undone, is_unchanged, unconfirmed }.respond(&access).await
 }
 
 /// Removes the mark of a crash on this instance. Returns 409 if the active version has none.

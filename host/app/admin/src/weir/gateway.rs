@@ -4,23 +4,24 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::{MatchedPath, Request};
-use axum::http::{HeaderValue, Method, StatusCode};
+use axum::http::{Method, StatusCode};
 use axum::middleware::Next;
-use axum::response::Response;
+use axum::response::{IntoResponse as _, Response};
 use schemars::JsonSchema;
 use serde::Deserialize;
-use weir_model::{AuditRecord, GatewayInit, GatewayReport, WARNING_HEADER};
+use weir_model::{AuditRecord, GatewayInit};
 use weir_state::SharedState;
 
-use super::attention::{self, AttentionKind};
+use super::gateway_status;
 use crate::Shared;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::{NoBody, QueryParams};
 use crate::http::route_builder::{Api, delete, get, post};
+use crate::http::warned::Warned;
 
 /// Time that a change waits for the other instances.
-const CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
 /// The same for an apply. The others start to compile its components only once all of them are stored.
 const APPLY_CONFIRM_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -28,34 +29,13 @@ pub(crate) fn routes() -> Api {
     Api::new()
         .route(
             "/gateway",
-            get(status, "Get the gateway's brokers, connections, filtered subscriptions and instances"),
+            get(
+                gateway_status::report,
+                "Get the gateway's brokers, connections, filtered subscriptions and instances",
+            ),
         )
         .route("/gateway/init", post(init, "Create the shared state in an empty store"))
         .route("/gateway/instances", delete(forget, "Remove a stopped instance from the list"))
-}
-
-async fn status(access: Access) -> ApiResult<Json<GatewayReport>> {
-    let admin = &access.admin;
-    let mut report = match (admin.backend().gateway_status().await, &admin.shared_state) {
-        (Some(status), _) => status,
-        (None, Some(_)) => GatewayReport::default(),
-        (None, None) => {
-            return Err(ApiError::not_found(
-                "this weir has neither gateway.pulsar-service-url nor gateway.state",
-            ));
-        }
-    };
-    if let Some(state) = &admin.shared_state {
-        report.status.instances = state.instances().await;
-        let (_, items) =
-            attention::find(&access, |item| item.kind != AttentionKind::Warning || item.topic.is_some())
-                .await?;
-        for instance in &mut report.status.instances {
-            let own = items.iter().filter(|item| item.instance.as_ref() == Some(&instance.name));
-            instance.set_attention(own.map(|item| serde_json::json!(item)).collect());
-        }
-    }
-    Ok(Json(report))
 }
 
 fn shared_state(admin: &Shared) -> ApiResult<&SharedState> {
@@ -93,10 +73,12 @@ async fn forget(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Returns whether a request that is not a mere read changes the shared state.
-fn changes_shared_state(route: &str) -> bool {
+/// Returns whether the middleware confirms the requests of a route, other than reads.
+fn needs_confirmation(route: &str) -> bool {
     match route.strip_prefix("/weir/v1/") {
-        Some("bindings" | "bindings/rollback" | "listing/lister" | "manifest/apply") => true,
+        // Its response depends on the confirmation, so its handler waits.
+        Some(route) if route.ends_with("/rollback") => false,
+        Some("bindings" | "listing/lister" | "manifest/apply") => true,
         Some(route) => route.starts_with("extensions") && !route.ends_with("/replay"),
         None => route.ends_with("/entryFilters"),
     }
@@ -105,21 +87,23 @@ fn changes_shared_state(route: &str) -> bool {
 /// Middleware that answers a change once all instances have applied it, or adds a warning that names the others.
 ///
 /// A request that changes nothing waits too, because it may repeat one that ended with the warning.
-pub(crate) async fn confirm_changes(admin: Shared, request: Request, next: Next) -> Response {
+pub(crate) async fn confirm_changes(request: Request, next: Next) -> Response {
     let route = request.extensions().get::<MatchedPath>().map(MatchedPath::as_str);
     // The other changes of a table fail unless all instances confirm them.
     let removes_table = request.method() == Method::DELETE && route == Some("/weir/v1/tables/{table}");
-    let is_change = removes_table || (!request.method().is_safe() && route.is_some_and(changes_shared_state));
+    let is_change = removes_table || (!request.method().is_safe() && route.is_some_and(needs_confirmation));
     let access = request.extensions().get::<Access>().filter(|_| is_change).cloned();
     let is_apply = route.is_some_and(|route| route.ends_with("/manifest/apply"));
     let limit = if is_apply { APPLY_CONFIRM_TIMEOUT } else { CONFIRM_TIMEOUT };
-    let mut response = next.run(request).await;
-    access.iter().for_each(|access| access.peer.activity.enter("waiting for the other instances"));
-    if let Some(state) = admin.shared_state.as_ref().filter(|_| is_change && response.status().is_success())
-        && let Some(warning) = state.confirm(limit).await
-    {
-        let value = HeaderValue::try_from(warning.escape_default().to_string());
-        response.headers_mut().insert(WARNING_HEADER, value.expect("the text has been escaped"));
+    let response = next.run(request).await;
+    match access.filter(|_| response.status().is_success()) {
+        Some(access) => Warned(response, confirm(&access, limit).await).into_response(),
+        None => response,
     }
-    response
+}
+
+/// Waits for the other instances, and returns a warning unless all have the newest state.
+pub(crate) async fn confirm(access: &Access, limit: Duration) -> Option<String> {
+    access.peer.activity.enter("waiting for the other instances");
+    access.admin.shared_state.as_ref()?.confirm(limit).await
 }

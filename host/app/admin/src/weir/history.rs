@@ -1,19 +1,17 @@
 //! The history of each binding, and rollbacks. The entries are stored beside the audit log.
 
-use std::collections::BTreeSet;
 
 use axum::Json;
 use axum::http::StatusCode;
 use weir_auth::Revisions;
-use weir_filter::{Binding, BindingId, Bindings, Change, Target, revision};
-use weir_inspect::{Start, ToolError};
-use weir_model::{BindingRevision, BindingRollback, Rewind};
+use weir_filter::{Binding, Change, revision};
+use weir_model::{BindingRevision, RestoredBinding};
 use weir_plan::bindings::{BindingRequest, details};
-use weir_plan::topics::{MAX_PATTERN_TOPICS, matching_topics};
-use weir_types::{Domain, Position, TopicName};
+use weir_plan::recovery::{Subject, Undone};
 
 use super::bindings::{self, BindingSelector};
-use super::subscription_tools;
+use super::gateway::{CONFIRM_TIMEOUT, confirm};
+use super::recovery::{RollbackResponse, Stored};
 use crate::Shared;
 use crate::blocking::blocking;
 use crate::http::access::Access;
@@ -50,7 +48,7 @@ async fn roll_back(
     access: Access,
     QueryParams(selector): QueryParams<BindingSelector>,
     _: NoBody,
-) -> ApiResult<Json<BindingRollback>> {
+) -> RollbackResponse<RestoredBinding> {
     let (admin, to) = (&access.admin, selector.to);
     let mut change = selector.removal(&access).await?;
     admin.refresh().await?;
@@ -72,16 +70,21 @@ async fn roll_back(
         }
     }
     change.expected.get_or_insert_with(|| revision(current.as_ref()));
-    let before = admin.bindings.draft(None);
+    let state = admin.bindings.draft(None);
     bindings::commit(&access, vec![change.clone()], None).await?;
 
-    let mut report = BindingRollback::default();
-    (report.binding, report.since) = (change.binding.as_ref().map(details), undone.time);
-    if let Err(error) = add_rewinds(admin, &change, &[before, admin.bindings.draft(None)], &mut report).await
-    {
-        report.warnings.push(format!("the subscriptions to rewind could not all be found: {}", error.reason));
-    }
-    Ok(Json(report))
+    let mut restored = RestoredBinding::default();
+    restored.binding = change.binding.as_ref().map(details);
+    restored.since = undone.time;
+    let undone = Undone {
+        subject: Subject::Binding(change.id),
+        restored: revision(change.binding.as_ref()),
+        since: undone.time,
+        state,
+        is_removal: to.is_none() && current.is_none(),
+    };
+    let unconfirmed = confirm(&access, CONFIRM_TIMEOUT).await;
+    Stored { restored, undone, is_unchanged: false, unconfirmed }.respond(&access).await
 }
 
 /// Returns the change after the one with the number `to`, or else the last.
@@ -102,87 +105,4 @@ async fn first_to_undo(
         )),
         (Some(found), _) => Ok(found),
     }
-}
-
-/// Adds the subscriptions to which the binding applies in one of `tables`.
-async fn add_rewinds(
-    admin: &Shared,
-    change: &Change,
-    tables: &[Bindings],
-    report: &mut BindingRollback,
-) -> ApiResult<()> {
-    // A required binding may have moved. What it has rejected is on the topics that it covered before the rollback.
-    let Some(Binding { target, .. }) = tables.iter().find_map(|table| table.find(&change.id)) else {
-        return Ok(());
-    };
-    let topics = match &target {
-        Target::Topic(topic) => vec![topic.clone()],
-        Target::Pattern(_) => matching_topics(&admin.instance(), &target).await?,
-        Target::Group(_) => {
-            report.warnings.push(
-                "to deliver the group's messages again, use RocketMQ's mqadmin resetOffsetByTime".to_owned(),
-            );
-            return Ok(());
-        }
-    };
-    let is_partial = topics.len() == MAX_PATTERN_TOPICS;
-    report.warnings.extend(
-        is_partial.then(|| format!("only the first {MAX_PATTERN_TOPICS} matching topics are listed")),
-    );
-    let persistent = topics.iter().filter(|topic| topic.domain() == Domain::Persistent);
-    for topic in persistent.map(TopicName::base).collect::<BTreeSet<_>>() {
-        let partitions = admin.backend().partitions(&topic).await?;
-        let mut names = match subscription_tools::names(admin, &partitions).await {
-            Err(error) if error.status == StatusCode::NOT_FOUND => continue,
-            names => names?,
-        };
-        let mut chains = |name: &String| {
-            matches!(change.id, BindingId::Required(_))
-                || tables
-                    .iter()
-                    .filter_map(|table| table.chain(&topic, name))
-                    .any(|it| change.concerns(it.binding()))
-        };
-        names.retain(&mut chains);
-        if names.is_empty() {
-            continue;
-        }
-        let times = oldest_times(admin, &partitions).await?;
-        let oldest = times.iter().flatten().max().copied();
-        if oldest.is_some() && times.contains(&None) {
-            report.warnings.push(format!("some partitions of {topic} store no messages"));
-        }
-        for subscription in names {
-            let mut rewind = Rewind::default();
-            (rewind.topic, rewind.to, rewind.oldest) = (topic.to_string(), report.since, oldest);
-            for (partition, _) in partitions.iter().zip(&times).filter(|(_, oldest)| oldest.is_some()) {
-                // Without this time, the rewind itself still refuses to skip messages.
-                let unacknowledged = subscription_tools::backlog_time(admin, partition, &subscription).await;
-                rewind.to = rewind.to.min(unacknowledged.ok().flatten().unwrap_or(u64::MAX));
-            }
-            rewind.subscription = subscription;
-            report.rewinds.push(rewind);
-        }
-    }
-    Ok(())
-}
-
-/// Returns the publish time of each partition's first stored message.
-async fn oldest_times(admin: &Shared, partitions: &[TopicName]) -> ApiResult<Vec<Option<u64>>> {
-    let mut times = Vec::new();
-    for partition in partitions {
-        let ends = match admin.backend().ledger_ends(partition).await {
-            Err(ToolError::TopicNotFound(_)) => Vec::new(),
-            ends => ends?,
-        };
-        times.push(match ends.into_iter().find(|end| end.entry > 0) {
-            Some(end) => {
-                let mut replay =
-                    admin.backend().replay(partition, None, Start::At(Position { entry: 0, ..end })).await?;
-                blocking(admin, move |_| replay.next_publish_time()).await??
-            }
-            None => None,
-        });
-    }
-    Ok(times)
 }

@@ -71,7 +71,7 @@ async fn switch(access: &Access, chosen: Option<ChosenLister>, request: Option<&
         proposal.lister.clone_from(&chosen);
         Ok(((), audit::of_commit(&caller, vec![record.clone()], proposal, None)))
     };
-    in_turn(&access.admin, |committer| committer.commit(plan)).await?
+    in_turn(&access.admin, |instance| weir_plan::recovery::commit(instance, plan)).await?
 }
 
 #[derive(Default, Deserialize, JsonSchema)]

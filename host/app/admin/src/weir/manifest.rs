@@ -8,6 +8,7 @@ use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse as _, Response};
 use weir_model::{Manifest, Plan};
 use weir_plan::manifest::{self, Options};
+use weir_state::SharedState;
 use weir_types::ClassName;
 
 use super::commit::in_turn;
@@ -19,6 +20,7 @@ use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::QueryParams;
 use crate::http::route_builder::{Api, get, post};
 use crate::http::signature::Content;
+use crate::http::warned::Warned;
 
 const BODY: &str =
     "a manifest; with X-Weir-Manifest-Bytes, the artifacts and then the tables whose size it gives follow it";
@@ -35,8 +37,8 @@ pub(crate) fn routes() -> Api {
             "/manifest",
             export.without(&["prune", "force", "allow-mixed-state", "count", "timeout", "preview", "strict"]),
         )
-        .route("/manifest/diff", diff.without(&["preview", "strict"]))
-        .route("/manifest/apply", apply)
+        .route("/manifest/diff", diff.without(&["preview", "strict", "running"]))
+        .route("/manifest/apply", apply.without(&["running"]))
         .route("/extensions/{class}/artifact", artifact)
 }
 
@@ -44,12 +46,35 @@ pub(crate) fn routes() -> Api {
 async fn admit(options: &Options, access: &Access) -> ApiResult<()> {
     options.tenant.as_deref().map_or(Ok(()), super::extensions::check_tenant_name)?;
     access.require_owner(options.tenant.as_deref()).await?;
-    access.admin.refresh().await
+    if options.running {
+        return Ok(());
+    }
+    access.admin.refresh().await.map_err(|mut error| {
+        if !error.reason.contains("--running") {
+            error.reason.push_str("; `weir export --running DIR` saves the state that this instance runs");
+        }
+        error
+    })
 }
 
-async fn export(access: Access, QueryParams(options): QueryParams<Options>) -> ApiResult<Json<Manifest>> {
+async fn export(
+    access: Access,
+    QueryParams(options): QueryParams<Options>,
+) -> ApiResult<Warned<Json<Manifest>>> {
     admit(&options, &access).await?;
-    Ok(Json(manifest::export(&access.admin.instance(), &options)))
+    let instance = access.admin.shared_state.as_ref().filter(|_| options.running).map(SharedState::instance);
+    let warning = match instance.map(|instance| (instance.name, instance.generation)) {
+        None => None,
+        Some((name, None)) => {
+            return Err(ApiError::conflict(format!(
+                "instance {name} has never loaded the shared state; ask one that has, with --url"
+            )));
+        }
+        Some((name, Some(generation))) => Some(format!(
+            "this is generation {generation}, which instance {name} runs; another instance may have a later one"
+        )),
+    };
+    Ok(Warned(Json(manifest::export(&access.admin.instance(), &options)), warning))
 }
 
 async fn artifact(admin: Shared, class: ClassName) -> ApiResult<Response> {

@@ -10,15 +10,13 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use weir_filter::consumer_filter::{Allowed, PROPERTY};
-use weir_inspect::{Start, ToolError};
+use weir_inspect::ToolError;
 use weir_model::SubscriptionSummary;
-use weir_types::{Domain, MessagePosition, Position, SeekTo, TopicName};
+use weir_types::{Domain, TopicName};
 
 use super::attention::{self, Attention, AttentionKind};
 use super::audit;
-use super::quarantine::MessageId;
 use crate::Admin;
-use crate::blocking::blocking;
 use crate::console::chain::ChainView;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
@@ -27,7 +25,7 @@ use crate::http::route_builder::{Api, get, post};
 use crate::pulsar::lookup::combine_results;
 
 /// Number of partitions that one request works on at a time.
-const CONCURRENT_PARTITIONS: usize = 8;
+pub(super) const CONCURRENT_PARTITIONS: usize = 8;
 
 /// Maximum number of consumers that are listed for one subscription.
 const MAX_LISTED_CONSUMERS: usize = 1000;
@@ -38,8 +36,7 @@ const ROLES_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) fn routes() -> Api {
     let methods = get(list, "List the subscriptions of a topic, with their backlogs and filters")
         .delete(delete, "Delete a subscription from all partitions");
-    let rewind = post(rewind, "Move a subscription to earliest, latest, a time or a message id");
-    Api::new().route("/subscriptions", methods).route("/subscriptions/rewind", rewind).route(
+    Api::new().route("/subscriptions", methods).route(
         "/subscriptions/assign",
         post(assign, "Make a subscription serve a role, and those that required bindings treat alike"),
     )
@@ -54,16 +51,6 @@ struct ListParams {
 struct DeleteParams {
     topic: TopicName,
     subscription: String,
-    #[serde(default)]
-    force: bool,
-}
-
-#[derive(Deserialize, JsonSchema)]
-struct RewindParams {
-    topic: TopicName,
-    subscription: String,
-    /// `earliest`, `latest`, a message ID, or milliseconds since the Unix epoch.
-    position: String,
     #[serde(default)]
     force: bool,
 }
@@ -123,7 +110,12 @@ async fn list(
     QueryParams(ListParams { topic }): QueryParams<ListParams>,
 ) -> ApiResult<Json<Vec<SubscriptionRow>>> {
     let admin = &access.admin;
-    let partitions = admin.backend().partitions(&topic).await?;
+    let partitions = admin.backend().partitions(&topic).await.map_err(|error| match error {
+        ToolError::Cluster(reason) => ToolError::Cluster(format!(
+            "{reason}; `weir gateway status` shows pauses and refused consumers without the cluster"
+        )),
+        other => other,
+    })?;
     let mut all = summaries(admin, &partitions).await?;
     let (mut roles, base) =
         (recorded_roles(admin, &partitions, Vec::from_iter(all.keys().cloned())).await, topic.base());
@@ -211,12 +203,11 @@ async fn summaries(admin: &Admin, partitions: &[TopicName]) -> ApiResult<BTreeMa
     Ok(all)
 }
 
-/// Returns the names of the subscriptions on any of the partitions.
-pub(crate) async fn names(admin: &Admin, partitions: &[TopicName]) -> ApiResult<Vec<String>> {
-    Ok(summaries(admin, partitions).await?.into_keys().collect())
-}
-
-async fn find(admin: &Admin, partitions: &[TopicName], name: &str) -> ApiResult<SubscriptionSummary> {
+pub(super) async fn find(
+    admin: &Admin,
+    partitions: &[TopicName],
+    name: &str,
+) -> ApiResult<SubscriptionSummary> {
     let found = summaries(admin, partitions).await?.remove(name).map(|row| row.summary);
     found.ok_or_else(|| ToolError::SubscriptionNotFound(name.to_owned()).into())
 }
@@ -273,97 +264,8 @@ async fn assign(
     .inspect(|_| admin.bindings.refusals().forget(&topic, &subscription))
 }
 
-async fn rewind(
-    access: Access,
-    QueryParams(params): QueryParams<RewindParams>,
-    _: NoBody,
-) -> ApiResult<StatusCode> {
-    let (admin, RewindParams { topic, subscription, position, force }) = (&access.admin, params);
-    let mut partitions = admin.backend().partitions(&topic).await?;
-    let to = match (position.as_str(), position.parse()) {
-        ("earliest", _) => SeekTo::Earliest,
-        ("latest", _) => SeekTo::Latest,
-        (_, Ok(millis)) if millis > weir_model::timestamp(std::time::SystemTime::now()) => {
-            return Err(ApiError::bad_request("the time is in the future; use latest to skip the backlog"));
-        }
-        (_, Ok(millis)) => SeekTo::PublishTime(millis),
-        (id, Err(_)) => {
-            let (partition, to) = locate(admin, &topic, &partitions, id).await?;
-            partitions = vec![partition];
-            to
-        }
-    };
-    find(admin, &partitions, &subscription).await?;
-    for partition in &partitions {
-        if !force && skips_backlog(admin, partition, &subscription, to).await? {
-            return Err(ApiError::conflict(format!(
-                "this would skip unacknowledged messages of {partition}; choose an earlier position, or force the move"
-            )));
-        }
-    }
-    let changes = partitions.iter().map(|it| admin.backend().seek(it, &subscription, to)).collect();
-    apply(
-        &access,
-        "subscription.rewind",
-        &topic,
-        format!("subscription {subscription:?}, to {position}"),
-        changes,
-    )
-    .await
-}
-
-/// Returns whether a time or id is after the start of the backlog.
-async fn skips_backlog(admin: &Admin, topic: &TopicName, subscription: &str, to: SeekTo) -> ApiResult<bool> {
-    let first = admin.backend().first_unacknowledged(topic, subscription);
-    Ok(match to {
-        SeekTo::Earliest | SeekTo::Latest => false,
-        SeekTo::Position(position) => first.await?.is_some_and(|first| first < position),
-        SeekTo::Message(MessagePosition { position, index }) => {
-            first.await?.is_some_and(|first| (first, 0) < (position, index))
-        }
-        SeekTo::PublishTime(time) => {
-            backlog_time(admin, topic, subscription).await?.is_some_and(|first| first < time)
-        }
-    })
-}
-
-/// Returns the publish time of the first unacknowledged message, if there is one.
-pub(crate) async fn backlog_time(
-    admin: &Admin,
-    topic: &TopicName,
-    subscription: &str,
-) -> ApiResult<Option<u64>> {
-    let Some(first) = admin.backend().first_unacknowledged(topic, subscription).await? else {
-        return Ok(None);
-    };
-    let mut replay = admin.backend().replay(topic, None, Start::At(first)).await?;
-    Ok(blocking(admin, move |_| replay.next_publish_time()).await??)
-}
-
-/// Returns the partition and position of a stored message. Seeking to a mistyped id could skip the whole backlog.
-async fn locate(
-    admin: &Admin,
-    topic: &TopicName,
-    partitions: &[TopicName],
-    id: &str,
-) -> ApiResult<(TopicName, SeekTo)> {
-    let id: MessageId = id.parse().map_err(|reason| {
-        ApiError::bad_request(format!("{reason}, or else earliest, latest or milliseconds since 1970"))
-    })?;
-    let (partition, position) = (id.topic_in_cluster(topic)?, id.position);
-    if !partitions.contains(&partition) {
-        return Err(ApiError::bad_request(format!("message id {id} does not name a partition of {topic}")));
-    }
-    let contains = |end: &Position| end.ledger == position.ledger && position.entry < end.entry;
-    if !admin.backend().ledger_ends(&partition).await?.iter().any(contains) {
-        return Err(ApiError::not_found(format!("topic {partition} stores no message {id}")));
-    }
-    let within_batch = id.index.map(|index| SeekTo::Message(MessagePosition { position, index }));
-    Ok((partition, within_batch.unwrap_or(SeekTo::Position(position))))
-}
-
 /// Runs a change for each partition, and audits it if any partition has changed.
-async fn apply(
+pub(super) async fn apply(
     access: &Access,
     action: &str,
     topic: &TopicName,

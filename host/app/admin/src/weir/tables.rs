@@ -1,5 +1,7 @@
 //! Admin routes for lookup tables.
 
+use std::iter::once;
+use std::slice::from_ref;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -11,13 +13,15 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use weir_commit::Proposal;
-use weir_model::{TableChange, TableDetails, TableList, TableOptions};
+use weir_model::{RestoredTable, TableChange, TableDetails, TableList, TableOptions, UNCONFIRMED_TABLE};
+use weir_plan::recovery::{Subject, Undone};
 use weir_plan::tables::{FileSettings, check_size, parse, record, tenant_of};
 use weir_plan::{audit, table_uses};
-use weir_registry::TableError;
+use weir_registry::{Registry, TableError};
 use weir_table::{Table, TableName};
 
 use super::commit::in_turn;
+use super::recovery::{RollbackResponse, Stored};
 use crate::Admin;
 use crate::blocking::blocking;
 use crate::http::access::Access;
@@ -141,12 +145,47 @@ async fn put(
     confirm(&access, &[name], "has been stored").await.map(|()| Json(change))
 }
 
-async fn roll_back(access: Access, name: TableName, _: NoBody) -> ApiResult<Json<TableChange>> {
-    let change = commit(&access, &name, "table.rollback", |proposal, name| {
-        proposal.classes.roll_back_table(name).map(|()| "rolled-back")
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "kebab-case")]
+struct RollbackParams {
+    /// The retained version to restore, by the start of its SHA-256. If it is active, nothing changes.
+    to: Option<String>,
+    /// Reports an instance that does not confirm the rollback in `unconfirmed`, instead of with status 504.
+    allow_unconfirmed: bool,
+}
+
+async fn roll_back(
+    access: Access,
+    name: TableName,
+    QueryParams(params): QueryParams<RollbackParams>,
+    _: NoBody,
+) -> RollbackResponse<RestoredTable> {
+    const UNCHANGED: &str = "unchanged";
+    let before = access.admin.extensions.table(name.as_str()).unwrap_or_default();
+    let change = commit(&access, &name, "table.rollback", move |proposal, name| {
+        let has_changed = proposal.classes.roll_back_table(name, params.to.as_deref())?;
+        Ok(if has_changed { "rolled-back" } else { UNCHANGED })
     });
-    let change = change.await?;
-    confirm(&access, &[name], "has been rolled back").await.map(|()| Json(change))
+    let TableChange { outcome, table, .. } = change.await?;
+    let unconfirmed = match confirm(&access, from_ref(&name), "has been rolled back").await {
+        Err(error) if !params.allow_unconfirmed => return Err(error),
+        confirmed => confirmed.err().map(|error| error.reason),
+    };
+    let versions = once(&before.active).chain(&before.previous);
+    let successor = versions.take_while(|version| version.sha256 != table.active.sha256).last();
+    let undone = Undone {
+        subject: Subject::Table(name),
+        restored: table.active.sha256.clone(),
+        since: successor.map_or(0, |version| version.since),
+        state: access.admin.bindings.draft(None),
+        is_removal: false,
+    };
+    let mut restored = RestoredTable::default();
+    restored.outcome = outcome;
+    restored.table = table;
+    Stored { is_unchanged: restored.outcome == UNCHANGED, restored, undone, unconfirmed }
+        .respond(&access)
+        .await
 }
 
 async fn remove(access: Access, name: TableName, _: NoBody) -> ApiResult<StatusCode> {
@@ -174,7 +213,7 @@ async fn commit(
         let record = record(action, &name, proposal);
         Ok((result, audit::of_commit(&caller, vec![record], proposal, None)))
     };
-    in_turn(&access.admin, |committer| committer.commit(plan)).await?
+    in_turn(&access.admin, |instance| weir_plan::recovery::commit(instance, plan)).await?
 }
 
 /// Fails unless every known instance confirms the tables. `done` says what has happened to them.
@@ -185,22 +224,24 @@ pub(crate) async fn confirm(access: &Access, names: &[TableName], done: &str) ->
     for name in names {
         let limit = deadline.saturating_duration_since(Instant::now()).max(Duration::from_secs(1));
         state.confirm_table(name.as_str(), limit).await.map_err(|reason| {
-            let reason = format!(
-                "the table {name} {done}, but do not publish messages that depend on it yet: {reason}"
-            );
+            let reason = format!("the table {name} {done}, {UNCONFIRMED_TABLE}: {reason}");
             ApiError::new(StatusCode::GATEWAY_TIMEOUT, reason)
         })?;
     }
     Ok(())
 }
 
+/// A method of the registry that returns the rows of a table's active version.
+type ReadRows = fn(&Registry, &str) -> Option<Result<Arc<Table>, String>>;
+
 /// Returns the rows of the active version, if the caller may see them.
-fn rows(access: &Access, name: &TableName) -> ApiResult<Arc<Table>> {
+async fn rows(access: &Access, name: &TableName, read: ReadRows) -> ApiResult<Arc<Table>> {
     if access.admin.authenticator.is_enabled() {
         refuse_read_only(&access.admin, &access.caller)?;
     }
-    let rows =
-        access.admin.extensions.table_rows(name.as_str()).ok_or_else(|| TableError::Missing(name.clone()))?;
+    let wanted = name.clone();
+    let rows = blocking(&access.admin, move |registry| read(registry, wanted.as_str())).await?;
+    let rows = rows.ok_or_else(|| TableError::Missing(name.clone()))?;
     rows.map_err(|reason| ApiError::conflict(format!("this instance lacks the table {name}: {reason}")))
 }
 
@@ -215,12 +256,15 @@ async fn get_row(
     name: TableName,
     QueryParams(Key { key }): QueryParams<Key>,
 ) -> ApiResult<Response> {
-    let row = rows(&access, &name)?.get(&key).map(weir_table::Row::to_json);
+    let row = rows(&access, &name, Registry::table_rows).await?.get(&key).map(weir_table::Row::to_json);
     let row = row.ok_or_else(|| ApiError::not_found(format!("the table {name} has no row with this key")))?;
     Ok(axum::response::IntoResponse::into_response(([(header::CONTENT_TYPE, "application/json")], row)))
 }
 
 async fn export(access: Access, name: TableName) -> ApiResult<Response> {
-    let chunks = rows(&access, &name)?.into_json_lines(ROWS_PER_CHUNK).map(std::io::Result::Ok);
+    let chunks = rows(&access, &name, Registry::stored_table_rows)
+        .await?
+        .into_json_lines(ROWS_PER_CHUNK)
+        .map(std::io::Result::Ok);
     Ok(ndjson::response(Body::from_stream(futures_util::stream::iter(chunks))))
 }

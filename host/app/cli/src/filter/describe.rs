@@ -65,7 +65,7 @@ pub(crate) fn unbind_hint(binding: &BindingDetails) -> String {
     command
 }
 
-pub(super) fn shell_option(option: &str, value: &str) -> String {
+pub(crate) fn shell_option(option: &str, value: &str) -> String {
     // A value that starts with a dash would be parsed as an option.
     let separator = if value.starts_with('-') { '=' } else { ' ' };
     format!("--{option}{separator}{}", shell_quote(value))
@@ -73,7 +73,7 @@ pub(super) fn shell_option(option: &str, value: &str) -> String {
 
 /// Quotes any text as a single shell word. Control characters, which a terminal interprets and pasting loses,
 /// use the `$'\033'` syntax of bash, zsh and POSIX 2024.
-pub(super) fn shell_quote(word: &str) -> String {
+pub(crate) fn shell_quote(word: &str) -> String {
     if !word.contains(needs_escape) {
         return format!("'{}'", word.replace('\'', r"'\''"));
     }

@@ -1,14 +1,12 @@
 //! `weir filter history` and `weir filter rollback`.
 
-use std::time::{Duration, UNIX_EPOCH};
 
-use weir_client::admin::model::{BindingDetails, BindingRevision, BindingRollback, Rewind};
-use weir_units::MAX_TIMESTAMP_MILLIS;
+use weir_client::admin::model::{BindingDetails, BindingRevision};
 
-use super::describe::{describe_filters, describe_id, shell_option, shell_quote};
-use super::warn;
+use super::describe::{describe_filters, describe_id};
 use crate::GlobalOptions;
 use crate::output::{self, Table, format_time, or_dash};
+use crate::recovery::Recover;
 
 pub(super) async fn list(global: &GlobalOptions, binding: &BindingDetails) -> anyhow::Result<()> {
     let changes = match &binding.required {
@@ -47,50 +45,16 @@ pub(super) async fn roll_back(
     global: &GlobalOptions,
     binding: &BindingDetails,
     to: Option<u64>,
+    recover: Recover,
 ) -> anyhow::Result<()> {
-    let rollback = match &binding.required {
-        Some(name) => global.admin()?.roll_back_required_binding(name, to).await?,
-        None => global.admin()?.roll_back_binding(&binding.binding, to).await?,
-    };
-    output::result(
-        global.output,
-        &rollback,
-        |BindingRollback { binding: restored, since, rewinds, warnings, .. }| {
-            let state = restored
-                .as_ref()
-                .map_or("binding removed".to_owned(), |it| format!("filtered by {}", describe_filters(it)));
-            output::line(&format!(
-                "{}: {state}; restored the state from before {}",
-                describe_id(binding),
-                format_time(*since)
-            ));
-            if !rewinds.is_empty() {
-                output::paragraph(
-                    "Messages that were rejected since then stay acknowledged. Rewinding delivers them, and repeats the others:",
-                );
-                rewinds.iter().for_each(|rewind| print_rewind(rewind, *since));
-                output::paragraph(
-                    "If a subscription was behind at that time, older messages were rejected too; then choose an earlier time.",
-                );
-            }
-            warn(warnings);
-        },
-    )
-}
-
-fn print_rewind(Rewind { topic, subscription, to, oldest, .. }: &Rewind, since: u64) {
-    let exact = |millis: u64| {
-        humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(millis.min(MAX_TIMESTAMP_MILLIS)))
-    };
-    let time = exact(*to);
-    let subscription = shell_option("subscription", subscription);
-    output::line(&format!("  weir subscription rewind {} {subscription} --to {time}", shell_quote(topic)));
-    output::line(&match *oldest {
-        Some(oldest) if oldest <= since => "    the topic still retains those messages".to_owned(),
-        Some(oldest) => format!(
-            "    the oldest message that the topic retains is from {}; if there were earlier ones, they are gone",
-            exact(oldest)
-        ),
-        None => "    the topic retains no messages".to_owned(),
+    let rollback = global.admin()?.restore_binding(binding, to).await?;
+    let state = rollback.restored.binding.as_ref().map_or("binding removed".to_owned(), |restored| {
+        format!("filtered by {}", describe_filters(restored))
     });
+    let since = format_time(rollback.restored.since);
+    output::confirm(
+        global.output,
+        &format!("{}: {state}; restored the state from before {since}", describe_id(binding)),
+    )?;
+    recover.run(global, &rollback).await
 }

@@ -70,7 +70,8 @@ pub(super) fn print(report: &GatewayReport) {
 /// Returns whether anything needs attention.
 fn print_attention(report: &GatewayReport) -> bool {
     let GatewayDetails { cluster_error, subscriptions, instances, .. } = &report.status;
-    let notices = Vec::from_iter(instances.iter().flat_map(GatewayInstance::attention));
+    let mut notices = report.attention.clone();
+    notices.extend(instances.iter().flat_map(GatewayInstance::attention));
     let mut lines = Vec::from_iter(cluster_error.clone());
     lines.extend(
         instances.iter().filter_map(|it| Some(format!("instance {}: {}", it.name, it.last_error.as_ref()?))),
@@ -82,8 +83,10 @@ fn print_attention(report: &GatewayReport) -> bool {
         ));
     }
     let subject = |name: &str, topic: &str| format!("subscription {name} of {topic}");
-    // With shared state, the notices have the pauses.
-    for row in subscriptions.iter().map(|it| &it.summary).filter(|_| instances.is_empty()) {
+    // An older server has notices only with shared state.
+    for row in
+        subscriptions.iter().map(|it| &it.summary).filter(|_| instances.is_empty() && notices.is_empty())
+    {
         lines.extend(
             row.paused
                 .as_ref()
@@ -91,7 +94,9 @@ fn print_attention(report: &GatewayReport) -> bool {
         );
     }
     for (row, warning) in subscriptions.iter().filter_map(|it| Some((&it.summary, it.warning.as_ref()?))) {
-        lines.push(format!("{}: {warning}", subject(&row.subscription, &row.topic)));
+        if !notices.iter().any(|notice| notice.reason == *warning) {
+            lines.push(format!("{}: {warning}", subject(&row.subscription, &row.topic)));
+        }
     }
     if lines.is_empty() && notices.is_empty() {
         return false;
@@ -102,7 +107,8 @@ fn print_attention(report: &GatewayReport) -> bool {
         let named =
             notice.subscription.as_ref().zip(notice.topic.as_ref()).map(|(name, topic)| subject(name, topic));
         let named = named.or_else(|| notice.group.as_ref().map(|group| format!("group {group}")));
-        print_notice(&named.or_else(|| notice.path.clone()).unwrap_or_default(), notice);
+        let named = named.or_else(|| notice.table.as_ref().map(|table| format!("table {table}")));
+        print_notice(named.as_ref().or(notice.path.as_ref()).map_or("weir", String::as_str), notice);
     }
     print_rest(lines.len().saturating_sub(MAX_ROWS) + notices.len().saturating_sub(MAX_ROWS));
     true

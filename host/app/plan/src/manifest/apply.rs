@@ -9,6 +9,7 @@ use super::problems::Problems;
 use super::wanted::Wanted;
 use crate::context::Requester;
 use crate::error::{PlanError, PlanResult};
+use crate::recovery::{self, Checkpoint};
 
 /// Commits a draft of `wanted`. If someone else has committed since it was made, the manifest is applied to their state
 /// instead. A strict apply is then refused, because its preview has compared another state.
@@ -20,8 +21,11 @@ pub fn commit(
     drafted: Drafted,
 ) -> std::io::Result<PlanResult<Plan>> {
     let Drafted { plan, proposal, recorder } = drafted;
-    let committer = &requester.instance.committer;
-    if committer.try_commit(proposal, &recorder)? {
+    let instance = &requester.instance;
+    let mut checkpoint = Checkpoint::default();
+    checkpoint.prepare(instance, &proposal);
+    if instance.committer.try_commit(proposal, &recorder)? {
+        checkpoint.store(instance);
         return Ok(Ok(plan));
     }
     if options.strict {
@@ -29,7 +33,7 @@ pub fn commit(
             "someone else has changed the state since the preview, so nothing was applied; apply again";
         return Ok(Err(PlanError::conflict(reason)));
     }
-    committer.commit(|proposal: &mut Proposal| {
+    recovery::commit(instance, |proposal: &mut Proposal| {
         let (mut again, recorder) =
             plan::change(requester, options, wanted.clone(), proposal, Problems::default())?;
         again.preview.clone_from(&plan.preview);

@@ -12,6 +12,8 @@ use crate::preview::extent::Extent;
 pub struct Options {
     /// The only tenant that the manifest is about.
     pub tenant: Option<String>,
+    /// Exports what this instance runs, with the rows of all tables, without reading the shared state.
+    pub running: bool,
     /// Removes what the manifest lacks.
     pub(super) prune: bool,
     /// Activates new versions without a trial, even if they were rolled back, and accepts tables that look incomplete.

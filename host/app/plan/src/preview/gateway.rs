@@ -8,8 +8,7 @@ use weir_types::TopicName;
 
 use crate::context::Instance;
 use crate::error::{ErrorKind, PlanError, PlanResult};
-use crate::ownership::tenant_of;
-use crate::topics::matching_topics;
+use crate::topics::{MAX_PATTERN_TOPICS, matching_topics, named_topic};
 
 /// Time allowed for checking quarantines. The command line waits for it.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -50,17 +49,6 @@ pub(crate) async fn warnings(
     Ok(warnings)
 }
 
-/// Returns the target's topic, or a name in the namespace that its pattern spells out.
-fn named_topic(target: &Target) -> Option<TopicName> {
-    // The caller's rights were checked for that tenant only.
-    let is_own = |topic: &TopicName| tenant_of(target).as_deref() == Some(topic.namespace().tenant());
-    match target {
-        Target::Topic(topic) => Some(topic.clone()),
-        Target::Pattern(pattern) => TopicName::new(pattern.trim_start_matches('^')).ok().filter(is_own),
-        Target::Group(_) => None,
-    }
-}
-
 /// Checks the quarantine of one topic in each namespace.
 async fn check_quarantines(
     instance: &Instance,
@@ -73,7 +61,7 @@ async fn check_quarantines(
     }
     let mut topics = match &binding.target {
         Target::Topic(topic) => vec![topic.clone()],
-        pattern => matching_topics(instance, pattern).await?,
+        pattern => matching_topics(instance, pattern, MAX_PATTERN_TOPICS).await?,
     };
     if topics.is_empty() {
         topics.extend(named_topic(&binding.target));

@@ -1,5 +1,6 @@
 //! `weir gateway check`: compares a gateway's configuration with its clusters and its shared state, without serving.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use weir_filter::Binding;
@@ -8,6 +9,7 @@ use weir_inspect::Level::{Error, NotChecked, Warning};
 use weir_pulsar_gateway::Assumptions;
 use weir_rocketmq::gateway::Check;
 use weir_state::Overview;
+use weir_types::ClassName;
 
 use super::security::Security;
 use super::{gateway, pulsar_gateway, shared_state};
@@ -16,14 +18,15 @@ use crate::config::Config;
 /// The name of the check of the configuration itself.
 pub const CONFIGURATION: &str = "configuration";
 const STATE: &str = "state";
+const CLASSES: &str = "classes";
 const ISSUER: &str = "issuer";
 const PRODUCTION: &str = "production";
 
-/// Runs all checks on a valid configuration.
+/// Runs all checks on a valid configuration. `local_classes` are those that would load without the shared state, if known.
 ///
 /// # Errors
 /// Fails if a file that it names cannot be used.
-pub async fn run(config: &Config) -> anyhow::Result<Findings> {
+pub async fn run(config: &Config, local_classes: Option<BTreeSet<ClassName>>) -> anyhow::Result<Findings> {
     let mut findings = Findings::default();
     if !config.is_pulsar_gateway() && !config.is_gateway() {
         let remedy = "pass the gateway's file with --config, or set gateway.pulsar-service-url or gateway.rocketmq-name-servers";
@@ -33,9 +36,34 @@ pub async fn run(config: &Config) -> anyhow::Result<Findings> {
     findings.ok(CONFIGURATION, "the configuration is valid");
     let security = Security::open(config).map_err(|mut errors| errors.remove(0))?;
     let copy = config.clone();
-    let (of_state, mut bindings) = tokio::task::spawn_blocking(move || check_state(&copy)).await?;
+    let (of_state, state) = tokio::task::spawn_blocking(move || check_state(&copy)).await?;
     findings.append(of_state);
-    bindings.extend(config.bindings().map_err(anyhow::Error::msg)?);
+    let mut bindings = config.bindings().map_err(anyhow::Error::msg)?;
+    let in_file = BTreeSet::from_iter(bindings.iter().map(Binding::id));
+    bindings.extend(
+        state
+            .iter()
+            .flat_map(|state| &state.bindings)
+            .filter(|binding| !in_file.contains(&binding.id()))
+            .cloned(),
+    );
+    if let Some((state, mut classes)) = state.zip(local_classes) {
+        classes.extend(state.uploads);
+        check_classes(
+            &classes,
+            &bindings,
+            state.lister.as_ref().unwrap_or(&config.listing.class),
+            &mut findings,
+        );
+    } else {
+        let message = "the classes in use need the shared state and all plugin files";
+        findings.add(
+            NotChecked,
+            CLASSES,
+            message,
+            "correct any errors, and see what `weir config check` cannot load",
+        );
+    }
     let max_message_size = config.limits.max_message_size.bytes();
     if config.is_pulsar_gateway() {
         let brokers_verify_tokens = config.gateway.pulsar_verifies_tokens && !config.authenticates();
@@ -67,14 +95,42 @@ pub async fn run(config: &Config) -> anyhow::Result<Findings> {
     Ok(findings)
 }
 
-/// Also returns the shared bindings. Blocks.
-fn check_state(config: &Config) -> (Findings, Vec<Binding>) {
+/// Reports each class that a binding or the lister names, and that an instance would lack.
+fn check_classes(
+    classes: &BTreeSet<ClassName>,
+    bindings: &[Binding],
+    lister: &ClassName,
+    findings: &mut Findings,
+) {
+    let mut uses = BTreeMap::from([(lister, "topic listing".to_owned())]);
+    for binding in bindings {
+        for filter in &binding.filters {
+            uses.entry(&filter.class).or_insert_with(|| format!("the binding of {}", binding.scope()));
+        }
+    }
+    uses.retain(|class, _| !classes.contains(*class));
+    if uses.is_empty() {
+        findings.ok(CLASSES, "the plugin directory or the state has every class in use");
+    }
+    for (class, place) in uses {
+        let remedy = "add its file to plugins.directory, or upload it with `weir extension register`";
+        findings.add(
+            Error,
+            CLASSES,
+            format!("{place} needs the class {class}, which this instance would lack"),
+            remedy,
+        );
+    }
+}
+
+/// Also returns the shared state, unless it cannot be read. Blocks.
+fn check_state(config: &Config) -> (Findings, Option<Overview>) {
     let (mut findings, address) = (Findings::default(), &config.gateway.state);
     let read = || {
         let Some(bucket) = shared_state::bucket(config)?.map(Arc::new) else { return anyhow::Ok(None) };
         Ok(Some((Overview::read(Arc::clone(&bucket))?, bucket)))
     };
-    let (Overview { generation, bindings, instances }, bucket) = match read() {
+    let (state, bucket) = match read() {
         Ok(Some(found)) => found,
         Ok(None) => {
             let ports = if config.is_gateway() { ", and its own port for each RocketMQ broker" } else { "" };
@@ -86,15 +142,16 @@ fn check_state(config: &Config) -> (Findings, Vec<Binding>) {
                 message,
                 "set gateway.state before you run several instances behind one address",
             );
-            return (findings, Vec::new());
+            return (findings, Some(Overview::default()));
         }
         Err(error) => {
             let remedy = "check gateway.state, and its mount or credentials; for a new installation, run `weir gateway init`";
             findings.add(Error, STATE, format!("cannot use {address}: {error:#}"), remedy);
-            return (findings, Vec::new());
+            return (findings, None);
         }
     };
-    if generation == 0 {
+    let Overview { generation, bindings, instances, .. } = &state;
+    if *generation == 0 {
         let level = if config.gateway.state_required { Error } else { Warning };
         let remedy = "for a new installation, run `weir gateway init`; otherwise correct gateway.state or restore the store";
         findings.add(level, STATE, format!("{address} is empty"), remedy);
@@ -112,12 +169,12 @@ fn check_state(config: &Config) -> (Findings, Vec<Binding>) {
         findings.ok(STATE, format!("{address} is at generation {generation} and can be written; {counts}"));
     }
     for instance in instances {
-        if let Some(error) = instance.last_error {
+        if let Some(error) = &instance.last_error {
             let remedy = "see `weir gateway status` and that instance's log";
             findings.add(Warning, STATE, format!("instance {}: {error}", instance.name), remedy);
         }
     }
-    (findings, bindings)
+    (findings, Some(state))
 }
 
 /// Warns of choices that suit a trial, but not production.

@@ -1,11 +1,12 @@
 //! Opening of the server's components, from the store up.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::thread::available_parallelism;
 
 use anyhow::{Context, anyhow};
 use tracing::info;
+use weir_admin::StartupGate;
 use weir_auth::admin_token::{self, Token};
 use weir_auth::{Announcer, AuditLog};
 use weir_broker::queues::{QueueOptions, Queues};
@@ -35,6 +36,25 @@ use crate::config::{self, Config, EXTENSIONS_DIR, extensions_dir, host_settings}
 const DATA_DIR_ENTRIES: [&str; 5] =
     [admin_token::FILE_NAME, AUDIT_DIR, EXTENSIONS_DIR, shared_state::STATE_DIR, STORE_DIR];
 pub(super) const STORE_DIR: &str = "store";
+
+/// What the other threads can see of a startup.
+pub(super) struct Progress {
+    pub(super) gate: Arc<StartupGate>,
+    joined: OnceLock<SharedState>,
+}
+
+impl Progress {
+    pub(super) fn new() -> Self {
+        Self { gate: StartupGate::new(), joined: OnceLock::new() }
+    }
+
+    /// Withdraws the report of an instance that will not serve, so that the others neither wait for it nor warn of it.
+    pub(super) async fn abandon(&self) {
+        if let Some(state) = self.joined.get() {
+            state.leave().await;
+        }
+    }
+}
 
 /// What serves Pulsar clients.
 pub(super) enum PulsarMode {
@@ -78,16 +98,16 @@ impl Server {
         security: Security,
         loopback: bool,
         data: &mut StartupDir,
-        gate: &weir_admin::StartupGate,
+        progress: &Progress,
     ) -> anyhow::Result<(Self, Option<Token>)> {
         let dir = &config.plugins.directory;
         let was_missing = !dir.exists();
         let mut plugins = StartupDir::create(dir)
             .with_context(|| format!("cannot create plugins.directory {}", dir.display()))?;
-        gate.step("opening the store (storage.data)");
+        progress.gate.step("opening the store (storage.data)");
         let store = open_store(config, data)?;
-        let opened =
-            Self::open_with_store(&store, config, origins, security, gate, was_missing).and_then(|server| {
+        let opened = Self::open_with_store(&store, config, origins, security, progress, was_missing)
+            .and_then(|server| {
                 let token = Token::obtain(config.listen.token_source(), &config.storage.data, loopback)?;
                 if let Some(token) = &token {
                     server.security.authenticator.set_admin_token(token.clone());
@@ -113,11 +133,11 @@ impl Server {
         config: &Config,
         origins: &config::KeyOrigins,
         security: Security,
-        gate: &weir_admin::StartupGate,
+        progress: &Progress,
         was_missing: bool,
     ) -> anyhow::Result<Self> {
         let audit = open_audit_log(config)?;
-        gate.step("loading registered extensions");
+        progress.gate.step("loading registered extensions");
         let mut settings = host_settings(config, extensions_dir(config))?;
         settings.payload_rules = config.payload_rules().map_err(|reason| anyhow!(reason))?;
         settings.bindings = config.bindings().map_err(|reason| anyhow!(reason))?;
@@ -136,11 +156,10 @@ impl Server {
         }
         let committer = Arc::clone(&opening.parts().committer);
         // Load the plugin directory first, because the lister and bindings with a configuration depend on it.
-        gate.step("loading the plugin directory (plugins.directory)");
+        progress.gate.step("loading the plugin directory (plugins.directory)");
         let loaded = watch(config, opening)?;
-        gate.step("loading the shared state (gateway.state)");
-        let shared_state = shared_state::start(config, &committer)?;
-        let startup = shared_state::Startup::new(shared_state.as_ref());
+        progress.gate.step("loading the shared state (gateway.state)");
+        let shared_state = shared_state::start(config, &committer, &progress.joined)?;
         let issues = ClassReport::validate(config, &extensions, Coverage::Complete).invalid;
         if !issues.is_empty() {
             let issues = issues.into_iter().map(|(key, reason)| origins.issue(key, reason));
@@ -167,7 +186,7 @@ impl Server {
             0 => available_parallelism().map_or(1, usize::from),
             threads => threads,
         };
-        gate.step("loading topics");
+        progress.gate.step("loading topics");
         offload::open(config, store)?;
         let (workers, metrics) = (Arc::new(Workers::new(threads)), Metrics::default());
         let pulsar = if config.is_pulsar_gateway() {
@@ -199,7 +218,6 @@ impl Server {
         };
         let queues = Queues::open(store, queues).context("cannot read the queues of RocketMQ topics")?;
         settle_records(&audit, &committer).context("cannot start the audit log")?;
-        startup.succeed();
         let topics = match &pulsar {
             PulsarMode::Embedded(broker) => broker.metrics().topics,
             PulsarMode::Gateway(_) => 0,

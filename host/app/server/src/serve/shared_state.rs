@@ -1,12 +1,12 @@
 //! Shared state setup from `gateway.state`.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use anyhow::Context as _;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, info};
+use tracing::info;
 use weir_bucket::Bucket;
 use weir_client::admin::model::GatewayInit;
 use weir_commit::Committer;
@@ -22,7 +22,11 @@ pub(super) const STATE_DIR: &str = "state";
 ///
 /// # Errors
 /// Fails if the credentials are invalid or the data directory cannot be written. weir starts without the store.
-pub(super) fn start(config: &Config, committer: &Arc<Committer>) -> anyhow::Result<Option<SharedState>> {
+pub(super) fn start(
+    config: &Config,
+    committer: &Arc<Committer>,
+    joined: &OnceLock<SharedState>,
+) -> anyhow::Result<Option<SharedState>> {
     let Some(bucket) = bucket(config)? else { return Ok(None) };
     let directory = config.storage.data.join(STATE_DIR);
     let options = weir_state::Options {
@@ -34,7 +38,8 @@ pub(super) fn start(config: &Config, committer: &Arc<Committer>) -> anyhow::Resu
         committer: Arc::clone(committer),
         unshared: committer.stored().context("cannot read the stored bindings")?,
     };
-    let state = SharedState::start(options).context("cannot keep the shared state in storage.data")?;
+    let state =
+        SharedState::start(options, joined).context("cannot keep the shared state in storage.data")?;
     let instance = state.instance();
     info!(
         state = config.gateway.state,
@@ -69,27 +74,6 @@ fn configured(config: &Config) -> BTreeMap<String, String> {
         .chain(key)
         .chain(sections.map(|(name, value)| (name.to_owned(), canonical(value))))
         .collect()
-}
-
-/// Withdraws the instance's report if its startup fails, so that the others neither wait for it nor warn of it.
-pub(super) struct Startup(Option<SharedState>);
-
-impl Startup {
-    pub(super) fn new(state: Option<&SharedState>) -> Self {
-        Self(state.cloned())
-    }
-
-    pub(super) fn succeed(mut self) {
-        self.0 = None;
-    }
-}
-
-impl Drop for Startup {
-    fn drop(&mut self) {
-        if let Some(Err(error)) = self.0.as_ref().map(SharedState::abandon) {
-            debug!(%error, "cannot withdraw this instance's report");
-        }
-    }
 }
 
 /// Opens the records of the Pulsar gateway's subscriptions.

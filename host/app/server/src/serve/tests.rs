@@ -18,7 +18,7 @@ fn open(home: &Path, change: impl FnOnce(&mut Config)) -> anyhow::Result<Option<
         Security::open(&config).unwrap(),
         false,
         &mut data,
-        &weir_admin::StartupGate::new(),
+        &Progress::new(),
     )?;
     data.keep();
     Ok(token)
@@ -64,7 +64,7 @@ fn failed_startup_keeps_foreign_files_in_a_new_data_directory() {
         Security::open(&config).unwrap(),
         true,
         &mut data,
-        &weir_admin::StartupGate::new(),
+        &Progress::new(),
     )
     .err()
     .unwrap();

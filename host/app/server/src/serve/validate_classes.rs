@@ -13,7 +13,7 @@ use weir_filter::FilterRef;
 use weir_host::unstable::{Loaded, Opening, Settings};
 use weir_net::FileError;
 use weir_registry::{ConfigCheck, ExtensionInfo, Registry, RejectedFile, WatchOptions};
-use weir_types::{Form, Kind};
+use weir_types::{ClassName, Form, Kind};
 
 use crate::config::{Config, extensions_dir, host_settings};
 
@@ -47,6 +47,8 @@ pub struct DryRunReport {
     /// Number of classes that would be available, including built-in ones. `None` if nothing could be
     /// checked.
     pub classes: Option<usize>,
+    /// The classes that would be loaded. `None` if some could not be checked.
+    pub loaded: Option<BTreeSet<ClassName>>,
     /// Sources that were checked.
     pub checked: Vec<String>,
     /// Sources that were not checked, with reasons.
@@ -180,7 +182,8 @@ fn check_extensions(config: &Config, temp_dir: &Path, opening: Opening) -> DryRu
     }
     let class_report = ClassReport::validate(config, extensions, coverage);
     let classes = Some(extensions.list().len());
-    DryRunReport { class_report, rejected, classes, checked, not_checked }
+    let loaded = (coverage == Coverage::Complete).then(|| extensions.loaded_classes());
+    DryRunReport { class_report, rejected, classes, loaded, checked, not_checked }
 }
 
 /// Returns whether the directory is on a `noexec` mount, where libraries cannot be loaded.

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use weir_filter::Refusals;
 use weir_pipeline::SubscriptionFilterStats;
 use weir_types::TopicName;
 
@@ -12,6 +13,11 @@ use crate::metrics::BrokerMetrics;
 use crate::stats::TopicStats;
 
 impl Broker {
+    /// Returns the consumers that have recently been refused.
+    pub fn refusals(&self) -> &Refusals {
+        self.context().bindings.refusals()
+    }
+
     /// Returns the filter statistics of the subscriptions that have evaluated messages or are paused, sorted by
     /// name. Costs as much as [`metrics`](Self::metrics).
     pub fn filter_stats(&self) -> Vec<SubscriptionFilterStats> {

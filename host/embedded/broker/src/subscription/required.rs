@@ -8,7 +8,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use serde::de::IgnoredAny;
 use tokio::time::Instant;
-use weir_filter::{Policy, RoleRecord};
+use weir_filter::{Applicant, Policy, RoleRecord};
 use weir_inspect::SubscriptionRoles;
 use weir_store::Records;
 use weir_types::TopicName;
@@ -107,7 +107,9 @@ impl Subscription {
     ) -> Result<(), BrokerError> {
         let shares = policy.check_shares_with(owner, &self.topic.name, &self.name);
         let refusals = self.topic.context.bindings.refusals();
-        refusals.record((&self.topic.name, &self.name), role, shares).map_err(BrokerError::NotAllowed)
+        refusals
+            .record_role_check(Applicant::new(&self.topic.name, &self.name, role), shares)
+            .map_err(BrokerError::NotAllowed)
     }
 
     /// Checks a new consumer against the connected ones. Without any, the subscription takes its policy.

@@ -82,6 +82,11 @@ impl Topic {
         Ok(ledgers.iter().map(|it| Position { ledger: it.ledger, entry: it.contents.entries }).collect())
     }
 
+    /// Returns the position before which retention has deleted the entries.
+    pub fn floor(&self) -> Position {
+        self.core().log.deleted_before(self.core().id)
+    }
+
     /// Returns the position of the last entry, or `None` if nothing has ever been published.
     pub fn last(&self) -> Option<Position> {
         *self.core().last.borrow()

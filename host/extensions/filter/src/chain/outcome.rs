@@ -111,7 +111,7 @@ pub enum PauseReason {
     )]
     Ambiguous { topic: TopicName, first: String, second: String },
     /// A filter's circuit breaker is open because it failed on every message of several batches.
-    #[error("{class} fails on every message; last failure: {cause}")]
+    #[error("{class} fails on every message; last failure: {cause}; correct the filter, or roll it back")]
     CircuitOpen { class: ClassName, cause: CallFailure },
     #[error(
         "{class} (version {version}) hangs in a call that cannot be interrupted; activate another \
@@ -125,7 +125,7 @@ pub enum PauseReason {
     /// The chain has the bindings of an earlier commit than the classes. Its owner is about to look it up again.
     #[error("the bindings have just changed; try again")]
     Outdated,
-    #[error("cannot get the schema of a message: {reason}")]
+    #[error("cannot get the schema of a message: {reason}; delivery resumes when the schema can be read")]
     NoSchema { reason: String },
     /// A required binding cannot be enforced.
     #[error("{reason}")]
@@ -152,7 +152,7 @@ pub enum PauseReason {
     )]
     Orderly { message: String, cause: String, seconds: u64 },
     #[error(
-        "delivery waits at {message}, which has no verdict, until it can be moved to the retry or dead-letter queue: {cause}"
+        "delivery waits at {message}, which has no verdict, until it can be moved to the retry or dead-letter queue: {cause}; check that the broker accepts writes"
     )]
     NotMoved { message: String, cause: String },
 }

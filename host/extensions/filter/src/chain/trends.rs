@@ -49,10 +49,20 @@ struct Streak {
     longest_run: u64,
     /// A publish time that is not after any message of the run.
     since: u64,
+    /// Whether the past is that of the filter which this one has replaced.
+    is_inherited: bool,
 }
 
 impl Streak {
+    /// Returns the start of a successor, which is compared with this filter until it has a hit of its own.
+    fn passed_on(self) -> Self {
+        Self { run: 0, since: u64::MAX, is_inherited: true, ..self }
+    }
+
     fn record(&mut self, messages: u64, hits: u64, published: u64) {
+        if self.is_inherited && hits > 0 {
+            *self = Self { run: self.run, ..Self::default() };
+        }
         *self = match hits {
             0 => Self { run: self.run + messages, since: self.since.min(published), ..*self },
             _ => Self {
@@ -61,6 +71,7 @@ impl Streak {
                 run: 0,
                 longest_run: self.longest_run.max(self.run),
                 since: published,
+                is_inherited: false,
             },
         };
     }
@@ -174,7 +185,7 @@ pub struct StepReport {
     pub binding: Option<BindingId>,
     /// The class.
     pub class: ClassName,
-    /// Set if it used to accept messages, and now rejects all.
+    /// Set if it rejects all messages, although it or its predecessor accepted some.
     pub stop: Option<Stop>,
     /// The matches of its redaction rules.
     pub matches: RuleMatches,
@@ -228,6 +239,12 @@ impl Trends {
             directory.prune();
         }
         let known = directory.trends.entry(subscriber.clone()).or_default();
+        // What has passed the whole previous chain has passed its most selective step.
+        let predecessor = known.iter().filter_map(|trend| {
+            let trend = trend.lock();
+            (trend.is_current && trend.verdicts.hits >= MIN_HITS).then_some(trend.verdicts)
+        });
+        let predecessor = predecessor.max_by_key(|streak| streak.messages / streak.hits);
         known.iter().for_each(|trend| trend.lock().is_current = false);
         let mut adopt = |(binding, filter): (Option<BindingId>, &FilterRef)| {
             let is_same =
@@ -238,7 +255,7 @@ impl Trends {
                     binding,
                     filter: filter.clone(),
                     is_current: false,
-                    verdicts: Streak::default(),
+                    verdicts: predecessor.map(Streak::passed_on).unwrap_or_default(),
                     windows: (Default::default(), now),
                     matches: RuleMatches::default(),
                     rules: Vec::new(),

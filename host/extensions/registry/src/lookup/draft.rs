@@ -12,6 +12,7 @@ use crate::Registry;
 use crate::checksums::digest_of;
 use crate::operations::draft::Draft;
 use crate::options::Options;
+use crate::retained::find_version;
 
 /// Maximum number of tables.
 const MAX_TABLES: usize = 1000;
@@ -177,12 +178,23 @@ impl Draft {
         Ok(())
     }
 
-    /// Activates the previous version of a table, drops the active one, and renews the table. Blocks.
+    /// Activates the version `to` of a table, or else the previous one, drops the later ones, and renews the table.
+    /// Returns false, and changes nothing, if that version is active. Blocks.
     ///
     /// # Errors
     /// Fails if this instance has no such version.
-    pub fn roll_back_table(&mut self, name: &TableName) -> Result<(), TableError> {
+    pub fn roll_back_table(&mut self, name: &TableName, to: Option<&str>) -> Result<bool, TableError> {
         let mut record = self.table(name)?.record.clone();
+        if let Some(wanted) = to {
+            let versions = Vec::from_iter(record.versions().map(|version| ("", &*version.details.sha256)));
+            let index = find_version(&versions, wanted).map_err(|reason| {
+                TableError::Refused(format!(
+                    "cannot roll back the table {name} to version {wanted}: {reason}"
+                ))
+            })?;
+            let Some(skipped) = index.checked_sub(1) else { return Ok(false) };
+            record.previous.drain(..skipped);
+        }
         if record.previous.is_empty() {
             return Err(TableError::Refused(format!(
                 "the table {name} has no previous version (see plugins.keep-versions)"
@@ -193,7 +205,7 @@ impl Draft {
             TableError::Refused(format!("this instance lacks the previous version of {name}: {reason}"))
         })?;
         self.stage_table(name, Some(TableEntry { record, loaded: Ok(rows) }));
-        Ok(())
+        Ok(true)
     }
 
     /// Removes a table with all its versions.

@@ -18,6 +18,7 @@ use crate::config_cache::ConfigResult;
 use crate::entry::Entry;
 use crate::errors::{RegisterError, RollbackError};
 use crate::records::{HOST_VERSION, Registration, RollbackRecord, VersionRecord};
+use crate::retained::find_version;
 use crate::schema::empty_config;
 use crate::state::State;
 use crate::substitute::mark::Substitution;
@@ -48,13 +49,25 @@ pub(crate) fn rollback(
     state: &State,
     draft: &mut Draft,
     class: &ClassName,
+    to: Option<&str>,
     by: &str,
     force: bool,
 ) -> Result<RolledBack, RollbackError> {
-    let entry =
+    let mut entry =
         draft.entry(&Key::installed(class.clone())).ok_or_else(|| RollbackError::Missing(class.clone()))?;
     if entry.is_built_in() || state.loader.is_none() {
         return Err(RollbackError::BuiltIn(class.clone()));
+    }
+    if let Some(wanted) = to {
+        let Registration { active, previous, .. } = &mut entry.registration;
+        let versions =
+            once(&*active).chain(&*previous).map(|record| (&*record.version, &*record.checksums.sha256));
+        let index = find_version(&Vec::from_iter(versions), wanted).map_err(|reason| {
+            RollbackError::Rejected { class: class.clone(), version: wanted.to_owned(), reason }
+        })?;
+        let Some(skipped) = index.checked_sub(1) else { return Ok(unchanged(class, active)) };
+        // A further rollback must not go forward to one of them.
+        previous.drain(..skipped);
     }
     let Some(record) = entry.registration.previous.first() else {
         let version = entry.registration.active.label();
@@ -66,6 +79,18 @@ pub(crate) fn rollback(
     let reason = format!("{} to version {} ({by})", RollbackRecord::MANUAL, record.label());
     let cause = if force { RollbackCause::Forced } else { RollbackCause::Manual };
     roll_back_to(state, draft, &entry, record, &version, cause, &reason)
+}
+
+/// Describes a rollback to the active version.
+fn unchanged(class: &ClassName, active: &VersionRecord) -> RolledBack {
+    RolledBack {
+        class: class.to_string(),
+        sha256: active.checksums.sha256.clone(),
+        version: active.version.clone(),
+        from_sha256: active.checksums.sha256.clone(),
+        from_version: active.version.clone(),
+        configuration_too: false,
+    }
 }
 
 /// Accepts an automatic rollback for all chains, if one waits for that and `is_meant`.

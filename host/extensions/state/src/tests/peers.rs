@@ -63,6 +63,30 @@ fn limit_on_an_outage_counts_across_restarts() {
 }
 
 #[tokio::test]
+async fn silent_instance_with_a_limit_has_paused_before_changes_ignore_it() {
+    let (store, limit) = (Store::new(), Duration::from_secs(600));
+    let disk = TempDir::new().unwrap();
+    let silent = Instance::open(Options { max_outage: Some(limit), ..store.options(&disk) }, disk);
+    let other = store.instance();
+    other.bind("t").unwrap();
+    assert!(other.state.confirm_table("t", Duration::from_millis(200)).await.is_err());
+    let report = store.path(&format!("instances/{}.json", silent.state.instance().name));
+    backdate(&report);
+    assert_eq!(other.state.confirm_table("t", limit).await, Ok(()));
+    assert_eq!(other.state.confirm(limit).await, None);
+
+    // It can read the store, but not report.
+    fs::remove_file(&report).unwrap();
+    fs::create_dir(&report).unwrap();
+    *silent.state.0.instances.reported.lock() = None;
+    assert!(silent.poll().is_bound("t") && silent.state.stale_reason().is_some());
+    fs::remove_dir(&report).unwrap();
+    silent.state.0.report().unwrap();
+    assert!(silent.state.stale_reason().is_some(), "a change may have been made before that report");
+    assert_eq!(silent.poll().state.stale_reason(), None);
+}
+
+#[tokio::test]
 async fn change_warns_of_an_instance_that_cannot_load_it_or_has_vanished() {
     let (store, limit) = (Store::new(), Duration::from_secs(60));
     let (a, b) = (store.instance(), store.instance());

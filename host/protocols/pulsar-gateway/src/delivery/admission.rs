@@ -10,8 +10,8 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tracing::warn;
-use weir_filter::Policy;
 use weir_filter::consumer_filter::{Allowed, PROPERTY, Refusal, check_stored, stated, text_in};
+use weir_filter::{Applicant, Policy};
 use weir_pulsar_common::RequestError;
 use weir_pulsar_common::frames::properties;
 use weir_state::{Mark, Record};
@@ -107,6 +107,10 @@ impl Admission {
         )
     }
 
+    pub(crate) fn applicant(&self) -> Applicant {
+        Applicant::new(&self.topic, &self.subscription, self.role.as_deref())
+    }
+
     pub(crate) fn states_filter(&self) -> bool {
         self.stated.is_some()
     }
@@ -167,13 +171,16 @@ impl Admission {
         let (Self { topic, subscription, policy, .. }, role) = (self, self.role.as_deref());
         let record = gateway.records.role(topic, subscription, Some(role.map(str::to_owned))).await;
         let record = record.and_then(|record| record.ok_or_else(|| std::io::ErrorKind::NotFound.into()));
-        let record =
-            record.map_err(|error| unavailable(format!("cannot record the subscription's role: {error}")))?;
+        let record = record.map_err(|error| {
+            unavailable(format!(
+                "cannot record the subscription's role: {error}; restore access to gateway.state"
+            ))
+        })?;
         let shares = policy.check_shares_with(policy.owner(&record), topic, subscription);
         gateway
             .bindings
             .refusals()
-            .record((topic, subscription), role, shares)
+            .record_role_check(self.applicant(), shares)
             .map_err(RequestError::not_allowed)?;
         if let Some(successors) = policy.successors_with(role, &record)
             && let Err(error) = gateway.records.set_successors(topic, subscription, successors).await

@@ -235,5 +235,8 @@ pub(crate) async fn admit(
 
 fn failure(mut error: RequestError) -> RequestError {
     error.text.insert_str(0, "cannot get the subscription's properties: ");
+    error.text.push_str(
+        "; restore access to the admin API (gateway.pulsar-admin-url), which `weir gateway check` tests",
+    );
     error
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
+use weir_filter::Applicant;
 use weir_pulsar_common::RequestError;
 use weir_types::TopicName;
 use weir_wire::pulsar::command::{
@@ -33,6 +34,10 @@ impl Relay {
             self.client_limits.unwrap_or_default(),
             Arc::clone(&self.index_acks),
         );
+        if let (Err(error), Ok(topic)) = (&consumer, TopicName::new(&request.topic)) {
+            let applicant = Applicant::new(&topic, &request.subscription, self.client.role.as_deref());
+            self.gateway.bindings.refusals().refused(applicant, &error.text);
+        }
         match consumer.and_then(|consumer| self.check_id(consumer)) {
             // Without room, `request` refuses it.
             Ok(consumer) if consumer.admission.states_filter() && self.has_room_for_request() => {
@@ -117,12 +122,16 @@ impl Relay {
                 self.request(request_id, Ok(Request::Subscribe(Box::new(consumer))), &bytes);
             }
             (Ok(()), HeldFrame::Success(bytes)) => self.accept(consumer, &bytes),
-            (Err(error), _) => self.refuse(request_id, error),
+            (Err(error), _) => {
+                self.gateway.bindings.refusals().refused(consumer.admission.applicant(), &error.text);
+                self.refuse(request_id, error);
+            }
         }
         self.release_id(id);
     }
 
     fn accept(&mut self, consumer: Consumer, success: &[u8]) {
+        self.gateway.bindings.refusals().admitted(&consumer.admission.applicant());
         self.gateway.listing.record_subscription(&self.client, consumer.subscription_properties());
         if consumer.needs_topic_end() {
             self.request_positions(consumer.id, consumer.serial);

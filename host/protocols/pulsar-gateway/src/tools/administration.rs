@@ -1,13 +1,15 @@
 //! The cluster's topics and subscriptions for the operator's tools, through its admin API.
 
+use std::collections::BTreeMap;
+
 use reqwest::Method;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use weir_inspect::ToolError;
+use weir_inspect::{Positions, ToolError};
 use weir_types::{MessagePosition, NamespaceName, Position, SeekTo, TopicName};
 
-use super::cursor::Cursor;
+use super::cursor::InternalStats;
 use crate::Gateway;
 use crate::cluster::rest::encode;
 
@@ -48,37 +50,22 @@ impl Gateway {
         self.topic_resource(topic, "stats").await
     }
 
-    /// Returns the position after the last entry of each ledger, oldest first.
-    pub async fn ledger_ends(&self, topic: &TopicName) -> Result<Vec<Position>, ToolError> {
-        #[derive(Deserialize)]
-        #[serde(rename_all = "camelCase")]
-        struct Stats {
-            ledgers: Vec<Ledger>,
-            last_confirmed_entry: String,
-        }
-        #[derive(Deserialize)]
-        #[serde(rename_all = "camelCase")]
-        struct Ledger {
-            ledger_id: u64,
-            entries: u64,
-        }
-        let Stats { ledgers, last_confirmed_entry } = self.topic_resource(topic, "internalStats").await?;
-        let end = |Ledger { ledger_id, entries }| {
-            // The open ledger is listed as empty.
-            let last = last_confirmed_entry.strip_prefix(&format!("{ledger_id}:"));
-            let last = last.and_then(|entry| entry.parse::<u64>().ok());
-            Position { ledger: ledger_id, entry: last.map_or(entries, |last| last.saturating_add(1)) }
-        };
-        Ok(ledgers.into_iter().map(end).collect())
-    }
-
-    /// Returns the position after a subscription's mark-delete position, or `None` if it does not exist.
-    pub async fn backlog_start(
+    /// Returns the ledgers of a non-partitioned topic or a partition, and the backlogs of those subscriptions that exist.
+    pub async fn positions(
         &self,
         topic: &TopicName,
-        subscription: &str,
-    ) -> Result<Option<Position>, ToolError> {
-        Ok(Cursor::fetch(&self.rest, topic, subscription).await?.map(|cursor| cursor.start()))
+        subscriptions: &[String],
+    ) -> Result<Positions, ToolError> {
+        let stats: InternalStats = self.topic_resource(topic, "internalStats").await?;
+        let mut backlogs = BTreeMap::new();
+        for name in subscriptions {
+            if let Some(cursor) = stats.cursor(topic, name)? {
+                backlogs.insert(name.clone(), cursor.start());
+            }
+        }
+        let ends = stats.ledger_ends();
+        let floor = ends.first().map_or(Position::MIN, |end| Position::start_of(end.ledger));
+        Ok(Positions { ends, floor, backlogs })
     }
 
     /// Moves a subscription of a non-partitioned topic or a partition.

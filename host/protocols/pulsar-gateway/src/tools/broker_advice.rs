@@ -8,6 +8,7 @@ use futures_util::future::{join, join_all};
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::time::Instant;
+use weir_inspect::NoRetention;
 use weir_model::{GatewayDetails, GatewaySubscription};
 use weir_pulsar_common::RequestError;
 use weir_types::TopicName;
@@ -16,9 +17,9 @@ use crate::Gateway;
 use crate::cluster::broker_settings::{
     self, INDEX_ACKS, PERSISTED_RANGES, Settings, UNACKED_PER_CONSUMER, UNACKED_PER_SUBSCRIPTION,
 };
-use crate::cluster::index_acks;
+use crate::cluster::rest::Rest;
 use crate::cluster::side_connection::SideConnection;
-use crate::cluster::until;
+use crate::cluster::{index_acks, until};
 use crate::delivery::dead_letter;
 
 /// Time allowed for each round of requests. A binding takes two, and the command line waits for it.
@@ -67,6 +68,18 @@ impl Gateway {
         }
         let warnings = broker_settings::warnings(&configuration, &version);
         warnings.iter().filter(|warning| warning.can_stall).map(ToString::to_string).collect()
+    }
+
+    /// Returns where a topic lacks retention, if the cluster says so.
+    pub async fn missing_retention(&self, topic: &TopicName) -> Option<NoRetention> {
+        self.rest.topic_without_retention(topic).await
+    }
+
+    /// Returns why the cluster's admin API cannot be used at the moment.
+    pub async fn admin_outage(&self) -> Option<String> {
+        let answer =
+            until(Instant::now() + ADVICE_TIMEOUT, self.rest.get_path::<Value>("clusters", None)).await;
+        answer.err().filter(Rest::is_outage).map(|error| error.text)
     }
 
     /// Returns the [status](Self::status), with the warnings that depend on the cluster.

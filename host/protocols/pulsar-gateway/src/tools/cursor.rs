@@ -22,9 +22,20 @@ pub(crate) struct Cursor {
     ranges: Vec<(SignedPosition, SignedPosition)>,
 }
 
+/// The part of Pulsar's `internalStats` that the tools use.
 #[derive(Deserialize)]
-struct InternalStats {
+#[serde(rename_all = "camelCase")]
+pub(super) struct InternalStats {
     cursors: HashMap<String, CursorStats>,
+    ledgers: Vec<LedgerStats>,
+    last_confirmed_entry: String,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct LedgerStats {
+    ledger_id: u64,
+    entries: u64,
 }
 
 #[derive(Deserialize)]
@@ -34,6 +45,34 @@ struct CursorStats {
     individually_deleted_messages: String,
 }
 
+impl InternalStats {
+    /// Returns the position after the last entry of each ledger, oldest first.
+    pub(super) fn ledger_ends(&self) -> Vec<Position> {
+        let end = |&LedgerStats { ledger_id, entries }| {
+            // The open ledger is listed as empty.
+            let last = self.last_confirmed_entry.strip_prefix(&format!("{ledger_id}:"));
+            let last = last.and_then(|entry| entry.parse::<u64>().ok());
+            Position { ledger: ledger_id, entry: last.map_or(entries, |last| last.saturating_add(1)) }
+        };
+        self.ledgers.iter().map(end).collect()
+    }
+
+    /// Returns `None` if the subscription does not exist.
+    pub(super) fn cursor(
+        &self,
+        topic: &TopicName,
+        subscription: &str,
+    ) -> Result<Option<Cursor>, RequestError> {
+        // A cursor's name is encoded by Java's `URLEncoder`.
+        let name = encode(subscription).replace("%20", "+").replace("%2A", "*");
+        let Some(stats) = self.cursors.get(&name) else { return Ok(None) };
+        let cursor = Cursor::parse(&stats.mark_delete_position, &stats.individually_deleted_messages);
+        cursor.map(Some).ok_or_else(|| {
+            unavailable(format!("the cursor {name} in the internalStats of {topic} has an unknown format"))
+        })
+    }
+}
+
 impl Cursor {
     /// Returns `None` if the topic or the subscription does not exist.
     pub(crate) async fn fetch(
@@ -41,14 +80,8 @@ impl Cursor {
         topic: &TopicName,
         subscription: &str,
     ) -> Result<Option<Self>, RequestError> {
-        // A cursor's name is encoded by Java's `URLEncoder`.
-        let name = encode(subscription).replace("%20", "+").replace("%2A", "*");
         let stats: Option<InternalStats> = rest.get(topic, &["internalStats"]).await?;
-        let Some(stats) = stats.and_then(|mut stats| stats.cursors.remove(&name)) else { return Ok(None) };
-        let cursor = Self::parse(&stats.mark_delete_position, &stats.individually_deleted_messages);
-        cursor.map(Some).ok_or_else(|| {
-            unavailable(format!("the cursor {name} in the internalStats of {topic} has an unknown format"))
-        })
+        stats.map_or(Ok(None), |stats| stats.cursor(topic, subscription))
     }
 
     /// Parses a position such as `3:0`, and ranges such as `[(3:1..3:4],(5:-1..5:0]]`.

@@ -12,6 +12,7 @@ use weir_broker::{
     BrokerError, Consumer, ConsumerOptions, Deliveries, Delivery, KeyRanges, SubscriptionStart,
     SubscriptionType,
 };
+use weir_filter::Applicant;
 use weir_pipeline::KeyHash;
 use weir_pulsar_common::{ClientKind, ConnectionError, Masking, RequestError, frames};
 use weir_schema::SchemaKind;
@@ -22,9 +23,8 @@ use weir_wire::pulsar::command::{
 };
 use weir_wire::pulsar::{NO_REQUEST, ServerError, ack_set};
 
-use super::Connection;
-use super::schema;
 use super::session::Lease;
+use super::{Connection, schema};
 use crate::errors::refusal;
 use crate::outbox::{Closed, Outbox};
 use weir_net::Metrics;
@@ -82,7 +82,20 @@ impl Connection<'_> {
         // Keep the closed consumer until its replacement exists: a reader's subscription lives only as long
         // as its consumers, and the broker closes them on a seek.
         let closed = self.consumers.remove(&id);
-        let handle = match self.new_consumer(request, closed.as_ref(), lease).await {
+        let role = self.client.role.clone();
+        let applicant = TopicName::new(&request.topic)
+            .map(|topic| Applicant::new(&topic, &request.subscription, role.as_deref()));
+        let created = self.new_consumer(request, closed.as_ref(), lease).await;
+        let refusals = self.service.broker.refusals();
+        match (applicant, &created) {
+            (Ok(applicant), Ok(_)) => refusals.admitted(&applicant),
+            // A busy subscription or a missing topic is ordinary.
+            (Ok(applicant), Err(error)) if error.code == ServerError::NotAllowedError => {
+                refusals.refused(applicant, &error.text);
+            }
+            _ => {}
+        }
+        let handle = match created {
             Ok(handle) => handle,
             Err(error) => {
                 self.consumers.extend(closed.map(|closed| (id, closed)));

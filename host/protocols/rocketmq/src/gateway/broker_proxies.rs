@@ -107,6 +107,10 @@ impl BrokerProxies {
             .cloned()
     }
 
+    pub(super) fn masters(&self) -> Vec<Arc<BrokerProxy>> {
+        self.state.lock().proxies.values().filter(|proxy| proxy.broker.1 == 0).cloned().collect()
+    }
+
     /// Returns the broker's proxy, if it has one, after updating its address.
     fn find(&self, broker: &BrokerKey, address: &str) -> Option<Arc<BrokerProxy>> {
         let state = self.state.lock();

@@ -5,13 +5,15 @@
 //! their own group, to which no filter applies. Messages on which the filter keeps failing are dead-lettered.
 //!
 //! All deployments of a cluster share that topic, because its group exists on every broker. Each message names the
-//! deployment that owns it, and only that one evaluates it. `reader` reads the topic, and `broker` stores the copies.
+//! deployment that owns it, and only that one evaluates it. `reader` reads the topic, `broker` stores the copies, and
+//! `waiting` counts them.
 //!
 //! A message may be duplicated if the broker or an instance goes down while it is being retried. Broadcasting, pull and
 //! POP consumers do not read a retry topic, so a message that their filter does not decide immediately is dead-lettered.
 
 mod broker;
 mod reader;
+pub(super) mod waiting;
 
 use std::slice::from_ref;
 
@@ -94,7 +96,9 @@ impl Gateway {
             Some((Destination::Level(level), text)) => {
                 let owner = format!("{}:{group}", self.deployment().id);
                 let text = with_property(&properties::without(&text, GROUP), OWNER, &owner);
-                master()?.schedule_retry(subscriber, &message, &text, level).await
+                master()?.schedule_retry(subscriber, &message, &text, level).await?;
+                self.count_retry(subscriber, level);
+                Ok(())
             }
             Some((Destination::DeadLetter, text)) => {
                 let master = master()?;
@@ -143,6 +147,8 @@ impl Gateway {
         let (message, policy) = (waiting.message()?, retry::policy(0, &self.options.delay_levels));
         let decision = policy.decide(Some(attempts(message.properties)), RetryCause::NotEvaluated);
         let text = with_attempts(message.properties, decision.attempts);
-        proxy.schedule_retry(waiting.subscriber(), &message, &text, decision.step as usize).await
+        proxy.schedule_retry(waiting.subscriber(), &message, &text, decision.step as usize).await?;
+        self.count_retry(waiting.subscriber(), decision.step as usize);
+        Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! Reads a [`Sample`] from the brokers, as the filter servers' group and without committing an offset.
+//! Reads a [`Sample`] or the start of a backlog from the brokers, as the filter servers' group and without committing an offset.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, Weak};
@@ -14,17 +14,17 @@ use weir_wire::rocketmq::header::{Group, Header, PullMessage};
 use weir_wire::rocketmq::json::from_body;
 use weir_wire::rocketmq::{Fields, Frame, Message, RequestCode, ResponseCode, properties};
 
-use super::Gateway;
 use super::check::successful;
 use super::name_servers::REQUEST_TIMEOUT;
-use super::upstream::Upstream;
+use super::upstream::{DedicatedConnection, Upstream};
+use super::{Gateway, WaitingRetries};
 use crate::retry_properties::GATEWAY_GROUP;
-use crate::sample::{Sample, Selection};
+use crate::sample::{Sample, Selection, store_time};
 
 /// The messages that a broker returns for one pull by default. RocketMQ: `maxTransferCountOnMessageInMemory`.
 const SAMPLE_PULL_MESSAGES: i32 = 32;
 
-type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
+pub(super) type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 /// Reads samples through a gateway, while that serves.
 #[derive(Clone, Default)]
@@ -41,11 +41,29 @@ impl Sampler {
         group: &'a str,
         count: usize,
     ) -> BoxFuture<'a, Result<Sample>> {
+        Box::pin(async move { self.gateway()?.sample(topic, group, count).await })
+    }
+
+    /// Returns the store time of the oldest message that a group has not consumed, if there is one.
+    ///
+    /// # Errors
+    /// As [`sample`](Self::sample).
+    pub fn backlog_time<'a>(&'a self, topic: &'a str, group: &'a str) -> BoxFuture<'a, Result<Option<u64>>> {
+        Box::pin(async move { self.gateway()?.backlog_time(topic, group).await })
+    }
+
+    /// Returns the messages that wait for a retry, on any instance.
+    pub fn waiting_retries(&self) -> BoxFuture<'_, WaitingRetries> {
         Box::pin(async move {
-            let gateway =
-                self.0.get().and_then(Weak::upgrade).ok_or("the RocketMQ gateway is not serving")?;
-            gateway.sample(topic, group, count).await
+            match self.gateway() {
+                Ok(gateway) => gateway.waiting_retries().await,
+                Err(error) => WaitingRetries { errors: vec![error.to_string()], ..WaitingRetries::default() },
+            }
         })
+    }
+
+    fn gateway(&self) -> Result<Arc<Gateway>> {
+        Ok(self.0.get().and_then(Weak::upgrade).ok_or("the RocketMQ gateway is not serving")?)
     }
 }
 
@@ -63,15 +81,15 @@ struct Consumers {
 }
 
 impl Gateway {
-    async fn sample(&self, topic: &str, group: &str, count: usize) -> Result<Sample> {
-        let mut sample = Sample::new(topic, group, self.evaluator.max_decompressed_size);
+    /// Returns the queues of a topic, and the connections that they need. A topic that does not exist has none.
+    async fn queues(&self, topic: &str) -> Result<(Vec<Queue>, Vec<DedicatedConnection>)> {
+        let (mut queues, mut connections) = (Vec::new(), Vec::new());
         let route =
             self.query_name_servers(RequestCode::GetRouteInfoByTopic, fields(&[("topic", topic)])).await?;
         if route.code == ResponseCode::TopicNotExist.number() {
-            return Ok(sample);
+            return Ok((queues, connections));
         }
         let route: RouteData = from_body(&successful(route)?.body)?;
-        let (mut connections, mut queues, mut subscription) = (Vec::new(), Vec::new(), None);
         for data in &route.queue_datas {
             let listed = route.broker_datas.iter().find(|it| it.broker_name == data.broker_name);
             let address = listed.and_then(|it| it.broker_addrs.values().next());
@@ -79,20 +97,47 @@ impl Gateway {
             let connection = Upstream::connect_dedicated(address, &self.options).await?;
             let broker = Arc::clone(&connection.upstream);
             connections.push(connection);
-            // The broker answers with an error if the group has no consumer.
-            let members = call(
-                &broker,
-                RequestCode::GetConsumerConnectionList,
-                Group { consumer_group: group.to_owned() }.write(),
-            )
-            .await?;
-            subscription = subscription
-                .or_else(|| from_body::<Consumers>(&members.body).ok()?.subscription_table.remove(topic));
             for id in 0..data.read_queue_nums {
                 let begin = offset(&broker, RequestCode::GetMinOffset, topic, id).await?;
                 let end = offset(&broker, RequestCode::GetMaxOffset, topic, id).await?;
                 queues.push(Queue { broker: Arc::clone(&broker), id, begin, end });
             }
+        }
+        Ok((queues, connections))
+    }
+
+    async fn backlog_time(&self, topic: &str, group: &str) -> Result<Option<u64>> {
+        let (queues, _connections) = self.queues(topic).await?;
+        let mut oldest = Vec::new();
+        for queue in queues {
+            let query =
+                fields(&[("consumerGroup", group), ("topic", topic), ("queueId", &queue.id.to_string())]);
+            let response = call(&queue.broker, RequestCode::QueryConsumerOffset, query).await?;
+            let begin = match ResponseCode::of(response.code) {
+                Some(ResponseCode::QueryNotFound) => queue.begin,
+                _ => successful(response)?.fields.read::<i64>("offset")?.max(queue.begin),
+            };
+            let first = Queue { begin, end: queue.end.min(begin.saturating_add(1)), ..queue };
+            oldest
+                .extend(self.read_last(topic, &first, 1, 1).await?.iter().map(|message| store_time(message)));
+        }
+        Ok(oldest.into_iter().min())
+    }
+
+    async fn sample(&self, topic: &str, group: &str, count: usize) -> Result<Sample> {
+        let mut sample = Sample::new(topic, group, self.evaluator.max_decompressed_size);
+        let (mut queues, connections) = self.queues(topic).await?;
+        if connections.is_empty() {
+            return Ok(sample);
+        }
+        let mut subscription = None;
+        for connection in &connections {
+            // The broker answers with an error if the group has no consumer.
+            let header = Group { consumer_group: group.to_owned() };
+            let members =
+                call(&connection.upstream, RequestCode::GetConsumerConnectionList, header.write()).await?;
+            subscription = subscription
+                .or_else(|| from_body::<Consumers>(&members.body).ok()?.subscription_table.remove(topic));
         }
         // Short queues leave the rest of their share to the longer ones.
         queues.sort_by_key(|queue| queue.end.saturating_sub(queue.begin));
@@ -156,7 +201,7 @@ fn select(subscription: &SubscriptionData, messages: &mut Vec<Bytes>) -> Result<
     Ok(Selection::Expression)
 }
 
-async fn offset(broker: &Upstream, code: RequestCode, topic: &str, queue: i32) -> Result<i64> {
+pub(super) async fn offset(broker: &Upstream, code: RequestCode, topic: &str, queue: i32) -> Result<i64> {
     let response = call(broker, code, fields(&[("topic", topic), ("queueId", &queue.to_string())])).await?;
     Ok(successful(response)?.fields.read::<i64>("offset")?.max(0))
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tracing::warn;
-use weir_filter::{Binding, Bindings, Chain, GroupSelection, MEMBER_TIMEOUT};
+use weir_filter::{Applicant, Binding, Bindings, Chain, GroupSelection, MEMBER_TIMEOUT};
 use weir_registry::{MAX_GROUPS, Unavailable};
 use weir_types::{ClassName, Kind, Scope};
 
@@ -98,7 +98,14 @@ impl GroupFilters {
             let (group, reason) = (format!("{topic}@{group}"), NOT_UPLOADED.to_owned());
             return Err(NoGroupFilter { group, reason, retry_after: upload_wait });
         }
-        self.chain(topic, group, named)
+        let chain = self.chain(topic, group, named);
+        if let Err(missing) = &chain {
+            let reason = format!(
+                "{missing}; let its consumers upload a valid class, install the class, or bind a filter to the group"
+            );
+            self.bindings.refusals().refused(Applicant::of_group(&missing.group), &reason);
+        }
+        chain
     }
 
     /// Returns the chain that applies after a consumer's tags or SQL92 expression, if the group's binding covers all
@@ -155,6 +162,7 @@ impl GroupFilters {
             return Ok(Arc::clone(&cached.chain));
         }
         let selection = select()?;
+        self.bindings.refusals().admitted(&Applicant::of_group(&key.0));
         let mut chains = self.selections.chains.lock();
         let chain = self.bindings.group_chain(topic, group, selection, chains.get(&key).map(|it| &it.chain));
         if chains.len() >= MAX_GROUPS && !chains.contains_key(&key) {

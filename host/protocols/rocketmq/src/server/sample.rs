@@ -1,4 +1,4 @@
-//! Reads a [`Sample`] from the embedded broker's queues.
+//! Reads a [`Sample`] or the start of a backlog from the embedded broker's queues.
 
 use bytes::BytesMut;
 use weir_broker::BrokerError;
@@ -6,9 +6,23 @@ use weir_wire::rocketmq::Message;
 
 use super::Service;
 use super::message_selector::MessageSelector;
-use crate::sample::{Sample, Selection};
+use crate::sample::{Sample, Selection, store_time};
 
 impl Service {
+    /// Returns the store time of the oldest message that a group has not consumed, if there is one. Blocks.
+    ///
+    /// # Errors
+    /// Fails if the store cannot be read.
+    pub fn backlog_time(&self, topic: &str, group: &str) -> Result<Option<u64>, BrokerError> {
+        let Some(topic) = self.queues.topic(topic) else { return Ok(None) };
+        let mut oldest = Vec::new();
+        for queue in (0..topic.len()).filter_map(|id| topic.queue(id)) {
+            let first = queue.read(self.queues.offset(group, queue).unwrap_or(0), 1, usize::MAX)?;
+            oldest.extend(first.iter().map(|entry| store_time(&entry.bytes)));
+        }
+        Ok(oldest.into_iter().min())
+    }
+
     /// Reads up to `count` messages, or none if the topic does not exist yet. Blocks.
     ///
     /// # Errors

@@ -55,7 +55,12 @@ impl Entry {
 }
 
 pub(super) fn folder(key: &str) -> String {
-    let mut folder = "binding-history/".to_owned();
+    folder_in("binding-history", key)
+}
+
+/// Returns the folder below `parent` that is named after the SHA-256 of a key.
+pub(super) fn folder_in(parent: &str, key: &str) -> String {
+    let mut folder = format!("{parent}/");
     for byte in ring::digest::digest(&ring::digest::SHA256, key.as_bytes()).as_ref() {
         write!(folder, "{byte:02x}").expect("a string accepts all text");
     }

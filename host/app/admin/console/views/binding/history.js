@@ -17,20 +17,17 @@ import { targetEditor } from "./target.js";
 
 const REFRESH_MS = 10_000;
 
-/** @param {Rollback["rewinds"][0]} subscription
- * @param {number} since */
-function retention({ oldest }, since) {
-  if (oldest === null) return [badge("not retained", "bad"), h("small", "", "The topic stores no messages.")];
-  if (oldest <= since) return badge("retained", "good");
-  return [
-    badge("may be incomplete", "warn"),
-    h("small", "", `The topic stores messages from ${time(oldest)}. Any earlier ones are gone.`),
-  ];
+/** @param {Rollback["rewinds"][0]} subscription */
+function retention({ position, missing }) {
+  const parts = missing.map((text) => h("small", "", text));
+  if (!position) return [badge("not retained", "bad"), parts];
+  if (position === "earliest") return [badge("start unknown", "warn"), parts];
+  return missing.length ? [badge("may be incomplete", "warn"), parts] : badge("retained", "good");
 }
 
 /** @param {Page} page
  * @param {Rollback} rollback */
-function rewindList(page, { since, rewinds }) {
+function rewindList(page, { rewinds }) {
   const identify = (/** @type {Rollback["rewinds"][0]} */ row) => `${row.topic} ${row.subscription}`;
   // A search in the result of an earlier rollback must not hide subscriptions of this one.
   remember(page, { search: "", page: "" });
@@ -42,11 +39,11 @@ function rewindList(page, { since, rewinds }) {
       table(rows, identify, [
         ["Subscription", (row) => row.subscription],
         ["Topic", (row) => shortTopic(row.topic)],
-        ["Messages", (row) => retention(row, since)],
+        ["Messages", (row) => retention(row)],
         [
           "Action",
           (row) =>
-            row.oldest === null ? "–" : button("Rewind", () => rewind(row, row.to), { style: "small" }),
+            row.position ? button("Rewind", () => rewind(row, row.position), { style: "small" }) : "–",
           "fit",
         ],
       ]),
@@ -57,7 +54,7 @@ function rewindList(page, { since, rewinds }) {
 
 /** @param {Page} page
  * @param {Rollback} rollback */
-const rollbackCard = (page, { since, rewinds, warnings }) =>
+const rollbackCard = (page, rollback) =>
   card(
     "Rolled back",
     null,
@@ -65,14 +62,20 @@ const rollbackCard = (page, { since, rewinds, warnings }) =>
       h(
         "p",
         "",
-        `Messages that were rejected since ${time(since)} stay acknowledged. `,
-        rewinds.length
+        `Messages that were rejected since ${time(rollback.since)} stay acknowledged. `,
+        rollback.rewinds.length
           ? "Rewind a subscription to evaluate them again."
           : "There is no Pulsar subscription to rewind.",
       ),
-      warnings.map((warning) => notice("warn", warning)),
+      rollback["may-reveal"] &&
+        notice("warn", "A required binding is affected, so a rewind could reveal hidden data."),
+      rollback.unconfirmed && notice("warn", "Do not rewind until every instance has the rollback."),
+      rollback.warnings.map((warning) => notice("warn", warning)),
+      rollback.resets.map(({ topic, group, to }) =>
+        h("code", "command", `mqadmin resetOffsetByTime -t '${topic}' -g '${group}' -s ${to} -f false`),
+      ),
     ),
-    rewinds.length > 0 && rewindList(page, { since, rewinds, warnings }),
+    rollback.rewinds.length > 0 && rewindList(page, rollback),
   );
 
 /** Undoes a change and all later ones.

@@ -24,8 +24,11 @@ use crate::cluster::{Cluster, unavailable, until};
 /// Time allowed for opening a producer, and again for each entry.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Time for which a task takes letters. The next one restores the subscription, in case it has been deleted.
+/// Time for which a task takes letters.
 const LIFETIME: Duration = Duration::from_secs(60);
+
+/// Time for which the subscription is assumed to exist. If it has been deleted, nothing retains new letters.
+const SUBSCRIPTION_VALIDITY: Duration = Duration::from_secs(1);
 
 /// Maximum number of tasks that wait for letters. A further task ends after its first request.
 const MAX_KEPT: usize = 256;
@@ -81,6 +84,7 @@ impl Publishers {
             is_encrypted,
             producer: None,
             has_opened: false,
+            prepared: Instant::now(),
         };
         tokio::spawn(publisher.run(request, requests));
     }
@@ -95,6 +99,8 @@ struct Publisher {
     is_encrypted: bool,
     producer: Option<SideProducer>,
     has_opened: bool,
+    /// When the subscription was last known to exist.
+    prepared: Instant,
 }
 
 impl Publisher {
@@ -125,6 +131,8 @@ impl Publisher {
     async fn publish(&mut self, group: &[Request]) -> Result<(), RequestError> {
         // The topic may just have moved, so a kept producer's failure is not final.
         if let Some(producer) = self.producer.take()
+            && (self.prepared.elapsed() < SUBSCRIPTION_VALIDITY
+                || until(Instant::now() + TIMEOUT, self.prepare()).await.is_ok())
             && self.send(producer, group).await.is_ok()
         {
             return Ok(());
@@ -145,12 +153,18 @@ impl Publisher {
         Ok(())
     }
 
-    async fn open(&mut self) -> Result<SideProducer, RequestError> {
+    async fn prepare(&mut self) -> Result<setup::Prepared, RequestError> {
         let credentials = match &self.client {
             Some(credentials) => credentials.clone(),
             None => self.cluster.own_credentials().await?,
         };
         let ready = setup::prepare(&self.cluster, &credentials, &self.rest, &self.topic).await?;
+        self.prepared = Instant::now();
+        Ok(ready)
+    }
+
+    async fn open(&mut self) -> Result<SideProducer, RequestError> {
+        let ready = self.prepare().await?;
         let producer = SideProducer::open(ready.connection, &ready.topic, None, self.is_encrypted).await;
         // A new policy of the namespace may be what refused the producer, and a deletion what closed the last one.
         self.exemptions.ensure(&self.rest, &self.topic, ready.is_new || producer.is_err() || self.has_opened);

@@ -199,7 +199,11 @@ impl Queue {
             }
         };
         let publish_error = publish_error.map(|error| format!("; cannot quarantine: {error}"));
-        Some(format!("{reason}; {}{}", held.describe_wait()?, publish_error.unwrap_or_default()))
+        Some(format!(
+            "{reason}; {}{}; if that lasts, correct the filter or bind it with another --on-failure",
+            held.describe_wait()?,
+            publish_error.unwrap_or_default()
+        ))
     }
 
     fn chunk_pause_reason(&self) -> Option<String> {

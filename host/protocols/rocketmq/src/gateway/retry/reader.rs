@@ -114,7 +114,7 @@ impl Reader<'_> {
         if !self.lock().await? {
             return Ok(false);
         }
-        let offset = self.offset_of(self.id).await?;
+        let offset = offset_of(self.upstream, self.topic, self.id).await?;
         let response = self.pull(offset).await?;
         match ResponseCode::of(response.code) {
             Some(Success | PullNotFound | PullRetryImmediately | PullOffsetMoved) => {}
@@ -148,7 +148,7 @@ impl Reader<'_> {
                 if self.progress.get(&owner).is_some_and(|(reached, _)| *reached > offset) {
                     continue;
                 }
-                let reached = self.offset_of(owner).await?;
+                let reached = offset_of(self.upstream, self.topic, owner).await?;
                 let unchanged = self.progress.get(&owner).filter(|(before, _)| *before == reached);
                 let since = unchanged.and_then(|(_, since)| *since).unwrap_or_else(Instant::now);
                 self.progress.insert(owner, (reached, (reached <= offset).then_some(since)));
@@ -226,22 +226,6 @@ impl Reader<'_> {
         self.upstream.request(RequestCode::PullMessage, fields.write(), Bytes::new(), timeout).await
     }
 
-    async fn offset_of(&self, reader: i32) -> Result<i64, StoreError> {
-        let header = QueryConsumerOffset {
-            consumer_group: GATEWAY_GROUP.to_owned(),
-            topic: self.topic.to_owned(),
-            queue_id: reader,
-            set_zero_if_not_found: Some(false),
-        };
-        let response = call(self.upstream, RequestCode::QueryConsumerOffset, header.write()).await?;
-        match (ResponseCode::of(response.code), Offset::read(&response.fields)) {
-            (Some(Success), Ok(header)) => Ok(header.offset),
-            // No offset exists before the first commit. The pull response then reports the start of the queue.
-            (Some(QueryNotFound | TopicNotExist), _) => Ok(0),
-            _ => Err(response.into()),
-        }
-    }
-
     async fn commit(&self, reader: i32, offset: i64) -> Result<(), StoreError> {
         let header = UpdateConsumerOffset {
             consumer_group: GATEWAY_GROUP.to_owned(),
@@ -251,5 +235,22 @@ impl Reader<'_> {
         };
         let response = call(self.upstream, RequestCode::UpdateConsumerOffset, header.write()).await?;
         if response.code == Success.number() { Ok(()) } else { Err(response.into()) }
+    }
+}
+
+/// Returns the offset of a deployment's reader, or of the sweeper.
+pub(super) async fn offset_of(upstream: &Upstream, topic: &str, reader: i32) -> Result<i64, StoreError> {
+    let header = QueryConsumerOffset {
+        consumer_group: GATEWAY_GROUP.to_owned(),
+        topic: topic.to_owned(),
+        queue_id: reader,
+        set_zero_if_not_found: Some(false),
+    };
+    let response = call(upstream, RequestCode::QueryConsumerOffset, header.write()).await?;
+    match (ResponseCode::of(response.code), Offset::read(&response.fields)) {
+        (Some(Success), Ok(header)) => Ok(header.offset),
+        // No offset exists before the first commit. The pull response then reports the start of the queue.
+        (Some(QueryNotFound | TopicNotExist), _) => Ok(0),
+        _ => Err(response.into()),
     }
 }

@@ -1,0 +1,172 @@
+//! The route that moves a subscription.
+
+use std::collections::BTreeMap;
+use std::slice::from_ref;
+use std::time::SystemTime;
+
+use axum::http::StatusCode;
+use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
+use schemars::JsonSchema;
+use serde::Deserialize;
+use weir_inspect::ToolError;
+use weir_model::timestamp;
+use weir_plan::Instance;
+use weir_plan::recovery::{describe_missing, publish_time};
+use weir_types::{MessagePosition, Position, SeekTo, TopicName};
+
+use super::quarantine::MessageId;
+use super::subscription_tools::{CONCURRENT_PARTITIONS, apply, find};
+use crate::http::access::Access;
+use crate::http::errors::{ApiError, ApiResult};
+use crate::http::extractors::{NoBody, QueryParams};
+use crate::http::route_builder::{Api, post};
+use crate::http::warned::Warned;
+
+/// Number of partitions that a warning describes.
+const MAX_DESCRIBED: usize = 4;
+
+pub(crate) fn routes() -> Api {
+    let rewind = post(rewind, "Move a subscription to earliest, latest, a time or a message id");
+    Api::new().route("/subscriptions/rewind", rewind)
+}
+
+#[derive(Deserialize, JsonSchema)]
+struct RewindParams {
+    topic: TopicName,
+    subscription: String,
+    /// `earliest`, `latest`, milliseconds since the Unix epoch, or message IDs of different partitions, separated by commas.
+    position: String,
+    #[serde(default)]
+    force: bool,
+}
+
+async fn rewind(
+    access: Access,
+    QueryParams(params): QueryParams<RewindParams>,
+    _: NoBody,
+) -> ApiResult<Warned<StatusCode>> {
+    let RewindParams { topic, subscription, position, .. } = &params;
+    let (admin, instance) = (&access.admin, access.admin.instance());
+    let moves = parse(topic, admin.backend().partitions(topic).await?, position)?;
+    find(admin, &Vec::from_iter(moves.keys().cloned()), subscription).await?;
+    let checks =
+        Vec::from_iter(moves.iter().map(|(partition, to)| check(&instance, &params, partition, *to).boxed()));
+    let missing: Vec<_> = stream::iter(checks).buffered(CONCURRENT_PARTITIONS).try_collect().await?;
+    let changes =
+        moves.iter().map(|(partition, to)| admin.backend().seek(partition, subscription, *to)).collect();
+    let detail = format!("subscription {subscription:?}, to {position}");
+    let status = apply(&access, "subscription.rewind", topic, detail, changes).await?;
+
+    let mut missing = Vec::from_iter(missing.into_iter().flatten());
+    if missing.len() > MAX_DESCRIBED {
+        let more = missing.split_off(MAX_DESCRIBED).len();
+        missing.push(format!("Further partitions that may lack messages: {more}"));
+    }
+    Ok(Warned(status, (!missing.is_empty()).then(|| missing.join(". "))))
+}
+
+/// Returns where each partition moves.
+fn parse(
+    topic: &TopicName,
+    partitions: Vec<TopicName>,
+    position: &str,
+) -> ApiResult<BTreeMap<TopicName, SeekTo>> {
+    let to = match (position, position.parse()) {
+        ("earliest", _) => SeekTo::Earliest,
+        ("latest", _) => SeekTo::Latest,
+        (_, Ok(millis)) if millis > timestamp(SystemTime::now()) => {
+            return Err(ApiError::bad_request("the time is in the future; use latest to skip the backlog"));
+        }
+        (_, Ok(millis)) => SeekTo::PublishTime(millis),
+        (ids, Err(_)) => return parse_ids(topic, &partitions, ids),
+    };
+    Ok(partitions.into_iter().map(|partition| (partition, to)).collect())
+}
+
+fn parse_ids(
+    topic: &TopicName,
+    partitions: &[TopicName],
+    ids: &str,
+) -> ApiResult<BTreeMap<TopicName, SeekTo>> {
+    let mut moves = BTreeMap::new();
+    for id in ids.split(',') {
+        let id: MessageId = id.parse().map_err(|reason| {
+            ApiError::bad_request(format!("{reason}, or else earliest, latest or milliseconds since 1970"))
+        })?;
+        let (partition, position) = (id.topic_in_cluster(topic)?, id.position);
+        if !partitions.contains(&partition) {
+            return Err(ApiError::bad_request(format!(
+                "message id {id} does not name a partition of {topic}"
+            )));
+        }
+        let to = id
+            .index
+            .map_or(SeekTo::Position(position), |index| SeekTo::Message(MessagePosition { position, index }));
+        if moves.insert(partition, to).is_some() {
+            return Err(ApiError::bad_request(format!(
+                "message id {id} is the second one for its partition"
+            )));
+        }
+    }
+    Ok(moves)
+}
+
+/// Refuses a move that would skip messages. Returns which of the requested ones may no longer be stored.
+async fn check(
+    instance: &Instance,
+    params: &RewindParams,
+    partition: &TopicName,
+    to: SeekTo,
+) -> ApiResult<Option<String>> {
+    let positions = match instance.cluster.positions(partition, from_ref(&params.subscription)).await {
+        // Pulsar may create a partition only when it is first used.
+        Err(ToolError::TopicNotFound(_)) => return Ok(None),
+        positions => positions?,
+    };
+    let backlog = positions.backlogs.get(&params.subscription).and_then(|start| positions.first_from(*start));
+    let protected = backlog.filter(|_| !params.force);
+    let skips = || {
+        ApiError::conflict(format!(
+            "this would skip unacknowledged messages of {partition}; choose an earlier position, or force the move"
+        ))
+    };
+    let check_id = |position: Position, index: Option<u32>| {
+        let id = MessageId { position, partition: partition.partition(), index };
+        // Seeking to a mistyped id could skip the whole backlog.
+        if positions.first_from(position) != Some(position) {
+            let advice = if position < positions.floor {
+                "; if retention has deleted it, rewind to earliest for the rest"
+            } else {
+                ""
+            };
+            return Err(ApiError::not_found(format!("topic {partition} stores no message {id}{advice}")));
+        }
+        if protected.is_some_and(|first| (first, 0) < (position, index.unwrap_or(0))) {
+            Err(skips())
+        } else {
+            Ok(None)
+        }
+    };
+    let since = match to {
+        SeekTo::Position(position) => return check_id(position, None),
+        SeekTo::Message(MessagePosition { position, index }) => return check_id(position, Some(index)),
+        SeekTo::Latest => return Ok(None),
+        SeekTo::Earliest => 0,
+        SeekTo::PublishTime(time) => time,
+    };
+    if let Some(first) = protected.filter(|_| since > 0)
+        && publish_time(instance, partition, first).await?.is_some_and(|published| published < since)
+    {
+        return Err(skips());
+    }
+    let oldest = positions.first_from(Position::MIN);
+    let published = match oldest {
+        _ if positions.floor == Position::MIN => return Ok(None),
+        // The warning can name the entry instead.
+        Some(entry) => publish_time(instance, partition, entry).await.unwrap_or_default(),
+        None => None,
+    };
+    Ok(published
+        .is_none_or(|published| published > since)
+        .then(|| describe_missing(partition, oldest, published)))
+}

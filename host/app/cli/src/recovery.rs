@@ -1,0 +1,184 @@
+//! What follows a rollback: the commands that recover rejected messages, and `--rewind`, which runs them.
+
+use std::collections::BTreeSet;
+
+use clap::Args;
+use serde::Serialize;
+use weir_client::Admin;
+use weir_client::admin::model::{OffsetReset, Recovery, Rewind, Rollback};
+
+use super::filter::{shell_option, shell_quote};
+use super::output::{self, Unfinished};
+use super::{Format, GlobalOptions, preview};
+
+const REPEATS: &str =
+    "Rejected messages stay acknowledged until a rewind. Accepted messages since then will arrive again.";
+
+const LATE_ACKS: &str = "An acknowledgement that was under way still counts, and can skip messages again. If a consumer \
+    acknowledges cumulatively or slowly, stop it and run its command again.";
+
+#[derive(Clone, Copy, Debug, Args)]
+pub(super) struct Recover {
+    /// Once every instance has the rollback, rewind each Pulsar subscription that may have lost messages. Accepted
+    /// messages then arrive again. Fails if anything is left to do.
+    #[arg(long)]
+    rewind: bool,
+}
+
+/// What has become of one rewind.
+enum Outcome {
+    /// It was not asked for, or has to wait.
+    Printed,
+    UnknownStart,
+    Done,
+    Failed(String),
+}
+
+impl Recover {
+    /// Prints the recovery, and with `--rewind` carries it out.
+    pub(super) async fn run(
+        self,
+        global: &GlobalOptions,
+        rollback: &Rollback<impl Serialize>,
+    ) -> anyhow::Result<()> {
+        let recovery = &rollback.recovery;
+        let is_text = global.output == Format::Table;
+        let obstacle = obstacle(recovery);
+        if is_text && recovery.rewinds.len() + recovery.resets.len() > 0 {
+            output::paragraph(REPEATS);
+            if let Some(obstacle) = obstacle {
+                output::line(&format!("Nothing was rewound, because {obstacle}."));
+            }
+        }
+        let admin = global.admin()?;
+        let mut outcomes = Vec::new();
+        for rewind in &recovery.rewinds {
+            let outcome = attempt(&admin, rewind, self.rewind && obstacle.is_none()).await;
+            if is_text {
+                print_rewind(rewind, &outcome);
+            }
+            outcomes.push(outcome);
+        }
+        if is_text {
+            self.print_rest(recovery, &outcomes);
+        } else {
+            let mut json = serde_json::to_value(rollback)?;
+            for (index, outcome) in outcomes.iter().enumerate() {
+                json["rewinds"][index]["rewound"] = matches!(outcome, Outcome::Done).into();
+            }
+            output::json(&json)?;
+        }
+        let problem = match obstacle {
+            _ if !self.rewind || (recovery.unchanged && recovery.unconfirmed.is_none()) => None,
+            Some(obstacle) => Some(format!("nothing was rewound, because {obstacle}")),
+            None => what_is_left(recovery, &outcomes),
+        };
+        problem.map_or(Ok(()), |problem| Err(Unfinished(problem).into()))
+    }
+
+    fn print_rest(self, recovery: &Recovery, outcomes: &[Outcome]) {
+        for OffsetReset { topic, group, to, .. } in &recovery.resets {
+            output::line(&format!(
+                "  mqadmin resetOffsetByTime -t {} -g {} -s {to} -f false",
+                shell_quote(topic),
+                shell_quote(group)
+            ));
+            if *to == 0 {
+                output::line("    where its backlog began is unknown, so this repeats all stored messages");
+            }
+        }
+        if outcomes.iter().any(|outcome| matches!(outcome, Outcome::Done)) {
+            output::paragraph(LATE_ACKS);
+        } else if self.rewind && outcomes.is_empty() {
+            output::line("found no Pulsar subscription to rewind");
+        }
+        preview::warn(&recovery.warnings);
+    }
+}
+
+/// Returns why no subscription may be rewound now.
+fn obstacle(recovery: &Recovery) -> Option<&'static str> {
+    match (recovery.may_reveal, recovery.unconfirmed.is_some()) {
+        (true, true) => Some(
+            "a required binding is affected and an instance has not confirmed the rollback, so a rewind could reveal \
+             hidden data; check `weir gateway status` and `weir filter list`, and then run the commands",
+        ),
+        (true, false) => Some(
+            "a required binding is affected, so a rewind could reveal hidden data; check that the required bindings in \
+             `weir filter list` hide what they must, and then run the commands",
+        ),
+        (false, true) => Some(
+            "an instance has not confirmed the rollback, and could reject the messages again; run the commands once \
+             `weir gateway status` shows that every instance has it or has stopped",
+        ),
+        (false, false) if recovery.unchanged => {
+            Some("this version was active already; run the commands only if its rollback has not run them")
+        }
+        (false, false) => None,
+    }
+}
+
+/// An older server gives only a time, which can be after the backlog.
+fn position(rewind: &Rewind) -> &str {
+    rewind.position.as_deref().unwrap_or(Rewind::EARLIEST)
+}
+
+async fn attempt(admin: &Admin, rewind: &Rewind, may_run: bool) -> Outcome {
+    match position(rewind) {
+        Rewind::EARLIEST => Outcome::UnknownStart,
+        ids if ids.is_empty() || !may_run => Outcome::Printed,
+        ids => match admin.rewind_subscription(&rewind.topic, &rewind.subscription, ids, false).await {
+            Ok(()) => Outcome::Done,
+            Err(error) => Outcome::Failed(error.to_string()),
+        },
+    }
+}
+
+fn print_rewind(rewind: &Rewind, outcome: &Outcome) {
+    let Rewind { topic, subscription, missing, .. } = rewind;
+    let command = format!(
+        "weir subscription rewind {} {} --to {}",
+        shell_quote(topic),
+        shell_option("subscription", subscription),
+        position(rewind)
+    );
+    output::line(&match outcome {
+        _ if position(rewind).is_empty() => {
+            format!("  subscription {subscription} of {topic} cannot be rewound")
+        }
+        Outcome::Done => format!("  done: {command}"),
+        _ => format!("  {command}"),
+    });
+    match outcome {
+        Outcome::UnknownStart => output::line(
+            "    where its backlog began is unknown, so this repeats all stored messages; --rewind does not run it",
+        ),
+        Outcome::Failed(error) => output::line(&format!("    failed: {error}")),
+        _ if missing.is_empty() => output::line("    the topic still retains those messages"),
+        _ => {}
+    }
+    for part in missing {
+        output::line(&format!("    {part}"));
+    }
+}
+
+/// Says why the recovery is incomplete, if it is.
+fn what_is_left(recovery: &Recovery, outcomes: &[Outcome]) -> Option<String> {
+    let mut problems = BTreeSet::new();
+    for (rewind, outcome) in recovery.rewinds.iter().zip(outcomes) {
+        problems.extend(match outcome {
+            Outcome::UnknownStart => Some("a rewind to earliest is left for you to run"),
+            Outcome::Failed(_) => Some("a rewind failed, so run its command again"),
+            _ if !rewind.missing.is_empty() => Some("some messages may no longer be stored"),
+            _ => None,
+        });
+    }
+    if !recovery.resets.is_empty() {
+        problems.insert("the offset reset of a RocketMQ group is left for you to run");
+    }
+    if !recovery.warnings.is_empty() {
+        problems.insert("further subscriptions may have lost messages");
+    }
+    (!problems.is_empty())
+        .then(|| format!("the recovery is incomplete: {}", Vec::from_iter(problems).join("; ")))
+}

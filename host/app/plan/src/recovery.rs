@@ -1,0 +1,24 @@
+//! Recovery of the messages that a wrong change has rejected.
+//!
+//! A change stores a checkpoint: where the backlogs of its subscriptions began just before it. Cursors only advance,
+//! so no message that it rejects is before those positions. A rollback finds the checkpoint by the version that it restores.
+//!
+//! | Module | Job |
+//! | --- | --- |
+//! | `subject` | The bindings, classes and tables that change, and what depends on them |
+//! | `survey` | Finds those subscriptions and their backlogs |
+//! | `checkpoint` | Stores a survey with a commit, and finds it again |
+//! | `rewinds` | Compares it with a survey after the rollback |
+//! | `stored` | What a partition still stores |
+
+mod checkpoint;
+mod rewinds;
+mod stored;
+mod subject;
+mod survey;
+
+pub(crate) use checkpoint::Checkpoint;
+pub use checkpoint::commit;
+pub use rewinds::{Undone, plan};
+pub use stored::{describe_missing, publish_time};
+pub use subject::Subject;

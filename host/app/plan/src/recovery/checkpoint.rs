@@ -1,0 +1,151 @@
+//! Checkpoints: the backlogs before a change. All functions block.
+//!
+//! A checkpoint is read from the cluster before the commit and stored after it, so it is never later than its change.
+//! If either step fails, the change is still made, and its rollback does not know where to start.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use futures_util::{StreamExt as _, stream};
+use serde::{Deserialize, Serialize};
+use tokio::runtime::Handle;
+use tracing::{info, warn};
+use weir_commit::Proposal;
+use weir_model::recording::Recorder;
+use weir_model::timestamp;
+use weir_types::TopicName;
+
+use super::subject::{Dependents, Keys, Subject};
+use super::survey::{Backlogs, CONCURRENT_REQUESTS, Surveyor};
+use crate::context::Instance;
+
+/// Time for which a change waits for its checkpoint.
+const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Time by which the clock of a RocketMQ broker may be behind.
+const BROKER_CLOCK_MARGIN: Duration = Duration::from_secs(10);
+
+/// The key of all changes with more than one subject.
+const SEVERAL_SUBJECTS: &str = "several";
+
+/// The serde names are the stored format.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+pub(crate) struct Checkpoint {
+    /// When the survey began, in milliseconds since the Unix epoch.
+    time: Option<u64>,
+    /// The version that the change has replaced, by the key of each subject.
+    replaced: BTreeMap<String, String>,
+    /// See [`Instance::own_broker`].
+    own_broker: Option<String>,
+    pub(super) partitions: BTreeMap<TopicName, Backlogs>,
+    /// By `topic@group`.
+    pub(super) groups: BTreeMap<String, GroupBacklog>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct GroupBacklog {
+    /// A store time at or before every message that the group has not consumed.
+    pub(super) since: u64,
+    pub(super) uses: Keys,
+}
+
+/// Like [`Committer::commit`](weir_commit::Committer::commit), and stores a checkpoint. Needs a thread of the runtime.
+pub fn commit<T, R: Recorder, E>(
+    instance: &Instance,
+    mut plan: impl FnMut(&mut Proposal) -> Result<(T, R), E>,
+) -> io::Result<Result<T, E>> {
+    let mut checkpoint = Checkpoint::default();
+    let result = instance.committer.commit(|proposal| {
+        let planned = plan(proposal)?;
+        checkpoint.prepare(instance, proposal);
+        Ok(planned)
+    })?;
+    if result.is_ok() {
+        checkpoint.store(instance);
+    }
+    Ok(result)
+}
+
+impl Checkpoint {
+    /// Prepares for an attempt to commit. The backlogs are read only once, because earlier positions stay safe.
+    pub(crate) fn prepare(&mut self, instance: &Instance, proposal: &Proposal) {
+        let replaced = Subject::replaced_by(instance, proposal);
+        self.replaced = replaced.iter().map(|(subject, version)| (subject.key(), version.clone())).collect();
+        if self.time.is_some() || replaced.is_empty() {
+            return;
+        }
+        self.time = Some(timestamp(SystemTime::now()));
+        self.own_broker.clone_from(&instance.own_broker);
+        let dependents = Dependents::new(
+            instance,
+            [&instance.bindings, proposal.bindings()],
+            replaced.into_keys().collect(),
+        );
+        let surveyor = Surveyor { instance, dependents: &dependents };
+        let (survey, groups) = Handle::current().block_on(async {
+            tokio::join!(surveyor.run(Vec::new(), CHECKPOINT_TIMEOUT), group_backlogs(instance, &dependents))
+        });
+        if let Some(reason) = survey.gaps.first() {
+            info!(reason, "a rollback of this change will not know where every backlog began");
+        }
+        self.partitions =
+            survey.partitions.into_iter().map(|(partition, (backlogs, _))| (partition, backlogs)).collect();
+        self.groups = groups;
+    }
+
+    /// Stores it after the commit.
+    pub(crate) fn store(&self, instance: &Instance) {
+        let (Some(time), Some(first)) = (self.time, self.replaced.keys().next()) else { return };
+        if self.partitions.is_empty() && self.groups.is_empty() {
+            return;
+        }
+        let key = if self.replaced.len() == 1 { first } else { SEVERAL_SUBJECTS };
+        let json = serde_json::to_vec(self).expect("a checkpoint has only string keys");
+        if let Err(error) = instance.audit.store_checkpoint(key, time, &json) {
+            warn!(%error, "cannot store where the backlogs began, so a rollback of this change will not know");
+        }
+    }
+
+    /// Returns the last checkpoint of a period whose change has replaced this version, or else an empty one.
+    pub(super) fn find(
+        instance: &Instance,
+        key: &str,
+        version: &str,
+        period: &RangeInclusive<u64>,
+    ) -> io::Result<Self> {
+        let select = |json: &[u8]| {
+            let checkpoint: Self = serde_json::from_slice(json).ok()?;
+            (checkpoint.replaced.get(key)? == version).then_some(checkpoint)
+        };
+        let alone = instance.audit.find_checkpoint(key, period, select)?;
+        let later = alone.as_ref().and_then(|found| found.time).unwrap_or(*period.start())..=*period.end();
+        let mut found =
+            instance.audit.find_checkpoint(SEVERAL_SUBJECTS, &later, select)?.or(alone).unwrap_or_default();
+        if found.own_broker != instance.own_broker {
+            found.partitions.clear();
+        }
+        Ok(found)
+    }
+}
+
+async fn group_backlogs(instance: &Instance, dependents: &Dependents) -> BTreeMap<String, GroupBacklog> {
+    let now = timestamp(SystemTime::now() - BROKER_CLOCK_MARGIN);
+    let requests = dependents.groups.iter().map(|(name, uses)| async move {
+        let (topic, group) = name.split_once('@')?;
+        let oldest = Arc::clone(instance.groups.as_ref()?)
+            .backlog_time(topic.to_owned(), group.to_owned())
+            .await
+            .ok()?;
+        // Several messages can have that time, and a reset must precede them all.
+        let since = oldest.map_or(now, |oldest| oldest.saturating_sub(1).min(now));
+        Some((name.clone(), GroupBacklog { since, uses: uses.clone() }))
+    });
+    let answers = stream::iter(requests)
+        .buffer_unordered(CONCURRENT_REQUESTS)
+        .take_until(tokio::time::sleep(CHECKPOINT_TIMEOUT));
+    answers.flat_map(stream::iter).collect().await
+}

@@ -1,0 +1,192 @@
+//! The rewinds after a rollback: a checkpoint, compared with what the topics have now.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, SystemTime};
+
+use futures_util::{StreamExt as _, stream};
+use tokio::runtime::Handle;
+use weir_filter::Bindings;
+use weir_inspect::Positions;
+use weir_model::{OffsetReset, Recovery, Rewind, timestamp};
+use weir_types::{Position, TopicName};
+
+use super::checkpoint::Checkpoint;
+use super::stored::{describe_missing, publish_time};
+use super::subject::{Dependents, Subject};
+use super::survey::{Backlogs, CONCURRENT_REQUESTS, Survey, Surveyor};
+use crate::context::Instance;
+
+/// Time for which a rollback searches for subscriptions.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Time allowed for reading publish times, on which no position depends.
+const TIMES_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The longest time between a checkpoint and its commit. An earlier checkpoint would repeat messages needlessly.
+const MAX_LEAD_MILLIS: u64 = 600_000;
+
+/// What a rollback has undone.
+pub struct Undone {
+    /// What was rolled back.
+    pub subject: Subject,
+    /// The version that it has again.
+    pub restored: String,
+    /// When that was replaced, in milliseconds since the Unix epoch, or 0 if that is unknown.
+    pub since: u64,
+    /// The state before the rollback.
+    pub state: Bindings,
+    /// Whether only the removal of a binding was undone. A subscription that had no filter meanwhile has lost nothing.
+    pub is_removal: bool,
+}
+
+/// One partition of a subscription.
+struct Leg<'a> {
+    partition: &'a TopicName,
+    positions: &'a Positions,
+    /// A position at or before the first message that was rejected, and not after the cursor. `None` if it is unknown.
+    start: Option<Position>,
+}
+
+impl Leg<'_> {
+    /// Returns the entry to rewind to, if there is any.
+    fn target(&self) -> Option<Position> {
+        self.positions.first_from(self.start.unwrap_or(Position::MIN))
+    }
+
+    fn oldest(&self) -> Option<Position> {
+        self.positions.first_from(Position::MIN)
+    }
+
+    fn may_lack_messages(&self) -> bool {
+        self.start.unwrap_or(Position::MIN) < self.positions.floor
+    }
+}
+
+/// By base topic and subscription.
+type Legs<'a> = BTreeMap<(TopicName, &'a String), Vec<Leg<'a>>>;
+
+/// The publish times of some entries.
+type Times<'a> = BTreeMap<(&'a TopicName, Position), u64>;
+
+/// Returns how to recover the messages that the undone state may have rejected. Blocks, and needs a thread of the runtime.
+pub fn plan(instance: &Instance, undone: &Undone) -> Recovery {
+    let mut recovery = Recovery::default();
+    let key = undone.subject.key();
+    // A binding can have had the same version again since. The time of a class or table is that of its draft.
+    let latest = if matches!(undone.subject, Subject::Binding(_)) { undone.since } else { u64::MAX };
+    let period = undone.since.saturating_sub(MAX_LEAD_MILLIS)..=latest;
+    let checkpoint = match Checkpoint::find(instance, &key, &undone.restored, &period) {
+        Ok(checkpoint) => checkpoint,
+        Err(error) => {
+            recovery.warnings.push(format!("cannot read where the backlogs began: {error}"));
+            Checkpoint::default()
+        }
+    };
+    let dependents =
+        Dependents::new(instance, [&instance.bindings, &undone.state], [undone.subject.clone()].into());
+    // Their bindings may have been removed since.
+    let former =
+        checkpoint.partitions.iter().filter(|(_, then)| then.uses.values().any(|keys| keys.contains(&key)));
+    let former = former.map(|(partition, _)| partition.clone()).collect();
+    let runtime = Handle::current();
+    let survey = runtime.block_on(Surveyor { instance, dependents: &dependents }.run(former, SEARCH_TIMEOUT));
+    recovery.warnings.extend_from_slice(&survey.gaps);
+    let mut legs = find_legs(&key, &checkpoint, &survey, &mut recovery);
+    if undone.is_removal {
+        legs.retain(|(topic, name), _| dependents.wrong.chain(topic, name).is_some());
+    } else {
+        recovery.resets = resets(&key, &checkpoint, &dependents);
+    }
+    let times = runtime.block_on(read_times(instance, &legs));
+    recovery.rewinds = legs.iter().map(|((topic, name), legs)| rewind(topic, name, legs, &times)).collect();
+    recovery
+}
+
+/// Returns the partitions on which a subscription that depends on `key` has had messages. Also notes what a rewind may reveal.
+fn find_legs<'a>(
+    key: &str,
+    checkpoint: &Checkpoint,
+    survey: &'a Survey,
+    recovery: &mut Recovery,
+) -> Legs<'a> {
+    let (mut legs, mut with_readers) = (Legs::new(), BTreeSet::new());
+    let unknown = Backlogs::default();
+    for (partition, (now, positions)) in &survey.partitions {
+        let then = checkpoint.partitions.get(partition).unwrap_or(&unknown);
+        if now.uses.keys().any(|name| !now.starts.contains_key(name)) {
+            with_readers.insert(partition.base());
+        }
+        for (name, cursor) in &now.starts {
+            let is_affected =
+                now.uses.contains_key(name) || then.uses.get(name).is_some_and(|keys| keys.contains(key));
+            let start = then.starts.get(name).copied().or(then.empty_at).map(|start| start.min(*cursor));
+            let leg = Leg { partition, positions, start };
+            if is_affected && (leg.target().is_some() || leg.may_lack_messages()) {
+                legs.entry((partition.base(), name)).or_default().push(leg);
+                recovery.may_reveal |= now.affects_required
+                    || then.affects_required
+                    || !then.required_steps.is_subset(&now.required_steps);
+            }
+        }
+    }
+    for topic in with_readers {
+        recovery.warnings.push(format!(
+            "{topic} has readers, which have no stored cursor; their applications must seek back"
+        ));
+    }
+    legs
+}
+
+async fn read_times<'a>(instance: &Instance, legs: &Legs<'a>) -> Times<'a> {
+    let mut entries = BTreeSet::new();
+    for leg in legs.values().flatten() {
+        entries
+            .extend([leg.oldest(), leg.target()].into_iter().flatten().map(|entry| (leg.partition, entry)));
+    }
+    let requests = entries.into_iter().map(|(partition, entry)| async move {
+        Some(((partition, entry), publish_time(instance, partition, entry).await.ok()??))
+    });
+    let answers = stream::iter(requests)
+        .buffer_unordered(CONCURRENT_REQUESTS)
+        .take_until(tokio::time::sleep(TIMES_TIMEOUT));
+    answers.flat_map(stream::iter).collect().await
+}
+
+fn rewind(topic: &TopicName, subscription: &str, legs: &[Leg<'_>], times: &Times<'_>) -> Rewind {
+    let mut rewind = Rewind::default();
+    rewind.topic = topic.to_string();
+    subscription.clone_into(&mut rewind.subscription);
+    let (mut ids, mut published) = (Vec::new(), Vec::new());
+    for leg in legs {
+        let time_of = |entry| times.get(&(leg.partition, entry)).copied();
+        let oldest = leg.oldest().and_then(time_of);
+        if leg.may_lack_messages() {
+            rewind.missing.push(describe_missing(leg.partition, leg.oldest(), oldest));
+        }
+        let Some(target @ Position { ledger, entry }) = leg.target() else { continue };
+        ids.push(format!("{ledger}:{entry}:{}", leg.partition.partition().map_or(-1, i64::from)));
+        // A time that is unknown must neither skip messages nor promise any.
+        published.push(time_of(target).unwrap_or(0));
+        rewind.oldest = rewind.oldest.max(oldest.or(Some(timestamp(SystemTime::now()))));
+    }
+    if legs.iter().any(|leg| leg.start.is_none() && leg.target().is_some()) {
+        rewind.position = Some(Rewind::EARLIEST.to_owned());
+    } else {
+        rewind.position = Some(ids.join(","));
+        rewind.to = published.into_iter().min().unwrap_or(0);
+    }
+    rewind
+}
+
+fn resets(key: &str, checkpoint: &Checkpoint, dependents: &Dependents) -> Vec<OffsetReset> {
+    let former = checkpoint.groups.iter().filter(|(_, then)| then.uses.contains(key)).map(|(name, _)| name);
+    let reset = |name: &String| {
+        let (topic, group) = name.split_once('@')?;
+        let mut reset = OffsetReset::default();
+        topic.clone_into(&mut reset.topic);
+        group.clone_into(&mut reset.group);
+        reset.to = checkpoint.groups.get(name).map_or(0, |then| then.since);
+        Some(reset)
+    };
+    BTreeSet::from_iter(dependents.groups.keys().chain(former)).into_iter().filter_map(reset).collect()
+}

@@ -1,0 +1,41 @@
+//! What a partition still stores.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use weir_inspect::Start;
+use weir_types::{Position, TopicName};
+
+use crate::context::Instance;
+use crate::error::PlanResult;
+
+/// The last time that can be formatted, at the end of the year 9999. Producers choose publish times.
+const MAX_MILLIS: u64 = 253_402_300_799_999;
+
+/// Returns the publish time of a stored entry.
+pub async fn publish_time(
+    instance: &Instance,
+    partition: &TopicName,
+    entry: Position,
+) -> PlanResult<Option<u64>> {
+    let mut replay = instance.cluster.replay(partition, None, Start::At(entry)).await?;
+    Ok(instance.blocking(move |_| replay.next_publish_time()).await??)
+}
+
+/// Says which messages a rewind cannot deliver, given the partition's first entry and its publish time.
+pub fn describe_missing(partition: &TopicName, first: Option<Position>, published: Option<u64>) -> String {
+    let start = match (first, published) {
+        (None, _) => {
+            return format!(
+                "{partition} stores no messages; any that it had are no longer stored, and cannot be recovered"
+            );
+        }
+        (_, Some(millis)) => {
+            humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(millis.min(MAX_MILLIS)))
+                .to_string()
+        }
+        (Some(Position { ledger, entry }), None) => format!("{ledger}:{entry}"),
+    };
+    format!(
+        "{partition} begins at {start}; any earlier messages are no longer stored, and cannot be recovered"
+    )
+}

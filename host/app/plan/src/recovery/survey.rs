@@ -1,0 +1,189 @@
+//! The survey of the subscriptions that depend on some subjects, and of their backlogs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, stream};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use weir_filter::Target;
+use weir_filter::consumer_filter::{Allowed, ConsumerFilters};
+use weir_inspect::Positions;
+use weir_types::{Domain, Position, TopicName};
+
+use super::subject::{Dependents, Keys};
+use crate::context::Instance;
+use crate::error::{ErrorKind, PlanError, PlanResult};
+use crate::topics::matching_topics;
+
+/// Maximum number of non-partitioned topics and partitions in a survey.
+const MAX_SURVEYED_PARTITIONS: usize = 10_000;
+
+/// Maximum number of failures that are reported.
+const MAX_GAPS: usize = 20;
+
+/// Number of requests to the cluster at a time.
+pub(super) const CONCURRENT_REQUESTS: usize = 8;
+
+/// The subscriptions of one partition. The serde names are the stored format.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+pub(super) struct Backlogs {
+    /// Where the backlog of each durable subscription begins.
+    pub(super) starts: BTreeMap<String, Position>,
+    /// Set if the partition stores no entry. The backlog of any later subscription then begins here, or after it.
+    pub(super) empty_at: Option<Position>,
+    /// The subjects of each subscription or reader that depends on any.
+    pub(super) uses: BTreeMap<String, Keys>,
+    /// Whether a required binding depends on one.
+    pub(super) affects_required: bool,
+    /// See [`Dependents::required_steps`].
+    pub(super) required_steps: BTreeSet<String>,
+}
+
+#[derive(Default)]
+pub(super) struct Survey {
+    pub(super) partitions: BTreeMap<TopicName, (Backlogs, Positions)>,
+    /// Why subscriptions may be missing.
+    pub(super) gaps: Vec<String>,
+    /// The base topics that have been tried.
+    visited: BTreeSet<TopicName>,
+}
+
+pub(super) struct Surveyor<'a> {
+    pub(super) instance: &'a Instance,
+    pub(super) dependents: &'a Dependents,
+}
+
+impl Survey {
+    fn add_failure(&mut self, subject: &str, error: &PlanError) {
+        // A binding can precede its topic, and Pulsar may create a partition only when it is first used.
+        if error.kind != ErrorKind::NotFound && self.gaps.len() < MAX_GAPS {
+            self.gaps.push(format!("the subscriptions of {subject} could not be read: {}", error.reason));
+        }
+    }
+}
+
+impl Surveyor<'_> {
+    /// Examines the topics of the dependents, and `others`. What fails or takes longer than `limit` becomes a gap.
+    pub(super) async fn run(&self, others: Vec<TopicName>, limit: Duration) -> Survey {
+        let mut survey = Survey::default();
+        if tokio::time::timeout(limit, self.fill(&mut survey, others)).await.is_err() {
+            survey.gaps.push(format!("the search for subscriptions was stopped after {} s", limit.as_secs()));
+        }
+        if survey.partitions.len() >= MAX_SURVEYED_PARTITIONS {
+            survey.gaps.push(format!(
+                "only {MAX_SURVEYED_PARTITIONS} topics and partitions were searched for subscriptions"
+            ));
+        }
+        survey
+    }
+
+    /// Begins with what needs no listing.
+    async fn fill(&self, survey: &mut Survey, mut named: Vec<TopicName>) {
+        for target in &self.dependents.targets {
+            if let Target::Topic(topic) = target {
+                named.push(topic.clone());
+            }
+        }
+        self.add_topics(survey, &named).await;
+        for target in &self.dependents.targets {
+            let Target::Pattern(text) = target else { continue };
+            match matching_topics(self.instance, target, MAX_SURVEYED_PARTITIONS).await {
+                Ok(topics) => self.add_topics(survey, &topics).await,
+                Err(error) => survey.add_failure(&format!("the pattern {text}"), &error),
+            }
+        }
+        // Consumers can name a class on any topic. Asking for all would make the cluster load them.
+        let owners = Vec::from_iter(self.dependents.classes().map(|class| class.tenant()));
+        if self.instance.consumer_filters == Allowed::All && !owners.is_empty() {
+            let mut served = self.instance.cluster.served_topics();
+            served.retain(|topic| {
+                owners.iter().any(|owner| owner.is_none_or(|owner| owner == topic.namespace().tenant()))
+            });
+            self.add_topics(survey, &served).await;
+        }
+    }
+
+    async fn add_topics(&self, survey: &mut Survey, topics: &[TopicName]) {
+        let mut new = BTreeSet::from_iter(topics.iter().map(TopicName::base));
+        new.retain(|topic| {
+            topic.domain() == Domain::Persistent && !topic.is_system() && !survey.visited.contains(topic)
+        });
+        survey.visited.extend(new.iter().cloned());
+        let split = async |topic: TopicName| match self.instance.cluster.partitions(&topic).await {
+            Ok(partitions) => Vec::from_iter(partitions.into_iter().map(|partition| (partition, Ok(())))),
+            Err(error) => vec![(topic, Err(PlanError::from(error)))],
+        };
+        let examine = async |(partition, listed): (TopicName, PlanResult<()>)| {
+            let examined = match listed {
+                Ok(()) => self.examine(&partition).await,
+                Err(error) => Err(error),
+            };
+            (partition, examined)
+        };
+        let partitions =
+            stream::iter(new).map(split).buffered(CONCURRENT_REQUESTS).flat_map(stream::iter);
+        let mut results =
+            pin!(partitions.map(examine).buffer_unordered(CONCURRENT_REQUESTS));
+        while survey.partitions.len() < MAX_SURVEYED_PARTITIONS
+            && let Some((partition, result)) = results.next().await
+        {
+            match result {
+                Ok(found) => survey.partitions.extend([(partition, found)]),
+                Err(error) => survey.add_failure(partition.as_str(), &error),
+            }
+        }
+    }
+
+    async fn examine(&self, partition: &TopicName) -> PlanResult<(Backlogs, Positions)> {
+        let stats = self.instance.cluster.stats(partition).await?;
+        let of_required = self.dependents.of_required(partition);
+        let (mut uses, mut durable) = (BTreeMap::new(), Vec::new());
+        // Pulsar's compactor does not read through weir.
+        for (name, stats) in stats["subscriptions"]
+            .as_object()
+            .into_iter()
+            .flatten()
+            .filter(|(name, _)| *name != "__compaction")
+        {
+            let mut keys = self.dependents.of_subscription(partition, name);
+            keys.extend(of_required.iter().cloned().chain(self.consumer_class(partition, stats)));
+            if !keys.is_empty() {
+                uses.insert(name.clone(), keys);
+            }
+            if stats["isDurable"] != false && stats["durable"] != false {
+                durable.push(name.clone());
+            }
+        }
+        let positions = self.instance.cluster.positions(partition, &durable).await?;
+        let backlogs = Backlogs {
+            starts: positions
+                .backlogs
+                .iter()
+                .map(|(name, start)| (name.clone(), positions.next_from(*start)))
+                .collect(),
+            empty_at: positions
+                .first_from(Position::MIN)
+                .is_none()
+                .then(|| positions.next_from(Position::MIN)),
+            uses,
+            affects_required: !of_required.is_empty(),
+            required_steps: self.dependents.required_steps(partition),
+        };
+        Ok((backlogs, positions))
+    }
+
+    /// Returns the key of the class in a subscription's `weir.filter`, if that is a subject.
+    fn consumer_class(&self, partition: &TopicName, stats: &Value) -> Option<String> {
+        let filters =
+            ConsumerFilters::new(Arc::clone(&self.instance.extensions), self.instance.consumer_filters);
+        let stated = [&stats["subscriptionProperties"], &stats["consumers"][0]["metadata"]];
+        let filter = stated
+            .into_iter()
+            .find_map(|properties| filters.restore(partition, &BTreeMap::deserialize(properties).ok()?))?;
+        self.dependents.key_of(filter.class()?)
+    }
+}

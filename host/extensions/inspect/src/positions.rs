@@ -1,0 +1,58 @@
+//! What a partition stores, and how far its subscriptions have got.
+
+use std::collections::BTreeMap;
+
+use weir_types::{NamespaceName, Position, TopicName};
+
+/// The ledgers and cursors of a non-partitioned topic or a partition.
+pub struct Positions {
+    /// The position after the last entry of each ledger, oldest first.
+    pub ends: Vec<Position>,
+    /// Retention may have deleted the entries before this position.
+    pub floor: Position,
+    /// For each subscription, a position at or before its first unacknowledged entry.
+    pub backlogs: BTreeMap<String, Position>,
+}
+
+impl Positions {
+    /// Returns the first stored entry at or after a position.
+    pub fn first_from(&self, start: Position) -> Option<Position> {
+        let end = self.ends.iter().find(|end| end.entry > 0 && **end > start)?;
+        Some(start.max(Position::start_of(end.ledger)))
+    }
+
+    /// Like [`first_from`](Self::first_from), but returns the end of the topic if there is no such entry.
+    pub fn next_from(&self, start: Position) -> Position {
+        self.first_from(start).or(self.ends.last().copied()).unwrap_or(self.floor)
+    }
+}
+
+/// The place of a retention policy that keeps no acknowledged message.
+pub enum NoRetention {
+    /// A namespace, or the default that applies to it.
+    Namespace(NamespaceName),
+    /// A topic with a policy of its own.
+    Topic(TopicName),
+}
+
+impl NoRetention {
+    /// Describes the consequence.
+    pub fn problem(&self) -> String {
+        let subject = match self {
+            Self::Namespace(namespace) => format!("the namespace {namespace}"),
+            Self::Topic(topic) => format!("the topic {topic}"),
+        };
+        format!("{subject} has no retention, so messages that a wrong filter rejects cannot be recovered")
+    }
+
+    /// Names the command that sets retention.
+    pub fn remedy(&self) -> String {
+        let (commands, name) = match self {
+            Self::Namespace(namespace) => ("namespaces", namespace.to_string()),
+            Self::Topic(topic) => ("topicPolicies", topic.to_string()),
+        };
+        format!(
+            "to keep them for a day, run `pulsar-admin {commands} set-retention {name} --time 1d --size -1`"
+        )
+    }
+}

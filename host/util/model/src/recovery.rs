@@ -1,0 +1,105 @@
+//! Types for rollbacks, and for recovering the messages that the undone state has rejected.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{BindingDetails, TableDetails};
+
+/// The words by which an error says that a table is stored, but that some instance has not confirmed it.
+pub const UNCONFIRMED_TABLE: &str = "but do not publish messages that depend on it yet";
+
+/// The result of a rollback.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(rename = "RollbackOf{T}"))]
+pub struct Rollback<T> {
+    /// What is active now.
+    #[serde(flatten)]
+    pub restored: T,
+    /// How to get rejected messages back.
+    #[serde(flatten)]
+    pub recovery: Recovery,
+}
+
+/// A binding after its rollback.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case", default)]
+#[non_exhaustive]
+pub struct RestoredBinding {
+    /// The binding now, if there is one.
+    pub binding: Option<BindingDetails>,
+    /// The time of the first change that was undone, in milliseconds since the Unix epoch.
+    pub since: u64,
+}
+
+/// A lookup table after its rollback.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case", default)]
+#[non_exhaustive]
+pub struct RestoredTable {
+    /// `rolled-back`, or `unchanged` if the version was active already.
+    pub outcome: String,
+    /// The table now.
+    pub table: TableDetails,
+}
+
+/// The steps that recover the messages which an undone state has rejected. The server takes none of them.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case", default)]
+#[non_exhaustive]
+pub struct Recovery {
+    /// The Pulsar subscriptions that may have lost messages.
+    pub rewinds: Vec<Rewind>,
+    /// The RocketMQ groups that may have lost messages.
+    pub resets: Vec<OffsetReset>,
+    /// Why those lists may be incomplete.
+    pub warnings: Vec<String>,
+    /// Whether the requested version was active already.
+    pub unchanged: bool,
+    /// Which instances may still have the undone state. They would reject the messages again.
+    pub unconfirmed: Option<String>,
+    /// Whether a required binding is affected, so that a rewind could deliver what it has hidden.
+    pub may_reveal: bool,
+}
+
+/// A subscription that can be rewound after a rollback.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case", default)]
+#[non_exhaustive]
+pub struct Rewind {
+    /// Its topic.
+    pub topic: String,
+    /// Its name.
+    pub subscription: String,
+    /// Where to rewind it: message ids separated by commas, one for each partition that moves, or `earliest` if the
+    /// start is unknown. Empty if none of the messages is stored, and `None` from an older server.
+    pub position: Option<String>,
+    /// The earliest publish time at those positions, or 0 if it is unknown. Prefer `position`, because the clocks of
+    /// producers can be wrong.
+    pub to: u64,
+    /// The publish time from which every partition still stores its messages. `None` if the topic stores none.
+    pub oldest: Option<u64>,
+    /// Which of the messages are no longer stored, with one text for each partition.
+    pub missing: Vec<String>,
+}
+
+impl Rewind {
+    /// The position of a rewind whose start is unknown.
+    pub const EARLIEST: &str = "earliest";
+}
+
+/// A RocketMQ group whose offsets can be reset after a rollback.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case", default)]
+#[non_exhaustive]
+pub struct OffsetReset {
+    /// The topic.
+    pub topic: String,
+    /// The consumer group.
+    pub group: String,
+    /// The store time to reset it to, in milliseconds since the Unix epoch, or 0 if the start is unknown.
+    pub to: u64,
+}

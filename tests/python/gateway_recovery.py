@@ -1,0 +1,23 @@
+"""Runs the recovery drill, or the commands of the recovery guide."""
+
+import argparse
+import contextlib
+
+import servers
+from recovery import drill, guide
+
+if __name__ == "__main__":
+    parser = argparse.ArgumentParser(description=__doc__)
+    servers.add_arguments(parser)
+    parser.add_argument("--guide", action="store_true", help="run the guide instead of the drill")
+    parser.add_argument("--seeds", type=int, default=1)
+    parser.add_argument("--scale", type=int, default=1, help="a factor for the numbers of messages")
+    parser.add_argument("--without-rewind", action="store_true", help="for releases that lack that option")
+    arguments = parser.parse_args()
+    cluster = servers.Cluster(arguments)
+    with contextlib.closing(cluster.client):
+        if arguments.guide:
+            guide.run(arguments, cluster)
+        else:
+            for seed in range(arguments.seeds):
+                drill.run(arguments, cluster, seed)

@@ -1,0 +1,1 @@
+"""Recovery from mistakes: a seeded drill, and the commands of the guide."""
