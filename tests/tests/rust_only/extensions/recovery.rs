@@ -4,6 +4,7 @@ use std::fs;
 
 use serde_json::Value;
 use weir_tests::artifacts::{accepting, salted};
+use weir_tests::pulsar::{Connection, Fields, kind};
 use weir_tests::wait;
 use weir_tests::weir::Home;
 
@@ -68,7 +69,11 @@ fn status_without_the_store_has_refused_consumers_and_names_the_unseen_instances
     fs::create_dir(&state).unwrap();
     let [other, weir] = [(); 2].map(|()| home(&state).start());
     fs::rename(&state, directory.path().join("lost")).unwrap();
-    run(&weir, "consume t -s s --filter demo.None").unwrap_err();
+    let mut consumer = Connection::open(weir.pulsar);
+    let request = Fields::new().bytes(1, "t").bytes(2, "s").int(3, 0).int(4, 1).int(5, 1);
+    let filter = Fields::new().bytes(1, "weir.filter").bytes(2, "demo.None");
+    consumer.send(kind::SUBSCRIBE, request.bytes(18, filter.done()));
+    consumer.read_kind(kind::ERROR);
     let expected = [
         format!("ask {} directly", name(&other)),
         "a consumer was refused: cannot use weir.filter".to_owned(),
