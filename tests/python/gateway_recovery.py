@@ -4,7 +4,7 @@ import argparse
 import contextlib
 
 import servers
-from recovery import drill, guide
+from recovery import drill, guide, sequences
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
@@ -19,5 +19,7 @@ if __name__ == "__main__":
         if arguments.guide:
             guide.run(arguments, cluster)
         else:
+            if not arguments.without_rewind:
+                sequences.run(arguments, cluster)
             for seed in range(arguments.seeds):
                 drill.run(arguments, cluster, seed)

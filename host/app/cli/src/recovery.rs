@@ -14,8 +14,8 @@ use super::{Format, GlobalOptions, preview};
 const REPEATS: &str =
     "Rejected messages stay acknowledged until a rewind. Accepted messages since then will arrive again.";
 
-const LATE_ACKS: &str = "An acknowledgement that was under way still counts, and can skip messages again. If a consumer \
-    acknowledges cumulatively or slowly, stop it and run its command again.";
+const LATE_ACKS: &str = "A cumulative acknowledgement that was under way undoes a rewind. If a consumer \
+    acknowledges cumulatively, stop it and run its command again.";
 
 #[derive(Clone, Copy, Debug, Args)]
 pub(super) struct Recover {
@@ -146,7 +146,7 @@ fn print_rewind(rewind: &Rewind, outcome: &Outcome) {
         _ if position(rewind).is_empty() => {
             format!("  subscription {subscription} of {topic} cannot be rewound")
         }
-        Outcome::Done => format!("  done: {command}"),
+        Outcome::Done if !rewind.busy => format!("  done: {command}"),
         _ => format!("  {command}"),
     });
     match outcome {
@@ -156,6 +156,13 @@ fn print_rewind(rewind: &Rewind, outcome: &Outcome) {
         Outcome::Failed(error) => output::line(&format!("    failed: {error}")),
         _ if missing.is_empty() => output::line("    the topic still retains those messages"),
         _ => {}
+    }
+    if rewind.busy {
+        output::line(if matches!(outcome, Outcome::Done) {
+            "    this was run, but its consumers held messages whose acknowledgements can undo it; stop them, and run it again"
+        } else {
+            "    its consumers hold messages whose acknowledgements can undo this; stop them first"
+        });
     }
     for part in missing {
         output::line(&format!("    {part}"));
@@ -169,6 +176,7 @@ fn what_is_left(recovery: &Recovery, outcomes: &[Outcome]) -> Option<String> {
         problems.extend(match outcome {
             Outcome::UnknownStart => Some("a rewind to earliest is left for you to run"),
             Outcome::Failed(_) => Some("a rewind failed, so run its command again"),
+            _ if rewind.busy => Some("consumers held messages, so stop them and run their rewind again"),
             _ if !rewind.missing.is_empty() => Some("some messages may no longer be stored"),
             _ => None,
         });

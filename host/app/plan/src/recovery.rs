@@ -2,6 +2,7 @@
 //!
 //! A change stores a checkpoint: where the backlogs of its subscriptions began just before it. Cursors only advance,
 //! so no message that it rejects is before those positions. A rollback finds the checkpoint by the version that it restores.
+//! It also reads those of later rewinds and changes of bindings, because the two end states do not show what was between.
 //!
 //! | Module | Job |
 //! | --- | --- |
@@ -18,7 +19,7 @@ mod subject;
 mod survey;
 
 pub(crate) use checkpoint::Checkpoint;
-pub use checkpoint::commit;
+pub use checkpoint::{commit, record_rewind};
 pub use rewinds::{Undone, plan};
 pub use stored::{describe_missing, publish_time};
 pub use subject::Subject;

@@ -83,6 +83,9 @@ pub struct Rewind {
     pub oldest: Option<u64>,
     /// Which of the messages are no longer stored, with one text for each partition.
     pub missing: Vec<String>,
+    /// Whether connected consumers may still hold messages from before the rollback. Their acknowledgements can undo
+    /// the rewind, so stop them first.
+    pub busy: bool,
 }
 
 impl Rewind {

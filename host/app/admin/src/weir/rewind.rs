@@ -11,7 +11,7 @@ use serde::Deserialize;
 use weir_inspect::ToolError;
 use weir_model::timestamp;
 use weir_plan::Instance;
-use weir_plan::recovery::{describe_missing, publish_time};
+use weir_plan::recovery::{describe_missing, publish_time, record_rewind};
 use weir_types::{MessagePosition, Position, SeekTo, TopicName};
 
 use super::quarantine::MessageId;
@@ -52,6 +52,7 @@ async fn rewind(
     let checks =
         Vec::from_iter(moves.iter().map(|(partition, to)| check(&instance, &params, partition, *to).boxed()));
     let missing: Vec<_> = stream::iter(checks).buffered(CONCURRENT_PARTITIONS).try_collect().await?;
+    record_rewind(&instance, subscription, &moves).await?;
     let changes =
         moves.iter().map(|(partition, to)| admin.backend().seek(partition, subscription, *to)).collect();
     let detail = format!("subscription {subscription:?}, to {position}");

@@ -1,4 +1,4 @@
-//! Checkpoints: the backlogs before a change. All functions block.
+//! Checkpoints: the backlogs before a change. Functions that are not async block.
 //!
 //! A checkpoint is read from the cluster before the commit and stored after it, so it is never later than its change.
 //! If either step fails, the change is still made, and its rollback does not know where to start.
@@ -16,11 +16,12 @@ use tracing::{info, warn};
 use weir_commit::Proposal;
 use weir_model::recording::Recorder;
 use weir_model::timestamp;
-use weir_types::TopicName;
+use weir_types::{MessagePosition, SeekTo, TopicName};
 
 use super::subject::{Dependents, Keys, Subject};
 use super::survey::{Backlogs, CONCURRENT_REQUESTS, Surveyor};
 use crate::context::Instance;
+use crate::error::PlanResult;
 
 /// Time for which a change waits for its checkpoint.
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -28,8 +29,11 @@ const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time by which the clock of a RocketMQ broker may be behind.
 const BROKER_CLOCK_MARGIN: Duration = Duration::from_secs(10);
 
-/// The key of all changes with more than one subject.
-const SEVERAL_SUBJECTS: &str = "several";
+/// The key of all changes but those of a single class or table, which can be frequent and have its key.
+const CHANGES: &str = "changes";
+
+/// The key of all rewinds.
+const REWINDS: &str = "rewinds";
 
 /// The serde names are the stored format.
 #[derive(Default, Serialize, Deserialize)]
@@ -41,6 +45,8 @@ pub(crate) struct Checkpoint {
     replaced: BTreeMap<String, String>,
     /// See [`Instance::own_broker`].
     own_broker: Option<String>,
+    #[serde(skip)]
+    changes_bindings: bool,
     pub(super) partitions: BTreeMap<TopicName, Backlogs>,
     /// By `topic@group`.
     pub(super) groups: BTreeMap<String, GroupBacklog>,
@@ -70,11 +76,36 @@ pub fn commit<T, R: Recorder, E>(
     Ok(result)
 }
 
+/// Records where a subscription is about to move, because a filter that is still wrong rejects messages from there on.
+pub async fn record_rewind(
+    instance: &Instance,
+    subscription: &str,
+    moves: &BTreeMap<TopicName, SeekTo>,
+) -> PlanResult<()> {
+    let mut checkpoint = Checkpoint { own_broker: instance.own_broker.clone(), ..Checkpoint::default() };
+    for (partition, to) in moves {
+        let start = match *to {
+            SeekTo::Position(position) | SeekTo::Message(MessagePosition { position, .. }) => Some(position),
+            SeekTo::Earliest | SeekTo::PublishTime(_) => None,
+            SeekTo::Latest => return Ok(()),
+        };
+        checkpoint
+            .partitions
+            .entry(partition.clone())
+            .or_default()
+            .rewound
+            .insert(subscription.to_owned(), start);
+    }
+    let owned = instance.clone();
+    instance.blocking(move |_| checkpoint.store_under(&owned, REWINDS, timestamp(SystemTime::now()))).await
+}
+
 impl Checkpoint {
     /// Prepares for an attempt to commit. The backlogs are read only once, because earlier positions stay safe.
     pub(crate) fn prepare(&mut self, instance: &Instance, proposal: &Proposal) {
         let replaced = Subject::replaced_by(instance, proposal);
         self.replaced = replaced.iter().map(|(subject, version)| (subject.key(), version.clone())).collect();
+        self.changes_bindings = replaced.keys().any(|subject| matches!(subject, Subject::Binding(_)));
         if self.time.is_some() || replaced.is_empty() {
             return;
         }
@@ -103,10 +134,14 @@ impl Checkpoint {
         if self.partitions.is_empty() && self.groups.is_empty() {
             return;
         }
-        let key = if self.replaced.len() == 1 { first } else { SEVERAL_SUBJECTS };
+        let key = if self.replaced.len() == 1 && !self.changes_bindings { first } else { CHANGES };
+        self.store_under(instance, key, time);
+    }
+
+    fn store_under(&self, instance: &Instance, key: &str, time: u64) {
         let json = serde_json::to_vec(self).expect("a checkpoint has only string keys");
         if let Err(error) = instance.audit.store_checkpoint(key, time, &json) {
-            warn!(%error, "cannot store where the backlogs began, so a rollback of this change will not know");
+            warn!(%error, "cannot store where the backlogs began, so a rollback will not know");
         }
     }
 
@@ -124,11 +159,28 @@ impl Checkpoint {
         let alone = instance.audit.find_checkpoint(key, period, select)?;
         let later = alone.as_ref().and_then(|found| found.time).unwrap_or(*period.start())..=*period.end();
         let mut found =
-            instance.audit.find_checkpoint(SEVERAL_SUBJECTS, &later, select)?.or(alone).unwrap_or_default();
+            instance.audit.find_checkpoint(CHANGES, &later, select)?.or(alone).unwrap_or_default();
         if found.own_broker != instance.own_broker {
             found.partitions.clear();
         }
         Ok(found)
+    }
+
+    /// Adds what later changes and rewinds have done. `since` stands in for the time of an empty checkpoint.
+    pub(super) fn with_later(mut self, instance: &Instance, since: u64) -> io::Result<Self> {
+        let period = self.time.unwrap_or(since)..=u64::MAX;
+        for key in [CHANGES, REWINDS] {
+            instance.audit.find_checkpoint::<()>(key, &period, |json| {
+                let later: Self = serde_json::from_slice(json).ok()?;
+                if later.own_broker == instance.own_broker {
+                    for (partition, backlogs) in later.partitions {
+                        self.partitions.entry(partition).or_default().add_later(backlogs);
+                    }
+                }
+                None
+            })?;
+        }
+        Ok(self)
     }
 }
 

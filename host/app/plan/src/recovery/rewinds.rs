@@ -1,10 +1,12 @@
 //! The rewinds after a rollback: a checkpoint, compared with what the topics have now.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::slice::from_ref;
 use std::time::{Duration, SystemTime};
 
 use futures_util::{StreamExt as _, stream};
 use tokio::runtime::Handle;
+use tokio::time::{Instant, sleep_until};
 use weir_filter::Bindings;
 use weir_inspect::Positions;
 use weir_model::{OffsetReset, Recovery, Rewind, timestamp};
@@ -21,6 +23,9 @@ const SEARCH_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Time allowed for reading publish times, on which no position depends.
 const TIMES_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Time for which a rollback waits for connected consumers to catch up.
+const CONSUMERS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The longest time between a checkpoint and its commit. An earlier checkpoint would repeat messages needlessly.
 const MAX_LEAD_MILLIS: u64 = 600_000;
@@ -45,6 +50,8 @@ struct Leg<'a> {
     positions: &'a Positions,
     /// A position at or before the first message that was rejected, and not after the cursor. `None` if it is unknown.
     start: Option<Position>,
+    /// Whether its consumers may hold entries from before the rollback.
+    is_busy: bool,
 }
 
 impl Leg<'_> {
@@ -75,7 +82,8 @@ pub fn plan(instance: &Instance, undone: &Undone) -> Recovery {
     // A binding can have had the same version again since. The time of a class or table is that of its draft.
     let latest = if matches!(undone.subject, Subject::Binding(_)) { undone.since } else { u64::MAX };
     let period = undone.since.saturating_sub(MAX_LEAD_MILLIS)..=latest;
-    let checkpoint = match Checkpoint::find(instance, &key, &undone.restored, &period) {
+    let found = Checkpoint::find(instance, &key, &undone.restored, &period);
+    let checkpoint = match found.and_then(|checkpoint| checkpoint.with_later(instance, undone.since)) {
         Ok(checkpoint) => checkpoint,
         Err(error) => {
             recovery.warnings.push(format!("cannot read where the backlogs began: {error}"));
@@ -97,6 +105,7 @@ pub fn plan(instance: &Instance, undone: &Undone) -> Recovery {
     } else {
         recovery.resets = resets(&key, &checkpoint, &dependents);
     }
+    runtime.block_on(wait_for_consumers(instance, &mut legs));
     let times = runtime.block_on(read_times(instance, &legs));
     recovery.rewinds = legs.iter().map(|((topic, name), legs)| rewind(topic, name, legs, &times)).collect();
     recovery
@@ -119,8 +128,9 @@ fn find_legs<'a>(
         for (name, cursor) in &now.starts {
             let is_affected =
                 now.uses.contains_key(name) || then.uses.get(name).is_some_and(|keys| keys.contains(key));
-            let start = then.starts.get(name).copied().or(then.empty_at).map(|start| start.min(*cursor));
-            let leg = Leg { partition, positions, start };
+            let start = then.start_of(name).map(|start| start.min(*cursor));
+            let is_busy = now.connected.contains(name) && positions.first_from(*cursor).is_some();
+            let leg = Leg { partition, positions, start, is_busy };
             if is_affected && (leg.target().is_some() || leg.may_lack_messages()) {
                 legs.entry((partition.base(), name)).or_default().push(leg);
                 recovery.may_reveal |= now.affects_required
@@ -135,6 +145,28 @@ fn find_legs<'a>(
         ));
     }
     legs
+}
+
+/// Lets consumers acknowledge what they got before the rollback. After a rewind, the acknowledgement of a filtered batch
+/// would skip its rejected messages again.
+async fn wait_for_consumers(instance: &Instance, legs: &mut Legs<'_>) {
+    let deadline = Instant::now() + CONSUMERS_TIMEOUT;
+    while legs.values().flatten().any(|leg| leg.is_busy) && Instant::now() < deadline {
+        tokio::time::sleep(CONSUMERS_TIMEOUT / 10).await;
+        let all = legs.iter_mut().flat_map(|((_, name), legs)| legs.iter_mut().map(|leg| (*name, leg)));
+        let checks = all.filter(|(_, leg)| leg.is_busy).map(|(name, leg)| async move {
+            if let Ok(now) = instance.cluster.positions(leg.partition, from_ref(name)).await
+                && let Some(cursor) = now.backlogs.get(name)
+            {
+                leg.is_busy = leg.positions.first_from(*cursor).is_some();
+            }
+        });
+        stream::iter(checks)
+            .buffer_unordered(CONCURRENT_REQUESTS)
+            .take_until(sleep_until(deadline))
+            .collect::<()>()
+            .await;
+    }
 }
 
 async fn read_times<'a>(instance: &Instance, legs: &Legs<'a>) -> Times<'a> {
@@ -156,6 +188,7 @@ fn rewind(topic: &TopicName, subscription: &str, legs: &[Leg<'_>], times: &Times
     let mut rewind = Rewind::default();
     rewind.topic = topic.to_string();
     subscription.clone_into(&mut rewind.subscription);
+    rewind.busy = legs.iter().any(|leg| leg.is_busy);
     let (mut ids, mut published) = (Vec::new(), Vec::new());
     for leg in legs {
         let time_of = |entry| times.get(&(leg.partition, entry)).copied();

@@ -64,6 +64,18 @@ impl Subject {
     }
 }
 
+/// Returns a binding, its classes, and optionally their tables, for which it may block.
+fn subjects_of(state: &Bindings, binding: &Binding, with_tables: bool) -> Vec<Subject> {
+    let mut used = vec![Subject::Binding(binding.id())];
+    used.extend(binding.filters.iter().map(|filter| Subject::Class(filter.class.clone())));
+    if with_tables {
+        for filter in configured(state.extensions(), binding).flatten() {
+            used.extend(filter.tables().keys().cloned().map(Subject::Table));
+        }
+    }
+    used
+}
+
 /// What depends on some subjects, in the state that may be right or in the one that may be wrong.
 pub(super) struct Dependents {
     /// The state before a change, or after its rollback.
@@ -99,13 +111,7 @@ impl Dependents {
                 _ => state.list(),
             };
             for binding in candidates {
-                let mut used = vec![Subject::Binding(binding.id())];
-                used.extend(binding.filters.iter().map(|filter| Subject::Class(filter.class.clone())));
-                if has_tables {
-                    for filter in configured(state.extensions(), &binding).flatten() {
-                        used.extend(filter.tables().keys().cloned().map(Subject::Table));
-                    }
-                }
+                let used = subjects_of(state, &binding, has_tables);
                 found.add_binding(binding, &used);
             }
         }
@@ -161,6 +167,12 @@ impl Dependents {
         self.of_bindings(chains.iter().flatten().map(|chain| chain.binding().id()))
     }
 
+    /// Returns all that the ordinary binding of a subscription uses in the right state. Blocks.
+    pub(super) fn used_by(&self, topic: &TopicName, name: &str) -> Keys {
+        let Some(chain) = self.right.chain(topic, name) else { return Keys::new() };
+        subjects_of(&self.right, chain.binding(), true).iter().map(Subject::key).collect()
+    }
+
     /// Returns the subjects on which the required bindings of a topic depend.
     pub(super) fn of_required(&self, topic: &TopicName) -> Keys {
         let policies = [&self.right, &self.wrong].map(|state| state.policy(topic, None));
@@ -171,7 +183,8 @@ impl Dependents {
         ids.filter_map(|id| self.bindings.get(&id)).flatten().cloned().collect()
     }
 
-    /// Identifies each step of a topic's required bindings in the right state, with its version and configuration.
+    /// Identifies each step of a topic's required bindings in the right state, with its version, configuration and tables.
+    /// Blocks.
     pub(super) fn required_steps(&self, topic: &TopicName) -> BTreeSet<String> {
         let classes = self.right.extensions().snapshot();
         let mut steps = BTreeSet::new();
@@ -180,6 +193,13 @@ impl Dependents {
             steps.extend(
                 binding.filters.iter().map(|filter| classes.revision(&filter.class, filter.config.as_ref())),
             );
+            for subject in subjects_of(&self.right, binding, true) {
+                if let Subject::Table(name) = subject
+                    && let Some(table) = self.right.extensions().table(name.as_str())
+                {
+                    steps.insert(format!("{} {}", table.active.sha256, table.active.since));
+                }
+            }
         }
         steps
     }

@@ -35,12 +35,37 @@ pub(super) struct Backlogs {
     pub(super) starts: BTreeMap<String, Position>,
     /// Set if the partition stores no entry. The backlog of any later subscription then begins here, or after it.
     pub(super) empty_at: Option<Position>,
-    /// The subjects of each subscription or reader that depends on any.
+    /// Where subscriptions have been rewound to, if that is known.
+    pub(super) rewound: BTreeMap<String, Option<Position>>,
+    /// The subscriptions that have consumers.
+    #[serde(skip)]
+    pub(super) connected: BTreeSet<String>,
+    /// For each subscription or reader that depends on a subject, those and all that it uses in the right state.
     pub(super) uses: BTreeMap<String, Keys>,
     /// Whether a required binding depends on one.
     pub(super) affects_required: bool,
     /// See [`Dependents::required_steps`].
     pub(super) required_steps: BTreeSet<String>,
+}
+
+impl Backlogs {
+    /// Returns the earliest position that a subscription has had since, if that is known.
+    pub(super) fn start_of(&self, name: &str) -> Option<Position> {
+        let start = self.starts.get(name).copied().or(self.empty_at);
+        self.rewound.get(name).map_or(start, |rewound| start.min(*rewound))
+    }
+
+    pub(super) fn add_later(&mut self, later: Self) {
+        self.affects_required |= later.affects_required;
+        for (name, keys) in later.uses {
+            self.uses.entry(name).or_default().extend(keys);
+        }
+        for (name, position) in later.rewound {
+            // An unknown position is less than any other.
+            let earliest = self.rewound.entry(name).or_insert(position);
+            *earliest = position.min(*earliest);
+        }
+    }
 }
 
 #[derive(Default)]
@@ -68,6 +93,7 @@ impl Survey {
 
 impl Surveyor<'_> {
     /// Examines the topics of the dependents, and `others`. What fails or takes longer than `limit` becomes a gap.
+    /// Configuring a filter can block, so run this on a blocking thread.
     pub(super) async fn run(&self, others: Vec<TopicName>, limit: Duration) -> Survey {
         let mut survey = Survey::default();
         if tokio::time::timeout(limit, self.fill(&mut survey, others)).await.is_err() {
@@ -124,10 +150,8 @@ impl Surveyor<'_> {
             };
             (partition, examined)
         };
-        let partitions =
-            stream::iter(new).map(split).buffered(CONCURRENT_REQUESTS).flat_map(stream::iter);
-        let mut results =
-            pin!(partitions.map(examine).buffer_unordered(CONCURRENT_REQUESTS));
+        let partitions = stream::iter(new).map(split).buffered(CONCURRENT_REQUESTS).flat_map(stream::iter);
+        let mut results = pin!(partitions.map(examine).buffer_unordered(CONCURRENT_REQUESTS));
         while survey.partitions.len() < MAX_SURVEYED_PARTITIONS
             && let Some((partition, result)) = results.next().await
         {
@@ -142,6 +166,7 @@ impl Surveyor<'_> {
         let stats = self.instance.cluster.stats(partition).await?;
         let of_required = self.dependents.of_required(partition);
         let (mut uses, mut durable) = (BTreeMap::new(), Vec::new());
+        let mut connected = BTreeSet::new();
         // Pulsar's compactor does not read through weir.
         for (name, stats) in stats["subscriptions"]
             .as_object()
@@ -152,7 +177,11 @@ impl Surveyor<'_> {
             let mut keys = self.dependents.of_subscription(partition, name);
             keys.extend(of_required.iter().cloned().chain(self.consumer_class(partition, stats)));
             if !keys.is_empty() {
+                keys.extend(self.dependents.used_by(partition, name));
                 uses.insert(name.clone(), keys);
+            }
+            if !stats["consumers"][0].is_null() {
+                connected.insert(name.clone());
             }
             if stats["isDurable"] != false && stats["durable"] != false {
                 durable.push(name.clone());
@@ -169,6 +198,8 @@ impl Surveyor<'_> {
                 .first_from(Position::MIN)
                 .is_none()
                 .then(|| positions.next_from(Position::MIN)),
+            rewound: BTreeMap::new(),
+            connected,
             uses,
             affects_required: !of_required.is_empty(),
             required_steps: self.dependents.required_steps(partition),

@@ -1,5 +1,6 @@
-//! The checkpoints of recent changes: `checkpoints/SHA256/MILLISECONDS.json`. Their content is opaque here. All methods block.
+//! The checkpoints of recent changes: `checkpoints/SHA256/MILLISECONDS-RANDOM.json`. Their content is opaque here. All methods block.
 
+use std::hash::{BuildHasher as _, RandomState};
 use std::io;
 use std::ops::RangeInclusive;
 
@@ -9,13 +10,9 @@ use super::history::folder_in;
 const FOLDER: &str = "checkpoints";
 
 /// Number of checkpoints that are kept under one key.
-const KEPT_CHECKPOINTS: usize = 64;
+const KEPT_CHECKPOINTS: usize = 1000;
 
 const MAX_CHECKPOINT_BYTES: u64 = 64 << 20;
-
-fn object_name(folder: &str, time: u64) -> String {
-    format!("{folder}/{time:015}.json")
-}
 
 impl AuditLog {
     /// Stores a checkpoint under a key, and deletes that key's oldest ones.
@@ -24,9 +21,10 @@ impl AuditLog {
     /// Fails if the store does.
     pub fn store_checkpoint(&self, key: &str, time: u64, json: &[u8]) -> io::Result<()> {
         let folder = folder_in(FOLDER, key);
-        self.0.bucket.put(&object_name(&folder, time), json)?;
-        for old in self.checkpoint_times(&folder)?.into_iter().skip(KEPT_CHECKPOINTS) {
-            self.0.bucket.delete(&object_name(&folder, old))?;
+        let suffix = RandomState::new().hash_one(time);
+        self.0.bucket.put(&format!("{folder}/{time:015}-{suffix:016x}.json"), json)?;
+        for (_, name) in self.list_checkpoints(key)?.into_iter().skip(KEPT_CHECKPOINTS) {
+            self.0.bucket.delete(&name)?;
         }
         Ok(())
     }
@@ -34,29 +32,37 @@ impl AuditLog {
     /// Returns the newest checkpoint of a key and a period that `select` accepts.
     ///
     /// # Errors
-    /// Fails if the store does.
+    /// Fails if the store does, or none is accepted and some of the period may have been deleted.
     pub fn find_checkpoint<T>(
         &self,
         key: &str,
         period: &RangeInclusive<u64>,
-        select: impl Fn(&[u8]) -> Option<T>,
+        mut select: impl FnMut(&[u8]) -> Option<T>,
     ) -> io::Result<Option<T>> {
-        let folder = folder_in(FOLDER, key);
-        for time in self.checkpoint_times(&folder)?.into_iter().filter(|time| period.contains(time)) {
-            let json = self.0.bucket.read(&object_name(&folder, time), MAX_CHECKPOINT_BYTES)?;
-            if let Some(found) = json.as_deref().and_then(&select) {
+        let all = self.list_checkpoints(key)?;
+        for (_, name) in all.iter().filter(|(time, _)| period.contains(time)) {
+            let json = self.0.bucket.read(name, MAX_CHECKPOINT_BYTES)?;
+            if let Some(found) = json.as_deref().and_then(&mut select) {
                 return Ok(Some(found));
             }
         }
-        Ok(None)
+        match all.get(KEPT_CHECKPOINTS - 1) {
+            Some((oldest, _)) if oldest > period.start() => Err(io::Error::other(format!(
+                "only the last {KEPT_CHECKPOINTS} changes and rewinds are kept"
+            ))),
+            _ => Ok(None),
+        }
     }
 
-    /// Newest first.
-    fn checkpoint_times(&self, folder: &str) -> io::Result<Vec<u64>> {
-        let objects = self.0.bucket.list(folder)?;
-        let mut times: Vec<u64> =
-            objects.iter().filter_map(|object| object.name.strip_suffix(".json")?.parse().ok()).collect();
-        times.sort_unstable_by(|a, b| b.cmp(a));
-        Ok(times)
+    /// Returns the time and the object of each, newest first.
+    fn list_checkpoints(&self, key: &str) -> io::Result<Vec<(u64, String)>> {
+        let folder = folder_in(FOLDER, key);
+        let objects = self.0.bucket.list(&folder)?;
+        let mut all = Vec::from_iter(objects.iter().filter_map(|object| {
+            let time: u64 = object.name.split_once('-')?.0.parse().ok()?;
+            Some((time, format!("{folder}/{}", object.name)))
+        }));
+        all.sort_unstable_by(|a, b| b.cmp(a));
+        Ok(all)
     }
 }
