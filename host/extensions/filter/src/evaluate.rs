@@ -26,7 +26,7 @@ use crate::call::{FilterCaller, RowResult};
 use crate::chain::{CallableFilter, ChainCounts, Evaluation, PauseReason, Paused, Pinned};
 use crate::rewrites::Rewrites;
 use crate::shadow::ShadowBatch;
-use admission::{Admission, Input};
+use admission::{Admission, Input, OnOpenCircuit};
 use batch::Batch;
 pub use dry_run::StepVerdict;
 use fallback::{CallContext, evaluate_with_fallback};
@@ -64,6 +64,7 @@ pub struct Worker {
     published: Option<u64>,
     /// Set during [`explaining`](Self::explaining).
     explanations: Option<Vec<Explanation>>,
+    on_open_circuit: OnOpenCircuit,
 }
 
 impl Default for Worker {
@@ -73,9 +74,10 @@ impl Default for Worker {
 }
 
 impl Worker {
-    /// Returns a worker that also tells why a required step failed, for a caller that has the original messages anyway.
-    pub fn revealing_reasons() -> Self {
-        let mut worker = Self::default();
+    /// Returns a worker for a program that has the messages itself. It also tells why a required step failed. It evaluates
+    /// messages even while a circuit breaker is [open](Pinned::open_circuit), because no broker searches for good ones.
+    pub fn for_library() -> Self {
+        let mut worker = Self { on_open_circuit: OnOpenCircuit::Evaluate, ..Self::default() };
         worker.caller.reveals_reasons = true;
         worker
     }
@@ -91,6 +93,7 @@ impl Worker {
             matches: Vec::new(),
             published: None,
             explanations: None,
+            on_open_circuit: OnOpenCircuit::Pause,
         }
     }
 
@@ -202,7 +205,7 @@ impl Worker {
         self.decided_by.clear();
         self.matches.clear();
         let mut batch = Batch::new(messages.len(), first, chain);
-        let admission = Admission::new(chain, start, pass == Pass::RetrySlice);
+        let admission = Admission::new(chain, start, pass == Pass::RetrySlice, self.on_open_circuit);
         let mut lookups = Vec::new();
         for (filter_index, (callable, breaker)) in (0..).zip(chain.filters()) {
             if batch.rows.is_empty() {

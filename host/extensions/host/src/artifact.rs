@@ -1,10 +1,13 @@
 //! What is registered, and the result.
 
 use std::fmt;
+use std::time::Duration;
 
 use bytes::Bytes;
 use serde_json::Value;
 use weir_registry::{ExtensionInfo, Upload};
+
+use crate::remedies;
 
 /// The source of a version or rollback, in logs and records.
 pub(crate) const CALLER: &str = "the embedding program";
@@ -120,7 +123,38 @@ impl Extension {
             crc32: u32::from_str_radix(&summary.crc32, 16).ok(),
             sha256: Some(summary.sha256).filter(|digest| !digest.is_empty()),
             config,
-            last_error: summary.last_error,
+            last_error: summary.last_error.map(remedies::for_library),
+        }
+    }
+}
+
+/// The work of a class's active version in all chains and listers, since it was loaded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Counters {
+    /// Messages that it accepted or transformed.
+    pub accepted: u64,
+    /// Messages that it rejected.
+    pub rejected: u64,
+    /// Messages that it rescheduled.
+    pub rescheduled: u64,
+    /// Messages on which it failed. Each attempt counts.
+    pub failed: u64,
+    /// Listings that it answered.
+    pub listings: u64,
+    /// The time spent in its calls.
+    pub time: Duration,
+}
+
+impl Counters {
+    pub(crate) fn new(ExtensionInfo { counts, .. }: ExtensionInfo) -> Self {
+        Self {
+            accepted: counts.accepted,
+            rejected: counts.rejected,
+            rescheduled: counts.rescheduled,
+            failed: counts.failed,
+            listings: counts.answered,
+            time: Duration::from_micros(counts.micros),
         }
     }
 }

@@ -18,8 +18,10 @@ use crate::child;
 use crate::error::{Error, ErrorKind};
 use crate::host::{Host, class_name};
 use crate::opening::{Opening, Settings};
+use crate::stack::on_own_stack;
 
-/// The options of a [`Host`]. [`open`](Self::open) validates them. A class may be named before it is registered.
+/// The options of a [`Host`]. [`open`](Self::open) validates them. A class may be named before it is registered;
+/// [`Host::missing_classes`] lists those that still are not.
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Builder {
@@ -76,6 +78,10 @@ impl Builder {
     /// Fails if [`run_child_if_requested`](crate::run_child_if_requested) has not been called, an option is invalid, a
     /// directory cannot be used, or a class rejects its configuration.
     pub fn open(self) -> Result<Host, Error> {
+        on_own_stack(|| self.load())
+    }
+
+    fn load(self) -> Result<Host, Error> {
         // Check the arguments before anything is created.
         child::command()?;
         let classes: Vec<_> = self
@@ -108,7 +114,8 @@ impl Builder {
                 return Err(Error::refused(format!("the configuration of {class} is invalid: {reason}")));
             }
         }
-        Ok(Host { _lock: Some(Arc::new(lock)), ..host })
+        let expected = classes.into_iter().map(|(class, _)| class).collect();
+        Ok(Host { expected, _lock: Some(Arc::new(lock)), ..host })
     }
 
     fn class(&mut self, class: &str) -> &mut ClassOptions {

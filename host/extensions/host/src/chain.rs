@@ -7,16 +7,19 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use weir_filter::binding::MAX_FILTERS;
-use weir_filter::{Binding, BindingId, Change, Evaluation, FilterRef, RequiredName, Target, Worker};
+use weir_filter::{Binding, BindingId, Change, Evaluation, FilterRef, Pinned, RequiredName, Target, Worker};
+use weir_schema::decode::{ByteOrder, Format, FormatSpec, PayloadSettings, check_descriptor_set};
 use weir_types::{Kind, Rewrite, TopicName};
 
 use crate::error::Error;
 use crate::host::{Host, class_name};
 use crate::message::Message;
+use crate::remedies;
+use crate::stack::on_own_stack;
 
 /// Number of messages that are laid out for the extensions at a time.
 const VIEW_ROWS: usize = 1000;
@@ -87,6 +90,7 @@ pub struct Chain {
     bound: Vec<BindingId>,
     /// The topic's chain, and the generation of the table in which it was last looked up.
     current: Option<(u64, Arc<weir_filter::Chain>)>,
+    settings: Option<Arc<PayloadSettings>>,
     host: Host,
 }
 
@@ -119,7 +123,43 @@ impl Chain {
         let (bound, changes): (_, Vec<_>) =
             bindings.map(|binding| (binding.id(), Change::set(binding))).unzip();
         change(host, &changes)?;
-        Ok(Self { worker: Worker::revealing_reasons(), topic, bound, current: None, host: host.clone() })
+        Ok(Self {
+            worker: Worker::for_library(),
+            topic,
+            bound,
+            current: None,
+            settings: None,
+            host: host.clone(),
+        })
+    }
+
+    /// Decodes payloads that have no schema, or the schema type `PROTOBUF`, as this Protobuf message type.
+    /// `descriptor_set` is the output of `protoc --include_imports --descriptor_set_out`.
+    ///
+    /// # Errors
+    /// Fails if the descriptor set is invalid or lacks the type.
+    pub fn protobuf(mut self, descriptor_set: &[u8], message_type: &str) -> Result<Self, Error> {
+        on_own_stack(|| check_descriptor_set(descriptor_set, message_type).map_err(Error::invalid))?;
+        self.settings().protobuf = Some((descriptor_set.to_vec(), message_type.to_owned()));
+        Ok(self)
+    }
+
+    /// Decodes the schema types `INT16`, `INT32` and `INT64` as Pulsar's Java client writes them.
+    #[must_use]
+    pub fn big_endian(mut self) -> Self {
+        self.settings().byte_order = Some(ByteOrder::Big);
+        self
+    }
+
+    /// Decodes the schema types `INT16`, `INT32` and `INT64` as Pulsar's Go client writes them.
+    #[must_use]
+    pub fn little_endian(mut self) -> Self {
+        self.settings().byte_order = Some(ByteOrder::Little);
+        self
+    }
+
+    fn settings(&mut self) -> &mut PayloadSettings {
+        Arc::make_mut(self.settings.get_or_insert_default())
     }
 
     /// Evaluates a batch on this thread, and returns one outcome for each message. A replacement takes effect between
@@ -128,20 +168,41 @@ impl Chain {
     /// A component is stopped at its deadline. A native library cannot be interrupted.
     ///
     /// # Errors
-    /// Returns [`ErrorKind::Paused`](crate::ErrorKind::Paused) while a class is missing or fails on every message.
+    /// Returns [`ErrorKind::Paused`](crate::ErrorKind::Paused) while a class or table is missing. It also does so if a
+    /// class has failed on many consecutive messages, unless a message of this batch gets a verdict.
     pub fn evaluate(&mut self, messages: &[Message]) -> Result<Vec<Outcome>, Error> {
-        let pinned = self.current().pin();
+        on_own_stack(|| {
+            let pinned = self.current().pin();
+            let start = Instant::now();
+            let outcomes = self.outcomes(&pinned, messages)?;
+            let has_verdict = outcomes.iter().any(|outcome| !matches!(outcome, Outcome::Fail { .. }));
+            if has_verdict || outcomes.is_empty() {
+                return Ok(outcomes);
+            }
+            match pinned.open_circuit(start) {
+                Some(paused) => Err(Error::paused(paused)),
+                None => Ok(outcomes),
+            }
+        })
+    }
+
+    fn outcomes(&mut self, pinned: &Pinned, messages: &[Message]) -> Result<Vec<Outcome>, Error> {
         let mut outcomes = Vec::with_capacity(messages.len());
         for part in messages.chunks(VIEW_ROWS) {
-            let mut view = self.worker.view(&pinned);
-            part.iter().for_each(|message| message.0.append_to(&mut view));
+            let formats = self.formats_with_settings(part);
+            let mut view = self.worker.view(pinned);
+            for message in part {
+                message.0.append_to(&mut view);
+            }
+            for (encoding, format) in view.encodings_mut(0).iter_mut().zip(&formats) {
+                encoding.format = Some(format);
+            }
             let mut row = 0;
             while row < part.len() {
-                // Only the first slice may open a circuit breaker. A later pause would discard the outcomes so far, and would
-                // do so again at every attempt.
+                // A call counts as one batch for the circuit breaker, however many slices it takes.
                 let slice =
                     if outcomes.is_empty() { Worker::evaluate_slice } else { Worker::evaluate_retry_slice };
-                let results = match slice(&mut self.worker, &pinned, &view, row as u32) {
+                let results = match slice(&mut self.worker, pinned, &view, row as u32) {
                     Evaluation::Completed(results) => results,
                     Evaluation::Paused(paused) => return Err(Error::paused(paused)),
                 };
@@ -154,6 +215,19 @@ impl Chain {
             self.worker.recycle(view);
         }
         Ok(outcomes)
+    }
+
+    /// Returns the format of each message under the chain's payload settings, or nothing if it has none.
+    fn formats_with_settings(&self, messages: &[Message]) -> Vec<Arc<Format>> {
+        let mut formats = Vec::new();
+        if self.settings.is_none() {
+            return formats;
+        }
+        for run in messages.chunk_by(|a, b| Arc::ptr_eq(&a.0.format, &b.0.format)) {
+            let spec = FormatSpec { settings: self.settings.clone(), ..run[0].0.format.spec().clone() };
+            formats.resize(formats.len() + run.len(), Format::cached(spec));
+        }
+        formats
     }
 
     fn current(&mut self) -> &Arc<weir_filter::Chain> {
@@ -174,7 +248,8 @@ impl Chain {
 
 impl Drop for Chain {
     fn drop(&mut self) {
-        if let Err(error) = change(&self.host, &Vec::from_iter(self.bound.drain(..).map(Change::remove))) {
+        let removals = Vec::from_iter(self.bound.drain(..).map(Change::remove));
+        if let Err(error) = on_own_stack(|| change(&self.host, &removals)) {
             tracing::warn!(%error, "the classes of a dropped chain stay in use");
         }
     }
@@ -203,7 +278,7 @@ impl Outcome {
             Reschedule(delay) => Self::Reschedule(delay),
             Deliver(failure) | Withhold(failure) | Discard(failure) => Self::Fail {
                 class: failure.class().to_string(),
-                reason: failure.to_string(),
+                reason: remedies::for_library(failure.to_string()),
                 is_final: failure.is_final(),
             },
         }

@@ -8,6 +8,8 @@ use weir_listing::ListError;
 use weir_registry::{ConfigError, RegisterError, RemoveError, RollbackError, Unavailable};
 use weir_types::ClassName;
 
+use crate::remedies;
+
 /// The reason why a call failed. Its text includes the cause, and may change between releases.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{message}")]
@@ -26,13 +28,13 @@ pub enum ErrorKind {
     Io,
     /// A name or another argument is malformed or exceeds a limit.
     InvalidInput,
-    /// The class is not registered.
+    /// The class is not registered, or the table does not exist.
     NotFound,
     /// An artifact, a configuration or the use of a class was refused. Nothing has changed.
     Refused,
     /// A lister gave no result.
     Failed,
-    /// A class of the chain is missing or fails on every message. No message of the batch has an outcome.
+    /// A class or table of the chain is missing, or a class fails on every message. No message of the batch has an outcome.
     #[non_exhaustive]
     Paused {
         /// The time after which the batch is worth evaluating again.
@@ -48,7 +50,7 @@ impl Error {
     }
 
     pub(crate) fn new(kind: ErrorKind, message: impl fmt::Display) -> Self {
-        Self { kind, message: message.to_string() }
+        Self { kind, message: remedies::for_library(message.to_string()) }
     }
 
     pub(crate) fn invalid(reason: impl fmt::Display) -> Self {

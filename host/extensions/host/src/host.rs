@@ -8,12 +8,14 @@ use serde_json::Value;
 use weir_registry::{ClassRequests as _, Unavailable};
 use weir_types::{ClassName, Kind};
 
-use crate::artifact::{Artifact, CALLER, Extension, Registration};
+use crate::artifact::{Artifact, CALLER, Counters, Extension, Registration};
 use crate::builder::{Builder, DirectoryLock};
 use crate::chain::{Chain, Step};
 use crate::error::{Error, ErrorKind};
 use crate::lister::Lister;
 use crate::opening::Parts;
+use crate::remedies;
+use crate::stack::on_own_stack;
 
 /// A set of classes, each with an active version and a configuration.
 ///
@@ -21,6 +23,8 @@ use crate::opening::Parts;
 #[derive(Clone)]
 pub struct Host {
     pub(crate) parts: Arc<Parts>,
+    /// The classes that have options in the builder.
+    pub(crate) expected: Arc<[ClassName]>,
     /// Declared last, so that the parts stop first. The server's store has a lock of its own.
     pub(crate) _lock: Option<Arc<DirectoryLock>>,
 }
@@ -33,7 +37,7 @@ impl Host {
     }
 
     pub(crate) fn new(parts: Parts) -> Self {
-        Self { parts: Arc::new(parts), _lock: None }
+        Self { parts: Arc::new(parts), expected: Arc::default(), _lock: None }
     }
 
     /// Compiles a component, stores it, and makes it the active version of its class. Batches in progress finish on
@@ -46,10 +50,11 @@ impl Host {
         let (Artifact { class, upload }, registry) = (artifact.into(), &self.parts.registry);
         let class = match class {
             Some(class) => class_name(&class)?,
-            None => registry.class_of(&upload, None).map_err(Error::of_registration)?,
+            None => on_own_stack(|| registry.class_of(&upload, None).map_err(Error::of_registration))?,
         };
-        let registered =
-            self.parts.committer.register(upload.into_source(class)).map_err(Error::of_registration)?;
+        let registered = on_own_stack(|| {
+            self.parts.committer.register(upload.into_source(class)).map_err(Error::of_registration)
+        })?;
         let extension = self.extension(&registered.class)?;
         Ok(match (registered.unchanged, registered.replaced) {
             (true, _) => Registration::Unchanged(extension),
@@ -63,7 +68,9 @@ impl Host {
     /// # Errors
     /// Fails if the class is not registered or rejects the configuration, or [`Builder::configure`] has fixed one.
     pub fn configure(&self, class: &str, config: Value) -> Result<(), Error> {
-        self.parts.committer.set_config(&class_name(class)?, config).map_err(Error::of_config)
+        on_own_stack(|| {
+            self.parts.committer.set_config(&class_name(class)?, config).map_err(Error::of_config)
+        })
     }
 
     /// Removes the stored configuration of a class, which then gets `{}`.
@@ -71,7 +78,7 @@ impl Host {
     /// # Errors
     /// Fails if the class is in use and needs a configuration, or [`Builder::configure`] has fixed one.
     pub fn clear_config(&self, class: &str) -> Result<(), Error> {
-        self.parts.committer.clear_config(&class_name(class)?).map_err(Error::of_config)
+        on_own_stack(|| self.parts.committer.clear_config(&class_name(class)?).map_err(Error::of_config))
     }
 
     /// Activates the previous version of a class, and returns it.
@@ -79,7 +86,9 @@ impl Host {
     /// # Errors
     /// Fails if there is none, or it can no longer be used.
     pub fn rollback(&self, class: &str) -> Result<Extension, Error> {
-        self.parts.committer.rollback(&class_name(class)?, CALLER, false).map_err(Error::of_rollback)?;
+        on_own_stack(|| {
+            self.parts.committer.rollback(&class_name(class)?, CALLER, false).map_err(Error::of_rollback)
+        })?;
         self.extension(class)
     }
 
@@ -88,7 +97,7 @@ impl Host {
     /// # Errors
     /// Fails if it is not registered, is built in, or is used by a chain or lister.
     pub fn remove(&self, class: &str) -> Result<(), Error> {
-        self.parts.committer.remove(&class_name(class)?, false).map_err(Error::of_removal)
+        on_own_stack(|| self.parts.committer.remove(&class_name(class)?, false).map_err(Error::of_removal))
     }
 
     /// Returns one class.
@@ -105,9 +114,30 @@ impl Host {
         self.parts.registry.list().into_iter().map(Extension::new).collect()
     }
 
+    /// Returns the counters of a class.
+    ///
+    /// # Errors
+    /// Fails if it is not registered.
+    pub fn counters(&self, class: &str) -> Result<Counters, Error> {
+        let class = class_name(class)?;
+        self.parts.registry.info(&class).map(Counters::new).ok_or_else(|| self.missing(&class))
+    }
+
+    /// Returns the classes that have options in the [`Builder`] but are not registered. If such a name is misspelt, the
+    /// intended class runs with its defaults. Creating a chain or a lister also logs them as a warning.
+    pub fn missing_classes(&self) -> Vec<String> {
+        let missing = self.expected.iter().filter(|class| self.parts.registry.info(class).is_none());
+        missing.map(ToString::to_string).collect()
+    }
+
     /// Returns the files of the plugin directory that are not active, each with the reason.
     pub fn rejected_files(&self) -> Vec<(PathBuf, String)> {
-        self.parts.registry.rejected_files().into_iter().map(|file| (file.path, file.reason)).collect()
+        self.parts
+            .registry
+            .rejected_files()
+            .into_iter()
+            .map(|file| (file.path, remedies::for_library(file.reason)))
+            .collect()
     }
 
     /// Returns a chain of filters and transforms, given as class names or as [`Step`]s.
@@ -115,7 +145,8 @@ impl Host {
     /// # Errors
     /// Fails if there is no step or too many, or a class is not registered, is a lister or rejects its configuration.
     pub fn chain(&self, steps: impl IntoIterator<Item = impl Into<Step>>) -> Result<Chain, Error> {
-        Chain::new(self, steps.into_iter().map(Into::into).collect())
+        self.warn_of_missing_classes();
+        on_own_stack(|| Chain::new(self, steps.into_iter().map(Into::into).collect()))
     }
 
     /// Returns a lister.
@@ -123,7 +154,17 @@ impl Host {
     /// # Errors
     /// Fails if the class is not registered, is no lister or rejects its configuration.
     pub fn lister(&self, class: &str) -> Result<Lister, Error> {
-        Lister::new(self, class_name(class)?)
+        self.warn_of_missing_classes();
+        on_own_stack(|| Lister::new(self, class_name(class)?))
+    }
+
+    fn warn_of_missing_classes(&self) {
+        for class in self.missing_classes() {
+            tracing::warn!(
+                class,
+                "the Builder has options for a class that is not registered; check its name"
+            );
+        }
     }
 
     /// Checks that a class can be called.

@@ -17,11 +17,14 @@ mod host;
 mod lister;
 mod message;
 mod opening;
+mod remedies;
+mod stack;
+mod tables;
 #[cfg(test)]
 mod tests;
 mod topics;
 
-pub use artifact::{Artifact, Extension, Registration};
+pub use artifact::{Artifact, Counters, Extension, Registration};
 pub use builder::Builder;
 pub use chain::{Chain, Outcome, Step};
 pub use child::run_child_if_requested;
@@ -31,6 +34,7 @@ pub use lister::{Lister, Query};
 pub use message::Message;
 #[doc(no_inline)]
 pub use serde_json::json;
+pub use tables::TableFile;
 pub use topics::Topics;
 
 /// Access for weir's own server and command line. It exposes internal crates, and may change in any release.

@@ -165,6 +165,47 @@ impl Message {
             Format::cached(FormatSpec { latest: writer.clone(), writer, ..FormatSpec::default() });
         Ok(self)
     }
+
+    /// Sets a property of the schema, as a `KEY_VALUE` schema needs. Call it after [`schema`](Self::schema).
+    pub fn schema_property(mut self, name: &str, value: &str) -> Self {
+        let mut spec = self.0.format.spec().clone();
+        for schema in spec.writer.iter_mut().chain(&mut spec.latest) {
+            Arc::make_mut(schema).properties.insert(name.to_owned(), value.to_owned());
+        }
+        self.0.format = Format::cached(spec);
+        self
+    }
+
+    /// Sets the definition of the topic's latest schema, as which the payload is read. Call it after
+    /// [`schema`](Self::schema).
+    pub fn latest_schema(mut self, definition: impl Into<Vec<u8>>) -> Self {
+        let mut spec = self.0.format.spec().clone();
+        if let Some(latest) = &mut spec.latest {
+            Arc::make_mut(latest).data = definition.into();
+        }
+        self.0.format = Format::cached(spec);
+        self
+    }
+
+    /// Sets the version of the payload's schema.
+    pub fn schema_version(mut self, version: i64) -> Self {
+        self.0.schema_version = version;
+        self
+    }
+
+    /// Makes the value null, which stands for the deletion of the key.
+    pub fn tombstone(mut self) -> Self {
+        self.0.payload.clear();
+        self.0.is_null = true;
+        self
+    }
+
+    /// Sets the fields that only a RocketMQ message has.
+    pub fn rocketmq(mut self, message_id: &str, queue: i64, offset: i64) -> Self {
+        self.0.rocketmq =
+            RocketmqFields { message_id: Some(message_id.into()), queue: Some(queue), offset: Some(offset) };
+        self
+    }
 }
 
 /// Every field that an extension can read.

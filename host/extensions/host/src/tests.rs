@@ -15,6 +15,9 @@ use crate::{
     run_child_if_requested,
 };
 
+mod isolation;
+mod server_features;
+
 mod example {
     use crate as weir_host;
 

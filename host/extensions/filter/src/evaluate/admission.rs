@@ -17,6 +17,24 @@ use crate::rewrites::Rewrites;
 /// does not.
 const FAILURE_WEIGHT: usize = 8;
 
+/// What happens to a batch whose filter has an open circuit breaker.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum OnOpenCircuit {
+    Pause,
+    Evaluate,
+}
+
+impl Pinned {
+    /// Returns the pause of the first step whose circuit breaker was open at `time` or has opened since.
+    pub fn open_circuit(&self, time: Instant) -> Option<Paused> {
+        self.filters().find_map(|(callable, breaker)| {
+            let filter = &callable.as_ref().ok()?.filter;
+            let (remaining, cause) = breaker.remaining_backoff(filter.id(), time)?;
+            Some(Paused::circuit_open(filter.class(), cause, remaining.saturating_sub(time.elapsed())))
+        })
+    }
+}
+
 pub(super) struct Admission<'a> {
     chain: &'a Pinned,
     /// The start of the batch on the breakers' clock, which tests control, and on the real one.
@@ -24,6 +42,7 @@ pub(super) struct Admission<'a> {
     real_start: Instant,
     /// The messages are being retried, so their failures do not count towards opening a breaker.
     is_retry: bool,
+    on_open_circuit: OnOpenCircuit,
 }
 
 /// The rows that reach a filter, with the changes of earlier transforms.
@@ -35,8 +54,13 @@ pub(super) struct Input<'a> {
 }
 
 impl<'a> Admission<'a> {
-    pub(super) fn new(chain: &'a Pinned, start: Instant, is_retry: bool) -> Self {
-        Self { chain, start, real_start: Instant::now(), is_retry }
+    pub(super) fn new(
+        chain: &'a Pinned,
+        start: Instant,
+        is_retry: bool,
+        on_open_circuit: OnOpenCircuit,
+    ) -> Self {
+        Self { chain, start, real_start: Instant::now(), is_retry, on_open_circuit }
     }
 
     /// Returns whether the filter may be called. If it hangs or its breaker is open, the batch skips it or
@@ -52,6 +76,9 @@ impl<'a> Admission<'a> {
         if self.chain.is_disabled(filter) {
             batch.skip_hung(filter).map_err(|paused| self.chain.pause_on(id, paused))?;
             return Ok(false);
+        }
+        if self.on_open_circuit == OnOpenCircuit::Evaluate {
+            return Ok(true);
         }
         let Some((remaining, cause)) = breaker.remaining_backoff(id, self.start) else { return Ok(true) };
         let paused = Paused::circuit_open(class, cause.clone(), remaining);
@@ -73,6 +100,7 @@ impl<'a> Admission<'a> {
         let id = filter.id();
         let class = filter.class();
         let is_suspect = trial.is_none()
+            && self.on_open_circuit == OnOpenCircuit::Pause
             && policy != OnFailure::Deliver
             && filter.failures_without_verdict() >= MIN_FAILED_MESSAGES as u64
             && (!self.is_retry || breaker.lock().has_opened(id));
@@ -109,6 +137,12 @@ impl<'a> Admission<'a> {
             breaker.record_success(id);
             return Ok(policy);
         };
+        if self.on_open_circuit == OnOpenCircuit::Evaluate
+            && breaker.remaining_backoff(id, self.start).is_some()
+        {
+            // Only a failure after the backoff doubles it.
+            return Ok(OnFailure::Withhold);
+        }
         let n_failed =
             n_requested.min(results.iter().filter_map(RowResult::failure).count() * FAILURE_WEIGHT);
         let record = if self.is_retry { Breaker::retry_failure } else { Breaker::record_failure };
@@ -121,7 +155,7 @@ impl<'a> Admission<'a> {
                 %class, about = %self.chain.log_context(), %cause, ?backoff,
                 "circuit breaker opened: filter failed on every message"
             );
-            if policy != OnFailure::Deliver {
+            if policy != OnFailure::Deliver && self.on_open_circuit == OnOpenCircuit::Pause {
                 return Err(self.chain.pause_on(id, Paused::circuit_open(class, cause.clone(), backoff)));
             }
         }
