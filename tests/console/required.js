@@ -13,7 +13,7 @@ export async function hideField(namespace) {
     await bindCel({ topic }, "true");
     await open("binding", { kind: "topic" });
     await field("Name").fill(topic);
-    await field("Required as").fill("pii");
+    await field("Required binding").fill("pii");
     await field("Except for roles").fill("billing, audit");
     await field("Class").selectOption("weir.Redact");
     await button("Edit as JSON").click();

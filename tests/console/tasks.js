@@ -52,6 +52,10 @@ export async function filterTopic(namespace, className) {
     await open("topics", { namespace });
     await follow(TOPIC);
     await follow("Bind a filter", region(SUBSCRIPTION));
+    await field("expression").fill("payload.typo > 1");
+    await button("Run preview").click();
+    await see("Accepts 0 of 4 recent messages");
+    assert.equal(await region("Preview").locator(".notice.warn").count(), 1);
     await field("expression").fill("properties.n != '4'");
     await button("Run preview").click();
     await see("Accepts 3 of 4 recent messages");

@@ -2,6 +2,7 @@
 
 mod command_line;
 mod extension_commands;
+mod first_steps;
 pub(crate) mod gateway_check;
 pub(crate) mod manifests;
 mod objects;

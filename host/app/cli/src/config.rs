@@ -27,7 +27,11 @@ pub(super) enum Config {
     )]
     Check {
         /// Configuration file to check.
-        file: PathBuf,
+        #[arg(required_unless_present = "config")]
+        file: Option<PathBuf>,
+        /// The same as FILE.
+        #[arg(long, value_name = "FILE", conflicts_with = "file")]
+        config: Option<PathBuf>,
         /// Override a key of the file, as with `weir serve`. Can be repeated.
         #[arg(long = "set", value_name = "KEY=VALUE")]
         set: Vec<String>,
@@ -80,7 +84,10 @@ impl ConfigArgs {
 impl Config {
     pub(super) fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
         match self {
-            Self::Check { file, set, file_only } => check(&file, set, file_only, global.output),
+            Self::Check { file, config, set, file_only } => {
+                let file = file.or(config).expect("clap requires one of them");
+                check(&file, set, file_only, global.output)
+            }
             Self::Print(args) => {
                 let config = args.load(Vec::new())?.0.without_secrets();
                 match global.output {

@@ -1,6 +1,7 @@
-//! `weir demo`: a temporary server with sample filters and generated traffic.
+//! `weir demo`: a temporary server with sample extensions and generated traffic.
 
 mod fraud_check;
+mod rocketmq;
 mod scenario;
 mod traffic;
 
@@ -22,9 +23,8 @@ use super::{Format, GlobalOptions, output};
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 const SETTINGS: &[&str] = &[
-    "listen.rocketmq-name-server=",
-    "listen.rocketmq-broker=",
-    "listen.rocketmq-filter-server=",
+    "listen.rocketmq-broker=127.0.0.1:0",
+    "listen.rocketmq-filter-server=127.0.0.1:0",
     // The sample failures would fill the terminal with warnings.
     "log.filter=error",
     "storage.sync=false",
@@ -63,7 +63,9 @@ impl Demo {
         let (mut config, origins) =
             config::read(&Sources { settings, ..Sources::default() })?.into_result()?;
         (config.storage.data, config.plugins.directory) = (directory.join("data"), directory.join("plugins"));
-        for address in [&mut config.listen.pulsar, &mut config.listen.admin] {
+        for address in
+            [&mut config.listen.pulsar, &mut config.listen.admin, &mut config.listen.rocketmq_name_server]
+        {
             if self.free_ports || TcpListener::bind(address.as_str()).is_err() {
                 "127.0.0.1:0".clone_into(address);
             }
@@ -92,17 +94,30 @@ async fn start(ready: Ready, format: Format) -> anyhow::Result<()> {
     let (url, service_url) = (format!("http://{}", ready.admin), format!("pulsar://{}", ready.pulsar));
     scenario::create(&Admin::new(&url, None)?).await?;
     traffic::start(&Client::connect(&service_url, ClientOptions::default()).await?).await?;
+    let name_server = ready.rocketmq.context("the server has no RocketMQ listener")?;
+    rocketmq::start(name_server).await?;
     let text = match format {
         Format::Json => {
-            serde_json::json!({ "console": format!("{url}/"), "pulsar": service_url }).to_string()
+            serde_json::json!({ "console": format!("{url}/"), "pulsar": service_url, "rocketmq": name_server }).to_string()
         }
         Format::Table => format!(
-            "console  {url}/\npulsar   {service_url}\n\n\
-             Open the console to watch sample orders, payments and shipments pass their filters. Or run:\n  \
-             weir --url {url} subscription list orders\n  \
-             weir --url {url} extension diff {}\n\n\
+            "console  {url}/\npulsar   {service_url}\nrocketmq {name_server}\n\n\
+             Open the console to watch a sample shop's messages pass their filters. Or try these:\n  \
+             export WEIR_URL={url} WEIR_SERVICE_URL={service_url}\n\n\
+             Filters, and a new version in shadow mode:\n  \
+             weir subscription list orders\n  \
+             weir extension diff {}\n\
+             A transform that masks card numbers:\n  \
+             weir consume payments -s me -n 3\n\
+             A lister that shows each team its own topics:\n  \
+             weir topic list -p team=finance\n\
+             A class that a RocketMQ group has uploaded:\n  \
+             weir extension show {} --scope {}@{}\n\n\
              Press Ctrl-C to stop. All data is then deleted.",
-            fraud_check::CLASS
+            fraud_check::CLASS,
+            rocketmq::CLASS,
+            rocketmq::TOPIC,
+            rocketmq::GROUP,
         ),
     };
     for line in text.lines() {

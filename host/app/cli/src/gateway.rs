@@ -3,15 +3,16 @@
 mod check;
 mod status;
 
+use std::path::PathBuf;
+
 use anyhow::ensure;
 use clap::Subcommand;
 use weir_client::admin::model::GatewayInit;
 use weir_server::serve::shared_state;
 
-use super::GlobalOptions;
 use super::config::ConfigArgs;
-use super::output;
 use super::serve::ServerArgs;
+use super::{GlobalOptions, output};
 
 /// Subcommands of `weir gateway`.
 #[derive(Debug, Subcommand)]
@@ -26,7 +27,13 @@ pub(super) enum Gateway {
     /// reports the brokers' versions, addresses and settings, the gateway's rights, and choices that are unsafe in
     /// production. The exit code is 1 if there is an error.
     #[command(after_help = "Example:\n  weir gateway check --config conf/host.toml")]
-    Check(ServerArgs),
+    Check {
+        /// The same as --config FILE.
+        #[arg(conflicts_with = "config")]
+        file: Option<PathBuf>,
+        #[command(flatten)]
+        server: ServerArgs,
+    },
     /// Create the shared state in an empty store, for instances with gateway.state-required.
     ///
     /// The store is the gateway.state of the given configuration, or else that of the running server. A store that
@@ -48,7 +55,11 @@ impl Gateway {
             Self::Status => {
                 output::result(global.output, &global.admin()?.gateway_report().await?, status::print)
             }
-            Self::Check(args) => check::run(args.sources()?, global.output).await,
+            Self::Check { file, server } => {
+                let mut sources = server.sources()?;
+                sources.file = file.or(sources.file);
+                check::run(sources, global.output).await
+            }
             Self::Init(_) if super::env_var("WEIR_SKIP_INIT").is_some_and(|value| value == "true") => {
                 output::confirm(global.output, "left the store as it is, because WEIR_SKIP_INIT is set")
             }

@@ -16,6 +16,7 @@ mod demo;
 mod extension;
 mod filter;
 mod gateway;
+mod help;
 mod java;
 mod key_value;
 mod listing;
@@ -107,7 +108,7 @@ enum Command {
     Demo(demo::Demo),
     /// Create a project for a filter, transform or lister.
     New(project::New),
-    /// Build a project into a component.
+    /// Build a project into a component or a native library.
     Build(project::Build),
     /// Run an extension on sample input, without a server.
     Try(try_extension::Try),
@@ -122,7 +123,9 @@ enum Command {
     Table(table::Table),
     /// Write the uploaded extensions, configurations, tables, bindings and lister to a directory.
     Export(manifest::Export),
-    /// Show what applying a directory would change. Exits with 1 if anything would, and with 2 on an error.
+    /// Show what applying a directory would change.
+    ///
+    /// Exits with 1 if anything would, and with 2 on an error.
     Diff(manifest::Diff),
     /// Validate a directory, then make the server match it.
     Apply(manifest::Apply),
@@ -182,7 +185,7 @@ enum Command {
 /// Parses the process arguments and runs the command.
 pub fn main(version: &'static str) -> ExitCode {
     weir_host::run_child_if_requested();
-    let definition = || Cli::command().version(version);
+    let definition = || help::grouped(Cli::command().version(version));
     let parsed = definition().try_get_matches().and_then(|matches| Cli::from_arg_matches(&matches));
     let Cli { global, command } = match parsed {
         Ok(cli) => cli,

@@ -248,6 +248,9 @@ async fn list(
             topics
         }
     };
+    if topics.is_empty() && global.output == Format::Table {
+        output::note("no topic is listed for this client; to include those that the lister hides, use --all");
+    }
     print_names(global, &topics)
 }
 

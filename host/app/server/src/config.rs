@@ -103,7 +103,7 @@ pub struct Listen {
     /// The load balancers whose PROXY headers are trusted.
     pub(crate) proxy_protocol_from: Vec<String>,
     /// Address of the RocketMQ name server. Leave this and `rocketmq-broker` empty to disable RocketMQ.
-    pub(crate) rocketmq_name_server: String,
+    pub rocketmq_name_server: String,
     /// Address of the RocketMQ broker, which also listens two ports lower. Port 0 selects a free port.
     pub(crate) rocketmq_broker: String,
     /// Address where class filter consumers upload their filter and pull. If empty, they use the broker's

@@ -64,6 +64,8 @@ pub struct Ready {
     pub pulsar: SocketAddr,
     /// The address of the admin API.
     pub admin: SocketAddr,
+    /// The address of the RocketMQ name server, if there is one.
+    pub rocketmq: Option<SocketAddr>,
 }
 
 /// Binds the listeners, opens the components, calls `on_ready`, and serves until SIGTERM or SIGINT.
@@ -263,7 +265,7 @@ pub async fn run(
         extensions: &server.extensions.list(),
         rejected: &server.extensions.rejected_files(),
     });
-    on_ready(Ready { banner, pulsar: pulsar.first(), admin: admin_endpoint.first() });
+    on_ready(Ready { banner, pulsar: pulsar.first(), admin: admin_endpoint.first(), rocketmq: name_server });
 
     tokio::select! {
         name = signals.next() => info!(signal = name, "stopping"),

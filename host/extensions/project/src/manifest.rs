@@ -66,6 +66,13 @@ pub struct Manifest {
     pub(crate) samples: SampleOptions,
 }
 
+/// A server's configuration can have the same file name. Unlike a project's, it consists of sections.
+fn describes_server(text: &str) -> bool {
+    let keys: toml::Table = toml::from_str(text).unwrap_or_default();
+    let is_section = |value: &toml::Value| value.is_table() || value.is_array();
+    !keys.is_empty() && !keys.contains_key("samples") && keys.values().all(is_section)
+}
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct ManifestFile {
@@ -106,6 +113,13 @@ impl Manifest {
             )),
             _ => Error::io("read", &path)(error),
         })?;
+        if describes_server(&text) {
+            return Err(Error::Invalid(format!(
+                "{} configures a server, not a project: name the project's directory, as in `weir build NAME`, or create \
+                 one with `weir new`",
+                path.display()
+            )));
+        }
         let file: ManifestFile = toml::from_str(&text).map_err(|error| {
             let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
             let line = before.matches('\n').count() + 1;

@@ -67,6 +67,15 @@ fn check_nesting(value: &Value, levels: usize) -> Result<(), String> {
     }
 }
 
+/// The validator's text starts with the value, so a long one is left out to keep the cause in view.
+fn describe(error: &jsonschema::ValidationError<'_>) -> String {
+    const MAX_QUOTED_BYTES: usize = 100;
+    if error.instance().to_string().len() > MAX_QUOTED_BYTES {
+        return one_line(&error.masked_with("the value").to_string());
+    }
+    one_line(&error.to_string())
+}
+
 pub(crate) struct Schema {
     validator: jsonschema::Validator,
 }
@@ -100,8 +109,7 @@ impl Schema {
         /// Maximum number of errors reported at once.
         const MAX_ERRORS: usize = 10;
         let errors = self.validator.iter_errors(config).take(MAX_ERRORS);
-        let mut messages =
-            errors.map(|error| (error.instance_path().to_string(), one_line(&error.to_string())));
+        let mut messages = errors.map(|error| (error.instance_path().to_string(), describe(&error)));
         let Some((path, mut reason)) = messages.next() else { return Ok(()) };
         for (path, message) in messages {
             reason.push_str(&format!("; {}{message}", path_prefix(&path)));

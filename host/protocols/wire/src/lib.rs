@@ -8,7 +8,7 @@ pub mod rocketmq;
 
 /// Returns the name of the protocol if the stream starts like HTTP or TLS.
 fn other_protocol(start: &[u8]) -> Option<&'static str> {
-    const HTTP: [&[u8]; 6] = [b"GET ", b"PUT ", b"POST", b"HEAD", b"DELE", b"OPTI"];
+    const HTTP: [&[u8]; 7] = [b"HTTP", b"GET ", b"PUT ", b"POST", b"HEAD", b"DELE", b"OPTI"];
     if HTTP.iter().any(|method| start.starts_with(method)) {
         return Some("HTTP");
     }

@@ -46,6 +46,8 @@ fn demo_fills_every_view_serves_a_stock_client_and_cleans_up() {
         ("subscriptions?topic=orders", "/1/quarantined"),
         ("topics?namespace=public/default&search=orders", "/topics/0/activity/backlog"),
         ("listing/preview/public/default?properties=team=finance", "/total"),
+        ("extensions/demo.TeamTopics", "/counts/answered"),
+        ("extensions/demo.LargeTransfers?scope=Transfers@compliance", "/counts/accepted"),
         ("extensions/demo.FraudCheck", "/versions-kept"),
         ("extensions/demo.FraudCheck/schema", "/properties/min-risk/default"),
         ("extensions/demo.FraudCheck/diff", "/differences/0/messages"),
@@ -59,6 +61,8 @@ fn demo_fills_every_view_serves_a_stock_client_and_cleans_up() {
     let mut client = Driver::start(Client::Python, urls["pulsar"].as_str().unwrap());
     client.subscribe("orders", "visitor", "");
     assert!(client.receive("visitor")["payload"].contains("customer"));
+    client.subscribe("payments", "cashier", "");
+    assert!(client.receive("cashier")["payload"].contains("****"));
     let config = json!({ "min-risk": 37, "min-amount": 105, "log-matches": true });
     let binding = json!({ "topic": "mine", "filters": [{ "class": "demo.FraudCheck", "config": config }] });
     http::send(admin, "PUT", "/weir/v1/bindings", &binding);

@@ -34,6 +34,9 @@ const POLICIES = [
   ["pause", "Pause: stop delivery and retry it"],
 ];
 
+/** The warnings that only repeat the failures of the binding's own filters. */
+const ABOUT_FAILURES = /^the binding fails on all | in its binding would newly fail on /;
+
 const PRECEDENCE = "It takes the place of any less specific binding, and yields to a more specific one.";
 
 /** @param {Binding} binding
@@ -42,6 +45,15 @@ async function preview(binding) {
   /** @type {Preview} */
   const result = await sendJson("POST", "bindings/preview", binding);
   const steps = result.filters.map((step, index) => ({ ...binding.filters[index], ...step }));
+  const failures = steps.flatMap((step) =>
+    step.failures.map(
+      ({ messages, id, reason }) =>
+        `${step.class} fails on ${plural(messages, "message")}, such as ${id}: ${reason}`,
+    ),
+  );
+  // A required binding can also break the filters of other bindings.
+  const isExplained = failures.length > 0 && !binding.required;
+  const warnings = result.warnings.filter((warning) => !isExplained || !ABOUT_FAILURES.test(warning));
   return {
     diagram: chainDiagram(result, steps),
     findings: [
@@ -57,12 +69,7 @@ async function preview(binding) {
         ),
       ),
       effects(result.subscriptions),
-      result.warnings.map((warning) => notice("warn", warning)),
-      steps.map((step) =>
-        step.failures.map(({ messages, id, reason }) =>
-          notice("warn", `${step.class} fails on ${plural(messages, "message")}, such as ${id}: ${reason}`),
-        ),
-      ),
+      [...failures, ...warnings].map((warning) => notice("warn", warning)),
     ],
   };
 }

@@ -1,4 +1,4 @@
-//! The demo's component. It is assembled from text at run time, so building weir needs no WebAssembly toolchain.
+//! The demo's filter. It is assembled from text at run time, so building weir needs no WebAssembly toolchain.
 
 use bytes::Bytes;
 use serde_json::json;
@@ -6,7 +6,7 @@ use serde_json::json;
 pub(super) const CLASS: &str = "demo.FraudCheck";
 
 /// Builds a version that also flags every payment of at least `large_amount`, whatever its risk.
-pub(super) fn build(version: &str, large_amount: i64) -> anyhow::Result<Bytes> {
+pub(super) fn build(class: &str, version: &str, large_amount: i64) -> anyhow::Result<Bytes> {
     let schema = json!({
         "type": "object",
         "description": "Accepts the payments that a person should review.",
@@ -26,7 +26,7 @@ pub(super) fn build(version: &str, large_amount: i64) -> anyhow::Result<Bytes> {
             },
         },
     });
-    let description = json!({ "class": CLASS, "kinds": ["filter"], "version": version, "contract": "1.0", "schema": schema });
+    let description = json!({ "class": class, "kinds": ["filter"], "version": version, "contract": "1.0", "schema": schema });
     let text = include_str!("fraud_check.wat")
         .replace("DESCRIPTION", &description.to_string().escape_default().to_string())
         .replace("LARGE_AMOUNT", &large_amount.to_string());

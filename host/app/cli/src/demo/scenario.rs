@@ -6,6 +6,8 @@ use weir_types::TopicName;
 
 use super::fraud_check::{self, CLASS};
 
+const LISTER: &str = "demo.TeamTopics";
+
 /// The name, the partitions, and the properties `team` and `tier`.
 const TOPICS: &[(&str, Option<u32>, &str, &str)] = &[
     ("orders", None, "checkout", "critical"),
@@ -26,9 +28,12 @@ pub(super) async fn create(admin: &Admin) -> anyhow::Result<()> {
 
     // One version to roll back to, one on trial, and a candidate that flags more payments.
     let config = json!({ "min-risk": 80, "min-amount": 20, "log-matches": true });
-    admin.register(CLASS, fraud_check::build("1.0.0", i64::MAX)?, Some(&config), false).await?;
-    admin.register(CLASS, fraud_check::build("1.1.0", 950)?, None, false).await?;
-    admin.register_candidate(CLASS, fraud_check::build("1.2.0", 800)?, None).await?;
+    admin.register(CLASS, fraud_check::build(CLASS, "1.0.0", i64::MAX)?, Some(&config), false).await?;
+    admin.register(CLASS, fraud_check::build(CLASS, "1.1.0", 950)?, None, false).await?;
+    admin.register_candidate(CLASS, fraud_check::build(CLASS, "1.2.0", 800)?, None).await?;
+
+    admin.register(LISTER, wat::parse_str(include_str!("team_topics.wat"))?.into(), None, false).await?;
+    admin.use_lister(LISTER, None).await?;
 
     let filter = |class, expression| json!({ "class": class, "config": { "expression": expression } });
     let express = json!([
@@ -45,5 +50,8 @@ pub(super) async fn create(admin: &Admin) -> anyhow::Result<()> {
         let binding = json!({ "topic": topic, "subscription": subscription, "filters": filters });
         admin.put_binding(&serde_json::from_value(binding)?).await?;
     }
+    let redaction = json!({ "class": "weir.Redact", "config": { "fields": [{ "path": "card", "action": "keep-last", "count": 4 }] } });
+    let binding = json!({ "topic": "payments", "required": "cards", "filters": [redaction] });
+    admin.change_binding(&serde_json::from_value(binding)?, None).await?;
     Ok(())
 }

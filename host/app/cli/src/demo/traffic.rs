@@ -1,5 +1,6 @@
 //! The demo's producers and consumers.
 
+use std::fmt::Display;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::time::{Duration, Instant};
 
@@ -55,7 +56,10 @@ pub(super) async fn start(client: &Client) -> anyhow::Result<()> {
 }
 
 /// The user may delete a topic or subscription, so a client that fails does not end the demo.
-fn spawn(name: &'static str, client: impl Future<Output = Result<(), Error>> + Send + 'static) {
+pub(super) fn spawn<E: Display + Send>(
+    name: &'static str,
+    client: impl Future<Output = Result<(), E>> + Send + 'static,
+) {
     tokio::spawn(async move {
         if let Err(error) = client.await {
             // Clients also fail while the runtime stops, but that cancels this task.
@@ -113,10 +117,11 @@ fn order(n: u64) -> OutgoingMessage {
     message(n, &[("region", region), ("app", app)], payload)
 }
 
-fn payment(n: u64) -> OutgoingMessage {
+pub(super) fn payment(n: u64) -> OutgoingMessage {
     let (amount, risk) = (amount(n), draw(n, "risk", 100));
     let method = pick(n, "method", &["card", "card", "card", "wallet", "transfer", "voucher"]);
-    let payload = json!({ "amount": amount, "currency": "EUR", "method": method });
+    let card = format!("9999{:012}", draw(n, "card", 1_000_000_000_000));
+    let payload = json!({ "amount": amount, "currency": "EUR", "method": method, "card": card });
     message(n, &[("method", method), ("amount", &amount.to_string()), ("risk", &risk.to_string())], payload)
 }
 

@@ -9,7 +9,7 @@ use http::StatusCode;
 use serde_json::Value;
 use weir_client::Admin;
 use weir_client::admin::UploadOptions;
-use weir_client::admin::model::{Extension, Registered, build_label};
+use weir_client::admin::model::{Registered, build_label};
 use weir_registry::RegisterError;
 
 use crate::artifact::{self, Component};
@@ -58,17 +58,24 @@ impl Register {
         let component = artifact::fetch(&self.file, self.signature.as_deref(), global.output).await?;
         let admin = global.admin()?;
         let config = self.config.as_deref().map(read_config).transpose()?;
-        // The response does not say whether the configuration differs. If this fails, the upload reports why.
-        let before = match config {
-            Some(_) if global.output == Format::Table => admin.extensions().await.unwrap_or_default(),
-            _ => Vec::new(),
+        // The response has neither the old checksum nor the old configuration. If this fails, the upload reports why.
+        let before = match global.output {
+            Format::Table => admin.extensions().await.unwrap_or_default(),
+            Format::Json => Vec::new(),
         };
         let registered = self.upload(&admin, component, config.clone()).await?;
         if global.output == Format::Json {
             return output::json(&registered);
         }
         let Registered { class, unchanged, replaced, configured, .. } = &registered;
-        let build = describe_build(&admin, &registered).await;
+        let before = before.iter().find(|old| old.class == *class && old.scope.is_none());
+        let checksum = match before {
+            Some(old) if *replaced && !unchanged && !self.shadow => {
+                format!("{} -> {}", old.crc32, registered.crc32)
+            }
+            _ => registered.crc32.clone(),
+        };
+        let build = format!("{}, CRC {checksum}", describe_build(&admin, &registered).await);
         if self.shadow {
             let status = match (unchanged, replaced) {
                 (true, _) => "is already running in shadow mode; nothing changed",
@@ -87,10 +94,8 @@ impl Register {
             output::line(&super::configuration_note(class));
             return Ok(());
         }
-        let had_config = |old: &Extension| {
-            old.class == *class && old.scope.is_none() && old.other.get("config") == config.as_ref()
-        };
-        let is_reconfigured = *configured && !before.iter().any(had_config);
+        let is_reconfigured =
+            *configured && before.is_none_or(|old| old.other.get("config") != config.as_ref());
         let status = match (unchanged, replaced) {
             (true, _) if is_reconfigured => "was already active; its configuration was updated",
             (true, _) => "was already active; nothing changed",

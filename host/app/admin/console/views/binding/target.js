@@ -33,12 +33,12 @@ export function targetEditor(params, isFixed) {
   });
   const required = input({
     value: params.required,
-    placeholder: "Not required",
+    placeholder: "Leave empty for an ordinary binding",
     readonly: isFixed,
     oninput: adapt,
   });
   const roles = input({ value: params["except-roles"]?.join(", "), placeholder: "role, …" });
-  const [requiredField, rolesField] = [field("Required as", required), field("Except for roles", roles)];
+  const [requiredField, rolesField] = [field("Required binding", required), field("Except for roles", roles)];
   const isRequired = () => kind.value !== "group" && !!required.value;
   const topicNames = topicSuggestions();
   const hint = h("small");
