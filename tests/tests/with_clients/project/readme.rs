@@ -1,6 +1,6 @@
 //! Runs the README's tutorial verbatim. It writes the files, runs the commands in one shell, and
 //! compares each `text` block with the output of the preceding commands, and each excerpt with its file.
-//! The harness starts the server, in place of the `console` blocks.
+//! The harness starts the server, on other ports.
 
 use std::fs;
 
@@ -69,11 +69,15 @@ fn script(blocks: &[Block<'_>]) -> (String, Vec<String>) {
     (script, expected[1..].to_vec())
 }
 
-/// Replaces checksums, which differ between toolchains.
-fn without_checksums(text: &str) -> String {
+/// Replaces checksums, which differ between toolchains, with their index in `seen`.
+fn without_checksums(text: &str, seen: &mut Vec<String>) -> String {
     let words = text.split_inclusive(|c: char| !c.is_ascii_alphanumeric()).map(|word| {
         let rest = word.trim_start_matches(|c: char| c.is_ascii_hexdigit());
-        if word.len() - rest.len() == 8 { format!("CHECKSUM{rest}") } else { word.to_owned() }
+        if word.len() - rest.len() != 8 {
+            return word.to_owned();
+        }
+        seen.push(word[..8].to_owned());
+        format!("CHECKSUM{}{rest}", seen.iter().position(|known| *known == word[..8]).unwrap())
     });
     words.collect()
 }
@@ -90,6 +94,7 @@ fn readme_tutorial_works_as_written() {
     let weir = Home::new().config(&config.text).start();
     let (directory, checkout) = (weir.home().directory(), tempfile::tempdir().unwrap());
     fs::create_dir(checkout.path().join("plugins")).unwrap();
+    std::os::unix::fs::symlink(weir_tests::target(), checkout.path().join("target")).unwrap();
     for (name, form) in [("late-flights", Form::Component), ("tenant-lister", Form::Native)] {
         let sample = artifacts::path(name, form);
         fs::copy(&sample, checkout.path().join("plugins").join(sample.file_name().unwrap())).unwrap();
@@ -98,7 +103,8 @@ fn readme_tutorial_works_as_written() {
         let Some(title) = block.title else { continue };
         let file = directory.join(title);
         fs::create_dir_all(file.parent().unwrap()).unwrap();
-        fs::write(file, &block.text).unwrap();
+        let text = block.text.replace("127.0.0.1:6650", &weir.pulsar.to_string());
+        fs::write(file, text.replace("127.0.0.1:9876", &weir.rocketmq.unwrap().to_string())).unwrap();
     }
     let (script, expected) = script(&blocks);
     assert!(
@@ -112,6 +118,7 @@ fn readme_tutorial_works_as_written() {
         .current_dir(directory)
         .envs(projects::environment())
         .env("PATH", path + &std::env::var("PATH").unwrap())
+        .env("JDK_JAVA_OPTIONS", format!("-XX:TieredStopAtLevel=1 -Duser.home={}", directory.display()))
         .env("CHECKOUT", checkout.path())
         .env("WEIR_URL", format!("http://{}", weir.admin))
         .env("WEIR_SERVICE_URL", weir.service_url())
@@ -119,12 +126,13 @@ fn readme_tutorial_works_as_written() {
         .unwrap();
     let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "a step failed\n--- stdout\n{out}\n--- stderr\n{err}");
-    assert!(!err.contains("weir: warning"), "{err}");
+    assert!(!err.contains("warning") && !err.contains("advice"), "{err}");
+    let (mut real, mut shown) = (Vec::new(), Vec::new());
     let printed: Vec<&str> = out.split("--\n").collect();
     for (step, expected) in expected.iter().enumerate().filter(|(_, expected)| !expected.is_empty()) {
         assert_eq!(
-            without_checksums(printed[step]),
-            without_checksums(expected),
+            without_checksums(printed[step], &mut real),
+            without_checksums(expected, &mut shown),
             "output of step {}",
             step + 1
         );
