@@ -193,8 +193,10 @@ impl Worker {
         start: Instant,
     ) -> Result<Evaluation, Paused> {
         let (time_sliced, published) = (pass != Pass::Whole, self.published.take());
-        if let Some(paused) = chain.paused() {
-            return Err(paused.clone());
+        match (chain.paused(), self.on_open_circuit) {
+            (None, _)
+            | (Some(Paused { reason: PauseReason::CircuitOpen { .. }, .. }), OnOpenCircuit::Evaluate) => {}
+            (Some(paused), _) => return Err(paused.clone()),
         }
         // Resolving may configure a filter, whose log must not name the topic of the previous batch.
         chain.log_context().enter();

@@ -12,6 +12,7 @@ use weir_types::message::{DeliveryContext, Encoding};
 use weir_types::{Field, Messages, Rewrite};
 
 use crate::error::Error;
+use crate::stack::on_own_stack;
 
 /// A message for a [`Chain`](crate::Chain). A field that is not set is missing, or else empty or 0 if every Pulsar
 /// message has it.
@@ -161,8 +162,7 @@ impl Message {
             .map_err(|error| Error::invalid(format!("invalid schema type: {error}")))?;
         let writer = (kind != SchemaKind::None)
             .then(|| Arc::new(Schema { kind, data: definition.into(), ..Schema::default() }));
-        self.0.format =
-            Format::cached(FormatSpec { latest: writer.clone(), writer, ..FormatSpec::default() });
+        self.0.format = format_of(FormatSpec { latest: writer.clone(), writer, ..FormatSpec::default() });
         Ok(self)
     }
 
@@ -172,7 +172,7 @@ impl Message {
         for schema in spec.writer.iter_mut().chain(&mut spec.latest) {
             Arc::make_mut(schema).properties.insert(name.to_owned(), value.to_owned());
         }
-        self.0.format = Format::cached(spec);
+        self.0.format = format_of(spec);
         self
     }
 
@@ -183,7 +183,7 @@ impl Message {
         if let Some(latest) = &mut spec.latest {
             Arc::make_mut(latest).data = definition.into();
         }
-        self.0.format = Format::cached(spec);
+        self.0.format = format_of(spec);
         self
     }
 
@@ -206,6 +206,11 @@ impl Message {
             RocketmqFields { message_id: Some(message_id.into()), queue: Some(queue), offset: Some(offset) };
         self
     }
+}
+
+/// A schema is parsed recursively.
+fn format_of(spec: FormatSpec) -> Arc<Format> {
+    on_own_stack(|| Ok(Format::cached(spec.clone()))).unwrap_or_else(|_no_stack| Format::cached(spec))
 }
 
 /// Every field that an extension can read.

@@ -11,6 +11,8 @@ const REMEDIES: &[(&str, &str)] = &[
     (r"add `grants = .*? restart the server", "call Builder::grant_clock"),
     (r"set descriptor-set and .*? configuration file", "call Chain::protobuf"),
     (r"set byte-order .*? configuration file", "call Chain::big_endian or Chain::little_endian"),
+    (r"the required binding chain-[0-9]+", "an earlier step"),
+    (r"pass TableFile::(format|encoding) ", "call TableFile::$1 with "),
     (r"`weir table put [^`]*`", "Host::put_table"),
     (r"that `weir message peek` shows", "of the schema"),
     (r"run weir extension register FILE --force .*?force=true", "register it with Artifact::force"),
@@ -36,5 +38,9 @@ pub(crate) fn for_library(mut text: String) -> String {
 /// Replaces the options of `weir table put` in a text about a table.
 pub(crate) fn for_table(text: String) -> String {
     let options = ["columns", "encoding", "force", "format"];
-    options.iter().fold(text, |text, name| text.replace(&format!("--{name}"), &format!("TableFile::{name}")))
+    for_library(
+        options
+            .iter()
+            .fold(text, |text, name| text.replace(&format!("--{name}"), &format!("TableFile::{name}"))),
+    )
 }

@@ -439,7 +439,7 @@ fn pause_reason_is_available_between_batches() {
     for _ in 0..3 {
         fixture.evaluate_at(&[&[Accept; 20], &[Trap; 20]], start);
     }
-    let expected_reason = "test.F1 fails on every message; last failure: trap: scripted failure";
+    let expected_reason = "test.F1 fails on every message; last failure: trap: scripted failure; correct the filter, or roll it back";
     assert_eq!(pause_reason(&fixture).as_deref(), Some(expected_reason));
     let after_backoff = start + Duration::from_secs(10);
     assert!(fixture.chain.pin_at(after_backoff).paused().is_none(), "the backoff has expired");

@@ -29,7 +29,7 @@ The tables show which features work with each unmodified Pulsar client, [through
 weir runs in front of two Pulsar 4.2.4 brokers. Cells marked *no\\** are not tested again through the gateway.
 
 - The gateway ignores an index acknowledgement of a rewritten batch if it [cannot prove its numbering](reference/batches.md#through-the-gateway).
-  The batch is then redelivered whole. A [client setting](guides/pulsar-gateway.md#client-settings) avoids that.
+  The batch is then redelivered whole. A [client setting](reference/pulsar-gateway.md#client-settings) avoids that.
 - The Go client does not mark messages with their transaction. Those of an aborted transaction are therefore delivered,
   with or without weir.
 
