@@ -18,12 +18,12 @@ export async function renameField(namespace) {
     await publish(topic, flights("minutes", "mail"));
     await open("");
     const attention = region("Needs attention");
-    await see("weir.Cel used to accept messages, and has rejected the last", attention);
+    await see("weir.Cel has rejected the last", attention);
     await see("the rule for email in the required binding crew used to match", attention);
     await see(`weir subscription rewind ${topic} -s late --to 2`, attention);
     await look("stopped-matching");
     await open("topic", { topic });
-    await see("used to accept messages", region("late"));
+    await see("although earlier ones were accepted", region("late"));
     await see("% pass lately", region("late"));
     await rest("DELETE", "/weir/v1/bindings?required=crew");
   });

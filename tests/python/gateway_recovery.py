@@ -11,6 +11,7 @@ if __name__ == "__main__":
     servers.add_arguments(parser)
     parser.add_argument("--guide", action="store_true", help="run the guide instead of the drill")
     parser.add_argument("--seeds", type=int, default=1)
+    parser.add_argument("--routes", nargs="+", choices=drill.ROUTES, default=drill.ROUTES)
     parser.add_argument("--scale", type=int, default=1, help="a factor for the numbers of messages")
     parser.add_argument("--without-rewind", action="store_true", help="for releases that lack that option")
     arguments = parser.parse_args()

@@ -17,7 +17,7 @@ def commands(stage: Stage) -> None:
     [weir] = stage.start(1)
     stage.operator.apply(weir, stage.state)
     stage.connect(weir)
-    for _ in range(2):
+    for _ in range(stage.arguments.length):
         command_by_command(stage, [weir], is_previewed=True)
 
 
@@ -33,12 +33,12 @@ def command_by_command(stage: Stage, weirs: list[Weir], is_previewed: bool) -> N
 
 
 def apply(stage: Stage) -> None:
-    applies(stage, instances=1, count=10)
+    applies(stage, instances=1, count=5 * stage.arguments.length)
 
 
 def follow(stage: Stage) -> None:
     """The consumers are at an instance that only follows the shared state."""
-    applies(stage, instances=2, count=6)
+    applies(stage, instances=2, count=3 * stage.arguments.length)
 
 
 def applies(stage: Stage, instances: int, count: int) -> None:
@@ -58,7 +58,7 @@ def reload(stage: Stage) -> None:
     stage.operator.command(weir, stage.state, SWAP)
     stage.operator.reload(weir, stage.state)
     stage.connect(weir)
-    for drawn in itertools.islice(stage.states, 10):
+    for drawn in itertools.islice(stage.states, 5 * stage.arguments.length):
         new = drawn | {SWAP: stage.state[SWAP]}
         with stage.moving_to(new):
             stage.operator.reload(weir, new)
@@ -120,7 +120,7 @@ def kill(stage: Stage) -> None:
 def race(stage: Stage) -> None:
     """Concurrent applies take effect one after the other, or one is refused."""
     weirs = two_gateways(stage)
-    for receivers in [weirs, weirs[:1] * 2, weirs]:
+    for receivers in [weirs, weirs[:1] * 2] * stage.arguments.length:
         rivals = list(itertools.islice(stage.states, 2))
         with stage.flowing(*rivals), concurrent.futures.ThreadPoolExecutor() as pool:
             running = [pool.submit(stage.operator.apply, *it) for it in zip(receivers, rivals, strict=True)]

@@ -67,8 +67,8 @@ def run(arguments, cluster, seed):
                 site.connect(weir, name, kind)
 
         connect()
-        routes = rng.sample(ROUTES, len(ROUTES))
-        fatal = rng.choice(ROUTES[:-1])
+        routes = rng.sample(arguments.routes, len(arguments.routes))
+        fatal = rng.choice(arguments.routes[:-1] or arguments.routes)
         for route in routes:
             site.disconnect()
             site.publish(rng.randrange(30, 90) * arguments.scale)

@@ -100,3 +100,13 @@ fn signal_during_startup_withdraws_the_report() {
     assert!(starting.stop().1.success());
     assert_eq!(reports(), 0);
 }
+
+#[test]
+fn change_names_a_silent_instance_that_has_no_outage_limit() {
+    let state = tempfile::tempdir().unwrap();
+    let [weir, other] = [(); 2].map(|()| home(state.path()).start());
+    let silent = name(&other);
+    drop(other.kill());
+    let warning = run(&weir, "filter bind --topic t --cel true").unwrap();
+    assert!(warning.contains(&format!("have not applied it: {silent}")), "{warning}");
+}

@@ -67,8 +67,9 @@ fn staging_is_promoted_to_two_gateways_under_traffic() {
         scope.spawn(|| {
             let output = gateways[0].command(&["apply", directory.to_str().unwrap()]);
             is_applied.store(true, Ordering::Relaxed);
-            let is_only_progress =
-                String::from_utf8_lossy(&output.stderr).lines().all(|it| it.contains(" s, the server is "));
+            let is_only_progress = String::from_utf8_lossy(&output.stderr)
+                .lines()
+                .all(|it| it.contains(" s, the server is ") || it.contains("has no retention"));
             assert!(output.status.success() && is_only_progress, "{output:?}");
         });
         for number in

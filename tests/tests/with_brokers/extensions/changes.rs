@@ -4,20 +4,20 @@ use weir_tests::pulsar_cluster::PulsarCluster;
 
 use crate::with_clients::extensions::changes::run;
 
-fn run_with_cluster(scenarios: &str, seeds: &str) {
+fn run_with_cluster(scenarios: &str, size: &str) {
     let addresses =
         PulsarCluster::shared().brokers.map(|broker| format!("{} {}", broker.pulsar, broker.admin));
-    run(&["--only", scenarios, "--seeds", seeds, "--cluster", &addresses.join(" ")]);
+    run(&["--only", scenarios, size, "--cluster", &addresses.join(" ")]);
 }
 
 #[test]
 fn gateways_mix_no_states_when_killed() {
-    run_with_cluster("gateway-kill", "1");
+    run_with_cluster("gateway-kill", "--length=1");
 }
 
 #[test]
 fn gateways_mix_no_states_when_raced_restarted_or_redelivering() {
-    run_with_cluster("gateway-(?!kill|trials)", "1");
+    run_with_cluster("gateway-(?!kill|trials)", "--length=1");
 }
 
 mod full {
@@ -25,6 +25,6 @@ mod full {
 
     #[test]
     fn every_scenario_holds_with_ten_seeds() {
-        run_with_cluster(".", "10");
+        run_with_cluster(".", "--seeds=10");
     }
 }

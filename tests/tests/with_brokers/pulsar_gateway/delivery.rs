@@ -40,9 +40,10 @@ fn a_replaced_schema_and_a_cleared_backlog_are_followed() {
     run("gateway_stale.py", &[]);
 }
 
+/// The guide's test has the other routes.
 #[test]
-fn printed_commands_recover_from_every_wrong_change() {
-    run("gateway_recovery.py", &[]);
+fn printed_commands_recover_from_wrong_changes() {
+    run("gateway_recovery.py", &["--routes", "override", "apply-without-redaction"]);
 }
 
 #[test]

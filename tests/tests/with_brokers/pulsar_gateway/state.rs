@@ -10,7 +10,7 @@ use weir_tests::stock::Client;
 use weir_tests::wait;
 
 use super::{Gateway, LATE, letters};
-use crate::rust_only::extensions::instances::{READY, name, run, wait_for_readiness};
+use crate::rust_only::extensions::instances::{READY, run, wait_for_readiness};
 use crate::rust_only::pulsar_gateway::connect_through;
 
 #[test]
@@ -34,8 +34,9 @@ fn no_message_is_rejected_under_a_filter_that_another_instance_has_removed() {
 
     gateway.filtered_topic("t");
     fs::remove_file(&mount).unwrap();
-    let warning = unbind();
-    assert!(warning.contains(&format!("have not applied it: {}", name(&gateway.weir))), "{warning}");
+    // The change waits for the other instance until that has paused.
+    unbind();
+    assert_eq!(gateway.weir.call("GET", "/weir/v1/ready", b"").status, 503);
     wait_for_readiness(&gateway.weir, "gateway.state-max-outage");
     assert_eq!(connect_through(&gateway.weir, gateway.cluster.brokers[0].pulsar).1.kind, kind::ERROR);
     python.send("p", &letters("eF"));

@@ -40,6 +40,7 @@ fn stock_clients_use_acl_and_tls_through_the_gateway() {
     Report::of(&gateway_to(&cluster, &secrets)).has("error", "rocketmq.rights", "rocketmq-credentials-file");
     let check_binding = |group: &str| {
         let home = with_credentials(&secrets, gateway_to(&cluster, &secrets));
+        home.install_plugin("filter.wasm", &weir_tests::artifacts::accepting("my.Filter"));
         Report::of(&home.config(&format!("[[bindings]]\ngroup = '{group}'\nfilters = ['my.Filter']")))
     };
     check_binding("orders@G").has_no("errors");

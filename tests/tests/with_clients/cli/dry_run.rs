@@ -69,12 +69,12 @@ pub(crate) fn check(site: &Site) {
     client.expect("s", &[r#"{"priority":9}"#]);
 }
 
-/// Returns the standard error of a command that succeeds.
+/// Returns the standard error of a command that succeeds, up to its advice on retention.
 #[track_caller]
 fn warnings(site: &Site, line: &str) -> String {
     let output = site.weir.command(&line.split(' ').collect::<Vec<_>>());
     assert!(output.status.success(), "{line}: {output:?}");
-    String::from_utf8(output.stderr).unwrap()
+    String::from_utf8(output.stderr).unwrap().split("weir: advice:").next().unwrap().to_owned()
 }
 
 #[test]

@@ -15,6 +15,7 @@ use weir_tests::security::{Secrets, setting};
 use weir_tests::weir::{Home, Weir};
 use weir_tests::{http, wait};
 
+use crate::rust_only::extensions::instances::{READY, wait_for_readiness};
 use crate::rust_only::security::signatures::text_of;
 use tools::{Cosign, HTPASSWD, LOGIN, Registry, start_token_service};
 
@@ -203,10 +204,13 @@ fn unsigned_stored_version_pauses_delivery_until_another_instance_signs_it() {
     let (cosign, odd) = (Cosign::new(), artifacts::read("odd", Form::Component));
     let store = TempDir::new().unwrap();
     let home = || Home::new().set(&setting("gateway.state", store.path()));
-    let (open, strict) = (home().start(), home().start());
+    let strict = home().start();
     let _ = strict.register(CLASS, &odd).ok();
     strict.bind(TOPIC, "s", CLASS, &Value::Null, "withhold");
-    let (strict, new) = (cosign.trusted_by(strict.kill()).start(), cosign.trusted_by(home()).start());
+    let strict = cosign.trusted_by(strict.kill()).start();
+    let open = home().start();
+    let new = cosign.trusted_by(home()).try_listen().unwrap();
+    wait_for_readiness(&new, "lacks the class demo.Swap");
     for weir in [&strict, &new] {
         wait_for(weir, "/weir/v1/extensions/demo.Swap", "not loaded: the artifact is not signed");
     }
@@ -230,6 +234,7 @@ fn unsigned_stored_version_pauses_delivery_until_another_instance_signs_it() {
     let delivered = [(); 2].map(|()| *client.read_kind(kind::MESSAGE).entry.last().unwrap());
     assert_eq!(&delivered, b"13");
     wait_for(&new, "/weir/v1/extensions/demo.Swap", "in-force");
+    wait_for_readiness(&new, READY);
 
     let _ = open.register(CLASS, &version(1)).ok();
     strict.wait_for_log("remains active");

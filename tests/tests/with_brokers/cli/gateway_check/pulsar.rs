@@ -39,6 +39,8 @@ fn check_reports_each_broker_and_the_state() {
     let binding = json!({ "pattern": format!("{namespace}/.*"), "filters": ["my.Filter"] });
     let _ = weir.put("/weir/v1/bindings", &binding).ok();
     let home = weir.stop().0;
+    Report::of(&home).has("error", "classes", "my.Filter");
+    home.install_plugin("filter.wasm", &weir_tests::artifacts::accepting("my.Filter"));
     let report = Report::of(&home);
     report.has_no("errors").has_no("not-checked").has("ok", "state", "bindings: 1");
     let version = cluster.call("GET", "/admin/v2/brokers/version", &Value::Null).ok().body;
