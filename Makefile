@@ -456,9 +456,16 @@ bench-go: release-guests pulsar-broker ## compare weir with a real Pulsar, throu
 	cargo build --locked --release -p weir
 	cargo bench --locked -p weir-tests --bench go_client
 
-.PHONY: bench-gateway
-bench-gateway: release-guests python pulsar-broker pulsar-proxy $(if $(WEIR_BIN),,release) ## compare the gateway with Pulsar Proxy and a broker's entry filter
+.PHONY: go-orders
+go-orders:
 	cd tests/pulsar/go && CGO_ENABLED=0 go build -buildvcs=false -o $(abspath $(TARGET)/pulsar/go-orders) ./orders
+
+.PHONY: bench-replay
+bench-replay: guest-components python haproxy go-orders $(if $(WEIR_BIN),,release) ## measure the gateway's own cost of a message (ARGS="--only REGEX --previous BINARY" [WEIR_BIN=…])
+	PYTHONPATH=tests/python:tests/benches $(TARGET)/python/bin/python -B -m scale.message_cost --weir $(or $(WEIR_BIN),$(TARGET)/release/weir) $(ARGS)
+
+.PHONY: bench-gateway
+bench-gateway: release-guests python pulsar-broker pulsar-proxy go-orders $(if $(WEIR_BIN),,release) ## compare the gateway with Pulsar Proxy and a broker's entry filter
 	ulimit -n hard; status=0; cargo bench --locked -p weir-tests --bench gateway -- $(ARGS) || status=$$?; \
 		[[ -n "$(ARGS)" ]] || $(MAKE) --silent bench-flights WEIR_BIN=$(or $(WEIR_BIN),$(TARGET)/release/weir); exit $$status
 

@@ -12,14 +12,18 @@ IDLE_SHARE, IDLE_INTERVAL_SECONDS = 0.02, 0.2
 MAX_SETTLE_SECONDS = 10
 
 
+def cpu_seconds(pid: int) -> float:
+    """Returns the CPU time of all threads of a process, including those that have ended.
+
+    This is the sum that /proc/PID/stat rounds to 10 ms, which is more than a warm listing takes.
+    Source of the clock's id: Linux `make_process_cpuclock`, with `CPUCLOCK_SCHED`.
+    """
+    return time.clock_gettime(~pid << 3 | 2)
+
+
 class Gateway(servers.Weir):
     def cpu_seconds(self) -> float:
-        """Returns the CPU time of all threads, including those that have ended.
-
-        This is the sum that /proc/PID/stat rounds to 10 ms, which is more than a warm listing takes.
-        Source of the clock's id: Linux `make_process_cpuclock`, with `CPUCLOCK_SCHED`.
-        """
-        return time.clock_gettime(~self.process.pid << 3 | 2)
+        return cpu_seconds(self.process.pid)
 
     def resident_bytes(self) -> int:
         return self._memory("VmRSS")

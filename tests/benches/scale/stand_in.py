@@ -36,11 +36,14 @@ class StandIn(Network):
         self.counts, self.property_requests = Counts(), 0
         self.namespaces: dict[bytes, _Namespace] = {}
         self.entries: list[bytes] = []
-        self.brokers: set[_Broker] = set()
+        self.brokers: set[Broker] = set()
         # Responses by `tenant/namespace/name`. Topics with equal properties share theirs.
         self.metadata: dict[bytes, bytes] = {}
         self._responses: dict[tuple[tuple[str, str], ...], bytes] = {}
-        self.address, self.admin = self.listen(lambda: _Broker(self)), self.listen(lambda: _Admin(self))
+        self.address, self.admin = self.listen(self.accept), self.listen(lambda: _Admin(self))
+
+    def accept(self) -> Peer:
+        return Broker(self)
 
     def put_topic(self, topic: str, properties: dict[str, str]) -> None:
         """Creates the topic `tenant/namespace/name` while no listing runs, or replaces its properties."""
@@ -64,7 +67,7 @@ class StandIn(Network):
         self.call(append)
 
 
-class _Broker(Peer):
+class Broker(Peer):
     def __init__(self, stand_in: StandIn) -> None:
         super().__init__(stand_in)
         self.stand_in, self.buffer = stand_in, bytearray()

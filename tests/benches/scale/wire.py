@@ -16,14 +16,21 @@ class Kind(enum.IntEnum):
     CONNECT = 2
     CONNECTED = 3
     SUBSCRIBE = 4
+    PRODUCER = 5
+    SEND = 6
+    SEND_RECEIPT = 7
     MESSAGE = 9
     ACK = 10
     FLOW = 11
     SUCCESS = 13
     ERROR = 14
+    CLOSE_PRODUCER = 15
     CLOSE_CONSUMER = 16
+    PRODUCER_SUCCESS = 17
     PING = 18
     PONG = 19
+    PARTITIONED_METADATA = 21
+    PARTITIONED_METADATA_RESPONSE = 22
     LOOKUP = 23
     LOOKUP_RESPONSE = 24
     GET_LAST_MESSAGE_ID = 29
@@ -117,10 +124,16 @@ def entry(metadata: bytes, payload: bytes) -> bytes:
     return CHECKSUM_MAGIC + struct.pack(">I", checksum ^ 0xFFFFFFFF) + content
 
 
-def take_frames(buffer: bytearray) -> Iterator[Frame]:
+def messages_in(entry: bytes) -> int:
+    """Returns the number of messages in an entry that has a checksum."""
+    return Decoded(entry[10 : 10 + int.from_bytes(entry[6:10])]).numbers.get(11, 1)
+
+
+def take_frames(buffer: bytearray, ignored: Kind | None = None) -> Iterator[Frame]:
     """Removes the complete frames from the start of a buffer."""
     while len(buffer) >= (end := 4 + int.from_bytes(buffer[:4])):
         command_end = 8 + int.from_bytes(buffer[4:8])
         base, rest = Decoded(bytes(buffer[8:command_end])), bytes(buffer[command_end:end])
         del buffer[:end]
-        yield Frame(base.numbers[1], Decoded(base.string(base.numbers[1])), rest)
+        if base.numbers[1] != ignored:
+            yield Frame(base.numbers[1], Decoded(base.string(base.numbers[1])), rest)

@@ -5,7 +5,7 @@
 //	publish  Publishes COUNT orders. ARGUMENT is json, avro or protobuf. Every tenth passes, including the last.
 //	all      Consumes COUNT orders from the earliest, on the subscription ARGUMENT.
 //	passed   The same, and checks that the subscription is filtered.
-//	parse    Like all, but parses each order and filters for itself.
+//	parse    Like all, but decodes two fields of each order and filters for itself.
 package main
 
 import (
@@ -69,7 +69,7 @@ func consume(client pulsar.Client, command string, topic string, count int, subs
 				log.Fatal("the subscription is not filtered")
 			}
 		case "parse":
-			var value order
+			var value tested
 			check(json.Unmarshal(message.Payload(), &value))
 			if value.passes() {
 				passed++

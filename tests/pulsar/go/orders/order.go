@@ -62,7 +62,13 @@ const protobufDefinition = `name: "order.proto" syntax: "proto3"
 		field { name: "sku" number: 1 type: TYPE_STRING } field { name: "title" number: 2 type: TYPE_STRING }
 		field { name: "quantity" number: 3 type: TYPE_INT32 } field { name: "price" number: 4 type: TYPE_DOUBLE } }`
 
-func (o *order) passes() bool {
+// tested has the only fields that a consumer needs to filter for itself.
+type tested struct {
+	Region   string `json:"region"`
+	Priority int    `json:"priority"`
+}
+
+func (o *tested) passes() bool {
 	return o.Region == "us-west" && o.Priority > 5
 }
 
