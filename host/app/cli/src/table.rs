@@ -12,8 +12,7 @@ use http::{Method, StatusCode};
 use serde_json::Value;
 use weir_client::admin::ManifestOptions;
 use weir_client::admin::model::{
-    LookupCounts, Manifest, ManifestTable, TableDetails, TableList, TableOptions, TableVersion,
-    build_label,
+    LookupCounts, Manifest, ManifestTable, TableDetails, TableList, TableOptions, TableVersion, build_label,
 };
 use weir_client::{Admin, AdminError};
 

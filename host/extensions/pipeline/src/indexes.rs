@@ -40,7 +40,12 @@ impl Indexes {
 
     /// Returns a flag for each of `total` messages that indicates whether it is in the set.
     pub fn flags(&self, total: usize) -> Vec<bool> {
-        (0..).take(total).map(|index| self.contains(index)).collect()
+        let Self::Only(indexes) = self else { return vec![true; total] };
+        let mut flags = vec![false; total];
+        for index in indexes.iter().filter(|index| (**index as usize) < total) {
+            flags[*index as usize] = true;
+        }
+        flags
     }
 
     /// Maps an index within this set to the stored batch index.

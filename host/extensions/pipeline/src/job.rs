@@ -249,7 +249,7 @@ impl<'a, H: Hooks> Job<'a, H> {
                 .and_then(|decoded| OutboundEntry::reduced(&*decoded, &task, accepted()))
                 .unwrap_or_else(|_unreadable| self.unchanged(&task, accepted(), false)),
         };
-        self.finish(task, Some(outbound), Vec::new());
+        self.finish(task, outbound, Vec::new());
     }
 
     fn unchanged(&self, task: &EntryTask<H::Tag>, accepted: Indexes, is_readable: bool) -> OutboundEntry {
@@ -259,11 +259,11 @@ impl<'a, H: Hooks> Job<'a, H> {
     fn finish(
         &mut self,
         task: EntryTask<H::Tag>,
-        mut outbound: Option<OutboundEntry>,
+        mut outbound: OutboundEntry,
         waits: Vec<(u32, WaitReason)>,
     ) {
-        outbound.iter_mut().for_each(|outbound| outbound.repeat_numbering(self.decoder, &task));
-        self.batch.evaluated.push(task.finish(outbound, waits));
+        outbound.repeat_numbering(self.decoder, &task);
+        self.batch.evaluated.push(task.finish(Some(outbound), waits));
     }
 
     /// Evaluates a group of entries. `verdicts` holds the outcomes already known for the first entry. Returns
@@ -419,14 +419,14 @@ impl<'a, H: Hooks> Job<'a, H> {
             waits.extend(index().map(|index| (index, wait)));
         }
         let accepted = match retained {
-            0 => None,
-            all if all == outcomes.len() => Some(selection.indexes().clone()),
+            0 => return self.batch.evaluated.push(selection.task.finish(None, waits)),
+            all if all == outcomes.len() => selection.indexes().clone(),
             _ => {
                 let retained =
                     (0..).zip(outcomes).filter(|(i, outcome)| is_accepted(outcome) && !is_blocked(*i));
-                Some(Indexes::Only(
+                Indexes::Only(
                     retained.filter_map(|(i, _)| selection.indexes().stored_index(count(i))).collect(),
-                ))
+                )
             }
         };
         let Selection { mut task, messages } = selection;
@@ -438,7 +438,7 @@ impl<'a, H: Hooks> Job<'a, H> {
             true => OutboundEntry::reduced(messages.whole(), &task, accepted),
             false => Ok(self.unchanged(&task, accepted, true)),
         };
-        match accepted.map(prepare).transpose() {
+        match prepare(accepted) {
             Ok(outbound) => self.finish(task, outbound, waits),
             Err(error) => self.handle_unreadable(chain, task, &error),
         }
@@ -469,7 +469,7 @@ impl<'a, H: Hooks> Job<'a, H> {
         if is_delivered {
             stats.failed_delivered += messages;
             let outbound = self.unchanged(&task, task.action.indexes().clone(), false);
-            self.finish(task, Some(outbound), Vec::new());
+            self.finish(task, outbound, Vec::new());
         } else {
             stats.withheld_attempts += messages;
             if self.purpose != EvaluationPurpose::DryRun {

@@ -18,7 +18,7 @@ pub(crate) struct SelectedMessages {
     decoded: EntryHandle,
     indexes: Indexes,
     /// If only some messages are selected, the bytes of `decoded` and the complete entry.
-    reduced: Option<(Bytes, EntryHandle)>,
+    reduced: Option<Box<(Bytes, EntryHandle)>>,
 }
 
 impl<T> Selection<T> {
@@ -44,7 +44,7 @@ impl<T> Selection<T> {
 
     /// Returns the batch that was rewritten for the filters, if only some messages are selected.
     pub fn reduced_bytes(&self) -> Option<&Bytes> {
-        self.messages.reduced.as_ref().map(|(bytes, _)| bytes)
+        self.messages.reduced.as_deref().map(|(bytes, _)| bytes)
     }
 }
 
@@ -69,12 +69,16 @@ impl SelectedMessages {
         let bytes = decoded.retain(&keep)?;
         let indexes = wanted.iter(task.messages).filter(|index| (*index as usize) < keep.len()).collect();
         let selected = EntryHandle::Owned(decoder.decode(&bytes)?);
-        Ok(Self { decoded: selected, indexes: Indexes::Only(indexes), reduced: Some((bytes, decoded)) })
+        Ok(Self {
+            decoded: selected,
+            indexes: Indexes::Only(indexes),
+            reduced: Some(Box::new((bytes, decoded))),
+        })
     }
 
     /// Returns the complete entry.
     pub(crate) fn whole(&self) -> &dyn DecodedMessages {
-        &**self.reduced.as_ref().map_or(&self.decoded, |(_, whole)| whole)
+        &**self.reduced.as_deref().map_or(&self.decoded, |(_, whole)| whole)
     }
 }
 

@@ -64,7 +64,7 @@ pub struct TaskResult<T> {
     /// The task's action.
     pub action: TaskAction,
     /// The deliverable messages, if any.
-    pub outbound: Option<OutboundEntry>,
+    pub outbound: Option<Box<OutboundEntry>>,
     /// The messages to evaluate again, ascending.
     pub waits: Vec<(u32, WaitReason)>,
     /// Set if the verdict applies only to the consumer with this id.
@@ -155,6 +155,7 @@ impl<T> EntryTask<T> {
         self.finish(None, waits)
     }
 
+    #[inline]
     pub(crate) fn finish(
         self,
         outbound: Option<OutboundEntry>,
@@ -162,7 +163,7 @@ impl<T> EntryTask<T> {
     ) -> TaskResult<T> {
         let Self { tag, messages, action, target, .. } = self;
         let only_for_consumer = target.consumer.map(|(id, _)| id);
-        TaskResult { tag, messages, action, outbound, waits, only_for_consumer }
+        TaskResult { tag, messages, action, outbound: outbound.map(Box::new), waits, only_for_consumer }
     }
 }
 

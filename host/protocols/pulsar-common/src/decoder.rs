@@ -35,11 +35,12 @@ impl PulsarEntryDecoder {
 impl EntryDecoder for PulsarEntryDecoder {
     fn decode(&self, entry: &Bytes) -> Result<Box<dyn DecodedMessages>, DecodeError> {
         let parse = || Entry::parse(entry).map_err(|error| decode_error(&error));
-        let (entry, payload_error) = match parse()?.open(self.limit).map_err(|error| decode_error(&error)) {
-            Ok(decoded) => (decoded, None),
-            Err(error) => (parse()?.open_without_payload().ok_or_else(|| error.clone())?, Some(error)),
+        let error = match parse()?.open(self.limit) {
+            Ok(entry) => return Ok(Box::new(self.decoded(entry))),
+            Err(error) => decode_error(&error),
         };
-        Ok(Box::new(DecodedEntry { payload_error, ..self.decoded(entry) }))
+        let Some(entry) = parse()?.open_without_payload() else { return Err(error) };
+        Ok(Box::new(DecodedEntry { payload_error: Some(error), ..self.decoded(entry) }))
     }
 
     /// Opens only uncompressed entries with one message. For other entries, the stored size does not bound

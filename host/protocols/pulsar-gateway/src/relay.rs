@@ -1,6 +1,7 @@
 //! The protocol state of a relayed connection: which frames pass unchanged, and what happens to the others.
 
 mod consuming;
+mod runs;
 mod subscribe;
 mod watch;
 
@@ -15,16 +16,14 @@ use tracing::{info, warn};
 use weir_listing::Client;
 use weir_pulsar_common::{ClientKind, ConnectionError, RequestError};
 use weir_wire::pulsar::command::{
-    Command, CommandAck, CommandActiveConsumerChange, CommandAuthChallenge, CommandAuthResponse,
-    CommandCloseConsumer, CommandCloseProducer, CommandConnect, CommandConnected, CommandError, CommandFlow,
-    CommandGetLastMessageId, CommandGetLastMessageIdResponse, CommandGetTopicsOfNamespace,
-    CommandGetTopicsOfNamespaceResponse, CommandLookupTopic, CommandLookupTopicResponse, CommandMessage,
-    CommandRedeliverUnacknowledgedMessages, CommandSeek, CommandSend, CommandSendError, CommandSendReceipt,
-    CommandSubscribe, CommandSuccess, CommandTopicMigrated, CommandUnsubscribe, CommandWatchTopicList,
-    CommandWatchTopicListClose, CommandWatchTopicListSuccess, CommandWatchTopicUpdate, ResourceType,
+    Command, CommandAck, CommandAuthResponse, CommandCloseConsumer, CommandCloseProducer, CommandConnect,
+    CommandError, CommandFlow, CommandGetLastMessageId, CommandGetTopicsOfNamespace, CommandLookupTopic,
+    CommandRedeliverUnacknowledgedMessages, CommandSeek, CommandSend, CommandSubscribe, CommandSuccess,
+    CommandTopicMigrated, CommandUnsubscribe, CommandWatchTopicList, CommandWatchTopicListClose,
+    ResourceType,
 };
 use weir_wire::pulsar::frame::Header;
-use weir_wire::pulsar::{Frame, Limits, NO_REQUEST, ServerError, entry};
+use weir_wire::pulsar::{Frame, Limits, NO_REQUEST, ServerError};
 
 use self::subscribe::HeldFrame;
 use self::watch::{WatchEvent, Watchers};
@@ -36,7 +35,6 @@ use crate::delivery::admission::Admitted;
 use crate::delivery::consumer::Consumer;
 use crate::delivery::filtered::ConsumerEvent;
 use crate::delivery::memory::Memory;
-use crate::delivery::queue::charged;
 use crate::listing::{self, ListingEvent, Listings, PendingListing};
 use crate::login::Login;
 use crate::stream::{Inbound, Outbound, Route};
@@ -146,8 +144,14 @@ impl Relay {
         loop {
             let route = |header: &Header<'_>| match header.number {
                 _ if self.client_limits.is_none() => Route::Decode,
-                CommandAck::TYPE
-                | CommandAuthResponse::TYPE
+                CommandAck::TYPE => {
+                    let consumer = header.acknowledging_consumer().and_then(|id| self.consumers.get_mut(&id));
+                    match consumer.map(|consumer| consumer.filtered(&self.gateway, &self.memory)) {
+                        Some(None) => Route::Relay,
+                        Some(Some(_)) | None => Route::Decode,
+                    }
+                }
+                CommandAuthResponse::TYPE
                 | CommandCloseConsumer::TYPE
                 | CommandConnect::TYPE
                 | CommandFlow::TYPE
@@ -279,72 +283,6 @@ impl Relay {
 
     fn refuse(&mut self, request_id: u64, error: RequestError) {
         self.to_client.send(CommandError { request_id, error: error.code.into(), message: error.text });
-    }
-
-    /// Processes what has arrived from the broker.
-    pub(super) fn read_broker(&mut self, inbound: &mut Inbound) -> Result<(), ConnectionError> {
-        if self.gateway.shared_state.as_ref().is_some_and(|state| state.stale_reason().is_some()) {
-            self.consumers.values_mut().for_each(|consumer| consumer.intercept(&self.gateway, &self.memory));
-        }
-        let (mut delivered, mut last_consumer) = ((0, 0), None);
-        loop {
-            let route = |header: &Header<'_>| match header.number {
-                CommandMessage::TYPE => {
-                    let Some((command, messages)) =
-                        header.message().zip(entry::declared_messages(header.entry))
-                    else {
-                        return Route::Decode;
-                    };
-                    let Some(consumer) = self.consumers.get_mut(&command.consumer_id) else {
-                        return Route::Decode;
-                    };
-                    if consumer.filtered(&self.gateway, &self.memory).is_some() {
-                        return Route::Decode;
-                    }
-                    let charged = charged(&command, messages);
-                    consumer.relayed(position(&command.message_id), charged);
-                    if last_consumer.replace(consumer.id) != Some(consumer.id) {
-                        consumer.record_traffic();
-                    }
-                    delivered = (delivered.0 + u64::from(charged), delivered.1 + header.entry_len as u64);
-                    Route::Relay
-                }
-                CommandSendReceipt::TYPE | CommandSendError::TYPE => {
-                    self.unconfirmed = self.unconfirmed.saturating_sub(1);
-                    Route::Relay
-                }
-                CommandActiveConsumerChange::TYPE
-                | CommandAuthChallenge::TYPE
-                | CommandCloseConsumer::TYPE
-                | CommandCloseProducer::TYPE
-                | CommandConnected::TYPE
-                | CommandError::TYPE
-                | CommandGetLastMessageIdResponse::TYPE
-                | CommandGetTopicsOfNamespaceResponse::TYPE
-                | CommandLookupTopicResponse::TYPE
-                | CommandSuccess::TYPE
-                | CommandTopicMigrated::TYPE
-                | CommandWatchTopicListSuccess::TYPE
-                | CommandWatchTopicUpdate::TYPE => Route::Decode,
-                _ => Route::Relay,
-            };
-            let next = inbound.next(&mut self.to_client, route);
-            match next.map_err(|error| {
-                ConnectionError::Violation(format!("invalid frame from the broker: {error}"))
-            })? {
-                Some((Frame::Payload(Command::Message(command), entry), bytes)) => {
-                    self.message(command, entry, &bytes);
-                }
-                Some((Frame::Simple(command), bytes)) => self.broker_command(command, &bytes),
-                Some((_, bytes)) => self.to_client.forward(&bytes),
-                None => break,
-            }
-        }
-        if delivered.0 > 0 {
-            self.gateway.metrics.delivered_messages.inc_by(delivered.0);
-            self.gateway.metrics.delivered_bytes.inc_by(delivered.1);
-        }
-        Ok(())
     }
 
     fn broker_command(&mut self, command: Command, bytes: &[u8]) {

@@ -13,7 +13,7 @@ use bytes::{Buf as _, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use weir_pipeline::ConsumerEntry;
 use weir_wire::pulsar::command::CommandMessage;
-use weir_wire::pulsar::frame::{self, Header};
+use weir_wire::pulsar::frame::{self, Header, Lengths};
 use weir_wire::pulsar::{Command, DecodeError, Decoder, Frame, Limits};
 
 /// The capacity that is offered to each read.
@@ -29,6 +29,8 @@ pub(super) enum Route {
     Relay,
     /// Return it when it is complete. Until then, the route is asked for again whenever more has arrived.
     Decode,
+    /// Stop before it, so that the caller can [take its entry](Inbound::take_entry).
+    Leave,
 }
 
 /// Bytes that have been received from one peer.
@@ -88,7 +90,7 @@ impl Inbound {
     }
 
     /// Relays frames to `peer` up to the first that `route` wants decoded, and returns that one with its bytes.
-    /// Returns `None` when more bytes are needed.
+    /// Returns `None` when more bytes are needed, or a frame is left.
     pub(super) fn next(
         &mut self,
         peer: &mut Outbound,
@@ -102,6 +104,7 @@ impl Inbound {
         {
             match Header::read(rest, lengths)?.map(|header| route(&header)) {
                 Some(Route::Relay) => run += lengths.frame,
+                Some(Route::Leave) => break,
                 Some(Route::Decode) | None => {
                     next = Some(lengths);
                     break;
@@ -116,6 +119,24 @@ impl Inbound {
         }
         let bytes = self.buffer.split_to(lengths.frame).freeze();
         Ok(Some((self.decoder.decode_complete(&bytes, lengths)?, bytes)))
+    }
+
+    /// Returns the next frame if all of it has arrived.
+    #[inline]
+    pub(super) fn complete_frame(&self) -> Result<Option<(Header<'_>, Lengths)>, DecodeError> {
+        match self.decoder.lengths(&self.buffer)? {
+            Some(lengths) if lengths.frame <= self.buffer.len() => {
+                Ok(Header::read(&self.buffer, lengths)?.map(|header| (header, lengths)))
+            }
+            _ => Ok(None),
+        }
+    }
+
+    /// Removes that frame, and returns its entry.
+    #[inline]
+    pub(super) fn take_entry(&mut self, lengths: Lengths) -> Bytes {
+        self.buffer.advance(lengths.header);
+        self.buffer.split_to(lengths.frame - lengths.header).freeze()
     }
 
     /// Relays the next `len` bytes, which end at a frame boundary, as far as they have arrived.

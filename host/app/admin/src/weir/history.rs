@@ -1,6 +1,5 @@
 //! The history of each binding, and rollbacks. The entries are stored beside the audit log.
 
-
 use axum::Json;
 use axum::http::StatusCode;
 use weir_auth::Revisions;

@@ -1,6 +1,5 @@
 //! `weir filter history` and `weir filter rollback`.
 
-
 use weir_client::admin::model::{BindingDetails, BindingRevision};
 
 use super::describe::{describe_filters, describe_id};

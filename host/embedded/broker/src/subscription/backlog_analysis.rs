@@ -148,7 +148,7 @@ impl Subscription {
                         evaluated.waits.iter().filter(|(_, wait)| !is_skipped(wait)).map(|(index, _)| *index),
                     )
                 };
-                let extent = evaluated.outbound.as_ref().map_or_else(waiting, OutboundEntry::extent);
+                let extent = evaluated.outbound.as_deref().map_or_else(waiting, OutboundEntry::extent);
                 found = found.max((!extent.is_empty()).then_some((evaluated.tag.part.position, extent)));
             }
         }

@@ -10,6 +10,7 @@ use ring::hmac;
 const MIN_KEY_BYTES: usize = 16;
 const VALUE_DIGITS: usize = 32;
 const CHECK_DIGITS: usize = 16;
+const HEX_DIGITS: &[u8; 16] = b"0123456789abcdef";
 
 /// The secret of the action `hash`.
 #[derive(Clone, Debug)]
@@ -54,9 +55,8 @@ impl HashKey {
         parts.iter().for_each(|part| context.update(part.as_bytes()));
         let mut digits = String::with_capacity(VALUE_DIGITS + CHECK_DIGITS);
         for byte in &context.sign().as_ref()[..count / 2] {
-            digits.extend(
-                [byte >> 4, byte & 15].map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)])),
-            );
+            digits.push(HEX_DIGITS[usize::from(byte >> 4)].into());
+            digits.push(HEX_DIGITS[usize::from(byte & 15)].into());
         }
         digits
     }

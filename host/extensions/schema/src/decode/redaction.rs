@@ -37,7 +37,8 @@ impl Action {
             Self::Replace(value) => value.as_str().map(str::to_owned),
             Self::KeepLast(count) => {
                 let hidden = text.chars().count().saturating_sub(*count);
-                Some(std::iter::repeat_n('*', hidden).chain(text.chars().skip(hidden)).collect())
+                let shown = text.char_indices().nth(hidden).map_or("", |(start, _)| &text[start..]);
+                Some("*".repeat(hidden) + shown)
             }
             Self::Hash if text.is_empty() => Some(String::new()),
             Self::Hash => Some(hash(text)),

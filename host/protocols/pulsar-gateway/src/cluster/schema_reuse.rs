@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::Instant;
 
-use weir_wire::pulsar::entry::Entry;
+use weir_wire::pulsar::entry::Origin;
 
 /// Why a doubtful message cannot be decoded.
 pub(crate) const REPLACED_SCHEMA: &str = "its schema version has been deleted and used again, and it may have the earlier \
@@ -44,27 +44,27 @@ pub(super) struct Replacement {
 
 impl VersionUse {
     /// Notes the producer of an entry. Returns the time from which a check of the version holds for that entry.
-    pub(super) fn observe(&mut self, entry: &Entry, now: Instant) -> Instant {
+    pub(super) fn observe(&mut self, entry: &Origin<'_>, now: Instant) -> Instant {
         if self.producers.len() >= MAX_PRODUCERS {
             self.producers.clear();
         }
-        let started = entry.publish_time();
-        let name = self.hasher.hash_one(entry.producer_name());
+        let started = entry.publish_time;
+        let name = self.hasher.hash_one(entry.producer_name);
         let producer = self.producers.entry(name).or_insert(Producer { seen: now, started });
-        if entry.sequence_id() == 0 && started > producer.started {
+        if entry.sequence_id == 0 && started > producer.started {
             *producer = Producer { seen: now, started };
         }
         producer.seen
     }
 
     /// Returns whether an entry's producer may still write an earlier definition.
-    pub(super) fn is_doubtful(&self, entry: &Entry) -> bool {
+    pub(super) fn is_doubtful(&self, entry: &Origin<'_>) -> bool {
         let Some(Replacement { checked, noticed }) = self.replacement else { return false };
-        let published = entry.publish_time();
-        match self.producers.get(&self.hasher.hash_one(entry.producer_name())) {
+        let published = entry.publish_time;
+        match self.producers.get(&self.hasher.hash_one(entry.producer_name)) {
             // A producer keeps its version while it is connected. A chosen name may have passed to a new one unnoticed.
             Some(producer) if producer.seen <= checked => {
-                is_generated(entry.producer_name()) || published < noticed
+                is_generated(entry.producer_name) || published < noticed
             }
             _ => false,
         }
@@ -72,6 +72,6 @@ impl VersionUse {
 }
 
 /// Returns whether a name has the form `CLUSTER-NUMBER-NUMBER`, as those have that a broker gives to only one producer.
-fn is_generated(name: &str) -> bool {
-    name.rsplit('-').take_while(|part| part.parse::<u64>().is_ok()).count() >= 2
+fn is_generated(name: &[u8]) -> bool {
+    String::from_utf8_lossy(name).rsplit('-').take_while(|part| part.parse::<u64>().is_ok()).count() >= 2
 }

@@ -12,7 +12,7 @@ use weir_pulsar_common::RequestError;
 use weir_schema::decode::{Format, FormatSpec, has_moved_fields};
 use weir_schema::{Schema, SchemaKind};
 use weir_types::{Field, TopicName};
-use weir_wire::pulsar::entry::Entry;
+use weir_wire::pulsar::entry::Origin;
 
 use super::schema_lookups::{Found, Lookup, SchemaLookups};
 use crate::Gateway;
@@ -109,7 +109,7 @@ impl SchemaCache {
     pub(crate) async fn fetch_for(
         &self,
         topic: &TopicName,
-        entries: &[Entry],
+        entries: &[Origin<'_>],
         chain: &Pinned,
     ) -> Result<Fetched, String> {
         let lookups = self.observe(topic, entries);
@@ -117,9 +117,8 @@ impl SchemaCache {
         let lacks_version = lookups.contains_key(&None);
         let schemas = self.fetch_for_versions(topic, versions, lacks_version, chain).await?;
         let replaced_at = self.lookups.replaced_at(topic);
-        let is_doubtful = |entry: &Entry| {
-            entry.publish_time() < replaced_at
-                || lookups[&entry.schema_version()].usage.lock().is_doubtful(entry)
+        let is_doubtful = |entry: &Origin<'_>| {
+            entry.publish_time < replaced_at || lookups[&entry.schema_version].usage.lock().is_doubtful(entry)
         };
         let doubtful = match replaced_at {
             0 => Vec::new(),
@@ -159,16 +158,19 @@ impl SchemaCache {
 
     /// Outdates the answers that are older than a producer of these entries. Returns the lookup of each version, which
     /// remembers its producers only while someone holds it.
-    fn observe(&self, topic: &TopicName, entries: &[Entry]) -> BTreeMap<Option<u64>, Arc<Lookup>> {
+    fn observe(&self, topic: &TopicName, entries: &[Origin<'_>]) -> BTreeMap<Option<u64>, Arc<Lookup>> {
         let now = Instant::now();
         let mut lookups = BTreeMap::new();
-        for run in entries.chunk_by(|one, next| one.schema_version() == next.schema_version()) {
-            let version = run[0].schema_version();
+        for run in entries.chunk_by(|one, next| one.schema_version == next.schema_version) {
+            let version = run[0].schema_version;
             let lookup = lookups.entry(version).or_insert_with(|| self.lookups.lookup(topic, version));
             let mut usage = lookup.usage.lock();
             let mut valid_from = self.valid_from.lock();
-            for entry in run {
-                *valid_from = usage.observe(entry, now).max(*valid_from);
+            // Only the sequence id 0 can show that a name has passed to another producer.
+            for same in
+                run.chunk_by(|one, next| one.producer_name == next.producer_name && next.sequence_id > 0)
+            {
+                *valid_from = usage.observe(&same[0], now).max(*valid_from);
             }
         }
         lookups

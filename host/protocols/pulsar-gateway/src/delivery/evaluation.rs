@@ -11,13 +11,13 @@ use weir_filter::{
 use weir_inspect::RemoteTag;
 use weir_pipeline::{
     BatchResult, Clearance, ConsumerIdentity, EntryTask, EvaluationPurpose, FollowingChunks, Indexes,
-    SubscriptionContext, TaskAction, TaskResult, WaitReason,
+    SubscriptionContext, TaskAction, WaitReason,
 };
 use weir_pulsar_common::RequestError;
 use weir_state::SharedState;
 use weir_types::Field;
 use weir_wire::pulsar::codec::MAX_UNCOMPRESSED_SIZE;
-use weir_wire::pulsar::entry::{self, Entry};
+use weir_wire::pulsar::entry::{self, Entry, Origin};
 
 use super::queue::{ChainTraits, Evaluated, Pause, Work};
 use super::stored_filter::{StoredProperties, SubscriptionFilter};
@@ -39,6 +39,13 @@ const MAX_UNCHECKED_MESSAGES: u32 = 4096;
 
 type Task = EntryTask<RemoteTag>;
 type Properties = Arc<BTreeMap<String, String>>;
+
+/// The outcome of a task that needs no evaluation.
+enum Shortcut {
+    Accept(Clearance),
+    Reject,
+    AwaitChunks,
+}
 
 /// A consumer, as far as filters can see it.
 pub(crate) struct Evaluator {
@@ -236,12 +243,12 @@ impl Evaluator {
     /// Fetches the schemas of the entries, and marks those as undecodable whose definition is in doubt.
     async fn fetch_schemas(&self, work: &mut Work, chain: &Pinned) -> Result<Fetched, Paused> {
         let tasks = work.tasks.iter_mut().chain(&mut work.probe);
-        let (entries, mut tasks): (Vec<_>, Vec<_>) =
-            tasks.filter_map(|task| Some((Entry::parse(&task.bytes).ok()?, task))).unzip();
+        let (entries, mut doubts): (Vec<_>, Vec<_>) =
+            tasks.filter_map(|task| Some((Origin::read(&task.bytes)?, &mut task.schema_doubt))).unzip();
         let fetched = self.schemas.fetch_for(&self.subscription.topic, &entries, chain).await;
         let fetched = fetched.map_err(|reason| Paused::unavailable(PauseReason::NoSchema { reason }))?;
         for index in &fetched.doubtful {
-            tasks[*index].schema_doubt = Some(REPLACED_SCHEMA);
+            *doubts[*index] = Some(REPLACED_SCHEMA);
         }
         Ok(fetched)
     }
@@ -263,26 +270,33 @@ impl Evaluator {
         worker: &mut Worker,
         context: &SubscriptionContext,
         chain: &Pinned,
-        work: Work,
+        mut work: Work,
     ) -> (BatchResult<RemoteTag>, bool) {
         let evaluator = &self.subscription.evaluator;
-        let probe = work.probe.and_then(|task| self.prepare(task, chain).ok());
-        let probe_has_verdict = probe.is_some_and(|probe| evaluator.probe(worker, context, chain, &probe));
-        let mut tasks = Vec::with_capacity(work.tasks.len());
-        let mut decided = Vec::new();
-        for task in work.tasks {
-            match self.prepare(task, chain) {
-                Ok(task) => tasks.push(task),
-                Err(result) => decided.push(*result),
+        let probe_has_verdict = match &mut work.probe {
+            Some(task) => {
+                self.prepare(task, chain).is_none() && evaluator.probe(worker, context, chain, task)
             }
-        }
-        let mut batch = evaluator.run(worker, context, work.purpose, Some(chain), tasks);
-        batch.evaluated.append(&mut decided);
+            None => false,
+        };
+        let mut shortcuts = Vec::new();
+        let needs_no_evaluation = |task: &mut Task| {
+            let Some(shortcut) = self.prepare(task, chain) else { return false };
+            shortcuts.push(shortcut);
+            true
+        };
+        let decided = Vec::from_iter(work.tasks.extract_if(.., needs_no_evaluation));
+        let mut batch = evaluator.run(worker, context, work.purpose, Some(chain), work.tasks);
+        batch.evaluated.extend(decided.into_iter().zip(shortcuts).map(|(task, shortcut)| match shortcut {
+            Shortcut::Accept(clearance) => task.accept(clearance),
+            Shortcut::Reject => task.reject(),
+            Shortcut::AwaitChunks => task.wait(&WaitReason::NotEvaluated(CHUNK_POLL_INTERVAL)),
+        }));
         (batch, probe_has_verdict)
     }
 
-    /// Completes a task, or returns its result if it needs no evaluation.
-    fn prepare(&self, mut task: Task, chain: &Pinned) -> Result<Task, Box<TaskResult<RemoteTag>>> {
+    /// Completes a task, and returns its outcome if it needs no evaluation.
+    fn prepare(&self, task: &mut Task, chain: &Pinned) -> Option<Shortcut> {
         task.target.consumer = Some(self.consumer.clone());
         let open = |bytes: &Bytes| Entry::parse(bytes).and_then(|entry| entry.open(MAX_UNCOMPRESSED_SIZE));
         if task.messages > MAX_UNCHECKED_MESSAGES && !open(&task.bytes).is_ok_and(|batch| batch.is_batch()) {
@@ -296,12 +310,12 @@ impl Evaluator {
                 (FollowingChunks::Missing(_), _) => {}
                 // Its first chunk went elsewhere. The client cannot assemble it either, and discards it.
                 (_, Some(clearance)) if chunk.index > 0 && !chain.has_consumer_filter() => {
-                    return Err(Box::new(task.accept(clearance)));
+                    return Some(Shortcut::Accept(clearance));
                 }
                 // A reader has no quarantine, and loses nothing by skipping it.
-                _ if chunk.index > 0 && self.own_properties.is_some() => return Err(Box::new(task.reject())),
+                _ if chunk.index > 0 && self.own_properties.is_some() => return Some(Shortcut::Reject),
                 (FollowingChunks::Incomplete, _) => {
-                    return Err(Box::new(task.wait(&WaitReason::NotEvaluated(CHUNK_POLL_INTERVAL))));
+                    return Some(Shortcut::AwaitChunks);
                 }
                 (FollowingChunks::None, _) => {
                     task.chunks =
@@ -320,10 +334,10 @@ impl Evaluator {
             };
             let present = Indexes::Only(indexes.iter(task.messages).filter(is_present).collect());
             if present.is_empty() {
-                return Err(Box::new(task.reject()));
+                return Some(Shortcut::Reject);
             }
             task.action = TaskAction::Evaluate(present);
         }
-        Ok(task)
+        None
     }
 }

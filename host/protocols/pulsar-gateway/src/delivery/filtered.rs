@@ -137,10 +137,10 @@ impl Filtered {
         }
     }
 
-    pub(crate) fn receive(&mut self, entry: Received) {
+    pub(crate) fn receive(&mut self, entry: Received, now: Instant) {
         let chunk = self.evaluator.gateway.decoder.delivery_metadata(&entry.bytes).chunk;
         let form = self.acks.form(&entry);
-        self.queue.receive(entry, chunk, form, Instant::now());
+        self.queue.receive(entry, chunk, form, now);
     }
 
     pub(crate) fn acknowledge(&mut self, ack: CommandAck) -> Translated {
@@ -518,8 +518,9 @@ impl Filtered {
         let consumer_id = self.evaluator.consumer.0;
         let mut output = self.queue.output(now);
         output.rejected.append(&mut self.acks.take_rejections());
-        for rejected in output.rejected.chunks(MAX_IDS) {
-            to_broker.send(individual(consumer_id, rejected.to_vec()));
+        while !output.rejected.is_empty() {
+            let rest = output.rejected.split_off(output.rejected.len().min(MAX_IDS));
+            to_broker.send(individual(consumer_id, std::mem::replace(&mut output.rejected, rest)));
         }
         for returned in output.returned.chunks(MAX_IDS).chain(output.rewinds.then_some(&[][..])) {
             to_broker.send(self.redelivery(returned));

@@ -9,6 +9,7 @@
 //! - Except on Shared subscriptions, no entry overtakes an undecided one, which a cumulative acknowledgement
 //!   would otherwise complete.
 
+mod arrivals;
 mod chunks;
 mod delivery;
 mod failures;
@@ -32,6 +33,7 @@ use weir_wire::pulsar::codec::MAX_UNCOMPRESSED_SIZE;
 use weir_wire::pulsar::command::MessageIdData;
 
 use super::memory::Shortage;
+use arrivals::Arrivals;
 use chunks::{Follow, OpenMessages};
 pub(crate) use delivery::{Delivery, Form, Layout};
 use failures::Failures;
@@ -140,9 +142,8 @@ pub(crate) struct Output {
 pub(crate) struct Queue {
     rules: Rules,
     permits: Permits,
-    next_id: u64,
-    held: BTreeMap<u64, Held>,
-    ready: BTreeMap<u64, Delivery>,
+    held: Arrivals<Held>,
+    ready: BTreeMap<u64, Box<Delivery>>,
     open_messages: OpenMessages,
     /// Held entries that can be evaluated now, and are not retries.
     fresh: VecDeque<u64>,
@@ -175,8 +176,7 @@ impl Queue {
         Self {
             rules,
             permits: Permits::new(permits),
-            next_id: 0,
-            held: BTreeMap::new(),
+            held: Arrivals::new(),
             ready: BTreeMap::new(),
             open_messages: OpenMessages::default(),
             fresh: VecDeque::new(),
@@ -246,7 +246,7 @@ impl Queue {
             // later entries overtake them.
             (Some(Follow::First(_)), true) => self.discard_all(),
             (Some(Follow::Quarantine), false) => {
-                self.held.entry(id).and_modify(|held| held.follows_quarantined = true);
+                self.held.get_mut(id).expect("it has just been added").follows_quarantined = true;
                 self.fresh.push_back(id);
             }
             (None, _) | (_, true) => self.fresh.push_back(id),
@@ -254,7 +254,7 @@ impl Queue {
             (Some(Follow::Reject), false) => self.reject(id),
             (Some(Follow::First(first)), false) => {
                 self.set_stage(id, Stage::FirstChunk);
-                let held = self.held.get_mut(&first).expect("an undecided first chunk is held");
+                let held = self.held.get_mut(first).expect("an undecided first chunk is held");
                 held.chunks.push(id);
                 if chunk.is_last && held.stage.due().is_some() && held.waiting.is_empty() {
                     self.set_stage(first, Stage::Recheck(now));
@@ -283,13 +283,13 @@ impl Queue {
         if self.is_evaluating() || (self.pause.is_some() && now < self.resume_at) {
             return None;
         }
-        while self.fresh.pop_front_if(|id| !self.held.contains_key(id)).is_some() {}
+        while self.fresh.pop_front_if(|id| !self.held.contains(*id)).is_some() {}
         // Retries and new entries take turns.
         let mut ids = if self.was_retry && !self.fresh.is_empty() { Vec::new() } else { self.take_due(now) };
         self.was_retry = !ids.is_empty();
         if ids.is_empty() {
             ids.extend(self.fresh.drain(..self.fresh.len().min(MAX_TASKS)));
-            ids.retain(|id| self.held.contains_key(id));
+            ids.retain(|id| self.held.contains(*id));
         }
         // Entries behind the stop stay undecided, so that a corrected filter evaluates them.
         if let Some(stop) = self.stop() {
@@ -302,7 +302,7 @@ impl Queue {
         }
         let is_retry = ids.iter().all(|id| self.waiting.contains(id));
         let newest =
-            self.fresh.back().or(ids.last()).filter(|id| self.pause.is_some() && self.held.contains_key(id));
+            self.fresh.back().or(ids.last()).filter(|id| self.pause.is_some() && self.held.contains(**id));
         let work = Work {
             purpose: if is_retry { EvaluationPurpose::Retry } else { EvaluationPurpose::Delivery },
             tasks: ids.iter().map(|id| self.task(*id)).collect(),
@@ -319,18 +319,25 @@ impl Queue {
             self.resume_at = now + pause.delay;
         }
         self.traits = evaluated.traits.unwrap_or(self.traits);
-        let mut unfinished: BTreeSet<u64> = self.evaluating.drain(..).collect();
+        let mut unfinished = std::mem::take(&mut self.evaluating);
+        let mut finished = Vec::with_capacity(evaluated.results.len());
         if self.traits.pauses {
             evaluated.results.sort_by_key(|result| result.tag.id);
         }
-        for result in evaluated.results {
+        for result in &mut evaluated.results {
             if self.traits.pauses && self.stop().is_some_and(|stop| stop < result.tag.id) {
                 break;
             }
-            unfinished.remove(&result.tag.id);
+            finished.push(result.tag.id);
             self.apply(result, now);
         }
-        for id in unfinished.into_iter().rev() {
+        finished.sort_unstable();
+        unfinished.sort_unstable();
+        unfinished.dedup();
+        if finished == unfinished {
+            unfinished.clear();
+        }
+        for id in unfinished.into_iter().rev().filter(|id| finished.binary_search(id).is_err()) {
             match self.waiting.contains(&id) {
                 true => self.set_stage(id, Stage::Recheck(now)),
                 false => self.fresh.push_front(id),
@@ -357,7 +364,7 @@ impl Queue {
     /// Passes on the entries that may be delivered now. `send` returns the permits that one has used, or `None`
     /// if it has to wait.
     pub(crate) fn deliver(&mut self, mut send: impl FnMut(&Delivery) -> Option<u32>) {
-        let barrier = if self.is_ordered() { self.held.keys().next().copied() } else { self.stop() };
+        let barrier = if self.is_ordered() { self.held.iter().next().map(|(id, _)| id) } else { self.stop() };
         while self.permits.may_deliver()
             && let Some(first) = self.ready.first_entry()
             && barrier.is_none_or(|barrier| *first.key() < barrier)
@@ -437,13 +444,11 @@ impl Queue {
         self.bytes < MAX_UNCOMPRESSED_SIZE && self.open_messages.expecting().next().is_some()
     }
 
+    #[inline]
     fn hold(&mut self, held: Held) -> u64 {
-        let id = self.next_id;
-        self.next_id += 1;
         self.queued += i64::from(held.queued);
         self.bytes += held.entry.memory();
-        self.held.insert(id, held);
-        id
+        self.held.push(held)
     }
 
     /// Removes and returns the entries that are due for an evaluation. Hands back those for other consumers.
@@ -471,8 +476,8 @@ impl Queue {
             (true, false) => TaskAction::Deliver(Indexes::Only(accepted.as_slice().into())),
             (true, true) => TaskAction::Evaluate(self.undecided(entry)),
         };
-        let tag =
-            RemoteTag { id, position: entry.position(), failed_before: waiting.keys().copied().collect() };
+        let failed_before = if waiting.is_empty() { Vec::new() } else { waiting.keys().copied().collect() };
+        let tag = RemoteTag { id, position: entry.position(), failed_before };
         let mut task = EntryTask::new(tag, entry.bytes.clone(), entry.messages, action);
         form.request(&mut task);
         task.target.redelivery_count = entry.command.redelivery_count();
@@ -499,9 +504,9 @@ impl Queue {
         rest.filter(|rest| !rest.is_empty()).unwrap_or(Indexes::All)
     }
 
-    fn apply(&mut self, mut result: TaskResult<RemoteTag>, now: Instant) {
+    fn apply(&mut self, result: &mut TaskResult<RemoteTag>, now: Instant) {
         let id = result.tag.id;
-        let Some(held) = self.held.get_mut(&id) else { return };
+        let Some(held) = self.held.get_mut(id) else { return };
         if let [(_, WaitReason::NotEvaluated(delay))] = result.waits[..] {
             return self.set_stage(id, Stage::Recheck(now + delay));
         }
@@ -537,7 +542,7 @@ impl Queue {
             held.accepted.clear();
         }
         if waits.is_empty() && held.accepted.is_empty() {
-            return self.finish(id, result.outbound);
+            return self.finish(id, result.outbound.take());
         }
         held.accepted
             .extend(result.outbound.iter().flat_map(|outbound| outbound.accepted.iter(result.messages)));
@@ -571,7 +576,7 @@ impl Queue {
         }
         // Other entries take its place. Even where they cannot overtake, they show whether the filters work.
         for id in std::iter::once(id).chain(held.chunks.clone()) {
-            let held = self.held.get_mut(&id).expect("the chunks of a held entry are held");
+            let held = self.held.get_mut(id).expect("the chunks of a held entry are held");
             self.queued -= i64::from(std::mem::take(&mut held.queued));
         }
         self.set_stage(id, Stage::Backoff(now + delay));
@@ -579,7 +584,7 @@ impl Queue {
 
     /// Completes an entry that has no waiting messages. If earlier evaluations accepted some of its messages,
     /// one more task has to assemble the batch.
-    fn finish(&mut self, id: u64, outbound: Option<OutboundEntry>) {
+    fn finish(&mut self, id: u64, outbound: Option<Box<OutboundEntry>>) {
         self.waiting.remove(&id);
         let held = &self.held[&id];
         match outbound.filter(|outbound| !held.entry.unacked_among(&outbound.accepted).is_empty()) {
@@ -589,7 +594,7 @@ impl Queue {
         }
     }
 
-    fn accept(&mut self, first: u64, clearance: Clearance, mut outbound: Option<OutboundEntry>) {
+    fn accept(&mut self, first: u64, clearance: Clearance, mut outbound: Option<Box<OutboundEntry>>) {
         self.open_messages.decide(first, Some(Follow::Accept(clearance)));
         let form = self.held[&first].form;
         for (id, entry) in self.remove(first) {
@@ -602,38 +607,51 @@ impl Queue {
             self.queued += delivery.permits();
             self.bytes += delivery.memory();
             self.permits.decided(delivery.entry.charged(), delivery.permits());
-            self.ready.insert(id, delivery);
+            self.ready.insert(id, Box::new(delivery));
         }
     }
 
     fn reject(&mut self, first: u64) {
         self.open_messages.decide(first, Some(Follow::Reject));
-        for (_, entry) in self.remove(first) {
-            self.permits.decided(entry.charged(), 0);
-            self.output.rejected.push(entry.rejection());
+        for id in self.take_with_chunks(first) {
+            if let Some(held) = self.release(id) {
+                self.permits.decided(held.entry.charged(), 0);
+                self.output.rejected.push(held.entry.rejection());
+            }
         }
     }
 
     /// Removes a held entry and its further chunks.
     fn remove(&mut self, first: u64) -> Vec<(u64, Received)> {
-        let chunks =
-            self.held.get_mut(&first).map(|held| std::mem::take(&mut held.chunks)).unwrap_or_default();
-        self.waiting.remove(&first);
-        let remove = |id| {
-            let held = self.held.remove(&id)?;
-            if let Some(due) = held.stage.due() {
-                self.timers.remove(&(due, id));
+        let mut removed = Vec::with_capacity(1);
+        for id in self.take_with_chunks(first) {
+            if let Some(held) = self.release(id) {
+                removed.push((id, held.entry));
             }
-            self.queued -= i64::from(held.queued);
-            self.bytes -= held.entry.memory();
-            Some((id, held.entry))
-        };
-        std::iter::once(first).chain(chunks).filter_map(remove).collect()
+        }
+        removed
+    }
+
+    /// Ends an entry's wait, and returns its id and those of its further chunks, all of which must be released.
+    fn take_with_chunks(&mut self, first: u64) -> impl Iterator<Item = u64> + use<> {
+        self.waiting.remove(&first);
+        let chunks = self.held.get_mut(first).map(|held| std::mem::take(&mut held.chunks));
+        std::iter::once(first).chain(chunks.unwrap_or_default())
+    }
+
+    fn release(&mut self, id: u64) -> Option<Box<Held>> {
+        let held = self.held.remove(id)?;
+        if let Some(due) = held.stage.due() {
+            self.timers.remove(&(due, id));
+        }
+        self.queued -= i64::from(held.queued);
+        self.bytes -= held.entry.memory();
+        Some(held)
     }
 
     /// Moves an entry to another stage, if it is still held.
     fn set_stage(&mut self, id: u64, stage: Stage) {
-        let Some(held) = self.held.get_mut(&id) else { return };
+        let Some(held) = self.held.get_mut(id) else { return };
         if let Some(due) = std::mem::replace(&mut held.stage, stage).due() {
             self.timers.remove(&(due, id));
         }

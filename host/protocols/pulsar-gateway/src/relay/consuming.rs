@@ -1,5 +1,7 @@
 //! The commands of accepted consumers on a relayed connection.
 
+use std::time::Instant;
+
 use bytes::Bytes;
 use tracing::debug;
 use weir_pulsar_common::{ClientKind, ConnectionError};
@@ -77,7 +79,7 @@ impl Relay {
         let (id, entry) = (command.consumer_id, Received::new(command, entry));
         // An entry for a closed consumer must not pass unfiltered. The broker delivers it again.
         if let Some(filtered) = self.filtered(id) {
-            filtered.receive(entry);
+            filtered.receive(entry, Instant::now());
         } else if let Some(consumer) = self.consumers.get_mut(&id) {
             consumer.relayed(entry.position(), entry.charged());
             self.to_client.forward(bytes);

@@ -1,9 +1,10 @@
 use weir_filter::OnFailure;
 use weir_wire::pulsar::command::{
-    CommandCloseConsumer, CommandConnect, CommandFlow, CommandLookupTopic, CommandSend, CommandSendReceipt,
-    CommandSubscribe, CommandTopicMigrated, LookupType, ResourceType, SubType,
+    CommandCloseConsumer, CommandConnect, CommandFlow, CommandLookupTopic, CommandMessage, CommandSend,
+    CommandSendReceipt, CommandSubscribe, CommandTopicMigrated, LookupType, MessageIdData, ResourceType,
+    SubType,
 };
-use weir_wire::pulsar::{Command, ServerError};
+use weir_wire::pulsar::{Command, ServerError, frame};
 
 use super::script::{BY_KEY, Script, TOPIC, batch, connect, found, receive, subscribe};
 
@@ -102,4 +103,54 @@ async fn migration_closes_the_consumer_instead_of_naming_the_other_cluster() {
     let close = receive!(connection.client, CloseConsumer);
     assert_eq!((close.consumer_id, close.assigned_broker_service_url), (1, None));
     assert_eq!(receive!(connection.broker, CloseConsumer).consumer_id, 1);
+}
+
+#[tokio::test]
+async fn filtered_and_unfiltered_runs_stay_apart_wherever_a_read_ends() {
+    let script = Script::new().await;
+    script.bind(BY_KEY, OnFailure::Withhold);
+    let mut bytes = bytes::BytesMut::new();
+    // Consumer 1 is filtered, consumer 2 is not, and consumer 3 does not exist.
+    let entries = [
+        (2, "no"),
+        (1, "no"),
+        (1, "yes"),
+        (2, "no"),
+        (2, "no"),
+        (3, "yes"),
+        (1, "no"),
+        (3, "yes"),
+        (1, "yes"),
+    ];
+    for (entry_id, (consumer_id, key)) in (0..).zip(entries) {
+        let message_id = MessageIdData { entry_id, ..Default::default() };
+        let command = CommandMessage { consumer_id, message_id, ..Default::default() };
+        frame::encode_with_payload(&command.into(), &batch(&[key]), &mut bytes);
+    }
+    for size in [1, 7, 50, 130, bytes.len()] {
+        let mut connection = script.connect().await;
+        connection.subscribe(subscribe(SubType::Exclusive)).await;
+        connection
+            .subscribe(CommandSubscribe {
+                topic: "other".into(),
+                consumer_id: 2,
+                ..subscribe(SubType::Exclusive)
+            })
+            .await;
+        for part in bytes.chunks(size) {
+            connection.broker.write(part).await;
+            tokio::task::yield_now().await;
+        }
+        let (mut delivered, mut rejected) = (Vec::new(), Vec::new());
+        while delivered.len() < 5 {
+            let Command::Message(message) = connection.client.entry().await.0 else { unreachable!() };
+            delivered.push((message.consumer_id, message.message_id.entry_id));
+        }
+        delivered.sort_by_key(|(consumer, _)| *consumer);
+        assert_eq!(delivered, [(1, 2), (1, 8), (2, 0), (2, 3), (2, 4)], "reads of {size} bytes");
+        while rejected.len() < 2 {
+            rejected.extend(connection.broker.acknowledged().await);
+        }
+        assert_eq!(rejected, [1, 6]);
+    }
 }

@@ -94,7 +94,11 @@ impl Peer {
     pub(super) async fn send_with(&mut self, command: impl Into<Command>, entry: &[u8]) {
         let mut bytes = BytesMut::new();
         frame::encode_with_payload(&command.into(), entry, &mut bytes);
-        self.socket.write_all(&bytes).await.unwrap();
+        self.write(&bytes).await;
+    }
+
+    pub(super) async fn write(&mut self, bytes: &[u8]) {
+        self.socket.write_all(bytes).await.unwrap();
     }
 
     /// Returns `None` when the gateway closes the connection.

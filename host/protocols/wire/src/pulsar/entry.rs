@@ -17,6 +17,7 @@ mod build;
 mod edit;
 mod message;
 mod metadata_view;
+mod origin;
 mod rewrite;
 
 use std::ops::Range;
@@ -27,11 +28,12 @@ use prost::Message as _;
 pub use build::{BatchBuilder, single, write};
 pub use edit::Edit;
 pub use message::Message;
+pub use origin::Origin;
 
 use super::codec::{CodecError, MAX_UNCOMPRESSED_SIZE, decompress};
 use super::command::{CompressionType, validate};
 use super::metadata::MessageMetadata;
-use super::protobuf_reader::{Value, fields};
+use super::protobuf_reader::{Field, Value, fields};
 use crate::be_u32;
 use message::{BATCHED_FIELDS, ParsedMessage, Span, StringTable, parse};
 use metadata_view::{MetadataView, tag};
@@ -137,15 +139,27 @@ pub fn dispatch_metadata(stored: &Bytes) -> DispatchMetadata {
     DispatchMetadata { deliver_at, chunk }
 }
 
+const NUM_MESSAGES_KEY: u8 = (tag::NUM_MESSAGES_IN_BATCH << 3) as u8;
+
 /// Returns the number of messages that an entry declares, which is at least 1, or `None` if its metadata is
 /// incomplete. The payload need not be present.
 pub fn declared_messages(start: &[u8]) -> Option<u32> {
     let metadata = &start[Layout::parse(start).ok()?.metadata];
-    let count = fields(metadata).flatten().filter(|field| field.tag == tag::NUM_MESSAGES_IN_BATCH).last();
-    Some(match count.map(|field| field.value) {
-        Some(Value::Varint(count)) => (count as i32).max(1).cast_unsigned(),
-        _ => 1,
-    })
+    let mut messages = 1;
+    // Without the first byte of its key, the field is absent. A varint may be longer than it has to be.
+    if memchr::memchr2(NUM_MESSAGES_KEY, NUM_MESSAGES_KEY | 0x80, metadata).is_none() {
+        return Some(messages);
+    }
+    for field in fields(metadata) {
+        match field {
+            Ok(Field { tag: tag::NUM_MESSAGES_IN_BATCH, value: Value::Varint(count), .. }) => {
+                messages = (count as i32).max(1).cast_unsigned();
+            }
+            Ok(Field { tag: tag::NUM_MESSAGES_IN_BATCH, .. }) => messages = 1,
+            _ => {}
+        }
+    }
+    Some(messages)
 }
 
 /// Returns the broker entry metadata at the start of an entry, with its magic number and length. It is empty
@@ -172,8 +186,9 @@ impl Entry {
     ///
     /// # Errors
     /// When the entry is truncated or its metadata is invalid.
+    #[inline]
     pub fn parse(stored: &Bytes) -> Result<Self, EntryError> {
-        let layout = Layout::parse(stored)?;
+        let layout = Layout::parse(stored).map_err(EntryError::Truncated)?;
         let mut strings = StringTable::default();
         let (metadata_view, single) = MetadataView::read(&stored[layout.metadata.clone()], &mut strings)
             .map_err(EntryError::Metadata)?;
@@ -198,6 +213,7 @@ impl Entry {
         Ok(MessageMetadata { partition_key: self.key().map(str::to_owned), ..metadata })
     }
 
+    #[inline]
     fn metadata_bytes(&self) -> &[u8] {
         &self.stored[self.layout.metadata.clone()]
     }
@@ -316,6 +332,7 @@ impl Entry {
     /// # Errors
     /// When the entry is encrypted, corrupt, larger than `limit`, or not the batch that its metadata
     /// declares.
+    #[inline]
     pub fn open(self, limit: usize) -> Result<OpenEntry, EntryError> {
         let body = self.decompressed_payload(limit)?;
         if !self.is_batch() {
@@ -333,6 +350,7 @@ impl Entry {
     }
 
     /// Opens the entry as a single message with the payload `body`.
+    #[inline]
     fn open_single(mut self, body: Bytes) -> OpenEntry {
         (self.single.payload, self.single.record) = (0..body.len(), 0..body.len());
         OpenEntry::new(self, false, body)
@@ -408,11 +426,13 @@ pub struct OpenEntry {
 }
 
 impl OpenEntry {
+    #[inline]
     fn new(entry: Entry, batch: bool, body: Bytes) -> Self {
         Self { entry, batch, body, messages: Vec::new(), strings: StringTable::default() }
     }
 
     /// Returns the number of messages: at least 1, except for a batch that compaction has emptied.
+    #[inline]
     pub fn len(&self) -> usize {
         self.parsed().len()
     }
@@ -447,11 +467,13 @@ impl OpenEntry {
         self.parsed().iter().map(|parsed| Message::new(self, parsed))
     }
 
+    #[inline]
     fn parsed(&self) -> &[ParsedMessage] {
         if self.batch { &self.messages } else { std::slice::from_ref(&self.entry.single) }
     }
 
     /// Returns the bytes that the spans of the messages refer to.
+    #[inline]
     fn text(&self) -> &[u8] {
         if self.batch { &self.body } else { self.entry.metadata_bytes() }
     }
@@ -520,7 +542,7 @@ fn parse_batched(body: &[u8], at: usize, strings: &mut StringTable) -> Result<Pa
 /// # Errors
 /// When the checksum does not match, or the entry is truncated.
 pub fn verify_checksum(stored: &[u8]) -> Result<Option<u32>, EntryError> {
-    let layout = Layout::parse(stored)?;
+    let layout = Layout::parse(stored).map_err(EntryError::Truncated)?;
     let Some(declared) = layout.checksum else { return Ok(None) };
     let actual = crc_fast::crc32_iscsi(&stored[layout.checksum_start..]);
     if actual != declared {
@@ -539,7 +561,7 @@ pub fn verify_checksum(stored: &[u8]) -> Result<Option<u32>, EntryError> {
 /// # Errors
 /// When the entry is truncated.
 pub fn deliverable(stored: &Bytes) -> Result<Bytes, EntryError> {
-    let layout = Layout::parse(stored)?;
+    let layout = Layout::parse(stored).map_err(EntryError::Truncated)?;
     match layout.checksum {
         Some(_) if layout.checksum_start == CHECKSUM_LEN => Ok(stored.clone()),
         Some(_) => Ok(stored.slice(layout.checksum_start - CHECKSUM_LEN..)),
@@ -560,21 +582,23 @@ struct Layout {
 }
 
 impl Layout {
-    fn parse(stored: &[u8]) -> Result<Self, EntryError> {
+    /// The error is the part in which the entry ends.
+    #[inline]
+    fn parse(stored: &[u8]) -> Result<Self, &'static str> {
         let mut at = 0;
         if be_u16(stored, at) == Some(BROKER_MAGIC) {
-            let length = be_u32(stored, at + 2).ok_or(EntryError::Truncated("broker metadata"))?;
+            let length = be_u32(stored, at + 2).ok_or("broker metadata")?;
             at = 6 + length as usize;
         }
         let mut checksum = None;
         if be_u16(stored, at) == Some(CHECKSUM_MAGIC) {
-            checksum = Some(be_u32(stored, at + 2).ok_or(EntryError::Truncated("checksum"))?);
+            checksum = Some(be_u32(stored, at + 2).ok_or("checksum")?);
             at += CHECKSUM_LEN;
         }
-        let length = be_u32(stored, at).ok_or(EntryError::Truncated("metadata length"))? as usize;
+        let length = be_u32(stored, at).ok_or("metadata length")? as usize;
         let metadata = at + 4..(at + 4).saturating_add(length);
         if metadata.end > stored.len() {
-            return Err(EntryError::Truncated("metadata"));
+            return Err("metadata");
         }
         Ok(Self { checksum, checksum_start: at, metadata })
     }

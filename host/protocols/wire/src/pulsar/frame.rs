@@ -8,10 +8,12 @@
 //! All lengths are big-endian and count the bytes that follow them. The entry is opaque here; `entry.rs`
 //! parses it.
 
+mod usual_message;
+
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::command::{Command, CommandMessage, name_of};
-use super::protobuf_reader::{FieldError, Value, fields, put_bytes_key, varint_len};
+use super::command::{Command, CommandAck, CommandMessage, name_of};
+use super::protobuf_reader::{Field, FieldError, Value, fields, put_bytes_key, varint_len};
 use super::{DEFAULT_MAX_MESSAGE_SIZE, FRAME_PADDING};
 use crate::{be_u32, other_protocol};
 
@@ -138,6 +140,7 @@ impl<'a> Header<'a> {
     ///
     /// # Errors
     /// When the command has no type.
+    #[inline]
     pub fn read(buffer: &'a [u8], lengths: Lengths) -> Result<Option<Self>, DecodeError> {
         let Some(command) = buffer.get(2 * LENGTH_BYTES..lengths.header) else { return Ok(None) };
         let (number, body) = base_command(command)?;
@@ -151,8 +154,27 @@ impl<'a> Header<'a> {
     }
 
     /// Decodes the command if it is a well-formed MESSAGE.
+    #[inline]
     pub fn message(&self) -> Option<CommandMessage> {
-        (self.number == CommandMessage::TYPE).then(|| prost::Message::decode(self.body).ok()).flatten()
+        if self.number != CommandMessage::TYPE {
+            return None;
+        }
+        usual_message::decode(self.body).or_else(|| usual_message::decode_any(self.body))
+    }
+
+    /// Returns the consumer of an ACK, without decoding its message ids.
+    pub fn acknowledging_consumer(&self) -> Option<u64> {
+        if self.number != CommandAck::TYPE || self.entry_len > 0 {
+            return None;
+        }
+        let mut consumer = None;
+        for field in fields(self.body) {
+            if let Field { tag: 1, value, .. } = field.ok()? {
+                let Value::Varint(id) = value else { return None };
+                consumer = Some(id);
+            }
+        }
+        consumer
     }
 }
 
@@ -195,6 +217,7 @@ impl Decoder {
     ///
     /// # Errors
     /// When they exceed the limit or contradict each other.
+    #[inline]
     pub fn lengths(&self, buffer: &[u8]) -> Result<Option<Lengths>, DecodeError> {
         let Some(total) = length_at(buffer, 0) else { return Ok(None) };
         self.check_total(total, buffer)?;
@@ -214,6 +237,7 @@ impl Decoder {
         self.frame(&frame.slice(2 * LENGTH_BYTES..lengths.header), frame.slice(lengths.header..))
     }
 
+    #[inline]
     fn check_total(&self, total: usize, buffer: &[u8]) -> Result<(), DecodeError> {
         if total < MIN_FRAME {
             return Err(DecodeError::FrameTooSmall { declared: total });
@@ -254,6 +278,13 @@ impl Default for Decoder {
 /// Returns the type number of a command, and its body if it has one.
 fn base_command(command: &[u8]) -> Result<(i32, Option<&[u8]>), DecodeError> {
     const MESSAGE: &str = "BaseCommand";
+    // Frequent commands have this form: the type, and then a short body in the field of that number.
+    if let [8, number @ 2..16, key, length @ 0..0x80, body @ ..] = command
+        && *key == number << 3 | 2
+        && body.len() == usize::from(*length)
+    {
+        return Ok((i32::from(*number), Some(body)));
+    }
     let mut number = None;
     for field in fields(command) {
         let field = field.map_err(|source| DecodeError::Fields { message: MESSAGE, source })?;
@@ -273,6 +304,7 @@ fn base_command(command: &[u8]) -> Result<(i32, Option<&[u8]>), DecodeError> {
     ))
 }
 
+#[inline]
 fn length_at(buffer: &[u8], at: usize) -> Option<usize> {
     be_u32(buffer, at).map(|length| length as usize)
 }

@@ -77,6 +77,7 @@ impl<'a> Fields<'a> {
         Ok(Field { tag, value, range: start..self.position })
     }
 
+    #[inline(always)]
     fn take(&mut self, len: usize) -> Result<Range<usize>, FieldError> {
         if len > self.message.len() - self.position {
             return Err(FieldError::Truncated(self.position));

@@ -13,7 +13,7 @@ use crate::delivery_budget::Reservation;
 /// An outbound entry that is waiting for a consumer, with its budget reservation.
 #[derive(Debug)]
 pub(super) struct PreparedPart {
-    pub outbound: OutboundEntry,
+    pub outbound: Box<OutboundEntry>,
     pub reservation: Reservation,
 }
 

@@ -122,7 +122,7 @@ impl Queue {
                 continue;
             }
             self.set_stage(id, Stage::Evaluation);
-            let held = self.held.get_mut(&id).expect("a waiting entry is held");
+            let held = self.held.get_mut(id).expect("a waiting entry is held");
             let messages = std::mem::take(&mut held.waiting).into_keys();
             if self.rules.is_persistent && !held.accepted.is_empty() {
                 let quarantined = &mut self.failures.history(held.entry.position()).quarantined;
@@ -207,7 +207,7 @@ impl Queue {
     }
 
     fn chunk_pause_reason(&self) -> Option<String> {
-        let Position { ledger, entry } = self.held.get(&self.open_messages.overdue()?)?.entry.position();
+        let Position { ledger, entry } = self.held.get(self.open_messages.overdue()?)?.entry.position();
         let cause = match self.shortage {
             Shortage::Total => "limits.total-pending-deliveries leaves no room for the rest of",
             _ if self.is_ordered() => "waiting up to a minute for the rest of",

@@ -123,6 +123,9 @@ impl Received {
 
     /// Returns the messages that are not acknowledged.
     pub(crate) fn unacked(&self) -> Indexes {
+        if self.command.ack_set.is_empty() {
+            return Indexes::All;
+        }
         // The count comes from a producer, so do not iterate up to it.
         let covered = u32::try_from(self.command.ack_set.len() * 64).unwrap_or(u32::MAX);
         match ack_set::unacked(&self.command.ack_set, self.messages.min(covered)) {

@@ -85,8 +85,8 @@ impl Queue {
     fn drop_entries(&mut self, is_dropped: impl Fn(Position, bool) -> bool) {
         let dropped =
             self.held.iter().filter(|(_, held)| is_dropped(held.entry.position(), held.entry.is_chunk()));
-        for id in dropped.map(|(id, _)| *id).collect::<Vec<_>>() {
-            let Some(held) = self.held.get_mut(&id) else { continue };
+        for id in dropped.map(|(id, _)| id).collect::<Vec<_>>() {
+            let Some(held) = self.held.get_mut(id) else { continue };
             // Otherwise a consumer that often asks for redeliveries would never get past a failing message.
             if !held.waiting.is_empty() {
                 self.failures.history(held.entry.position()).waiting = std::mem::take(&mut held.waiting);

@@ -146,13 +146,13 @@ fn rules(dispatch: Dispatch) -> Rules {
 
 /// Asserts that the queue's indexes agree with the stages of its entries, so that none can be forgotten.
 fn check_indexes(queue: &Queue) {
-    let timers = queue.held.iter().filter_map(|(id, held)| Some((held.stage.due()?, *id)));
+    let timers = queue.held.iter().filter_map(|(id, held)| Some((held.stage.due()?, id)));
     assert_eq!(queue.timers, BTreeSet::from_iter(timers));
-    for (id, held) in &queue.held {
-        let evaluations = queue.fresh.iter().chain(&queue.evaluating).filter(|other| *other == id).count();
+    for (id, held) in queue.held.iter() {
+        let evaluations = queue.fresh.iter().chain(&queue.evaluating).filter(|other| **other == id).count();
         assert_eq!(evaluations, usize::from(held.stage == Stage::Evaluation), "{held:?}");
-        assert_eq!(queue.waiting.contains(id), !held.waiting.is_empty(), "{held:?}");
-        let follows = queue.held.values().any(|first| first.chunks.contains(id));
+        assert_eq!(queue.waiting.contains(&id), !held.waiting.is_empty(), "{held:?}");
+        let follows = queue.held.values().any(|first| first.chunks.contains(&id));
         assert_eq!(follows, held.stage == Stage::FirstChunk, "{held:?}");
     }
 }

@@ -232,7 +232,8 @@ fn property_fast_path(bytes: &[u8]) -> Option<(Range<usize>, Range<usize>)> {
 }
 
 fn name_bit(name: &[u8]) -> u128 {
-    let [first, last] = [name.first(), name.last()].map(|byte| usize::from(*byte.unwrap_or(&0)));
+    let first = usize::from(*name.first().unwrap_or(&0));
+    let last = usize::from(*name.last().unwrap_or(&0));
     1 << ((name.len() ^ first << 1 ^ last << 3) % 128)
 }
 

@@ -710,3 +710,22 @@ fn fuzz_edited_entries_have_the_new_content() {
         },
     );
 }
+
+#[test]
+fn fuzz_partial_reads_agree_with_a_full_parse() {
+    let metadata =
+        MessageMetadata { schema_version: Some(vec![0, 0, 0, 0, 0, 0, 1, 2].into()), ..Default::default() };
+    let versioned = build::frame(&prost::Message::encode_to_vec(&metadata), b"");
+    assert_eq!(Origin::read(&versioned).unwrap().schema_version, Some(258));
+    weir_fuzz::fuzz(&[SINGLE.into(), BATCH.into(), versioned.to_vec()], |bytes, _| {
+        let partial = (Origin::read(bytes), declared_messages(bytes));
+        let Ok(entry) = Entry::parse(&Bytes::copy_from_slice(bytes)) else { return };
+        let origin = Origin {
+            producer_name: entry.producer_name().as_bytes(),
+            sequence_id: entry.sequence_id(),
+            publish_time: entry.publish_time(),
+            schema_version: entry.schema_version(),
+        };
+        assert_eq!(partial, (Some(origin), Some(entry.messages())));
+    });
+}
