@@ -31,9 +31,11 @@ build: ## build target/debug/weir as the tests use it: unoptimised, with asserti
 # The crates of weir that the rule in Cargo.toml optimises. `weir` itself has the allocator.
 MESSAGE_PATH := weir $(addprefix weir-,broker filter inspect listing net pipeline plugin-api pulsar pulsar-common \
 	pulsar-gateway rocketmq runtime store table types wire)
+# Without LTO, nothing generic is inlined across codegen units.
+INNER_LOOPS := cel filter inspect pipeline pulsar-common pulsar-gateway schema types wire
 # A profile of its own would have its own directory, and could not share the dependencies.
 OPTIMIZED := $(addprefix --config profile.dev.,debug-assertions=false overflow-checks=false incremental=false \
-	$(MESSAGE_PATH:%=package.%.opt-level=2))
+	$(MESSAGE_PATH:%=package.%.opt-level=2) $(INNER_LOOPS:%=package.weir-%.codegen-units=1))
 
 # Only the results go to another directory, so that they do not replace the binary of the tests.
 .PHONY: optimized
@@ -461,7 +463,7 @@ go-orders:
 	cd tests/pulsar/go && CGO_ENABLED=0 go build -buildvcs=false -o $(abspath $(TARGET)/pulsar/go-orders) ./orders
 
 .PHONY: bench-replay
-bench-replay: guest-components python haproxy go-orders $(if $(WEIR_BIN),,release) ## measure the gateway's own cost of a message (ARGS="--only REGEX --previous BINARY" [WEIR_BIN=…])
+bench-replay: guest-components python haproxy pulsar-broker go-orders $(if $(WEIR_BIN),,release) ## measure the gateway's own cost of a message (ARGS="--only REGEX --previous BINARY --pulsar" [WEIR_BIN=…])
 	PYTHONPATH=tests/python:tests/benches $(TARGET)/python/bin/python -B -m scale.message_cost --weir $(or $(WEIR_BIN),$(TARGET)/release/weir) $(ARGS)
 
 .PHONY: bench-gateway
