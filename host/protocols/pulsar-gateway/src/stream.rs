@@ -66,7 +66,7 @@ impl Inbound {
         self.decoder.set_limits(limits);
     }
 
-    /// Returns the declared size of the incomplete frame that is being held back, or 0.
+    /// Returns the declared size of the incomplete frame that is being held back for decoding, or 0.
     pub(super) fn collecting(&self) -> usize {
         self.collecting
     }

@@ -518,9 +518,9 @@ impl Filtered {
         let consumer_id = self.evaluator.consumer.0;
         let mut output = self.queue.output(now);
         output.rejected.append(&mut self.acks.take_rejections());
-        while !output.rejected.is_empty() {
-            let rest = output.rejected.split_off(output.rejected.len().min(MAX_IDS));
-            to_broker.send(individual(consumer_id, std::mem::replace(&mut output.rejected, rest)));
+        let mut rejected = output.rejected.into_iter();
+        while !rejected.as_slice().is_empty() {
+            to_broker.send(individual(consumer_id, rejected.by_ref().take(MAX_IDS).collect()));
         }
         for returned in output.returned.chunks(MAX_IDS).chain(output.rewinds.then_some(&[][..])) {
             to_broker.send(self.redelivery(returned));

@@ -22,6 +22,7 @@ impl<T> Arrivals<T> {
         // An old value must not keep the slots of all later ones.
         if self.slots.len() > 2 * self.len {
             self.slots.retain(|(_, value)| value.is_some());
+            self.slots.shrink_to(2 * self.len);
         }
         let id = self.next_id;
         self.slots.push_back((id, Some(Box::new(value))));
