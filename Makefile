@@ -31,7 +31,7 @@ build: ## build target/debug/weir as the tests use it: unoptimised, with asserti
 # The crates of weir that the rule in Cargo.toml optimises. `weir` itself has the allocator.
 MESSAGE_PATH := weir $(addprefix weir-,broker filter inspect listing net pipeline plugin-api pulsar pulsar-common \
 	pulsar-gateway rocketmq runtime store table types wire)
-# Without LTO, nothing generic is inlined across codegen units.
+# Without LTO, only functions marked `inline` are reliably inlined across codegen units.
 INNER_LOOPS := cel filter inspect pipeline pulsar-common pulsar-gateway schema types wire
 # A profile of its own would have its own directory, and could not share the dependencies.
 OPTIMIZED := $(addprefix --config profile.dev.,debug-assertions=false overflow-checks=false incremental=false \

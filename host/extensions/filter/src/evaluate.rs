@@ -75,7 +75,7 @@ impl Default for Worker {
 
 impl Worker {
     /// Returns a worker for a program that has the messages itself. It also tells why a required step failed. It evaluates
-    /// messages even while a circuit breaker is [open](Pinned::open_circuit), because no broker searches for good ones.
+    /// messages even while a circuit breaker is [open](Pinned::open_circuit), so that the first verdict closes it.
     pub fn for_library() -> Self {
         let mut worker = Self { on_open_circuit: OnOpenCircuit::Evaluate, ..Self::default() };
         worker.caller.reveals_reasons = true;
