@@ -59,11 +59,20 @@ fn create_topic(broker: &Standalone, namespace: &str, name: &str) -> String {
     format!("persistent://public/{namespace}/{name}")
 }
 
-/// Returns the seconds in which a consumer at `address` scans a new backlog of which a tenth passes.
-fn scan(broker: &Standalone, address: SocketAddr, namespace: &str, round: usize) -> f64 {
+/// The seconds in which a consumer scans a new backlog of which a tenth passes.
+struct Scan {
+    time: f64,
+    /// Of the server that the consumer connected to.
+    cpu: f64,
+    broker_cpu: f64,
+}
+
+fn scan(broker: &Standalone, (address, pid): (SocketAddr, u32), namespace: &str, round: usize) -> Scan {
     let topic = create_topic(broker, namespace, &format!("scan-{round}"));
     client("publish", broker.pulsar, &topic, MESSAGES, &[]);
-    client("consume", address, &topic, MESSAGES / 10, &["s"])
+    let (cpu, broker_cpu) = (process::cpu(pid), process::cpu(broker.pid));
+    let time = client("consume", address, &topic, MESSAGES / 10, &["s"]);
+    Scan { time, cpu: process::cpu(pid) - cpu, broker_cpu: process::cpu(broker.pid) - broker_cpu }
 }
 
 /// Prints the median and the range of `values`, and returns whether the median meets the target.
@@ -115,10 +124,8 @@ fn measure() -> bool {
     let round = |round| {
         let [direct, proxy, gateway] =
             [0, 1, 2].map(|route| unfiltered(&broker, routes[route], &format!("t-{round}-{route}")));
-        let scans = [
-            scan(&broker, broker.pulsar, "in-broker", round),
-            scan(&broker, weir.pulsar, "in-gateway", round),
-        ];
+        let scans =
+            [scan(&broker, routes[0], "in-broker", round), scan(&broker, routes[2], "in-gateway", round)];
         (direct, proxy, gateway, scans)
     };
     let rounds: Vec<_> = (0..=ROUNDS).map(round).collect();
@@ -135,6 +142,7 @@ fn measure() -> bool {
         weir.resident() as f64 / f64::from(1 << 20)
     });
     let thousands = |seconds: f64| f64::from(MESSAGES) / seconds / 1000.0;
+    let each = |seconds: f64| seconds * 1e6 / f64::from(MESSAGES);
     let results = [
         report("publish, thousands per second", rounds().map(|round| thousands(round.2.publish)), ..),
         report(
@@ -154,12 +162,19 @@ fn measure() -> bool {
             rounds().map(|round| (round.2.latency - round.0.latency) * 1e3),
             ..=0.3,
         ),
-        report("filtered scan, thousands per second", rounds().map(|round| thousands(round.3[1])), ..),
+        report("filtered scan, thousands per second", rounds().map(|round| thousands(round.3[1].time)), ..),
         report(
             "filtered scan, rate relative to the broker's entry filter",
-            rounds().map(|round| round.3[0] / round.3[1]),
+            rounds().map(|round| round.3[0].time / round.3[1].time),
             0.9..,
         ),
+        report(
+            "filtered scan, the gateway's CPU microseconds",
+            rounds().map(|round| each(round.3[1].cpu)),
+            ..,
+        ),
+        report("the broker's, behind the gateway", rounds().map(|round| each(round.3[1].broker_cpu)), ..),
+        report("the broker's, with its entry filter", rounds().map(|round| each(round.3[0].broker_cpu)), ..),
         report("resident MiB with 1,000 connections", [few].into_iter(), ..=100.0),
         report(
             &format!("resident MiB with {most} connections"),
