@@ -132,11 +132,12 @@ impl Inbound {
         }
     }
 
-    /// Removes that frame, and returns its entry.
+    /// Removes that frame, and returns a copy of its entry.
     #[inline]
     pub(super) fn take_entry(&mut self, lengths: Lengths) -> Bytes {
-        self.buffer.advance(lengths.header);
-        self.buffer.split_to(lengths.frame - lengths.header).freeze()
+        let entry = Bytes::copy_from_slice(&self.buffer[lengths.header..lengths.frame]);
+        self.buffer.advance(lengths.frame);
+        entry
     }
 
     /// Relays the next `len` bytes, which end at a frame boundary, as far as they have arrived.
@@ -225,7 +226,8 @@ impl Outbound {
 
     fn relay(&mut self, bytes: Bytes, ends_inside_frame: bool) {
         self.queue_own();
-        self.push(bytes);
+        // A slice retains its whole read buffer, which a large entry may have grown. While the peer is slow, copy it.
+        self.push(if self.queue.len() > 4 { Bytes::copy_from_slice(&bytes) } else { bytes });
         self.is_inside_frame = ends_inside_frame;
     }
 
@@ -235,17 +237,14 @@ impl Outbound {
             self.push(own.freeze());
         }
         while let Some(frame) = self.guarded.pop_if(|_| !self.is_inside_frame) {
-            self.queued_bytes += frame.len();
-            self.queue.push_back(frame);
+            self.push(frame);
         }
     }
 
     fn push(&mut self, bytes: Bytes) {
-        // A slice retains its whole read buffer. While the peer is slow, copy small ones instead.
-        let is_wasteful = self.queue.len() > 4 && bytes.len() < READ_BYTES / 4;
         if !bytes.is_empty() {
             self.queued_bytes += bytes.len();
-            self.queue.push_back(if is_wasteful { Bytes::copy_from_slice(&bytes) } else { bytes });
+            self.queue.push_back(bytes);
         }
     }
 }
@@ -298,6 +297,32 @@ mod tests {
             assert_eq!(others, frames(&input), "pieces of {piece}");
             assert_eq!(pings.len(), input.len().div_ceil(piece));
         }
+    }
+
+    #[test]
+    fn an_entry_does_not_retain_its_read_buffer() {
+        let mut inbound = Inbound::new(BROKER_LIMITS);
+        let entries = [vec![1; 3 << 20], vec![2; 7]];
+        for entry in &entries {
+            frame::encode_with_payload(&CommandMessage::default().into(), entry, &mut inbound.buffer);
+        }
+        let buffer = inbound.buffer.as_ptr_range();
+        for expected in entries {
+            let (_, lengths) = inbound.complete_frame().unwrap().unwrap();
+            let entry = inbound.take_entry(lengths);
+            assert!(entry == expected && !buffer.contains(&entry.as_ptr()));
+        }
+        assert!(inbound.buffer.is_empty());
+    }
+
+    #[test]
+    fn a_slow_peer_retains_few_read_buffers() {
+        let mut outbound = Outbound::default();
+        let buffers: Vec<_> = (0..16).map(|_| Bytes::from(vec![0; 4 * READ_BYTES])).collect();
+        for buffer in &buffers {
+            outbound.relay(buffer.slice(..READ_BYTES), false);
+        }
+        assert_eq!(buffers.iter().filter(|buffer| !buffer.is_unique()).count(), 5);
     }
 
     #[tokio::test]

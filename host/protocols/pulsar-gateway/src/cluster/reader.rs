@@ -119,7 +119,7 @@ impl Reader {
         loop {
             let (command, bytes) = self.connection.message().await?;
             if command.consumer_id == consumer_id {
-                let entry = Received::new(command, bytes);
+                let entry = Received::new(command, &bytes);
                 self.used = self.used.saturating_add(entry.charged());
                 return Ok(entry);
             }

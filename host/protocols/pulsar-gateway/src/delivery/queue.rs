@@ -204,7 +204,7 @@ impl Queue {
     }
 
     /// Adds an entry from the broker.
-    pub(crate) fn receive(&mut self, mut entry: Received, chunk: Option<Chunk>, form: Form, now: Instant) {
+    pub(crate) fn receive(&mut self, entry: Received, chunk: Option<Chunk>, form: Form, now: Instant) {
         let position = entry.position();
         self.permits.received(entry.charged(), entry.memory());
         if !self.is_current(position, now) {
@@ -230,9 +230,6 @@ impl Queue {
         // An entry can come twice if it was on its way when the client asked for a redelivery.
         if self.has_discarded || (!self.is_ordered() && chunk.is_none() && self.waiting.iter().any(is_same)) {
             return;
-        }
-        if self.is_waiting() {
-            entry.detach();
         }
         let id = self.hold(Held::new(entry, form));
         let Some(chunk) = chunk else { return self.fresh.push_back(id) };
@@ -571,9 +568,7 @@ impl Queue {
                 delay = Duration::ZERO;
             }
         }
-        if self.waiting.insert(id) {
-            held.entry.detach();
-        }
+        self.waiting.insert(id);
         // Other entries take its place. Even where they cannot overtake, they show whether the filters work.
         for id in std::iter::once(id).chain(held.chunks.clone()) {
             let held = self.held.get_mut(id).expect("the chunks of a held entry are held");

@@ -65,7 +65,7 @@ pub(crate) async fn find(
         }
         let (mut witness, mut incomplete, mut next, mut deadline) = (None, HashMap::new(), start, None);
         while next <= last && deadline.is_none_or(|deadline| Instant::now() < deadline) {
-            let mut entry = match (&mut reader, held.next()) {
+            let entry = match (&mut reader, held.next()) {
                 (Some(reader), _) => reader.next().await?,
                 (None, Some(entry)) => entry,
                 (None, None) => break,
@@ -73,7 +73,6 @@ pub(crate) async fn find(
             // The first entry can take a second: brokers delay a new Failover consumer, and ledgers may be offloaded.
             deadline.get_or_insert_with(|| Instant::now() + TIME_SLICE);
             next = position::next(entry.position());
-            entry.detach();
             let candidate = match gateway.decoder.delivery_metadata(&entry.bytes).chunk {
                 None => Witness { entry, chunks: FollowingChunks::None },
                 Some(chunk) => {

@@ -2,7 +2,6 @@
 
 use std::time::Instant;
 
-use bytes::Bytes;
 use tracing::debug;
 use weir_pulsar_common::{ClientKind, ConnectionError};
 use weir_state::Mark;
@@ -75,7 +74,7 @@ impl Relay {
         }
     }
 
-    pub(super) fn message(&mut self, command: CommandMessage, entry: Bytes, bytes: &[u8]) {
+    pub(super) fn message(&mut self, command: CommandMessage, entry: &[u8], bytes: &[u8]) {
         let (id, entry) = (command.consumer_id, Received::new(command, entry));
         // An entry for a closed consumer must not pass unfiltered. The broker delivers it again.
         if let Some(filtered) = self.filtered(id) {

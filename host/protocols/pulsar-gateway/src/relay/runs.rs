@@ -81,7 +81,7 @@ impl Relay {
             };
             match (inbound.next(&mut self.to_client, route)?, filtered) {
                 (Some((Frame::Payload(Command::Message(command), entry), bytes)), _) => {
-                    self.message(command, entry, &bytes);
+                    self.message(command, &entry, &bytes);
                 }
                 (Some((Frame::Simple(command), bytes)), _) => self.broker_command(command, &bytes),
                 (Some((_, bytes)), _) => self.to_client.forward(&bytes),

@@ -21,6 +21,7 @@ const OVERHEAD_BYTES: usize = 384;
 #[derive(Clone, Debug)]
 pub(crate) struct Received {
     pub(crate) command: CommandMessage,
+    /// A copy. A slice would retain its whole read buffer, which the memory limits do not count.
     pub(crate) bytes: Bytes,
     /// The number of messages that the entry declares.
     pub(crate) messages: u32,
@@ -109,7 +110,8 @@ impl Waiting {
 }
 
 impl Received {
-    pub(crate) fn new(command: CommandMessage, bytes: Bytes) -> Self {
+    pub(crate) fn new(command: CommandMessage, bytes: &[u8]) -> Self {
+        let bytes = Bytes::copy_from_slice(bytes);
         Self { command, messages: entry::declared_messages(&bytes).unwrap_or(1), bytes }
     }
 
@@ -150,11 +152,6 @@ impl Received {
 
     pub(super) fn memory(&self) -> usize {
         self.bytes.len() + OVERHEAD_BYTES
-    }
-
-    /// Copies the bytes, so that an entry that stays for long does not retain the buffer that it arrived in.
-    pub(crate) fn detach(&mut self) {
-        self.bytes = Bytes::copy_from_slice(&self.bytes);
     }
 
     /// Returns the id that acknowledges the messages which the broker offered. The others may be acknowledged only

@@ -123,7 +123,7 @@ fn at(entry: usize) -> Position {
     Position { ledger: 1, entry: entry as u64 }
 }
 
-fn received(entry: usize, bytes: Bytes, ack_set: Vec<i64>) -> Received {
+fn received(entry: usize, bytes: &[u8], ack_set: Vec<i64>) -> Received {
     Received::new(
         CommandMessage { message_id: whole(at(entry)), ack_set, ..CommandMessage::default() },
         bytes,
@@ -170,12 +170,12 @@ fn delivered(queue: &mut Queue) -> Vec<u64> {
 
 fn receive(queue: &mut Queue, entries: impl IntoIterator<Item = usize>, now: Instant) {
     for entry in entries {
-        queue.receive(received(entry, batch(&[Fate::Accept]), Vec::new()), None, REWRITTEN, now);
+        queue.receive(received(entry, &batch(&[Fate::Accept]), Vec::new()), None, REWRITTEN, now);
     }
 }
 
 fn receive_unreadable(queue: &mut Queue, entry: usize, now: Instant) {
-    queue.receive(received(entry, Bytes::from_static(b"corrupt"), Vec::new()), None, REWRITTEN, now);
+    queue.receive(received(entry, b"corrupt", Vec::new()), None, REWRITTEN, now);
 }
 
 fn evaluate(queue: &mut Queue, now: Instant) {
@@ -198,7 +198,7 @@ fn receive_chunk(queue: &mut Queue, index: i32, fate: Fate, now: Instant) {
         b"x",
     );
     let chunk = PulsarEntryDecoder::new(100).delivery_metadata(&bytes).chunk;
-    queue.receive(received(index as usize, bytes, Vec::new()), chunk, REWRITTEN, now);
+    queue.receive(received(index as usize, &bytes, Vec::new()), chunk, REWRITTEN, now);
 }
 
 #[test]
@@ -299,7 +299,7 @@ fn nothing_behind_a_stop_is_decided_until_it_ends() {
         receive(&mut queue, [0], now);
         receive_unreadable(&mut queue, 1, now);
         for entry in 2..4 {
-            queue.receive(received(entry, batch(&[Fate::Reject]), Vec::new()), None, REWRITTEN, now);
+            queue.receive(received(entry, &batch(&[Fate::Reject]), Vec::new()), None, REWRITTEN, now);
             evaluate(&mut queue, now);
             assert_eq!(queue.output(now).rejected, []);
         }
@@ -327,7 +327,7 @@ fn attempts_survive_a_redelivery() {
 fn rewind_inside_a_chunked_message_waits_for_the_running_evaluation() {
     let (mut queue, now) = (Queue::new(rules(Dispatch::Shared), 10), Instant::now());
     let first = Some(Chunk { message: 1, is_first: true, is_last: false });
-    let entry = || received(0, batch(&[Fate::Reject]), Vec::new());
+    let entry = || received(0, &batch(&[Fate::Reject]), Vec::new());
     queue.receive(entry(), first, REWRITTEN, now);
     let work = queue.work(now).unwrap();
     queue.receive(entry(), first, REWRITTEN, now);
@@ -353,7 +353,7 @@ fn only_a_single_consumer_reads_ahead_by_its_pass_rate() {
                 for _ in 0..permits {
                     sent += 1;
                     let fate = if sent % 100 == 0 { Fate::Accept } else { Fate::Reject };
-                    queue.receive(received(sent, batch(&[fate]), Vec::new()), None, REWRITTEN, now);
+                    queue.receive(received(sent, &batch(&[fate]), Vec::new()), None, REWRITTEN, now);
                 }
                 evaluate(&mut queue, now);
                 round_trips += 1;
@@ -375,7 +375,7 @@ fn entries_that_were_read_too_far_ahead_come_again_after_a_reconnect() {
     queue.grant(1);
     for entry in 0..100 {
         let fate = if entry < 10 { Fate::Reject } else { Fate::Accept };
-        queue.receive(received(entry, batch(&[fate]), Vec::new()), None, REWRITTEN, now);
+        queue.receive(received(entry, &batch(&[fate]), Vec::new()), None, REWRITTEN, now);
         evaluate(&mut queue, now);
         assert_eq!(delivered(&mut queue), Vec::from_iter((entry == 10).then_some(10)));
         queue.output(now);
@@ -391,7 +391,7 @@ fn entries_that_were_read_too_far_ahead_come_again_after_a_reconnect() {
 #[test]
 fn reading_ahead_asks_for_one_more_batch() {
     let (mut queue, now) = (Queue::new(rules(Dispatch::Single), 1), Instant::now());
-    queue.receive(received(0, batch(&[Fate::Reject; 50]), Vec::new()), None, REWRITTEN, now);
+    queue.receive(received(0, &batch(&[Fate::Reject; 50]), Vec::new()), None, REWRITTEN, now);
     evaluate(&mut queue, now);
     // The broker owes 49 permits, and reads one entry for each that is left.
     assert_eq!(queue.output(now).permits, 49 + 2);
@@ -400,7 +400,7 @@ fn reading_ahead_asks_for_one_more_batch() {
 #[test]
 fn early_evaluations_neither_use_attempts_nor_postpone_them() {
     let (mut queue, start) = (Queue::new(rules(Dispatch::Shared), 1), Instant::now());
-    queue.receive(received(0, batch(&[Fate::Never]), Vec::new()), None, REWRITTEN, start);
+    queue.receive(received(0, &batch(&[Fate::Never]), Vec::new()), None, REWRITTEN, start);
     let quarantined_at = (0..50).find(|tenths| {
         let now = start + Duration::from_millis(100) * *tenths;
         queue.retry_now(now);

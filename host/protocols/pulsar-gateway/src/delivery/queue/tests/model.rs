@@ -206,7 +206,7 @@ impl World {
         };
         self.last_entry = self.last_entry.max(Some(entry));
         let entry =
-            received(entry, batch(&self.fates[entry].iter().map(resolve).collect::<Vec<_>>()), ack_set);
+            received(entry, &batch(&self.fates[entry].iter().map(resolve).collect::<Vec<_>>()), ack_set);
         let form = self.acks.form(&entry);
         self.queue.receive(entry, None, form, self.now);
     }
@@ -227,7 +227,7 @@ impl World {
         let mut sent = Vec::new();
         self.queue.deliver(|delivery| {
             let (command, permits) = self.acks.deliver(delivery, self.now)?;
-            sent.push(Received::new(command, Bytes::clone(&delivery.bytes)));
+            sent.push(Received::new(command, &delivery.bytes));
             Some(permits)
         });
         check_indexes(&self.queue);
