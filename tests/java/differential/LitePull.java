@@ -1,4 +1,6 @@
 import com.alibaba.fastjson.JSONObject;
+import java.util.concurrent.locks.Lock;
+import java.util.concurrent.locks.ReentrantLock;
 import org.apache.rocketmq.client.consumer.DefaultLitePullConsumer;
 import org.apache.rocketmq.client.consumer.MessageSelector;
 import org.apache.rocketmq.client.exception.MQClientException;
@@ -9,6 +11,8 @@ import org.apache.rocketmq.common.consumer.ConsumeFromWhere;
 final class LitePull extends Member {
     private final DefaultLitePullConsumer consumer = new DefaultLitePullConsumer(group);
     private final Thread poller = new Thread(this::poll);
+    // The client holds an unfair monitor while it polls, so a seek from another thread could wait indefinitely.
+    private final Lock fairLock = new ReentrantLock(true);
     private volatile boolean isStopped;
 
     LitePull(JSONObject command) {
@@ -26,13 +30,23 @@ final class LitePull extends Member {
 
     private void poll() {
         while (!isStopped) {
-            consumer.poll(500).forEach(this::consume);
+            fairLock.lock();
+            try {
+                consumer.poll(500).forEach(this::consume);
+            } finally {
+                fairLock.unlock();
+            }
         }
     }
 
     void rewind() throws MQClientException {
-        for (var queue : consumer.fetchMessageQueues(topic)) {
-            consumer.seekToBegin(queue);
+        fairLock.lock();
+        try {
+            for (var queue : consumer.fetchMessageQueues(topic)) {
+                consumer.seekToBegin(queue);
+            }
+        } finally {
+            fairLock.unlock();
         }
     }
 
