@@ -39,9 +39,7 @@ def drivers(target):
     """Returns the command of each client's driver."""
     built = target / "pulsar/payloads"
     class_path = f"{built}/java:{built}/protobuf/classes:{built}/protobuf/*:{target}/pulsar/java-4.2.4/*"
-    java = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx256m", "-Dslf4j.internal.verbosity=ERROR"]
-    # The JVM's own warnings would be taken for rows on standard output.
-    java += ["-Xlog:disable", "-Xlog:all=warning:stderr"]
+    java = [*servers.JVM, "-Xmx256m", "-Dslf4j.internal.verbosity=ERROR"]
     return {
         "java": [*java, "-cp", class_path, "Payloads"],
         "go": [built / "go"],

@@ -24,6 +24,8 @@ WORKSPACE = pathlib.Path(__file__).resolve().parents[2]
 TIMEOUT_SECONDS = int(os.getenv("WEIR_TESTS_TIMEOUT", "150"))
 # Below the ephemeral range, so that no outgoing connection takes the port of a restarting server.
 PORTS = itertools.count(random.randrange(10_000, 19_000))
+# By default, a JVM prints its own warnings to standard output, where they would be taken for a driver's replies.
+JVM = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xlog:disable", "-Xlog:all=warning:stderr"]
 
 
 class StepError(Exception):

@@ -7,7 +7,7 @@ import subprocess
 import sys
 import threading
 
-from servers import TIMEOUT_SECONDS, WORKSPACE, StepError
+from servers import JVM, TIMEOUT_SECONDS, WORKSPACE, StepError
 
 
 @dataclasses.dataclass(frozen=True)
@@ -55,7 +55,7 @@ class Driver:
 
     def __init__(self, library, target, url):
         built = target / "pulsar" / library
-        java = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx512m", "-Dslf4j.internal.verbosity=ERROR"]
+        java = [*JVM, "-Xmx512m", "-Dslf4j.internal.verbosity=ERROR"]
         others = {"python": [sys.executable, WORKSPACE / "tests/python/stock.py"], "go": [built]}
         command = others.get(library, [*java, "-cp", f"{built}/classes:{built}/*", "Client"])
         self.process = subprocess.Popen([*command, url], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)

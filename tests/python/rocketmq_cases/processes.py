@@ -19,7 +19,7 @@ import time
 import traceback
 from concurrent.futures import ThreadPoolExecutor
 
-from servers import TIMEOUT_SECONDS, WORKSPACE, StepError, until
+from servers import JVM, TIMEOUT_SECONDS, WORKSPACE, StepError, until
 
 from .remoting import Broker, Remoting
 
@@ -30,7 +30,7 @@ BROKERS = ("broker-2", "broker-10")
 PORT_BLOCKS = range(2000, 6600, 20)
 # A server starts on one thread, which competes with hundreds.
 START_TIMEOUT_SECONDS = 4 * TIMEOUT_SECONDS
-JAVA = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xms128m", "-Xmx1g"]
+JAVA = [*JVM, "-Xms128m", "-Xmx1g"]
 JAVA += [f"--add-opens=java.base/{package}=ALL-UNNAMED" for package in ("java.nio", "sun.nio.ch", "jdk.internal.ref")]
 # SQL92 needs the first. The others only let a broker run on a small, busy machine.
 BROKER_SETTINGS = {

@@ -19,6 +19,7 @@ fn keys_and_tokens_of_pulsar_and_weir_are_interchangeable() {
         java.current_dir(secrets.path("")).args([
             "-XX:TieredStopAtLevel=1",
             "-XX:+UseSerialGC",
+            "-Xlog:disable",
             "-cp",
             class_path.trim(),
         ]);
