@@ -47,6 +47,22 @@ fn reader_finds_the_end_before_a_rejected_tail() {
 }
 
 #[test]
+fn failed_search_for_the_end_is_reported_and_hides_nothing() {
+    let gateway = Gateway::start("unknown-tail", LATE, &[]);
+    let ([mut go], topic) = (gateway.clients([Client::Go]), gateway.topic("t"));
+    gateway.bind_expression(&topic, "payload.n > 0", "withhold");
+    go.publish(&topic, "", &letters("A"));
+    go.run(&format!("read\tas=reader\ttopic={topic}"));
+    assert!(go.has_more("reader"));
+    let status = gateway.weir.get("/weir/v1/gateway");
+    let warning = status["subscriptions"][0]["warning"].as_str().unwrap_or_default();
+    assert!(warning.starts_with("cannot find the last accepted message ("), "{status}");
+
+    gateway.bind_expression(&topic, "true", "withhold");
+    assert_eq!(read_to_end(&mut go), "A");
+}
+
+#[test]
 fn seek_delivers_every_later_accepted_message_and_no_rejected_one() {
     let gateway = Gateway::start("seek", LATE, &[]);
     let clients = gateway.clients([JAVA, OLD_JAVA, Client::Python]);

@@ -23,7 +23,7 @@ use crate::cluster::reader::Reader;
 use crate::cluster::unavailable;
 
 /// Time after which the broker's answer is used, which never hides a message. Clients wait 30 seconds.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Each window reaches this many times further back than the one before.
 const GROWTH: u64 = 16;
@@ -81,8 +81,23 @@ impl Tail {
 }
 
 impl Search {
-    /// Finds the last deliverable message at or before `end`.
-    pub(crate) async fn run(self, end: Position) -> Result<Tail, RequestError> {
+    /// Finds the last deliverable message at or before `end`, or warns and returns `None`.
+    ///
+    /// The client then gets the broker's answer, because the Go client would take an error for the end of the topic.
+    pub(crate) async fn run(self, end: Position) -> Option<Tail> {
+        let cause = match tokio::time::timeout(TIMEOUT, self.find(end)).await {
+            Ok(Ok(tail)) => return Some(tail),
+            Ok(Err(error)) => error.text,
+            Err(_elapsed) => format!("the search took more than {} seconds", TIMEOUT.as_secs()),
+        };
+        self.evaluator.subscription.warn(&format!(
+            "cannot find the last accepted message ({cause}), so hasMessageAvailable can be true although a read \
+             will wait for a new message; read with a timeout"
+        ));
+        None
+    }
+
+    async fn find(&self, end: Position) -> Result<Tail, RequestError> {
         let Evaluator { gateway, subscription, reads_compacted, .. } = &*self.evaluator;
         let (topic, name) = (&subscription.topic, &subscription.name);
         let mut reader =

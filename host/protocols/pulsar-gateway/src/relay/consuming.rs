@@ -2,7 +2,6 @@
 
 use std::time::Instant;
 
-use tracing::debug;
 use weir_pulsar_common::{ClientKind, ConnectionError};
 use weir_state::Mark;
 use weir_wire::pulsar::command::{
@@ -11,9 +10,9 @@ use weir_wire::pulsar::command::{
 
 use super::{Event, Relay, Request};
 use crate::delivery::acks::{self, position};
+use crate::delivery::advice;
 use crate::delivery::filtered::{ConsumerEvent, Filtered};
 use crate::delivery::queue::Received;
-use crate::delivery::{advice, tail};
 
 /// The id of the gateway's own GET_LAST_MESSAGE_ID is this plus the consumer's serial number.
 const POSITIONS_REQUEST: u64 = 1 << 63;
@@ -123,11 +122,7 @@ impl Relay {
             return self.to_client.send(response);
         }
         self.answer(response.request_id, async move {
-            let found = tokio::time::timeout(tail::TIMEOUT, search.run(end)).await;
-            let found = found
-                .map_err(|_elapsed| "timed out".to_owned())
-                .and_then(|found| found.map_err(|error| error.text));
-            let tail = found.inspect_err(|error| debug!(error, "cannot find the last accepted message")).ok();
+            let tail = search.run(end).await;
             tail.inspect(|tail| tail.apply(&mut response));
             (response.into(), tail.map(|tail| (id, serial, ConsumerEvent::Tail(tail, generations))))
         });
