@@ -57,7 +57,8 @@ const python = (script, ...args) => start(setup.python, ["-B", `tests/python/${s
 /** Starts `tests/java/Client.java` with the last RocketMQ client that sends its class filter. */
 export function rocketmq(command, ...args) {
   const home = join(target, "java/5.1.0");
-  const options = ["-XX:TieredStopAtLevel=1", "-Xlog:disable", `-Duser.home=${home}`, "-cp", `${home}/classes:${home}/*`];
+  const options = ["-XX:TieredStopAtLevel=1", "-Xlog:disable", `-Duser.home=${home}`];
+  options.push("-cp", `${home}/classes:${home}/*`);
   return start("java", [...options, "Client", command, setup.rocketmq, ...args]);
 }
 
