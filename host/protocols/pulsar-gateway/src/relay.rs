@@ -8,10 +8,12 @@ mod watch;
 use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 use tracing::{info, warn};
 use weir_listing::Client;
 use weir_pulsar_common::{ClientKind, ConnectionError, RequestError};
@@ -41,6 +43,9 @@ use crate::stream::{Inbound, Outbound, Route};
 
 /// Maximum number of side connections for one client connection.
 const MAX_SIDE_CONNECTIONS: usize = 8;
+
+/// Time allowed for a job that answers a request, including its wait for a side connection. Clients wait 30 seconds.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// The request id of the gateway's own requests on a client's connection. Their responses are dropped.
 const OWN_REQUEST: u64 = NO_REQUEST - 1;
@@ -361,8 +366,10 @@ impl Relay {
                     return;
                 };
                 let (gateway, credentials) = (Arc::clone(&self.gateway), self.login.credentials.clone());
-                return self.answer(response.request_id, async move {
-                    (lookup::complete(&gateway.cluster, &credentials, *request, response).await.into(), None)
+                return self.answer(response.request_id, |deadline| async move {
+                    let lookup =
+                        lookup::complete(&gateway.cluster, &credentials, *request, response, deadline);
+                    (lookup.await.into(), None)
                 });
             }
             Command::GetTopicsOfNamespaceResponse(response) => {
@@ -417,11 +424,13 @@ impl Relay {
     }
 
     /// Runs a job that answers a request and may open a side connection.
-    fn answer(
-        &mut self,
-        request_id: u64,
-        job: impl Future<Output = (Command, Option<(u64, u64, ConsumerEvent)>)> + Send + 'static,
-    ) {
+    ///
+    /// The job must end by the deadline that it is given. Jobs start in order, so none waits beyond its own deadline.
+    fn answer<F>(&mut self, request_id: u64, job: impl FnOnce(Instant) -> F)
+    where
+        F: Future<Output = (Command, Option<(u64, u64, ConsumerEvent)>)> + Send + 'static,
+    {
+        let job = job(Instant::now() + ANSWER_TIMEOUT);
         let side_connections = Arc::clone(&self.side_connections);
         self.answering += 1;
         self.held_answers.insert(request_id);

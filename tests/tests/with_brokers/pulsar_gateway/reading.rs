@@ -60,6 +60,9 @@ fn failed_search_for_the_end_is_reported_and_hides_nothing() {
 
     gateway.bind_expression(&topic, "true", "withhold");
     assert_eq!(read_to_end(&mut go), "A");
+    let status = gateway.weir.get("/weir/v1/gateway");
+    assert_eq!(status["subscriptions"][0]["consumers"], 1, "{status}");
+    assert_eq!(status["subscriptions"][0]["warning"], Value::Null, "a later search has succeeded");
 }
 
 #[test]

@@ -1,7 +1,6 @@
 //! Topic lookups. Every answer sends the client back to the gateway, and names the broker that it must ask for.
 
-use std::time::Duration;
-
+use tokio::time::Instant;
 use weir_pulsar_common::RequestError;
 use weir_wire::pulsar::command::{CommandLookupTopic, CommandLookupTopicResponse, LookupType};
 
@@ -9,15 +8,13 @@ use super::credentials::Credentials;
 use super::side_connection::{follow_redirects, named_broker};
 use super::{Cluster, unavailable};
 
-/// Time allowed for the redirects of one lookup. Clients wait 30 seconds.
-const TIMEOUT: Duration = Duration::from_secs(25);
-
 /// Turns a broker's response into the one for the client.
 pub(crate) async fn complete(
     cluster: &Cluster,
     credentials: &Credentials,
     request: CommandLookupTopic,
     response: CommandLookupTopicResponse,
+    deadline: Instant,
 ) -> CommandLookupTopicResponse {
     let request_id = request.request_id;
     let follow = async {
@@ -28,7 +25,7 @@ pub(crate) async fn complete(
         }
         Ok::<_, RequestError>(response)
     };
-    match tokio::time::timeout(TIMEOUT, follow)
+    match tokio::time::timeout_at(deadline, follow)
         .await
         .unwrap_or_else(|_| Err(unavailable("the lookup timed out")))
     {

@@ -23,6 +23,11 @@ pub(crate) const SMALL_QUEUE: &str = "the filters reject most messages, and a Sh
 /// The subscription on which Flink's connector asks where a bounded job ends.
 const FLINK_STOP_SUBSCRIPTION: &str = "LatestMessageStopCursor";
 
+/// Combines warnings into the one text that a subscription's status has.
+pub(crate) fn join(warnings: impl IntoIterator<Item = String>) -> Option<String> {
+    warnings.into_iter().reduce(|all, next| format!("{all}. Also, {next}"))
+}
+
 /// Warns if an unfiltered subscription asks for the last message id on behalf of a filtered one.
 pub(crate) fn check_last_id_request(bindings: &Bindings, topic: &TopicName, subscription: &str) {
     if subscription != FLINK_STOP_SUBSCRIPTION {

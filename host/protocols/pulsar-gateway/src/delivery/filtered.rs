@@ -54,6 +54,8 @@ pub(crate) struct Filtered {
     /// The number of times that this consumer's filters may have changed.
     restarts: u64,
     tail: Option<Tail>,
+    /// Why the last search for the tail failed, if it did.
+    tail_warning: Option<String>,
     /// Absent while an evaluation has it.
     schedule: Option<Box<SubscriptionSchedule>>,
     /// Whether the schedule was busy after the last evaluation.
@@ -94,7 +96,7 @@ pub(crate) enum ConsumerEvent {
     Recorded(Mark),
     Timer,
     IndexAckSupport(bool),
-    Tail(Tail, (u64, u64)),
+    Tail(Result<Tail, String>, (u64, u64)),
     Witness(Result<Box<witness::Found>, SearchError>, u64),
 }
 
@@ -123,6 +125,7 @@ impl Filtered {
             revision: None,
             restarts: 0,
             tail: None,
+            tail_warning: None,
             surplus: Surplus::None,
             positions_due: None,
             last_entry: None,
@@ -233,9 +236,11 @@ impl Filtered {
                     self.evaluator.subscription.warn(&Warning::of_index_acks("off").to_string());
                 }
             }
-            ConsumerEvent::Tail(tail, generations) => {
+            ConsumerEvent::Tail(Ok(tail), generations) => {
                 self.tail = Some(tail).filter(|_| generations == self.generations);
+                self.tail_warning = None;
             }
+            ConsumerEvent::Tail(Err(warning), _) => self.tail_warning = Some(warning),
             ConsumerEvent::Witness(result, restarts) => {
                 self.running.witness = false;
                 match result {
@@ -536,12 +541,18 @@ impl Filtered {
         if self.queue.take_queue_advice() {
             self.evaluator.subscription.advise(advice::SMALL_QUEUE);
         }
-        let status =
-            ConsumerStatus { paused: self.queue.pause_reason(), withheld: self.queue.waiting_messages() };
+        let status = ConsumerStatus {
+            paused: self.queue.pause_reason(),
+            withheld: self.queue.waiting_messages(),
+            warning: self.tail_warning.clone(),
+        };
         if status != self.status {
             let subscription = &self.evaluator.subscription;
             if let (None, Some(reason)) = (&self.status.paused, &status.paused) {
                 info!(topic = %subscription.topic, subscription = &*subscription.name, reason, "delivery paused");
+            }
+            if let (None, Some(warning)) = (&self.status.warning, &status.warning) {
+                warn!(topic = %subscription.topic, subscription = &*subscription.name, "{warning}");
             }
             subscription.consumers.lock().insert(self.serial, status.clone());
             self.status = status;

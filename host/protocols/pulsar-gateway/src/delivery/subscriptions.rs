@@ -13,6 +13,8 @@ use weir_model::{GatewaySubscription, GatewaySubscriptionDetails};
 use weir_pipeline::{FilterStats, SubscriptionFilterStats};
 use weir_types::TopicName;
 
+use super::advice;
+
 /// Number of subscriptions at which those without consumers are forgotten.
 const MAX_IDLE_SUBSCRIPTIONS: usize = 10_000;
 
@@ -41,6 +43,8 @@ pub(crate) struct Subscription {
 pub(crate) struct ConsumerStatus {
     pub(crate) paused: Option<String>,
     pub(crate) withheld: usize,
+    /// Shown beside the subscription's own warning.
+    pub(crate) warning: Option<String>,
 }
 
 impl Subscriptions {
@@ -157,10 +161,11 @@ impl Subscription {
             paused: consumers.values().find_map(|status| status.paused.clone()),
             last_failure: stats.last_failure,
         };
+        let of_consumer = consumers.values().find_map(|status| status.warning.clone());
         GatewaySubscriptionDetails {
             summary,
             skipped: self.skipped.load(Ordering::Relaxed),
-            warning: self.warning.lock().clone(),
+            warning: advice::join(self.warning.lock().clone().into_iter().chain(of_consumer)),
         }
     }
 }

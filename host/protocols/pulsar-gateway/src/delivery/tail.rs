@@ -22,7 +22,7 @@ use crate::cluster::credentials::Credentials;
 use crate::cluster::reader::Reader;
 use crate::cluster::unavailable;
 
-/// Time after which the broker's answer is used, which never hides a message. Clients wait 30 seconds.
+/// Time for which one search may occupy a side connection.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Each window reaches this many times further back than the one before.
@@ -81,20 +81,21 @@ impl Tail {
 }
 
 impl Search {
-    /// Finds the last deliverable message at or before `end`, or warns and returns `None`.
-    ///
-    /// The client then gets the broker's answer, because the Go client would take an error for the end of the topic.
-    pub(crate) async fn run(self, end: Position) -> Option<Tail> {
-        let cause = match tokio::time::timeout(TIMEOUT, self.find(end)).await {
-            Ok(Ok(tail)) => return Some(tail),
+    /// Finds the last deliverable message at or before `end`. The error is a warning for the operator.
+    pub(crate) async fn run(self, end: Position, deadline: tokio::time::Instant) -> Result<Tail, String> {
+        let allowed = TIMEOUT.min(deadline.saturating_duration_since(tokio::time::Instant::now()));
+        let cause = match tokio::time::timeout(allowed, self.find(end)).await {
+            Ok(Ok(tail)) => return Ok(tail),
             Ok(Err(error)) => error.text,
-            Err(_elapsed) => format!("the search took more than {} seconds", TIMEOUT.as_secs()),
+            Err(_) if allowed < TIMEOUT => {
+                "the search waited too long behind the client's other requests".into()
+            }
+            Err(_) => format!("the search took more than {} seconds", TIMEOUT.as_secs()),
         };
-        self.evaluator.subscription.warn(&format!(
+        Err(format!(
             "cannot find the last accepted message ({cause}), so hasMessageAvailable can be true although a read \
              will wait for a new message; read with a timeout"
-        ));
-        None
+        ))
     }
 
     async fn find(&self, end: Position) -> Result<Tail, RequestError> {

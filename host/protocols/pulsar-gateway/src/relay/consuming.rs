@@ -121,10 +121,11 @@ impl Relay {
             known.apply(&mut response);
             return self.to_client.send(response);
         }
-        self.answer(response.request_id, async move {
-            let tail = search.run(end).await;
-            tail.inspect(|tail| tail.apply(&mut response));
-            (response.into(), tail.map(|tail| (id, serial, ConsumerEvent::Tail(tail, generations))))
+        self.answer(response.request_id, |deadline| async move {
+            // After a failure, the client gets the broker's answer, which never hides a message. The Go client would
+            // take an error for the end of the topic.
+            let result = search.run(end, deadline).await.inspect(|tail| tail.apply(&mut response));
+            (response.into(), Some((id, serial, ConsumerEvent::Tail(result, generations))))
         });
     }
 

@@ -1,8 +1,10 @@
+use std::time::Duration;
+
 use weir_filter::OnFailure;
 use weir_types::{Position, TopicName};
-use weir_wire::pulsar::command::{CommandFlow, SubType};
+use weir_wire::pulsar::command::{CommandFlow, CommandGetLastMessageId, SubType};
 
-use super::script::{BY_KEY, Script, TOPIC, ack, batch, receive, subscribe, target};
+use super::script::{BY_KEY, Script, TOPIC, ack, batch, receive, soon, subscribe, target};
 
 #[tokio::test]
 async fn binding_covers_a_connected_consumer_from_its_next_entry() {
@@ -85,4 +87,33 @@ async fn busy_consumer_learns_how_far_behind_it_is() {
     connection.assert_quiet().await;
     let schedule = script.gateway.workers.schedule_of(&TopicName::new(TOPIC).unwrap());
     assert!(schedule.continues_after(Position { ledger: 7, entry: 10_000 }));
+}
+
+#[tokio::test]
+async fn queued_searches_for_the_last_message_end_before_the_client_gives_up() {
+    let script = Script::new().await;
+    script.bind(BY_KEY, OnFailure::Withhold);
+    let mut connection = script.connect().await;
+    connection.subscribe(subscribe(SubType::Exclusive)).await;
+    script.gateway.subscriptions.all()[0].warn("earlier warning");
+    // The broker never answers on the searches' own connections.
+    let requests = 100..180;
+    for request_id in requests.clone() {
+        connection.client.send(CommandGetLastMessageId { consumer_id: 1, request_id }).await;
+        connection.assert_quiet().await;
+        connection.end_topic(7).await;
+    }
+    connection.assert_quiet().await;
+
+    tokio::time::pause();
+    tokio::time::advance(Duration::from_secs(26)).await;
+    tokio::time::resume();
+    soon(async {
+        for _ in requests {
+            assert_eq!(receive!(connection.client, GetLastMessageIdResponse).last_message_id.ledger_id, 7);
+        }
+    })
+    .await;
+    let warning = script.gateway.status().subscriptions.remove(0).warning.unwrap();
+    assert!(warning.starts_with("earlier warning. Also, cannot find the last accepted"), "{warning}");
 }

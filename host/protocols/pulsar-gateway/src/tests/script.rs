@@ -365,7 +365,7 @@ impl Script {
     }
 }
 
-async fn soon<T>(event: impl Future<Output = T>) -> T {
+pub(super) async fn soon<T>(event: impl Future<Output = T>) -> T {
     tokio::time::timeout(PATIENCE, event).await.expect("the gateway did nothing")
 }
 

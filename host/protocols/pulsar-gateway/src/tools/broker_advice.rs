@@ -20,7 +20,7 @@ use crate::cluster::broker_settings::{
 use crate::cluster::rest::Rest;
 use crate::cluster::side_connection::SideConnection;
 use crate::cluster::{index_acks, until};
-use crate::delivery::dead_letter;
+use crate::delivery::{advice, dead_letter};
 
 /// Time allowed for each round of requests. A binding takes two, and the command line waits for it.
 const ADVICE_TIMEOUT: Duration = Duration::from_millis(2500);
@@ -93,7 +93,7 @@ impl Gateway {
                 TopicName::new(&key.0).ok().and_then(|topic| dead_letter::warning(self, &topic, &key.1)),
             );
             all.extend(details.warning.take());
-            details.warning = (!all.is_empty()).then(|| all.join(". Also, "));
+            details.warning = advice::join(all);
         }
         status
     }
