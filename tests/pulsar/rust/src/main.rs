@@ -208,7 +208,9 @@ impl Client {
                 consumer
                     .with_topic_regex(Regex::new(pattern)?)
                     .with_lookup_namespace(namespace)
-                    .with_topic_refresh(Duration::from_secs(1))
+                    // A refresh abandons the previous one. If that was subscribing, its consumer stays at the
+                    // broker and blocks the subscription, so each needs time to finish on a busy machine.
+                    .with_topic_refresh(Duration::from_secs(10))
             }
             None => consumer.with_topic(&arguments["topic"]),
         };
