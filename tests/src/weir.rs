@@ -152,10 +152,14 @@ impl Weir {
     #[track_caller]
     #[must_use]
     pub fn wait_for_crash(mut self) -> Home {
-        wait::until("weir to crash", || {
-            self.child.try_wait().ok().flatten().ok_or_else(|| "it is running".to_owned())
-        });
+        self.wait_for_exit();
         self.home.take().expect("a running weir has a home")
+    }
+
+    /// Like [`wait_for_crash`](Self::wait_for_crash), but returns the exit status.
+    #[track_caller]
+    pub fn wait_for_exit(&mut self) -> ExitStatus {
+        wait::until("weir to exit", || self.child.try_wait().ok().flatten().ok_or("it is running"))
     }
 
     /// Returns the value of an unlabelled metric from `/metrics`.

@@ -9,3 +9,4 @@ mod network;
 pub(crate) mod openapi;
 mod options;
 mod ready;
+mod supervision;

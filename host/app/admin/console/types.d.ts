@@ -201,7 +201,7 @@ interface BindingChange {
 interface Rollback {
   since: number;
   rewinds: { topic: string; subscription: string; position: string; missing: string[] }[];
-  resets: { topic: string; group: string; to: number }[];
+  resets: { topic: string; group: string; to: number; command: string }[];
   unconfirmed: string | null;
   "may-reveal": boolean;
   warnings: string[];

@@ -12,6 +12,7 @@ use weir_oci::{Reference, docker_config_path};
 use weir_registry::{Inspection, MAX_SIGNATURE_BYTES, Options, Registry};
 use weir_runtime::Limits;
 use weir_server::config::MAX_ARTIFACT_SIZE;
+use weir_text::ShellCommand;
 use weir_units::ByteSize;
 
 use super::{Format, arguments, output};
@@ -98,7 +99,8 @@ pub(super) async fn push(file: &Path, reference: &str, format: Format) -> anyhow
     }
     let version = weir_model::build_label(&version, &sha256);
     output::line(&format!("pushed version {version} of {class} to {reference}"));
-    output::line(&format!("to sign it: cosign sign --key cosign.key {image}"));
+    let sign = ShellCommand::new("cosign sign").flags("--key cosign.key").arg(image);
+    output::line(&format!("to sign it: {sign}"));
     Ok(())
 }
 

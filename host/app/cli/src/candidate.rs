@@ -10,6 +10,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::Value;
 use weir_client::admin::ReplayOptions;
 use weir_client::admin::model::{Cost, Diff, Difference, Extension, build_label};
+use weir_text::ShellCommand;
 
 use super::config_argument::read_config;
 use super::extension::register::describe_build;
@@ -61,9 +62,10 @@ pub(super) fn list_note(extension: &Extension) -> Option<String> {
     let text = |key: &str| candidate.get(key).and_then(Value::as_str).unwrap_or("?");
     let (class, version, state) =
         (&extension.class, build_label(text("version"), text("sha256")), term(text("state")));
-    candidate.is_object().then(|| {
-        format!("{class}: candidate {version} in shadow mode, state {state} (weir extension diff {class})")
-    })
+    let diff = ShellCommand::new("weir extension diff").arg(class);
+    candidate
+        .is_object()
+        .then(|| format!("{class}: candidate {version} in shadow mode, state {state} ({diff})"))
 }
 
 pub(super) async fn promote(global: &GlobalOptions, class: &str, force: bool) -> anyhow::Result<()> {
@@ -72,8 +74,9 @@ pub(super) async fn promote(global: &GlobalOptions, class: &str, force: bool) ->
     let state = admin.candidate_diff(class).await.map(|diff| diff.state).unwrap_or_default();
     let registered = admin.promote_candidate(class, force).await?;
     if let Some(reason) = state.strip_prefix("stopped: ") {
+        let rollback = ShellCommand::new("weir extension rollback").arg(class);
         output::note(&format!(
-            "warning: shadow mode had stopped it, because {reason}; weir extension rollback {class} undoes the promotion"
+            "warning: shadow mode had stopped it, because {reason}; {rollback} undoes the promotion"
         ));
     }
     if global.output == Format::Json {

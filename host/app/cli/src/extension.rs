@@ -9,6 +9,7 @@ use clap::Subcommand;
 use serde_json::Value;
 use weir_client::admin::model::{self, build_label};
 use weir_registry::Inspection;
+use weir_text::ShellCommand;
 
 use super::candidate::Replay;
 use super::config_argument::read_config;
@@ -357,7 +358,6 @@ fn print_inspection(inspection: &Inspection) {
 }
 
 fn configuration_note(class: &str) -> String {
-    format!(
-        "{class} needs a configuration: run weir extension configure {class} '{{…}}', or give each binding its own"
-    )
+    let configure = ShellCommand::new("weir extension configure").arg(class).arg("{…}");
+    format!("{class} needs a configuration: run {configure}, or give each binding its own")
 }

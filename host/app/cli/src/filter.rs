@@ -11,12 +11,10 @@ use weir_client::admin::model::{
     Binding, BindingChange, BindingDetails, BindingPreview, Extension, Filter as FilterSpec, PreviewFailure,
     VerdictCounts,
 };
-use weir_text::nearest;
+use weir_text::{ShellCommand, nearest};
 
-pub(super) use self::describe::{
-    describe_audience, describe_filters, describe_scope, shell_option, shell_quote, unbind_hint,
-};
-use self::describe::{describe_id, print, selectors};
+pub(super) use self::describe::{describe_audience, describe_filters, describe_scope, unbind_hint};
+use self::describe::{describe_id, print, selectors, with_selectors};
 use super::config_argument::read_config;
 use super::output::{self, Table, confirm};
 use super::preview::{self, warn};
@@ -286,11 +284,10 @@ impl Bind {
             if change.outcome.is_empty() { String::new() } else { format!(" ({})", change.outcome) };
         confirm(global.output, &format!("{scope}: filtered by {}{outcome}", classes.join(", then ")))?;
         if let Some(before) = change.before.filter(|_| change.outcome == "replaced") {
-            let name =
-                details.required.as_ref().map(|name| format!(" --required {name}")).unwrap_or_default();
+            let rollback = with_selectors(ShellCommand::new("weir filter rollback"), &details);
             confirm(
                 global.output,
-                &format!("before: {}; weir filter rollback{name} restores that", describe_filters(&before)),
+                &format!("before: {}; {rollback} restores that", describe_filters(&before)),
             )?;
         }
         for other in &change.overrides {

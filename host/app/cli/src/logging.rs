@@ -1,9 +1,14 @@
 //! Logging to standard error. In both formats each event is exactly one line, regardless of its field values.
 
+mod sink;
+
+use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fmt;
 use std::io::{self, IsTerminal as _, Write};
+use std::panic::PanicHookInfo;
 
 use anyhow::anyhow;
+use parking_lot::Mutex;
 use tracing::field::{Field, Visit};
 use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::fmt::FormatFields;
@@ -11,20 +16,42 @@ use tracing_subscriber::fmt::format::Writer;
 use weir_server::config::{Log, LogFormat, log_filter};
 use weir_text::{escape, escape_json};
 
-/// Installs the global `tracing` subscriber.
+use self::sink::Sink;
+
+/// Installs the global `tracing` subscriber, and logs panics through it.
 ///
 /// # Errors
 /// Fails if `log.filter` is invalid.
 pub(super) fn init(log: &Log) -> anyhow::Result<()> {
     let filter = log_filter(&log.filter).map_err(|reason| anyhow!("log.filter {reason}"))?;
     let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(io::stderr().is_terminal());
-    match log.format {
-        LogFormat::Text => {
-            subscriber.with_target(false).fmt_fields(TextFields).with_writer(io::stderr).init();
-        }
-        LogFormat::Json => subscriber.json().with_writer(|| JsonWriter).init(),
+    // The subscriber would report its own errors with `eprintln!`, which panics if standard error fails.
+    let subscriber = subscriber.log_internal_errors(false);
+    let format = log.format;
+    let subscriber = subscriber.with_writer(move || EventWriter(format));
+    match format {
+        LogFormat::Text => subscriber.with_target(false).fmt_fields(TextFields).init(),
+        LogFormat::Json => subscriber.json().init(),
     }
+    std::panic::set_hook(Box::new(log_panic));
     Ok(())
+}
+
+/// Writes lines to standard output. That is often the log as well, so a failure loses only the text.
+pub(super) fn print(text: &str) {
+    Sink::new().write_line(io::stdout(), text.as_bytes());
+}
+
+/// Replaces the default hook, whose lines are neither escaped nor JSON, and which blocks while the log does.
+fn log_panic(panic: &PanicHookInfo<'_>) {
+    let backtrace = Backtrace::capture();
+    tracing::error!(
+        thread = std::thread::current().name(),
+        location = panic.location().map(tracing::field::display),
+        panic = panic.payload_as_str(),
+        backtrace = (backtrace.status() == BacktraceStatus::Captured).then(|| backtrace.to_string()),
+        "a thread panicked"
+    );
 }
 
 /// Writes the fields of events and spans as `message name=value …`, escaped.
@@ -64,17 +91,23 @@ impl Visit for FormattedFields {
     }
 }
 
-/// Writes escaped JSON lines to standard error. The subscriber writes each event in a single call.
-struct JsonWriter;
+/// Writes events to standard error, and never fails. The subscriber writes each event in a single call.
+struct EventWriter(LogFormat);
 
-impl Write for JsonWriter {
+impl Write for EventWriter {
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
-        io::stderr().write_all(escape_json(&String::from_utf8_lossy(event)).as_bytes())?;
+        static SINK: Mutex<Sink> = Mutex::new(Sink::new());
+        match self.0 {
+            LogFormat::Text => SINK.lock().write_line(io::stderr(), event),
+            LogFormat::Json => {
+                SINK.lock().write_line(io::stderr(), escape_json(&String::from_utf8_lossy(event)).as_bytes());
+            }
+        }
         Ok(event.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        io::stderr().flush()
+        Ok(())
     }
 }
 

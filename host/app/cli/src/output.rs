@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use unicode_width::UnicodeWidthStr as _;
 use weir_client::{AdminError, ServerError};
 use weir_server::config::ConfigError;
-use weir_text::{escape, escape_json};
+use weir_text::{ShellCommand, escape, escape_json};
 use weir_units::MAX_TIMESTAMP_MILLIS;
 
 use super::Format;
@@ -318,7 +318,8 @@ fn rejection_hint(path: &str, status: u16, reason: &str) -> Option<String> {
         (404, ["weir", "v1", "bindings"]) => Some("weir filter list shows the bindings".to_owned()),
         (404, ["admin", ..]) if is_missing_namespace(reason) => Some(NAMESPACE_HINT.to_owned()),
         (404, ["admin", "v2", _, tenant, namespace, ..]) => {
-            Some(format!("weir topic list {tenant}/{namespace} shows the topics"))
+            let list = ShellCommand::new("weir topic list").arg(format!("{tenant}/{namespace}"));
+            Some(format!("{list} shows the topics"))
         }
         _ => None,
     }

@@ -8,6 +8,7 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, ValueEnum};
 use serde_json::json;
 use weir_project::{BuildOptions, Kind, Language, Manifest};
+use weir_text::ShellCommand;
 
 use super::{GlobalOptions, env_var, output};
 
@@ -61,8 +62,12 @@ impl New {
             output::line(&format!("created the {} {class} in {source}", kind.name()));
             output::paragraph(&format!("Next, in {dir}:"));
             output::line("  weir build");
-            output::line(&format!("  weir try dist/{name}.wasm --input messages.jsonl"));
-            output::line(&format!("  weir extension register dist/{name}.wasm"));
+            let artifact = format!("dist/{name}.wasm");
+            output::line(&format!(
+                "  {}",
+                ShellCommand::new("weir try").arg(&artifact).flags("--input messages.jsonl")
+            ));
+            output::line(&format!("  {}", ShellCommand::new("weir extension register").arg(&artifact)));
         })
     }
 }

@@ -6,8 +6,8 @@ use clap::Args;
 use serde::Serialize;
 use weir_client::Admin;
 use weir_client::admin::model::{OffsetReset, Recovery, Rewind, Rollback};
+use weir_text::ShellCommand;
 
-use super::filter::{shell_option, shell_quote};
 use super::output::{self, Unfinished};
 use super::{Format, GlobalOptions, preview};
 
@@ -78,11 +78,7 @@ impl Recover {
 
     fn print_rest(self, recovery: &Recovery, outcomes: &[Outcome]) {
         for OffsetReset { topic, group, to, .. } in &recovery.resets {
-            output::line(&format!(
-                "  mqadmin resetOffsetByTime -t {} -g {} -s {to} -f false",
-                shell_quote(topic),
-                shell_quote(group)
-            ));
+            output::line(&format!("  {}", ShellCommand::reset_offset(topic, group, *to)));
             if *to == 0 {
                 output::line("    where its backlog began is unknown, so this repeats all stored messages");
             }
@@ -136,12 +132,10 @@ async fn attempt(admin: &Admin, rewind: &Rewind, may_run: bool) -> Outcome {
 
 fn print_rewind(rewind: &Rewind, outcome: &Outcome) {
     let Rewind { topic, subscription, missing, .. } = rewind;
-    let command = format!(
-        "weir subscription rewind {} {} --to {}",
-        shell_quote(topic),
-        shell_option("subscription", subscription),
-        position(rewind)
-    );
+    let command = ShellCommand::new("weir subscription rewind")
+        .arg(topic)
+        .option("--subscription", subscription)
+        .option("--to", position(rewind));
     output::line(&match outcome {
         _ if position(rewind).is_empty() => {
             format!("  subscription {subscription} of {topic} cannot be rewound")

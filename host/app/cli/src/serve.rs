@@ -6,6 +6,7 @@ use anyhow::Context as _;
 use clap::Args;
 use tracing::warn;
 use weir_server::config::{Sources, foreign_variables};
+use weir_server::serve::Ready;
 
 use super::config::ConfigArgs;
 
@@ -60,8 +61,8 @@ impl Serve {
             );
         }
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-        let serving =
-            weir_server::serve::run(config, origins, sources, |ready| super::output::write(&ready.banner));
+        let print_banner = |ready: Ready| super::logging::print(&ready.banner);
+        let serving = weir_server::serve::run(config, origins, sources, print_banner);
         let result = runtime.block_on(serving);
         // A thread blocked on the disk or in a native library must not keep the process alive.
         runtime.shutdown_background();

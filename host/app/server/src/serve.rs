@@ -23,6 +23,7 @@ pub mod shared_state;
 mod signals;
 mod startup_dirs;
 mod storage;
+mod supervision;
 pub mod validate_classes;
 
 #[cfg(test)]
@@ -34,7 +35,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use anyhow::{Context, anyhow};
+use anyhow::Context;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -51,10 +52,15 @@ use server::{Progress, PulsarMode, Server};
 use shared_state::once_loaded;
 use signals::Signals;
 use startup_dirs::StartupDir;
+use supervision::spawn_until;
+use weir_tasks::essential;
 
 /// Signals within this time of the first are duplicates, because a supervisor and a shell may both forward
 /// the same one. A later signal forces an immediate exit.
 const DUPLICATE_SIGNAL_WINDOW: Duration = Duration::from_secs(1);
+
+/// Longest drain after essential work has failed. The drain may need that work, and a restart recovers as after a crash.
+const FAILURE_DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A server that has started.
 pub struct Ready {
@@ -78,6 +84,8 @@ pub struct Ready {
 /// # Errors
 /// Fails if a component cannot be opened or an address cannot be bound. No token is generated in that case,
 /// and directories created by this startup are removed unless another process has put files in them.
+///
+/// Also fails, after a short drain, if [essential work](weir_tasks) ends while the server runs.
 pub async fn run(
     config: Config,
     origins: config::KeyOrigins,
@@ -122,7 +130,7 @@ pub async fn run(
     let gate = Arc::clone(&progress.gate);
     let serving =
         weir_admin::serve(admin_listeners, config.limits.clone(), Arc::clone(&gate), stop_admin.clone());
-    let mut admin_task = tokio::spawn(serving);
+    let admin_task = spawn_until(&stop_admin, "the admin listener", serving);
     info!(admin = %admin_endpoint.first(), "starting");
     config.exposure_warnings().iter().for_each(|warning| warn!("{warning}"));
     let opening = {
@@ -147,6 +155,10 @@ pub async fn run(
             info!(signal = name, "stopped before startup completed");
             progress.abandon().await;
             return Ok(());
+        }
+        failure = weir_tasks::failure() => {
+            progress.abandon().await;
+            return Err(failure.into());
         }
     };
 
@@ -175,7 +187,9 @@ pub async fn run(
         )
     });
     let (gateway, sampler) = gateway.transpose()?.unzip();
-    let gateway = gateway.map(|serving| tokio::spawn(once_loaded(state, &stop_clients, serving)));
+    let gateway = gateway.map(|serving| {
+        spawn_until(&stop_clients, "the RocketMQ listener", once_loaded(state, &stop_clients, serving))
+    });
     let mut rocketmq_service = None;
     let rocketmq_clients = match rocketmq_listeners {
         None => gateway,
@@ -183,16 +197,24 @@ pub async fn run(
             let service = rocketmq::service(&server, &config, &advertised, &listeners)?;
             rocketmq_service = Some(Arc::clone(&service));
             let serving = weir_rocketmq::server::serve(listeners, service, stop_clients.clone());
-            Some(tokio::spawn(once_loaded(state, &stop_clients, serving)))
+            Some(spawn_until(
+                &stop_clients,
+                "the RocketMQ listener",
+                once_loaded(state, &stop_clients, serving),
+            ))
         }
     };
     let (backend, clients) = match &server.pulsar {
         // The gateway refuses clients, with the reason, until the state is loaded.
         PulsarMode::Gateway(gateway) => {
             let verifying = Arc::clone(gateway).verify(pulsar_gateway::survey(&config, &server.security)?);
-            tokio::spawn(stop_clients.clone().run_until_cancelled_owned(verifying));
+            let verifying = stop_clients.clone().run_until_cancelled_owned(verifying);
+            tokio::spawn(essential("the check of the Pulsar cluster", verifying));
             let serving = Arc::clone(gateway).serve(pulsar_listeners, stop_clients.clone());
-            (PulsarBackend::gateway(Arc::clone(gateway)), tokio::spawn(serving))
+            (
+                PulsarBackend::gateway(Arc::clone(gateway)),
+                spawn_until(&stop_clients, "the Pulsar listener", serving),
+            )
         }
         PulsarMode::Embedded(broker) => {
             let service = Arc::new(Service {
@@ -209,7 +231,10 @@ pub async fn run(
                 Arc::clone(&server.listing),
                 config.storage.retention(),
             );
-            (backend, tokio::spawn(once_loaded(state, &stop_clients, serving)))
+            (
+                backend,
+                spawn_until(&stop_clients, "the Pulsar listener", once_loaded(state, &stop_clients, serving)),
+            )
         }
     };
     let admin_relay = match &server.pulsar {
@@ -251,7 +276,8 @@ pub async fn run(
         audit: server.audit.clone(),
         failing: Arc::clone(&admin.reload_failing),
     };
-    tokio::spawn(stop_clients.clone().run_until_cancelled_owned(reloader.run(hangup)));
+    let reloading = stop_clients.clone().run_until_cancelled_owned(reloader.run(hangup));
+    spawn_until(&stop_clients, "the handler of SIGHUP", reloading);
     weir_admin::open(&gate, Arc::clone(&admin));
     let banner = banner::render(&banner::BannerInfo {
         pulsar,
@@ -267,10 +293,13 @@ pub async fn run(
     });
     on_ready(Ready { banner, pulsar: pulsar.first(), admin: admin_endpoint.first(), rocketmq: name_server });
 
-    tokio::select! {
-        name = signals.next() => info!(signal = name, "stopping"),
-        ended = &mut admin_task => return Err(anyhow!("the admin listener stopped unexpectedly: {ended:?}")),
-    }
+    let (outcome, drain_timeout) = tokio::select! {
+        name = signals.next() => {
+            info!(signal = name, "stopping");
+            (Ok(()), config.limits.drain_timeout)
+        }
+        failure = weir_tasks::failure() => (Err(failure.into()), config.limits.drain_timeout.min(FAILURE_DRAIN_TIMEOUT)),
+    };
     let shutdown_started = Instant::now();
     admin.ready.store(false, Ordering::Relaxed);
     let drained = async {
@@ -294,12 +323,12 @@ pub async fn run(
         }
         stop_admin.cancel();
         // Abandoning slow admin requests loses no data.
-        if tokio::time::timeout(config.limits.drain_timeout / 4, admin_task).await.is_err() {
+        if tokio::time::timeout(drain_timeout / 4, admin_task).await.is_err() {
             info!("abandoned admin requests that were still in flight");
         }
     };
     tokio::select! {
-        () = tokio::time::sleep(config.limits.drain_timeout) => {
+        () = tokio::time::sleep(drain_timeout) => {
             warn!("shutdown timed out with work still in flight (limits.drain-timeout)");
         }
         _ended = drained => info!("stopped"),
@@ -307,7 +336,7 @@ pub async fn run(
             warn!(signal = name, "received a second signal; exiting immediately");
         }
     }
-    Ok(())
+    outcome
 }
 
 fn admin_options(config: &Config) -> weir_admin::Options {

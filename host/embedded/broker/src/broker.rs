@@ -29,6 +29,7 @@ use weir_inspect::Inspector;
 use weir_listing::Index;
 use weir_pipeline::EntryDecoder;
 use weir_store::{Paused, Store};
+use weir_tasks::essential;
 use weir_types::{NamespaceName, TopicName};
 
 use self::metadata::delete_unshared_schemas;
@@ -181,8 +182,10 @@ impl Broker {
             usage: Measurement::new(),
         });
         let (broker, interval) = (|| Arc::downgrade(&inner), options.retention.check);
-        tasks.spawn(unloaded_maintenance::run_maintenance(broker(), interval, stop.child_token()));
-        tasks.spawn(inactive_topics::check_periodically(broker(), stop.child_token()));
+        let maintaining = unloaded_maintenance::run_maintenance(broker(), interval, stop.child_token());
+        tasks.spawn(essential("the maintenance of unloaded topics", maintaining));
+        let checking = inactive_topics::check_periodically(broker(), stop.child_token());
+        tasks.spawn(essential("the check for inactive topics", checking));
         maintenance::start_maintenance(&inner);
         offload::start_offloading(&inner, closed);
         Ok(Arc::new(Self { inner }))

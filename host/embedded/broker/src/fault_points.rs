@@ -1,4 +1,4 @@
-//! Fault injection points, at which tests simulate a crash between two persisted states.
+//! Fault injection points, at which tests simulate a panic, or a crash between two persisted states.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FaultPoint {
@@ -8,6 +8,8 @@ pub(crate) enum FaultPoint {
     AfterRows,
     /// A seek has been written, but the rows of the messages that it reopened still exist.
     AfterSeek,
+    /// A dispatcher is about to read entries.
+    BeforeDispatch,
 }
 
 /// The hook that runs at each fault point. Production code sets none.

@@ -12,6 +12,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use weir_store::{EntryLog, Records};
+use weir_tasks::essential;
 
 use crate::catalogue::{PendingDeletion, complete_deletion};
 use crate::error::BrokerError;
@@ -43,7 +44,7 @@ impl TopicRemover {
         let remover = Self { queue, pending: Arc::default() };
         left_over.into_iter().for_each(|deletion| remover.add(deletion));
         let work = RemovalTask { records, log, stop, pending: Arc::clone(&remover.pending) };
-        tasks.spawn(work.run(receiver));
+        tasks.spawn(essential("the removal of deleted topics", work.run(receiver)));
         remover
     }
 

@@ -22,6 +22,7 @@ pub(crate) mod quarantine_state;
 pub(crate) mod required;
 mod snapshot;
 mod stats;
+mod supervision;
 pub(crate) mod task;
 pub(crate) mod types;
 
@@ -149,10 +150,7 @@ impl Subscription {
         if is_changed {
             subscription.dirty.notify_one();
         }
-        topic.context.tasks.spawn(dispatch::dispatch(Arc::clone(&subscription)));
-        if durable {
-            topic.context.tasks.spawn(cursor::run_writer(Arc::clone(&subscription)));
-        }
+        subscription.spawn_tasks();
         subscription
     }
 
@@ -165,6 +163,9 @@ impl Subscription {
         /// Each consumer costs a few hundred bytes plus its queue.
         const MAX_CONSUMERS: usize = 10_000;
         let mut state = self.state.lock();
+        if let Some(reason) = state.pause.failure() {
+            return Err(BrokerError::Closing(reason.to_owned()));
+        }
         self.close_outdated(&mut state);
         if self.durable != options.durable {
             let (existing, requested) =

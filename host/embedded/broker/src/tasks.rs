@@ -4,6 +4,7 @@ use std::sync::Weak;
 use std::time::{Duration, Instant};
 
 use tokio_util::sync::CancellationToken;
+use weir_tasks::essential;
 
 use crate::error::BrokerError;
 
@@ -23,18 +24,21 @@ pub(crate) async fn sleep_unless_stopped(duration: Duration, stop: &Cancellation
 /// Runs `work` on a blocking thread after each `interval`, until `stop` is cancelled or `owner` is dropped.
 /// `work` receives the time since its previous run began.
 pub(crate) async fn run_periodically<T: Send + Sync + 'static>(
-    task: &str,
+    task: &'static str,
     owner: Weak<T>,
     interval: Duration,
     stop: CancellationToken,
     work: fn(&T, Duration),
 ) {
-    let mut started = Instant::now();
-    while sleep_unless_stopped(interval, &stop).await {
-        let Some(owner) = owner.upgrade() else { return };
-        let elapsed = std::mem::replace(&mut started, Instant::now()).elapsed();
-        if tokio::task::spawn_blocking(move || work(&owner, elapsed)).await.is_err() {
-            tracing::error!("{task} panicked; will retry");
+    essential(task, async {
+        let mut started = Instant::now();
+        while sleep_unless_stopped(interval, &stop).await {
+            let Some(owner) = owner.upgrade() else { return };
+            let elapsed = std::mem::replace(&mut started, Instant::now()).elapsed();
+            if tokio::task::spawn_blocking(move || work(&owner, elapsed)).await.is_err() {
+                tracing::error!("{task} panicked; will retry");
+            }
         }
-    }
+    })
+    .await;
 }

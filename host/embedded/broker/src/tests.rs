@@ -27,5 +27,6 @@ mod restarts;
 mod schemas;
 mod shared_model;
 mod sharing;
+mod supervision;
 mod swapping;
 mod unloading;

@@ -7,6 +7,7 @@ use std::thread::{self, JoinHandle};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
+use weir_tasks::{contain, spawn_essential};
 use weir_types::Position;
 
 use crate::disk::{Disk, StoredTopics};
@@ -90,7 +91,7 @@ impl Log {
             assigner,
             tails: Tails::new(),
         };
-        let writer = thread::Builder::new().name("weir-store".to_owned()).spawn(|| writer.run())?;
+        let writer = spawn_essential("weir-store", || writer.run())?;
         let (objects, topic_id_lock) = (OnceLock::new(), Mutex::new(()));
         let writer = Some(writer);
         Ok(Self { disk, queue, deleted, floors, tiers, objects, rollover_policy, writer, topic_id_lock })
@@ -120,7 +121,10 @@ impl Log {
     ) -> Result<T, StoreError> {
         let (sender, receiver) = crossbeam_channel::bounded(1);
         // The receiver stays alive because the caller blocks on it below.
-        self.queue.run(Box::new(move |writer| drop(sender.send(work(writer)))));
+        self.queue.run(Box::new(move |writer| {
+            let done = contain("a change to a topic's ledgers", || work(writer));
+            drop(sender.send(done.unwrap_or_else(|panic| Err(std::io::Error::other(panic).into()))));
+        }));
         // The writer completes all queued work before it exits.
         receiver.recv().map_err(|_writer_gone| StoreError::Closed)?
     }

@@ -15,7 +15,6 @@ mod queue;
 mod syncer;
 
 use std::collections::{HashMap, HashSet};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -37,6 +36,7 @@ pub(crate) use bulk::BulkWriter;
 use queue::Work;
 pub(crate) use queue::{Append, MAX_PENDING_BYTES, MAX_PENDING_ENTRIES, WriteQueue};
 pub(crate) use syncer::Syncer;
+use weir_tasks::contain;
 
 /// Topics deleted since startup, so that a late append cannot recreate one. Uses eight bytes per deletion.
 pub(crate) type DeletedTopics = RwLock<HashSet<TopicId>>;
@@ -166,7 +166,5 @@ impl Writer {
 
 /// Runs an append callback. A panic in it is caught, so that the remaining callbacks still run.
 fn run_callback(done: AppendCallback, result: Result<Position, StoreError>) {
-    if catch_unwind(AssertUnwindSafe(|| done(result))).is_err() {
-        tracing::error!("an append callback panicked");
-    }
+    let _logged = contain("an append callback", || done(result));
 }

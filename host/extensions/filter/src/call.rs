@@ -18,7 +18,6 @@ pub(crate) use activity::CallActivity;
 use batch_size::BatchSizers;
 use instances::InstanceCache;
 use isolation::CallSequence;
-pub(crate) use isolation::panic_text;
 pub(crate) use row_result::{RowResult, all_failed, last_failure};
 
 /// Time slice of one subscription on a filter worker, per filter, unless the pool shortens it.

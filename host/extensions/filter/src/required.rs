@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use weir_text::ShellCommand;
 use weir_types::{ClassName, TopicName};
 
 use self::copies::Sources;
@@ -165,11 +166,14 @@ impl Policy {
         let owner = owner.map_or("clients without a role".to_owned(), |role| format!("the role {role:?}"));
         let (theirs, own) =
             if *is_exempt { ("applies to", "is exempt") } else { ("exempts", "is not exempt") };
+        let assign = ShellCommand::new("weir subscription assign")
+            .arg(topic.base())
+            .option("-s", subscription)
+            .option("--role", "ROLE");
         let reason = format!(
             "subscription {subscription} serves {owner}, and {} {theirs} that, but this consumer's role {own}; use \
-             another subscription, or have an admin run `weir subscription assign {} -s {subscription:?} --role ROLE`",
-            binding.id(),
-            topic.base()
+             another subscription, or have an admin run `{assign}`",
+            binding.id()
         );
         // Some clients show only the error's code.
         tracing::warn!(%topic, reason, "refused a consumer");

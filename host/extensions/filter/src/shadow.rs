@@ -37,8 +37,9 @@ pub use replay::ShadowReplay;
 use comparison::Comparison;
 use cpu_throttle::CpuThrottle;
 use evaluate::CandidateEvaluator;
+use weir_tasks::panic_text;
 
-use crate::call::{RowResult, panic_text};
+use crate::call::RowResult;
 use crate::rewrites::Rewrites;
 
 /// Maximum number of batches queued for one candidate.

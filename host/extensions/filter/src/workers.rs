@@ -31,7 +31,7 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use weir_types::TopicName;
 
-use crate::call::{TIME_SLICE, panic_text};
+use crate::call::TIME_SLICE;
 use crate::chain::{FilterHealth, Pinned};
 use crate::evaluate::Worker;
 use queue::Queue;
@@ -40,6 +40,7 @@ pub use scheduler::{SubscriptionSchedule, TopicSchedule};
 use shares::{Share, Shares, Standing};
 pub use watchdog_slot::{EvaluationHandle, HungCall};
 use watchdog_slot::{WatchdogSlot, WatchedJob};
+use weir_tasks::{contain, panic_text, spawn_essential};
 
 /// Number of queued batches per thread and tenant, beyond which callers wait for a permit.
 const QUEUED_PER_THREAD: usize = 16;
@@ -216,8 +217,7 @@ impl Workers {
         let threads = Arc::new(threads);
         let (stop, stopped) = bounded(0);
         let watched = Arc::clone(&threads);
-        let watchdog = std::thread::Builder::new().name("weir-judge-watch".to_owned());
-        let watchdog = watchdog.spawn(move || {
+        let watchdog = spawn_essential("weir-judge-watch", move || {
             let interval = hang_timeout / (4 * EARLY_REPLACEMENT_DIVISOR);
             while stopped.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
                 watched.iter().for_each(LaneThreads::replace_blocked);
@@ -360,10 +360,13 @@ impl LaneThreads {
         let slot = Arc::new(WatchdogSlot::default());
         let (running, end) = bounded(0);
         let (lane, queues, thread_slot) = (self.lane, Arc::clone(&self.queues), Arc::clone(&slot));
-        let handle = std::thread::Builder::new().name("weir-judge".to_owned()).spawn(move || {
+        let handle = spawn_essential("weir-judge", move || {
             let _running: Sender<()> = running;
             thread_slot.attach();
-            work(lane, &queues, &thread_slot);
+            // Instances are also dropped outside a job, which calls into their extensions.
+            while contain("a filter worker's clean-up", || work(lane, &queues, &thread_slot)).is_err() {
+                thread_slot.finish();
+            }
         })?;
         Ok(Thread { slot, handle, end })
     }

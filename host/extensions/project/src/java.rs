@@ -15,6 +15,7 @@ use std::process::{Command, Stdio};
 pub use install::repository;
 use sha2::{Digest as _, Sha256};
 pub use upload::UploadError;
+use weir_text::ShellCommand;
 
 use crate::languages::java::LANGUAGE;
 use crate::{Error, embedded};
@@ -47,8 +48,9 @@ impl Compiler {
         let compiler = Self::at(directory)?;
         if !compiler.own.join("compiler.jar").is_file() {
             let name = directory.display();
+            let install = ShellCommand::new("weir java install").arg(&name);
             return Err(Error::Invalid(format!(
-                "{name} has no Java compiler for this version of weir; run `weir java install {name}`"
+                "{name} has no Java compiler for this version of weir; run `{install}`"
             )));
         }
         Ok(compiler)

@@ -6,6 +6,7 @@ use std::time::SystemTime;
 
 use serde_json::Value;
 use weir_model::ExtensionStatus;
+use weir_text::ShellCommand;
 use weir_types::{ClassName, Form, Kind};
 
 use crate::candidate::Candidate;
@@ -123,11 +124,9 @@ impl Entry {
     /// Returns why the active version is not called, if it has ended an earlier process.
     pub(crate) fn crash(&self) -> Option<String> {
         let crash = self.opened.as_ref().ok()?.code.loaded.crash()?;
-        let class = self.class();
+        let activate = ShellCommand::new("weir extension activate").arg(self.class());
         let version = self.registration.active.label();
-        Some(format!(
-            "version {version} ended weir with {crash}; replace it, or run `weir extension activate {class}`"
-        ))
+        Some(format!("version {version} ended weir with {crash}; replace it, or run `{activate}`"))
     }
 
     pub(crate) fn awaits_recovery(&self, config: Option<&Value>) -> bool {

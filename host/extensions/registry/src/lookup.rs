@@ -19,6 +19,7 @@ use std::time::SystemTime;
 use weir_model::{TableDetails, timestamp};
 use weir_table::scope::Lookups;
 use weir_table::{Table, TableName};
+use weir_text::ShellCommand;
 
 use self::record::{SharedTables, TableRecord};
 use crate::Registry;
@@ -49,8 +50,9 @@ impl TableEntry {
                 SystemTime::UNIX_EPOCH + std::time::Duration::from_millis(*renewed_at),
             );
             return Err(format!(
-                "the table {name} was last put at {renewed}, and its maximum age is {}; run `weir table put {name} FILE`",
-                humantime::format_duration(max_age)
+                "the table {name} was last put at {renewed}, and its maximum age is {}; run `{}`",
+                humantime::format_duration(max_age),
+                ShellCommand::new("weir table put").arg(name).arg("FILE")
             ));
         }
         self.loaded.as_ref().map_err(|reason| format!("this instance lacks the table {name}: {reason}"))

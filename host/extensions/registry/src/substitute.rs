@@ -15,6 +15,7 @@ pub(crate) mod marking;
 use std::sync::Arc;
 
 use serde_json::Value;
+use weir_text::ShellCommand;
 
 use self::mark::{Substitution, Unchosen};
 use crate::class_map::ClassMap;
@@ -71,9 +72,9 @@ impl CheckedStep<'_> {
             return None;
         }
         Some(format!(
-            "it failed its trial, and {}; correct it, or accept the rollback with `weir extension rollback {} --accept`",
+            "it failed its trial, and {}; correct it, or accept the rollback with `{}`",
             self.risk(&mark, place),
-            self.entry.class()
+            ShellCommand::new("weir extension rollback").arg(self.entry.class()).flags("--accept")
         ))
     }
 

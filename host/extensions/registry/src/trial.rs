@@ -18,6 +18,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use serde_json::Value;
 use tracing::{error, warn};
+use weir_tasks::contain;
 use weir_types::{CallFailure, Key, Kind};
 
 use crate::configured::ConfiguredExtension;
@@ -205,7 +206,8 @@ impl RunningTrial {
 
     /// Ends the trial, retrying until the result can be persisted.
     fn finish(&self, outcome: &TrialOutcome) {
-        while let Err(reason) = (self.end)(self, outcome) {
+        let end = || contain("the decision of a trial", || (self.end)(self, outcome));
+        while let Err(reason) = end().unwrap_or_else(|panic| Err(panic.to_string())) {
             error!(class = %self.key, reason, "cannot end the trial; the last good version remains the fallback");
             std::thread::park_timeout(RETRY_INTERVAL);
         }

@@ -22,6 +22,7 @@ use crate::operations::{files, recovery};
 use crate::registry::Registry;
 use listing::{ArtifactStamp, Listing, is_artifact};
 use load_tasks::{LoadOutcome, LoadResult, LoadTasks};
+use weir_tasks::{contain, spawn_essential};
 use writers::Writers;
 
 mod listing;
@@ -145,9 +146,7 @@ impl Watcher {
             generation: 0,
         };
         scanner.scan(Duration::ZERO);
-        let thread = std::thread::Builder::new()
-            .name("weir-drop-folder".to_owned())
-            .spawn(move || scanner.run(&inbox))?;
+        let thread = spawn_essential("weir-drop-folder", move || scanner.run(&inbox))?;
         Ok(Self { commands, thread: Some(thread) })
     }
 
@@ -254,7 +253,7 @@ impl DirectoryScanner {
     /// Scans the directory and loads each untried file that has been unchanged for `quiet`.
     fn scan(&mut self, quiet: Duration) {
         self.follow_link();
-        self.look_after_libraries();
+        let _logged = contain("the check of native libraries", || self.look_after_libraries());
         let found = match self.listing.list(&self.path) {
             Ok(found) => found,
             // This is not an empty directory: an unavailable mount must not unregister anything.
@@ -279,7 +278,7 @@ impl DirectoryScanner {
         // Handle existing files first, so that a renamed file takes over before its old name is found
         // missing.
         for (path, stamp) in &found {
-            self.scan_file(path, stamp, quiet);
+            let _logged = contain("the check of a plugin file", || self.scan_file(path, stamp, quiet));
         }
         self.started = true;
         if quiet.is_zero() {
@@ -393,7 +392,7 @@ impl DirectoryScanner {
             if now.duration_since(since) < quiet {
                 missing.insert(path, since);
             } else {
-                self.registry.file_deleted(&path);
+                let _logged = contain("the removal of a plugin file", || self.registry.file_deleted(&path));
             }
         }
         self.missing = missing;

@@ -19,6 +19,7 @@ use buffer::LOG_BUFFER;
 pub use buffer::{LogLagged, LogMetrics, last_lines, lines_after, log_metrics};
 pub use capture::{CapturedLine, LogCapture};
 pub use context::LogContext;
+use weir_text::ShellCommand;
 
 /// Maximum length of a logged message, in bytes. Longer text is truncated.
 pub(crate) const MAX_LINE_BYTES: usize = 4 << 10;
@@ -161,7 +162,10 @@ pub(crate) fn log(source: &LogSource, level: u8, text: &str) {
     let Some(line) = LOG_BUFFER.append(source, level, text, Instant::now()) else { return };
     let (class, version, about) = (&*source.class, &*source.version, line.about.as_deref());
     let text = match IS_CONFIDENTIAL.get() {
-        true => &format!("a required binding hides this line; see weir extension logs {class}"),
+        true => &format!(
+            "a required binding hides this line; see {}",
+            ShellCommand::new("weir extension logs").arg(class)
+        ),
         false => &line.text,
     };
     let digest = source.sha256.get(..8);

@@ -105,4 +105,6 @@ pub struct OffsetReset {
     pub group: String,
     /// The store time to reset it to, in milliseconds since the Unix epoch, or 0 if the start is unknown.
     pub to: u64,
+    /// The `mqadmin` command that does it, quoted for a shell. Empty from an older server.
+    pub command: String,
 }

@@ -7,15 +7,18 @@
 //! | `lines` | Line-by-line decoding of streams |
 //! | [`json`] | JSON documents and their numbers |
 //! | `escape` | Escaping of characters that a terminal or log viewer would interpret |
+//! | `shell` | Commands that are safe to paste into a shell |
 //! | `suggest` | Suggestions for misspelled names |
 
 mod decode;
 mod escape;
 pub mod json;
 mod lines;
+mod shell;
 mod suggest;
 
 pub use decode::{Encoding, TextError, decode, read};
 pub use escape::{escape, escape_json, needs_escape};
 pub use lines::Lines;
+pub use shell::ShellCommand;
 pub use suggest::nearest;

@@ -551,7 +551,7 @@ fn binding_survives_topic_deletion_with_a_notice() {
     run(&weir, &["filter", "bind", "--topic", "flights", "-s", "late", "demo.None"], 0);
     let deleted = run(&weir, &["topic", "delete", "flights"], 0);
     let message = text(&deleted.stderr);
-    let unbind = "weir filter unbind --topic 'persistent://public/default/flights' --subscription 'late'";
+    let unbind = "weir filter unbind --topic persistent://public/default/flights --subscription late";
     assert!(message.contains(unbind), "{message}");
     // The binding remains, so a recreated topic is never unfiltered.
     run(&weir, &["topic", "create", "flights"], 0);

@@ -1,9 +1,9 @@
-//! Escaping of names and properties in tables, errors and logs.
+//! Escaping of names and properties in tables, errors, logs and printed commands.
 
 use serde_json::{Value, json};
 use weir_tests::python::{self, Script};
 use weir_tests::wait;
-use weir_tests::weir::{Home, Weir};
+use weir_tests::weir::{Home, Weir, binary, isolated};
 
 pub(crate) const TOPIC: &str = "persistent://public/default/say\"hi\u{202e}";
 pub(crate) const SUBSCRIPTION: &str = "DOMAIN\\s\"} 0\nforged 1\r\u{1b}[2J\u{9b}2J\u{2028}\u{2066}";
@@ -69,4 +69,43 @@ fn commands_and_logs_escape_names() {
         assert_escaped(&log.join("\n"));
         assert!(format == "text" || log.iter().all(|line| serde_json::from_str::<Value>(line).is_ok()));
     }
+}
+
+/// Runs the command that follows `before` in the output, as if it had been pasted into a shell.
+#[track_caller]
+fn paste(weir: &Weir, output: &str, before: &str, after: &str) -> String {
+    let (_, rest) = output.split_once(&format!("{before}weir ")).unwrap_or_else(|| panic!("{output}"));
+    let script = format!("\"$0\" {}", rest.split(after).next().unwrap());
+    let mut shell = isolated("bash");
+    let done = shell
+        .args(["-c", &script])
+        .arg(binary())
+        .env("WEIR_URL", format!("http://{}", weir.admin))
+        .output()
+        .unwrap();
+    assert!(done.status.success(), "{script}: {done:?}");
+    String::from_utf8(done.stdout).unwrap()
+}
+
+#[test]
+fn pasted_commands_reach_a_subscription_with_any_name() {
+    let weir = Home::new().set("storage.retention-time=1h").set("storage.retention-size=1GiB").start();
+    let name = format!("$(echo x)  it's `id` {SUBSCRIPTION}");
+    let bind = |expression| {
+        let done = weir.command(&["filter", "bind", "--topic", TOPIC, "-s", &name, "--cel", expression]);
+        String::from_utf8(done.stdout).unwrap()
+    };
+    bind("true");
+    let consumer = python::start("consume.py", &[&weir.service_url(), TOPIC, &name]);
+    assert_eq!(consumer.json()["subscribed"], true);
+    let bound = bind("false");
+    produce(&weir);
+    wait::until("the message to be rejected", || {
+        let backlog = &weir.get("/admin/v2/persistent/public/default/say%22hi%E2%80%AE/stats")["subscriptions"]
+            [&name]["msgBacklog"];
+        if backlog == 0 { Ok(()) } else { Err(backlog.to_string()) }
+    });
+    let rolled_back = paste(&weir, &bound, "; ", " restores that");
+    paste(&weir, &rolled_back, "\n  ", "\n");
+    assert_eq!(consumer.json()["payload"], "one");
 }

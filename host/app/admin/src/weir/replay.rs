@@ -23,6 +23,7 @@ use weir_model::ReplayEvent;
 use weir_plan::ownership::check_use;
 use weir_plan::reader::Reader;
 use weir_registry::Candidate;
+use weir_tasks::contain;
 use weir_types::{ClassName, Position, TopicName};
 
 use super::upload::read_upload;
@@ -214,7 +215,8 @@ fn binding_config(
 impl ReplayTask {
     fn run_to_end(mut self) {
         ShadowReplay::lower_priority();
-        let last = match self.evaluate_all() {
+        let evaluated = contain("a replay", || self.evaluate_all());
+        let last = match evaluated.unwrap_or_else(|panic| Err(panic.to_string())) {
             Ok(Some(ended)) => {
                 let (diff, unreadable) = (self.evaluator.diff(), self.replay.unreadable());
                 info!(class = %self.class, messages = diff.messages, agreements = diff.agreements, ended, "replay ended");

@@ -11,6 +11,7 @@ use weir_client::Admin;
 use weir_client::admin::UploadOptions;
 use weir_client::admin::model::{Registered, build_label};
 use weir_registry::RegisterError;
+use weir_text::ShellCommand;
 
 use crate::artifact::{self, Component};
 use crate::config_argument::read_config;
@@ -83,7 +84,8 @@ impl Register {
                 (false, false) => "is running in shadow mode",
             };
             output::line(&format!("the candidate of {class} {status} ({build})"));
-            output::line(&format!("compare it with the active version: weir extension diff {class}"));
+            let diff = ShellCommand::new("weir extension diff").arg(class);
+            output::line(&format!("compare it with the active version: {diff}"));
             return Ok(());
         }
         let extension = admin.extension(class).await.ok();

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use weir_client::admin::model::{Extension, build_label};
+use weir_text::ShellCommand;
 
 use crate::candidate::term;
 use crate::output::{self, Table, format_duration, format_size, format_time, pluralize};
@@ -135,9 +136,10 @@ fn versions(class: &str, details: &Value) -> Vec<Row> {
         ));
     }
     if let Some(restored) = details["unaccepted-rollback"].as_str() {
+        let accept = ShellCommand::new("weir extension rollback").arg(class).flags("--accept");
         let advice = format!(
             "a failed trial has restored this {restored}; subscriptions that may never have run with it pause until you \
-             correct it, or run `weir extension rollback {class} --accept`"
+             correct it, or run `{accept}`"
         );
         rows.push(("rollback", advice));
     }

@@ -1,7 +1,7 @@
 //! Bindings as text: in messages, in the list, and in commands to copy.
 
 use weir_client::admin::model::{Binding, BindingDetails, Filter as FilterSpec};
-use weir_text::needs_escape;
+use weir_text::ShellCommand;
 
 use crate::output::Table;
 
@@ -9,9 +9,14 @@ use crate::output::Table;
 pub(super) fn selectors(details: &BindingDetails) -> Vec<(&'static str, &Option<String>)> {
     let Binding { topic, pattern, group, subscription, .. } = &details.binding;
     match details.required {
-        Some(_) => vec![("required", &details.required)],
+        Some(_) => vec![("--required", &details.required)],
         None => {
-            vec![("topic", topic), ("pattern", pattern), ("group", group), ("subscription", subscription)]
+            vec![
+                ("--topic", topic),
+                ("--pattern", pattern),
+                ("--group", group),
+                ("--subscription", subscription),
+            ]
         }
     }
 }
@@ -56,39 +61,17 @@ pub(crate) fn unbind_hint(binding: &BindingDetails) -> String {
     if binding.binding.origin.as_deref() == Some("file") {
         return "remove it from [[bindings]] in the configuration file".to_owned();
     }
-    let mut command = String::from("weir filter unbind");
+    with_selectors(ShellCommand::new("weir filter unbind"), binding).to_string()
+}
+
+/// Adds the options that identify a binding to a command.
+pub(super) fn with_selectors(mut command: ShellCommand, binding: &BindingDetails) -> ShellCommand {
     for (option, value) in selectors(binding) {
         if let Some(value) = value {
-            command = format!("{command} {}", shell_option(option, value));
+            command = command.option(option, value);
         }
     }
     command
-}
-
-pub(crate) fn shell_option(option: &str, value: &str) -> String {
-    // A value that starts with a dash would be parsed as an option.
-    let separator = if value.starts_with('-') { '=' } else { ' ' };
-    format!("--{option}{separator}{}", shell_quote(value))
-}
-
-/// Quotes any text as a single shell word. Control characters, which a terminal interprets and pasting loses,
-/// use the `$'\033'` syntax of bash, zsh and POSIX 2024.
-pub(crate) fn shell_quote(word: &str) -> String {
-    if !word.contains(needs_escape) {
-        return format!("'{}'", word.replace('\'', r"'\''"));
-    }
-    let mut quoted = String::from("$'");
-    for c in word.chars() {
-        match c {
-            '\'' | '\\' => quoted.extend(['\\', c]),
-            // Always write three octal digits, so that a following digit is not read as part of the escape.
-            c if needs_escape(c) => {
-                c.encode_utf8(&mut [0; 4]).bytes().for_each(|byte| quoted.push_str(&format!("\\{byte:03o}")));
-            }
-            c => quoted.push(c),
-        }
-    }
-    quoted + "'"
 }
 
 fn target(binding: &Binding) -> String {
@@ -142,41 +125,4 @@ pub(super) fn print(bindings: &[BindingDetails]) {
         ]);
     }
     table.print();
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Returns the words that bash splits a line into.
-    fn words(line: &str) -> String {
-        let printf = format!("printf '<%s>' {line}");
-        let output = std::process::Command::new("bash").args(["-c", &printf]).output().unwrap();
-        String::from_utf8(output.stdout).unwrap()
-    }
-
-    #[test]
-    fn unbind_command_quotes_any_subscription_name() {
-        for subscription in [
-            "late",
-            "it's $HOME; `id` \"x\" \\ *",
-            "-v",
-            "tab\tline\nbell\u{7}1 \u{1b}[31m it's \\n \u{9b} \u{202e}",
-            "",
-        ] {
-            let binding = Binding {
-                topic: Some("persistent://public/default/flights".to_owned()),
-                subscription: Some(subscription.to_owned()),
-                ..Binding::default()
-            };
-            let command = unbind_hint(&binding.into());
-            assert!(!command.contains(needs_escape), "{command:?}");
-            let topic = "<--topic><persistent://public/default/flights>";
-            let subscription = match subscription {
-                "-v" => "<--subscription=-v>".to_owned(),
-                other => format!("<--subscription><{other}>"),
-            };
-            assert_eq!(words(&command), format!("<weir><filter><unbind>{topic}{subscription}"), "{command}");
-        }
-    }
 }

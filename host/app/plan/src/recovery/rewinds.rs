@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep_until};
 use weir_filter::Bindings;
 use weir_inspect::Positions;
 use weir_model::{OffsetReset, Recovery, Rewind, timestamp};
+use weir_text::ShellCommand;
 use weir_types::{Position, TopicName};
 
 use super::checkpoint::Checkpoint;
@@ -219,6 +220,7 @@ fn resets(key: &str, checkpoint: &Checkpoint, dependents: &Dependents) -> Vec<Of
         topic.clone_into(&mut reset.topic);
         group.clone_into(&mut reset.group);
         reset.to = checkpoint.groups.get(name).map_or(0, |then| then.since);
+        reset.command = ShellCommand::reset_offset(topic, group, reset.to).to_string();
         Some(reset)
     };
     BTreeSet::from_iter(dependents.groups.keys().chain(former)).into_iter().filter_map(reset).collect()

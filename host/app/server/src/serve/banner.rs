@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use weir_auth::admin_token::Token;
 use weir_registry::{ExtensionInfo, RejectedFile};
+use weir_text::ShellCommand;
 
 use super::endpoint::Endpoint;
 
@@ -88,24 +89,25 @@ fn commands(info: &BannerInfo<'_>) -> [String; 3] {
         true => SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), address.port()),
         false => address,
     };
-    let option = |name: &str, endpoint: Endpoint, [plain, tls]: [&str; 2], default_port| match endpoint.plain
-    {
-        Some(address) if address.port() == default_port && address.ip().is_loopback() => String::new(),
-        Some(address) => format!(" --{name} {plain}://{}", reachable(address)),
-        None => format!(" --{name} {tls}://{}", reachable(endpoint.first())),
+    let with_address =
+        |command: ShellCommand, name, endpoint: Endpoint, [plain, tls]: [&str; 2], default_port| {
+            match endpoint.plain {
+                Some(address) if address.port() == default_port && address.ip().is_loopback() => command,
+                Some(address) => command.option(name, format!("{plain}://{}", reachable(address))),
+                None => command.option(name, format!("{tls}://{}", reachable(endpoint.first()))),
+            }
+        };
+    let admin = |start| with_address(ShellCommand::new(start), "--url", info.admin, ["http", "https"], 8080);
+    let client = |start| {
+        with_address(ShellCommand::new(start), "--service-url", info.pulsar, ["pulsar", "pulsar+ssl"], 6650)
     };
-    let url = option("url", info.admin, ["http", "https"], 8080);
-    let service = option("service-url", info.pulsar, ["pulsar", "pulsar+ssl"], 6650);
+    let produce = client("weir produce hello");
+    let consume = client("weir consume hello -s first -n 1 --from-start");
     [
-        format!("weir extension list{url}"),
-        format!(
-            "echo 'hello, weir' | weir produce hello{service}; weir consume hello -s first -n 1 --from-start{service}"
-        ),
-        if info.cluster.is_empty() {
-            format!("weir topic stats hello{url}")
-        } else {
-            format!("weir gateway status{url}")
-        },
+        admin("weir extension list").to_string(),
+        format!("echo 'hello, weir' | {produce}; {consume}"),
+        admin(if info.cluster.is_empty() { "weir topic stats hello" } else { "weir gateway status" })
+            .to_string(),
     ]
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
+use weir_tasks::essential;
 use weir_types::{Position, TopicName};
 
 use super::{Broker, BrokerInner};
@@ -78,13 +79,11 @@ pub(super) fn start_offloading(broker: &Arc<BrokerInner>, closed: mpsc::Unbounde
         return;
     }
     let interval = options.retention.check;
-    tasks.spawn(offload_due_ledgers(Arc::downgrade(broker), closed, interval, stop.child_token()));
-    tasks.spawn(clean_object_store(
-        Arc::downgrade(offloads),
-        interval,
-        options.offload.sweep,
-        stop.child_token(),
-    ));
+    let offloading = offload_due_ledgers(Arc::downgrade(broker), closed, interval, stop.child_token());
+    tasks.spawn(essential("the offloading of ledgers", offloading));
+    let cleaning =
+        clean_object_store(Arc::downgrade(offloads), interval, options.offload.sweep, stop.child_token());
+    tasks.spawn(essential("the clean-up of the object store", cleaning));
 }
 
 /// Offloads due ledgers: immediately for a topic whose ledger has closed, and periodically for all loaded

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use tokio_util::sync::CancellationToken;
 use weir_store::{RolloverCondition, TopicId};
+use weir_tasks::contain_async;
 use weir_types::TopicName;
 
 use super::BrokerInner;
@@ -47,7 +48,8 @@ pub(super) async fn run_pass(
         if stop.is_cancelled() {
             break;
         }
-        if let Err(error) = maintain_topic(broker, name.clone(), id).await
+        let maintaining = maintain_topic(broker, name.clone(), id);
+        if let Ok(Err(error)) = contain_async("the maintenance of a topic", maintaining).await
             && !stop.is_cancelled()
         {
             tracing::warn!(topic = %name, %error, "maintenance of unloaded topic failed; will retry");

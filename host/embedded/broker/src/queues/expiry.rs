@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use weir_tasks::contain;
+
 use super::Queues;
 use crate::catalogue::{PendingDeletion, complete_deletion};
 use crate::error::BrokerError;
@@ -21,7 +23,8 @@ impl Queues {
                 // Messages that this group has consumed are no longer needed.
                 let retention =
                     if retain_from.is_some() { Retention::default() } else { self.options.retention };
-                if let Err(error) = queue.run_maintenance(retention, retain_from, &should_continue) {
+                let maintain = || queue.run_maintenance(retention, retain_from, &should_continue);
+                if let Ok(Err(error)) = contain("the maintenance of a queue", maintain) {
                     tracing::warn!(topic = name, %error, "queue maintenance failed; will retry");
                     // A store failure would affect the remaining queues too.
                     return;

@@ -9,6 +9,7 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use weir_store::{CursorState, Records, TopicId};
+use weir_tasks::{contain, essential};
 use weir_types::Position;
 
 use crate::error::BrokerError;
@@ -69,7 +70,7 @@ impl GroupOffsets {
             stop: CancellationToken::new(),
             writer: TaskTracker::new(),
         });
-        offsets.writer.spawn(run_writer(Arc::clone(&offsets)));
+        offsets.writer.spawn(essential("the writer of group offsets", run_writer(Arc::clone(&offsets))));
         Ok(offsets)
     }
 
@@ -144,10 +145,14 @@ impl GroupOffsets {
         for (queue, group) in dirty {
             let _writing = self.write_lock.lock();
             let Some(offset) = self.get(&group, queue) else { continue };
-            if let Err(error) = self.records.put_cursor(queue, &group, &cursor(offset)) {
-                tracing::warn!(%group, %error, "failed to persist offset; will retry");
-                self.state.lock().dirty.insert((queue, group));
+            match contain("the write of an offset", || {
+                self.records.put_cursor(queue, &group, &cursor(offset))
+            }) {
+                Ok(Ok(())) => continue,
+                Ok(Err(error)) => tracing::warn!(%group, %error, "failed to persist offset; will retry"),
+                Err(_logged) => {}
             }
+            self.state.lock().dirty.insert((queue, group));
         }
     }
 
@@ -164,8 +169,10 @@ async fn run_writer(offsets: Arc<GroupOffsets>) {
         offsets.stop.run_until_cancelled(offsets.changed.notified()).await;
         is_running = sleep_unless_stopped(WRITE_DELAY, &offsets.stop).await;
         let writing = Arc::clone(&offsets);
-        if tokio::task::spawn_blocking(move || writing.write()).await.is_err() {
-            break;
+        match tokio::task::spawn_blocking(move || writing.write()).await {
+            Ok(()) => {}
+            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            Err(_runtime_is_stopping) => break,
         }
         // Offsets whose write failed are dirty again.
         if !offsets.state.lock().dirty.is_empty() {

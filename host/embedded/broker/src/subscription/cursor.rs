@@ -38,7 +38,8 @@ pub(crate) async fn run_writer(subscription: Arc<Subscription>) {
             () = subscription.dirty.notified() => false,
             () = subscription.stop.cancelled() => true,
         };
-        if subscription.topic.context.abandoned.load(Ordering::Acquire) {
+        let has_failed = subscription.state.lock().pause.failure().is_some();
+        if has_failed || subscription.topic.context.abandoned.load(Ordering::Acquire) {
             break;
         }
         if stopping {
@@ -73,6 +74,10 @@ pub(crate) async fn run_writer(subscription: Arc<Subscription>) {
         }
         sleep_unless_stopped(WRITE_INTERVAL, &subscription.stop).await;
     }
+}
+
+/// Releases the callers that wait for a write, after [`run_writer`] has ended.
+pub(super) fn mark_ended(subscription: &Subscription) {
     subscription.written.send_modify(|state| state.ended = true);
 }
 

@@ -25,6 +25,7 @@ use super::Subscription;
 use super::dispatch_state::NextAction;
 use crate::delivery_budget::BudgetTickets;
 use crate::error::BrokerError;
+use crate::fault_points::FaultPoint;
 use crate::non_persistent::Inbox;
 
 /// Interval at which bindings and extensions are checked while delivery is paused or messages are
@@ -165,6 +166,7 @@ pub(crate) async fn dispatch(subscription: Arc<Subscription>) {
                     wait(&subscription, None, None).await;
                     continue;
                 };
+                subscription.topic.context.fault_hook.trigger(FaultPoint::BeforeDispatch);
                 let chain = subscription.chain();
                 let done =
                     dispatch_batch(&subscription, work, epoch, chain, reservation, &mut dispatcher).await;

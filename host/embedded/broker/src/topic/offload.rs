@@ -8,6 +8,7 @@ use std::time::Instant;
 
 use tokio::sync::Semaphore;
 use weir_store::{LedgerInfo, LocalCopy, StoreError};
+use weir_tasks::contain_async;
 use weir_threshold::{LedgerState, Status, candidates, due};
 use weir_types::Position;
 
@@ -36,7 +37,8 @@ impl Topic {
         drop(manual);
         let topic = Arc::clone(self);
         self.core.context.tasks.spawn(async move {
-            let result = topic.offload_before(before).await;
+            let result = contain_async("an offload", topic.offload_before(before)).await;
+            let result = result.unwrap_or_else(|_logged| Err(BrokerError::aborted("offloading")));
             topic.offloading.manual.lock().status = match result {
                 Ok(first_unoffloaded) => Status::Success { first_unoffloaded },
                 Err(error) => {

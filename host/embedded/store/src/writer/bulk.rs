@@ -12,9 +12,10 @@ use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::{self, Sender};
-use std::thread::{Builder, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::Instant;
 
+use weir_tasks::spawn_essential;
 use weir_types::Recent;
 
 use super::{Append, BulkResult, CommitResult, PositionAssigner, Tails, WriteQueue};
@@ -47,7 +48,7 @@ impl BulkWriter {
                 result_queue.finish_bulk(BulkResult { appends, committed });
             }
         };
-        let thread = Builder::new().name("weir-store-bulk".to_owned()).spawn(work)?;
+        let thread = spawn_essential("weir-store-bulk", work)?;
         Ok(Self { queue, thread: Some((sender, thread)), others: Recent::default() })
     }
 

@@ -2,9 +2,10 @@
 //! Appends still wait for the journal sync, and closing a ledger waits for the files.
 
 use std::io;
-use std::thread::{Builder, JoinHandle};
+use std::thread::JoinHandle;
 
 use crossbeam_channel::{Sender, bounded};
+use weir_tasks::spawn_essential;
 
 use crate::error::StoreError;
 
@@ -21,7 +22,7 @@ impl Syncer {
                 }
             }
         };
-        Ok(Self(Some((sender, Builder::new().name("weir-sync".to_owned()).spawn(work)?))))
+        Ok(Self(Some((sender, spawn_essential("weir-sync", work)?))))
     }
 
     /// Starts a sync after the previous one has finished. A slow disk thus applies backpressure to the

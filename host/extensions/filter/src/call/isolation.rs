@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use weir_registry::{BatchStats, ConfiguredExtension, Unavailable};
 use weir_runtime::{LogContext, log_failure, take_failure_reasons, take_last_warning, with_confidential_log};
+use weir_tasks::panic_text;
+use weir_text::ShellCommand;
 use weir_types::{CallFailure, CallFailureKind, MessageFilter, Messages, Verdict, yield_cpu};
 
 use super::FilterCaller;
@@ -100,7 +102,8 @@ impl<'a> CallSequence<'a> {
                 if !reason.starts_with(RETURNED_ERROR) && *kind != CallFailureKind::Temporary {
                     log_failure(class.as_str(), version, reason);
                 }
-                *reason = format!("a required binding hides the reason; see weir extension logs {class}");
+                let logs = ShellCommand::new("weir extension logs").arg(&class);
+                *reason = format!("a required binding hides the reason; see {logs}");
             }
         }
     }
@@ -261,9 +264,4 @@ fn row_results(verdicts: &[Verdict]) -> impl Iterator<Item = RowResult> + '_ {
 
 fn panicked(panic: &(dyn Any + Send)) -> CallFailure {
     CallFailure::new(CallFailureKind::Panic, panic_text(panic))
-}
-
-pub(crate) fn panic_text(panic: &(dyn Any + Send)) -> String {
-    let text = panic.downcast_ref::<String>().map(String::as_str);
-    text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("a panic without a message").to_owned()
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use weir_registry::{ConfiguredExtension, Unavailable, VersionIdentity};
+use weir_text::ShellCommand;
 use weir_types::{CallFailure, ClassName, TopicName};
 
 use super::UNAVAILABLE_RETRY_DELAY;
@@ -115,7 +116,8 @@ pub enum PauseReason {
     CircuitOpen { class: ClassName, cause: CallFailure },
     #[error(
         "{class} (version {version}) hangs in a call that cannot be interrupted; activate another \
-             version (replace its file, or run weir extension rollback {class}), or unbind it"
+             version (replace its file, or run {}), or unbind it",
+        ShellCommand::new("weir extension rollback").arg(.class)
     )]
     Hung { class: ClassName, version: String },
     /// The pinned filter was failing and has since been replaced or unbound. Evaluation is retried

@@ -9,6 +9,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::sync::watch;
+use weir_tasks::contain_async;
 use weir_types::{ListRequest, NamespaceName};
 
 use super::choice::Choice;
@@ -293,7 +294,9 @@ impl Inner {
             } else {
                 &self.watch_memory
             };
-            let pause = match self.list_for_watch(&choice, &self.index, request, memory).await {
+            let listing = self.list_for_watch(&choice, &self.index, request, memory);
+            let listed = contain_async("the listing for a watch", listing).await;
+            let pause = match listed.unwrap_or(Err(ListError::Aborted)) {
                 Ok(list) => {
                     retry = INITIAL_BACKOFF;
                     sender.send_if_modified(|state| {

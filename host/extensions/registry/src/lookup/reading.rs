@@ -6,6 +6,7 @@ use std::time::{Duration, Instant, SystemTime};
 use weir_model::timestamp;
 use weir_table::scope::Tables;
 use weir_table::{Table, TableName};
+use weir_text::ShellCommand;
 use weir_types::ClassName;
 
 use super::{TableEntries, TableEntry};
@@ -69,9 +70,8 @@ pub(crate) fn declared<'a>(
         reader.check(configured.class(), name)?;
         let rejected = |reason| Unavailable::Rejected { class: configured.class().clone(), reason };
         let entry = all.get(name).ok_or_else(|| {
-            rejected(format!(
-                "the table {name} does not exist; create it with `weir table put {name} FILE --key COLUMN`"
-            ))
+            let put = ShellCommand::new("weir table put").arg(name).arg("FILE").option("--key", "COLUMN");
+            rejected(format!("the table {name} does not exist; create it with `{put}`"))
         })?;
         // An empty file has no header.
         let active = &entry.record.active.details;

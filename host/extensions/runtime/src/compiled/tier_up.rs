@@ -8,6 +8,7 @@ use std::time::Instant;
 
 use parking_lot::{Condvar, Mutex};
 use tracing::{debug, error, info};
+use weir_tasks::{contain, spawn_essential};
 
 use super::{CompileError, Compiler};
 use crate::component::{ComponentCode, Runtime};
@@ -48,7 +49,7 @@ impl TierUpWorker {
             canceller: ChildCanceller::default(),
         });
         let worker = Arc::clone(&shared);
-        let thread = std::thread::Builder::new().name("weir-compile".into()).spawn(move || worker.work())?;
+        let thread = spawn_essential("weir-compile", move || worker.work())?;
         Ok(Self { shared, thread: Some(thread) })
     }
 
@@ -68,27 +69,33 @@ impl TierUpWorker {
 
 impl Shared {
     fn work(&self) {
-        while let Some(Job { bytes, sha256, code }) = self.next() {
-            if code.strong_count() == 0 {
-                continue;
+        while let Some(job) = self.next() {
+            let code = Weak::clone(&job.code);
+            if code.strong_count() > 0
+                && let Err(panic) = contain("a compilation with Cranelift", || self.compile(job))
+                && let Some(code) = code.upgrade()
+            {
+                code.abandon_tier_up(panic.to_string());
             }
-            self.canceller.set_owner(code.clone());
-            let start = Instant::now();
-            let result = self.compiler.optimized_code(&self.runtime, &bytes, &sha256, &self.canceller);
-            drop(bytes);
-            let Some(code) = code.upgrade() else { continue };
-            code.settings.cost.add_compile_time_since(start);
-            let replaced =
-                result.and_then(|component| code.replace(&component).map_err(CompileError::Failed));
-            match replaced {
-                Ok(()) => info!(sha256, class = code.class(), "activated Cranelift code"),
-                Err(CompileError::Cancelled) => {
-                    debug!(sha256, "compilation with Cranelift cancelled: weir is shutting down");
-                }
-                Err(error) => {
-                    info!(sha256, class = code.class(), %error, "compilation with Cranelift failed; Winch code remains active");
-                    code.abandon_tier_up(error.to_string());
-                }
+        }
+    }
+
+    fn compile(&self, Job { bytes, sha256, code }: Job) {
+        self.canceller.set_owner(code.clone());
+        let start = Instant::now();
+        let result = self.compiler.optimized_code(&self.runtime, &bytes, &sha256, &self.canceller);
+        drop(bytes);
+        let Some(code) = code.upgrade() else { return };
+        code.settings.cost.add_compile_time_since(start);
+        let replaced = result.and_then(|component| code.replace(&component).map_err(CompileError::Failed));
+        match replaced {
+            Ok(()) => info!(sha256, class = code.class(), "activated Cranelift code"),
+            Err(CompileError::Cancelled) => {
+                debug!(sha256, "compilation with Cranelift cancelled: weir is shutting down");
+            }
+            Err(error) => {
+                info!(sha256, class = code.class(), %error, "compilation with Cranelift failed; Winch code remains active");
+                code.abandon_tier_up(error.to_string());
             }
         }
     }

@@ -9,6 +9,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use wasmtime::{Engine, Trap, UpdateDeadline};
+use weir_tasks::spawn_essential;
 use weir_types::clock::thread_cpu_time;
 use weir_types::{YIELD_INTERVAL, yield_cpu};
 
@@ -69,10 +70,7 @@ impl Ticker {
                 engines.iter().for_each(Engine::increment_epoch);
             }
         };
-        let thread = thread::Builder::new()
-            .name("weir-epoch".into())
-            .spawn(tick)
-            .expect("failed to spawn the epoch thread");
+        let thread = spawn_essential("weir-epoch", tick).expect("failed to spawn the epoch thread");
         Self { stop, thread: Some(thread) }
     }
 }

@@ -71,9 +71,7 @@ const rollbackCard = (page, rollback) =>
         notice("warn", "A required binding is affected, so a rewind could reveal hidden data."),
       rollback.unconfirmed && notice("warn", "Do not rewind until every instance has the rollback."),
       rollback.warnings.map((warning) => notice("warn", warning)),
-      rollback.resets.map(({ topic, group, to }) =>
-        h("code", "command", `mqadmin resetOffsetByTime -t '${topic}' -g '${group}' -s ${to} -f false`),
-      ),
+      rollback.resets.map(({ command }) => h("code", "command", command)),
     ),
     rollback.rewinds.length > 0 && rewindList(page, rollback),
   );

@@ -14,6 +14,8 @@ pub(crate) struct PauseState {
     prefers_new_entries: bool,
     /// Set if waiting messages prevent new entries from being read.
     read_block: Option<PausedStats>,
+    /// Set once a task of the subscription has panicked. It never ends.
+    failure: Option<PausedStats>,
 }
 
 struct DeliveryPause {
@@ -37,6 +39,16 @@ impl PauseState {
     /// Pauses delivery until `until` because of a failure within weir.
     pub(crate) fn pause_after_error(&mut self, reason: String, until: Instant) {
         self.set_pause(reason, None, until, false);
+    }
+
+    /// Records that the subscription has stopped permanently.
+    pub(crate) fn fail(&mut self, reason: String) {
+        self.failure = Some(PausedStats { reason, since: clock::now() });
+    }
+
+    /// Returns the reason that was given to [`fail`](Self::fail).
+    pub(crate) fn failure(&self) -> Option<&str> {
+        self.failure.as_ref().map(|failure| failure.reason.as_str())
     }
 
     fn set_pause(
@@ -103,6 +115,7 @@ impl PauseState {
 
     /// Returns the reason why delivery is paused or reading is blocked.
     pub(super) fn stats(&self) -> Option<&PausedStats> {
-        self.paused.as_ref().map(|pause| &pause.stats).or(self.read_block.as_ref())
+        let paused = self.paused.as_ref().map(|pause| &pause.stats);
+        self.failure.as_ref().or(paused).or(self.read_block.as_ref())
     }
 }
