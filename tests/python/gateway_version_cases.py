@@ -3,13 +3,14 @@
 import contextlib
 import dataclasses
 import json
+import re
 import subprocess
 import tempfile
 import uuid
 
 import pulsar
 from differential.clients import Driver
-from servers import TIMEOUT_SECONDS, Cluster, StepError, Weir, until
+from servers import TIMEOUT_SECONDS, WORKSPACE, Cluster, StepError, Weir, until
 
 CASES = []
 KEEP = 'properties.keep == "yes"'
@@ -348,11 +349,31 @@ def stored_filter_applies_on_every_instance(fixture):
     fixture.await_empty_backlog(topic)
 
 
+def run_java(fixture, *arguments):
+    """Runs a program of tests/pulsar/versions with the release's jars, and returns its lines."""
+    class_path = f"{fixture.release}/classes:{(fixture.release / 'classpath').read_text()}"
+    command = [fixture.release / "jdk/bin/java", "-XX:TieredStopAtLevel=1", "-cp", class_path, *arguments]
+    return subprocess.check_output(command, text=True, timeout=2 * TIMEOUT_SECONDS).splitlines()
+
+
 @case(line="5.0")
 def scalable_topics_are_refused(fixture):
-    class_path = f"{fixture.release}/classes:{(fixture.release / 'classpath').read_text()}"
-    command = [fixture.release / "jdk/bin/java", "-XX:TieredStopAtLevel=1", "-cp", class_path, "Scalable"]
-    command += [f"topic://{fixture.topic()}", fixture.cluster.url, fixture.gateway.url]
-    said = subprocess.check_output(command, text=True, timeout=2 * TIMEOUT_SECONDS)
-    direct, relayed = (line for line in said.splitlines() if line.startswith("outcome: "))
-    assert direct == "outcome: subscribed" and "scalable" in relayed.lower(), said
+    def outcomes(*arguments):
+        return [line.removeprefix("outcome: ") for line in run_java(fixture, *arguments) if line.startswith("outcome: ")]
+
+    topic = f"topic://{fixture.topic()}"
+    direct, relayed = outcomes("Scalable", topic, fixture.cluster.url, fixture.gateway.url)
+    assert direct == "subscribed" and "scalable" in relayed.lower(), (direct, relayed)
+    # A client may ignore that the gateway does not offer them.
+    direct, relayed = (outcomes("RawCommands", server.url, topic) for server in (fixture.cluster, fixture.gateway))
+    assert direct == ["1 served", "2 served", "3 served"], direct
+    refusal = "NotAllowedError the weir gateway refuses scalable topics"
+    assert [line.split(",")[0] for line in relayed] == [f"{number} {refusal}" for number in (1, 2, 3)], relayed
+
+
+@case(line="5.0")
+def every_command_is_classified(fixture):
+    table = (WORKSPACE / "host/protocols/pulsar-gateway/src/relay/commands.rs").read_text()
+    classified = {f"{number} {name}" for number, name in re.findall(r'^ +\((\d+), "(\w+)",', table, re.MULTILINE)}
+    in_jar = set(run_java(fixture, "RawCommands"))
+    assert in_jar and classified == in_jar, sorted(classified ^ in_jar)

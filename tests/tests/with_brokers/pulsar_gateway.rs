@@ -4,6 +4,7 @@
 
 mod bad_messages;
 mod credentials;
+mod damage;
 mod delivery;
 mod filtering;
 mod index_acks;

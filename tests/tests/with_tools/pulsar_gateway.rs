@@ -1,4 +1,5 @@
-//! The gateway of a real Pulsar cluster, with a load balancer or a compiled entry filter.
+//! The gateway of a real Pulsar cluster, with a load balancer, a compiled entry filter or a Node.js client.
 
 mod entry_filters;
+mod node_client;
 mod proxy_duties;

@@ -38,14 +38,15 @@ impl DryRuns {
             let started = thread.spawn(move || {
                 let _permit = permit;
                 // The caller may have stopped waiting.
-                drop(sender.send(Worker::with_dry_run(work)));
+                drop(sender.send(weir_tasks::contain("a dry run", || Worker::with_dry_run(work))));
             });
             started.map_err(|error| {
                 ToolError::TooMany(format!("cannot start a thread for the dry run: {error}"))
             })?;
-            receiver.await.map_err(|_panicked| {
-                ToolError::Aborted("the dry run was aborted because the broker is stopping".to_owned())
-            })?
+            let result = receiver
+                .await
+                .map_err(|_dropped| ToolError::Aborted("the dry run was aborted".to_owned()))?;
+            result.map_err(|panic| ToolError::Aborted(panic.to_string()))?
         };
         tokio::time::timeout(DRY_RUN_TIMEOUT, done).await.unwrap_or_else(|_elapsed| {
             let reason = format!(

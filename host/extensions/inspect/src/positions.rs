@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use weir_text::ShellCommand;
 use weir_types::{NamespaceName, Position, TopicName};
 
 /// The ledgers and cursors of a non-partitioned topic or a partition.
@@ -47,12 +48,12 @@ impl NoRetention {
 
     /// Names the command that sets retention.
     pub fn remedy(&self) -> String {
-        let (commands, name) = match self {
-            Self::Namespace(namespace) => ("namespaces", namespace.to_string()),
-            Self::Topic(topic) => ("topicPolicies", topic.to_string()),
+        let command = match self {
+            Self::Namespace(namespace) => {
+                ShellCommand::new("pulsar-admin namespaces set-retention").arg(namespace)
+            }
+            Self::Topic(topic) => ShellCommand::new("pulsar-admin topicPolicies set-retention").arg(topic),
         };
-        format!(
-            "to keep them for a day, run `pulsar-admin {commands} set-retention {name} --time 1d --size -1`"
-        )
+        format!("to keep them for a day, run `{}`", command.flags("--time 1d --size -1"))
     }
 }

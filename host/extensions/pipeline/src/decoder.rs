@@ -11,9 +11,9 @@ pub trait EntryDecoder: Send + Sync + 'static {
     /// Decompresses an entry and splits it into messages. Called on a filter worker thread.
     ///
     /// # Errors
-    /// Fails if even the metadata of the messages cannot be read, because the batch is encrypted, corrupt or
-    /// too large. The entry is then delivered if the binding's failure policy is `deliver`, and withheld
-    /// otherwise. It is never discarded, because no filter has evaluated it.
+    /// Fails if even the metadata of the messages cannot be read, because the entry is damaged, or the batch is
+    /// encrypted, corrupt or too large. The entry is then delivered if the binding's failure policy is `deliver`, and
+    /// withheld otherwise. It is never discarded, because no filter has evaluated it.
     fn decode(&self, entry: &Bytes) -> Result<Box<dyn DecodedMessages>, DecodeError>;
 
     /// Decodes an entry ahead of evaluation if its decoded form needs little extra memory. Returns `None` for
@@ -21,6 +21,11 @@ pub trait EntryDecoder: Send + Sync + 'static {
     /// thread that can block.
     fn decode_ahead(&self, _entry: &Bytes) -> Option<Box<dyn DecodedMessages>> {
         None
+    }
+
+    /// Returns whether an entry has changed since its producer wrote it. No method decodes such an entry.
+    fn is_damaged(&self, _entry: &Bytes) -> bool {
+        false
     }
 
     /// Decodes a chunked message. `others` holds all chunks after the first, in order.

@@ -447,10 +447,14 @@ impl<'a, H: Hooks> Job<'a, H> {
     /// Handles an entry that cannot be decoded or rewritten. It is delivered or withheld according to the
     /// failure policy, but never discarded.
     fn handle_unreadable(&mut self, chain: &Pinned, task: EntryTask<H::Tag>, error: &DecodeError) {
-        // The copies of stock clients are neither encrypted nor compressed, so one that cannot be decoded is none of them.
+        // The copies of stock clients are neither encrypted nor compressed, so one that cannot be decoded is none of them,
+        // unless it is damaged.
         let is_uncovered = || match self.decoder.decode(&task.bytes) {
             Ok(decoded) => !chain.adds_bindings(&decoded.properties()),
-            Err(_undecodable) => self.decoder.delivery_metadata(&task.bytes).chunk.is_none(),
+            Err(_undecodable) => {
+                !self.decoder.is_damaged(&task.bytes)
+                    && self.decoder.delivery_metadata(&task.bytes).chunk.is_none()
+            }
         };
         let is_delivered = match chain.on_failure() {
             _ if chain.is_required_only_for_copies() => is_uncovered(),

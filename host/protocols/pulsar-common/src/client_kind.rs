@@ -21,6 +21,8 @@ pub enum ClientKind {
     Go([u32; 3]),
     /// weir's own client.
     Weir,
+    /// The Node.js client pulsar-flex. It ignores the proxy flag of a lookup, and connects to the broker itself.
+    Flex,
     /// Any other client.
     #[default]
     Unknown,
@@ -74,6 +76,7 @@ impl ClientKind {
             .or(after(&["Pulsar-CPP-v"]).map(Self::Cpp))
             .or(after(&["Pulsar-Go-v", "Pulsar Go v"]).map(Self::Go))
             .or(after(&["weir-"]).map(|_| Self::Weir))
+            .or(text.starts_with("Pulsar-Flex ").then_some(Self::Flex))
             .unwrap_or_default()
     }
 
@@ -112,7 +115,7 @@ impl ClientKind {
             Self::Cpp(version) => (version >= [3, 2, 0], false),
             Self::Go(version) => (version >= [0, 10, 0], false),
             Self::Weir => (true, true),
-            Self::Unknown => (false, false),
+            Self::Flex | Self::Unknown => (false, false),
         };
         // An unknown client is charged the lower amount: it would stall if it returned fewer permits than it owes.
         let counts_empty_slots = matches!(self, Self::Cpp(_) | Self::Go(_) | Self::Weir);

@@ -34,7 +34,7 @@ impl PulsarEntryDecoder {
 
 impl EntryDecoder for PulsarEntryDecoder {
     fn decode(&self, entry: &Bytes) -> Result<Box<dyn DecodedMessages>, DecodeError> {
-        let parse = || Entry::parse(entry).map_err(|error| decode_error(&error));
+        let parse = || Entry::parse_verified(entry).map_err(|error| decode_error(&error));
         let error = match parse()?.open(self.limit) {
             Ok(entry) => return Ok(Box::new(self.decoded(entry))),
             Err(error) => decode_error(&error),
@@ -46,8 +46,15 @@ impl EntryDecoder for PulsarEntryDecoder {
     /// Opens only uncompressed entries with one message. For other entries, the stored size does not bound
     /// the number of messages or the decompressed size.
     fn decode_ahead(&self, entry: &Bytes) -> Option<Box<dyn DecodedMessages>> {
-        let entry = Entry::parse(entry).ok().filter(|entry| entry.is_single() && !entry.is_compressed())?;
-        Some(Box::new(self.decoded(entry.open(self.limit).ok()?)))
+        let parsed = Entry::parse(entry).ok().filter(|entry| entry.is_single() && !entry.is_compressed())?;
+        if self.is_damaged(entry) {
+            return None;
+        }
+        Some(Box::new(self.decoded(parsed.open(self.limit).ok()?)))
+    }
+
+    fn is_damaged(&self, entry: &Bytes) -> bool {
+        entry::is_damaged(entry)
     }
 
     fn decode_chunked(
@@ -55,9 +62,9 @@ impl EntryDecoder for PulsarEntryDecoder {
         first: &Bytes,
         others: &[Bytes],
     ) -> Result<Box<dyn DecodedMessages>, DecodeError> {
-        let others: Result<Vec<Entry>, _> = others.iter().map(Entry::parse).collect();
+        let others: Result<Vec<Entry>, _> = others.iter().map(Entry::parse_verified).collect();
         let decoded = others
-            .and_then(|others| Entry::parse(first)?.open_with(&others, self.limit))
+            .and_then(|others| Entry::parse_verified(first)?.open_with(&others, self.limit))
             .map_err(|error| decode_error(&error))?;
         Ok(Box::new(self.decoded(decoded)))
     }
@@ -372,6 +379,56 @@ mod tests {
             ahead(&compressed.finish(MessageMetadata::default(), CompressionType::Lz4).unwrap()),
             None
         );
+    }
+
+    /// Returns copies of an entry, each with one bit changed.
+    fn damaged(entry: &Bytes) -> impl Iterator<Item = Bytes> {
+        (0..entry.len() * 8).map(|bit| {
+            let mut bytes = entry.to_vec();
+            bytes[bit / 8] ^= 1 << (bit % 8);
+            bytes.into()
+        })
+    }
+
+    #[test]
+    fn damaged_entry_is_neither_decoded_nor_shown() {
+        let decoder = PulsarEntryDecoder::new(1 << 20);
+        let readers = |entry: &Bytes| {
+            [
+                !decoder.is_damaged(entry),
+                decoder.decode(entry).is_ok(),
+                crate::as_http(entry, 1 << 20).is_ok(),
+                crate::view_message(entry, 0, 1 << 20).is_ok(),
+            ]
+        };
+        let single = |codec| entry::single(MessageMetadata::default(), &"payload".into(), codec).unwrap();
+        for intact in
+            [single(CompressionType::None), single(CompressionType::Lz4), batch(&[&[("a", "1")], &[]])]
+        {
+            assert_eq!(readers(&intact), [true; 4]);
+            assert_eq!(readers(&intact.slice(6..)), [true; 4], "an entry needs no checksum");
+            for entry in damaged(&intact) {
+                assert_eq!(readers(&entry), [false; 4], "{entry:?}");
+                assert!(decoder.decode_ahead(&entry).is_none(), "{entry:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn message_with_a_damaged_chunk_is_not_decoded() {
+        let [first, last] = [0, 1].map(|index| {
+            let (uuid, num_chunks_from_msg, chunk_id) = (Some("u".into()), Some(2), Some(index));
+            entry::write(
+                &MessageMetadata { uuid, num_chunks_from_msg, chunk_id, ..Default::default() },
+                b"half",
+            )
+        });
+        let decodes = |first: &Bytes, last: &Bytes| {
+            PulsarEntryDecoder::new(1 << 20).decode_chunked(first, std::slice::from_ref(last)).is_ok()
+        };
+        assert!(decodes(&first, &last));
+        assert!(!damaged(&first).any(|first| decodes(&first, &last)));
+        assert!(!damaged(&last).any(|last| decodes(&first, &last)));
     }
 
     #[test]

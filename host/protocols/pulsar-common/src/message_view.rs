@@ -16,9 +16,9 @@ const PREVIEW_BYTES: usize = 1024;
 /// reason.
 ///
 /// # Errors
-/// With an error message, when the metadata cannot be decoded or the index is out of range.
+/// With an error message, when the entry is damaged, its metadata cannot be decoded, or the index is out of range.
 pub fn view_message(entry: &Bytes, index: u32, max_message_size: usize) -> Result<MessageView, String> {
-    let parsed = Entry::parse(entry).map_err(|error| decode_error(&error).to_string())?;
+    let parsed = Entry::parse_verified(entry).map_err(|error| decode_error(&error).to_string())?;
     let metadata = parsed.metadata().map_err(|error| decode_error(&error).to_string())?;
     let payload = parsed.payload();
     let limit = max_message_size.saturating_mul(MAX_DECOMPRESSION_RATIO);

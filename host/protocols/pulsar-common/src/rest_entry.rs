@@ -24,7 +24,7 @@ pub(crate) type Headers = Vec<(&'static str, String)>;
 /// # Errors
 /// With an error message, when the entry cannot be decoded.
 pub fn as_http(entry: &Bytes, max_message_size: usize) -> Result<(Headers, Bytes), String> {
-    let parsed = Entry::parse(entry).map_err(|error| decode_error(&error).to_string())?;
+    let parsed = Entry::parse_verified(entry).map_err(|error| decode_error(&error).to_string())?;
     let metadata = parsed.metadata().map_err(|error| decode_error(&error).to_string())?;
     let is_encrypted = !metadata.encryption_keys.is_empty();
     let payload = match is_encrypted {

@@ -9,6 +9,7 @@
 //! | Module | Purpose |
 //! | --- | --- |
 //! | `stream`, `shared` | Relaying bytes, and sharing requests |
+//! | `bypasses` | Warnings about traffic that may get around the bindings |
 //! | `cluster` | Connections to the brokers, and the gateway's own requests to them |
 //! | `delivery` | Consumers: admission, filtering, acknowledgements and quarantine |
 //! | `listing` | Topic listings and watches |
@@ -16,6 +17,7 @@
 //! | `tools` | Operators' requests |
 //! | `check` | Whether the configuration fits the cluster: for readiness, and for `weir gateway check` |
 
+mod bypasses;
 mod check;
 mod cluster;
 mod connection;
@@ -121,6 +123,7 @@ pub struct Gateway {
     logins: Arc<login::Policy>,
     /// Why the configuration has not passed its verification yet.
     unverified: parking_lot::Mutex<Option<String>>,
+    bypasses: bypasses::Bypasses,
     grants: GrantCache,
     topics: Arc<TopicCache>,
     watches: listing::topic_watch::SharedWatches,
@@ -182,6 +185,7 @@ impl Gateway {
             }),
             unverified: parking_lot::Mutex::default(),
             roster: weir_inspect::Roster::default(),
+            bypasses: bypasses::Bypasses::default(),
             grants: GrantCache::default(),
             decoder: PulsarEntryDecoder::new(options.limits.max_message_size.bytes()),
             limits: options.limits,
@@ -223,7 +227,13 @@ impl Gateway {
                 connection::run(socket, peer, Arc::clone(&self), stop.clone())
                     .instrument(info_span!("pulsar", %peer))
             };
-            let _departures = AbortOnDropHandle::new(tokio::spawn(Arc::clone(&self).follow_departures()));
+            let departures =
+                weir_tasks::essential("pulsar-departures", Arc::clone(&self).follow_departures());
+            let gateway = Arc::clone(&self);
+            let bypasses = weir_tasks::essential("pulsar-bypasses", async move {
+                gateway.bypasses.follow(&gateway.bindings).await
+            });
+            let _tasks = [tokio::spawn(departures), tokio::spawn(bypasses)].map(AbortOnDropHandle::new);
             acceptor.run(listeners, &stop, serve).await;
             acceptor.drain().await;
         })

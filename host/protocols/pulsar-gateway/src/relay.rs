@@ -1,5 +1,6 @@
 //! The protocol state of a relayed connection: which frames pass unchanged, and what happens to the others.
 
+mod commands;
 mod consuming;
 mod runs;
 mod subscribe;
@@ -17,16 +18,15 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 use weir_listing::Client;
 use weir_pulsar_common::{ClientKind, ConnectionError, RequestError};
+use weir_types::TopicName;
 use weir_wire::pulsar::command::{
-    Command, CommandAck, CommandAuthResponse, CommandCloseConsumer, CommandCloseProducer, CommandConnect,
-    CommandError, CommandFlow, CommandGetLastMessageId, CommandGetTopicsOfNamespace, CommandLookupTopic,
-    CommandRedeliverUnacknowledgedMessages, CommandSeek, CommandSend, CommandSubscribe, CommandSuccess,
-    CommandTopicMigrated, CommandUnsubscribe, CommandWatchTopicList, CommandWatchTopicListClose,
-    ResourceType,
+    Command, CommandAck, CommandCloseConsumer, CommandCloseProducer, CommandError, CommandLookupTopic,
+    CommandSend, CommandSuccess, CommandTopicMigrated, LookupType, ResourceType,
 };
-use weir_wire::pulsar::frame::Header;
+use weir_wire::pulsar::frame::{Header, refuse_scalable};
 use weir_wire::pulsar::{Frame, Limits, NO_REQUEST, ServerError};
 
+use self::commands::{Handling, handling};
 use self::subscribe::HeldFrame;
 use self::watch::{WatchEvent, Watchers};
 use crate::Gateway;
@@ -49,6 +49,9 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// The request id of the gateway's own requests on a client's connection. Their responses are dropped.
 const OWN_REQUEST: u64 = NO_REQUEST - 1;
+
+const NO_SCALABLE_TOPICS: &str = "the weir gateway refuses scalable topics, because its filters and its lister do not \
+    cover them; use a persistent:// topic and the classic client API";
 
 /// The result of a job.
 #[derive(Default)]
@@ -114,6 +117,19 @@ fn encode(command: impl Into<Command>) -> Bytes {
     bytes.freeze()
 }
 
+/// Returns the route of a command that only its type decides. One that is not classified passes, with a warning.
+#[inline]
+fn route_by_type(gateway: &Gateway, number: i32) -> Route {
+    match handling(number) {
+        Some(Handling::Relay) => Route::Relay,
+        Some(Handling::Decode | Handling::Refuse) => Route::Decode,
+        None => {
+            gateway.bypasses.record_unclassified(number);
+            Route::Relay
+        }
+    }
+}
+
 impl Relay {
     /// Starts to relay a connection by forwarding its CONNECT.
     pub(super) fn new(gateway: Arc<Gateway>, login: Login, client: Client, broker: SocketAddr) -> Self {
@@ -156,22 +172,9 @@ impl Relay {
                         Some(Some(_)) | None => Route::Decode,
                     }
                 }
-                CommandAuthResponse::TYPE
-                | CommandCloseConsumer::TYPE
-                | CommandConnect::TYPE
-                | CommandFlow::TYPE
-                | CommandGetLastMessageId::TYPE
-                | CommandGetTopicsOfNamespace::TYPE
-                | CommandLookupTopic::TYPE
-                | CommandRedeliverUnacknowledgedMessages::TYPE
-                | CommandSeek::TYPE
-                | CommandSubscribe::TYPE
-                | CommandUnsubscribe::TYPE
-                | CommandWatchTopicList::TYPE
-                | CommandWatchTopicListClose::TYPE => Route::Decode,
                 number => {
                     self.unconfirmed += u64::from(number == CommandSend::TYPE);
-                    Route::Relay
+                    route_by_type(&self.gateway, number)
                 }
             };
             match inbound
@@ -192,10 +195,19 @@ impl Relay {
                     return Err(ConnectionError::Violation("received a request before CONNECTED".into()));
                 }
                 Some((Frame::Simple(command), bytes)) => self.client_command(command, &bytes),
+                Some((Frame::Unknown(number), bytes)) if handling(number) == Some(Handling::Refuse) => {
+                    self.refuse_scalable(number, &bytes)?;
+                }
                 Some((_, bytes)) => self.to_broker.forward(&bytes),
                 None => return Ok(()),
             }
         }
+    }
+
+    fn refuse_scalable(&mut self, number: i32, request: &[u8]) -> Result<(), ConnectionError> {
+        let invalid = || ConnectionError::Violation(format!("command type {number} is not a valid request"));
+        self.to_client.forward(&refuse_scalable(request, NO_SCALABLE_TOPICS).ok_or_else(invalid)?);
+        Ok(())
     }
 
     fn client_command(&mut self, command: Command, bytes: &[u8]) {
@@ -323,7 +335,8 @@ impl Relay {
                 Some(Request::Unsubscribe(id)) => {
                     if let Some(consumer) = self.consumers.remove(&id) {
                         // The job must outlive the connection.
-                        tokio::spawn(consumer.unsubscribed(Arc::clone(&self.gateway)));
+                        let job = consumer.unsubscribed(Arc::clone(&self.gateway));
+                        tokio::spawn(weir_tasks::contain_async("the removal of a record", job));
                     }
                     self.release_id(id);
                 }
@@ -365,6 +378,12 @@ impl Relay {
                 let Some(Request::Lookup(request)) = self.requests.remove(&response.request_id) else {
                     return;
                 };
+                if self.kind == ClientKind::Flex
+                    && response.response() != LookupType::Failed
+                    && let Ok(topic) = TopicName::new(&request.topic)
+                {
+                    self.gateway.bypasses.record_lookup(&self.gateway.bindings, &topic, &self.client.peer);
+                }
                 let (gateway, credentials) = (Arc::clone(&self.gateway), self.login.credentials.clone());
                 return self.answer(response.request_id, |deadline| async move {
                     let lookup =
@@ -456,7 +475,7 @@ impl Relay {
             None => {}
         }
         if let Some(event) = event.watch {
-            self.watch_event(*event);
+            self.watch_event(*event)?;
         }
         if let Some((serial, result)) = event.admitted {
             self.admitted(serial, result);

@@ -2,7 +2,9 @@
 //! failures that a real cluster produces only by chance.
 
 mod admission;
+mod bypasses;
 mod consumer;
+mod damage;
 mod dead_letter;
 mod evaluation;
 mod login;

@@ -12,6 +12,7 @@ mod ack;
 mod consumer;
 mod handshake;
 mod lookup;
+mod panics;
 mod producer;
 mod schema;
 mod seek;
@@ -44,6 +45,7 @@ use super::reader::FrameReader;
 use super::response_queue::ResponseQueue;
 use super::{permissions, transactions};
 use consumer::ConsumerHandle;
+use panics::Panics;
 use producer::ProducerHandle;
 use session::Session;
 use watch::Watcher;
@@ -102,6 +104,7 @@ struct Connection<'s> {
     /// Topic list watchers by watcher ID. They end with the connection.
     watchers: HashMap<u64, Watcher>,
     closed_producers: VecDeque<u64>,
+    panics: Panics,
 }
 
 /// Serves a connection until it ends.
@@ -132,11 +135,11 @@ pub(super) async fn run(
     let liveness = Liveness::default();
     let publish_permits = limits.pending_publish.bytes().clamp(1, Semaphore::MAX_PERMITS);
 
-    let mut tasks = JoinSet::new();
-    tasks.spawn(response_task);
-    tasks.spawn(receipt_task);
-    tasks.spawn(ack_task);
-    tasks.spawn(last_message_task);
+    let (mut tasks, panics) = (JoinSet::new(), Panics::default());
+    tasks.spawn(panics.watch("the responses of a connection", response_task));
+    tasks.spawn(panics.watch("the receipts of a connection", receipt_task));
+    tasks.spawn(panics.watch("the acknowledgements of a connection", ack_task));
+    tasks.spawn(panics.watch("a search for the last message", last_message_task));
     let memory = SharedMemory::new(budget, Arc::clone(&service.listing));
     let mut writing = tokio::spawn(writer.run(EvictingSocket::new(writer_half, memory.blocks_others())));
 
@@ -164,6 +167,7 @@ pub(super) async fn run(
         consumers: HashMap::new(),
         watchers: HashMap::new(),
         closed_producers: VecDeque::new(),
+        panics: panics.clone(),
     };
     let mut written = None;
     let ended = tokio::select! {
@@ -172,7 +176,11 @@ pub(super) async fn run(
         () = stop.cancelled() => Ok(()),
         reason = session.watch(service, outbox.clone()) => Err(ConnectionError::Unauthorized(reason.to_owned())),
         reason = liveness.watch(limits, outbox) => Err(ConnectionError::Violation(reason.to_owned())),
-        ended = connection.read(reader, &liveness) => ended,
+        () = panics.occurred() => Err(ConnectionError::Violation("a task of the connection failed".to_owned())),
+        // Contained, because only `close` releases the producers and consumers.
+        ended = weir_tasks::contain_async("a connection", connection.read(reader, &liveness)) => {
+            ended.unwrap_or_else(|panic| Err(ConnectionError::Violation(panic.to_string())))
+        }
     };
     match &ended {
         Ok(()) => debug!("closed"),

@@ -53,8 +53,12 @@ impl ResponseQueue {
                         running.spawn(response);
                     }
                     Some(result) = running.join_next() => {
-                        // A task that panicked has no response. The panic is already logged.
-                        let Ok(Some(frame)) = result else { continue };
+                        let frame = match result {
+                            Ok(Some(frame)) => frame,
+                            // As in an ordered queue, a panic ends the queue's task.
+                            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+                            Ok(None) | Err(_) => continue,
+                        };
                         if outbox.send(frame).await.is_err() {
                             return;
                         }

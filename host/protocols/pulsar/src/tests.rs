@@ -1,5 +1,6 @@
 //! Wire-level tests of the Pulsar listener, with a real broker and store on an ephemeral port.
 
+mod damage;
 mod options;
 mod resubscribe;
 mod topic_watch;
@@ -38,6 +39,7 @@ const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 struct Host {
     address: SocketAddr,
     broker: Arc<Broker>,
+    bindings: Arc<Bindings>,
     stop: CancellationToken,
     _dir: TempDir,
 }
@@ -50,7 +52,9 @@ impl Host {
     async fn start_with(limits: Limits, listing: weir_listing::Config) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let (store, _) = Store::open(&dir.path().join("store"), weir_store::Options::default()).unwrap();
-        let extensions = Registry::with_builtins(vec![weir_listing::property_equality()]);
+        let mut builtins = weir_filter::builtins();
+        builtins.push(weir_listing::property_equality());
+        let extensions = Registry::with_builtins(builtins);
         let bindings = Arc::new(Bindings::new(Arc::clone(&extensions)));
         let index = Arc::new(Index::default());
         let listing = Arc::new(Listing::new(extensions, Arc::clone(&index), listing));
@@ -58,7 +62,7 @@ impl Host {
         let options = BrokerOptions { max_message_size: size, ..BrokerOptions::default() };
         let workers = Arc::new(Workers::new(1));
         let decoder = Arc::new(PulsarEntryDecoder::new(size));
-        let broker = Broker::open(&store, index, bindings, workers, decoder, options).unwrap();
+        let broker = Broker::open(&store, index, Arc::clone(&bindings), workers, decoder, options).unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let urls = ServiceUrls { plain: Some(AdvertisedAddress::new("", address.port())), tls: None };
@@ -73,7 +77,7 @@ impl Host {
         };
         let stop = CancellationToken::new();
         tokio::spawn(serve(vec![listener.into()], Arc::new(service), stop.clone()));
-        Self { address, broker, stop, _dir: dir }
+        Self { address, broker, bindings, stop, _dir: dir }
     }
 
     async fn connect(&self) -> Peer {

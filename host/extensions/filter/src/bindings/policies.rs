@@ -41,6 +41,15 @@ impl Bindings {
         Policy::of(self.table.load().required().filter(|entry| entry.may_cover(prefix)), role)
     }
 
+    /// Returns whether any binding covers a topic or partition, for any subscription and role.
+    pub fn is_bound(&self, topic: &TopicName) -> bool {
+        let (table, base) = (self.table.load(), topic.base());
+        let covers = |entry: &Arc<Entry>| {
+            entry.covers(&base) || matches!(&entry.binding.target, Target::Topic(own) if *own == base)
+        };
+        (!topic.is_system() && table.all.values().any(covers)) || !table.required_of(topic).is_empty()
+    }
+
     /// Returns the bindings of a copy's source, without those that it could in turn bring along.
     pub(crate) fn policy_of_source(&self, source: &TopicName) -> Policy {
         Policy::of(self.table.load().required_of(source).into_iter(), None)

@@ -15,6 +15,7 @@ use weir_filter::{Applicant, Policy};
 use weir_pulsar_common::RequestError;
 use weir_pulsar_common::frames::properties;
 use weir_state::{Mark, Record};
+use weir_text::ShellCommand;
 use weir_types::{Domain, TopicName};
 use weir_wire::pulsar::command::{CommandSubscribe, KeyValue, ServerError, SubType};
 
@@ -215,9 +216,11 @@ impl Admission {
         match stored {
             Some(stored) if is_of_consumer && self.stated.as_deref() != Some(stored) => Err(Refusal(format!(
                 "the consumer that created the subscription stated the filter {stored:?}; state that one, use another \
-                 subscription, or change it with `pulsar-admin topics update-subscription-properties {} -s {subscription:?}`, \
-                 followed by `-p weir.filter=FILTER` or `--clear`",
-                topic.base()
+                 subscription, or change it with `{}`, or with `--clear` in place of the property",
+                ShellCommand::new("pulsar-admin topics update-subscription-properties")
+                    .arg(topic.base())
+                    .option("-s", subscription)
+                    .flags("-p weir.filter=FILTER")
             )).into()),
             Some(stored) => {
                 check_stored(stored, stated.as_ref().and_then(|stated| stated.current()).as_deref())?;

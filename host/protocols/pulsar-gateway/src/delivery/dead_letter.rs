@@ -1,8 +1,9 @@
 //! Quarantine in the gateway: a dead-letter topic for each subscription.
 //!
 //! A message keeps its key, properties, payload and compression, and gains properties that say where it came
-//! from and why. An entry that cannot be opened is published whole, and so is each chunk. Publishing precedes
-//! the acknowledgement, so a crash can cause duplicates but no loss.
+//! from and why. An entry that cannot be opened is published whole, and so is each chunk. A damaged entry
+//! becomes the payload, so that it keeps its own checksum. Publishing precedes the acknowledgement, so a crash can
+//! cause duplicates but no loss.
 
 mod check;
 mod policies;
@@ -52,8 +53,10 @@ pub(crate) mod property {
     pub(crate) const SINCE: &str = "WEIR_SINCE";
     /// In hex. It refers to the schemas of the original topic.
     pub(crate) const SCHEMA_VERSION: &str = "WEIR_SCHEMA_VERSION";
+    /// Present if the payload is a whole entry that was damaged. Such a letter cannot be released.
+    pub(crate) const DAMAGED: &str = "WEIR_DAMAGED";
 
-    pub(crate) const ALL: [&str; 11] = [
+    pub(crate) const ALL: [&str; 12] = [
         TOPIC,
         SUBSCRIPTION,
         MESSAGE_ID,
@@ -65,6 +68,7 @@ pub(crate) mod property {
         ATTEMPTS,
         SINCE,
         SCHEMA_VERSION,
+        DAMAGED,
     ];
 
     /// The prefix for a message's own property that has one of these names.
@@ -171,7 +175,7 @@ pub(crate) fn count_new(
 /// Builds the entries for the dead letters of one entry.
 fn entries(topic: &TopicName, subscription: &str, letters: &DeadLetters) -> Vec<EntryParts> {
     let DeadLetters { entry, chunks, messages } = letters;
-    let batch = Entry::parse(&entry.bytes)
+    let batch = Entry::parse_verified(&entry.bytes)
         .and_then(|entry| entry.open(MAX_UNCOMPRESSED_SIZE))
         .ok()
         .filter(OpenEntry::is_batch);
@@ -191,6 +195,10 @@ fn entries(topic: &TopicName, subscription: &str, letters: &DeadLetters) -> Vec<
             .map(|version| version.iter().map(|byte| format!("{byte:02x}")).collect::<String>());
         let mut added = provenance(topic, subscription, entry.position(), index, waiting);
         added.extend(schema.map(|version| KeyValue::new(property::SCHEMA_VERSION, version)));
+        // Only an intact batch is split.
+        if index.is_none() && entry.is_damaged() {
+            added.push(KeyValue::new(property::DAMAGED, "true"));
+        }
         for own in metadata.properties.iter_mut().filter(|own| is_reserved(&own.key)) {
             own.key.insert_str(0, property::ORIGINAL);
         }
@@ -236,9 +244,10 @@ fn message_of(batch: &OpenEntry, index: u32) -> Option<EntryParts> {
     Some((metadata, compressed))
 }
 
-/// Returns the metadata and the payload of an entry. If the metadata is corrupt, the entry is the payload.
+/// Returns the metadata and the payload of an entry. If it is damaged or its metadata is invalid, the entry is the
+/// payload.
 pub(crate) fn parts_of(entry: &Bytes) -> EntryParts {
-    let parts = Entry::parse(entry).and_then(|entry| Ok((entry.metadata()?, entry.payload())));
+    let parts = Entry::parse_verified(entry).and_then(|entry| Ok((entry.metadata()?, entry.payload())));
     parts.unwrap_or_else(|_corrupt| (MessageMetadata::default(), entry.clone()))
 }
 

@@ -113,23 +113,30 @@ impl Gateway {
     pub(crate) async fn follow_departures(self: Arc<Self>) {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
-            for (topic, mut names) in self.departures.take_due(Instant::now()) {
-                for name in
-                    names.extract_if(.., |name| self.stored_properties.has(&(topic.clone(), name.clone())))
-                {
-                    self.departures.0.lock().remove(&(topic.clone(), name));
-                }
-                if names.is_empty() {
-                    continue;
-                }
-                let Some(existing) = self.subscriptions_of(&topic).await else { continue };
-                for name in names {
-                    if !existing.contains(&name) {
-                        self.forget_subscription(&topic, &name, false).await;
-                    } else if let Some(departure) = self.departures.0.lock().get_mut(&(topic.clone(), name)) {
-                        departure.deleted = None;
-                    }
-                }
+            for (topic, names) in self.departures.take_due(Instant::now()) {
+                // The next check is already planned.
+                let _logged_panic = weir_tasks::contain_async(
+                    "a check of subscriptions",
+                    self.check_departures(&topic, names),
+                )
+                .await;
+            }
+        }
+    }
+
+    async fn check_departures(&self, topic: &TopicName, mut names: Vec<String>) {
+        for name in names.extract_if(.., |name| self.stored_properties.has(&(topic.clone(), name.clone()))) {
+            self.departures.0.lock().remove(&(topic.clone(), name));
+        }
+        if names.is_empty() {
+            return;
+        }
+        let Some(existing) = self.subscriptions_of(topic).await else { return };
+        for name in names {
+            if !existing.contains(&name) {
+                self.forget_subscription(topic, &name, false).await;
+            } else if let Some(departure) = self.departures.0.lock().get_mut(&(topic.clone(), name)) {
+                departure.deleted = None;
             }
         }
     }

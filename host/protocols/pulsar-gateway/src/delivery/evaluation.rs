@@ -242,7 +242,8 @@ impl Evaluator {
 
     /// Fetches the schemas of the entries, and marks those as undecodable whose definition is in doubt.
     async fn fetch_schemas(&self, work: &mut Work, chain: &Pinned) -> Result<Fetched, Paused> {
-        let tasks = work.tasks.iter_mut().chain(&mut work.probe);
+        let tasks =
+            work.tasks.iter_mut().chain(&mut work.probe).filter(|task| !entry::is_damaged(&task.bytes));
         let (entries, mut doubts): (Vec<_>, Vec<_>) =
             tasks.filter_map(|task| Some((Origin::read(&task.bytes)?, &mut task.schema_doubt))).unzip();
         let fetched = self.schemas.fetch_for(&self.subscription.topic, &entries, chain).await;
@@ -298,7 +299,8 @@ impl Evaluator {
     /// Completes a task, and returns its outcome if it needs no evaluation.
     fn prepare(&self, task: &mut Task, chain: &Pinned) -> Option<Shortcut> {
         task.target.consumer = Some(self.consumer.clone());
-        let open = |bytes: &Bytes| Entry::parse(bytes).and_then(|entry| entry.open(MAX_UNCOMPRESSED_SIZE));
+        let open =
+            |bytes: &Bytes| Entry::parse_verified(bytes).and_then(|entry| entry.open(MAX_UNCOMPRESSED_SIZE));
         if task.messages > MAX_UNCHECKED_MESSAGES && !open(&task.bytes).is_ok_and(|batch| batch.is_batch()) {
             task.messages = 1;
             task.action = TaskAction::Evaluate(Indexes::All);
@@ -307,6 +309,8 @@ impl Evaluator {
             task.chunks = FollowingChunks::None;
         } else if let Some(chunk) = entry::dispatch_metadata(&task.bytes).chunk {
             match (&task.chunks, Clearance::unrestricted(Some(chain))) {
+                // It fails to decode, whichever other chunks there are.
+                _ if entry::is_damaged(&task.bytes) => task.chunks = FollowingChunks::None,
                 (FollowingChunks::Missing(_), _) => {}
                 // Its first chunk went elsewhere. The client cannot assemble it either, and discards it.
                 (_, Some(clearance)) if chunk.index > 0 && !chain.has_consumer_filter() => {

@@ -232,7 +232,17 @@ impl Queue {
             return;
         }
         let id = self.hold(Held::new(entry, form));
-        let Some(chunk) = chunk else { return self.fresh.push_back(id) };
+        match chunk {
+            None => self.fresh.push_back(id),
+            Some(chunk) if self.open_messages.knows(chunk) && self.held[&id].entry.is_damaged() => {
+                self.receive_damaged_chunk(id, chunk, now);
+            }
+            Some(chunk) => self.receive_chunk(id, chunk, now),
+        }
+    }
+
+    fn receive_chunk(&mut self, id: u64, chunk: Chunk, now: Instant) {
+        let position = self.held[&id].entry.position();
         match (self.open_messages.receive(id, chunk, now), chunk.is_first) {
             // The producer has started the message again.
             (Some(Follow::First(old)), true) if self.held[&old].entry.position() < position => {
@@ -253,10 +263,28 @@ impl Queue {
                 self.set_stage(id, Stage::FirstChunk);
                 let held = self.held.get_mut(first).expect("an undecided first chunk is held");
                 held.chunks.push(id);
-                if chunk.is_last && held.stage.due().is_some() && held.waiting.is_empty() {
-                    self.set_stage(first, Stage::Recheck(now));
+                if chunk.is_last {
+                    self.end_wait_for_chunks(first, now);
                 }
             }
+        }
+    }
+
+    /// A damaged chunk neither shares the verdict on its message nor restarts it. It fails on its own.
+    fn receive_damaged_chunk(&mut self, id: u64, chunk: Chunk, now: Instant) {
+        let known = self.open_messages.receive(id, Chunk { is_first: false, ..chunk }, now);
+        if let Some(Follow::First(first)) = known
+            && chunk.is_last
+        {
+            self.end_wait_for_chunks(first, now);
+        }
+        self.fresh.push_back(id);
+    }
+
+    fn end_wait_for_chunks(&mut self, first: u64, now: Instant) {
+        let held = &self.held[&first];
+        if held.stage.due().is_some() && held.waiting.is_empty() {
+            self.set_stage(first, Stage::Recheck(now));
         }
     }
 

@@ -158,7 +158,10 @@ impl StoredProperties {
             let (this, gateway) = (Arc::clone(self), Arc::clone(gateway));
             tokio::spawn(async move {
                 // Under a common limit, slow subscriptions would leave the others with outdated filters.
-                let answer = fetch_properties(&gateway, &this.topic, &this.name).await.map(Arc::new);
+                let fetch = fetch_properties(&gateway, &this.topic, &this.name);
+                let answer =
+                    weir_tasks::contain_async("a request for a subscription's properties", fetch).await;
+                let answer = answer.unwrap_or_else(|panic| Err(unavailable(panic.to_string()))).map(Arc::new);
                 let expiry = Instant::now() + if answer.is_ok() { LIFETIME } else { FAILURE_LIFETIME };
                 this.followed.send_modify(|followed| {
                     followed.request.take_if(|at| *at == began);

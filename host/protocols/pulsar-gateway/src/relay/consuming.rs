@@ -69,7 +69,10 @@ impl Relay {
         if let Some(filtered) = self.filtered(id).filter(|filtered| filtered.acks.forms.is_silent()) {
             filtered.evaluator.subscription.warn(advice::NO_INDEX_ACKS);
             // The job must outlive the connection.
-            tokio::spawn(filtered.record(Mark::NoIndexAcks));
+            tokio::spawn(weir_tasks::contain_async(
+                "the update of a record",
+                filtered.record(Mark::NoIndexAcks),
+            ));
         }
     }
 

@@ -6,16 +6,12 @@
 use std::time::Instant;
 
 use weir_pulsar_common::ConnectionError;
-use weir_wire::pulsar::command::{
-    Command, CommandActiveConsumerChange, CommandAuthChallenge, CommandCloseConsumer, CommandCloseProducer,
-    CommandConnected, CommandError, CommandGetLastMessageIdResponse, CommandGetTopicsOfNamespaceResponse,
-    CommandLookupTopicResponse, CommandMessage, CommandSendError, CommandSendReceipt, CommandSuccess,
-    CommandTopicMigrated, CommandWatchTopicListSuccess, CommandWatchTopicUpdate,
-};
+use weir_wire::pulsar::command::{Command, CommandMessage, CommandSendError, CommandSendReceipt};
 use weir_wire::pulsar::frame::Header;
 use weir_wire::pulsar::{DecodeError, Frame, entry};
 
-use super::Relay;
+use super::commands::{Handling, handling};
+use super::{Relay, route_by_type};
 use crate::delivery::acks::position;
 use crate::delivery::queue::{Received, charged};
 use crate::stream::{Inbound, Route};
@@ -64,26 +60,14 @@ impl Relay {
                     self.unconfirmed = self.unconfirmed.saturating_sub(1);
                     Route::Relay
                 }
-                CommandActiveConsumerChange::TYPE
-                | CommandAuthChallenge::TYPE
-                | CommandCloseConsumer::TYPE
-                | CommandCloseProducer::TYPE
-                | CommandConnected::TYPE
-                | CommandError::TYPE
-                | CommandGetLastMessageIdResponse::TYPE
-                | CommandGetTopicsOfNamespaceResponse::TYPE
-                | CommandLookupTopicResponse::TYPE
-                | CommandSuccess::TYPE
-                | CommandTopicMigrated::TYPE
-                | CommandWatchTopicListSuccess::TYPE
-                | CommandWatchTopicUpdate::TYPE => Route::Decode,
-                _ => Route::Relay,
+                number => route_by_type(&self.gateway, number),
             };
             match (inbound.next(&mut self.to_client, route)?, filtered) {
                 (Some((Frame::Payload(Command::Message(command), entry), bytes)), _) => {
                     self.message(command, &entry, &bytes);
                 }
                 (Some((Frame::Simple(command), bytes)), _) => self.broker_command(command, &bytes),
+                (Some((Frame::Unknown(number), _)), _) if handling(number) == Some(Handling::Refuse) => {}
                 (Some((_, bytes)), _) => self.to_client.forward(&bytes),
                 (None, Some(id)) => {
                     if self.receive_run(id, inbound)? == 0 {

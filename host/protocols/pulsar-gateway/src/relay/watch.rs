@@ -9,8 +9,8 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument as _;
 use weir_listing::WatchRequest;
-use weir_pulsar_common::RequestError;
 use weir_pulsar_common::watch_frames::LIST_INSTEAD;
+use weir_pulsar_common::{ConnectionError, RequestError};
 use weir_types::NamespaceName;
 use weir_wire::pulsar::ServerError;
 use weir_wire::pulsar::command::{
@@ -45,7 +45,8 @@ pub(super) struct Watcher {
 pub(super) struct WatchEvent {
     id: u64,
     own_id: u64,
-    output: Output,
+    /// `None` if the task has ended.
+    output: Option<Output>,
     outputs: mpsc::Receiver<Output>,
 }
 
@@ -167,17 +168,23 @@ impl Relay {
     fn await_output(&mut self, id: u64, own_id: u64, mut outputs: mpsc::Receiver<Output>) {
         self.jobs.spawn(async move {
             let output = outputs.recv().await;
-            let watch = output.map(|output| Box::new(WatchEvent { id, own_id, output, outputs }));
+            let watch = Some(Box::new(WatchEvent { id, own_id, output, outputs }));
             Event { watch, ..Event::default() }
         });
     }
 
-    /// Does what a watch's task needs, unless the watch has ended.
-    pub(super) fn watch_event(&mut self, WatchEvent { id, own_id, output, outputs }: WatchEvent) {
+    /// Does what a watch's task needs, unless the watch has ended. Fails if the task of an open watch has died, so that the
+    /// client reconnects and watches again.
+    pub(super) fn watch_event(
+        &mut self,
+        WatchEvent { id, own_id, output, outputs }: WatchEvent,
+    ) -> Result<(), ConnectionError> {
         let Some(watcher) = self.watchers.get_mut(&id).filter(|watcher| watcher.own_id == own_id) else {
-            return;
+            return Ok(());
         };
-        match output {
+        match output
+            .ok_or_else(|| ConnectionError::Violation("the task of a topic watch failed".to_owned()))?
+        {
             Output::Request(request, task) => {
                 let request_id = self.listings.next_id();
                 watcher.pending = Some((request_id, task));
@@ -188,8 +195,12 @@ impl Relay {
                 self.to_client.send_guarded(frame);
                 self.listing_job(listing::await_written(Arc::clone(&self.gateway), written));
             }
-            Output::Refusal(error) => return self.end_watch(id, error),
+            Output::Refusal(error) => {
+                self.end_watch(id, error);
+                return Ok(());
+            }
         }
         self.await_output(id, own_id, outputs);
+        Ok(())
     }
 }

@@ -23,7 +23,7 @@ async fn holding_a_bad_message() -> (Script, Connection) {
 }
 
 /// Plays the broker while the gateway creates the dead-letter topic, and returns the producer's connection.
-async fn open_producer(script: &Script) -> Peer {
+pub(super) async fn open_producer(script: &Script) -> Peer {
     let mut seed = script.accept().await.0;
     let topic = receive!(seed, PartitionedTopicMetadata).topic;
     let (response, partitions) = (Some(MetadataLookupType::Success.into()), Some(0));

@@ -102,7 +102,7 @@ impl Peer {
     }
 
     /// Returns `None` when the gateway closes the connection.
-    async fn frame(&mut self) -> Option<Frame> {
+    pub(super) async fn frame(&mut self) -> Option<Frame> {
         loop {
             if let Some(frame) = Decoder::default().decode(&mut self.buffer).unwrap() {
                 return Some(frame);

@@ -10,7 +10,7 @@ use weir_inspect::{Start, ToolError};
 use weir_model::Quarantined;
 use weir_pipeline::{EntryDecoder as _, MessageHash};
 use weir_types::{Domain, Position, StoredEntry, TopicName};
-use weir_wire::pulsar::entry::Entry;
+use weir_wire::pulsar::entry::{self, Entry};
 
 use super::cursor::Cursor;
 use super::stored::StoredEntries;
@@ -53,6 +53,11 @@ pub(crate) struct Backlog<'a> {
 }
 
 impl Letter {
+    /// Returns whether its message was damaged when it was quarantined, or the letter has been damaged since.
+    pub(crate) fn is_damaged(&self) -> bool {
+        self.properties.contains_key(property::DAMAGED) || entry::is_damaged(&self.entry.bytes)
+    }
+
     /// Returns whether the letter has the message, or any message of the entry if no index is given.
     pub(crate) fn has(&self, (position, index): Origin) -> bool {
         self.origin.0 == position && self.origin.1.zip(index).is_none_or(|(own, wanted)| own == wanted)

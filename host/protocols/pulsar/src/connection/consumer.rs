@@ -204,8 +204,8 @@ impl Connection<'_> {
         let topic_recreated: Option<TopicRecreated> =
             omits_creation_flag.then(|| Box::pin(self.service.broker.wait_until_created(&name)) as _);
         let notified = CancellationToken::new();
-        let delivery_task =
-            tokio::spawn(task.run(deliveries, topic_recreated, notified.clone().drop_guard()));
+        let task = task.run(deliveries, topic_recreated, notified.clone().drop_guard());
+        let delivery_task = tokio::spawn(self.panics.watch("the deliveries of a consumer", task));
         Ok(ConsumerHandle {
             consumer,
             topic: topic.name().clone(),

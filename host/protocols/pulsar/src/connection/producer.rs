@@ -17,8 +17,7 @@ use weir_wire::pulsar::{NO_REQUEST, ServerError};
 use super::Connection;
 use super::session::Lease;
 use crate::errors::refusal;
-use crate::outbox::{OutboundFrame, Outbox};
-use crate::response_queue::ResponseQueue;
+use crate::outbox::OutboundFrame;
 
 /// A producer of this connection, which may still be waiting for exclusive access.
 pub(super) struct ProducerHandle {
@@ -61,10 +60,10 @@ impl ProducerHandle {
         admitted: Admission,
         response: ProducerResponse,
         (id, request_id): (u64, u64),
-        responses: &ResponseQueue,
-        outbox: Outbox,
+        connection: &Connection<'_>,
         lease: Lease,
     ) -> Self {
+        let (responses, outbox) = (&connection.responses, connection.outbox.clone());
         let slot = Arc::new(OnceLock::new());
         let queued = match admitted {
             Admission::Connected(producer) => {
@@ -74,7 +73,7 @@ impl ProducerHandle {
             Admission::Queued(queued) => Some((queued, responses.clone())),
         };
         let (task_slot, task_response) = (Arc::clone(&slot), response.clone());
-        let watch_task = tokio::spawn(async move {
+        let watch = async move {
             if let Some((queued, responses)) = queued {
                 let frame = match queued.ready().await {
                     Ok(producer) => task_response.frame(request_id, Some(task_slot.get_or_init(|| producer))),
@@ -92,7 +91,8 @@ impl ProducerHandle {
             let closed =
                 CommandCloseProducer { producer_id: id, request_id: NO_REQUEST, ..Default::default() };
             let _closed = outbox.send(frames::simple(closed)).await;
-        });
+        };
+        let watch_task = tokio::spawn(connection.panics.watch("the task of a producer", watch));
         Self { producer: slot, response, watch_task, _lease: lease }
     }
 
@@ -144,14 +144,7 @@ impl Connection<'_> {
         };
         let response = ProducerResponse { name: name.to_owned(), schema_version };
         self.responses.push_ready(response.frame(request_id, ready)).await?;
-        let handle = ProducerHandle::new(
-            admitted,
-            response,
-            (id, request_id),
-            &self.responses,
-            self.outbox.clone(),
-            lease,
-        );
+        let handle = ProducerHandle::new(admitted, response, (id, request_id), self, lease);
         self.producers.insert(id, handle);
         Ok(())
     }

@@ -76,7 +76,8 @@ impl Connection<'_> {
             must_list: Arc::clone(&must_list),
         };
         let (slot_sender, response_slot) = oneshot::channel();
-        let task = AbortOnDropHandle::new(tokio::spawn(task.run(namespace, topics_pattern, response_slot)));
+        let task = self.panics.watch("a topic watch", task.run(namespace, topics_pattern, response_slot));
+        let task = AbortOnDropHandle::new(tokio::spawn(task));
         self.watchers.insert(watcher_id, Watcher { task, must_list, _lease: lease });
         let response = async move {
             let _permit = permit;

@@ -5,7 +5,7 @@
 //! has a getter that applies the default. A command's type number is also its field number in `BaseCommand`,
 //! so that message needs no struct.
 //!
-//! The commands added in Pulsar 5.0 (70 to 81) are omitted: no server sends them unsolicited, and a frame
+//! The commands added in Pulsar 5.0 (70 to 82) are omitted: no server sends them unsolicited, and a frame
 //! with one decodes as [`Frame::Unknown`](super::Frame::Unknown).
 
 #![expect(

@@ -57,7 +57,7 @@ pub enum EntryError {
     #[error("the entry is truncated in its {0}")]
     Truncated(&'static str),
     /// The checksum does not match.
-    #[error("the entry's crc32c is {actual:08x}, but its producer wrote {declared:08x}")]
+    #[error("the entry's crc32c is {actual:08x}, but its producer wrote {declared:08x}, so it is damaged")]
     Checksum { declared: u32, actual: u32 },
     /// The metadata is invalid.
     #[error("invalid entry metadata: {0}")]
@@ -193,6 +193,17 @@ impl Entry {
         let (metadata_view, single) = MetadataView::read(&stored[layout.metadata.clone()], &mut strings)
             .map_err(EntryError::Metadata)?;
         Ok(Self { stored: stored.clone(), layout, metadata_view, single, strings })
+    }
+
+    /// Like [`parse`](Self::parse), after verifying the checksum if the entry has one. Use it for an entry that is
+    /// evaluated, shown or re-encoded: a rebuilt entry gets a new checksum, which would hide the damage.
+    ///
+    /// # Errors
+    /// As for [`parse`](Self::parse), and when the checksum does not match.
+    #[inline]
+    pub fn parse_verified(stored: &Bytes) -> Result<Self, EntryError> {
+        verify_checksum(stored)?;
+        Self::parse(stored)
     }
 
     /// Decodes the complete metadata. Frequently used fields have their own accessors, which need no
@@ -549,6 +560,11 @@ pub fn verify_checksum(stored: &[u8]) -> Result<Option<u32>, EntryError> {
         return Err(EntryError::Checksum { declared, actual });
     }
     Ok(Some(actual))
+}
+
+/// Returns whether an entry is truncated or does not match its checksum. Its metadata may then be wrong too.
+pub fn is_damaged(stored: &[u8]) -> bool {
+    verify_checksum(stored).is_err()
 }
 
 /// Returns the entry in the form that every client can read: with a checksum and without broker metadata. An

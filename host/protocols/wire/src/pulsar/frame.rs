@@ -8,10 +8,12 @@
 //! All lengths are big-endian and count the bytes that follow them. The entry is opaque here; `entry.rs`
 //! parses it.
 
+mod scalable;
 mod usual_message;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+pub use self::scalable::refuse_scalable;
 use super::command::{Command, CommandAck, CommandMessage, name_of};
 use super::protobuf_reader::{Field, FieldError, Value, fields, put_bytes_key, varint_len};
 use super::{DEFAULT_MAX_MESSAGE_SIZE, FRAME_PADDING};

@@ -195,9 +195,14 @@ impl Exemptions {
 async fn maintain(rest: &Rest, topic: &TopicName, task: Option<&Task>) {
     let mut backoff = INITIAL_BACKOFF;
     loop {
-        let Pass { is_settled, failure } = exempt(rest, topic)
-            .await
-            .unwrap_or_else(|error| Pass { is_settled: !Rest::is_outage(&error), failure: Some(error.text) });
+        let Pass { is_settled, failure } =
+            weir_tasks::contain_async("the setup of a dead-letter topic", exempt(rest, topic))
+                .await
+                .unwrap_or_else(|panic| Ok(Pass { is_settled: false, failure: Some(panic.to_string()) }))
+                .unwrap_or_else(|error| Pass {
+                    is_settled: !Rest::is_outage(&error),
+                    failure: Some(error.text),
+                });
         if let Some(error) = &failure {
             warn!(%topic, error,
                 "cannot exempt the dead-letter topic from its namespace's policies, so its messages may expire");

@@ -59,7 +59,7 @@ impl Publishers {
     ) -> Result<(), RequestError> {
         let (sender, result) = oneshot::channel();
         self.submit(gateway, client, topic, (entries, sender));
-        result.await.unwrap_or_else(|_aborted| Err(unavailable("the gateway is stopping")))
+        result.await.unwrap_or_else(|_aborted| Err(unavailable("the publisher has stopped")))
     }
 
     fn submit(&self, gateway: &Gateway, client: Option<Credentials>, topic: TopicName, mut request: Request) {
@@ -86,7 +86,11 @@ impl Publishers {
             has_opened: false,
             prepared: Instant::now(),
         };
-        tokio::spawn(publisher.run(request, requests));
+        // A panic fails the waiting requests, and their retry starts another task.
+        tokio::spawn(weir_tasks::contain_async(
+            "a publisher of dead letters",
+            publisher.run(request, requests),
+        ));
     }
 }
 

@@ -57,6 +57,11 @@ impl OpenMessages {
         known
     }
 
+    /// Returns whether an earlier chunk of the same message is known.
+    pub(super) fn knows(&self, chunk: Chunk) -> bool {
+        self.open.contains_key(&chunk.message)
+    }
+
     /// Advances the time. It counts towards the timeout only while the broker has permits.
     pub(super) fn tick(&mut self, now: Instant, has_permits: bool) {
         if let Some((before, true)) = self.ticked.replace((now, has_permits)) {

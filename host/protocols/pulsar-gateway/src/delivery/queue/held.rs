@@ -123,6 +123,10 @@ impl Received {
         entry::dispatch_metadata(&self.bytes).chunk.is_some()
     }
 
+    pub(crate) fn is_damaged(&self) -> bool {
+        entry::is_damaged(&self.bytes)
+    }
+
     /// Returns the messages that are not acknowledged.
     pub(crate) fn unacked(&self) -> Indexes {
         if self.command.ack_set.is_empty() {

@@ -29,10 +29,17 @@ impl TopicCache {
                 sleep(IDLE_TIMEOUT / 10).await;
             }
         };
-        tokio::select! {
-            () = expire => {}
-            () = self.fetch_due(&namespace, Due::Unknown) => {}
-            () = self.fetch_due(&namespace, Due::Refresh) => {}
+        let work = async {
+            tokio::select! {
+                () = expire => {}
+                () = self.fetch_due(&namespace, Due::Unknown) => {}
+                () = self.fetch_due(&namespace, Due::Refresh) => {}
+            }
+        };
+        if weir_tasks::contain_async("the refresh of a namespace's topics", work).await.is_err() {
+            // Nothing would refresh this table. The next listing starts a new one, with a new task.
+            let removed = self.namespaces.lock().remove(&namespace.key);
+            drop(removed);
         }
     }
 

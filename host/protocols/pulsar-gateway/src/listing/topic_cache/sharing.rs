@@ -114,7 +114,10 @@ impl TopicCache {
     /// Makes the task look for work.
     pub(super) fn wake_sharing(self: &Arc<Self>) {
         if let Some(stores) = self.sharing.stores.lock().take() {
-            tokio::spawn(Arc::clone(self).share(PropertyLog::new(stores)));
+            tokio::spawn(weir_tasks::essential(
+                "pulsar-property-sharing",
+                Arc::clone(self).share(PropertyLog::new(stores)),
+            ));
         }
         self.sharing.wake.notify_one();
     }
@@ -153,7 +156,19 @@ impl TopicCache {
             let has_changes = !self.sharing.changes.lock().is_empty();
             if has_changes || tracked.iter().any(is_due) || log.must_announce(&needs(&tracked)) {
                 last = Instant::now();
-                self.round(&mut log, &tracked).await;
+                if weir_tasks::contain_async(
+                    "an exchange of topic properties",
+                    self.round(&mut log, &tracked),
+                )
+                .await
+                .is_err()
+                {
+                    // As while the log cannot be read, this instance fetches for itself.
+                    for (namespace, _) in &tracked {
+                        set_supplied(namespace, false).await;
+                    }
+                    sleep(self.poll_interval()).await;
+                }
                 sleep(MIN_INTERVAL.saturating_sub(last.elapsed())).await;
             } else if tracked.is_empty() {
                 self.sharing.wake.notified().await;
@@ -239,6 +254,11 @@ async fn adopt(
         let _logged_panic = adopted.await;
     }
     let is_supplied = survey.is_some_and(|survey| survey.supplied.contains(&namespace.list_name()));
+    set_supplied(namespace, is_supplied).await;
+}
+
+/// Tells a table whether another instance fetches its properties.
+async fn set_supplied(namespace: &Arc<Namespace>, is_supplied: bool) {
     let _logged_panic = namespace.with_table(move |table, _| table.set_supplied(is_supplied)).await;
     namespace.is_waiting.notify_one();
     namespace.fetched.send_replace(());

@@ -3,7 +3,7 @@
 //! A message is published once, however many dead letters it has. They are acknowledged after its receipt, so an
 //! interrupted release can cause duplicates but no loss.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use weir_inspect::ToolError;
 use weir_model::QuarantineReleased;
@@ -89,10 +89,15 @@ async fn release(
     acknowledger: Acknowledger,
 ) -> Result<QuarantineReleased, ToolError> {
     let (mut assembly, mut letters, mut sent) = (Assembly::default(), Vec::new(), Ok(()));
+    let mut damaged = BTreeSet::new();
     // Reading continues after a failure, to find the other dead letters of the messages that have been sent.
     let read = loop {
         match backlog.next().await {
-            Ok(Some(letter)) if message.is_none_or(|message| letter.has(message)) => {
+            Ok(Some(letter)) if message.is_some_and(|message| !letter.has(message)) => {}
+            Ok(Some(letter)) if letter.is_damaged() => {
+                damaged.insert(letter.record.id);
+            }
+            Ok(Some(letter)) => {
                 letters.push((letter.origin, letter.entry.position));
                 if sent.is_ok()
                     && let Some(entries) = assembly.add(&letter)
@@ -100,7 +105,6 @@ async fn release(
                     sent = target.send(&letter, entries).await;
                 }
             }
-            Ok(Some(_)) => {}
             Ok(None) => break backlog.ensure_complete(),
             Err(error) => break Err(error),
         }
@@ -116,13 +120,22 @@ async fn release(
     let partly = |error: &dyn std::fmt::Display| {
         [&[format!("released {messages} messages, but {error}")], &warnings[..]].concat().join("; ")
     };
-    match sent.and(confirmed).and(read).and(assembly.ensure_complete()) {
+    match sent.and(confirmed).and(read).and(ensure_none_damaged(&damaged)).and(assembly.ensure_complete()) {
         Ok(()) => Ok(QuarantineReleased { messages, warnings }),
         Err(error @ (ToolError::Cluster(_) | ToolError::TooSlow(_))) => {
             Err(ToolError::Cluster(partly(&error)))
         }
         Err(error) => Err(ToolError::Invalid(partly(&error))),
     }
+}
+
+fn ensure_none_damaged(ids: &BTreeSet<String>) -> Result<(), ToolError> {
+    let Some(id) = ids.first() else { return Ok(()) };
+    Err(ToolError::Invalid(format!(
+        "{} entries, such as {id}, are damaged, and a release would hide that behind a new checksum; they stay in \
+         quarantine until they are dropped",
+        ids.len()
+    )))
 }
 
 /// Collects one copy of each message. The chunks of several copies and messages may be interleaved.

@@ -1,0 +1,83 @@
+use std::time::Duration;
+
+use weir_filter::OnFailure;
+use weir_wire::pulsar::Frame;
+use weir_wire::pulsar::command::{
+    CommandConnect, CommandLookupTopic, CommandLookupTopicResponse, LookupType,
+};
+
+use super::script::{BY_KEY, Connection, Script, TOPIC, connect, found, receive, soon, target};
+
+/// Returns a command whose body has only the id 7. `number` is from 16 to 127.
+fn frame(number: u8) -> Vec<u8> {
+    vec![0, 0, 0, 11, 0, 0, 0, 7, 8, number, number << 3 | 0x82, number >> 4, 2, 8, 7]
+}
+
+#[tokio::test]
+async fn unclassified_commands_pass_with_one_warning() {
+    let script = Script::new().await;
+    let mut connection = script.connect().await;
+    connection.client.write(&frame(79)).await;
+    assert_eq!(connection.broker.frame().await, Some(Frame::Unknown(79)));
+    assert!(script.gateway.bypasses.warnings().is_empty());
+
+    connection.client.write(&frame(120)).await;
+    assert_eq!(connection.broker.frame().await, Some(Frame::Unknown(120)));
+    connection.broker.write(&frame(121)).await;
+    assert_eq!(connection.client.frame().await, Some(Frame::Unknown(121)));
+    let warnings = script.gateway.bypasses.warnings();
+    assert!(matches!(&warnings[..], [only] if only.contains("(types: 120, 121)")), "{warnings:?}");
+}
+
+#[tokio::test]
+async fn scalable_topics_reach_neither_peer() {
+    let script = Script::new().await;
+    let mut connection = script.connect().await;
+    for (request, response) in [(70, 71), (73, 74), (76, 77)] {
+        connection.client.write(&frame(request)).await;
+        assert_eq!(connection.client.frame().await, Some(Frame::Unknown(response.into())));
+        connection.broker.write(&frame(response)).await;
+        connection.assert_quiet().await;
+    }
+}
+
+async fn look_up(script: &Script, connection: &mut Connection, topic: &str) -> CommandLookupTopicResponse {
+    connection.client.send(CommandLookupTopic { topic: topic.into(), ..Default::default() }).await;
+    receive!(connection.broker, LookupTopic);
+    connection.broker.send(found(0, LookupType::Connect, &script.broker_url())).await;
+    receive!(connection.client, LookupTopicResponse)
+}
+
+async fn await_warnings(script: &Script, count: usize) {
+    soon(async {
+        while script.gateway.bypasses.warnings().len() != count {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn lookup_of_pulsar_flex_is_reported_while_the_topic_has_a_binding() {
+    let script = Script::new().await;
+    script.bind(BY_KEY, OnFailure::Withhold);
+    let usual = look_up(&script, &mut script.connect().await, TOPIC).await;
+    let flex = CommandConnect { client_version: "Pulsar-Flex Nodejs Client v0.0.0".into(), ..connect() };
+    let mut connection = script.login(flex).await.0;
+    look_up(&script, &mut connection, "unbound").await;
+    assert!(script.gateway.bypasses.warnings().is_empty());
+
+    for partition in 0..2 {
+        assert_eq!(look_up(&script, &mut connection, &format!("{TOPIC}-partition-{partition}")).await, usual);
+    }
+    for number in 0..120 {
+        look_up(&script, &mut connection, &format!("unbound-{number}")).await;
+    }
+    let warnings = script.gateway.bypasses.warnings();
+    assert!(matches!(&warnings[..], [only] if only.contains(&format!("{TOPIC},"))), "{warnings:?}");
+
+    script.gateway.bindings.remove(&target(), None).unwrap();
+    await_warnings(&script, 0).await;
+    script.bind(BY_KEY, OnFailure::Withhold);
+    await_warnings(&script, 1).await;
+}

@@ -1,0 +1,67 @@
+import java.io.DataInputStream;
+import java.io.DataOutputStream;
+import java.io.IOException;
+import java.net.Socket;
+import java.net.URI;
+import org.apache.pulsar.common.api.proto.BaseCommand;
+import org.apache.pulsar.common.api.proto.BaseCommand.Type;
+import org.apache.pulsar.common.api.proto.ScalableConsumerType;
+
+/**
+ * Uses Pulsar's protocol classes without a client.
+ *
+ * <p>RawCommands prints the number and name of every command type. RawCommands URL TOPIC sends the requests for a scalable
+ * topic, even if the server does not offer those, and prints the id and the error of each response.
+ */
+public class RawCommands {
+    public static void main(String[] arguments) throws IOException {
+        if (arguments.length == 0) {
+            for (Type type : Type.values()) {
+                System.out.println(type.getValue() + " " + type);
+            }
+            return;
+        }
+        URI url = URI.create(arguments[0]);
+        try (Socket socket = new Socket(url.getHost(), url.getPort())) {
+            BaseCommand request = new BaseCommand().setType(Type.CONNECT);
+            request.setConnect().setClientVersion("raw").setProtocolVersion(21);
+            exchange(socket, request).getConnected();
+
+            request.clear().setType(Type.SCALABLE_TOPIC_LOOKUP).setScalableTopicLookup().setSessionId(1).setTopic(arguments[1]);
+            var layout = exchange(socket, request).getScalableTopicUpdate();
+            print(layout.getSessionId(), layout.hasError() ? layout.getError() + " " + layout.getMessage() : "served");
+
+            request.clear().setType(Type.SCALABLE_TOPIC_SUBSCRIBE).setScalableTopicSubscribe().setRequestId(2)
+                .setTopic(arguments[1]).setSubscription("raw").setConsumerName("raw").setConsumerId(1)
+                .setConsumerType(ScalableConsumerType.values()[0]);
+            var segments = exchange(socket, request).getScalableTopicSubscribeResponse();
+            print(segments.getRequestId(), segments.hasError() ? segments.getError() + " " + segments.getMessage() : "served");
+
+            request.clear().setType(Type.WATCH_SCALABLE_TOPICS).setWatchScalableTopics().setWatchId(3).setNamespace("public/default");
+            var topics = exchange(socket, request).getWatchScalableTopicsUpdate();
+            print(topics.getWatchId(), topics.hasError() ? topics.getError() + " " + topics.getMessage() : "served");
+        }
+    }
+
+    private static void print(long id, String outcome) {
+        System.out.println("outcome: " + id + " " + outcome);
+    }
+
+    /** Sends a request and returns its response, whose type has the next number. */
+    private static BaseCommand exchange(Socket socket, BaseCommand request) throws IOException {
+        byte[] bytes = request.toByteArray();
+        DataOutputStream output = new DataOutputStream(socket.getOutputStream());
+        output.writeInt(bytes.length + 4);
+        output.writeInt(bytes.length);
+        output.write(bytes);
+        DataInputStream input = new DataInputStream(socket.getInputStream());
+        while (true) {
+            input.readInt();
+            BaseCommand response = new BaseCommand();
+            response.parseFrom(input.readNBytes(input.readInt()));
+            if (response.getType().getValue() == request.getType().getValue() + 1) {
+                return response;
+            }
+        }
+    }
+}
