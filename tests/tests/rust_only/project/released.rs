@@ -14,7 +14,7 @@ use weir_tests::weir::{Home, Weir};
 
 use crate::rust_only::extensions::instances::run;
 
-pub(crate) const RELEASES: [&str; 4] = ["2254e70", "33351de", "5917f951", "b5f3e8a4"];
+pub(crate) const RELEASES: [&str; 5] = ["2254e70", "33351de", "5917f951", "b5f3e8a4", "26afaa38"];
 
 /// RocketMQ's request codes.
 const PULL: i64 = 11;
@@ -224,10 +224,12 @@ fn released_config_flags_routes_and_metrics_still_exist() {
     consumer.send(kind::FLOW, Fields::new().int(1, 1).int(2, 10));
     (COMMAND_LINE.produce)(&weir, TOPIC, &[json!({ "payload": { "n": 1 } })]);
     let _ = consumer.read_kind(kind::MESSAGE);
-    RELEASES.into_iter().for_each(|release| check_names(&weir, release));
+    let mut helps = BTreeMap::new();
+    RELEASES.into_iter().for_each(|release| check_names(&weir, release, &mut helps));
 }
 
-fn check_names(weir: &Weir, release: &str) {
+/// `helps` caches the help text of each command.
+fn check_names(weir: &Weir, release: &str, helps: &mut BTreeMap<String, String>) {
     let print = |arguments: &[&str]| {
         let output = weir.command(arguments);
         assert!(output.status.success(), "weir {arguments:?}: {output:?}");
@@ -239,11 +241,10 @@ fn check_names(weir: &Weir, release: &str) {
 
     let surface: BTreeMap<String, Vec<String>> =
         serde_json::from_slice(&std::fs::read(released(release, "surface.json")).unwrap()).unwrap();
-    let mut helps = BTreeMap::new();
     for flag in &surface["flags"] {
         let (command, name) = flag.rsplit_once(' ').unwrap_or(("", flag));
         let arguments: Vec<&str> = command.split_whitespace().chain(["--help"]).collect();
-        let help = helps.entry(command).or_insert_with(|| print(&arguments));
+        let help = helps.entry(command.to_owned()).or_insert_with(|| print(&arguments));
         assert!(
             help.split(|c: char| !c.is_alphanumeric() && c != '-').any(|word| word == name),
             "weir {flag}"
