@@ -18,6 +18,7 @@ use crate::http::route_builder::Api;
 #[derive(Default)]
 pub struct ConsoleCache {
     pub(crate) scan: crate::weir::attention::SharedScan,
+    pub(crate) admin_outage: weir_tasks::Problem,
     topics: topics::TopicSearchCache,
 }
 

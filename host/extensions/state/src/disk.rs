@@ -9,7 +9,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use serde_json::{Value, json};
@@ -23,6 +23,11 @@ use crate::facts;
 const NAME: &str = "name";
 const JOINED: &str = "joined";
 const GENERATION: &str = "generation.json";
+
+/// Returns whether the instance with this directory has joined the shared state.
+pub(crate) fn has_joined(directory: &Path) -> io::Result<bool> {
+    directory.join(JOINED).try_exists()
+}
 
 pub(crate) struct Disk(PathBuf);
 
@@ -51,7 +56,7 @@ impl Disk {
     }
 
     pub(crate) fn has_joined(&self) -> io::Result<bool> {
-        self.0.join(JOINED).try_exists()
+        has_joined(&self.0)
     }
 
     pub(crate) fn set_joined(&self) -> io::Result<()> {

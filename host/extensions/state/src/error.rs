@@ -2,13 +2,17 @@
 
 use std::io;
 
+use weir_text::ShellCommand;
+
 /// The remedy for a store that has lost what an instance still runs.
 const SAVE: &str = "before you stop that instance, save its state with `weir export --running DIR`; then restore the \
                     store as docs/guides/recover-from-a-mistake.md describes";
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StateError {
-    #[error("cannot {action} {name}: {source}")]
+    #[error(
+        "cannot {action} {name}: {source}; check the store's mount or credentials, and that weir may read and write there"
+    )]
     Store { action: &'static str, name: String, source: io::Error },
     #[error(
         "{name} is corrupt: {reason}; save a running instance's state with `weir export --running DIR`, and then delete the object to return to the generation before it"
@@ -42,17 +46,20 @@ pub(crate) enum StateError {
     NotUpgraded(String),
     #[error(
         "instance {0} has not confirmed that it supports required bindings; upgrade it, or if it has stopped, run \
-         `weir gateway forget {0}`"
+         `{forget}`",
+        forget = forget_command(.0)
     )]
     LacksRequiredBindings(String),
     #[error(
         "instance {instance} runs an earlier release, which would use the new {class} with the old bindings for a moment; \
-         upgrade it first, run `weir gateway forget {instance}` if it has stopped, or accept that with --allow-mixed-state"
+         upgrade it first, run `{forget}` if it has stopped, or accept that with --allow-mixed-state",
+        forget = forget_command(.instance)
     )]
     NotAtomic { instance: String, class: String },
     #[error(
         "instance {0} has not confirmed that it supports lookup tables; upgrade it, or if it has stopped, run \
-         `weir gateway forget {0}`"
+         `{forget}`",
+        forget = forget_command(.0)
     )]
     LacksTables(String),
     #[error("the state would have {size} bytes; the limit is {limit}")]
@@ -61,8 +68,17 @@ pub(crate) enum StateError {
     Unconditional,
     #[error("the change was sent, but whether it was stored is unknown: {0}")]
     Unconfirmed(String),
-    #[error("cannot write to the data directory: {0}")]
+    #[error("{0}. Report this, and undo the last change on an instance that still follows the state")]
+    Panicked(String),
+    #[error(
+        "cannot write to the data directory: {0}; check the permissions and the free space of storage.data"
+    )]
     Disk(#[source] io::Error),
+}
+
+/// Returns the command that removes an instance from the list. Any writer of the store can choose the name.
+pub(crate) fn forget_command(instance: &str) -> ShellCommand {
+    ShellCommand::new("weir gateway forget").arg(instance)
 }
 
 impl StateError {

@@ -1,7 +1,8 @@
 //! The handle to the shared state, and the threads that keep it current.
 //!
-//! One thread polls the store, one runs the `reporter`, and one empties the `outbox`, so that none waits for a
-//! component to compile or for the others. They end when the last handle is dropped.
+//! One thread polls the store, one notices if that hangs, one runs the `reporter`, one empties the `outbox`, and one
+//! assesses the bindings, so that none waits for a component to compile or for the others. They end when the last handle
+//! is dropped. Their steps handle stored data, so a panic ends only that step.
 
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -12,6 +13,7 @@ use serde_json::Value;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 use weir_model::{GatewayInit, GatewayInstance};
+use weir_tasks::{Problem, contain, spawn_essential};
 use weir_types::TopicName;
 
 use crate::notices::NoticesByInstance;
@@ -21,6 +23,9 @@ use crate::reporter::Reporter;
 use crate::stores::blocking;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Interval after a step has panicked, because each panic is logged.
+const PANIC_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Interval at which a change reads the reports while it waits for them.
 pub(crate) const CONFIRM_INTERVAL: Duration = Duration::from_millis(100);
@@ -48,30 +53,48 @@ impl SharedState {
         let extensions = Arc::clone(options.committer.bindings().extensions());
         let replica = Replica::open(options)?;
         joined.get_or_init(|| Self(Arc::clone(&replica)));
+        spawn("weir-progress", &replica, |replica| {
+            replica.status.send_if_modified(|status| status.check_progress(Instant::now()));
+        })?;
         replica.poll();
         let (mut reporter, mut status) = (Reporter::new(&replica), replica.status.subscribe());
         let report = spawn("weir-reports", &replica, move |replica| reporter.step(replica))?;
+        let report_assessment = report.clone();
+        let mut assessed = replica.status.subscribe();
+        spawn("weir-bindings", &replica, move |replica| {
+            replica.assess_bindings();
+            if assessed.borrow_and_update().has_changed() {
+                _ = report_assessment.try_send(());
+            }
+        })?;
         let wake = spawn("weir-state", &replica, move |replica| {
-            replica.poll();
+            let has_returned = replica.poll();
             // A change on another instance waits for the report.
             if status.borrow_and_update().has_changed() {
                 _ = report.try_send(());
             }
+            if !has_returned {
+                std::thread::park_timeout(PANIC_INTERVAL);
+            }
         })?;
         // The outcome of a trial is published at once. If the channel is full, a poll is already due.
         extensions.on_change(move || _ = wake.try_send(()));
-        spawn("weir-outbox", &replica, |replica| {
-            if replica.status.borrow().failure.is_none()
-                && let Err(error) = replica.outbox.send(&replica.bucket)
-            {
-                debug!(%error, "cannot write the subscriptions' records to the shared state");
+        let unsent = Problem::default();
+        spawn("weir-outbox", &replica, move |replica| {
+            if replica.status.borrow().failure.is_none() {
+                unsent.set(replica.outbox.send(&replica.bucket).err().map(|error| {
+                    format!(
+                        "the records of subscriptions stay in storage.data, where other instances do not see them: \
+                         {error}; check that weir may read and write gateway.state and storage.data"
+                    )
+                }));
             }
         })?;
         Ok(Self(replica))
     }
 
     /// Returns why this instance must not accept clients: it has never loaded the state, it has started behind a live
-    /// instance or without one of its classes, or it has a [`stale_reason`](Self::stale_reason).
+    /// instance or without one of its classes or bindings, or it has a [`stale_reason`](Self::stale_reason).
     pub fn unready_reason(&self) -> Option<String> {
         let reason = self.0.status.borrow().unready_reason();
         reason.or_else(|| self.stale_reason())
@@ -81,6 +104,11 @@ impl SharedState {
     /// `gateway.state-max-outage`, or not since it started while another instance is ahead. Cheap.
     pub fn stale_reason(&self) -> Option<String> {
         self.0.status.borrow().stale_reason(Instant::now()).map(str::to_owned)
+    }
+
+    /// Returns a warning while the state is empty, which only an operator can tell from a wrong mount or prefix.
+    pub fn empty_warning(&self) -> Option<&'static str> {
+        self.0.status.borrow().empty_warning()
     }
 
     /// Waits until the state has been loaded, and is not known to be behind another instance's.
@@ -127,7 +155,7 @@ impl SharedState {
             if replica.instance().generation > Some(0) {
                 replica.refresh()?;
             }
-            crate::init(Arc::clone(&replica.bucket)).inspect(|_| replica.poll())
+            crate::init(Arc::clone(&replica.bucket)).inspect(|_| _ = replica.poll())
         };
         blocking(&self.0, init).await
     }
@@ -211,18 +239,23 @@ impl SharedState {
 
 /// Starts a thread that runs `step` at every poll interval, and whenever the returned sender wakes it.
 fn spawn(
-    name: &str,
+    name: &'static str,
     replica: &Arc<Replica>,
     mut step: impl FnMut(&Replica) + Send + 'static,
 ) -> io::Result<Sender<()>> {
     let (replica, (wake, woken)) = (Arc::downgrade(replica), bounded(1));
     // Without a sender, the receiver would not wait.
     let keep_open = wake.clone();
-    std::thread::Builder::new().name(name.to_owned()).spawn(move || {
+    spawn_essential(name, move || {
+        let panicked = Problem::default();
         while let Some(replica) = replica.upgrade() {
-            step(&replica);
+            let panic = contain(name, || step(&replica)).err();
             drop(replica);
-            let _timed_out = woken.recv_timeout(POLL_INTERVAL);
+            let interval = if panic.is_some() { PANIC_INTERVAL } else { POLL_INTERVAL };
+            panicked.set(panic.map(|panic| {
+                format!("a part of the work on the shared state fails: {panic}. Report this, and restart the instance")
+            }));
+            let _timed_out = woken.recv_timeout(interval);
         }
         drop(keep_open);
     })?;

@@ -24,7 +24,8 @@
 //! | `claims` | Values that the first writer decides, such as the ports of RocketMQ brokers |
 //! | `disk` | What an instance keeps in its data directory |
 //! | `replica` | Follows the generations |
-//! | `serving` | The lease under `gateway.state-max-outage`, and the check of a new instance's classes |
+//! | `assessment` | Which bindings work on this instance |
+//! | `serving` | The lease under `gateway.state-max-outage`, and the check of a new instance's classes and bindings |
 //! | `publish` | Stores this instance's changes as generations |
 //! | `init`, `overview` | Creating the first generation, and checking a store, without joining it |
 //! | `answered` | The URLs that have answered an instance |
@@ -32,6 +33,7 @@
 
 mod answered;
 mod artifacts;
+mod assessment;
 mod board;
 mod claims;
 mod contents;
@@ -62,6 +64,7 @@ mod tables;
 #[cfg(test)]
 mod tests;
 
+pub use assessment::{Failure, describe_failures};
 pub use facts::{Mark, Record};
 pub use handle::SharedState;
 pub use init::init;

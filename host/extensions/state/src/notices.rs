@@ -9,6 +9,7 @@ use std::time::{Duration, Instant, SystemTime};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use weir_bucket::Bucket;
+use weir_tasks::{Problem, contain};
 
 use crate::contents::is_within;
 use crate::error::StateError;
@@ -37,6 +38,7 @@ pub(crate) struct Notices {
     /// Held while the object is written, so that it cannot reappear after a shutdown.
     written: Mutex<Written>,
     others: Mutex<Option<(NoticesByInstance, Instant)>>,
+    unpublished: Problem,
 }
 
 #[derive(Default)]
@@ -57,16 +59,19 @@ impl Notices {
             source: OnceLock::new(),
             written: Mutex::default(),
             others: Mutex::default(),
+            unpublished: Problem::default(),
         }
     }
 
     /// Stores this instance's notices if their number has changed, or they are due to be renewed. Their texts have
     /// counts, which change with every message.
-    pub(crate) fn publish(&self) -> Result<(), StateError> {
+    pub(crate) fn publish(&self) {
         let mut written = self.written.lock();
         let is_due = !written.has_left && written.checked.is_none_or(|at| at.elapsed() >= CHECK_INTERVAL);
-        let Some(source) = self.source.get().filter(|_| is_due) else { return Ok(()) };
-        let notices = source();
+        let Some(source) = self.source.get().filter(|_| is_due) else { return };
+        let notices = contain("the search for what needs attention", source).unwrap_or_else(|panic| {
+            vec![self.warning(&format!("what needs attention on it is unknown: {panic}"))]
+        });
         written.checked = Some(Instant::now());
         let is_fresh = |(count, at): (usize, Instant)| {
             count == notices.len() && (count == 0 || at.elapsed() < REPORT_INTERVAL)
@@ -74,21 +79,23 @@ impl Notices {
         if !written.last.is_some_and(is_fresh) {
             // A failure is not repeated before the next renewal.
             written.last = Some((notices.len(), Instant::now()));
-            self.write(&notices)?;
+            self.unpublished.set(self.write(&notices).err().map(|error| {
+                format!("the other instances do not show what needs attention on this one: {error}")
+            }));
         }
-        Ok(())
+    }
+
+    fn warning(&self, reason: &str) -> Value {
+        json!({ "kind": "warning", "instance": self.instance, "reason": reason })
     }
 
     fn write(&self, notices: &[Value]) -> Result<(), StateError> {
         if notices.is_empty() {
             return self.bucket.delete(&self.object).map_err(StateError::store("delete", &self.object));
         }
-        let omission = json!({
-            "kind": "warning",
-            "instance": self.instance,
-            "reason": "it has more to report than fits into the shared state; ask it directly, with --url",
-        })
-        .to_string();
+        let omission = self
+            .warning("it has more to report than fits into the shared state; ask it directly, with --url")
+            .to_string();
         let mut size = omission.len() + 2;
         let texts = notices.iter().map(Value::to_string).take_while(|text| {
             size += text.len() + 1;

@@ -1,18 +1,25 @@
 //! A look at a store by a process that is not an instance of it. All functions block.
 
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use serde_json::Value;
 use weir_bucket::Bucket;
+use weir_commit::{Committer, FollowError, Generation};
 use weir_filter::Binding;
 use weir_model::GatewayInstance;
+use weir_registry::{Patience, Rest, retry};
 use weir_types::ClassName;
 
+use crate::assessment::{Assessor, Failure};
+use crate::contents::Contents;
 use crate::error::StateError;
 use crate::generations::Generations;
 use crate::instances::Instances;
 use crate::peers::{Peer, ensure_not_behind};
+use crate::{artifacts, disk};
 
 /// What a new instance would find in a store.
 #[derive(Default)]
@@ -27,6 +34,8 @@ pub struct Overview {
     pub uploads: Vec<ClassName>,
     /// The live and the unreachable instances.
     pub instances: Vec<GatewayInstance>,
+    /// `None` without a store.
+    source: Option<(Arc<Bucket>, Arc<Contents>)>,
 }
 
 impl Overview {
@@ -36,7 +45,7 @@ impl Overview {
     /// Fails if the store does, or a new instance could not follow it.
     pub fn read(bucket: Arc<Bucket>) -> io::Result<Self> {
         let peers = Instances::new(Arc::clone(&bucket), String::new()).others(SystemTime::now())?;
-        let newest = Generations::new(bucket, false).newest()?;
+        let newest = Generations::new(Arc::clone(&bucket), false).newest()?;
         ensure_not_behind(&peers, &newest)?;
         let instances = peers.iter().map(Peer::status).collect();
         Ok(Self {
@@ -45,7 +54,36 @@ impl Overview {
             lister: newest.lister.as_ref().map(|lister| lister.class.clone()),
             uploads: newest.extensions.uploaded_classes().cloned().collect(),
             instances,
+            source: Some((bucket, newest)),
         })
+    }
+
+    /// Loads the generation into a temporary host, as the instance with this `directory` would at startup, and returns the
+    /// bindings that do not work there. The directory and the store are only read.
+    ///
+    /// # Errors
+    /// Fails if the store or the directory cannot be read, or a binding is malformed.
+    pub fn rehearse(&self, host: &Committer, directory: &Path) -> io::Result<Vec<Failure>> {
+        if let Some((bucket, contents)) = &self.source {
+            let extensions = host.bindings().extensions();
+            extensions.share();
+            let mut shared = contents.extensions.clone();
+            if !disk::has_joined(directory)? {
+                shared.extend(extensions.shared_extensions().missing_from(&shared));
+            }
+            let fetch = |sha256: &str, size| Ok(artifacts::get(bucket, sha256, size)?);
+            retry(Patience::Limited, || {
+                let (classes, _shown_by_the_bindings) = extensions.adopt(&shared, &fetch)?;
+                let copy = Rest { describe: &|| Value::Null, write: &|| Ok(()), is_decided: true };
+                let (bindings, lister) = (&contents.bindings, contents.lister.as_ref());
+                match host.follow(Generation { classes, bindings, lister, copy }) {
+                    Ok(()) | Err(FollowError::Unsaved(_)) => Ok(Some(())),
+                    Err(FollowError::Outdated) => Ok(None),
+                    Err(FollowError::Malformed(error)) => Err(io::Error::other(error)),
+                }
+            })?;
+        }
+        Ok(Assessor::default().current(host.bindings()).failures.clone())
     }
 }
 

@@ -4,11 +4,13 @@ use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
+use weir_filter::Binding;
 use weir_model::GatewayInstance;
 use weir_types::ClassName;
 
+use crate::assessment::BindingReport;
 use crate::contents::{Contents, FORMAT, FORMAT_WITHOUT_TABLES};
-use crate::error::StateError;
+use crate::error::{StateError, forget_command};
 use crate::setup::Setup;
 
 /// An instance is live while its report is younger than this.
@@ -39,6 +41,9 @@ pub(crate) struct Details {
     pub lacking_tables: Vec<String>,
     /// The first of the installed classes that it has loaded. `None` from release b5f3e8a4 and earlier.
     pub classes: Option<BTreeSet<ClassName>>,
+    /// Which bindings work on it. `None` until it serves, and from release 26afaa38 and earlier.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bindings: Option<BindingReport>,
     /// The time after this report at which it pauses, unless it reports again and then follows the store.
     pub pauses_after: Option<Duration>,
 }
@@ -87,6 +92,15 @@ impl Peer {
         })
     }
 
+    pub(crate) fn reports_bindings(&self) -> bool {
+        self.details.as_ref().is_some_and(|details| details.bindings.is_some())
+    }
+
+    pub(crate) fn has_working(&self, binding: &Binding) -> bool {
+        let report = self.details.as_ref().and_then(|details| details.bindings.as_ref());
+        report.is_some_and(|report| report.has_working(binding))
+    }
+
     /// Returns whether it may filter with an earlier generation. An instance that has failed to load any serves no
     /// clients, but one that is still loading may have read an earlier one.
     pub(crate) fn lacks(&self, generation: u64) -> bool {
@@ -117,8 +131,8 @@ impl Peer {
             )
         } else if !self.is_live() {
             format!(
-                "unreachable: no report for {seconds} s, so what needs attention on it is unknown; if it has stopped, run `weir gateway forget {}`",
-                instance.name
+                "unreachable: no report for {seconds} s, so what needs attention on it is unknown; if it has stopped, run `{}`",
+                forget_command(&instance.name)
             )
         } else {
             return instance;

@@ -16,9 +16,11 @@ use weir_commit::{Choices, Committer, FollowError, Generation};
 use weir_filter::{Binding, BindingError, Coverage};
 use weir_model::{GatewayInstance, timestamp};
 use weir_registry::{ClassChanges, Patience, Registry, Rest, retry};
+use weir_tasks::{Problem, contain};
 use weir_types::TopicName;
 
 use crate::artifacts;
+use crate::assessment::Assessor;
 use crate::contents::{Contents, FORMAT, REMOVAL_MEMORY, RemovedBinding, is_within};
 use crate::disk::Disk;
 use crate::error::StateError;
@@ -77,6 +79,9 @@ pub(crate) struct Replica {
     pub applied: Mutex<Applied>,
     removed: ArcSwap<Vec<(Arc<Coverage>, RemovedBinding)>>,
     pub status: watch::Sender<Status>,
+    /// Held across calls into extensions. Delivery and changes never take it.
+    pub assessor: Mutex<Assessor>,
+    pub failing_bindings: Problem,
 }
 
 #[derive(Default)]
@@ -119,6 +124,8 @@ impl Replica {
             applied: Mutex::new(Applied { unshared, ..Applied::default() }),
             removed: ArcSwap::default(),
             status: watch::Sender::default(),
+            assessor: Mutex::default(),
+            failing_bindings: Problem::default(),
             bucket,
             disk,
             gaps,
@@ -129,7 +136,8 @@ impl Replica {
         replica.committer.share(Arc::<Self>::downgrade(&replica));
         replica.committer.bindings().share(Arc::<Self>::downgrade(&replica));
         if let Some(saved) = saved.filter(|saved| saved.generation > 0 || !is_required)
-            && let Err(error) = replica.restore(&saved)
+            && let Err(error) = contain("the restoration of the local copy", || replica.restore(&saved))
+                .unwrap_or_else(|panic| Err(StateError::Panicked(panic.to_string())))
         {
             warn!(%error, "ignoring the local copy of the shared state");
         }
@@ -149,13 +157,15 @@ impl Replica {
     /// Activates the generation from the disk. The registry has restored its own extensions, which are at least as new.
     fn restore(&self, saved: &Arc<Contents>) -> Result<(), StateError> {
         // A put does not wait for an instance that has shut down, and messages may depend on that put.
-        let classes = self.extensions().without_tables("it has not read the shared state since it started");
+        let classes = self.extensions().without_tables(
+            "it has not read the shared state since it started, or cannot load the table from there",
+        );
         if let Err(FollowError::Malformed(error)) = self.follow(saved, classes, true) {
             return Err(malformed(saved, &error));
         }
         let age = self.disk.generation_age().unwrap_or(Duration::MAX);
         self.status.send_modify(|status| {
-            status.generation = Some(saved.generation);
+            status.set_generation(saved.generation);
             status.details.generation_id = saved.id_of(saved.generation);
             status.deadline =
                 self.max_outage.and_then(|limit| Instant::now().checked_add(limit.saturating_sub(age)));
@@ -163,15 +173,22 @@ impl Replica {
         Ok(())
     }
 
-    /// Applies the newest generation, publishes the outcomes of trials, and records how that went.
-    pub(crate) fn poll(&self) {
+    /// Applies the newest generation, publishes the outcomes of trials, and records how that went. Returns false if that
+    /// has panicked.
+    pub(crate) fn poll(&self) -> bool {
+        self.status.send_if_modified(|status| {
+            status.poll_began = Some(Instant::now());
+            false
+        });
         let lease = self.max_outage.map(|limit| self.renew_lease(limit));
-        let polled = self.generations.poll().map_err(io::Error::from).and_then(|newest| {
-            self.apply(newest)?;
+        let polled = contain("the loading of a generation", || {
+            self.apply(self.generations.poll()?)?;
             // An instance that can only read the store still follows it.
             self.publish_repairs().unwrap_or_else(|error| debug!(%error, "cannot store the restored marks"));
             self.publish_outcomes()
         });
+        let has_returned = polled.is_ok();
+        let polled = polled.unwrap_or_else(|panic| Err(StateError::Panicked(panic.to_string()).into()));
         let failure = polled.err().map(|error| shorten(&error.to_string()));
         let has_only_its_disk = {
             let status = self.status.borrow();
@@ -194,6 +211,7 @@ impl Replica {
         self.status
             .send_if_modified(|status| status.set_polled(failure, lease.and_then(|lease| lease.deadline)));
         self.check_startup();
+        has_returned
     }
 
     /// Records that the generation on disk is current, unless the applied one could not be saved.
@@ -219,19 +237,32 @@ impl Replica {
     }
 
     pub(crate) fn report(&self) -> Result<(), StateError> {
-        self.instances.report(|| {
-            let status = self.status.borrow();
-            (
-                self.describe(&status),
-                Details {
-                    format: FORMAT,
-                    is_atomic: true,
-                    heeds_fences: true,
-                    pauses_after: self.max_outage,
-                    ..status.details.clone()
-                },
-            )
-        })
+        let written = self.instances.report(|| {
+            let mut status = self.status.borrow().clone();
+            // A report that arrives has not failed.
+            status.report_failure = None;
+            let instance = self.describe(&status);
+            let details = Details {
+                format: FORMAT,
+                is_atomic: true,
+                heeds_fences: true,
+                pauses_after: self.max_outage,
+                bindings: status.bindings,
+                ..status.details
+            };
+            (instance, details)
+        });
+        let failure = written.as_ref().err().map(|error| {
+            shorten(&format!(
+                "this instance cannot report itself, so changes on others do not wait for it: {error}"
+            ))
+        });
+        // This is not worth another report.
+        self.status.send_if_modified(|status| {
+            status.report_failure = failure;
+            false
+        });
+        written
     }
 
     /// Applies a generation, unless a later one has been applied. On an error, nothing has changed.
@@ -273,6 +304,9 @@ impl Replica {
         let fetch_table = |id: &str, size| Ok(crate::tables::get(&self.bucket, id, size)?);
         let (mut problems, lacking_tables) = retry(Patience::Endless, || -> io::Result<_> {
             let (mut classes, mut problems) = extensions.adopt(&contents.extensions, &fetch)?;
+            if let Some(first) = problems.first_mut() {
+                first.push_str("; correct that on this instance, or upload the version again");
+            }
             let lacking = extensions.adopt_tables(&contents.tables, &fetch_table, &mut classes)?;
             problems.extend(lacking.iter().map(|(name, reason)| format!("the table {name}: {reason}")));
             match self.follow(&contents, classes, applied.saved == Some(generation)) {
@@ -304,7 +338,7 @@ impl Replica {
         };
         self.status.send_if_modified(|status| {
             let before = status.clone();
-            status.generation = Some(generation);
+            status.set_generation(generation);
             status.details = details;
             status.problems = problems;
             status.is_behind = false;
@@ -417,7 +451,7 @@ impl Replica {
     }
 }
 
-fn shorten(error: &str) -> String {
+pub(crate) fn shorten(error: &str) -> String {
     error.chars().take(MAX_ERROR_CHARS).collect()
 }
 

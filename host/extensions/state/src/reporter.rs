@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant, SystemTime};
 
 use tokio::sync::watch;
-use tracing::{debug, warn};
+use tracing::warn;
+use weir_tasks::Problem;
 
 use crate::instances::REPORT_INTERVAL;
 use crate::replica::Replica;
@@ -20,12 +21,20 @@ pub(crate) struct Reporter {
     surveyed: Option<Instant>,
     cleaned: Instant,
     is_failing: bool,
+    unread_reports: Problem,
 }
 
 impl Reporter {
     pub(crate) fn new(replica: &Replica) -> Self {
         let status = replica.status.subscribe();
-        Self { status, reported: None, surveyed: None, cleaned: Instant::now(), is_failing: false }
+        Self {
+            status,
+            reported: None,
+            surveyed: None,
+            cleaned: Instant::now(),
+            is_failing: false,
+            unread_reports: Problem::default(),
+        }
     }
 
     /// Does what is due. Blocks.
@@ -45,13 +54,14 @@ impl Reporter {
         if self.status.borrow().failure.is_some() {
             return;
         }
-        if let Err(error) = replica.notices.publish() {
-            debug!(%error, "cannot share what needs attention on this instance");
-        }
+        replica.notices.publish();
         if is_due(self.surveyed, if replica.bucket.is_cloud() { REPORT_INTERVAL } else { SURVEY_INTERVAL }) {
-            if let Err(error) = replica.survey() {
-                debug!(%error, "cannot read the reports of the other instances");
-            }
+            self.unread_reports.set(
+                replica
+                    .survey()
+                    .err()
+                    .map(|error| format!("this instance cannot compare itself with the others: {error}")),
+            );
             self.surveyed = Some(Instant::now());
         }
         if self.cleaned.elapsed() >= CLEANUP_INTERVAL {

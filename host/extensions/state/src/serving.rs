@@ -1,13 +1,16 @@
-//! The two conditions for serving clients that depend on reports. All methods block.
+//! The conditions for serving clients that depend on reports. All methods block.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use tracing::{debug, warn};
+use weir_filter::Target;
+use weir_registry::Unavailable;
 
+use crate::assessment::{Failure, describe_failures};
 use crate::error::StateError;
 use crate::instances::REPORT_INTERVAL;
-use crate::replica::Replica;
+use crate::replica::{Replica, shorten};
 use crate::status::Startup;
 
 /// Minimum number of reports within `gateway.state-max-outage`.
@@ -37,8 +40,8 @@ impl Replica {
         Lease { deadline, is_renewed }
     }
 
-    /// Keeps a new instance unready while it lacks a bound class that a live one has, so that a rolling update stops.
-    /// The admin server does the same for a missing lister.
+    /// Keeps a new instance unready while it lacks a bound class that a live one has, or cannot use a binding that works
+    /// there, so that a rolling update stops. The admin server does the same for a missing lister.
     pub(crate) fn check_startup(&self) {
         let (before, is_store_down) = {
             let status = self.status.borrow();
@@ -47,7 +50,7 @@ impl Replica {
             }
             (status.startup.clone(), status.failure.is_some())
         };
-        let after = match self.find_missing_class() {
+        let after = match self.find_obstacle() {
             Ok(None) => Startup::Passed,
             Ok(Some(reason)) => Startup::Blocked(reason),
             // A restart during an outage must not wait for its end.
@@ -67,6 +70,63 @@ impl Replica {
                 status.startup = after;
             }
         });
+    }
+
+    /// Lets the others know which bindings work here, and warns of those that do not. An instance that does not
+    /// serve reports nothing, so that two new ones cannot wait for each other.
+    pub(crate) fn assess_bindings(&self) {
+        if self.status.borrow().startup != Startup::Passed {
+            return;
+        }
+        let assessment = self.assessor.lock().recent(self.committer.bindings());
+        // The consumers of a RocketMQ group may still upload their class.
+        let is_expected = |failure: &Failure| {
+            matches!(
+                (&failure.error, &failure.binding.target),
+                (Unavailable::Missing { .. }, Target::Group(_))
+            )
+        };
+        let failures = assessment.failures.iter().filter(|failure| !is_expected(failure));
+        self.failing_bindings.set(describe_failures(failures).split_first().map(|(first, others)| {
+            let more = if others.is_empty() { "" } else { ". Further bindings fail for other reasons" };
+            format!(
+                "this instance cannot filter with {first}; correct its configuration or its classes, or change the \
+                 binding{more}"
+            )
+        }));
+        self.status.send_if_modified(|status| {
+            let has_changed = status.bindings != assessment.report;
+            status.bindings.clone_from(&assessment.report);
+            has_changed
+        });
+    }
+
+    fn find_obstacle(&self) -> Result<Option<String>, StateError> {
+        match self.find_missing_class()? {
+            Some(reason) => Ok(Some(reason)),
+            None => self.find_failing_binding(),
+        }
+    }
+
+    fn find_failing_binding(&self) -> Result<Option<String>, StateError> {
+        let mut peers = self.instances.serving()?;
+        peers.retain(|peer| peer.is_live() && peer.reports_bindings());
+        if peers.is_empty() {
+            return Ok(None);
+        }
+        let assessment = self.assessor.lock().current(self.committer.bindings());
+        Ok(assessment.failures.iter().find_map(|failure| {
+            let peer = peers.iter().find(|peer| peer.has_working(&failure.binding))?;
+            Some(shorten(&format!(
+                "this instance cannot use the binding of {}, which works on instance {}: {}; give it that instance's \
+                 configuration and plugin files. If the change is intended, replace the binding with one that this \
+                 instance accepts: run `weir filter bind` with its --url. Instances that refuse the new one cannot \
+                 filter with it until they are replaced",
+                failure.binding.scope(),
+                peer.instance.name,
+                failure.error
+            )))
+        }))
     }
 
     fn find_missing_class(&self) -> Result<Option<String>, StateError> {

@@ -1,18 +1,28 @@
 //! How well this instance follows the shared state. No I/O.
 
 use std::collections::BTreeMap;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use tracing::{info, warn};
 
+use crate::assessment::BindingReport;
 use crate::peers::{Details, Level, Peer};
+
+/// Time after which a poll that has not ended is an error.
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+
+const STALLED: &str = "this instance has been reading or applying the shared state for a long time, so it may lack the \
+                       newest bindings; unless it is compiling an upload, check that gateway.state answers, or restart it";
+
+const EMPTY: &str = "gateway.state is empty, so this instance has no shared bindings, and delivers what they would \
+                     filter or hide; check the mount or prefix, and run `weir gateway init` only for a new installation";
 
 /// Whether a new instance can serve what the running ones can.
 #[derive(Clone, Default, PartialEq)]
 pub(crate) enum Startup {
     #[default]
     Unchecked,
-    /// It lacks a class, for this reason.
+    /// It lacks a class, or cannot use a binding, for this reason.
     Blocked(String),
     /// This is final, so that no running instance is taken out of service.
     Passed,
@@ -26,6 +36,13 @@ pub(crate) struct Status {
     pub details: Details,
     /// Why the last poll failed.
     pub failure: Option<String>,
+    /// When the poll began that has not ended yet.
+    pub poll_began: Option<Instant>,
+    is_stalled: bool,
+    /// Why the last report could not be written.
+    pub report_failure: Option<String>,
+    /// Which bindings work, once the instance serves.
+    pub bindings: Option<BindingReport>,
     /// What does not work in the applied generation.
     pub problems: Option<String>,
     /// Whether the instance has only the generation from its disk, and a live peer has a later one.
@@ -44,6 +61,27 @@ impl Status {
     /// Returns whether a generation from the store has been applied since startup.
     pub(crate) fn has_followed(&self) -> bool {
         self.details.setup.is_some()
+    }
+
+    /// Records the generation that is now active.
+    pub(crate) fn set_generation(&mut self, generation: u64) {
+        if generation == 0 && self.generation.is_none() {
+            warn!("{EMPTY}");
+        }
+        self.generation = Some(generation);
+    }
+
+    pub(crate) fn empty_warning(&self) -> Option<&'static str> {
+        (self.generation == Some(0)).then_some(EMPTY)
+    }
+
+    /// Notes whether a poll takes too long, and returns whether that has changed.
+    pub(crate) fn check_progress(&mut self, now: Instant) -> bool {
+        let is_stalled = self.poll_began.is_some_and(|began| now.duration_since(began) >= STALL_TIMEOUT);
+        if is_stalled && !self.is_stalled {
+            warn!("{STALLED}");
+        }
+        std::mem::replace(&mut self.is_stalled, is_stalled) != is_stalled
     }
 
     pub(crate) fn unready_reason(&self) -> Option<String> {
@@ -81,7 +119,12 @@ impl Status {
         let stale =
             self.stale_reason(Instant::now()).filter(|_| self.generation.is_some()).map(str::to_owned);
         let blocked = if let Startup::Blocked(reason) = &self.startup { Some(reason.clone()) } else { None };
-        let errors = [blocked, stale, self.failure.clone().or_else(|| self.problems.clone()), disagreement];
+        // An error without a generation would tell the others that changes need not wait for this instance.
+        let stalled = (self.is_stalled && self.generation.is_some()).then(|| STALLED.to_owned());
+        let failure = self.failure.clone().or_else(|| self.problems.clone());
+        // A store that is down fails both.
+        let unreported = self.report_failure.clone().filter(|_| self.failure.is_none());
+        let errors = [blocked, stale, stalled, failure, unreported, disagreement];
         errors.into_iter().flatten().reduce(|all, error| format!("{all}; {error}"))
     }
 
@@ -100,12 +143,16 @@ impl Status {
             (Some(_), None, generation) => info!(generation, "following the shared state again"),
             _ => {}
         }
-        let summary = |status: &Self| (status.failure.is_some(), status.stale_reason(Instant::now()));
+        let summary = |status: &Self| {
+            (status.failure.is_some(), status.is_stalled, status.stale_reason(Instant::now()))
+        };
         let before = summary(self);
         if failure.is_none() {
             self.deadline = deadline;
         }
         self.failure = failure;
+        self.poll_began = None;
+        self.is_stalled = false;
         summary(self) != before
     }
 

@@ -1,6 +1,7 @@
 //! Tests with real registries and components, on a directory and on a real S3 server. Instances poll only when a
 //! test tells them to.
 
+mod assessment;
 mod commits;
 mod peers;
 mod records;

@@ -7,7 +7,8 @@ use std::thread;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use tracing::{info, warn};
+use tracing::info;
+use weir_tasks::{Problem, contain, spawn_essential};
 
 /// Interval between two reads of the files. A change takes effect within a second.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -83,6 +84,7 @@ struct Source<T> {
     parse: Parse<T>,
     /// The result of the last read, so that each change is parsed and logged once.
     files: Result<Vec<Option<KeyFile>>, FileError>,
+    problem: Problem,
 }
 
 impl<T: Send + Sync + 'static> Reloading<T> {
@@ -99,7 +101,10 @@ impl<T: Send + Sync + 'static> Reloading<T> {
         let files = read_all(&paths)?;
         let value = Arc::new(ArcSwap::from_pointee(parse(&files)?));
         if let Some(first) = files.iter().flatten().next().cloned() {
-            let (mut source, value) = (Source { paths, parse, files: Ok(files) }, Arc::downgrade(&value));
+            let (mut source, value) = (
+                Source { paths, parse, files: Ok(files), problem: Problem::default() },
+                Arc::downgrade(&value),
+            );
             let follow = move || {
                 while let Some(value) = value.upgrade() {
                     source.reload(&value);
@@ -107,8 +112,7 @@ impl<T: Send + Sync + 'static> Reloading<T> {
                     thread::park_timeout(CHECK_INTERVAL);
                 }
             };
-            let spawned = thread::Builder::new().name("weir-key-files".to_owned()).spawn(follow);
-            spawned
+            spawn_essential("weir-key-files", follow)
                 .map_err(|error| first.error(format!("cannot start the thread that follows it: {error}")))?;
         }
         Ok(Self(value))
@@ -126,13 +130,23 @@ impl<T> Source<T> {
         if files == self.files {
             return;
         }
-        match files.as_ref().map_err(Clone::clone).and_then(|files| (self.parse)(files)) {
+        let parsed = files.as_ref().map_err(ToString::to_string).and_then(|files| {
+            let parsed = contain("the reload of a key file", || (self.parse)(files))
+                .map_err(|panic| panic.to_string())?;
+            parsed.map_err(|error| error.to_string())
+        });
+        // Each change gets its own line in the log.
+        self.problem = Problem::default();
+        match parsed {
             Ok(parsed) => {
                 value.store(Arc::new(parsed));
                 let keys: Vec<_> = files.iter().flatten().flatten().map(|file| file.key).collect();
                 info!(keys = keys.join(", "), "reloaded changed files");
             }
-            Err(error) => warn!(%error, "cannot reload a changed file; its previous contents stay in use"),
+            Err(error) => self.problem.raise(format!(
+                "cannot reload a changed file: {error}; its previous contents stay in use, and weir could not start again \
+                 until you restore or correct the file"
+            )),
         }
         self.files = files;
     }
@@ -155,12 +169,16 @@ mod tests {
             file.text()?.parse::<u32>().map_err(|error| file.error(error))
         };
         let paths = vec![("test.number", path.clone())];
-        let (mut source, number) =
-            (Source { paths, parse: Box::new(parse), files: Ok(Vec::new()) }, ArcSwap::from_pointee(1));
+        let (mut source, number) = (
+            Source { paths, parse: Box::new(parse), files: Ok(Vec::new()), problem: Problem::default() },
+            ArcSwap::from_pointee(1),
+        );
         for (contents, expected) in [(Some("2"), 2), (Some("two"), 2), (None, 2), (Some("3"), 3)] {
             contents.map_or_else(|| std::fs::remove_file(&path), |text| std::fs::write(&path, text)).unwrap();
             source.reload(&number);
             assert_eq!(**number.load(), expected, "{contents:?}");
+            let is_valid = contents == Some(&*expected.to_string());
+            assert_eq!(source.problem.reason().is_some_and(|it| it.contains("test.number")), !is_valid);
         }
     }
 }

@@ -1,12 +1,13 @@
-//! Rollbacks to a version, new instances without a class, and the status during an outage.
+//! Rollbacks to a version, new instances that cannot serve, and the status of one that lacks something.
 
 use std::fs;
 
 use serde_json::Value;
 use weir_tests::artifacts::{accepting, salted};
 use weir_tests::pulsar::{Connection, Fields, kind};
+use weir_tests::security::setting;
 use weir_tests::wait;
-use weir_tests::weir::Home;
+use weir_tests::weir::{Home, Weir};
 
 use super::instances::{READY, add_vanished, home, name, run, wait_for_readiness};
 use super::tables;
@@ -60,6 +61,62 @@ fn new_instance_waits_for_a_class_that_a_running_one_has() {
     assert_eq!(running.get("/weir/v1/ready")["ready"], true);
     new.home().install_plugin("a.wasm", &salted(&accepting("demo.A"), 2));
     wait_for_readiness(&new, READY);
+    wait_for_warnings(&running, &["demo.A is not registered; correct its configuration"], &[]);
+
+    let unmounted = complete.stop().0;
+    fs::remove_dir_all(unmounted.plugins()).unwrap();
+    wait_for_warnings(&unmounted.start(), &["classes such as demo.A run from their stored copies"], &[]);
+}
+
+/// Waits until the status has each of `present` and none of `absent`, and the log has each of `present`.
+#[track_caller]
+fn wait_for_warnings(weir: &Weir, present: &[&str], absent: &[&str]) {
+    wait::until("the warnings", || {
+        let (status, log) = (weir.get("/weir/v1/gateway").to_string(), weir.log().join("\n"));
+        let has_all = present.iter().all(|text| status.contains(text) && log.contains(text));
+        if has_all && !absent.iter().any(|text| status.contains(text)) {
+            Ok(())
+        } else {
+            Err(format!("{status}\n{log}"))
+        }
+    });
+}
+
+#[test]
+fn instances_say_what_they_lack_and_a_new_one_waits_for_a_binding_that_it_refuses() {
+    const EMPTY: &str = "run `weir gateway init` only for a new installation";
+    let [state, secrets] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let files = ["plugins.hash-key-file", "auth.token-secret-key"].map(|key| (key, secrets.path().join(key)));
+    let write_files = || files.iter().for_each(|(_, path)| fs::write(path, "k".repeat(64)).unwrap());
+    write_files();
+    let keyed = files.iter().fold(home(state.path()), |home, (key, path)| home.set(&setting(key, path)));
+    let keyed = keyed.set("auth.anonymous-role=admin").set("auth.superuser-roles=['admin']").start();
+    wait_for_warnings(&keyed, &[EMPTY], &[]);
+    let bind = |action: &str| {
+        let rules = format!(r#"{{"fields":[{{"property":"email","action":"{action}"}}]}}"#);
+        format!("filter bind --required pii --topic t weir.Redact --config {rules}")
+    };
+    let _ = keyed.call("PUT", "/admin/v2/persistent/public/default/t", b"").ok();
+    run(&keyed, &format!("{} --strict", bind("hash"))).unwrap();
+    assert!(!run(&keyed, "gateway status").unwrap().contains("gateway init"));
+
+    let directories = [keyed.home().plugins(), keyed.home().data().join("audit")];
+    files.iter().for_each(|(_, path)| fs::remove_file(path).unwrap());
+    directories.iter().for_each(|path| fs::remove_dir_all(path).unwrap());
+    let lost = [files[0].0, files[1].0, "cannot read plugins.directory", "free space of storage.data"];
+    wait_for_warnings(&keyed, &lost, &[]);
+    write_files();
+    directories.iter().for_each(|path| fs::create_dir(path).unwrap());
+    wait_for_warnings(&keyed, &[], &lost);
+
+    let new = home(state.path()).try_listen().unwrap();
+    wait_for_readiness(&new, &format!("(required binding pii), which works on instance {}", name(&keyed)));
+    wait_for_warnings(&new, &["hash needs a key"], &[]);
+    run(&new, &bind("remove")).unwrap();
+    wait_for_readiness(&new, READY);
+    run(&keyed, &bind("hash")).unwrap();
+    wait_for_warnings(&new, &["this instance cannot filter with the binding"], &[]);
+    assert_eq!(new.get("/weir/v1/ready")["ready"], true);
 }
 
 #[test]

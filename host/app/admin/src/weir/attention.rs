@@ -10,8 +10,10 @@ use serde::{Deserialize, Serialize};
 use weir_filter::chain::TenantActivity;
 use weir_filter::{Applicant, BindingId, ConsumerRefusal, StepReport, Stop, Target};
 use weir_model::timestamp;
+use weir_text::ShellCommand;
 use weir_types::TopicName;
 
+use super::gateway_status;
 use crate::Admin;
 use crate::backend::Findings;
 use crate::blocking::blocking;
@@ -165,12 +167,25 @@ impl SharedScan {
     }
 }
 
-/// Lets the other instances show this one's items.
+/// Returns the warnings about this instance as a whole.
+fn problems(admin: &Admin) -> impl Iterator<Item = Attention> + use<> {
+    let instance = own_name(admin);
+    let item = move |reason| Attention {
+        instance: instance.clone(),
+        ..Attention::new(AttentionKind::Warning, reason)
+    };
+    weir_tasks::problems().into_iter().map(item)
+}
+
+/// Starts to look for problems, and lets the other instances show this one's items.
 pub(crate) fn share(admin: &Arc<Admin>) {
+    gateway_status::watch_admin_api(admin);
     let (Some(state), admin) = (&admin.shared_state, Arc::downgrade(admin)) else { return };
     state.share_notices(move || {
-        let scan = admin.upgrade().map(|admin| admin.console.scan.get(&admin));
-        scan.iter().flat_map(|scan| &scan.items).map(|item| serde_json::json!(item)).collect()
+        let Some(admin) = admin.upgrade() else { return Vec::new() };
+        let scan = admin.console.scan.get(&admin);
+        let problems = problems(&admin).map(|item| serde_json::json!(item));
+        problems.chain(scan.items.iter().map(|item| serde_json::json!(item))).collect()
     });
 }
 
@@ -183,7 +198,12 @@ pub(crate) async fn find(
     let admin = access.admin.clone();
     let scan = blocking(&access.admin, move |_| admin.console.scan.get(&admin)).await?;
     let mut items = Vec::from_iter(scan.items.iter().filter(|item| is_wanted(item)).cloned());
+    items.extend(problems(&access.admin).filter(&is_wanted));
     if let Some(state) = &access.admin.shared_state {
+        // Each instance knows this itself, so it is not shared, and ends with the change.
+        let empty =
+            state.empty_warning().map(|reason| Attention::new(AttentionKind::Warning, reason.to_owned()));
+        items.extend(empty.filter(&is_wanted));
         let others = match state.notices().await {
             // A later release may have further kinds.
             Ok(all) => {
@@ -264,23 +284,16 @@ fn stops(step: &StepReport) -> Vec<Attention> {
 }
 
 fn rewind_command(step: &StepReport, since: u64) -> Option<String> {
-    let quote = |word: &str| match word.chars().all(|c| c.is_ascii_alphanumeric() || "_-.:/%@".contains(c)) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', r"'\''")),
-    };
     match &step.target {
         Target::Topic(topic) => {
             let time =
                 humantime::format_rfc3339_seconds(SystemTime::UNIX_EPOCH + Duration::from_millis(since));
-            Some(format!(
-                "weir subscription rewind {} -s {} --to {time}",
-                quote(topic.as_str()),
-                quote(&step.subscription)
-            ))
+            let command = ShellCommand::new("weir subscription rewind").arg(topic.as_str());
+            Some(command.option("-s", &step.subscription).option("--to", time).to_string())
         }
         Target::Group(name) | Target::Pattern(name) => {
             let (topic, group) = name.split_once('@')?;
-            Some(format!("mqadmin resetOffsetByTime -t {} -g {} -s {since}", quote(topic), quote(group)))
+            Some(ShellCommand::reset_offset(topic, group, since).to_string())
         }
     }
 }

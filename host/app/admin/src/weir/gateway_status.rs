@@ -1,21 +1,36 @@
 //! The status of a gateway. It answers during an outage, and says what it then lacks.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use axum::Json;
 use serde_json::json;
+use tokio::time::{sleep, timeout};
 use weir_model::GatewayReport;
 
 use super::attention::{self, Attention, AttentionKind};
+use super::status::unready_reason;
 use crate::Admin;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
+
+/// Interval at which a gateway asks whether the cluster's admin API answers.
+const ADMIN_PROBE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Time that the status waits for the readiness, which may wait for a lister.
+const READINESS_TIMEOUT: Duration = Duration::from_secs(3);
 
 const KEEP_RUNNING: &str =
     "only a running gateway returns them to their group, so do not stop the last one yet";
 
 pub(crate) async fn report(access: Access) -> ApiResult<Json<GatewayReport>> {
     let admin = &access.admin;
-    let (report, outage, retries) =
-        tokio::join!(admin.backend().gateway_status(), admin_outage(admin), waiting_retries(admin));
+    let (report, outage, retries, unready) = tokio::join!(
+        admin.backend().gateway_status(),
+        admin_outage(admin),
+        waiting_retries(admin),
+        unready(admin)
+    );
     if report.is_none() && admin.shared_state.is_none() && admin.rocketmq_gateway.is_none() {
         return Err(ApiError::not_found(
             "this weir has neither gateway.pulsar-service-url nor gateway.state",
@@ -26,24 +41,63 @@ pub(crate) async fn report(access: Access) -> ApiResult<Json<GatewayReport>> {
         report.status.instances = state.instances().await;
     }
     let (_, mut items) = attention::find(&access, |_| true).await?;
+    items.retain(|item| outage.as_ref().is_none_or(|outage| outage.reason != item.reason));
+    let unready = unready
+        .filter(|item| report.status.cluster_error.as_ref().is_none_or(|error| !item.reason.contains(error)));
     for instance in &mut report.status.instances {
         let name = Some(instance.name.clone());
         instance.set_attention(
             items.extract_if(.., |item| item.instance == name).map(|item| json!(item)).collect(),
         );
     }
-    let others = Vec::from_iter(outage.into_iter().chain(retries).chain(items));
+    let others = Vec::from_iter(unready.into_iter().chain(outage).chain(retries).chain(items));
     report.attention = serde_json::from_value(json!(others)).map_err(ApiError::internal)?;
     Ok(Json(report))
 }
 
-async fn admin_outage(admin: &Admin) -> Option<Attention> {
-    let error = admin.backend().gateway()?.admin_outage().await?;
-    let reason = format!(
-        "the cluster's admin API does not answer, so this status lacks the consumers that a broker has stopped: \
-         {error}; check gateway.pulsar-admin-url and the brokers"
-    );
+/// Returns why this instance is not ready, unless that is its error in the list of instances.
+async fn unready(admin: &Admin) -> Option<Attention> {
+    if admin.shared_state.as_ref().is_some_and(|state| state.unready_reason().is_some()) {
+        return None;
+    }
+    let reason = match timeout(READINESS_TIMEOUT, unready_reason(admin)).await {
+        Ok(reason) => format!("this instance is not ready: {}", reason?),
+        Err(_elapsed) => {
+            "whether this instance is ready is unknown, because the check is slow; ask /weir/v1/ready"
+                .to_owned()
+        }
+    };
     Some(Attention::new(AttentionKind::Warning, reason))
+}
+
+/// Makes an outage of the cluster's admin API known to the log and the other instances, even if nobody asks this one.
+pub(crate) fn watch_admin_api(admin: &Arc<Admin>) {
+    if admin.backend().gateway().is_none() {
+        return;
+    }
+    let (stop, admin) = (admin.stop.clone(), Arc::downgrade(admin));
+    let watch = async move {
+        loop {
+            sleep(ADMIN_PROBE_INTERVAL).await;
+            let Some(admin) = admin.upgrade() else { return };
+            let _logged =
+                weir_tasks::contain_async("the probe of the cluster's admin API", admin_outage(&admin)).await;
+        }
+    };
+    tokio::spawn(weir_tasks::essential("weir-admin-probe", async move {
+        stop.run_until_cancelled(watch).await;
+    }));
+}
+
+async fn admin_outage(admin: &Admin) -> Option<Attention> {
+    let reason = admin.backend().gateway()?.admin_outage().await.map(|error| {
+        format!(
+            "the cluster's admin API does not answer, so new consumers may have to wait, and the status lacks those that \
+             a broker has stopped: {error}; check gateway.pulsar-admin-url and the brokers"
+        )
+    });
+    admin.console.admin_outage.set(reason.clone());
+    Some(Attention::new(AttentionKind::Warning, reason?))
 }
 
 async fn waiting_retries(admin: &Admin) -> Vec<Attention> {

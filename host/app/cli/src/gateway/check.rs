@@ -1,13 +1,11 @@
 //! `weir gateway check`: validates the configuration, runs the checks and prints their findings.
 
-use std::collections::BTreeSet;
-
 use anyhow::ensure;
 use serde_json::json;
 use weir_inspect::{Finding, Findings, Level};
 use weir_server::config::{self, Config, LoadedConfig, Sources};
 use weir_server::serve::check::{self, CONFIGURATION};
-use weir_types::ClassName;
+use weir_server::serve::validate_classes::TemporaryHost;
 
 use crate::config::validate_files;
 use crate::{Format, output};
@@ -33,10 +31,10 @@ pub(super) async fn run(sources: Sources, format: Format) -> anyhow::Result<()> 
 }
 
 async fn collect(sources: Sources, findings: &mut Findings) -> anyhow::Result<()> {
-    let (config, classes, of_config) = tokio::task::spawn_blocking(move || validate(&sources)).await??;
+    let (config, host, of_config) = tokio::task::spawn_blocking(move || validate(&sources)).await??;
     findings.append(of_config);
     if findings.count(Level::Error) == 0 {
-        findings.append(check::run(&config, classes).await?);
+        findings.append(check::run(&config, host).await?);
     } else {
         let message = "the cluster and the shared state need a valid configuration";
         findings.add(Level::NotChecked, CONFIGURATION, message, CHECK_AGAIN);
@@ -45,7 +43,7 @@ async fn collect(sources: Sources, findings: &mut Findings) -> anyhow::Result<()
 }
 
 /// Finds what would stop `weir serve` or leave a class inactive, and the classes that would load. Blocks.
-fn validate(sources: &Sources) -> anyhow::Result<(Config, Option<BTreeSet<ClassName>>, Findings)> {
+fn validate(sources: &Sources) -> anyhow::Result<(Config, Option<TemporaryHost>, Findings)> {
     let LoadedConfig { config, mut issues, origins } = config::read(sources)?;
     let dry_run = validate_files(&config, &origins, &mut issues).unwrap_or_default();
     let mut findings = Findings::default();
@@ -70,7 +68,7 @@ fn validate(sources: &Sources) -> anyhow::Result<(Config, Option<BTreeSet<ClassN
         let remedy = "unless gateway.state has that class, register it or put it in the plugin directory";
         findings.add(Level::NotChecked, CONFIGURATION, reason, remedy);
     }
-    Ok((config, dry_run.loaded, findings))
+    Ok((config, dry_run.host, findings))
 }
 
 fn print(Finding { level, check, message, remedy }: &Finding) {

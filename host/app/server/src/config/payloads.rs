@@ -28,7 +28,7 @@ pub(crate) struct PayloadEntry {
     #[serde(skip_serializing_if = "Option::is_none")]
     rocketmq_topic: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    descriptor_set: Option<PathBuf>,
+    pub(crate) descriptor_set: Option<PathBuf>,
     #[serde(skip_serializing_if = "Option::is_none")]
     message_type: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]

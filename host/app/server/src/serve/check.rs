@@ -8,10 +8,11 @@ use weir_inspect::Findings;
 use weir_inspect::Level::{Error, NotChecked, Warning};
 use weir_pulsar_gateway::Assumptions;
 use weir_rocketmq::gateway::Check;
-use weir_state::Overview;
+use weir_state::{Overview, describe_failures};
 use weir_types::ClassName;
 
 use super::security::Security;
+use super::validate_classes::TemporaryHost;
 use super::{gateway, pulsar_gateway, shared_state};
 use crate::config::Config;
 
@@ -22,11 +23,11 @@ const CLASSES: &str = "classes";
 const ISSUER: &str = "issuer";
 const PRODUCTION: &str = "production";
 
-/// Runs all checks on a valid configuration. `local_classes` are those that would load without the shared state, if known.
+/// Runs all checks on a valid configuration. `host` has the classes that would load without the shared state, if known.
 ///
 /// # Errors
 /// Fails if a file that it names cannot be used.
-pub async fn run(config: &Config, local_classes: Option<BTreeSet<ClassName>>) -> anyhow::Result<Findings> {
+pub async fn run(config: &Config, host: Option<TemporaryHost>) -> anyhow::Result<Findings> {
     let mut findings = Findings::default();
     if !config.is_pulsar_gateway() && !config.is_gateway() {
         let remedy = "pass the gateway's file with --config, or set gateway.pulsar-service-url or gateway.rocketmq-name-servers";
@@ -47,14 +48,10 @@ pub async fn run(config: &Config, local_classes: Option<BTreeSet<ClassName>>) ->
             .filter(|binding| !in_file.contains(&binding.id()))
             .cloned(),
     );
-    if let Some((state, mut classes)) = state.zip(local_classes) {
-        classes.extend(state.uploads);
-        check_classes(
-            &classes,
-            &bindings,
-            state.lister.as_ref().unwrap_or(&config.listing.class),
-            &mut findings,
-        );
+    if let Some((state, host)) = state.zip(host) {
+        let (config, bindings) = (config.clone(), bindings.clone());
+        let check = move || check_classes(&config, &state, &host, &bindings);
+        findings.append(tokio::task::spawn_blocking(check).await?);
     } else {
         let message = "the classes in use need the shared state and all plugin files";
         findings.add(
@@ -95,8 +92,37 @@ pub async fn run(config: &Config, local_classes: Option<BTreeSet<ClassName>>) ->
     Ok(findings)
 }
 
-/// Reports each class that a binding or the lister names, and that an instance would lack.
-fn check_classes(
+/// Reports each class in use that an instance would lack, or that would refuse a binding's configuration. Blocks.
+fn check_classes(config: &Config, state: &Overview, host: &TemporaryHost, bindings: &[Binding]) -> Findings {
+    let mut findings = Findings::default();
+    let mut classes = host.committer.bindings().extensions().loaded_classes();
+    classes.extend(state.uploads.iter().cloned());
+    check_presence(&classes, bindings, state.lister.as_ref().unwrap_or(&config.listing.class), &mut findings);
+    match state.rehearse(&host.committer, &config.storage.data.join(shared_state::STATE_DIR)) {
+        Ok(mut failures) => {
+            // The other missing classes have just been reported.
+            failures.retain(|it| classes.contains(it.error.class()));
+            for failure in describe_failures(&failures) {
+                let remedy = "give this instance the configuration and plugin files of one on which it works; for an \
+                              intended change, start it, and run `weir filter bind` with its --url to replace the binding";
+                findings.add(Error, CLASSES, format!("this instance could not use {failure}"), remedy);
+            }
+        }
+        Err(error) => {
+            let message = format!("an instance could not load the shared state: {error}");
+            findings.add(Error, CLASSES, message, "correct that, and run the check again");
+        }
+    }
+    if findings.count(Error) == 0 {
+        findings.ok(
+            CLASSES,
+            "the plugin directory or the state has every class in use, and each accepts its bindings",
+        );
+    }
+    findings
+}
+
+fn check_presence(
     classes: &BTreeSet<ClassName>,
     bindings: &[Binding],
     lister: &ClassName,
@@ -109,9 +135,6 @@ fn check_classes(
         }
     }
     uses.retain(|class, _| !classes.contains(*class));
-    if uses.is_empty() {
-        findings.ok(CLASSES, "the plugin directory or the state has every class in use");
-    }
     for (class, place) in uses {
         let remedy = "add its file to plugins.directory, or upload it with `weir extension register`";
         findings.add(

@@ -29,14 +29,14 @@ impl SourceCompiler for JavaCompiler {
 pub(super) fn open(committer: &Arc<Committer>, config: &Config, on_loopback: bool) -> Arc<GroupFilters> {
     let uploads = config.rocketmq.upload.is_allowed(on_loopback);
     let directory = Some(&config.rocketmq.java_compiler).filter(|path| !path.as_os_str().is_empty());
-    let obstacle = directory.and_then(|directory| match Compiler::open(directory) {
-        _ if !uploads => Some("rocketmq.upload does not allow uploads on these addresses".to_owned()),
-        _ if committer.bindings().extensions().requires_signatures() => {
-            Some("plugins.trusted-keys is set".to_owned())
-        }
-        opened => opened.err().map(|error| error.to_string()),
-    });
-    if let Some(obstacle) = obstacle {
+    let obstacle = if !uploads {
+        Some("rocketmq.upload does not allow uploads on these addresses")
+    } else if committer.bindings().extensions().requires_signatures() {
+        Some("plugins.trusted-keys is set")
+    } else {
+        None
+    };
+    if let (Some(_), Some(obstacle)) = (directory, obstacle) {
         warn!("rocketmq.java-compiler is set, but Java source cannot be compiled: {obstacle}");
     }
     let compiler =

@@ -1,5 +1,7 @@
 //! Opening of the server's components, from the store up.
 
+mod needs;
+
 use std::io;
 use std::sync::{Arc, OnceLock};
 use std::thread::available_parallelism;
@@ -87,6 +89,7 @@ pub(super) struct Server {
     pub(super) metrics: Metrics,
     /// Watches the plugin directory until it is dropped.
     _host: Host,
+    _needs: needs::Watch,
 }
 
 impl Server {
@@ -105,7 +108,7 @@ impl Server {
         let mut plugins = StartupDir::create(dir)
             .with_context(|| format!("cannot create plugins.directory {}", dir.display()))?;
         progress.gate.step("opening the store (storage.data)");
-        let store = open_store(config, data)?;
+        let store = open_store(config, data).map_err(|error| needs::explain(config, error))?;
         let opened = Self::open_with_store(&store, config, origins, security, progress, was_missing)
             .and_then(|server| {
                 let token = Token::obtain(config.listen.token_source(), &config.storage.data, loopback)?;
@@ -120,6 +123,7 @@ impl Server {
                 Ok(opened)
             }
             Err(error) => {
+                let error = needs::explain(config, error);
                 // The plugin directory may be inside the data directory.
                 drop(plugins);
                 data.discard(&DATA_DIR_ENTRIES);
@@ -223,6 +227,7 @@ impl Server {
             PulsarMode::Gateway(_) => 0,
         };
         info!(directory = %config.storage.data.display(), topics, "store opened");
+        let needs = needs::watch(config, &extensions).context("cannot watch the files that weir needs")?;
         Ok(Self {
             pulsar,
             records: store.records(),
@@ -237,6 +242,7 @@ impl Server {
             audit,
             metrics,
             _host: loaded.finish(),
+            _needs: needs,
         })
     }
 }

@@ -9,11 +9,12 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use tempfile::TempDir;
+use weir_commit::Committer;
 use weir_filter::FilterRef;
 use weir_host::unstable::{Loaded, Opening, Settings};
 use weir_net::FileError;
 use weir_registry::{ConfigCheck, ExtensionInfo, Registry, RejectedFile, WatchOptions};
-use weir_types::{ClassName, Form, Kind};
+use weir_types::{Form, Kind};
 
 use crate::config::{Config, extensions_dir, host_settings};
 
@@ -47,12 +48,24 @@ pub struct DryRunReport {
     /// Number of classes that would be available, including built-in ones. `None` if nothing could be
     /// checked.
     pub classes: Option<usize>,
-    /// The classes that would be loaded. `None` if some could not be checked.
-    pub loaded: Option<BTreeSet<ClassName>>,
+    /// The host with the classes that would be loaded. `None` if some could not be checked.
+    pub host: Option<TemporaryHost>,
     /// Sources that were checked.
     pub checked: Vec<String>,
     /// Sources that were not checked, with reasons.
     pub not_checked: Vec<String>,
+}
+
+/// The host of a dry run. Its directory is deleted with it.
+pub struct TemporaryHost {
+    pub(super) committer: Arc<Committer>,
+    directory: TempDir,
+}
+
+impl std::fmt::Debug for TemporaryHost {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("TemporaryHost").field("directory", &self.directory).finish_non_exhaustive()
+    }
 }
 
 impl ClassReport {
@@ -124,7 +137,7 @@ fn rejected(reason: &str) -> String {
 /// a trusted key is invalid. Only the last is an error.
 pub fn dry_run_startup(config: &Config) -> DryRunReport {
     match open_copy(config) {
-        Ok((temp_dir, opening)) => check_extensions(config, temp_dir.path(), opening),
+        Ok((temp_dir, opening)) => check_extensions(config, temp_dir, opening),
         Err(error) => {
             let mut report = DryRunReport::default();
             if let Some(FileError { key, path, reason }) = error.downcast_ref() {
@@ -150,7 +163,8 @@ fn open_copy(config: &Config) -> anyhow::Result<(TempDir, Opening)> {
     Ok((temp_dir, opening))
 }
 
-fn check_extensions(config: &Config, temp_dir: &Path, opening: Opening) -> DryRunReport {
+fn check_extensions(config: &Config, directory: TempDir, opening: Opening) -> DryRunReport {
+    let (temp_dir, committer) = (directory.path(), Arc::clone(&opening.parts().committer));
     let mut coverage = Coverage::Complete;
     let (mut checked, mut not_checked) = (Vec::new(), Vec::new());
     let registry_dir = extensions_dir(config);
@@ -182,8 +196,8 @@ fn check_extensions(config: &Config, temp_dir: &Path, opening: Opening) -> DryRu
     }
     let class_report = ClassReport::validate(config, extensions, coverage);
     let classes = Some(extensions.list().len());
-    let loaded = (coverage == Coverage::Complete).then(|| extensions.loaded_classes());
-    DryRunReport { class_report, rejected, classes, loaded, checked, not_checked }
+    let host = (coverage == Coverage::Complete).then_some(TemporaryHost { committer, directory });
+    DryRunReport { class_report, rejected, classes, host, checked, not_checked }
 }
 
 /// Returns whether the directory is on a `noexec` mount, where libraries cannot be loaded.

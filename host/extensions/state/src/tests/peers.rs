@@ -1,6 +1,8 @@
 //! Instances that are behind, cut off, or of an earlier release.
 
 use std::fs;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use serde_json::json;
@@ -80,6 +82,7 @@ async fn silent_instance_with_a_limit_has_paused_before_changes_ignore_it() {
     fs::create_dir(&report).unwrap();
     *silent.state.0.instances.reported.lock() = None;
     assert!(silent.poll().is_bound("t") && silent.state.stale_reason().is_some());
+    silent.assert_error("cannot report itself");
     fs::remove_dir(&report).unwrap();
     silent.state.0.report().unwrap();
     assert!(silent.state.stale_reason().is_some(), "a change may have been made before that report");
@@ -139,6 +142,7 @@ fn instance_knows_of_a_live_one_of_an_earlier_release() {
 fn fuzz_report() {
     let store = Store::new();
     let (a, b) = (store.instance(), store.instance());
+    b.state.0.assess_bindings();
     b.state.0.report().unwrap();
     let path = store.path(&format!("instances/{}.json", b.state.instance().name));
     weir_fuzz::fuzz(&[fs::read(&path).unwrap()], |bytes, _| {
@@ -163,4 +167,49 @@ fn required_binding_is_refused_until_every_known_instance_supports_it() {
     store.bucket().delete("instances/old.json").unwrap();
     bind().unwrap();
     assert_eq!(store.instance().bindings.policy(&topic("t"), None).names().count(), 1);
+}
+
+#[test]
+fn panic_or_stall_while_following_is_the_error_of_the_instance_until_it_follows_again() {
+    let store = Store::new();
+    let (a, b) = (store.instance(), store.instance());
+    let is_broken = Arc::new(AtomicBool::new(true));
+    let seen = Arc::clone(&is_broken);
+    b.registry().on_change(move || assert!(!seen.load(Ordering::Relaxed), "a bug"));
+    a.upload(1);
+    assert!(!b.state.0.poll());
+    b.assert_error("an internal error ended the loading");
+    assert_eq!((b.generation(), b.state.unready_reason()), (Some(0), None));
+    is_broken.store(false, Ordering::Relaxed);
+    b.poll().assert_error("");
+    assert_eq!(b.versions(), [1]);
+
+    b.state.0.status.send_modify(|status| {
+        status.poll_began = Some(Instant::now());
+        assert!(!status.check_progress(Instant::now()) && status.check_progress(Instant::now() + DAY));
+    });
+    b.assert_error("check that gateway.state answers");
+    b.poll().assert_error("");
+}
+
+#[test]
+fn empty_state_has_a_warning_until_init_or_a_first_change() {
+    let ends: [fn(&Instance); 2] = [
+        |it| assert!(crate::init(Arc::clone(&it.state.0.bucket)).unwrap().created),
+        |it| it.bind("t").unwrap(),
+    ];
+    for end in ends {
+        let store = Store::new();
+        let (a, b) = (store.instance(), store.restart(store.instance()));
+        assert!(b.state.empty_warning().is_some() && b.state.unready_reason().is_none());
+        b.assert_error("");
+        end(&a);
+        assert_eq!(b.poll().state.empty_warning(), None);
+    }
+}
+
+#[test]
+fn name_from_a_report_is_quoted_in_commands() {
+    let error = crate::error::StateError::LacksTables("-$(id)".to_owned()).to_string();
+    assert!(error.ends_with("`weir gateway forget -- '-$(id)'`"), "{error}");
 }

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant, SystemTime};
 
-use tracing::{debug, warn};
+use tracing::warn;
 use weir_model::timestamp;
+use weir_tasks::{Problem, contain, spawn_essential};
 
 use super::pending::{Outcome, Pending};
 use super::{AuditLog, CLOUD_REQUESTS};
@@ -30,12 +31,20 @@ impl AuditLog {
         self.0.resolver.get_or_init(|| Box::new(resolve));
         let log = Arc::downgrade(&self.0);
         let run = move || {
-            while let Some(result) = log.upgrade().map(|log| Self(log).file_due(SystemTime::now())) {
-                result.unwrap_or_else(|error| debug!(%error, "cannot file the pending audit records"));
+            let unfiled = Problem::default();
+            let file = |log| contain("the filing of audit records", || Self(log).file_due(SystemTime::now()));
+            while let Some(result) = log.upgrade().map(file) {
+                let result = result.unwrap_or_else(|panic| Err(io::Error::other(panic.to_string())));
+                unfiled.set(result.err().map(|error| {
+                    format!(
+                        "cannot file the pending audit records, so the audit log may be incomplete: {error}; check that \
+                         weir may read and write storage.data, and gateway.state if it is set"
+                    )
+                }));
                 std::thread::park_timeout(FILING_INTERVAL);
             }
         };
-        std::thread::Builder::new().name("weir-audit".to_owned()).spawn(run).map(drop)
+        spawn_essential("weir-audit", run).map(drop)
     }
 
     /// Files a small change that has just taken effect, and leaves a large one to the thread.
@@ -60,20 +69,22 @@ impl AuditLog {
     }
 
     pub(super) fn file_due(&self, now: SystemTime) -> io::Result<()> {
-        let mut waiting = Vec::new();
+        let (mut waiting, mut failure) = (Vec::new(), None);
         for pending in self.settle()? {
             let audit = &pending.stored.audit;
             let age = Duration::from_millis(timestamp(now).abs_diff(audit.time));
             let head_start =
                 2 * FILING_INTERVAL + Duration::from_millis(MILLIS_PER_RECORD * audit.records.len() as u64);
-            // One that fails must not hold up the others.
-            let report = |error: &io::Error| debug!(%error, "cannot file the records of a change");
-            let is_due = pending.is_own || age > head_start;
-            if !is_due || self.file(&pending, &waiting).inspect_err(report).is_err() {
+            if !pending.is_own && age <= head_start {
+                waiting.push(pending);
+            } else if let Err(error) = self.file(&pending, &waiting) {
+                // One that fails must not hold up the others.
+                failure.get_or_insert(error);
                 waiting.push(pending);
             }
         }
-        self.file_spool()
+        self.file_spool()?;
+        failure.map_or(Ok(()), Err)
     }
 
     /// `earlier` are the commits before this one that may not be filed yet.

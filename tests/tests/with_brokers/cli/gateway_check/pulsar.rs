@@ -63,8 +63,16 @@ fn check_reports_each_broker_and_the_state() {
     let grant = format!("/admin/v2/namespaces/{namespace}/permissions/checker");
     let _ = cluster.call("POST", &grant, &json!(["produce", "consume"])).ok();
     Report::of(&home).has_no("errors").has("warning", "pulsar.rights", "can expire");
+    let key = home.directory().join("hash.key");
+    std::fs::write(&key, "k".repeat(64)).unwrap();
+    let weir = home.set(&setting("plugins.hash-key-file", &key)).start();
+    let rules = r#"{"fields":[{"property":"email","action":"hash"}]}"#;
+    run(&weir, &format!("filter bind --required pii --topic {namespace}/t weir.Redact --config {rules}"))
+        .unwrap();
+    let home = weir.stop().0.set("plugins.hash-key-file=");
+    Report::of(&home).has("error", "classes", "hash needs a key");
     // Lookups in the bound namespace take the place of the list of brokers.
-    let home = home.start().stop().0.set("gateway.pulsar-allowed-brokers=['localhost']");
+    let home = home.set("gateway.pulsar-allowed-brokers=['localhost']");
     wait_for_readiness(&home.try_listen().unwrap(), "is not in gateway.pulsar-allowed-brokers");
 }
 
