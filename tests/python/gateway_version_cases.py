@@ -359,7 +359,9 @@ def run_java(fixture, *arguments):
 @case(line="5.0")
 def scalable_topics_are_refused(fixture):
     def outcomes(*arguments):
-        return [line.removeprefix("outcome: ") for line in run_java(fixture, *arguments) if line.startswith("outcome: ")]
+        return [
+            line.removeprefix("outcome: ") for line in run_java(fixture, *arguments) if line.startswith("outcome: ")
+        ]
 
     topic = f"topic://{fixture.topic()}"
     direct, relayed = outcomes("Scalable", topic, fixture.cluster.url, fixture.gateway.url)
