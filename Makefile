@@ -232,11 +232,11 @@ $(TARGET)/java/differential/.ready: $(wildcard tests/java/differential/*.java) $
 
 $(TARGET)/java/grpc/.ready: tests/java/grpc/pom.xml
 	rm -rf $(@D)
-	mvn -q -B -f $< -Dpart=client-java -Drocketmq=5.0.8 dependency:copy-dependencies -DoutputDirectory=$(abspath $(@D))
+	mvn -q -B -f $< -Dpart=client-java -Drocketmq=5.1.0 dependency:copy-dependencies -DoutputDirectory=$(abspath $(@D))
 	touch $@
 
 # Real RocketMQ brokers: the last version with its own filter server, and the newest.
-ROCKETMQ_BROKERS := 4.2.0 5.4.0
+ROCKETMQ_BROKERS := 4.2.0 5.5.1
 
 .PHONY: rocketmq
 rocketmq: $(ROCKETMQ_BROKERS:%=$(TARGET)/rocketmq/%/.ready) $(TARGET)/rocketmq/proxy/.ready ## install real RocketMQ brokers, to test weir as their filter server and proxy
@@ -251,7 +251,7 @@ $(TARGET)/rocketmq/%/.ready: tests/rocketmq/pom.xml
 
 $(TARGET)/rocketmq/proxy/.ready: tests/java/grpc/pom.xml
 	rm -rf $(@D)
-	mvn -q -B -f $< -Dpart=proxy -Drocketmq=5.4.0 dependency:copy-dependencies -DoutputDirectory=$(abspath $(@D))
+	mvn -q -B -f $< -Dpart=proxy -Drocketmq=5.5.1 dependency:copy-dependencies -DoutputDirectory=$(abspath $(@D))
 	touch $@
 
 # For Go programs whose speed does not matter. Only the standard library is optimised.

@@ -12,20 +12,20 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 from rocketmq_cases import processes
-from rocketmq_cases.processes import NEWEST, Cluster
+from rocketmq_cases.processes import NEWEST_BROKER, Cluster
 from rocketmq_cases.scenarios import SCENARIOS
 from rocketmq_cases.stage import Stage
 
-VERSIONS = (NEWEST, "4.9.7")
+VERSIONS = (NEWEST_BROKER, "4.9.7")
 
 
 def select(arguments, version, scenario):
     # The embedded broker is compared with one version.
-    cases = [case for case in scenario.cases(version) if version == NEWEST or case.route != "embedded"]
+    cases = [case for case in scenario.cases(version) if version == NEWEST_BROKER or case.route != "embedded"]
     if arguments.full or arguments.exhaustive or arguments.only:
         cases = [case for case in cases if arguments.exhaustive or scenario.is_in_turn(case, version)]
         return [case for case in cases if re.search(arguments.only, f"{version}/{scenario.name}/{case}")]
-    return [case for case in cases if version == NEWEST and scenario.is_sampled(case)]
+    return [case for case in cases if version == NEWEST_BROKER and scenario.is_sampled(case)]
 
 
 def perform(stage):

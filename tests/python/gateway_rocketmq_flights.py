@@ -18,13 +18,13 @@ import zlib
 from flights import delay, flights
 from rocketmq_cases import processes
 from rocketmq_cases.consumers import id_of
-from rocketmq_cases.processes import NEWEST, Cluster, Weir
+from rocketmq_cases.processes import NEWEST_BROKER, NEWEST_CLIENT, Cluster, Weir
 from rocketmq_cases.scenarios import FEW_ATTEMPTS
 from servers import WORKSPACE, StepError, until
 
 TOPIC, GROUP, CLASS = "flights", "dispatchers", "airline.LateFlights"
 # Only the first uploads the source. The second gets the filter through the shared state.
-CLIENTS = ("4.9.8", NEWEST)
+CLIENTS = ("4.9.8", NEWEST_CLIENT)
 QUEUES_PER_BROKER = 4
 BATCH_SIZE = 200
 CORRUPTIONS = [
@@ -88,7 +88,7 @@ def start_instances(lab, cluster):
 
 
 def main(lab):
-    cluster = Cluster(lab, NEWEST, "cluster")
+    cluster = Cluster(lab, NEWEST_BROKER, "cluster")
     instances, drivers = start_instances(lab, cluster), [lab.driver(client) for client in CLIENTS]
     cluster.start(cluster.brokers[1])
     topic, source = Flights(lab, cluster), (WORKSPACE / "tests/java/filters/LateFlights.java").read_text()

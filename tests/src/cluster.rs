@@ -2,7 +2,9 @@
 //! in one directory.
 
 use std::fs;
+use std::io::Read as _;
 use std::net::SocketAddr;
+use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
@@ -15,6 +17,9 @@ use crate::ports::free;
 use crate::rocketmq::Remoting;
 use crate::security::Secrets;
 use crate::wait::until;
+
+/// The newest version of RocketMQ's servers that the tests use.
+pub const NEWEST: &str = "5.5.1";
 
 /// Process names, also used for their configuration and log files.
 const NAME_SERVER: &str = "namesrv";
@@ -94,7 +99,17 @@ impl Cluster {
         cluster
     }
 
-    /// Starts a 5.4.0 cluster whose broker has ACL turned on. Its servers also accept TLS, with the server
+    /// Starts a cluster of the newest version, whose broker allows lite topics.
+    ///
+    /// # Panics
+    /// Panics if it fails to start.
+    #[must_use]
+    pub fn start_with_lite_topics() -> Self {
+        let options = [&QUICK_START[..], SMALL_JVM_OPTIONS].concat();
+        Self::launch(NEWEST, &options, "enableLmq=true\nenableMultiDispatch=true\n".to_owned())
+    }
+
+    /// Starts a cluster of the newest version whose broker has ACL turned on. Its servers also accept TLS, with the server
     /// certificate of `secrets`.
     ///
     /// # Panics
@@ -113,7 +128,7 @@ impl Cluster {
              authenticationMetadataProvider={package}.authentication.provider.LocalAuthenticationMetadataProvider\n\
              authorizationMetadataProvider={package}.authorization.provider.LocalAuthorizationMetadataProvider\n"
         );
-        let cluster = Self::launch("5.4.0", &options, settings);
+        let cluster = Self::launch(NEWEST, &options, settings);
         warm_up(&mut cluster.as_superuser());
         cluster
     }
@@ -171,6 +186,20 @@ impl Cluster {
     pub fn kill_broker(&mut self) {
         self.running.retain(|(process_name, _)| *process_name != BROKER);
         self.wait_for_name_server(self.broker, false);
+    }
+
+    /// Changes one bit where `text` first occurs in the broker's commit log, as a failing disk would.
+    ///
+    /// # Panics
+    /// Panics if the first mebibyte of the log does not have the text.
+    pub fn damage(&self, text: &str) {
+        let path = self.directory.path().join(format!("store-{BROKER}/commitlog/{:020}", 0));
+        let mut log = fs::File::options().read(true).write(true).open(path).expect("the commit log opens");
+        let mut bytes = vec![0; 1 << 20];
+        log.read_exact(&mut bytes).expect("the commit log is read");
+        let at = bytes.windows(text.len()).position(|it| it == text.as_bytes()).expect("the text is stored");
+        // The broker has mapped the file, so it sees the change at once.
+        log.write_all_at(&[bytes[at] ^ 1], at as u64).expect("the commit log is written");
     }
 
     /// Assigns the broker a new address for its next start.

@@ -139,7 +139,7 @@ pub fn consume(server: &impl NameServer, version: &str, arguments: &[&str]) -> S
 /// # Panics
 /// Panics if it cannot be run.
 pub fn admin_tool(server: &impl NameServer, arguments: &[&str]) -> String {
-    let jars = crate::target().join("rocketmq/5.4.0");
+    let jars = crate::target().join("rocketmq").join(crate::cluster::NEWEST);
     crate::require(&jars.join(".ready"), "rocketmq");
     let name_server = server.name_server().to_string();
     static TOOL: Mutex<Option<Script>> = Mutex::new(None);

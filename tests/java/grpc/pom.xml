@@ -1,4 +1,4 @@
-<!-- RocketMQ's gRPC client or its proxy: mvn -f pom.xml -Dpart=proxy -Drocketmq=5.4.0 dependency:copy-dependencies -->
+<!-- RocketMQ's gRPC client or its proxy: mvn -f pom.xml -Dpart=proxy -Drocketmq=5.5.1 dependency:copy-dependencies -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>weir.tests</groupId>

@@ -23,7 +23,8 @@ from servers import JVM, TIMEOUT_SECONDS, WORKSPACE, StepError, until
 
 from .remoting import Broker, Remoting
 
-NEWEST = "5.4.0"
+NEWEST_BROKER = "5.5.1"
+NEWEST_CLIENT = "5.4.0"
 # In the order in which they join. The second one sorts first.
 BROKERS = ("broker-2", "broker-10")
 # Below the ports of the other tests, and those of outgoing connections.
@@ -83,7 +84,7 @@ class Lab:
                 return base + 1
         raise RuntimeError(f"no free ports in {PORT_BLOCKS}")
 
-    def driver(self, version=NEWEST):
+    def driver(self, version=NEWEST_CLIENT):
         with self.lock:
             if version not in self.drivers:
                 self.drivers[version] = Driver(self, version)

@@ -12,7 +12,7 @@ from servers import TIMEOUT_SECONDS, StepError, until
 from .comparison import difference
 from .consumers import CLIENTS, Consumer
 from .messages import LONG_DEADLINES, MENDED, PLUGINS, Fate
-from .processes import NEWEST, Freezer, Weir
+from .processes import NEWEST_CLIENT, Freezer, Weir
 from .remoting import Broker, Code
 
 # The broker and the queue of each lane in the real cluster.
@@ -164,7 +164,7 @@ class Stage:
         """Replaces the filter of each consumer as soon as it has received the messages that are due."""
         self.wait(lambda consumer: consumer.missing(is_due) or consumer.bind(MENDED))
 
-    def produce(self, verb, route, client=NEWEST, **fields):
+    def produce(self, verb, route, client=NEWEST_CLIENT, **fields):
         """Repeats a producer's request until it succeeds."""
         fields |= {"instance": f"{self.name}_{route}_producer", "name_server": self.servers[route].name_server.address}
         if self.freezers and route == "gateway":

@@ -1,8 +1,10 @@
 //! RocketMQ's protocol, with real brokers and their admin tool.
 
 mod clients;
+mod damaged;
 mod diagnosis;
 mod differential;
 mod embedded;
 pub(crate) mod gateway;
 mod group_bindings;
+mod requests;

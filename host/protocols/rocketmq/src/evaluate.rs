@@ -15,6 +15,7 @@ use weir_filter::{
 use weir_types::{Field, Messages};
 use weir_wire::rocketmq::Message;
 use weir_wire::rocketmq::compression::decompress;
+use weir_wire::rocketmq::message::MessageError;
 use weir_wire::rocketmq::message::sys_flag::STORED_BATCH;
 
 /// A batch ends once its decompressed bodies have this many bytes. Only filter threads decompress, one batch each.
@@ -54,6 +55,10 @@ impl Disposition {
     }
 }
 
+pub(crate) fn undecodable_reason(error: &MessageError) -> String {
+    format!("the message cannot be decoded: {error}")
+}
+
 /// The verdicts of a chain on a batch, for traces and diagnosis.
 #[derive(Clone, Debug)]
 pub struct Verdicts {
@@ -71,7 +76,7 @@ pub type VerdictObserver = Box<dyn Fn(&str, &str, &[Bytes], &Verdicts) + Send + 
 pub enum Verdict {
     /// The outcome, and the index of the filter that decided it.
     Decided(Outcome, u8),
-    /// The message cannot be decoded, or a filter reads its body, which cannot be decompressed.
+    /// The message is damaged or cannot be decoded, or a filter reads its body, which cannot be decompressed.
     Unreadable {
         /// The error.
         reason: Arc<str>,
@@ -192,8 +197,9 @@ pub(crate) fn evaluate(
             break;
         }
         let (reason, may_deliver) = match Message::decode_leniently(bytes) {
-            // A client would drop it together with the rest of the response.
-            Err(error) => (format!("the message cannot be decoded: {error}"), false),
+            // A client would drop it together with the rest of the response. If only the body is damaged, the client
+            // would not notice, and RocketMQ's proxy or a send-back would give it a new checksum.
+            Err(error) => (undecodable_reason(&error), false),
             Ok((message, _)) if message.sys_flag & STORED_BATCH == STORED_BATCH => (
                 "the message is a stored batch that is corrupt, too large, or read with POP".to_owned(),
                 true,

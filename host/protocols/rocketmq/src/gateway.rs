@@ -22,6 +22,7 @@
 //! | `retry` | Messages that a filter reschedules or fails on |
 //! | `broker_session` | weir's own connection to a broker: filter server registration and retry processing |
 //! | `sample` | What the admin API reads: recent messages, backlogs and waiting retries |
+//! | `unclassified` | The warning about requests that weir does not know |
 //! | `relay` | A client connection and its upstream connection, with filtered pulls and route rewriting |
 
 mod broker_proxies;
@@ -35,6 +36,7 @@ mod relay;
 mod retry;
 mod sample;
 mod shared_registrations;
+mod unclassified;
 mod upstream;
 
 use std::hash::{BuildHasher as _, RandomState};
@@ -49,11 +51,12 @@ use tokio::net::TcpListener;
 use tokio::sync::{OnceCell, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use tracing::{Instrument, debug, error, info_span};
+use tracing::{Instrument, debug, info_span};
 use weir_filter::Workers;
 use weir_net::memory::Memory;
 use weir_net::{Acceptor, Listener, Metrics};
 use weir_state::Stores;
+use weir_tasks::{Problem, essential, report_failure};
 
 use crate::acl::Security;
 use crate::evaluate::Evaluator;
@@ -69,7 +72,11 @@ pub use ports::Listeners;
 pub use retry::waiting::WaitingRetries;
 pub use sample::Sampler;
 use shared_registrations::SharedRegistrations;
+use unclassified::Unclassified;
 use upstream::{Upstream, UpstreamReader};
+
+/// The name of the task that accepts the connections of one port.
+const LISTENER: &str = "rocketmq-listener";
 
 /// Resource limits for peers of the gateway.
 #[derive(Clone, Debug)]
@@ -160,7 +167,9 @@ pub struct Gateway {
     schedule: retry::waiting::Schedule,
     /// The locks that clients have requested through this instance.
     locks: Locks,
+    unclassified: Unclassified,
     shared: Option<SharedRegistrations>,
+    unloaded_registrations: Problem,
     acceptor: Acceptor,
     oversized_permits: Arc<Semaphore>,
     registration_permits: Arc<Semaphore>,
@@ -187,6 +196,7 @@ impl Gateway {
                 evaluator: Evaluator { workers, max_decompressed_size: options.limits.max_decompressed_size },
                 memory: options.limits.memory(),
                 shared: options.registrations.as_deref().map(SharedRegistrations::new),
+                unloaded_registrations: Problem::default(),
                 acceptor: Acceptor::new(options.limits.connections, options.metrics.rocketmq.clone()),
                 options,
                 client_id,
@@ -196,6 +206,7 @@ impl Gateway {
                 has_stray_retries: AtomicBool::new(false),
                 schedule: retry::waiting::Schedule::default(),
                 locks: Locks::default(),
+                unclassified: Unclassified::default(),
                 oversized_permits: Arc::new(Semaphore::new(frames::MAX_CONCURRENT_OVERSIZED)),
                 registration_permits: Arc::new(Semaphore::new(class_filter::MAX_CONCURRENT_REGISTRATIONS)),
                 tasks: TaskTracker::new(),
@@ -207,12 +218,8 @@ impl Gateway {
             gateway.load_shared_registrations().await;
             match name_server.map(TcpListener::from_std).transpose() {
                 Ok(None) => {}
-                Ok(Some(listener)) => {
-                    gateway.tasks.spawn(Arc::clone(&gateway).accept(listener, Target::NameServer));
-                }
-                Err(error) => {
-                    error!(%error, "cannot start the name server listener; clients cannot use weir as their name server");
-                }
+                Ok(Some(listener)) => gateway.start_accepting(listener, Target::NameServer),
+                Err(error) => report_failure(LISTENER, &error.to_string()),
             }
             tokio::select! {
                 () = stop.cancelled() => {}
@@ -245,9 +252,14 @@ impl Gateway {
                 shared.sync(&gateway.filters);
             }
         });
-        if let Err(panicked) = loading.await {
-            error!(%panicked, "cannot load the filter registrations of other instances");
-        }
+        self.unloaded_registrations.set(loading.await.err().map(|_panicked| {
+            "an internal error keeps weir from loading gateway.registrations, so groups may have outdated filters; \
+             weir's log has the details".to_owned()
+        }));
+    }
+
+    fn start_accepting(self: &Arc<Self>, tcp: TcpListener, target: Target) {
+        self.tasks.spawn(essential(LISTENER, Arc::clone(self).accept(tcp, target)));
     }
 
     async fn accept(self: Arc<Self>, tcp: TcpListener, target: Target) {

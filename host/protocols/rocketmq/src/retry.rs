@@ -1,6 +1,7 @@
 //! Retries for RocketMQ groups: turns the decision of the [`RetryPolicy`] into a message's destination and
 //! properties. The embedded broker and the gateway only store the result.
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use weir_filter::retry::{Backoff, RetryCause, RetryPolicy};
@@ -8,7 +9,7 @@ use weir_types::ClassName;
 use weir_wire::rocketmq::body::ConsumeType;
 use weir_wire::rocketmq::{Message, properties};
 
-use crate::evaluate::Disposition;
+use crate::evaluate::{Disposition, undecodable_reason};
 use crate::group_filters::Selector;
 use crate::retry_properties::{
     BY_EXPRESSION, CLASS, attempts, for_dead_letter, with_attempts, with_property, with_source,
@@ -50,6 +51,22 @@ pub(crate) enum Destination {
 /// Returns the policy for RocketMQ groups. With `max_attempts` 0, failures are retried without limit.
 pub(crate) fn policy(max_attempts: u32, levels: &[Duration]) -> RetryPolicy<'_> {
     RetryPolicy::new(max_attempts, Backoff::Levels(levels))
+}
+
+/// Decodes a message that is to be copied, and returns it with its properties and what to do with it. A copy gets a new
+/// checksum, so a damaged message is [enclosed](Message::enclosing) and dead-lettered, whatever `disposition` says.
+pub(crate) fn decode_for_copy<'a>(
+    stored: &'a [u8],
+    disposition: &Disposition,
+) -> (Message<'a>, Cow<'a, str>, Disposition) {
+    match Message::decode_leniently(stored) {
+        Ok((message, text)) => (message, text, disposition.clone()),
+        Err(error) => (
+            Message::enclosing(stored),
+            "".into(),
+            Disposition::Unreadable(undecodable_reason(&error).into()),
+        ),
+    }
 }
 
 /// Returns where to store a message and with which properties, or `None` if it has a final verdict. Unless the
@@ -151,6 +168,18 @@ mod tests {
             (last, properties::without(&text, properties::RETRY_TOPIC)),
             dead_letter(&dead_letter_reason(&failed()))
         );
+    }
+
+    #[test]
+    fn damaged_message_is_only_copied_whole_into_a_dead_letter() {
+        let (stored, selector) = (crate::testing::damaged(), Selector::Expression);
+        for decided in [Disposition::Deliver, Disposition::NotEvaluated, failed()] {
+            let (message, _, disposition) = decode_for_copy(&stored, &decided);
+            let subscriber = Subscriber { topic: "T", group: "G", selector };
+            let (to, text) = divert(policy(0, &LEVELS), subscriber, true, &message, &disposition).unwrap();
+            assert_eq!((to, message.body), (Destination::DeadLetter, &stored[..]));
+            assert!(text.contains("checksum"), "{text}");
+        }
     }
 
     #[test]

@@ -33,7 +33,7 @@ pub(crate) enum Selection {
 
 /// Returns when a message was stored, in milliseconds since the Unix epoch, or 0 if it cannot be decoded.
 pub(crate) fn store_time(message: &[u8]) -> u64 {
-    Message::decode_leniently(message)
+    Message::decode_without_body(message)
         .map_or(0, |(message, _)| message.store_timestamp.max(0).cast_unsigned())
 }
 

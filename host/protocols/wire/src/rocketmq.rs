@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | [`frame`] | Splits a byte stream into frames, and encodes frames, in both header encodings |
 //! | [`code`] | Request and response codes |
+//! | [`requests`] | Which requests can deliver messages or list topics |
 //! | [`fields`] | The string fields of a header, with typed access |
 //! | [`header`] | Typed request and response headers |
 //! | [`body`] | JSON bodies: heartbeats, routes and group members |
@@ -27,6 +28,7 @@ pub mod json;
 pub mod legacy;
 pub mod message;
 pub mod properties;
+pub mod requests;
 
 pub use code::{RequestCode, ResponseCode};
 pub use fields::{FieldError, Fields};

@@ -7,6 +7,7 @@ use weir_tests::rocketmq::{
 };
 use weir_tests::wait::until;
 use weir_tests::weir::{Home, Weir};
+use weir_wire::rocketmq::requests::{Effect, REQUESTS};
 
 const PULL: i64 = 11;
 const SEND: i64 = 310;
@@ -50,6 +51,19 @@ fn commit(group: &str, topic: &str, offset: i64) -> Value {
     json!({ "consumerGroup": group, "topic": topic, "queueId": 0, "commitOffset": offset })
 }
 
+/// The embedded broker delivers to a group only through pulls, which it filters.
+fn check_unfiltered_delivery_is_unsupported(connection: &mut Remoting) {
+    for (code, name, effect) in REQUESTS {
+        if matches!(effect, Effect::Unfilterable(_) | Effect::Pushes) {
+            assert_eq!(connection.request((*code).into(), &pull_header("T", 0), b"").code, 3, "{name}");
+        }
+    }
+    let group = json!({ "groupName": "lite", "messageModel": "LITE_SELECTIVE" });
+    let heartbeat = json!({ "clientID": "c", "consumerDataSet": [group] });
+    let refused = connection.request(34, &json!({}), heartbeat.to_string().as_bytes());
+    assert!(refused.code == 3 && refused.remark.contains("no lite topics"), "{refused:?}");
+}
+
 #[test]
 fn unsupported_field_values_are_rejected() {
     let weir = Home::new().start();
@@ -58,6 +72,7 @@ fn unsupported_field_values_are_rejected() {
         with(json!({ "topic": "T", "readQueueNums": 2, "writeQueueNums": 2, "perm": 6 }), &overrides)
     };
     ok(&mut connection, 17, &topic(json!({ "attributes": "+message.type=NORMAL", "order": false })), b"");
+    check_unfiltered_delivery_is_unsupported(&mut connection);
     let send = |overrides| with(send_header("T", "a", "1"), &overrides);
     ok(&mut connection, SEND, &send(json!({ "i": "DELAY\u{1}18\u{2}" })), b"x");
     let query = |overrides| {

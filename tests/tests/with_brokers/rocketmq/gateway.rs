@@ -10,7 +10,7 @@ use std::thread;
 use base64::Engine as _;
 use serde_json::json;
 use weir_tests::artifacts::{self, Form};
-use weir_tests::cluster::Cluster;
+use weir_tests::cluster::{Cluster, NEWEST};
 use weir_tests::java::{NameServer, bodies, check_bodies, consume, lines, produce, receive, receive_all};
 use weir_tests::python::Script;
 use weir_tests::rocketmq::{Remoting, send_header};
@@ -188,16 +188,18 @@ fn check_filter_swap_under_traffic(cluster: &Cluster, weir: &Weir, consumer: &mu
 }
 
 /// Failed and rescheduled messages wait at the broker while the queue continues. A message that keeps failing
-/// is dead-lettered, and a rescheduled one waits until its verdict changes.
+/// or is damaged is dead-lettered, and a rescheduled one waits until its verdict changes.
 fn check_failed_and_rescheduled_messages(cluster: &Cluster, weir: &Weir, directory: &Path) {
     let misbehaving = component(directory, "misbehaving");
     let lines = ["error", "accept", "reschedule"].map(|action| format!("TagA\t{action}\tdo={action}\tms=10"));
+    let lines = [&["TagA\tdamaged body\tdo=accept".to_owned()], &lines[..]].concat();
     produce(cluster, "4.2.0", "L", "batch", &lines);
+    cluster.damage("damaged body");
     let arguments = ["L", "later", "CLASS", "demo.Misbehaving", &misbehaving, "quick"];
     let mut consumer = consume(cluster, "4.2.0", &arguments);
     assert_eq!(receive(&consumer).body, "accept");
-    until("the dead letter", || match messages(cluster, "%DLQ%later") {
-        1 => Ok(()),
+    until("the dead letters", || match messages(cluster, "%DLQ%later") {
+        2 => Ok(()),
         found => Err(found),
     });
     assert_eq!(messages(cluster, "%RETRY%later"), 0, "messages without a verdict should not be delivered");
@@ -238,7 +240,7 @@ fn check_changes_of_the_shared_state(cluster: &Cluster, weir: &Weir, newest: &Sc
 
 #[test]
 fn weir_proxies_newest_broker() {
-    let mut cluster = Cluster::start("5.4.0");
+    let mut cluster = Cluster::start(NEWEST);
     let state = tempfile::tempdir().unwrap();
     let weir = gateway_to(&cluster)
         .set(&format!("gateway.state={}", state.path().display()))
@@ -274,7 +276,7 @@ mod full {
     /// weir runs as a filter server for an old cluster and as a proxy for a new one.
     #[test]
     fn weir_filters_for_two_brokers() {
-        for version in ["4.2.0", "5.4.0"] {
+        for version in ["4.2.0", NEWEST] {
             let mut cluster = Cluster::start(version);
             let second = cluster.start_second_broker();
             let shared = tempfile::tempdir().unwrap();

@@ -13,6 +13,7 @@ use weir_tests::weir::Weir;
 use weir_tests::workspace;
 
 use super::gateway::{gateway_to, messages, send};
+use super::{damaged, requests};
 use crate::rust_only::extensions::instances::run;
 use crate::with_clients::rocketmq::group_bindings::{bind, check_pulls};
 
@@ -34,6 +35,16 @@ fn expect(consumer: &Script, groups: &[(&str, &[u32])]) {
     }
 }
 
+/// Creates or updates a topic with one queue.
+pub(super) fn create_topic(broker: &mut Remoting, name: &str, attributes: &str) {
+    let topic = json!({
+        "topic": name, "defaultTopic": "TBW102", "readQueueNums": "1", "writeQueueNums": "1", "perm": "6",
+        "topicFilterType": "SINGLE_TAG", "order": "false", "attributes": attributes,
+    });
+    let created = broker.request(CREATE_TOPIC, &topic, b"");
+    assert_eq!(created.code, 0, "{created:?}");
+}
+
 fn driver(file: &str) -> String {
     workspace().join("tests/java").join(file).display().to_string()
 }
@@ -52,21 +63,21 @@ fn check_offset_reset(weir: &Weir) {
 
 #[test]
 fn binding_covers_every_consumer_of_the_gateway() {
-    let mut cluster = Cluster::start("5.4.0");
+    let mut cluster = Cluster::start_with_lite_topics();
     let mut broker = Remoting::connect(cluster.broker);
-    let topic = json!({
-        "topic": "T", "defaultTopic": "TBW102", "readQueueNums": "1", "writeQueueNums": "1", "perm": "6",
-        "topicFilterType": "SINGLE_TAG", "order": "false", "attributes": "+message.type=NORMAL",
-    });
-    assert_eq!(broker.request(CREATE_TOPIC, &topic, b"").code, 0);
-    let weir = gateway_to(&cluster).start();
+    create_topic(&mut broker, "T", "+message.type=NORMAL");
+    damaged::store(&cluster);
+    let weir = gateway_to(&cluster).config(damaged::BINDING).start();
     check_pulls(&weir);
     check_offset_reset(&weir);
+    damaged::check(&cluster, &weir);
     let refusal = run(&weir, "filter bind --group %LMQ%x@G --cel true --all-consumers").unwrap_err();
     assert!(refusal.contains("light message queue"), "{refusal}");
 
     // The broker closes a connection that has been idle for two minutes.
     broker = Remoting::connect(cluster.broker);
+    assert_eq!(broker.request(SEND, &send_header("T", "TagA", "9"), b"damaged before a POP").code, 0);
+    cluster.damage("damaged before a POP");
     for (group, flag) in [("pop", " --all-consumers"), ("pop-sql", " --all-consumers"), ("pop-class", "")] {
         bind(&weir, group, flag);
         let mode = json!({ "topic": "T", "consumerGroup": group, "mode": "POP", "popShareQueueNum": 8 });
@@ -78,11 +89,14 @@ fn binding_covers_every_consumer_of_the_gateway() {
     let popping = start_java("5.4.0", &driver("Popping.java"), &arguments);
     expect(&popping, &[("pop", &[6, 7, 8, 9]), ("pop-sql", &[6, 7]), ("pop-class", &[6, 7, 8, 9])]);
 
-    // A new gRPC group starts at the end of the topic.
+    // A new gRPC group starts at the end of the topic, unless the broker has the start in memory.
     bind(&weir, "grpc", " --all-consumers");
+    requests::create_lite_groups(cluster.broker, &weir);
     let proxy = cluster.start_proxy(weir.name_server()).to_string();
-    let grpc = start_java("grpc", &driver("grpc/Receiving.java"), &[&proxy, "T", "grpc"]);
+    let arguments = [&[&proxy, "T", "grpc"][..], &requests::LITE].concat();
+    let grpc = start_java("grpc", &driver("grpc/Receiving.java"), &arguments);
     while grpc.line().unwrap() != "idle" {}
+    let earlier = messages(&cluster, "%DLQ%grpc");
     broker = Remoting::connect(cluster.broker);
     assert_eq!(broker.request(SEND, &send_header("T", "TagA", "many"), b"no verdict").code, 0);
     send(&cluster, 4..8);
@@ -90,15 +104,17 @@ fn binding_covers_every_consumer_of_the_gateway() {
     expect(&popping, &[("pop", &[6, 7]), ("pop-sql", &[6, 7]), ("pop-class", &[6, 7])]);
 
     // The broker moves an offset over messages that are acknowledged, and over others once they are due again.
-    for group in ["pop", "pop-class", "grpc"] {
+    for (group, dead_letters) in [("pop", 2), ("pop-class", 2), ("grpc", earlier + 1)] {
         let queue = json!({ "topic": "T", "queueId": "0", "consumerGroup": group });
-        until("the offset and the dead letter", || {
+        until("the offset and the dead letters", || {
             let offset = broker.request(QUERY_OFFSET, &queue, b"").number("offset");
             match (offset, messages(&cluster, &format!("%DLQ%{group}"))) {
-                (15, 1) => Ok(()),
+                (16, found) if found == dead_letters => Ok(()),
                 other => Err(format!("{group}: {other:?}")),
             }
         });
     }
+    requests::check_lite_topics(&cluster, &weir, &grpc);
+    requests::check_other_requests(&cluster, &weir);
     assert_eq!(popping.line_within(Duration::from_millis(300)), None);
 }

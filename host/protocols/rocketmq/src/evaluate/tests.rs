@@ -116,14 +116,21 @@ async fn hung_filter_blocks_one_thread_and_only_its_group() {
     }
 }
 
-/// Stock consumers verify no checksum, and replace invalid UTF-8 in properties.
 #[tokio::test(flavor = "multi_thread")]
-async fn damaged_message_gets_a_verdict_if_a_consumer_can_read_it_and_fails_otherwise() {
+async fn damaged_body_gets_no_verdict_under_any_policy() {
+    for policy in [OnFailure::Deliver, OnFailure::Withhold, OnFailure::Discard, OnFailure::Pause] {
+        let disposition = Fixture::new(policy).disposition_of("G", crate::testing::damaged()).await;
+        let Some(Disposition::Unreadable(reason)) = disposition else {
+            panic!("{policy:?}: {disposition:?}")
+        };
+        assert!(reason.contains("checksum"), "{reason}");
+    }
+}
+
+/// Stock consumers replace invalid UTF-8 in properties.
+#[tokio::test(flavor = "multi_thread")]
+async fn malformed_message_gets_a_verdict_if_a_consumer_can_read_it_and_fails_otherwise() {
     let fixture = Fixture::new(OnFailure::Withhold);
-    let mut damaged = stored("fine");
-    let body = damaged.windows(4).position(|bytes| bytes == b"fine").unwrap();
-    damaged[body] = b'F';
-    assert!(matches!(fixture.disposition_of("G", damaged).await, Some(Disposition::Deliver)));
     let mut latin1 = BytesMut::new();
     Message { properties: "a\u{1}e", ..crate::testing::message(b"fine") }.encode(&mut latin1).unwrap();
     *latin1.last_mut().unwrap() = 0xe9;

@@ -12,6 +12,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
+use weir_tasks::{contain_async, essential};
 use weir_wire::rocketmq::body::ClusterInfo;
 use weir_wire::rocketmq::json::from_body;
 use weir_wire::rocketmq::{Fields, RequestCode, ResponseCode};
@@ -163,7 +164,16 @@ impl Gateway {
     pub(super) async fn discover_brokers(self: &Arc<Self>) {
         let mut failing = false;
         loop {
-            let found = self.refresh_brokers().await;
+            let refresh = async {
+                let found = self.refresh_brokers().await?;
+                if found > 0 {
+                    self.look_for_stray_retries().await;
+                }
+                Ok(found)
+            };
+            let found: Result<usize, String> = contain_async("the discovery of RocketMQ brokers", refresh)
+                .await
+                .unwrap_or_else(|panic| Err(panic.to_string()));
             if let Err(reason) = &found
                 && !failing
             {
@@ -173,7 +183,7 @@ impl Gateway {
             match &found {
                 Err(reason) => self.explain_unready(reason),
                 Ok(0) => self.explain_unready("the name server lists no broker, or no port is free for one"),
-                Ok(_) => self.look_for_stray_retries().await,
+                Ok(_) => {}
             }
             failing = found.is_err();
             tokio::time::sleep(RETRY_INTERVAL).await;
@@ -271,9 +281,12 @@ impl Gateway {
         });
         self.proxies.state.lock().proxies.insert(broker, Arc::clone(&proxy));
         for listener in [socket, vip_socket] {
-            self.tasks.spawn(Arc::clone(self).accept(listener, Target::Broker(Arc::clone(&proxy))));
+            self.start_accepting(listener, Target::Broker(Arc::clone(&proxy)));
         }
-        self.tasks.spawn(Arc::clone(self).maintain_session(Arc::clone(&proxy)));
+        self.tasks.spawn(essential(
+            "rocketmq-broker-session",
+            Arc::clone(self).maintain_session(Arc::clone(&proxy)),
+        ));
         Some(proxy)
     }
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tracing::{info, warn};
 use weir_net::GaugeGuard;
+use weir_tasks::contain_async;
 use weir_wire::rocketmq::header::{Header, RegisterFilterServer};
 use weir_wire::rocketmq::{RequestCode, ResponseCode};
 
@@ -33,10 +34,14 @@ impl Gateway {
         let mut logged_reason = String::new();
         loop {
             let current_address = address.borrow_and_update().clone();
+            let session = contain_async(
+                "the session with a RocketMQ broker",
+                self.run_session(&proxy, &current_address),
+            );
             let reason = tokio::select! {
                 () = proxy.closed.cancelled() => return,
                 _moved = address.changed() => continue,
-                reason = self.run_session(&proxy, &current_address) => reason,
+                ended = session => ended.unwrap_or_else(|panic| panic.to_string()),
             };
             self.proxies.broker_unreachable.notify_one();
             self.explain_unready(&format!("broker {name} at {current_address}: {reason}"));

@@ -14,6 +14,7 @@ use tokio_util::task::AbortOnDropHandle;
 use weir_filter::{Binding, Target};
 use weir_inspect::Findings;
 use weir_inspect::Level::{Error, NotChecked, Warning};
+use weir_text::ShellCommand;
 use weir_wire::rocketmq::body::{ClusterInfo, RouteData};
 use weir_wire::rocketmq::json::from_body;
 use weir_wire::rocketmq::{Fields, Frame, RequestCode, ResponseCode};
@@ -408,7 +409,9 @@ impl Check<'_> {
             };
             // Another group may have no topic on this broker.
             let level = if group == GATEWAY_GROUP { Error } else { Warning };
-            let remedy = format!("run `mqadmin updateSubGroup -c CLUSTER -g {group} -s true`");
+            let command =
+                ShellCommand::new("mqadmin updateSubGroup").option("-c", "CLUSTER").option("-g", group);
+            let remedy = format!("run `{}`", command.flags("-s true"));
             findings.add(level, SETTINGS, format!("{name}: the group {group} {problem}"), remedy);
         }
     }

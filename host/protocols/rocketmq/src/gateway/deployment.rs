@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tracing::warn;
 use weir_registry::digest_of;
 use weir_state::Stores;
+use weir_tasks::contain_async;
 
 use super::{Gateway, Options};
 
@@ -125,12 +126,18 @@ impl Gateway {
 
 /// A mark that cannot be read counts as missing, which is the safe assumption.
 async fn exists(stores: &Stores, mark: String) -> bool {
-    matches!(stores.claim::<bool>(mark, None).await, Ok(Some(_)))
+    matches!(claim(stores, mark, None).await, Ok(Some(_)))
 }
 
 async fn create(stores: &Stores, mark: String) {
-    while let Err(error) = stores.claim(mark.clone(), Some(true)).await {
+    while let Err(error) = claim(stores, mark.clone(), Some(true)).await {
         warn!(mark, %error, "cannot write a record of the RocketMQ gateway; retrying");
         sleep(RECORD_RETRY_INTERVAL).await;
     }
+}
+
+async fn claim(stores: &Stores, mark: String, value: Option<bool>) -> io::Result<Option<bool>> {
+    let claimed =
+        contain_async("an access to a record of the RocketMQ gateway", stores.claim(mark, value)).await;
+    claimed.map_err(io::Error::other)?
 }

@@ -4,6 +4,7 @@
 //! connections and send requests over them. Four kinds of request are intercepted: filter registrations,
 //! pulls with a class filter, POP for a filtered group, and name server requests, whose routes must contain weir's
 //! addresses. The response to any other pull or POP is filtered if the group has a binding for all consumers by then.
+//! Such a binding also refuses the requests whose messages weir cannot filter.
 //!
 //! With accounts, weir checks each request first. Forwarded requests keep their client's signature.
 
@@ -16,6 +17,7 @@ mod pull;
 mod pulled;
 mod queue_hints;
 mod route;
+mod unfiltered;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -30,8 +32,10 @@ use tokio_util::task::TaskTracker;
 use tracing::{debug, info};
 use weir_net::Incoming;
 use weir_net::outbox::{Closed, OutboundFrame, Outbox, outbox};
+use weir_tasks::contain_async;
 use weir_wire::rocketmq::frame::{DecodeError, encode_head};
 use weir_wire::rocketmq::header::{Header, PullMessage, RegisterFilterClass};
+use weir_wire::rocketmq::requests::effect_of;
 use weir_wire::rocketmq::{Decoder, Frame, RequestCode, ResponseCode};
 
 use self::consumer::Question;
@@ -57,6 +61,10 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The first client version that tells a failed offset query from a group without an offset: 5.0.0.
 const FIRST_VERSION_WITH_OFFSET_ERRORS: i32 = 413;
+
+/// What the log says a panic has ended.
+const CONNECTION: &str = "a RocketMQ connection";
+const REQUEST: &str = "a RocketMQ request";
 
 static NEXT_CONNECTION: AtomicU64 = AtomicU64::new(1);
 
@@ -146,8 +154,9 @@ pub(super) async fn run(
     let ended = tokio::select! {
         _ended = &mut writing => { written = true; Ok(()) }
         () = stop.cancelled() => Ok(()),
-        ended = relay.read_client(frames, first) => ended,
-        ended = relay.read_upstream(upstream_reader) => ended,
+        // After a panic the connection is closed as usual, so that its consumers leave their groups.
+        ended = contain_async(CONNECTION, relay.read_client(frames, first)) => ended.unwrap_or(Ok(())),
+        ended = contain_async(CONNECTION, relay.read_upstream(upstream_reader)) => ended.unwrap_or(Ok(())),
     };
     if let Err(reason @ (ReadError::Violation(_) | ReadError::Stalled)) = &ended {
         gateway.options.metrics.rocketmq.protocol_errors.inc();
@@ -212,7 +221,10 @@ impl Relay {
                     Ok(())
                 }
                 Some(response) => self.forward(&response, bytes).await,
-                None => self.upstream.forward(bytes).await,
+                None => {
+                    self.gateway.unclassified.report(None);
+                    self.upstream.forward(bytes).await
+                }
             };
             if handled.is_err() {
                 return Ok(());
@@ -239,6 +251,12 @@ impl Relay {
         };
         if let Err(remark) = self.check_addressee(&request) {
             return send(&self.client, &request, error_response(&request, remark)).await;
+        }
+        if let Err(refusal) = self.check_unfiltered(&request) {
+            return send(&self.client, &request, *refusal).await;
+        }
+        if effect_of(request.code).is_none() {
+            self.gateway.unclassified.report(Some(request.code));
         }
         let Some(intercepted) = self.intercept(&request) else {
             return match self.forwarded.record(&request, self.gateway.options.limits.pulls) {
@@ -296,13 +314,18 @@ impl Relay {
 
     async fn read_upstream(self: &Arc<Self>, mut upstream_reader: UpstreamReader) -> Result<(), ReadError> {
         while let Some((frame, request_id)) = upstream_reader.next().await? {
-            // A name server's response gets here only if it is late. It would reveal the brokers' own addresses.
-            if request_id.is_some_and(|id| {
-                matches!(self.target, Target::NameServer) || self.filter_response(id, &frame)
-            }) {
-                continue;
-            }
-            if self.client.send(frame).await.is_err() {
+            let is_for_client = match request_id {
+                // A name server's response gets here only if it is late. It would reveal the brokers' own addresses.
+                Some(id) => !matches!(self.target, Target::NameServer) && !self.filter_response(id, &frame),
+                None => match try_decode(&frame) {
+                    Some(request) => self.admit_server_request(&request).await.unwrap_or(false),
+                    None => {
+                        self.gateway.unclassified.report(None);
+                        true
+                    }
+                },
+            };
+            if is_for_client && self.client.send(frame).await.is_err() {
                 break;
             }
         }
@@ -342,13 +365,16 @@ impl Relay {
     ) {
         let relay = Arc::clone(self);
         self.requests.spawn(async move {
-            let response = match intercepted {
-                Intercepted::Register => relay.register(&request, requester).await,
-                Intercepted::ReducedHeartbeat => heartbeats::ask_for_subscriptions(&request),
-                Intercepted::NameServer => relay.ask_name_server(&request).await,
-                Intercepted::Pull(proxy) => relay.pull(&proxy, &request).await,
-                Intercepted::Pop(proxy) => relay.pop(&proxy, &request, None).await,
+            let serve = async {
+                match intercepted {
+                    Intercepted::Register => relay.register(&request, requester).await,
+                    Intercepted::ReducedHeartbeat => heartbeats::ask_for_subscriptions(&request),
+                    Intercepted::NameServer => relay.ask_name_server(&request).await,
+                    Intercepted::Pull(proxy) => relay.pull(&proxy, &request).await,
+                    Intercepted::Pop(proxy) => relay.pop(&proxy, &request, None).await,
+                }
             };
+            let response = respond_despite_panic(&request, serve).await;
             // If the client has disconnected, the response is not needed.
             let _closed = send(&relay.client, &request, response).await;
             // Held until now, so that a client that does not read cannot pile up responses.
@@ -436,6 +462,11 @@ async fn send(client: &Outbox, request: &Frame, response: Frame) -> Result<(), C
         return client.send(head.freeze()).await;
     }
     client.send(OutboundFrame { head: head.freeze(), body: response.body }).await
+}
+
+/// Returns the response of `serve`, or an error if that panics. Without one, the client would wait for its timeout.
+async fn respond_despite_panic(request: &Frame, serve: impl Future<Output = Frame>) -> Frame {
+    contain_async(REQUEST, serve).await.unwrap_or_else(|panic| error_response(request, panic.to_string()))
 }
 
 fn refusal_response(request: &Frame, refusal: &Refusal) -> Frame {

@@ -50,7 +50,7 @@ struct Waiting {
 impl Waiting {
     /// Returns `None` for a message that no gateway has sent.
     fn parse(stored: Bytes) -> Option<Self> {
-        let (message, text) = Message::decode_leniently(&stored).ok()?;
+        let (message, text) = Message::decode_without_body(&stored).ok()?;
         let (offset, text) = (message.queue_offset, text.into_owned());
         let property = |name| properties::get(&text, name);
         let (owner, group) = match property(OWNER).and_then(|it| it.split_once(':')) {
@@ -62,6 +62,7 @@ impl Waiting {
         Some(Self { stored, offset, owner, topic, group, class, properties: text })
     }
 
+    /// Fails if the body is damaged.
     fn message(&self) -> Result<Message<'_>, StoreError> {
         Ok(Message { properties: &self.properties, ..Message::decode_leniently(&self.stored)?.0 })
     }
@@ -84,14 +85,12 @@ impl Gateway {
         disposition: &Disposition,
     ) -> Result<(), StoreError> {
         let Subscriber { topic, group, .. } = subscriber;
-        // The dead letter of a message that cannot be decoded has all its bytes as the body.
-        let (message, text) =
-            Message::decode_leniently(stored).unwrap_or((Message::with_body(stored), "".into()));
+        let (message, text, disposition) = retry::decode_for_copy(stored, disposition);
         let message = Message { properties: &text, ..message };
         let policy = retry::policy(self.options.max_attempts, &self.options.delay_levels);
         let (broker, _) = &proxy.broker;
         let master = || self.proxies.master_of(broker).ok_or_else(|| StoreError::NoMaster(broker.clone()));
-        match retry::divert(policy, subscriber, has_retries, &message, disposition) {
+        match retry::divert(policy, subscriber, has_retries, &message, &disposition) {
             None => Ok(()),
             Some((Destination::Level(level), text)) => {
                 let owner = format!("{}:{group}", self.deployment().id);
@@ -102,7 +101,7 @@ impl Gateway {
             }
             Some((Destination::DeadLetter, text)) => {
                 let master = master()?;
-                let reason = retry::dead_letter_reason(disposition);
+                let reason = retry::dead_letter_reason(&disposition);
                 warn!(topic, group, %reason, "dead-lettering a message on which the filter reached no verdict");
                 master.dead_letter(subscriber, &message, &text).await
             }
@@ -128,9 +127,11 @@ impl Gateway {
             }
             _ => Disposition::NotEvaluated,
         };
-        let sent = match disposition {
-            Disposition::Deliver => proxy.redeliver(subscriber, &waiting.message()?).await,
-            other => self.divert(proxy, subscriber, true, stored, &other).await,
+        let sent = match (disposition, waiting.message()) {
+            (Disposition::Deliver, Ok(message)) => proxy.redeliver(subscriber, &message).await,
+            (other, Ok(_)) => self.divert(proxy, subscriber, true, stored, &other).await,
+            // A damaged message cannot return to the retry queue.
+            (other, Err(_)) => return self.divert(proxy, subscriber, true, stored, &other).await,
         };
         match sent {
             // The destination topic may reject writes while the retry topic still accepts them.

@@ -123,12 +123,14 @@ impl Upstream {
             closed: closed.clone(),
         });
         tokio::spawn(async move {
+            // However the writer ends, also by a panic, the connection ends with it.
+            let _close = closed.clone().drop_guard();
             let drain_deadline = async {
                 closed.cancelled().await;
                 tokio::time::sleep(DRAIN_TIMEOUT).await;
             };
             tokio::select! {
-                _written = writer.run(writer_half) => closed.cancel(),
+                _written = writer.run(writer_half) => {}
                 () = drain_deadline => {}
             }
         });

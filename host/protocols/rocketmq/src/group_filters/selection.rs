@@ -46,7 +46,7 @@ pub(super) struct Selections {
     chains: Mutex<HashMap<(String, bool), CachedChain>>,
     /// Missing classes that have been logged.
     missing: Mutex<HashMap<String, ClassName>>,
-    /// Bindings whose bypass has been logged.
+    /// Bindings for which a consumer that they cannot filter has been logged.
     bypassed: Mutex<HashMap<String, Arc<Binding>>>,
 }
 
@@ -114,11 +114,38 @@ impl GroupFilters {
         let name = format!("{topic}@{group}");
         let bound = self.bindings.group_binding(&name)?;
         if !bound.binding().all_consumers {
-            self.log_bypass(&name, bound.binding(), "tags or an SQL92 expression");
+            self.log_bypass(&name, bound.binding(), "subscribes with tags or an SQL92 expression");
             return None;
         }
         let select = || self.bindings.group_binding(&name).ok_or(());
         self.cached(topic, group, Selector::Expression, select).ok()
+    }
+
+    /// Checks that a group may get messages in a way that weir cannot filter. `how` says what its consumer does.
+    ///
+    /// # Errors
+    /// Returns the reason if the group's binding covers all consumers. The log and the status show it too.
+    pub fn admit_unfiltered(&self, topic: &str, group: &str, how: &str) -> Result<(), String> {
+        let name = format!("{topic}@{group}");
+        let bound = self.bindings.group_binding(&name);
+        let (refusals, applicant) = (self.bindings.refusals(), Applicant::of_group(&name));
+        match bound.as_ref().map(GroupSelection::binding) {
+            Some(binding) if binding.all_consumers => {
+                let reason = format!(
+                    "the binding of {name} covers all consumers, and weir cannot filter one that {how}; give that \
+                     consumer another group, or remove the binding"
+                );
+                if self.is_first_report(&name, binding) {
+                    warn!(group = name, reason, "refusing a consumer");
+                }
+                refusals.refused(applicant, &reason);
+                return Err(reason);
+            }
+            Some(binding) => self.log_bypass(&name, binding, how),
+            None => {}
+        }
+        refusals.admitted(&applicant);
+        Ok(())
     }
 
     /// Returns the chain for either kind of consumer, or `None` if its expression alone decides.
@@ -180,8 +207,9 @@ impl GroupFilters {
         named: Option<&ClassName>,
     ) -> Result<GroupSelection, NoGroupFilter> {
         let name = format!("{topic}@{group}");
-        let bypass =
-            |binding: &Arc<Binding>| self.log_bypass(&name, binding, "a class that is uploaded or installed");
+        let bypass = |binding: &Arc<Binding>| {
+            self.log_bypass(&name, binding, "subscribes with a class that is uploaded or installed")
+        };
         select_for_class(&self.bindings, topic, group, named, bypass)
             .ok_or_else(|| self.no_filter(name, named))
     }
@@ -219,20 +247,26 @@ impl GroupFilters {
     }
 
     /// Logs once per binding that it does not apply to a consumer.
-    fn log_bypass(&self, name: &str, binding: &Arc<Binding>, selects_by: &str) {
+    fn log_bypass(&self, name: &str, binding: &Arc<Binding>, how: &str) {
+        if self.is_first_report(name, binding) {
+            warn!(
+                group = name,
+                "a consumer bypasses the group's binding, because it {how}; bind with --all-consumers to cover it"
+            );
+        }
+    }
+
+    /// Returns true once for each binding of a group.
+    fn is_first_report(&self, name: &str, binding: &Arc<Binding>) -> bool {
         let mut bypassed = self.selections.bypassed.lock();
         if bypassed.get(name).is_some_and(|logged| Arc::ptr_eq(logged, binding)) {
-            return;
+            return false;
         }
         if bypassed.len() >= MAX_GROUPS {
             bypassed.clear();
         }
         bypassed.insert(name.to_owned(), Arc::clone(binding));
-        warn!(
-            group = name,
-            "a consumer bypasses the group's binding, because it subscribes with {selects_by}; bind with \
-             --all-consumers to cover it"
-        );
+        true
     }
 }
 

@@ -16,6 +16,7 @@ use tokio_util::task::TaskTracker;
 use tracing::{debug, info};
 use weir_net::outbox::outbox;
 use weir_net::{Incoming, ReadHalf};
+use weir_tasks::contain_async;
 use weir_wire::rocketmq::frame::DecodeError;
 use weir_wire::rocketmq::{Decoder, Frame, RequestCode};
 
@@ -61,7 +62,8 @@ pub(super) async fn run(
         biased;
         _ended = &mut writing => { written = true; Ok(()) }
         () = stopped => Ok(()),
-        ended = peer.read(reader, idle, &requests) => ended,
+        // After a panic the connection is closed as usual, so that its consumers leave their groups.
+        ended = contain_async("a RocketMQ connection", peer.read(reader, idle, &requests)) => ended.unwrap_or(Ok(())),
     };
     match &ended {
         Ok(()) => debug!("closed"),
@@ -90,6 +92,13 @@ pub(super) async fn run(
     if timeout(drain_timeout, finish).await.is_err() {
         abort.abort();
     }
+}
+
+/// Turns a handler's panic into an error. Without a response, the client would wait for its timeout.
+async fn contained(
+    handler: impl Future<Output = Result<Response, RequestError>>,
+) -> Result<Response, RequestError> {
+    contain_async("a RocketMQ request", handler).await.map_err(|panic| RequestError::internal(&panic))?
 }
 
 impl Peer {
@@ -150,7 +159,7 @@ impl Peer {
             OversizedRequest::Filter(frame, permit) => {
                 let (peer, requester) = (Arc::clone(self), guard.check(&frame).await);
                 requests.spawn(async move {
-                    let result = async { peer.register_class(&frame, requester?).await }.await;
+                    let result = contained(async { peer.register_class(&frame, requester?).await }).await;
                     peer.respond(&frame, result, None).await;
                     drop(permit);
                 });
@@ -179,7 +188,7 @@ impl Peer {
                 let sending = self.send(send, &frame).await;
                 frame.body = Bytes::new();
                 requests.spawn(async move {
-                    let result = async { sending?.await }.await;
+                    let result = contained(async { sending?.await }).await;
                     peer.respond(&frame, result, Some(permits)).await;
                 })
             }
@@ -188,13 +197,13 @@ impl Peer {
                 let fields = std::mem::take(&mut frame.fields);
                 (frame.body, frame.remark) = (Bytes::new(), None);
                 requests.spawn(async move {
-                    let result = peer.pull(fields, frame.version, &mut permits).await;
+                    let result = contained(peer.pull(fields, frame.version, &mut permits)).await;
                     peer.respond(&frame, result, Some(permits)).await;
                 })
             }
             code => requests.spawn(async move {
                 let result = match code {
-                    Some(code) => peer.handle(code, &frame, requester).await,
+                    Some(code) => contained(peer.handle(code, &frame, requester)).await,
                     None => Err(RequestError::unsupported(frame.code)),
                 };
                 peer.respond(&frame, result, Some(permits)).await;

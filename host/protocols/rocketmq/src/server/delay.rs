@@ -26,7 +26,9 @@ use tokio_util::task::TaskTracker;
 use tracing::{error, warn};
 use weir_broker::queues::{QueueTopic, Queues};
 use weir_filter::RetryPolicy;
+use weir_tasks::essential;
 use weir_wire::rocketmq::Message;
+use weir_wire::rocketmq::message::MAX_BODY;
 
 use super::Service;
 use super::errors::RequestError;
@@ -77,7 +79,8 @@ impl DelayService {
             // A level that is no longer configured is drained with the last configured delay.
             let last = self.levels.last().copied().unwrap_or_default();
             let delay = self.levels.get(*started_levels).copied().unwrap_or(last);
-            self.tasks.spawn(scheduler::run_level(Arc::clone(service), Arc::clone(queue), delay));
+            let scheduler = scheduler::run_level(Arc::clone(service), Arc::clone(queue), delay);
+            self.tasks.spawn(essential("rocketmq-delay-level", scheduler));
             *started_levels += 1;
         }
     }
@@ -203,7 +206,17 @@ fn encode_copy(
     properties: &str,
     reconsume_times: i32,
 ) -> Result<Bytes, RequestError> {
-    encode(&Message { topic, queue_id: 0, properties, reconsume_times, store_timestamp: now(), ..*message })
+    // Only the body that encloses a damaged message can be longer.
+    let body = &message.body[..message.body.len().min(MAX_BODY)];
+    encode(&Message {
+        topic,
+        queue_id: 0,
+        properties,
+        body,
+        reconsume_times,
+        store_timestamp: now(),
+        ..*message
+    })
 }
 
 #[cfg(test)]

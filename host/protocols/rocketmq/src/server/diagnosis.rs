@@ -126,8 +126,8 @@ impl Service {
         let reader = Arc::clone(&queue);
         let entries = blocking(move || reader.read(offset, 1, 0)).await?;
         let entry = entries.into_iter().find(|entry| {
-            let message = Message::decode(&mut &entry.bytes[..]);
-            entry.offset == offset && message.is_ok_and(|message| message.topic == topic.name())
+            let message = Message::decode_without_body(&entry.bytes);
+            entry.offset == offset && message.is_ok_and(|(message, _)| message.topic == topic.name())
         });
         let is_delayed = source_topic.name() == delay::TOPIC;
         Ok(entry.map(|entry| StoredMessage { queue, offset, bytes: entry.bytes, is_delayed }))

@@ -74,6 +74,12 @@ impl Peer {
     async fn join(self: &Arc<Self>, client: &str, group: &ConsumerData) -> Result<(), RequestError> {
         let name = &group.group_name;
         check_group_name(name)?;
+        if !matches!(group.message_model, MessageModel::Clustering | MessageModel::Broadcasting) {
+            let remark = format!(
+                "the messageModel of the group {name} must be CLUSTERING or BROADCASTING; weir's embedded broker has no lite topics"
+            );
+            return Err(RequestError::new(ErrorKind::Unsupported, remark));
+        }
         // Broadcasting groups have no retry topic.
         if group.message_model == MessageModel::Clustering {
             let max_length = MAX_QUEUE_TOPIC_NAME - RETRY_PREFIX.len();

@@ -142,6 +142,18 @@ impl<'a> Message<'a> {
         }
     }
 
+    /// Returns the form in which a message that cannot be decoded is copied: all its bytes are the body, so its own
+    /// checksum stays with them. It keeps the ID, if that is readable.
+    pub fn enclosing(stored: &'a [u8]) -> Self {
+        let message = Self::with_body(stored);
+        match Self::id_of(stored) {
+            Some(MessageId { store_host, physical_offset }) => {
+                Self { store_host, physical_offset, ..message }
+            }
+            None => message,
+        }
+    }
+
     /// Removes the first message from `bytes` and verifies its body's checksum.
     ///
     /// # Errors
@@ -149,25 +161,30 @@ impl<'a> Message<'a> {
     pub fn decode(bytes: &mut &'a [u8]) -> Result<Self, MessageError> {
         let (message, properties, declared, total) = Self::decode_fields(bytes)?;
         let message = Self { properties: text(properties, "properties")?, ..message };
-        let actual = crc31(message.body);
-        // A broker that computes no checksums writes 0.
-        if declared != 0 && declared != actual {
-            return Err(MessageError::Checksum { declared, actual });
-        }
+        verify(message.body, declared)?;
         *bytes = &bytes[total..];
         Ok(message)
     }
 
-    /// Decodes a message as a stock consumer does: the checksum is ignored, and invalid UTF-8 in the properties is
-    /// replaced. The properties are therefore returned separately, and are empty in the message.
+    /// Like [`decode`](Self::decode), but replaces invalid UTF-8 in the properties, as a stock consumer does. The
+    /// properties are therefore returned separately, and are empty in the message.
     ///
     /// # Errors
     /// See [`MessageError`].
     pub fn decode_leniently(bytes: &'a [u8]) -> Result<(Self, Cow<'a, str>), MessageError> {
+        let (message, properties, declared, _) = Self::decode_fields(bytes)?;
+        verify(message.body, declared)?;
+        Ok((message, lossy_text(properties)))
+    }
+
+    /// Like [`decode_leniently`](Self::decode_leniently), but also for a message whose body is damaged. The body is
+    /// left empty, because it is not verified.
+    ///
+    /// # Errors
+    /// See [`MessageError`].
+    pub fn decode_without_body(bytes: &'a [u8]) -> Result<(Self, Cow<'a, str>), MessageError> {
         let (message, properties, ..) = Self::decode_fields(bytes)?;
-        // `from_utf8` is faster on valid text.
-        let valid = std::str::from_utf8(properties);
-        Ok((message, valid.map_or_else(|_| String::from_utf8_lossy(properties), Cow::Borrowed)))
+        Ok((Self { body: &[], ..message }, lossy_text(properties)))
     }
 
     /// Returns the message without its properties, then the properties, the declared checksum and the size.
@@ -362,6 +379,20 @@ pub fn split_messages(mut body: Bytes) -> Result<Vec<Bytes>, MessageError> {
     Ok(messages)
 }
 
+/// Compares a body with its declared checksum.
+///
+/// A broker computes the checksum over the body as it stores it: compressed if it is, and with all records of a stored
+/// batch. It keeps both when it re-encodes a message for POP. The checksum is 0 where there is none, as in the records
+/// of a batch. Source: RocketMQ `CommitLog.asyncPutMessage`, `MessageExtEncoder` and `MessageDecoder.encode`.
+fn verify(body: &[u8], declared: u32) -> Result<(), MessageError> {
+    let actual = crc31(body);
+    if declared == 0 || declared == actual {
+        Ok(())
+    } else {
+        Err(MessageError::Checksum { declared, actual })
+    }
+}
+
 fn i64_at(bytes: &[u8], at: usize) -> Option<i64> {
     bytes.get(at..)?.first_chunk().map(|bytes| i64::from_be_bytes(*bytes))
 }
@@ -449,6 +480,11 @@ impl<'a> Reader<'a> {
 
 fn text<'a>(bytes: &'a [u8], what: &'static str) -> Result<&'a str, MessageError> {
     std::str::from_utf8(bytes).map_err(|_utf8_error| MessageError::NotUtf8(what))
+}
+
+fn lossy_text(bytes: &[u8]) -> Cow<'_, str> {
+    // `from_utf8` is faster on valid text.
+    std::str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::Borrowed)
 }
 
 #[cfg(test)]

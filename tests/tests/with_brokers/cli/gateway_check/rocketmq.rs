@@ -1,7 +1,7 @@
 //! RocketMQ. The test of ACL in `security` also checks the gateway's rights.
 
 use serde_json::{Value, json};
-use weir_tests::cluster::Cluster;
+use weir_tests::cluster::{Cluster, NEWEST};
 use weir_tests::java::NameServer as _;
 use weir_tests::rocketmq::{Remoting, send_header, with};
 use weir_tests::wait;
@@ -19,7 +19,7 @@ const SEND: i64 = 310;
 
 #[test]
 fn check_compares_a_broker_with_the_configuration_and_changes_nothing() {
-    check_broker("5.4.0");
+    check_broker(NEWEST);
 }
 
 fn check_broker(version: &str) {

@@ -1,4 +1,4 @@
-//! Pulls and POPs that are forwarded unchanged. The broker applies the consumer's expression, and checks its rights.
+//! Requests for messages that are forwarded unchanged. The broker applies the consumer's expression, and checks its rights.
 //!
 //! A request can wait there for half a minute, so whether a binding applies is decided when its response arrives.
 
@@ -9,9 +9,10 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use weir_wire::rocketmq::requests::{Effect, effect_of};
 use weir_wire::rocketmq::{Fields, Frame, RequestCode, ResponseCode};
 
-use super::{Relay, send};
+use super::{Relay, respond_despite_panic, send};
 use crate::frames::try_decode;
 use crate::gateway::broker_proxies::Target;
 
@@ -29,10 +30,9 @@ const MAX_FIELDS: usize = 64;
 pub(super) struct Forwarded(Mutex<HashMap<i32, (Frame, Instant)>>);
 
 impl Forwarded {
-    /// Remembers a request if it is a pull or POP. The error is the remark with which to refuse it.
+    /// Remembers a request if it asks for the messages of a group. The error is the remark with which to refuse it.
     pub(super) fn record(&self, request: &Frame, limit: usize) -> Result<(), String> {
-        use RequestCode::{LitePullMessage, PopMessage, PullMessage};
-        if !matches!(RequestCode::of(request.code), Some(PullMessage | LitePullMessage | PopMessage)) {
+        if !matches!(effect_of(request.code), Some(Effect::Filterable | Effect::Unfilterable(_))) {
             return Ok(());
         }
         let mut kept = Frame { body: Bytes::new(), remark: None, fields: Fields::new(), ..*request };
@@ -67,20 +67,33 @@ impl Relay {
     /// Takes over the response to a request of the client, if it has messages to which a binding applies.
     pub(super) fn filter_response(self: &Arc<Self>, request_id: i32, bytes: &Bytes) -> bool {
         let Some((request, _)) = self.forwarded.0.lock().remove(&request_id) else { return false };
+        let with_messages = || try_decode(bytes).filter(|it| it.code == ResponseCode::Success.number());
+        if let Err(refusal) = self.check_unfiltered(&request)
+            && with_messages().is_some()
+        {
+            // The binding is newer than the request. Popped messages reappear, because nothing acknowledges them.
+            let relay = Arc::clone(self);
+            self.requests.spawn(async move { send(&relay.client, &request, *refusal).await });
+            return true;
+        }
+        if effect_of(request.code) != Some(Effect::Filterable) {
+            return false;
+        }
         let names = request.fields.get("topic").zip(request.fields.get("consumerGroup"));
         let chain =
             names.and_then(|(topic, group)| self.gateway.filters.chain_after_expression(topic, group));
         let (Some(chain), Target::Broker(proxy)) = (chain, &self.target) else { return false };
-        let Some(response) = try_decode(bytes).filter(|it| it.code == ResponseCode::Success.number()) else {
-            return false;
-        };
+        let Some(response) = with_messages() else { return false };
         let (relay, proxy) = (Arc::clone(self), Arc::clone(proxy));
         // The response holds a part of the connection's memory budget, which bounds these tasks.
         self.requests.spawn(async move {
-            let filtered = match RequestCode::of(request.code) {
-                Some(RequestCode::PopMessage) => relay.pop(&proxy, &request, Some(response)).await,
-                _ => relay.filter_pulled(&proxy, &request, response, chain).await,
+            let filter = async {
+                match RequestCode::of(request.code) {
+                    Some(RequestCode::PopMessage) => relay.pop(&proxy, &request, Some(response)).await,
+                    _ => relay.filter_pulled(&proxy, &request, response, chain).await,
+                }
             };
+            let filtered = respond_despite_panic(&request, filter).await;
             let _closed = send(&relay.client, &request, filtered).await;
         });
         true

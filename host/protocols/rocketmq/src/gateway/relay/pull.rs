@@ -21,7 +21,7 @@ use weir_wire::rocketmq::header::{Header, PullMessage, PullResult};
 use weir_wire::rocketmq::{Frame, Message, ResponseCode};
 
 use super::consumer::RetryMode;
-use super::pulled::OFFSET_DELTA;
+use super::pulled::{OFFSET_DELTA, offset_after};
 use super::queue_hints::QueueHint;
 use super::{Relay, error_response};
 use crate::evaluate::{Disposition, EvaluatedBatch, probe};
@@ -406,7 +406,7 @@ impl Relay {
                 chain.stopped_queues().stop(location, reason);
                 return Err(RESEND_DELAY);
             }
-            pull.next = Message::queue_offset_of(message).map_or(pull.next, |offset| offset + 1);
+            pull.next = offset_after(&messages[index..]).unwrap_or(pull.next);
         }
         Ok(true)
     }

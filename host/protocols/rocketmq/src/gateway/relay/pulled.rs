@@ -11,9 +11,20 @@ use crate::gateway::Gateway;
 /// The messages of a static topic have the offsets of another queue. This field has the difference to the client's.
 pub(super) const OFFSET_DELTA: &str = "offsetDelta";
 
+/// Returns the offset after the first of these messages. A whole batch takes all offsets up to the next message.
+pub(super) fn offset_after(messages: &[Bytes]) -> Option<i64> {
+    let first = messages.first()?;
+    match messages.get(1) {
+        Some(next) if Message::sys_flag_of(first)? & sys_flag::INNER_BATCH != 0 => {
+            Message::queue_offset_of(next)
+        }
+        _ => Message::queue_offset_of(first)?.checked_add(1),
+    }
+}
+
 impl Gateway {
     /// Returns the messages of the response to a pull at offset `from`, with stored batches unwrapped and the client's
-    /// offsets.
+    /// offsets. A batch that cannot be unwrapped stays whole, even if it begins before `from`.
     pub(in crate::gateway) fn pulled_messages(
         &self,
         response: &Frame,
@@ -30,14 +41,13 @@ impl Gateway {
                 Message::set_offsets(&mut moved, offset.saturating_add(delta), id.physical_offset);
                 message = moved.freeze();
             }
-            if Message::sys_flag_of(&message).is_none_or(|flags| flags & sys_flag::INNER_BATCH == 0) {
+            let Some(inner) = unwrap_batch(&message, self.options.limits.max_decompressed_size) else {
                 messages.push(message);
                 continue;
-            }
-            let inner = unwrap_batch(&message, self.options.limits.max_decompressed_size);
+            };
             // The broker returns the whole batch for any offset in it.
             let is_new = |it: &Bytes| Message::queue_offset_of(it).is_none_or(|offset| offset >= from);
-            messages.extend(inner.unwrap_or_else(|| vec![message]).into_iter().filter(is_new));
+            messages.extend(inner.into_iter().filter(is_new));
         }
         Ok(messages)
     }

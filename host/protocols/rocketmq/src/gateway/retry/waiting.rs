@@ -12,6 +12,7 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tracing::debug;
 use weir_model::timestamp;
+use weir_tasks::contain_async;
 use weir_wire::rocketmq::RequestCode;
 
 use super::reader::offset_of;
@@ -80,7 +81,9 @@ impl Gateway {
     pub(in crate::gateway) async fn keep_posting_retries(&self) {
         loop {
             tokio::time::sleep(POST_INTERVAL).await;
-            self.post_retries().await;
+            if contain_async("a post of the waiting retries", self.post_retries()).await.is_err() {
+                self.schedule.is_unposted.store(true, Ordering::Relaxed);
+            }
         }
     }
 

@@ -12,6 +12,7 @@ use bytes::{Bytes, BytesMut};
 use tokio::task::JoinHandle;
 use tracing::{error, info, warn};
 use weir_broker::queues::{Queue, QueueEntry};
+use weir_tasks::{Problem, contain};
 use weir_types::ClassName;
 use weir_wire::rocketmq::{Message, properties};
 
@@ -21,7 +22,7 @@ use super::super::groups::Subscription;
 use super::super::storage::{blocking, encode, now};
 use super::{GROUP, TOPIC, encode_copy, timer};
 use crate::evaluate::Disposition;
-use crate::retry::{Subscriber, selector_of};
+use crate::retry::{Subscriber, decode_for_copy, selector_of};
 use crate::retry_properties::{CLASS, EVALUATED_TOPIC, GATEWAY_RETRY_TOPIC, RETRY_PREFIX, origin, strip};
 
 /// Maximum number of messages, and of bytes, per read.
@@ -77,6 +78,7 @@ pub(super) async fn run_level(service: Arc<Service>, delay_queue: Arc<Queue>, de
     let mut end = delay_queue.watch_end();
     let mut next = service.queues.offset(GROUP, &delay_queue).unwrap_or(0);
     let (mut buffered, mut in_flight) = (VecDeque::new(), InFlight::default());
+    let unreadable = Problem::default();
     let commit = |next: u64, in_flight: &InFlight| {
         let offset = in_flight.messages.front().map_or(next, |(offset, ..)| *offset);
         if let Err(error) = service.queues.commit(GROUP, &delay_queue, offset) {
@@ -89,8 +91,17 @@ pub(super) async fn run_level(service: Arc<Service>, delay_queue: Arc<Queue>, de
         if buffered.is_empty() {
             let queue = Arc::clone(&delay_queue);
             match blocking(move || queue.read(next, READ_MESSAGES, READ_BYTES)).await {
-                Ok(entries) => buffered.extend(entries),
-                Err(_) => failed = true,
+                Ok(entries) => {
+                    unreadable.clear();
+                    buffered.extend(entries);
+                }
+                Err(error) => {
+                    unreadable.raise(format!(
+                        "cannot read a queue of {TOPIC}, so its delayed and retried messages wait: {}; check the data directory",
+                        error.remark
+                    ));
+                    failed = true;
+                }
             }
         }
         let until =
@@ -110,7 +121,11 @@ pub(super) async fn run_level(service: Arc<Service>, delay_queue: Arc<Queue>, de
         let current_time = now();
         while let Some(entry) = buffered.pop_front_if(|entry| due(entry) <= current_time) {
             next = entry.offset + 1;
-            in_flight.push(entry.offset, entry.bytes.len(), service.release(entry.bytes));
+            let (offset, size) = (entry.offset, entry.bytes.len());
+            match contain("the release of a delayed message", || service.release(entry.bytes)) {
+                Ok(task) => in_flight.push(offset, size, task),
+                Err(panic) => error!(offset, %panic, "skipping a delayed message"),
+            }
             if in_flight.is_full() {
                 break;
             }
@@ -124,9 +139,9 @@ pub(super) async fn run_level(service: Arc<Service>, delay_queue: Arc<Queue>, de
 impl Service {
     /// Starts releasing a message. Its position after earlier messages is fixed when this returns.
     fn release(self: &Arc<Self>, stored: Bytes) -> JoinHandle<bool> {
-        let message = Message::decode(&mut &stored[..]).ok();
-        let text = message.map_or("", |message| message.properties);
-        if let (Some(message), Some(next)) = (&message, timer::next_step(text, &self.delay.levels, now())) {
+        let header = Message::decode_without_body(&stored).ok();
+        let text = header.as_ref().map_or("", |(_, text)| text);
+        if let Some(next) = timer::next_step(text, &self.delay.levels, now()) {
             return match next {
                 timer::TimerStep::Level(level) => {
                     // The delay topic may have fewer queues than there are levels now, if nothing has been
@@ -138,13 +153,16 @@ impl Service {
                     tokio::spawn(self.put(&stored, next_queue))
                 }
                 timer::TimerStep::Deliver(properties) => {
-                    // Encoding cannot fail, because the message is never longer than before.
-                    let encoded = encode(&Message { properties: &properties, ..*message });
+                    // Encoding cannot fail, because the message is never longer than before. A damaged message
+                    // moves unchanged, so that it keeps its checksum.
+                    let message = Message::decode(&mut &stored[..]).ok();
+                    let encoded =
+                        message.and_then(|it| encode(&Message { properties: &properties, ..it }).ok());
                     tokio::spawn(self.put(encoded.as_ref().unwrap_or(&stored), Self::queue_of))
                 }
             };
         }
-        let is_for_gateway = message.is_some_and(|message| message.topic == GATEWAY_RETRY_TOPIC);
+        let is_for_gateway = header.as_ref().is_some_and(|(header, _)| header.topic == GATEWAY_RETRY_TOPIC);
         if properties::get(text, EVALUATED_TOPIC).is_none() || is_for_gateway {
             return tokio::spawn(self.put(&stored, Self::queue_of));
         }
@@ -196,8 +214,9 @@ impl Service {
 
     /// Returns the queue that a message names.
     fn queue_of(&self, message: &Bytes) -> Option<Arc<Queue>> {
-        let message = Message::decode(&mut &message[..]);
-        let message = message.inspect_err(|error| error!(%error, "cannot decode a delayed message")).ok()?;
+        let decoded = Message::decode_without_body(message);
+        let (message, _) =
+            decoded.inspect_err(|error| error!(%error, "cannot decode a delayed message")).ok()?;
         let topic = self.queues.topic(message.topic);
         let queue = topic.and_then(|topic| topic.queue(usize::try_from(message.queue_id).ok()?).cloned());
         if queue.is_none() {
@@ -209,7 +228,8 @@ impl Service {
 
     /// Evaluates a message again. If the filter accepts it, returns it encoded for the group's retry topic.
     async fn reevaluate(self: &Arc<Self>, stored: &Bytes) -> Result<Option<Bytes>, RequestError> {
-        let message = Message::decode(&mut &stored[..])?;
+        let (message, text) = Message::decode_without_body(stored)?;
+        let message = Message { properties: &text, ..message };
         let topic = properties::get(message.properties, EVALUATED_TOPIC).unwrap_or(message.topic);
         let group = message.topic.strip_prefix(RETRY_PREFIX).unwrap_or(message.topic);
         let class = self.groups.subscription(group, topic).ok().and_then(Subscription::class);
@@ -228,6 +248,8 @@ impl Service {
             Err(_) => Disposition::NotEvaluated,
             Ok(chain) => self.evaluator.reevaluate(chain, topic, stored, record).await?,
         };
+        let (message, text, disposition) = decode_for_copy(stored, &disposition);
+        let message = Message { properties: &text, ..message };
         if matches!(disposition, Disposition::Deliver) {
             let properties = strip(message.properties);
             return encode_copy(&message, message.topic, &properties, message.reconsume_times).map(Some);

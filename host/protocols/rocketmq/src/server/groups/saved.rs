@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use tracing::warn;
 use weir_broker::BrokerError;
 use weir_broker::queues::Queues;
+use weir_tasks::contain;
 use weir_wire::rocketmq::body::SubscriptionData;
 
 use super::{Group, Groups};
@@ -51,7 +52,11 @@ impl Service {
     pub(in crate::server) async fn restore_subscriptions(&self) {
         let queues = Arc::clone(&self.queues);
         match blocking(move || queues.saved_subscriptions()).await {
-            Ok(saved) => self.groups.restore(saved, Instant::now()),
+            Ok(saved) => {
+                let _logged = contain("the loading of saved subscriptions", || {
+                    self.groups.restore(saved, Instant::now())
+                });
+            }
             Err(error) => warn!(reason = error.remark, "cannot load the saved subscriptions"),
         }
     }
@@ -71,7 +76,7 @@ impl Service {
     pub(in crate::server) async fn expire_subscriptions(self: &Arc<Self>) {
         loop {
             tokio::time::sleep(EXPIRY_INTERVAL).await;
-            self.groups.expire(Instant::now());
+            let _logged = contain("an expiry of subscriptions", || self.groups.expire(Instant::now()));
             self.save_subscriptions().await;
         }
     }

@@ -8,7 +8,7 @@ use weir_wire::rocketmq::{Message, legacy};
 use super::{BlockReason, Pull};
 use crate::evaluate::Disposition;
 use crate::group_filters::Selector;
-use crate::retry::Subscriber;
+use crate::retry::{Subscriber, decode_for_copy};
 use crate::retry_properties::{DLQ_PREFIX, GATEWAY_GROUP};
 use crate::server::errors::RequestError;
 use crate::server::message_selector::MessageSelector;
@@ -102,11 +102,13 @@ impl Peer {
                 Disposition::Unreadable(_)
                     if subscriber.topic.strip_prefix(DLQ_PREFIX) == Some(subscriber.group) => {}
                 Disposition::Reschedule(_) | Disposition::Failed(_) | Disposition::Unreadable(_) => {
+                    let (message, text, disposition) = decode_for_copy(&entry.bytes, &disposition);
                     // Include the offsets, under which later verdicts on the message are recorded.
                     let message = Message {
                         queue_offset: signed(entry.offset),
                         physical_offset: pull.queue.locator(entry.offset),
-                        ..Message::decode(&mut &entry.bytes[..])?
+                        properties: &text,
+                        ..message
                     };
                     // After a restart, the type is unknown until the next heartbeat.
                     let reported = service.groups.consume_type(&pull.group);

@@ -63,12 +63,21 @@ pub enum MessageModel {
     Clustering,
     /// Each message goes to every member, and members store their own offsets.
     Broadcasting,
+    /// Since 5.5: each member gets the lite topics that it has subscribed to.
+    LiteSelective,
+    /// A model of a later version.
+    Unknown,
 }
 
 impl<'de> Deserialize<'de> for MessageModel {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let values = [("BROADCASTING", Self::Broadcasting), ("CLUSTERING", Self::Clustering)];
-        Scalar::deserialize(deserializer)?.one_of("messageModel", &values).map_err(D::Error::custom)
+        let values = [
+            ("BROADCASTING", Self::Broadcasting),
+            ("CLUSTERING", Self::Clustering),
+            ("LITE_SELECTIVE", Self::LiteSelective),
+        ];
+        // An unknown value must not hide the client's other groups.
+        Ok(Scalar::deserialize(deserializer)?.one_of(&values).unwrap_or(Self::Unknown))
     }
 }
 
@@ -88,7 +97,7 @@ impl<'de> Deserialize<'de> for ConsumeType {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let values = [("CONSUME_ACTIVELY", Self::Pull), ("CONSUME_PASSIVELY", Self::Push)];
         // An unknown value must not keep a consumer out of its group.
-        Ok(Scalar::deserialize(deserializer)?.one_of("consumeType", &values).unwrap_or_default())
+        Ok(Scalar::deserialize(deserializer)?.one_of(&values).unwrap_or_default())
     }
 }
 
@@ -116,7 +125,7 @@ impl<'de> Deserialize<'de> for ConsumeFrom {
             ("CONSUME_FROM_TIMESTAMP", Self::Timestamp),
         ];
         // The value is only displayed, so an unknown one must not keep a consumer out of its group.
-        Ok(Scalar::deserialize(deserializer)?.one_of("consumeFromWhere", &values).unwrap_or_default())
+        Ok(Scalar::deserialize(deserializer)?.one_of(&values).unwrap_or_default())
     }
 }
 
@@ -166,16 +175,13 @@ impl Scalar {
 
     /// Returns the enum value with this name (case-insensitive) or ordinal. `values` must be in Java's
     /// declaration order.
-    fn one_of<T: Copy>(self, field: &str, values: &[(&str, T)]) -> Result<T, String> {
+    fn one_of<T: Copy>(self, values: &[(&str, T)]) -> Option<T> {
         let text = self.into_text();
         let found = match text.parse::<usize>() {
             Ok(ordinal) => values.get(ordinal),
             Err(_) => values.iter().find(|(name, _)| name.eq_ignore_ascii_case(&text)),
         };
-        found.map(|(_, value)| *value).ok_or_else(|| {
-            let names: Vec<&str> = values.iter().map(|(name, _)| *name).collect();
-            format!("{field} is {text:.100}, expected one of {}", names.join(", "))
-        })
+        found.map(|(_, value)| *value)
     }
 }
 
@@ -232,6 +238,8 @@ mod tests {
         };
         for (kind, model, from, expected) in [
             ("1", "1", "0", (Type::Push, Model::Clustering, From::LastOffset)),
+            ("1", r#""LITE_SELECTIVE""#, "0", (Type::Push, Model::LiteSelective, From::LastOffset)),
+            ("1", "3", "0", (Type::Push, Model::Unknown, From::LastOffset)),
             ("0", "0", "4", (Type::Pull, Model::Broadcasting, From::FirstOffset)),
             ("null", r#""BroadCasting""#, "5", (Type::Push, Model::Broadcasting, From::Timestamp)),
             (
@@ -245,8 +253,6 @@ mod tests {
             assert_eq!((group.consume_type, group.message_model, group.consume_from_where), expected);
             assert_eq!(group.subscription_data_set[0].sub_version, 1_700_000_000_000);
         }
-        let error = read("1", "2", "0").unwrap_err();
-        assert_eq!(error.to_string(), "messageModel is 2, expected one of BROADCASTING, CLUSTERING");
     }
 
     #[test]

@@ -4,7 +4,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::{Message, Reader, SYS_FLAG_AT, sys_flag};
+use super::{Message, Reader, SYS_FLAG_AT, sys_flag, verify};
 use crate::rocketmq::compression::decompress;
 use crate::rocketmq::crc31;
 
@@ -14,7 +14,9 @@ use crate::rocketmq::crc31;
 pub fn unwrap_batch(stored: &Bytes, limit: usize) -> Option<Vec<Bytes>> {
     let flags =
         Message::sys_flag_of(stored).filter(|it| it & sys_flag::STORED_BATCH == sys_flag::STORED_BATCH)?;
-    let (envelope, own_properties, _, total) = Message::decode_fields(stored).ok()?;
+    let (envelope, own_properties, declared, total) = Message::decode_fields(stored).ok()?;
+    // Each message gets a new checksum below.
+    verify(envelope.body, declared).ok()?;
     let topic_at = stored.len() - Message::body_and_rest(stored)?.1.0.len();
     // From the born timestamp to the body's length, and the topic with its length.
     let shared = &stored[SYS_FLAG_AT + 4..topic_at - envelope.body.len() - 4];

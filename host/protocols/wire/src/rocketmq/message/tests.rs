@@ -177,8 +177,28 @@ fn stored_batch_unwraps_to_ordinary_messages_within_the_limit() {
 }
 
 #[test]
+fn damaged_body_is_never_decoded_unless_it_has_no_checksum() {
+    let mut bytes = stored_batch().0.to_vec();
+    // The first byte of the first record's body.
+    bytes[Message::BODY_AT + 4 + 20] ^= 1;
+    assert!(matches!(Message::decode_leniently(&bytes), Err(MessageError::Checksum { .. })));
+    assert_eq!(unwrap_batch(&bytes.clone().into(), 1000), None);
+    let (header, properties) = Message::decode_without_body(&bytes).unwrap();
+    assert_eq!((header.queue_offset, header.body, &*properties), (5, &b""[..], "INNER_NUM\u{1}2"));
+    let enclosing = Message::enclosing(&bytes);
+    assert_eq!((enclosing.body, enclosing.physical_offset), (&bytes[..], 2320));
+
+    bytes[8..12].fill(0);
+    assert!(Message::decode_leniently(&bytes).is_ok());
+    assert_eq!(unwrap_batch(&bytes.into(), 1000).unwrap().len(), 2);
+}
+
+#[test]
 fn fuzz_unwrapped_messages_decode() {
-    fuzz(&[stored_batch().0.to_vec()], |bytes, _| {
+    // With a checksum, no changed body would reach the parser.
+    let mut seed = stored_batch().0.to_vec();
+    seed[8..12].fill(0);
+    fuzz(&[seed], |bytes, _| {
         for message in unwrap_batch(&Bytes::copy_from_slice(bytes), 1 << 20).unwrap_or_default() {
             Message::decode_leniently(&message).unwrap();
         }

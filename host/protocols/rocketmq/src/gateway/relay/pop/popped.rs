@@ -36,7 +36,7 @@ impl Popped {
         let (mut acknowledgements, mut queues) = (Vec::new(), Vec::new());
         for bytes in &messages {
             let (Message { queue_id, queue_offset: offset, topic: stored_in, .. }, text) =
-                Message::decode_leniently(bytes)?;
+                Message::decode_without_body(bytes)?;
             let receipt = match properties::get(&text, properties::POP_RECEIPT) {
                 Some(receipt) => receipt.to_owned(),
                 None => {
