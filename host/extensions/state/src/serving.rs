@@ -6,12 +6,13 @@ use std::time::{Duration, Instant};
 use tracing::{debug, warn};
 use weir_filter::Target;
 use weir_registry::Unavailable;
+use weir_types::Form;
 
 use crate::assessment::{Failure, describe_failures};
 use crate::error::StateError;
 use crate::instances::REPORT_INTERVAL;
 use crate::replica::{Replica, shorten};
-use crate::status::Startup;
+use crate::status::{Obstacle, Startup};
 
 /// Minimum number of reports within `gateway.state-max-outage`.
 const REPORTS_PER_LIMIT: u32 = 8;
@@ -52,7 +53,7 @@ impl Replica {
         };
         let after = match self.find_obstacle() {
             Ok(None) => Startup::Passed,
-            Ok(Some(reason)) => Startup::Blocked(reason),
+            Ok(Some(obstacle)) => Startup::Blocked(obstacle),
             // A restart during an outage must not wait for its end.
             Err(_) if is_store_down && before == Startup::Unchecked => Startup::Passed,
             Err(error) => {
@@ -62,7 +63,7 @@ impl Replica {
         if after == before {
             return;
         }
-        if let Startup::Blocked(reason) = &after {
+        if let Startup::Blocked(Obstacle { reason, .. }) = &after {
             warn!("weir is not ready: {reason}");
         }
         self.status.send_modify(|status| {
@@ -101,14 +102,14 @@ impl Replica {
         });
     }
 
-    fn find_obstacle(&self) -> Result<Option<String>, StateError> {
+    fn find_obstacle(&self) -> Result<Option<Obstacle>, StateError> {
         match self.find_missing_class()? {
-            Some(reason) => Ok(Some(reason)),
+            Some(reason) => Ok(Some(Obstacle { public_reason: reason.clone(), reason })),
             None => self.find_failing_binding(),
         }
     }
 
-    fn find_failing_binding(&self) -> Result<Option<String>, StateError> {
+    fn find_failing_binding(&self) -> Result<Option<Obstacle>, StateError> {
         let mut peers = self.instances.serving()?;
         peers.retain(|peer| peer.is_live() && peer.reports_bindings());
         if peers.is_empty() {
@@ -117,16 +118,37 @@ impl Replica {
         let assessment = self.assessor.lock().current(self.committer.bindings());
         Ok(assessment.failures.iter().find_map(|failure| {
             let peer = peers.iter().find(|peer| peer.has_working(&failure.binding))?;
-            Some(shorten(&format!(
-                "this instance cannot use the binding of {}, which works on instance {}: {}; give it that instance's \
+            Some(self.describe_obstacle(failure, &peer.instance.name))
+        }))
+    }
+
+    fn describe_obstacle(&self, Failure { binding, error }: &Failure, peer: &str) -> Obstacle {
+        let describe = |binding: &str, cause: &str| {
+            format!(
+                "this instance cannot use {binding}, which works on instance {peer}: {cause}; give it that instance's \
                  configuration and plugin files. If the change is intended, replace the binding with one that this \
                  instance accepts: run `weir filter bind` with its --url. Instances that refuse the new one cannot \
-                 filter with it until they are replaced",
-                failure.binding.scope(),
-                peer.instance.name,
-                failure.error
-            )))
-        }))
+                 filter with it until they are replaced"
+            )
+        };
+        let (class, cause) = (error.class(), shorten(&error.to_string()));
+        // An extension's error may quote its configuration, such as a database's password.
+        let is_built_in =
+            self.extensions().info(class).is_some_and(|it| it.summary.form == Form::BuiltIn.as_str());
+        let public_cause = match is_built_in {
+            true => cause.clone(),
+            false => {
+                format!("{class} cannot be used, for the reason in the log and in `weir gateway status`")
+            }
+        };
+        let public_binding = binding
+            .required
+            .as_ref()
+            .map_or_else(|| "a binding".to_owned(), |name| format!("the required binding {name}"));
+        Obstacle {
+            reason: describe(&format!("the binding of {}", binding.scope()), &cause),
+            public_reason: describe(&public_binding, &public_cause),
+        }
     }
 
     fn find_missing_class(&self) -> Result<Option<String>, StateError> {

@@ -22,10 +22,19 @@ const EMPTY: &str = "gateway.state is empty, so this instance has no shared bind
 pub(crate) enum Startup {
     #[default]
     Unchecked,
-    /// It lacks a class, or cannot use a binding, for this reason.
-    Blocked(String),
+    /// It lacks a class, or cannot use a binding.
+    Blocked(Obstacle),
     /// This is final, so that no running instance is taken out of service.
     Passed,
+}
+
+/// Why a new instance does not serve.
+#[derive(Clone, PartialEq)]
+pub(crate) struct Obstacle {
+    /// For the log and the status.
+    pub reason: String,
+    /// For the readiness and for clients, which need no credentials. It names no topic, and quotes no extension.
+    pub public_reason: String,
 }
 
 #[derive(Clone, Default, PartialEq)]
@@ -93,7 +102,7 @@ impl Status {
                 Startup::Unchecked => {
                     Some("this instance has not yet compared its classes with those of the others".to_owned())
                 }
-                Startup::Blocked(reason) => Some(reason.clone()),
+                Startup::Blocked(obstacle) => Some(obstacle.public_reason.clone()),
                 Startup::Passed => None,
             },
         }
@@ -118,7 +127,8 @@ impl Status {
         });
         let stale =
             self.stale_reason(Instant::now()).filter(|_| self.generation.is_some()).map(str::to_owned);
-        let blocked = if let Startup::Blocked(reason) = &self.startup { Some(reason.clone()) } else { None };
+        let blocked =
+            if let Startup::Blocked(obstacle) = &self.startup { Some(obstacle.reason.clone()) } else { None };
         // An error without a generation would tell the others that changes need not wait for this instance.
         let stalled = (self.is_stalled && self.generation.is_some()).then(|| STALLED.to_owned());
         let failure = self.failure.clone().or_else(|| self.problems.clone());

@@ -110,7 +110,7 @@ fn instances_say_what_they_lack_and_a_new_one_waits_for_a_binding_that_it_refuse
     wait_for_warnings(&keyed, &[], &lost);
 
     let new = home(state.path()).try_listen().unwrap();
-    wait_for_readiness(&new, &format!("(required binding pii), which works on instance {}", name(&keyed)));
+    wait_for_readiness(&new, &format!("the required binding pii, which works on instance {}", name(&keyed)));
     wait_for_warnings(&new, &["hash needs a key"], &[]);
     run(&new, &bind("remove")).unwrap();
     wait_for_readiness(&new, READY);

@@ -55,10 +55,12 @@ fn new_instance_waits_while_a_binding_that_it_refuses_works_on_a_live_one() {
     let new = instance(&store, false, &[]);
     let reason = new.state.unready_reason().unwrap();
     for part in
-        ["(required binding t)", &keyed.state.instance().name, "plugins.hash-key-file", "weir filter bind"]
+        ["the required binding t,", &keyed.state.instance().name, "plugins.hash-key-file", "weir filter bind"]
     {
         assert!(reason.contains(part), "{part}: {reason}");
     }
+    assert!(!reason.contains(topic("t").as_str()), "anyone can read it: {reason}");
+    new.assert_error(topic("t").as_str());
     assert_eq!(instance(&store, true, &[]).state.unready_reason(), None);
 
     new.put(redaction("t", "remove")).unwrap();
