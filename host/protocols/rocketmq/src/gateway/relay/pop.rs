@@ -18,7 +18,7 @@ use weir_net::memory::with_guard;
 use weir_types::ClassName;
 use weir_wire::rocketmq::header::{Header, PopMessage, PullMessage, PullResult};
 use weir_wire::rocketmq::message::split_messages;
-use weir_wire::rocketmq::{Frame, RequestCode, ResponseCode};
+use weir_wire::rocketmq::{Frame, Message, RequestCode, ResponseCode};
 
 use self::popped::Popped;
 use super::pull::check_filterable;
@@ -201,17 +201,20 @@ impl Relay {
         let PopMessage { topic, consumer_group: group, .. } = header;
         let (mut accepted, mut settled, mut done) = (Vec::new(), Vec::new(), 0);
         // No later message may overtake one that reappears, because the consumer may be orderly.
-        let mut is_stuck = false;
+        let (mut is_stuck, mut refusal) = (false, None);
         while done < popped.messages.len() && !is_stuck {
             // The filters may have changed during the long poll.
             let (chain, class) = match self.filters_of(request, header).await {
                 Ok(Filters::Ready(Some(chain), class)) => (chain, class),
                 Ok(Filters::Ready(None, _)) => {
                     accepted.extend(done..popped.messages.len());
+                    done = popped.messages.len();
                     break;
                 }
-                Ok(Filters::Blocked(reason)) | Err(reason) if done == 0 => return Err(reason),
-                _ => break,
+                Ok(Filters::Blocked(reason)) | Err(reason) => {
+                    refusal = (done == 0).then_some(reason);
+                    break;
+                }
             };
             if chain.needs_probe()
                 && let Some(newest) = self.newest_of(topic, popped.acknowledgements[done].queue_id).await
@@ -253,8 +256,21 @@ impl Relay {
                 break;
             }
         }
+        // A message reappears as a copy with a new checksum, so a damaged one must not be left to the broker.
+        let subscriber = Subscriber { topic, group, selector: Selector::Expression };
+        for (index, message) in popped.messages.iter().enumerate().skip(done) {
+            if Message::decode_leniently(message).is_err()
+                && self
+                    .gateway
+                    .divert(proxy, subscriber, false, message, &Disposition::NotEvaluated)
+                    .await
+                    .is_ok()
+            {
+                settled.push(index);
+            }
+        }
         join_all(settled.into_iter().map(|index| self.acknowledge(popped, index))).await;
-        Ok(accepted)
+        refusal.map_or(Ok(accepted), Err)
     }
 
     /// Fetches the last message of a queue, which shows whether failing filters work at all.
