@@ -15,6 +15,7 @@ use weir_wire::rocketmq::{RequestCode, ResponseCode};
 
 use super::Gateway;
 use super::broker_proxies::BrokerProxy;
+use super::connector::lacks_filter_servers;
 use super::upstream::Upstream;
 
 /// Interval between registrations. The broker drops a filter server after 30 seconds, or when its connection
@@ -92,6 +93,15 @@ impl Gateway {
                 Err(error) => return error.to_string(),
             };
             self.set_ready();
+            if lacks_filter_servers(&response) {
+                info!(
+                    broker = name,
+                    id,
+                    "the broker does not support filter servers (removed in RocketMQ 4.9.6 and 5.1.1); its \
+                     consumers are filtered only if they use weir as their name server"
+                );
+                return pending().await;
+            }
             match ResponseCode::of(response.code) {
                 Some(ResponseCode::Success) => {
                     registered.get_or_insert_with(|| {
@@ -103,16 +113,6 @@ impl Gateway {
                         );
                         GaugeGuard::new(&self.options.metrics.rocketmq_registrations)
                     });
-                }
-                Some(ResponseCode::RequestCodeNotSupported) => {
-                    info!(
-                        broker = name,
-                        id,
-                        "the broker does not support filter servers (removed in RocketMQ 4.9.6 and \
-                             5.1.1); its consumers are filtered only if they use weir as their name \
-                             server"
-                    );
-                    return pending().await;
                 }
                 // The connector has logged it. Proxy mode and retries work without the registration.
                 Some(ResponseCode::NoPermission) => {}

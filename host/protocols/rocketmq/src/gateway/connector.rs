@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use tracing::warn;
 use weir_net::Socket;
 use weir_net::tls::ClientTls;
-use weir_wire::rocketmq::{Frame, ResponseCode};
+use weir_wire::rocketmq::{Frame, RequestCode, ResponseCode};
 
 use crate::acl::Credentials;
 
@@ -59,7 +59,10 @@ impl Connector {
     }
 
     /// Warns if a response refuses one of the gateway's own requests. Consumers would only see that nothing arrives.
-    pub(super) fn report_refusal(&self, response: &Frame) {
+    pub(super) fn report_refusal(&self, request_code: i32, response: &Frame) {
+        if request_code == RequestCode::RegisterFilterServer.number() && lacks_filter_servers(response) {
+            return;
+        }
         let remark = response.remark.as_deref().unwrap_or_default();
         // ACL 1.0 responds with the code for any exception, and its text.
         if response.code != ResponseCode::NoPermission.number() && !remark.contains("AclException") {
@@ -82,5 +85,18 @@ impl Connector {
             "the broker refuses the gateway's own requests, so consumers with a class filter may receive nothing; \
              {remedy}"
         );
+    }
+}
+
+/// Returns whether the response to a filter server's registration says that the broker does not know that request.
+///
+/// The ACL of RocketMQ 5.5.1 refuses an unknown request, whatever its sender's rights. Source: `AuthorizationEvaluator`.
+pub(super) fn lacks_filter_servers(response: &Frame) -> bool {
+    match ResponseCode::of(response.code) {
+        Some(ResponseCode::RequestCodeNotSupported) => true,
+        Some(ResponseCode::NoPermission) => {
+            response.remark.as_ref().is_some_and(|remark| remark.contains("authorization context is empty"))
+        }
+        _ => false,
     }
 }

@@ -29,6 +29,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_PREFETCH_BYTES: usize = 512 * 1024;
 
 struct ResponseSlot {
+    request_code: i32,
     sender: oneshot::Sender<Frame>,
     /// The response is dropped if it is large or memory is short.
     is_speculative: bool,
@@ -191,7 +192,8 @@ impl Upstream {
         let mut head = BytesMut::new();
         encode_head(request, request.body.len(), &mut head).map_err(|_sizes| RequestError::TooLarge)?;
         let (sender, receiver) = oneshot::channel();
-        self.pending.lock().insert(request.opaque, ResponseSlot { sender, is_speculative });
+        let slot = ResponseSlot { request_code: request.code, sender, is_speculative };
+        self.pending.lock().insert(request.opaque, slot);
         let pending_request = PendingRequest { upstream: self, opaque: request.opaque, receiver };
         let frame = OutboundFrame { head: head.freeze(), body: request.body.clone() };
         self.outbox.send(frame).await.map_err(|Closed| RequestError::ConnectionClosed)?;
@@ -239,7 +241,7 @@ impl UpstreamReader {
                 return Ok(Some((raw.into_bytes(), Some(frame.opaque))));
             };
             if frame.opaque < 0 {
-                self.upstream.connector.report_refusal(&frame);
+                self.upstream.connector.report_refusal(slot.request_code, &frame);
             }
             let (size, mut reservation) = (raw.bytes.len(), raw.reservation);
             if slot.is_speculative && reservation.is_some() {
