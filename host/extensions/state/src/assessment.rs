@@ -42,6 +42,26 @@ pub fn describe_failures<'a>(failures: impl IntoIterator<Item = &'a Failure>) ->
     by_error.into_iter().map(describe).collect()
 }
 
+/// Returns the bindings that read one of the tables which this instance could not load, with that table.
+pub(crate) fn lacking_a_table(bindings: &Bindings, lacking: &[String]) -> Vec<(Failure, String)> {
+    let extensions = bindings.extensions();
+    let check = |binding: Binding| {
+        let (class, table) = binding.filters.iter().find_map(|FilterRef { class, config }| {
+            let configured =
+                extensions.configured(class, binding.kind_of(class, extensions), config.as_ref()).ok()?;
+            let table =
+                configured.tables().keys().map(ToString::to_string).find(|table| lacking.contains(table))?;
+            Some((class.clone(), table))
+        })?;
+        let reason = format!(
+            "this instance cannot load the table {table}; check plugins.max-artifact-size and the free space of storage.data, \
+             or put the table again"
+        );
+        Some((Failure { binding, error: Unavailable::Rejected { class, reason } }, table))
+    };
+    if lacking.is_empty() { Vec::new() } else { bindings.list().into_iter().filter_map(check).collect() }
+}
+
 /// What an instance reports of its bindings, as short digests. The others know the shared ones, which are many and
 /// usually work, but not those of its configuration file.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -56,6 +56,9 @@ pub(crate) struct Contents {
     /// Whether its writer keeps the marks of trials and rollbacks. Release 5917f951 drops them, and this field.
     #[serde(default)]
     pub keeps_marks: bool,
+    /// Whether only the uploads of RocketMQ consumers have written to the store, which no operator has then confirmed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_uninitialised: bool,
     /// Whether it has marks that the stored generation lacks, and that this instance has taken from an earlier one.
     #[serde(skip)]
     pub is_repaired: bool,
@@ -125,6 +128,11 @@ impl Contents {
         self.bindings == other.bindings
             && self.lister == other.lister
             && self.extensions.has_same_classes(&other.extensions)
+    }
+
+    /// Returns whether neither `init` nor an operator's change has written to the store.
+    pub(crate) fn awaits_init(&self) -> bool {
+        self.generation == 0 || self.is_uninitialised
     }
 
     /// Makes this the next generation.

@@ -184,6 +184,8 @@ impl Generations {
                 return Ok(Some(newest));
             }
             let id = getrandom::u64()?;
+            next.is_uninitialised =
+                next.awaits_init() && next.has_same_choices(&newest) && next.tables == newest.tables;
             next.advance(id, SystemTime::now());
             recorder.announce(CommitId { number: next.generation, nonce: id }.into())?;
             Ok(self.write(&next)?)

@@ -165,6 +165,11 @@ impl SharedState {
         self.0.status.borrow().has_older_peers
     }
 
+    /// Returns whether a live instance runs release 26afaa38 or an earlier one.
+    pub fn has_peers_of_earlier_releases(&self) -> bool {
+        self.0.status.borrow().has_peers_of_earlier_releases
+    }
+
     /// Returns the number of facts about subscriptions that wait in the data directory for the store.
     pub fn unsent_facts(&self) -> usize {
         self.0.outbox.depth()

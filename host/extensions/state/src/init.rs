@@ -20,6 +20,13 @@ pub fn init(bucket: Arc<Bucket>) -> io::Result<GatewayInit> {
     let generations = Generations::new(bucket, false);
     let newest = generations.newest()?;
     ensure_not_behind(&peers, &newest)?;
+    if newest.is_uninitialised {
+        let confirmed = generations.update(|contents| {
+            contents.is_uninitialised = false;
+            Ok(())
+        })?;
+        return Ok(GatewayInit { created: true, generation: confirmed.generation });
+    }
     let created = newest.generation == 0 && generations.create_first()?;
     Ok(GatewayInit { created, generation: newest.generation.max(1) })
 }

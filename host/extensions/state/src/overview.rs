@@ -13,13 +13,13 @@ use weir_model::GatewayInstance;
 use weir_registry::{Patience, Rest, retry};
 use weir_types::ClassName;
 
-use crate::assessment::{Assessor, Failure};
+use crate::assessment::{Assessor, Failure, lacking_a_table};
 use crate::contents::Contents;
 use crate::error::StateError;
 use crate::generations::Generations;
 use crate::instances::Instances;
 use crate::peers::{Peer, ensure_not_behind};
-use crate::{artifacts, disk};
+use crate::{artifacts, disk, tables};
 
 /// What a new instance would find in a store.
 #[derive(Default)]
@@ -64,6 +64,7 @@ impl Overview {
     /// # Errors
     /// Fails if the store or the directory cannot be read, or a binding is malformed.
     pub fn rehearse(&self, host: &Committer, directory: &Path) -> io::Result<Vec<Failure>> {
+        let mut lacking = Vec::new();
         if let Some((bucket, contents)) = &self.source {
             let extensions = host.bindings().extensions();
             extensions.share();
@@ -73,7 +74,10 @@ impl Overview {
             }
             let fetch = |sha256: &str, size| Ok(artifacts::get(bucket, sha256, size)?);
             retry(Patience::Limited, || {
-                let (classes, _shown_by_the_bindings) = extensions.adopt(&shared, &fetch)?;
+                let (mut classes, _shown_by_the_bindings) = extensions.adopt(&shared, &fetch)?;
+                let fetch_table = |id: &str, size| Ok(tables::get(bucket, id, size)?);
+                let unloaded = extensions.adopt_tables(&contents.tables, &fetch_table, &mut classes)?;
+                lacking = unloaded.into_iter().map(|(name, _)| name).collect();
                 let copy = Rest { describe: &|| Value::Null, write: &|| Ok(()), is_decided: true };
                 let (bindings, lister) = (&contents.bindings, contents.lister.as_ref());
                 match host.follow(Generation { classes, bindings, lister, copy }) {
@@ -83,7 +87,9 @@ impl Overview {
                 }
             })?;
         }
-        Ok(Assessor::default().current(host.bindings()).failures.clone())
+        let mut failures = Assessor::default().current(host.bindings()).failures.clone();
+        failures.extend(lacking_a_table(host.bindings(), &lacking).into_iter().map(|(failure, _)| failure));
+        Ok(failures)
     }
 }
 

@@ -36,6 +36,8 @@ pub(crate) struct Details {
     pub is_atomic: bool,
     /// Whether it expects that records are deleted.
     pub heeds_fences: bool,
+    /// Whether it stores its [observations](weir_filter::observations) of consumers.
+    pub observes_consumers: bool,
     /// The lookup tables of the applied generation that it could not load.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub lacking_tables: Vec<String>,
@@ -59,8 +61,10 @@ pub(crate) enum Level {
     RequiredBindings,
     AtomicCommits,
     Tables,
-    /// It expects that records are deleted. Release b5f3e8a4.
+    /// It expects that records are deleted. Releases b5f3e8a4 and 26afaa38.
     Fences,
+    /// It stores its observations of consumers.
+    Observations,
 }
 
 /// Another instance, as it last reported itself.
@@ -92,6 +96,10 @@ impl Peer {
         })
     }
 
+    pub(crate) fn has_table(&self, table: &String) -> bool {
+        self.details.as_ref().is_some_and(|details| !details.lacking_tables.contains(table))
+    }
+
     pub(crate) fn reports_bindings(&self) -> bool {
         self.details.as_ref().is_some_and(|details| details.bindings.is_some())
     }
@@ -116,7 +124,8 @@ impl Peer {
             Some(details) if !details.is_atomic => Level::RequiredBindings,
             Some(details) if details.format < FORMAT => Level::AtomicCommits,
             Some(details) if !details.heeds_fences => Level::Tables,
-            Some(_) => Level::Fences,
+            Some(details) if !details.observes_consumers => Level::Fences,
+            Some(_) => Level::Observations,
         };
         level >= wanted
     }

@@ -165,7 +165,7 @@ impl Replica {
         }
         let age = self.disk.generation_age().unwrap_or(Duration::MAX);
         self.status.send_modify(|status| {
-            status.set_generation(saved.generation);
+            status.set_generation(saved);
             status.details.generation_id = saved.id_of(saved.generation);
             status.deadline =
                 self.max_outage.and_then(|limit| Instant::now().checked_add(limit.saturating_sub(age)));
@@ -246,6 +246,7 @@ impl Replica {
                 format: FORMAT,
                 is_atomic: true,
                 heeds_fences: true,
+                observes_consumers: true,
                 pauses_after: self.max_outage,
                 bindings: status.bindings,
                 ..status.details
@@ -338,7 +339,7 @@ impl Replica {
         };
         self.status.send_if_modified(|status| {
             let before = status.clone();
-            status.set_generation(generation);
+            status.set_generation(&contents);
             status.details = details;
             status.problems = problems;
             status.is_behind = false;

@@ -8,7 +8,7 @@ use weir_filter::Target;
 use weir_registry::Unavailable;
 use weir_types::Form;
 
-use crate::assessment::{Failure, describe_failures};
+use crate::assessment::{Failure, describe_failures, lacking_a_table};
 use crate::error::StateError;
 use crate::instances::REPORT_INTERVAL;
 use crate::replica::{Replica, shorten};
@@ -116,8 +116,14 @@ impl Replica {
             return Ok(None);
         }
         let assessment = self.assessor.lock().current(self.committer.bindings());
-        Ok(assessment.failures.iter().find_map(|failure| {
-            let peer = peers.iter().find(|peer| peer.has_working(&failure.binding))?;
+        let lacking = self.status.borrow().details.lacking_tables.clone();
+        let without_table = lacking_a_table(self.committer.bindings(), &lacking);
+        let refused = assessment.failures.iter().map(|failure| (failure, None));
+        let mut failures = refused.chain(without_table.iter().map(|(failure, table)| (failure, Some(table))));
+        Ok(failures.find_map(|(failure, table)| {
+            let peer = peers.iter().find(|peer| {
+                peer.has_working(&failure.binding) && table.is_none_or(|table| peer.has_table(table))
+            })?;
             Some(self.describe_obstacle(failure, &peer.instance.name))
         }))
     }

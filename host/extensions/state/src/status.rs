@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use tracing::{info, warn};
 
 use crate::assessment::BindingReport;
+use crate::contents::Contents;
 use crate::peers::{Details, Level, Peer};
 
 /// Time after which a poll that has not ended is an error.
@@ -48,6 +49,7 @@ pub(crate) struct Status {
     /// When the poll began that has not ended yet.
     pub poll_began: Option<Instant>,
     is_stalled: bool,
+    awaits_init: bool,
     /// Why the last report could not be written.
     pub report_failure: Option<String>,
     /// Which bindings work, once the instance serves.
@@ -58,6 +60,8 @@ pub(crate) struct Status {
     pub is_behind: bool,
     /// Whether a live peer runs release 33351de.
     pub has_older_peers: bool,
+    /// Whether a live instance runs release 26afaa38 or an earlier one.
+    pub has_peers_of_earlier_releases: bool,
     /// Whether another instance, even an unreachable one, runs a release that expects records to stay.
     pub has_peers_without_fences: bool,
     /// Until when the instance may serve without another successful poll. `None` without a limit.
@@ -73,15 +77,16 @@ impl Status {
     }
 
     /// Records the generation that is now active.
-    pub(crate) fn set_generation(&mut self, generation: u64) {
-        if generation == 0 && self.generation.is_none() {
+    pub(crate) fn set_generation(&mut self, contents: &Contents) {
+        if contents.awaits_init() && !self.awaits_init {
             warn!("{EMPTY}");
         }
-        self.generation = Some(generation);
+        self.awaits_init = contents.awaits_init();
+        self.generation = Some(contents.generation);
     }
 
     pub(crate) fn empty_warning(&self) -> Option<&'static str> {
-        (self.generation == Some(0)).then_some(EMPTY)
+        self.awaits_init.then_some(EMPTY)
     }
 
     /// Notes whether a poll takes too long, and returns whether that has changed.
@@ -169,6 +174,8 @@ impl Status {
     /// Compares the local setup with those of the live peers, and returns whether the result has changed.
     pub(crate) fn compare(&mut self, peers: &[Peer]) -> bool {
         self.has_older_peers = peers.iter().any(|peer| peer.is_live() && !peer.supports(Level::Records));
+        self.has_peers_of_earlier_releases =
+            peers.iter().any(|peer| peer.is_live() && !peer.supports(Level::Observations));
         self.has_peers_without_fences = peers.iter().any(|peer| !peer.supports(Level::Fences));
         let disagreement = |Peer { instance, details, .. }: &Peer| {
             // An upload hides a file of the same class, so only equal generations can be compared.

@@ -29,8 +29,12 @@ impl ShellCommand {
     }
 
     /// Returns RocketMQ's command that moves a group back to a store time, in milliseconds since the Unix epoch.
-    pub fn reset_offset(topic: &str, group: &str, to: u64) -> Self {
-        let command = Self::new("mqadmin resetOffsetByTime").option("-t", topic).option("-g", group);
+    pub fn reset_offset(topic: &str, group: &str, to: impl Display) -> Self {
+        // The tools of RocketMQ 4 take `=` for a part of a short option's value.
+        let name = |value: &str, short, long| if value.starts_with('-') { long } else { short };
+        let command = Self::new("mqadmin resetOffsetByTime")
+            .option(name(topic, "-t", "--topic"), topic)
+            .option(name(group, "-g", "--group"), group);
         command.option("-s", to).flags("-f false")
     }
 

@@ -11,6 +11,7 @@ use weir_tests::weir::{Home, Weir};
 
 use super::instances::{READY, add_vanished, home, name, run, wait_for_readiness};
 use super::tables;
+use crate::rust_only::rocketmq::registering;
 
 #[test]
 fn rollback_to_a_version_is_safe_to_repeat() {
@@ -117,6 +118,32 @@ fn instances_say_what_they_lack_and_a_new_one_waits_for_a_binding_that_it_refuse
     run(&keyed, &bind("hash")).unwrap();
     wait_for_warnings(&new, &["this instance cannot filter with the binding"], &[]);
     assert_eq!(new.get("/weir/v1/ready")["ready"], true);
+}
+
+#[test]
+fn new_instance_waits_for_a_table_that_a_running_one_has() {
+    let state = tempfile::tempdir().unwrap();
+    let running = home(state.path()).start();
+    let rows = String::from_iter((0..20_000).map(|n| format!("customer-{n}\n")));
+    tables::put(&running, &format!("id\n{rows}"), " --key id").unwrap();
+    run(&running, "filter bind --topic t --cel table('out')[key].id!=''").unwrap();
+    let small = home(state.path()).set("plugins.max-artifact-size=64KiB");
+    let cluster = format!("gateway.rocketmq-name-servers=['{}']", running.rocketmq.unwrap());
+    let check = small.command(&["gateway", "check", "--set", &cluster]).output().unwrap();
+    assert!(String::from_utf8_lossy(&check.stdout).contains("cannot load the table out"), "{check:?}");
+    assert!(!check.status.success());
+    wait_for_readiness(&small.try_listen().unwrap(), "cannot load the table out");
+}
+
+#[test]
+fn upload_of_a_consumer_does_not_end_the_warning_on_an_empty_state() {
+    let state = tempfile::tempdir().unwrap();
+    let weir = registering::with_messages(home(state.path()), 1);
+    registering::check_registered(&mut registering::connect(&weir), "G", "p.Mine", b"sql92:n > 2");
+    assert_eq!(weir.metric("weir_gateway_state_generation"), 1);
+    assert!(run(&weir, "gateway status").unwrap().contains("gateway init"));
+    let _ = weir.call("POST", "/weir/v1/gateway/init", b"").ok();
+    assert!(!run(&weir, "gateway status").unwrap().contains("gateway init"));
 }
 
 #[test]

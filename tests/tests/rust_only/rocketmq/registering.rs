@@ -22,12 +22,12 @@ fn route(weir: &Weir) -> [SocketAddr; 2] {
     [broker, filter_server].map(|address| address.parse().unwrap())
 }
 
-fn connect(weir: &Weir) -> Remoting {
+pub(crate) fn connect(weir: &Weir) -> Remoting {
     Remoting::connect(route(weir)[1])
 }
 
 /// Starts weir with a topic of messages `0`, `1`, …, each with its number as the property `n`.
-fn with_messages(home: Home, n: u32) -> Weir {
+pub(crate) fn with_messages(home: Home, n: u32) -> Weir {
     let weir = home.start();
     send(&weir, 0..n);
     weir
@@ -52,7 +52,7 @@ fn register(connection: &mut Remoting, group: &str, class: &str, body: &[u8]) ->
 }
 
 #[track_caller]
-fn check_registered(connection: &mut Remoting, group: &str, class: &str, body: &[u8]) {
+pub(crate) fn check_registered(connection: &mut Remoting, group: &str, class: &str, body: &[u8]) {
     let response = register(connection, group, class, body);
     assert_eq!((response.code, response.remark.as_str()), (0, ""), "{response:?}");
 }
@@ -124,6 +124,11 @@ fn each_upload_form_applies_only_to_its_group() {
     let shown = weir.command(&["extension", "show", "demo.Swap", "--scope", "T@base64"]);
     let crc32 = artifacts::crc32(&even);
     assert!(shown.status.success() && String::from_utf8(shown.stdout).unwrap().contains(&crc32));
+    let refusal = weir.call("POST", "/weir/v1/extensions/p.Mine/rollback", b"").reason();
+    assert!(
+        refusal.contains("with the right class") && refusal.contains("resetOffsetByTime -t T -g"),
+        "{refusal}"
+    );
     let removed = weir.call("DELETE", "/weir/v1/extensions/demo.Swap?scope=T@base64", b"");
     assert_eq!(removed.status, 204, "{removed}");
     assert_eq!(pull_bodies(&mut other, "reference", 0), "1 3 5 7 9");

@@ -41,7 +41,7 @@ export async function topicsView(page) {
           "topics",
           `${namespace} has no topics`,
           "Connect a producer, or run ",
-          code(`weir topic create persistent://${namespace}/orders`),
+          code("weir topic create TOPIC"),
           ".",
         ),
       render: (rows) =>

@@ -84,6 +84,7 @@ impl LocalExtension {
     pub(super) fn configured(&self, kind: Kind) -> anyhow::Result<Arc<ConfiguredExtension>> {
         let configured = self.without_tables(kind)?;
         if let Some(name) = self.missing_tables(&configured).first() {
+            // A shell changes no character that a table name may have.
             bail!("{} reads the table {name}; pass it with --table {name}:KEY=FILE", self.class);
         }
         let tenant = configured.tables().keys().find_map(TableName::tenant).filter(|_| kind != Kind::Lister);

@@ -409,8 +409,9 @@ impl Check<'_> {
             };
             // Another group may have no topic on this broker.
             let level = if group == GATEWAY_GROUP { Error } else { Warning };
-            let command =
-                ShellCommand::new("mqadmin updateSubGroup").option("-c", "CLUSTER").option("-g", group);
+            let command = ShellCommand::new("mqadmin updateSubGroup")
+                .option("-c", "CLUSTER")
+                .option("--groupName", group);
             let remedy = format!("run `{}`", command.flags("-s true"));
             findings.add(level, SETTINGS, format!("{name}: the group {group} {problem}"), remedy);
         }

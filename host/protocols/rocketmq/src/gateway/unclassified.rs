@@ -29,7 +29,7 @@ impl Unclassified {
             None => "an undecodable header".to_owned(),
         };
         self.problem.raise(format!(
-            "weir has forwarded RocketMQ requests that it does not know, such as {}; if they deliver messages, no \
+            "the gateway has forwarded RocketMQ requests that it does not know, such as {}; if they deliver messages, no \
              binding filters those. Upgrade weir, or check which client sends them",
             Vec::from_iter(seen.iter().map(name)).join(", ")
         ));

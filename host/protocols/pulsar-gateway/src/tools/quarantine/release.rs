@@ -132,8 +132,8 @@ async fn release(
 fn ensure_none_damaged(ids: &BTreeSet<String>) -> Result<(), ToolError> {
     let Some(id) = ids.first() else { return Ok(()) };
     Err(ToolError::Invalid(format!(
-        "{} entries, such as {id}, are damaged, and a release would hide that behind a new checksum; they stay in \
-         quarantine until they are dropped",
+        "damaged entries ({}, such as {id}) stay in quarantine until they are dropped, because a release would hide the \
+         damage behind a new checksum",
         ids.len()
     )))
 }
