@@ -13,14 +13,12 @@ if __name__ == "__main__":
     parser.add_argument("--seeds", type=int, default=1)
     parser.add_argument("--routes", nargs="+", choices=drill.ROUTES, default=drill.ROUTES)
     parser.add_argument("--scale", type=int, default=1, help="a factor for the numbers of messages")
-    parser.add_argument("--without-rewind", action="store_true", help="for releases that lack that option")
     arguments = parser.parse_args()
     cluster = servers.Cluster(arguments)
     with contextlib.closing(cluster.client):
         if arguments.guide:
             guide.run(arguments, cluster)
         else:
-            if not arguments.without_rewind:
-                sequences.run(arguments, cluster)
+            sequences.run(arguments, cluster)
             for seed in range(arguments.seeds):
                 drill.run(arguments, cluster, seed)

@@ -33,7 +33,7 @@ def run(arguments, cluster):
         site.put(weir, WRONG_ROWS)
         lose_messages()
         bind_wrongly()
-        site.run(weir, "table", "rollback", TABLE, "--rewind")
+        assert "differ from those before" in site.run(weir, "table", "rollback", TABLE, "--rewind", check=False).stderr
         assert site.missing()
         roll_back()
         assert not site.missing()

@@ -12,6 +12,8 @@ from servers import Weir, until
 
 PARTITIONS = 3
 TABLE = "opted-out"
+# It accepts every message with the right configuration, and none with the wrong one.
+CONFIGURED, RIGHT_CONFIG, WRONG_CONFIG = "demo.LateFlights", '{"minutes": 10}', '{"minutes": 100}'
 RIGHT_ROWS, WRONG_ROWS = "k\na\nx\ny\n", "k\nb\nx\ny\n"
 RIGHT = f'!(properties.k in table("{TABLE}"))'
 
@@ -35,6 +37,7 @@ class Site(contextlib.ExitStack):
         for producer in self.producers:
             self.callback(producer.close)
         self.sent, self.consumers, self.received = 0, {}, {}
+        self.cumulative, self.consumer_properties = set(), {}
 
     def partitions(self):
         return [f"{self.topic}-partition-{index}" for index in range(PARTITIONS)]
@@ -64,7 +67,7 @@ class Site(contextlib.ExitStack):
     def publish(self, count):
         for n in range(self.sent, self.sent + count):
             payload = json.dumps({"n": n, "email": "hidden@example.com"}).encode()
-            properties = {"n": str(n), "k": "a" if n % 5 == 0 else "b"}
+            properties = {"n": str(n), "k": "a" if n % 5 == 0 else "b", "delay": "50"}
             self.producers[n % PARTITIONS].send_async(payload, lambda *_: None, properties)
         self.sent += count
         for producer in self.producers:
@@ -76,7 +79,7 @@ class Site(contextlib.ExitStack):
 
     def subscribe(self, weir, name, kind):
         with contextlib.suppress(pulsar.ConsumerBusy):
-            return weir.client.subscribe(self.topic, name, kind)
+            return weir.client.subscribe(self.topic, name, kind, properties=self.consumer_properties)
         return None
 
     def disconnect(self):
@@ -90,7 +93,7 @@ class Site(contextlib.ExitStack):
                 while message := consumer.receive(50):
                     assert b"hidden" not in message.data(), f"{name} has seen a hidden field"
                     self.received[name].add(json.loads(message.data())["n"])
-                    consumer.acknowledge(message)
+                    (consumer.acknowledge_cumulative if name in self.cumulative else consumer.acknowledge)(message)
         stats = self.cluster.call_topic("GET", self.topic, "partitioned-stats?getPreciseBacklog=true")
         return sum(stats["subscriptions"][name]["msgBacklog"] for name in self.consumers)
 

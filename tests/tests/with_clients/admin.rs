@@ -10,4 +10,5 @@ pub(crate) mod openapi;
 mod options;
 mod pulsar_admin;
 mod replay;
+mod rewinds;
 mod stock_admin;

@@ -89,7 +89,7 @@ pub(super) enum Extension {
     /// Roll back to the previous version, and print the commands that recover rejected messages. The current version can
     /// then be activated again only with --force.
     #[command(
-        after_help = "Examples:\n  weir extension rollback demo.LateFlights --rewind\n  weir extension rollback demo.LateFlights --to 1.2.0+3fa9c1d2"
+        after_help = "Examples:\n  weir extension rollback demo.LateFlights --rewind\n  weir extension rollback demo.LateFlights --to 1.2.0+3fa9c1d2\n  weir extension rollback demo.LateFlights --config --rewind"
     )]
     Rollback {
         /// Class name.
@@ -106,6 +106,9 @@ pub(super) enum Extension {
         /// Restore this version from weir extension show, and discard the later ones. Safe to repeat.
         #[arg(long, value_name = "VERSION")]
         to: Option<String>,
+        /// Restore the previous configuration of the class instead, and keep its version. Safe to repeat.
+        #[arg(long, conflicts_with_all = ["accept", "force", "to"])]
+        config: bool,
         #[command(flatten)]
         recover: Recover,
     },
@@ -174,6 +177,9 @@ impl Extension {
             Self::Push { file, reference } => artifact::push(&file, &reference, global.output).await,
             Self::Register(register) => register.run(global).await,
             Self::Rollback { class, accept: true, .. } => accept_rollback(global, &class).await,
+            Self::Rollback { class, config: true, recover, .. } => {
+                roll_back_config(global, &class, recover).await
+            }
             Self::Rollback { class, force, to, recover, .. } => {
                 roll_back(global, &class, to.as_deref(), force, recover).await
             }
@@ -318,6 +324,16 @@ async fn roll_back(
         confirm(global.output, &format!("rolled back {class} to version {to}{config_note}"))?;
         confirm(global.output, &format!("version {from} can be activated again only with --force"))?;
     }
+    recover.run(global, &rollback).await
+}
+
+async fn roll_back_config(global: &GlobalOptions, class: &str, recover: Recover) -> anyhow::Result<()> {
+    let rollback = global.admin()?.restore_extension_config(class).await?;
+    let outcome = match rollback.recovery.unchanged {
+        true => format!("{class} already has its previous configuration; nothing changed"),
+        false => format!("rolled back {class} to its previous configuration"),
+    };
+    confirm(global.output, &outcome)?;
     recover.run(global, &rollback).await
 }
 

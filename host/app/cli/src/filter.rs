@@ -42,7 +42,7 @@ pub(super) enum Filter {
     Rollback {
         #[command(flatten)]
         which: BindingSelector,
-        /// Return to the state after this change of the history.
+        /// Return to the state after this change of the history. With --rewind, the binding may be in that state already.
         #[arg(long, value_name = "NUMBER", value_parser = arguments::number)]
         to: Option<u64>,
         #[command(flatten)]

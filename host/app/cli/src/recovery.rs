@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
+use http::StatusCode;
 use serde::Serialize;
-use weir_client::Admin;
 use weir_client::admin::model::{OffsetReset, Recovery, Rewind, Rollback};
+use weir_client::{Admin, AdminError};
 use weir_text::ShellCommand;
 
 use super::output::{self, Unfinished};
@@ -14,15 +15,12 @@ use super::{Format, GlobalOptions, preview};
 const REPEATS: &str =
     "Rejected messages stay acknowledged until a rewind. Accepted messages since then will arrive again.";
 
-const LATE_ACKS: &str = "A cumulative acknowledgement that was under way undoes a rewind. If a consumer \
-    acknowledges cumulatively, stop it and run its command again.";
-
 #[derive(Clone, Copy, Debug, Args)]
 pub(super) struct Recover {
     /// Once every instance has the rollback, rewind each Pulsar subscription that may have lost messages. Accepted
-    /// messages then arrive again. Fails if anything is left to do.
+    /// messages then arrive again. Succeeds only if weir has established that the rejected ones return.
     #[arg(long)]
-    rewind: bool,
+    pub(super) rewind: bool,
 }
 
 /// What has become of one rewind.
@@ -31,6 +29,8 @@ enum Outcome {
     Printed,
     UnknownStart,
     Done,
+    /// It was run, but the server says what is left to do.
+    Unverified(String),
     Failed(String),
 }
 
@@ -53,7 +53,7 @@ impl Recover {
         let admin = global.admin()?;
         let mut outcomes = Vec::new();
         for rewind in &recovery.rewinds {
-            let outcome = attempt(&admin, rewind, self.rewind && obstacle.is_none()).await;
+            let outcome = attempt(&admin, recovery, rewind, self.rewind && obstacle.is_none()).await;
             if is_text {
                 print_rewind(rewind, &outcome);
             }
@@ -64,12 +64,13 @@ impl Recover {
         } else {
             let mut json = serde_json::to_value(rollback)?;
             for (index, outcome) in outcomes.iter().enumerate() {
-                json["rewinds"][index]["rewound"] = matches!(outcome, Outcome::Done).into();
+                json["rewinds"][index]["rewound"] =
+                    matches!(outcome, Outcome::Done | Outcome::Unverified(_)).into();
             }
             output::json(&json)?;
         }
         let problem = match obstacle {
-            _ if !self.rewind || (recovery.unchanged && recovery.unconfirmed.is_none()) => None,
+            _ if !self.rewind => None,
             Some(obstacle) => Some(format!("nothing was rewound, because {obstacle}")),
             None => what_is_left(recovery, &outcomes),
         };
@@ -83,12 +84,14 @@ impl Recover {
                 output::line("    where its backlog began is unknown, so this repeats all stored messages");
             }
         }
-        if outcomes.iter().any(|outcome| matches!(outcome, Outcome::Done)) {
-            output::paragraph(LATE_ACKS);
-        } else if self.rewind && outcomes.is_empty() {
+        if self.rewind && outcomes.is_empty() {
             output::line("found no Pulsar subscription to rewind");
         }
         preview::warn(&recovery.warnings);
+        if !recovery.commands.is_empty() {
+            output::paragraph("Unless the present state is intended, also run:");
+            recovery.commands.iter().for_each(|command| output::line(&format!("  {command}")));
+        }
     }
 }
 
@@ -107,9 +110,6 @@ fn obstacle(recovery: &Recovery) -> Option<&'static str> {
             "an instance has not confirmed the rollback, and could reject the messages again; run the commands once \
              `weir gateway status` shows that every instance has it or has stopped",
         ),
-        (false, false) if recovery.unchanged => {
-            Some("this version was active already; run the commands only if its rollback has not run them")
-        }
         (false, false) => None,
     }
 }
@@ -119,14 +119,20 @@ fn position(rewind: &Rewind) -> &str {
     rewind.position.as_deref().unwrap_or(Rewind::EARLIEST)
 }
 
-async fn attempt(admin: &Admin, rewind: &Rewind, may_run: bool) -> Outcome {
-    match position(rewind) {
-        Rewind::EARLIEST => Outcome::UnknownStart,
-        ids if ids.is_empty() || !may_run => Outcome::Printed,
-        ids => match admin.rewind_subscription(&rewind.topic, &rewind.subscription, ids, false).await {
-            Ok(()) => Outcome::Done,
-            Err(error) => Outcome::Failed(error.to_string()),
-        },
+async fn attempt(admin: &Admin, recovery: &Recovery, rewind: &Rewind, may_run: bool) -> Outcome {
+    let Rewind { topic, subscription, .. } = rewind;
+    let result = match position(rewind) {
+        Rewind::EARLIEST => return Outcome::UnknownStart,
+        ids if ids.is_empty() || !may_run => return Outcome::Printed,
+        ids if recovery.reviewed && !rewind.busy => admin.rewind_and_verify(topic, subscription, ids).await,
+        ids => admin.rewind_subscription(topic, subscription, ids, false).await,
+    };
+    match result {
+        Ok(()) => Outcome::Done,
+        Err(AdminError::Refused { status: StatusCode::PRECONDITION_FAILED, reason, .. }) => {
+            Outcome::Unverified(reason)
+        }
+        Err(error) => Outcome::Failed(error.to_string()),
     }
 }
 
@@ -148,10 +154,16 @@ fn print_rewind(rewind: &Rewind, outcome: &Outcome) {
             "    where its backlog began is unknown, so this repeats all stored messages; --rewind does not run it",
         ),
         Outcome::Failed(error) => output::line(&format!("    failed: {error}")),
+        Outcome::Unverified(left) => output::line(&format!("    {left}")),
         _ if missing.is_empty() => output::line("    the topic still retains those messages"),
         _ => {}
     }
-    if rewind.busy {
+    if rewind.cumulative {
+        output::line(
+            "    its consumers acknowledge cumulatively, and one that keeps running drops these messages as duplicates; stop \
+             them, run this command, and start them again",
+        );
+    } else if rewind.busy {
         output::line(if matches!(outcome, Outcome::Done) {
             "    this was run, but its consumers held messages whose acknowledgements can undo it; stop them, and run it again"
         } else {
@@ -163,23 +175,31 @@ fn print_rewind(rewind: &Rewind, outcome: &Outcome) {
     }
 }
 
-/// Says why the recovery is incomplete, if it is.
+/// Says why the recovery is not known to be complete, unless it is.
 fn what_is_left(recovery: &Recovery, outcomes: &[Outcome]) -> Option<String> {
     let mut problems = BTreeSet::new();
     for (rewind, outcome) in recovery.rewinds.iter().zip(outcomes) {
-        problems.extend(match outcome {
-            Outcome::UnknownStart => Some("a rewind to earliest is left for you to run"),
-            Outcome::Failed(_) => Some("a rewind failed, so run its command again"),
-            _ if rewind.busy => Some("consumers held messages, so stop them and run their rewind again"),
-            _ if !rewind.missing.is_empty() => Some("some messages may no longer be stored"),
-            _ => None,
+        problems.insert(match outcome {
+            Outcome::Done if !rewind.busy && rewind.missing.is_empty() => continue,
+            Outcome::UnknownStart => "a rewind to earliest is left for you to run",
+            Outcome::Failed(_) => "a rewind failed, so run its command again",
+            _ if rewind.cumulative => {
+                "consumers acknowledge cumulatively, so stop them and run their rewind again"
+            }
+            _ if rewind.busy => "consumers held messages, so stop them and run their rewind again",
+            Outcome::Unverified(_) => "a consumer may undo its rewind, so stop it and run that again",
+            Outcome::Done | Outcome::Printed => "some messages may no longer be stored",
         });
+    }
+    if !recovery.reviewed {
+        problems
+            .insert("the server runs an earlier release, which cannot establish that the messages return");
     }
     if !recovery.resets.is_empty() {
         problems.insert("the offset reset of a RocketMQ group is left for you to run");
     }
-    if !recovery.warnings.is_empty() {
-        problems.insert("further subscriptions may have lost messages");
+    if !recovery.warnings.is_empty() || !recovery.commands.is_empty() {
+        problems.insert("further messages may not return, as the warnings say");
     }
     (!problems.is_empty())
         .then(|| format!("the recovery is incomplete: {}", Vec::from_iter(problems).join("; ")))

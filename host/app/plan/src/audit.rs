@@ -23,6 +23,8 @@ struct Revision<'a> {
     source: &'a str,
     before: Option<&'a Binding>,
     after: Option<&'a Binding>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    restores: Option<u64>,
 }
 
 /// Returns what a commit leaves in the audit log and in the histories of its bindings.
@@ -42,7 +44,8 @@ pub fn of_commit(
         let after = change.binding.as_ref();
         let action = if after.is_some() { "binding.set" } else { "binding.remove" }.to_owned();
         records.push(AuditRecord { action, sha256: digest(after, request), ..record(change) });
-        let revision = Revision { role, source: &source, before: before.as_ref(), after };
+        let revision =
+            Revision { role, source: &source, before: before.as_ref(), after, restores: change.restores };
         revisions.insert(
             key(&change.id),
             serde_json::to_string(&revision).expect("a binding has only string keys"),

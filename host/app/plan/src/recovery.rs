@@ -10,16 +10,25 @@
 //! | `survey` | Finds those subscriptions and their backlogs |
 //! | `checkpoint` | Stores a survey with a commit, and finds it again |
 //! | `rewinds` | Compares it with a survey after the rollback |
+//! | `doubts` | Lists whatever keeps weir from knowing that the messages return |
+//! | `observed` | What consumers have done, on any instance |
+//! | `previous_config` | The configuration that a rollback restores |
 //! | `stored` | What a partition still stores |
 
 mod checkpoint;
+mod doubts;
+mod observed;
+mod previous_config;
 mod rewinds;
 mod stored;
 mod subject;
 mod survey;
 
 pub(crate) use checkpoint::Checkpoint;
-pub use checkpoint::{commit, record_rewind};
+pub use checkpoint::{commit, commit_rollback, record_rewind};
+pub use doubts::RewindCheck;
+pub use observed::store_observations;
+pub use previous_config::PreviousConfig;
 pub use rewinds::{Undone, plan};
 pub use stored::{describe_missing, publish_time};
 pub use subject::Subject;

@@ -278,6 +278,12 @@ pub async fn run(
     };
     let reloading = stop_clients.clone().run_until_cancelled_owned(reloader.run(hangup));
     spawn_until(&stop_clients, "the handler of SIGHUP", reloading);
+    let storing = weir_plan::recovery::store_observations(server.audit.clone(), Arc::clone(&server.bindings));
+    spawn_until(
+        &stop_admin,
+        "the writer of observations",
+        stop_admin.clone().run_until_cancelled_owned(storing),
+    );
     weir_admin::open(&gate, Arc::clone(&admin));
     let banner = banner::render(&banner::BannerInfo {
         pulsar,

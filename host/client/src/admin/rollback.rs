@@ -17,11 +17,51 @@ impl Admin {
         binding: &BindingDetails,
         to: Option<u64>,
     ) -> Result<Rollback<RestoredBinding>, AdminError> {
-        let query = match &binding.required {
-            Some(name) => vec![("required", name.as_str())],
-            None => selector(&binding.binding),
-        };
-        self.restore(&["bindings"], &query, to.map(|number| number.to_string()).as_deref()).await
+        self.restore(&["bindings"], &identify(binding), to.map(|number| number.to_string()).as_deref()).await
+    }
+
+    /// Like [`restore_binding`](Self::restore_binding), for a caller that will run the rewinds. It is safe to repeat:
+    /// with `to`, the binding may be in that state already, and without it, a rollback is not undone.
+    ///
+    /// # Errors
+    /// Also 409 if `to` is `None` and the last change was a rollback.
+    pub async fn restore_binding_for_rewind(
+        &self,
+        binding: &BindingDetails,
+        to: Option<u64>,
+    ) -> Result<Rollback<RestoredBinding>, AdminError> {
+        let query = [identify(binding), vec![("for-rewind", "true")]].concat();
+        match self.restore(&["bindings"], &query, to.map(|number| number.to_string()).as_deref()).await {
+            // An older server does not know the parameter.
+            Err(error) if error.status() == Some(StatusCode::BAD_REQUEST) => {
+                self.restore_binding(binding, to).await
+            }
+            result => result,
+        }
+    }
+
+    /// Restores the previous configuration of a class, and keeps its version. The call is safe to repeat.
+    ///
+    /// # Errors
+    /// 409 if no previous configuration is stored, and 422 if the active version rejects it. See [`AdminError`].
+    pub async fn restore_extension_config(&self, class: &str) -> Result<Rollback<RolledBack>, AdminError> {
+        self.restore(&["extensions", class], &[("config", "true")], None).await
+    }
+
+    /// Runs one of the rewinds that a [reviewed](super::model::Recovery::reviewed) rollback has returned, and checks that
+    /// no cumulative acknowledgement undoes it.
+    ///
+    /// # Errors
+    /// 412 with what is left to do, if the subscription has moved but the check has failed. Otherwise as
+    /// [`rewind_subscription`](Self::rewind_subscription).
+    pub async fn rewind_and_verify(
+        &self,
+        topic: &str,
+        subscription: &str,
+        to: &str,
+    ) -> Result<(), AdminError> {
+        let query = [("topic", topic), ("subscription", subscription), ("position", to), ("verify", "true")];
+        self.execute(self.call(Method::POST, &["weir", "v1", "subscriptions", "rewind"], &query)).await
     }
 
     /// Restores the retained version `to` of a class, or else the previous one. With `to`, the call is safe to repeat.
@@ -66,5 +106,12 @@ impl Admin {
         let mut call = self.call(Method::POST, &[&["weir", "v1"], subject, &["rollback"]].concat(), &query);
         call.timeout = REGISTER_TIMEOUT;
         self.fetch_json(call).await
+    }
+}
+
+fn identify(binding: &BindingDetails) -> Vec<(&str, &str)> {
+    match &binding.required {
+        Some(name) => vec![("required", name.as_str())],
+        None => selector(&binding.binding),
     }
 }

@@ -27,13 +27,14 @@ pub(crate) mod task;
 pub(crate) mod types;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use weir_filter::consumer_filter::ConsumerFilter;
+use weir_filter::observations::Behaviour;
 use weir_filter::retry::{Backoff, FinalFailureRule, RetryPolicy};
 use weir_inspect::{BatchRecord, DecisionLog};
 use weir_pipeline::{EvaluationPurpose, SubscriptionContext};
@@ -80,6 +81,8 @@ pub(crate) struct Subscription {
     chain_cache: Mutex<ChainCache>,
     /// Recent filter decisions. Created at the first evaluation.
     decision_log: OnceLock<Arc<DecisionLog>>,
+    /// Whether an individual and a cumulative acknowledgement have been [observed](Self::observe).
+    observed_acks: [AtomicBool; 2],
     /// Wakes the dispatcher task.
     wake: Arc<Notify>,
     /// Notified when evaluation has advanced or no consumer can accept more.
@@ -139,6 +142,7 @@ impl Subscription {
                 stored_filter.map_or(FilterSource::None, FilterSource::Stored),
             )),
             decision_log: OnceLock::new(),
+            observed_acks: Default::default(),
             wake: Arc::default(),
             progress: Notify::new(),
             dirty: Notify::new(),
@@ -238,6 +242,7 @@ impl Subscription {
         kind: AckKind,
         acks: &[Ack],
     ) -> Result<u64, BrokerError> {
+        self.observe_ack(kind == AckKind::Cumulative);
         let mut state = self.state.lock();
         state.acknowledge(consumer_id, kind, acks).map_err(|ConsumerClosed| {
             BrokerError::Closing(format!("the consumer of subscription {} is closed", self.name))
@@ -248,6 +253,26 @@ impl Subscription {
         self.dirty.notify_one();
         self.wake.notify_one();
         Ok(version)
+    }
+
+    fn observe_ack(&self, is_cumulative: bool) {
+        let has_been_filtered = self.decision_log.get().is_some();
+        if (is_cumulative || has_been_filtered)
+            && !self.observed_acks[usize::from(is_cumulative)].swap(true, Ordering::Relaxed)
+        {
+            self.observe(if is_cumulative {
+                Behaviour::AckedCumulatively
+            } else {
+                Behaviour::AckedIndividually
+            });
+        }
+    }
+
+    /// Notes a behaviour that a later rewind must allow for.
+    pub(crate) fn observe(&self, behaviour: Behaviour) {
+        if self.durable {
+            self.topic.context.bindings.observations().add(behaviour, &self.topic.name, &self.name);
+        }
     }
 
     /// Warns once for each consumer that its client has dropped a late message.
@@ -369,6 +394,7 @@ impl Subscription {
             records.delete_cursor(self.topic.id, &self.name)?;
             write_properties(records, self.topic.id, &self.name, &Properties::default())?;
             delete_role(records, &self.topic.name, &self.name)?;
+            self.topic.context.bindings.observations().forget(&self.topic.name, &self.name);
         }
         *deleted = true;
         Ok(())

@@ -23,6 +23,7 @@ use crate::binding::{
 };
 use crate::chain::{Chain, LinkedBinding, LiveChains, PauseReason};
 use crate::consumer_filter::ConsumerFilter;
+use crate::observations::Observations;
 use crate::pattern::TopicPattern;
 use crate::payload_rules::PayloadRules;
 use crate::refusals::Refusals;
@@ -54,6 +55,7 @@ pub struct Bindings {
     payload_rules: Arc<PayloadRules>,
     required_changes: watch::Sender<()>,
     refusals: Refusals,
+    observations: Observations,
 }
 
 #[derive(Clone, Default)]
@@ -90,7 +92,13 @@ impl Bindings {
             live: Arc::default(),
             required_changes: watch::Sender::default(),
             refusals: Refusals::default(),
+            observations: Observations::default(),
         }
+    }
+
+    /// Returns where the protocols note what a rewind must allow for.
+    pub fn observations(&self) -> &Observations {
+        &self.observations
     }
 
     /// Returns the registry in which chains resolve their filters.

@@ -71,7 +71,7 @@ impl ConsumerFilter {
         self.parsed.as_ref().ok().map(|filter| &filter.class)
     }
 
-    fn is_expression(&self) -> bool {
+    pub(crate) fn is_expression(&self) -> bool {
         self.parsed.as_ref().is_ok_and(is_expression)
     }
 }

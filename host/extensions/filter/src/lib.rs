@@ -42,6 +42,7 @@ pub mod shadow;
 
 pub mod chain;
 pub mod consumer_filter;
+pub mod observations;
 
 // The binding table, and the evaluation of a chain on one thread.
 mod bindings;

@@ -13,12 +13,14 @@
 //! | `months` | Audit records in `audit-YYYY-MM/` |
 //! | `history` | Numbered changes in `binding-history/` |
 //! | `checkpoints` | Where subscriptions stood before recent changes, in `checkpoints/` |
+//! | `notes` | What else a rollback needs, in `rollback-notes/` |
 
 pub(crate) mod announcer;
 mod checkpoints;
 mod filing;
 pub(crate) mod history;
 mod months;
+mod notes;
 pub(crate) mod pending;
 pub(crate) mod spool;
 #[cfg(test)]

@@ -36,6 +36,9 @@ pub struct BindingRevision {
     pub before: Option<BindingDetails>,
     /// The binding after the change, unless it was removed.
     pub after: Option<BindingDetails>,
+    /// For a rollback, the number of the change whose result it has restored, or 0 for the state before the first.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restores: Option<u64>,
 }
 
 /// The result of rolling a binding back.

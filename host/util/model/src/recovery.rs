@@ -29,6 +29,8 @@ pub struct RestoredBinding {
     pub binding: Option<BindingDetails>,
     /// The time of the first change that was undone, in milliseconds since the Unix epoch.
     pub since: u64,
+    /// If the change that it has undone was itself a rollback, the number of that change.
+    pub undone_rollback: Option<u64>,
 }
 
 /// A lookup table after its rollback.
@@ -53,8 +55,12 @@ pub struct Recovery {
     pub rewinds: Vec<Rewind>,
     /// The RocketMQ groups that may have lost messages.
     pub resets: Vec<OffsetReset>,
-    /// Why those lists may be incomplete.
+    /// What else is left to do, or why those lists may be incomplete.
     pub warnings: Vec<String>,
+    /// The commands that the warnings may call for, quoted for a shell.
+    pub commands: Vec<String>,
+    /// Whether the server has listed all that it could not establish. An older one lists only some problems.
+    pub reviewed: bool,
     /// Whether the requested version was active already.
     pub unchanged: bool,
     /// Which instances may still have the undone state. They would reject the messages again.
@@ -86,6 +92,9 @@ pub struct Rewind {
     /// Whether connected consumers may still hold messages from before the rollback. Their acknowledgements can undo
     /// the rewind, so stop them first.
     pub busy: bool,
+    /// Whether its consumers have acknowledged cumulatively. One that keeps running drops the messages as duplicates.
+    /// This implies `busy`.
+    pub cumulative: bool,
 }
 
 impl Rewind {

@@ -43,7 +43,7 @@ fn a_replaced_schema_and_a_cleared_backlog_are_followed() {
 /// The guide's test has the other routes.
 #[test]
 fn printed_commands_recover_from_wrong_changes() {
-    run("gateway_recovery.py", &["--routes", "override", "apply-without-redaction"]);
+    run("gateway_recovery.py", &["--routes", "override", "register-configured", "apply-without-redaction"]);
 }
 
 #[test]

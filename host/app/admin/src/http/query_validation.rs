@@ -31,6 +31,7 @@ pub(crate) const KNOWN_PARAMS: &[&str] = &[
     "class",
     "client-version",
     "columns",
+    "config",
     "count",
     "encoding",
     "excludeConsumers",
@@ -38,6 +39,7 @@ pub(crate) const KNOWN_PARAMS: &[&str] = &[
     "expect",
     "expect-rows",
     "follow",
+    "for-rewind",
     "force",
     "format",
     "from",
@@ -79,6 +81,7 @@ pub(crate) const KNOWN_PARAMS: &[&str] = &[
     "timeout",
     "to",
     "topic",
+    "verify",
 ];
 
 /// Pulsar's flags that weir cannot honour, with the reason. Only `false` is accepted.

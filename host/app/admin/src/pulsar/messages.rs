@@ -11,6 +11,7 @@ use axum::response::Response;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use weir_broker::{BrokerError, PositionedEntry};
+use weir_filter::observations::Behaviour;
 use weir_types::{MessagePosition, Position, SeekTo, TopicName};
 
 use super::embedded::Embedded;
@@ -259,6 +260,7 @@ async fn reset(
 ) -> ApiResult<StatusCode> {
     let to = MessageIdRequest::read(&body)?.seek_target();
     admin.broker.topic(&name, false).await?.seek(&path.subscription, to).await?;
+    admin.bindings.observations().add(Behaviour::Sought, &name, &path.subscription);
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -316,7 +318,11 @@ async fn seek_all(
 ) -> ApiResult<StatusCode> {
     let mut results = Vec::new();
     for topic in topics(&admin.broker, name, false).await? {
-        results.push(topic.seek(subscription, to).await);
+        let result = topic.seek(subscription, to).await;
+        if result.is_ok() && to != SeekTo::Latest {
+            admin.bindings.observations().add(Behaviour::Sought, topic.name(), subscription);
+        }
+        results.push(result);
     }
     combine_results(results, |error| matches!(error, BrokerError::SubscriptionNotFound(_)))
 }

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use weir_auth::Announcer;
+use weir_commit::Proposal;
 use weir_model::AuditRecord;
 use weir_plan::audit::of_class;
 use weir_plan::{Instance, recovery};
@@ -23,6 +24,9 @@ use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult, check_limit};
 use crate::http::extractors::QueryParams;
 use crate::http::route_builder::{Api, get};
+
+/// The action of a rollback of a class or of its configuration.
+pub(crate) const ROLLBACK: &str = "extension.rollback";
 
 const DEFAULT_AGE: Duration = Duration::from_secs(30 * 24 * 3600);
 
@@ -86,6 +90,7 @@ async fn list(
 pub(crate) struct Requests<'a> {
     instance: Instance,
     recorder: &'a dyn Fn(&ClassChange) -> Announcer,
+    is_rollback: bool,
 }
 
 impl ClassRequests for Requests<'_> {
@@ -97,10 +102,15 @@ impl ClassRequests for Requests<'_> {
         &self,
         mut edit: impl FnMut(&mut Draft) -> Result<T, E>,
     ) -> io::Result<Result<T, E>> {
-        recovery::commit(&self.instance, |proposal| {
+        let plan = |proposal: &mut Proposal| {
             let value = edit(&mut proposal.classes)?;
             Ok((value, proposal.classes.class_change().as_ref().map(self.recorder)))
-        })
+        };
+        if self.is_rollback {
+            recovery::commit_rollback(&self.instance, plan)
+        } else {
+            recovery::commit(&self.instance, plan)
+        }
     }
 }
 
@@ -117,7 +127,12 @@ pub(crate) async fn change_class<T: Send + 'static, E: Into<ApiError>>(
             let (sha256, detail) = describe(change);
             caller.announcer(action, AuditRecord { sha256, detail, ..of_class(&change.key.class) })
         };
-        operation(&Requests { instance: caller.admin.instance(), recorder: &recorder }).map_err(Into::into)
+        operation(&Requests {
+            instance: caller.admin.instance(),
+            recorder: &recorder,
+            is_rollback: action == ROLLBACK,
+        })
+        .map_err(Into::into)
     });
     committed.await?
 }

@@ -27,7 +27,7 @@ pub(crate) fn routes() -> Api {
         .post(post, "Create or replace a binding, and report what has changed")
         .body::<BindingRequest>(BODY)
         .delete(remove, "Delete a binding")
-        .without(&["to"]);
+        .without(&["for-rewind", "to"]);
     Api::new().route("/bindings", methods)
 }
 
@@ -46,6 +46,9 @@ pub(crate) struct BindingSelector {
     expect: Option<String>,
     /// The number of the last change to keep.
     pub(crate) to: Option<u64>,
+    /// Returns the rewinds even if the binding is in the state `to`. Without `to`, refuses to undo a rollback.
+    #[serde(default)]
+    pub(crate) for_rewind: bool,
 }
 
 impl BindingSelector {

@@ -1,25 +1,22 @@
 //! Admin routes to list, register, remove and configure extensions.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use axum::Json;
 use axum::body::Body;
 use axum::http::{HeaderMap, StatusCode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 use tracing::warn;
-use weir_model::{
-    AuditRecord, Extension, ExtensionStatus, MissingClass, Recovery, Registered, Rollback, RolledBack,
-    timestamp,
-};
-use weir_plan::audit::{ACCEPTANCE, digest, of_class};
-use weir_plan::recovery::{Subject, Undone};
+use weir_model::{AuditRecord, Extension, ExtensionStatus, MissingClass, Registered};
+use weir_plan::audit::{digest, of_class};
+use weir_plan::recovery::PreviousConfig;
 use weir_registry::{ClassChange, ClassRequests as _, ExtensionInfo, Registry, RejectedFile, Upload};
 use weir_types::{ClassName, Scope};
 
-use super::gateway::{CONFIRM_TIMEOUT, confirm};
-use super::recovery::{RollbackResponse, Stored};
+use super::class_rollback::rollback;
 use super::upload::read_upload;
 use super::{audit, bindings};
 use crate::Shared;
@@ -28,7 +25,6 @@ use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::{NoBody, QueryParams, RequestBody, from_json};
 use crate::http::route_builder::{Api, get, post};
-use crate::http::warned::Warned;
 
 pub(crate) fn routes() -> Api {
     let extension = get(show, "Get an extension")
@@ -55,7 +51,10 @@ pub(crate) fn routes() -> Api {
         .route("/extensions", extensions)
         .route("/extensions/{class}", extension)
         .route("/extensions/{class}/config", config)
-        .route("/extensions/{class}/rollback", post(rollback, "Roll back to the previous version"))
+        .route(
+            "/extensions/{class}/rollback",
+            post(rollback, "Roll back to the previous version or configuration"),
+        )
         .route(
             "/extensions/{class}/activate",
             post(clear_crash, "Call a native library again that has crashed the server"),
@@ -80,7 +79,13 @@ pub(crate) fn is_for_everyone(info: &ExtensionInfo) -> bool {
 #[derive(Serialize, JsonSchema)]
 #[serde(untagged)]
 enum ExtensionView {
-    Full(Box<ExtensionInfo>),
+    Full {
+        #[serde(flatten)]
+        info: Box<ExtensionInfo>,
+        /// The class configuration that a rollback would restore. Lists leave it out.
+        #[serde(rename = "previous-config", skip_serializing_if = "Option::is_none")]
+        previous_config: Option<Value>,
+    },
     Summary {
         #[serde(flatten)]
         summary: Box<Extension>,
@@ -103,7 +108,7 @@ fn view(access: &Access, mut info: ExtensionInfo) -> ExtensionView {
         info.config = None;
         info.candidate.iter_mut().for_each(|candidate| candidate.config = None);
     }
-    ExtensionView::Full(Box::new(info))
+    ExtensionView::Full { info: Box::new(info), previous_config: None }
 }
 
 /// The plugin directory belongs to no tenant.
@@ -181,7 +186,26 @@ async fn show(
         };
         return Err(ApiError::not_found(format!("{class} is not registered{detail}")));
     };
-    Ok(Json(view(&access, info)))
+    let mut view = view(&access, info);
+    if let ExtensionView::Full { info, previous_config } = &mut view
+        && access.sees_configs
+        && scope.is_none()
+    {
+        *previous_config = read_previous_config(&admin, class)
+            .await
+            .filter(|previous| info.config.as_ref().unwrap_or(&json!({})) != previous);
+    }
+    Ok(Json(view))
+}
+
+/// Returns `None` also if the store does not answer, because the status of a class must not depend on it.
+async fn read_previous_config(admin: &Shared, class: ClassName) -> Option<Value> {
+    const TIMEOUT: Duration = Duration::from_secs(2);
+    let instance = admin.instance();
+    let read =
+        tokio::time::timeout(TIMEOUT, blocking(admin, move |_| PreviousConfig::of(&instance, &class))).await;
+    let Ok(Ok(Ok(Some(previous)))) = read else { return None };
+    Some(previous.config.unwrap_or_else(|| json!({})))
 }
 
 /// Registers the component in the request body. Returns 201 for a new class, and 200 if a version was
@@ -269,56 +293,6 @@ pub(crate) async fn activate(
         true => extensions.put_candidate(upload.into_source(class)),
     };
     audit::change_class(access, action, describe, register).await
-}
-
-#[derive(Default, Deserialize, JsonSchema)]
-#[serde(default)]
-struct RollbackParams {
-    /// Rolls back even if the previous version rejects a binding's configuration.
-    force: bool,
-    /// Accepts an automatic rollback instead, and goes no further back.
-    accept: bool,
-    /// The retained version to restore: its label, declared version or SHA-256. If it is active, nothing changes.
-    to: Option<String>,
-}
-
-/// Rolls back to the previous version. Returns 409 if none is retained, or if there is nothing to accept.
-async fn rollback(
-    class: ClassName,
-    QueryParams(RollbackParams { force, accept, to }): QueryParams<RollbackParams>,
-    access: Access,
-    _: NoBody,
-) -> RollbackResponse<RolledBack> {
-    if accept && to.is_some() {
-        return Err(ApiError::bad_request("accept and to are mutually exclusive"));
-    }
-    let subject = Subject::Class(class.clone());
-    let previous = access.admin.extensions.info(&class).map(|info| info.previous).unwrap_or_default();
-    let requester = format!("a request from {}", access.peer);
-    let describe = move |it: &ClassChange| {
-        let from = it.before.as_ref().map(|sha256| format!("from {sha256}"));
-        (it.after.clone(), if accept { Some(ACCEPTANCE.to_owned()) } else { from })
-    };
-    let roll_back = move |extensions: &audit::Requests<'_>| match accept {
-        true => extensions.accept_rollback(&class),
-        false => extensions.rollback_to(&class, to.as_deref(), &requester, force),
-    };
-    let restored = audit::change_class(&access, "extension.rollback", describe, roll_back).await?;
-    let replaced_at =
-        previous.iter().find(|version| version.sha256 == restored.sha256).and_then(|version| version.until);
-    let undone = Undone {
-        subject,
-        restored: restored.sha256.clone(),
-        since: replaced_at.map_or(0, timestamp),
-        state: access.admin.bindings.draft(None),
-        is_removal: false,
-    };
-    let unconfirmed = confirm(&access, CONFIRM_TIMEOUT).await;
-    if accept {
-        return Ok(Warned(Json(Rollback { restored, recovery: Recovery::default() }), unconfirmed));
-    }
-    let is_unchanged = restored.sha256 == restored.from_sha256;
-    Stored { restored, undone, is_unchanged, unconfirmed }.respond(&access).await
 }
 
 /// Removes the mark of a crash on this instance. Returns 409 if the active version has none.

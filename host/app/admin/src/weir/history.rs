@@ -3,10 +3,12 @@
 use axum::Json;
 use axum::http::StatusCode;
 use weir_auth::Revisions;
-use weir_filter::{Binding, Change, revision};
-use weir_model::{BindingRevision, RestoredBinding};
+use weir_filter::{Binding, BindingId, Bindings, Change, FilterRef, Target, revision};
+use weir_model::{BindingDetails, BindingRevision, RestoredBinding};
 use weir_plan::bindings::{BindingRequest, details};
 use weir_plan::recovery::{Subject, Undone};
+use weir_text::ShellCommand;
+use weir_types::ClassName;
 
 use super::bindings::{self, BindingSelector};
 use super::gateway::{CONFIRM_TIMEOUT, confirm};
@@ -22,7 +24,11 @@ use crate::http::route_builder::{Api, get, post};
 const MAX_LISTED_CHANGES: usize = 100;
 
 pub(crate) fn routes() -> Api {
-    let history = get(list, "List the last changes of a binding, oldest first").without(&["expect", "to"]);
+    let history = get(list, "List the last changes of a binding, oldest first").without(&[
+        "expect",
+        "for-rewind",
+        "to",
+    ]);
     let rollback = post(roll_back, "Restore an earlier state of a binding");
     Api::new().route("/bindings/history", history).route("/bindings/rollback", rollback)
 }
@@ -48,33 +54,33 @@ async fn roll_back(
     QueryParams(selector): QueryParams<BindingSelector>,
     _: NoBody,
 ) -> RollbackResponse<RestoredBinding> {
-    let (admin, to) = (&access.admin, selector.to);
+    let (admin, to, for_rewind) = (&access.admin, selector.to, selector.for_rewind);
     let mut change = selector.removal(&access).await?;
     admin.refresh().await?;
     let current = admin.bindings.find(&change.id);
     let undone = first_to_undo(admin, &change, to, current.as_ref()).await?;
-    let restored =
-        undone.before.map(|before| serde_json::from_value::<BindingRequest>(serde_json::json!(before)));
-    change.binding =
-        restored.transpose().map_err(ApiError::internal)?.map(BindingRequest::into_binding).transpose()?;
-    if change.binding == current {
-        return Err(ApiError::conflict("the binding is already in that state"));
+    let undoes_rollback = undone.restores.filter(|_| to.is_none());
+    if for_rewind && let Some(restored) = undoes_rollback {
+        return Err(repeated_rollback(&change.id, undone.number, restored));
     }
-    if let Some(binding) = &change.binding {
-        bindings::check(&access, binding).await?;
-        if let Some(class) = admin.bindings.missing_class(binding) {
-            return Err(ApiError::conflict(format!(
-                "that state needs {class}, which is no longer registered; register it first"
-            )));
+    change.binding = stored_binding(undone.before)?;
+    let is_unchanged = change.binding == current;
+    let state = match is_unchanged {
+        true if !for_rewind => return Err(ApiError::conflict("the binding is already in that state")),
+        true => state_with(admin, stored_binding(undone.after)?).await?,
+        false => {
+            let state = admin.bindings.draft(None);
+            change.expected.get_or_insert_with(|| revision(current.as_ref()));
+            change.restores = Some(undone.number.saturating_sub(1));
+            restore(&access, change.clone()).await?;
+            state
         }
-    }
-    change.expected.get_or_insert_with(|| revision(current.as_ref()));
-    let state = admin.bindings.draft(None);
-    bindings::commit(&access, vec![change.clone()], None).await?;
+    };
 
     let mut restored = RestoredBinding::default();
     restored.binding = change.binding.as_ref().map(details);
     restored.since = undone.time;
+    restored.undone_rollback = undoes_rollback.map(|_| undone.number);
     let undone = Undone {
         subject: Subject::Binding(change.id),
         restored: revision(change.binding.as_ref()),
@@ -83,7 +89,60 @@ async fn roll_back(
         is_removal: to.is_none() && current.is_none(),
     };
     let unconfirmed = confirm(&access, CONFIRM_TIMEOUT).await;
-    Stored { restored, undone, is_unchanged: false, unconfirmed }.respond(&access).await
+    Stored { restored, undone, is_unchanged, unconfirmed }.respond(&access).await
+}
+
+fn stored_binding(details: Option<BindingDetails>) -> ApiResult<Option<Binding>> {
+    let Some(details) = details else { return Ok(None) };
+    let request: BindingRequest =
+        serde_json::from_value(serde_json::json!(details)).map_err(ApiError::internal)?;
+    Ok(Some(request.into_binding()?))
+}
+
+async fn restore(access: &Access, change: Change) -> ApiResult<()> {
+    if let Some(binding) = &change.binding {
+        bindings::check(access, binding).await?;
+        if let Some(class) = access.admin.bindings.missing_class(binding) {
+            return Err(ApiError::conflict(format!(
+                "that state needs {class}, which is no longer registered; register it first"
+            )));
+        }
+    }
+    bindings::commit(access, vec![change], None).await.map(drop)
+}
+
+/// Returns the bindings with one that has been corrected since, so that the subscriptions it covered are found.
+async fn state_with(admin: &Shared, wrong: Option<Binding>) -> ApiResult<Bindings> {
+    let state = admin.bindings.draft(None);
+    let Some(mut wrong) = wrong else { return Ok(state) };
+    // Only its scope matters, and its own filters may no longer be valid.
+    wrong.filters = vec![FilterRef {
+        class: ClassName::new("weir.Cel").map_err(ApiError::internal)?,
+        config: Some(serde_json::json!({ "expression": "false" })),
+    }];
+    Ok(blocking(admin, move |_| state.put(wrong, []).map(|()| state)).await??)
+}
+
+/// Refuses to undo the rollback with the number `last`, which has restored the result of change `restored`.
+fn repeated_rollback(id: &BindingId, last: u64, restored: u64) -> ApiError {
+    let command = ShellCommand::new("weir filter rollback");
+    let command = match id {
+        BindingId::Required(name) => command.option("--required", name),
+        BindingId::Ordinary(target, subscription) => {
+            let command = match target {
+                Target::Topic(topic) => command.option("--topic", topic),
+                Target::Pattern(pattern) => command.option("--pattern", pattern),
+                Target::Group(group) => command.option("--group", group),
+            };
+            subscription.iter().fold(command, |command, name| command.option("--subscription", name))
+        }
+    };
+    let [keep, undo] =
+        [restored, last.saturating_sub(1)].map(|to| command.clone().option("--to", to).flags("--rewind"));
+    ApiError::conflict(format!(
+        "the last change of the binding was a rollback, and repeating it would restore what it has undone; nothing has \
+         changed. To keep that rollback and rewind, run `{keep}`. To undo it, run `{undo}`"
+    ))
 }
 
 /// Returns the change after the one with the number `to`, or else the last.

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use weir_inspect::ToolError;
 use weir_model::timestamp;
 use weir_plan::Instance;
-use weir_plan::recovery::{describe_missing, publish_time, record_rewind};
+use weir_plan::recovery::{RewindCheck, describe_missing, publish_time, record_rewind};
 use weir_types::{MessagePosition, Position, SeekTo, TopicName};
 
 use super::quarantine::MessageId;
@@ -38,6 +38,9 @@ struct RewindParams {
     position: String,
     #[serde(default)]
     force: bool,
+    /// Answers 412 after the move if a cumulative acknowledgement may undo it.
+    #[serde(default)]
+    verify: bool,
 }
 
 async fn rewind(
@@ -48,15 +51,28 @@ async fn rewind(
     let RewindParams { topic, subscription, position, .. } = &params;
     let (admin, instance) = (&access.admin, access.admin.instance());
     let moves = parse(topic, admin.backend().partitions(topic).await?, position)?;
-    find(admin, &Vec::from_iter(moves.keys().cloned()), subscription).await?;
+    let partitions = Vec::from_iter(moves.keys().cloned());
+    find(admin, &partitions, subscription).await?;
     let checks =
         Vec::from_iter(moves.iter().map(|(partition, to)| check(&instance, &params, partition, *to).boxed()));
     let missing: Vec<_> = stream::iter(checks).buffered(CONCURRENT_PARTITIONS).try_collect().await?;
     record_rewind(&instance, subscription, &moves).await?;
+    let verification = match params.verify {
+        true => Some(RewindCheck::begin(&instance, &partitions, subscription).await?),
+        false => None,
+    };
     let changes =
         moves.iter().map(|(partition, to)| admin.backend().seek(partition, subscription, *to)).collect();
     let detail = format!("subscription {subscription:?}, to {position}");
     let status = apply(&access, "subscription.rewind", topic, detail, changes).await?;
+    if let Some(verification) = verification
+        && let Some(left) = verification.finish(&instance).await?
+    {
+        return Err(ApiError::new(
+            StatusCode::PRECONDITION_FAILED,
+            format!("the subscription was moved, but {left}"),
+        ));
+    }
 
     let mut missing = Vec::from_iter(missing.into_iter().flatten());
     if missing.len() > MAX_DESCRIBED {

@@ -77,6 +77,7 @@ fn settings(details: &Value) -> Vec<Row> {
     ]);
     vec![
         ("configuration", config),
+        ("previous configuration", details.get("previous-config").map(shown).unwrap_or_default()),
         ("reads", names("reads")),
         ("limits", limits),
         ("grants", names("grants")),

@@ -26,8 +26,10 @@ pub(super) async fn list(global: &GlobalOptions, binding: &BindingDetails) -> an
                 describe_filters(before),
             ]);
         }
-        for BindingRevision { number, time, role, source, after, .. } in changes {
+        for BindingRevision { number, time, role, source, after, restores, .. } in changes {
             let filters = after.as_ref().map_or("(removed)".to_owned(), describe_filters);
+            let filters =
+                restores.map_or(filters.clone(), |restored| format!("{filters} (rollback to {restored})"));
             table.row([
                 number.to_string(),
                 format_time(*time),
@@ -46,14 +48,23 @@ pub(super) async fn roll_back(
     to: Option<u64>,
     recover: Recover,
 ) -> anyhow::Result<()> {
-    let rollback = global.admin()?.restore_binding(binding, to).await?;
+    let rollback = match recover.rewind {
+        true => global.admin()?.restore_binding_for_rewind(binding, to).await?,
+        false => global.admin()?.restore_binding(binding, to).await?,
+    };
     let state = rollback.restored.binding.as_ref().map_or("binding removed".to_owned(), |restored| {
         format!("filtered by {}", describe_filters(restored))
     });
     let since = format_time(rollback.restored.since);
+    let outcome = if rollback.recovery.unchanged { "it already had" } else { "restored" };
     output::confirm(
         global.output,
-        &format!("{}: {state}; restored the state from before {since}", describe_id(binding)),
+        &format!("{}: {state}; {outcome} the state from before {since}", describe_id(binding)),
     )?;
+    if let Some(number) = rollback.restored.undone_rollback {
+        output::note(&format!(
+            "warning: this undoes the rollback that was change {number}, so the binding that it had replaced applies again"
+        ));
+    }
     recover.run(global, &rollback).await
 }

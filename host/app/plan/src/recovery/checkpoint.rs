@@ -18,6 +18,7 @@ use weir_model::recording::Recorder;
 use weir_model::timestamp;
 use weir_types::{MessagePosition, SeekTo, TopicName};
 
+use super::previous_config;
 use super::subject::{Dependents, Keys, Subject};
 use super::survey::{Backlogs, CONCURRENT_REQUESTS, Surveyor};
 use crate::context::Instance;
@@ -40,13 +41,18 @@ const REWINDS: &str = "rewinds";
 #[serde(default, rename_all = "kebab-case")]
 pub(crate) struct Checkpoint {
     /// When the survey began, in milliseconds since the Unix epoch.
-    time: Option<u64>,
+    pub(super) time: Option<u64>,
     /// The version that the change has replaced, by the key of each subject.
     replaced: BTreeMap<String, String>,
+    /// The earlier versions of the classes, configurations and tables that the change concerns. A class counts with both
+    /// its version and its configuration.
+    pub(super) versions: BTreeMap<String, String>,
     /// See [`Instance::own_broker`].
     own_broker: Option<String>,
     #[serde(skip)]
     changes_bindings: bool,
+    #[serde(skip)]
+    configs: previous_config::Updates,
     pub(super) partitions: BTreeMap<TopicName, Backlogs>,
     /// By `topic@group`.
     pub(super) groups: BTreeMap<String, GroupBacklog>,
@@ -62,6 +68,23 @@ pub(super) struct GroupBacklog {
 /// Like [`Committer::commit`](weir_commit::Committer::commit), and stores a checkpoint. Needs a thread of the runtime.
 pub fn commit<T, R: Recorder, E>(
     instance: &Instance,
+    plan: impl FnMut(&mut Proposal) -> Result<(T, R), E>,
+) -> io::Result<Result<T, E>> {
+    commit_as(instance, false, plan)
+}
+
+/// Like [`commit`], for a rollback. A configuration that it undoes does not become the previous one, so that repeating
+/// the rollback cannot restore the mistake.
+pub fn commit_rollback<T, R: Recorder, E>(
+    instance: &Instance,
+    plan: impl FnMut(&mut Proposal) -> Result<(T, R), E>,
+) -> io::Result<Result<T, E>> {
+    commit_as(instance, true, plan)
+}
+
+fn commit_as<T, R: Recorder, E>(
+    instance: &Instance,
+    is_rollback: bool,
     mut plan: impl FnMut(&mut Proposal) -> Result<(T, R), E>,
 ) -> io::Result<Result<T, E>> {
     let mut checkpoint = Checkpoint::default();
@@ -70,6 +93,9 @@ pub fn commit<T, R: Recorder, E>(
         checkpoint.prepare(instance, proposal);
         Ok(planned)
     })?;
+    if is_rollback {
+        checkpoint.configs.clear();
+    }
     if result.is_ok() {
         checkpoint.store(instance);
     }
@@ -106,6 +132,10 @@ impl Checkpoint {
         let replaced = Subject::replaced_by(instance, proposal);
         self.replaced = replaced.iter().map(|(subject, version)| (subject.key(), version.clone())).collect();
         self.changes_bindings = replaced.keys().any(|subject| matches!(subject, Subject::Binding(_)));
+        let classes = replaced.keys().filter_map(Subject::class).flat_map(Subject::of_class);
+        let version = |subject: Subject| Some((subject.key(), subject.version_in(&instance.extensions)?));
+        self.versions = replaced.keys().cloned().chain(classes).filter_map(version).collect();
+        self.configs = previous_config::updates(instance, proposal, timestamp(SystemTime::now()));
         if self.time.is_some() || replaced.is_empty() {
             return;
         }
@@ -130,6 +160,7 @@ impl Checkpoint {
 
     /// Stores it after the commit.
     pub(crate) fn store(&self, instance: &Instance) {
+        previous_config::store(instance, &self.configs);
         let (Some(time), Some(first)) = (self.time, self.replaced.keys().next()) else { return };
         if self.partitions.is_empty() && self.groups.is_empty() {
             return;

@@ -14,6 +14,7 @@ use weir_text::ShellCommand;
 use weir_types::{Position, TopicName};
 
 use super::checkpoint::Checkpoint;
+use super::doubts::Review;
 use super::stored::{describe_missing, publish_time};
 use super::subject::{Dependents, Subject};
 use super::survey::{Backlogs, CONCURRENT_REQUESTS, Survey, Surveyor};
@@ -100,35 +101,31 @@ pub fn plan(instance: &Instance, undone: &Undone) -> Recovery {
     let runtime = Handle::current();
     let survey = runtime.block_on(Surveyor { instance, dependents: &dependents }.run(former, SEARCH_TIMEOUT));
     recovery.warnings.extend_from_slice(&survey.gaps);
-    let mut legs = find_legs(&key, &checkpoint, &survey, &mut recovery);
-    if undone.is_removal {
-        legs.retain(|(topic, name), _| dependents.wrong.chain(topic, name).is_some());
-    } else {
+    let review = Review::new(instance, undone, &checkpoint, &survey, &dependents);
+    let mut legs = find_legs(&review, &checkpoint, &survey, &mut recovery);
+    if !undone.is_removal {
         recovery.resets = resets(&key, &checkpoint, &dependents);
     }
     runtime.block_on(wait_for_consumers(instance, &mut legs));
     let times = runtime.block_on(read_times(instance, &legs));
     recovery.rewinds = legs.iter().map(|((topic, name), legs)| rewind(topic, name, legs, &times)).collect();
+    review.finish(&mut recovery);
     recovery
 }
 
-/// Returns the partitions on which a subscription that depends on `key` has had messages. Also notes what a rewind may reveal.
+/// Returns the partitions on which a subscription that may be affected has had messages. Also notes what a rewind may reveal.
 fn find_legs<'a>(
-    key: &str,
+    review: &Review<'_>,
     checkpoint: &Checkpoint,
     survey: &'a Survey,
     recovery: &mut Recovery,
 ) -> Legs<'a> {
-    let (mut legs, mut with_readers) = (Legs::new(), BTreeSet::new());
+    let mut legs = Legs::new();
     let unknown = Backlogs::default();
     for (partition, (now, positions)) in &survey.partitions {
         let then = checkpoint.partitions.get(partition).unwrap_or(&unknown);
-        if now.uses.keys().any(|name| !now.starts.contains_key(name)) {
-            with_readers.insert(partition.base());
-        }
         for (name, cursor) in &now.starts {
-            let is_affected =
-                now.uses.contains_key(name) || then.uses.get(name).is_some_and(|keys| keys.contains(key));
+            let is_affected = review.is_affected(partition, name);
             let start = then.start_of(name).map(|start| start.min(*cursor));
             let is_busy = now.connected.contains(name) && positions.first_from(*cursor).is_some();
             let leg = Leg { partition, positions, start, is_busy };
@@ -139,11 +136,6 @@ fn find_legs<'a>(
                     || !then.required_steps.is_subset(&now.required_steps);
             }
         }
-    }
-    for topic in with_readers {
-        recovery.warnings.push(format!(
-            "{topic} has readers, which have no stored cursor; their applications must seek back"
-        ));
     }
     legs
 }

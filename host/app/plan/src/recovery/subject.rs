@@ -2,11 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde_json::Value;
 use weir_commit::Proposal;
-use weir_filter::{Binding, BindingId, Bindings, Target, revision};
+use weir_filter::observations::{Behaviour, Observation};
+use weir_filter::{Binding, BindingId, Bindings, FilterRef, Target, revision};
+use weir_registry::Registry;
 use weir_table::TableName;
+use weir_text::ShellCommand;
 use weir_types::{ClassName, TopicName};
 
+use super::observed;
+use crate::audit::digest;
 use crate::context::Instance;
 use crate::table_uses::configured;
 
@@ -17,7 +23,9 @@ pub enum Subject {
     Binding(BindingId),
     /// A class, whose versions are the SHA-256 of its artifacts.
     Class(ClassName),
-    /// A lookup table, likewise.
+    /// The configuration of a class, whose versions are its digests.
+    Config(ClassName),
+    /// A lookup table, whose versions are the SHA-256 of its rows.
     Table(TableName),
 }
 
@@ -30,7 +38,53 @@ impl Subject {
         match self {
             Self::Binding(id) => weir_commit::key(id),
             Self::Class(class) => format!("class {class}"),
+            Self::Config(class) => format!("config {class}"),
             Self::Table(table) => format!("table {table}"),
+        }
+    }
+
+    /// Returns the class, configuration or table with this key.
+    pub(super) fn parse(key: &str) -> Option<Self> {
+        match key.split_once(' ')? {
+            ("class", name) => ClassName::new(name).ok().map(Self::Class),
+            ("config", name) => ClassName::new(name).ok().map(Self::Config),
+            ("table", name) => TableName::new(name).ok().map(Self::Table),
+            _ => None,
+        }
+    }
+
+    /// Returns the version that a registry has, if any.
+    pub(super) fn version_in(&self, registry: &Registry) -> Option<String> {
+        match self {
+            Self::Binding(_) => None,
+            Self::Class(class) => Some(registry.info(class)?.summary.sha256),
+            Self::Config(class) => Some(config_version(registry.info(class)?.config.as_ref())),
+            Self::Table(name) => Some(registry.table(name.as_str())?.active.sha256),
+        }
+    }
+
+    /// Returns the command that restores a version of a class, configuration or table, and rewinds.
+    pub(super) fn rollback_command(&self, version: &str) -> Option<ShellCommand> {
+        let command = match self {
+            Self::Binding(_) => return None,
+            Self::Class(class) => {
+                ShellCommand::new("weir extension rollback").arg(class).option("--to", version)
+            }
+            Self::Config(class) => ShellCommand::new("weir extension rollback").arg(class).flags("--config"),
+            Self::Table(name) => ShellCommand::new("weir table rollback").arg(name).option("--to", version),
+        };
+        Some(command.flags("--rewind"))
+    }
+
+    /// Returns the version and the configuration of a class, which decide its verdicts together.
+    pub(super) fn of_class(class: &ClassName) -> [Self; 2] {
+        [Self::Class(class.clone()), Self::Config(class.clone())]
+    }
+
+    pub(super) fn class(&self) -> Option<&ClassName> {
+        match self {
+            Self::Class(class) | Self::Config(class) => Some(class),
+            Self::Binding(_) | Self::Table(_) => None,
         }
     }
 
@@ -44,30 +98,31 @@ impl Subject {
                     [before, &change.binding].map(|binding| Some(revision(binding.as_ref()))),
                 )
             });
-        let classes = proposal.classes.replaced().map(|class| {
-            (
-                Self::Class(class.clone()),
-                registries.map(|registry| Some(registry.info(class)?.summary.sha256)),
-            )
+        let classes = proposal.classes.replaced().flat_map(Self::of_class);
+        let tables = proposal.classes.changed_tables().cloned().map(Self::Table);
+        let others = classes.chain(tables).map(|subject| {
+            let versions = registries.map(|registry| subject.version_in(registry));
+            (subject, versions)
         });
-        let tables = proposal.classes.changed_tables().map(|name| {
-            (
-                Self::Table(name.clone()),
-                registries.map(|registry| Some(registry.table(name.as_str())?.active.sha256)),
-            )
-        });
-        let changed = bindings
-            .chain(classes)
-            .chain(tables)
-            .filter(|(_, [before, after])| after.is_some() && before != after);
+        let changed =
+            bindings.chain(others).filter(|(_, [before, after])| after.is_some() && before != after);
         changed.filter_map(|(subject, [before, _])| Some((subject, before?))).collect()
     }
 }
 
-/// Returns a binding, its classes, and optionally their tables, for which it may block.
+/// Returns the version of a class configuration. A class without one gets `{}`.
+pub(super) fn config_version(config: Option<&Value>) -> String {
+    let mut config = config.cloned().unwrap_or_else(|| serde_json::json!({}));
+    config.sort_all_objects();
+    digest(Some(&config), None).unwrap_or_default()
+}
+
+/// Returns a binding, its classes with the class configurations that it uses, and optionally their tables, for which it may block.
 fn subjects_of(state: &Bindings, binding: &Binding, with_tables: bool) -> Vec<Subject> {
     let mut used = vec![Subject::Binding(binding.id())];
     used.extend(binding.filters.iter().map(|filter| Subject::Class(filter.class.clone())));
+    let unconfigured = binding.filters.iter().filter(|filter| filter.config.is_none());
+    used.extend(unconfigured.map(|filter| Subject::Config(filter.class.clone())));
     if with_tables {
         for filter in configured(state.extensions(), binding).flatten() {
             used.extend(filter.tables().keys().cloned().map(Subject::Table));
@@ -87,6 +142,10 @@ pub(super) struct Dependents {
     pub(super) targets: BTreeSet<Target>,
     /// RocketMQ groups, as `topic@group`.
     pub(super) groups: BTreeMap<String, Keys>,
+    /// The base topics on which a consumer's own filter has ever named one of the classes.
+    pub(super) consumer_topics: BTreeSet<TopicName>,
+    /// Why that may be incomplete.
+    pub(super) gaps: Vec<String>,
 }
 
 impl Dependents {
@@ -103,6 +162,8 @@ impl Dependents {
             bindings: BTreeMap::new(),
             targets: BTreeSet::new(),
             groups: BTreeMap::new(),
+            consumer_topics: BTreeSet::new(),
+            gaps: Vec::new(),
         };
         for state in [right, wrong] {
             let has_tables = found.subjects.iter().any(|subject| matches!(subject, Subject::Table(_)));
@@ -117,6 +178,7 @@ impl Dependents {
         }
         if found.classes().next().is_some() {
             found.add_groups_that_name_classes(instance);
+            found.add_consumers_that_name_classes(instance);
         }
         found
     }
@@ -144,27 +206,70 @@ impl Dependents {
             Some((name, class))
         });
         for (group, class) in references.chain(named) {
-            if let Some(key) = self.key_of(&class) {
-                self.groups.entry(group).or_default().insert(key);
+            self.add_group(group, &class);
+        }
+    }
+
+    fn add_group(&mut self, group: String, class: &ClassName) {
+        let keys = self.keys_of(class);
+        if !keys.is_empty() {
+            self.groups.entry(group).or_default().extend(keys);
+        }
+    }
+
+    /// Consumers can name a class on any topic and any instance. Asking the cluster about all topics would make it load them.
+    fn add_consumers_that_name_classes(&mut self, instance: &Instance) {
+        for class in BTreeSet::from_iter(self.classes().cloned()) {
+            let found =
+                observed::since(instance, &Behaviour::NamedClass(class.clone()), 0).unwrap_or_else(|error| {
+                    self.gaps.push(format!(
+                        "cannot read which consumers name {class} in their own filters: {error}"
+                    ));
+                    Vec::new()
+                });
+            for Observation { topic, subscription, .. } in found {
+                match subscription {
+                    Some(_) => self.consumer_topics.extend(TopicName::new(&topic)),
+                    None => self.add_group(topic, &class),
+                }
             }
         }
     }
 
-    pub(super) fn classes(&self) -> impl Iterator<Item = &ClassName> {
-        self.subjects
-            .iter()
-            .filter_map(|subject| if let Subject::Class(class) = subject { Some(class) } else { None })
+    fn classes(&self) -> impl Iterator<Item = &ClassName> {
+        self.subjects.iter().filter_map(Subject::class)
     }
 
-    /// Returns the key of a class, if it is one of the subjects.
-    pub(super) fn key_of(&self, class: &ClassName) -> Option<String> {
-        self.subjects.get(&Subject::Class(class.clone())).map(Subject::key)
+    /// Returns the keys of a class and of its configuration, if either is one of the subjects.
+    pub(super) fn keys_of(&self, class: &ClassName) -> Keys {
+        let is_subject = self.classes().any(|subject| subject == class);
+        Subject::of_class(class).iter().filter(|_| is_subject).map(Subject::key).collect()
+    }
+
+    /// Identifies each filter of a subscription's ordinary binding in the right state, with its version and configuration.
+    pub(super) fn filters(&self, topic: &TopicName, name: &str) -> BTreeSet<String> {
+        let Some(chain) = self.right.chain(topic, name) else { return BTreeSet::new() };
+        let classes = self.right.extensions().snapshot();
+        // Built-in classes have no artifact, so their revisions do not tell them apart.
+        let identify = |filter: &FilterRef| {
+            format!("{} {}", filter.class, classes.revision(&filter.class, filter.config.as_ref()))
+        };
+        chain.binding().filters.iter().map(identify).collect()
     }
 
     /// Returns the subjects on which the ordinary binding of a subscription depends.
     pub(super) fn of_subscription(&self, topic: &TopicName, name: &str) -> Keys {
         let chains = [&self.right, &self.wrong].map(|state| state.chain(topic, name));
         self.of_bindings(chains.iter().flatten().map(|chain| chain.binding().id()))
+    }
+
+    /// Returns whether a binding of a single subscription, which depends on a subject, is for this topic.
+    pub(super) fn covers(&self, topic: &TopicName) -> bool {
+        let mut names = self.bindings.keys().filter_map(|id| match id {
+            BindingId::Ordinary(_, name) => name.as_deref(),
+            BindingId::Required(_) => None,
+        });
+        names.any(|name| !self.of_subscription(topic, name).is_empty())
     }
 
     /// Returns all that the ordinary binding of a subscription uses in the right state. Blocks.

@@ -9,7 +9,7 @@ use futures_util::{StreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use weir_filter::Target;
-use weir_filter::consumer_filter::{Allowed, ConsumerFilters};
+use weir_filter::consumer_filter::ConsumerFilters;
 use weir_inspect::Positions;
 use weir_types::{Domain, Position, TopicName};
 
@@ -42,6 +42,9 @@ pub(super) struct Backlogs {
     pub(super) connected: BTreeSet<String>,
     /// For each subscription or reader that depends on a subject, those and all that it uses in the right state.
     pub(super) uses: BTreeMap<String, Keys>,
+    /// The [filters](Dependents::filters) of those subscriptions, and under the empty name those of a new one. Release
+    /// 26afaa38 stores none.
+    pub(super) filters: BTreeMap<String, BTreeSet<String>>,
     /// Whether a required binding depends on one.
     pub(super) affects_required: bool,
     /// See [`Dependents::required_steps`].
@@ -95,7 +98,7 @@ impl Surveyor<'_> {
     /// Examines the topics of the dependents, and `others`. What fails or takes longer than `limit` becomes a gap.
     /// Configuring a filter can block, so run this on a blocking thread.
     pub(super) async fn run(&self, others: Vec<TopicName>, limit: Duration) -> Survey {
-        let mut survey = Survey::default();
+        let mut survey = Survey { gaps: self.dependents.gaps.clone(), ..Survey::default() };
         if tokio::time::timeout(limit, self.fill(&mut survey, others)).await.is_err() {
             survey.gaps.push(format!("the search for subscriptions was stopped after {} s", limit.as_secs()));
         }
@@ -122,15 +125,7 @@ impl Surveyor<'_> {
                 Err(error) => survey.add_failure(&format!("the pattern {text}"), &error),
             }
         }
-        // Consumers can name a class on any topic. Asking for all would make the cluster load them.
-        let owners = Vec::from_iter(self.dependents.classes().map(|class| class.tenant()));
-        if self.instance.consumer_filters == Allowed::All && !owners.is_empty() {
-            let mut served = self.instance.cluster.served_topics();
-            served.retain(|topic| {
-                owners.iter().any(|owner| owner.is_none_or(|owner| owner == topic.namespace().tenant()))
-            });
-            self.add_topics(survey, &served).await;
-        }
+        self.add_topics(survey, &Vec::from_iter(self.dependents.consumer_topics.iter().cloned())).await;
     }
 
     async fn add_topics(&self, survey: &mut Survey, topics: &[TopicName]) {
@@ -188,6 +183,8 @@ impl Surveyor<'_> {
             }
         }
         let positions = self.instance.cluster.positions(partition, &durable).await?;
+        let names = uses.keys().map(String::as_str).chain([""]);
+        let filters = names.map(|name| (name.to_owned(), self.dependents.filters(partition, name))).collect();
         let backlogs = Backlogs {
             starts: positions
                 .backlogs
@@ -201,20 +198,21 @@ impl Surveyor<'_> {
             rewound: BTreeMap::new(),
             connected,
             uses,
+            filters,
             affects_required: !of_required.is_empty(),
             required_steps: self.dependents.required_steps(partition),
         };
         Ok((backlogs, positions))
     }
 
-    /// Returns the key of the class in a subscription's `weir.filter`, if that is a subject.
-    fn consumer_class(&self, partition: &TopicName, stats: &Value) -> Option<String> {
+    /// Returns the [keys](Dependents::keys_of) of the class in a subscription's `weir.filter`.
+    fn consumer_class(&self, partition: &TopicName, stats: &Value) -> Keys {
         let filters =
             ConsumerFilters::new(Arc::clone(&self.instance.extensions), self.instance.consumer_filters);
         let stated = [&stats["subscriptionProperties"], &stats["consumers"][0]["metadata"]];
         let filter = stated
             .into_iter()
-            .find_map(|properties| filters.restore(partition, &BTreeMap::deserialize(properties).ok()?))?;
-        self.dependents.key_of(filter.class()?)
+            .find_map(|properties| filters.restore(partition, &BTreeMap::deserialize(properties).ok()?));
+        filter.and_then(|filter| Some(self.dependents.keys_of(filter.class()?))).unwrap_or_default()
     }
 }

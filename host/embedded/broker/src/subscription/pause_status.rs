@@ -55,6 +55,10 @@ impl Subscription {
                 (Some(cached), Some(found)) if cached.is_same(&found) => Some(cached),
                 (_, found) => found,
             };
+            if let Some(chain) = &chain {
+                let subscription = self.durable.then_some(self.name.as_str());
+                bindings.observations().add_filtered(chain, &self.topic.name, subscription);
+            }
             cache.generation = Some(generation);
             cache.chain = chain;
         }

@@ -20,17 +20,19 @@ pub struct Change {
     pub binding: Option<Binding>,
     /// The [revision] that it must have now. A removal can name that of a [hidden](Bindings::hidden) binding.
     pub expected: Option<String>,
+    /// For a rollback, the number of the change in the history whose result it restores.
+    pub restores: Option<u64>,
 }
 
 impl Change {
     /// Sets a binding, whatever it replaces.
     pub fn set(binding: Binding) -> Self {
-        Self { id: binding.id(), binding: Some(binding), expected: None }
+        Self { id: binding.id(), binding: Some(binding), expected: None, restores: None }
     }
 
     /// Removes a binding, if it exists.
     pub fn remove(id: BindingId) -> Self {
-        Self { id, binding: None, expected: None }
+        Self { id, binding: None, expected: None, restores: None }
     }
 
     /// Returns whether this changes `binding`.
@@ -82,7 +84,7 @@ impl BindingMap {
         known_topics: &[TopicName],
     ) -> Changed {
         let mut before = Vec::new();
-        for (i, Change { id, binding, expected }) in changes.iter().enumerate() {
+        for (i, Change { id, binding, expected, .. }) in changes.iter().enumerate() {
             let key = id.clone();
             let is_expected = |entry: &Arc<Entry>| *expected == Some(revision(Some(&entry.binding)));
             if binding.is_none() && self.overridden.get(&key).is_some_and(is_expected) {

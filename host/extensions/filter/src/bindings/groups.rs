@@ -76,6 +76,10 @@ impl Bindings {
         let mut chain =
             Chain::new(selection.linked, source, self.shadows(), selection.scope, group, &log_context);
         chain.rocketmq_format = self.payload_rules().rocketmq_format(topic);
-        self.live.add((Target::Group(format!("{topic}@{group}")), String::new()), chain)
+        let name = format!("{topic}@{group}");
+        if let Some(own) = chain.binding().filters.first().filter(|_| !chain.is_from_table()) {
+            self.observations().add_group(name.clone(), &own.class);
+        }
+        self.live.add((Target::Group(name), String::new()), chain)
     }
 }

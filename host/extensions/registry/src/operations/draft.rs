@@ -177,6 +177,12 @@ impl Draft {
             .filter_map(|change| Some(change.entry.as_ref()?.class()))
     }
 
+    /// Returns the installed classes that it removes.
+    pub fn removed(&self) -> impl Iterator<Item = &ClassName> {
+        let removals = self.staged.changes.iter().filter(|change| change.entry.is_none());
+        removals.map(|change| &change.local.key).filter(|key| key.is_installed()).map(|key| &key.class)
+    }
+
     /// Returns whether what it depends on is unchanged: its group, or else the installed classes and the tables.
     pub fn is_current(&self) -> bool {
         let base = &self.base.classes;

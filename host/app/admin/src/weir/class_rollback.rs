@@ -1,0 +1,145 @@
+//! The route that rolls back the version or the configuration of a class.
+
+use axum::Json;
+use schemars::JsonSchema;
+use serde::Deserialize;
+use weir_model::{Recovery, Rollback, RolledBack, timestamp};
+use weir_plan::audit::{ACCEPTANCE, digest};
+use weir_plan::recovery::{PreviousConfig, Subject, Undone};
+use weir_registry::{ClassChange, ClassRequests as _, RollbackError};
+use weir_text::ShellCommand;
+use weir_types::ClassName;
+
+use super::audit;
+use super::gateway::{CONFIRM_TIMEOUT, confirm};
+use super::recovery::{RollbackResponse, Stored};
+use crate::blocking::blocking;
+use crate::http::access::Access;
+use crate::http::errors::{ApiError, ApiResult};
+use crate::http::extractors::{NoBody, QueryParams};
+use crate::http::warned::Warned;
+
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(default)]
+pub(super) struct RollbackParams {
+    /// Rolls back even if the previous version rejects a binding's configuration.
+    force: bool,
+    /// Accepts an automatic rollback instead, and goes no further back.
+    accept: bool,
+    /// The retained version to restore: its label, declared version or SHA-256. If it is active, nothing changes.
+    to: Option<String>,
+    /// Restores the previous class configuration instead, and keeps the version. If that is active, nothing changes.
+    config: bool,
+}
+
+/// Rolls back to the previous version. Returns 409 if none is retained, or if there is nothing to accept.
+pub(super) async fn rollback(
+    class: ClassName,
+    QueryParams(RollbackParams { force, accept, to, config }): QueryParams<RollbackParams>,
+    access: Access,
+    _: NoBody,
+) -> RollbackResponse<RolledBack> {
+    if accept && to.is_some() {
+        return Err(ApiError::bad_request("accept and to are mutually exclusive"));
+    }
+    if config && (accept || force || to.is_some()) {
+        return Err(ApiError::bad_request("config cannot be combined with accept, force or to"));
+    }
+    refuse_upload_of_a_group(&access, &class)?;
+    if config {
+        return roll_back_config(&access, class).await;
+    }
+    let subject = Subject::Class(class.clone());
+    let previous = access.admin.extensions.info(&class).map(|info| info.previous).unwrap_or_default();
+    let requester = format!("a request from {}", access.peer);
+    let describe = move |it: &ClassChange| {
+        let from = it.before.as_ref().map(|sha256| format!("from {sha256}"));
+        (it.after.clone(), if accept { Some(ACCEPTANCE.to_owned()) } else { from })
+    };
+    let roll_back = move |extensions: &audit::Requests<'_>| match accept {
+        true => extensions.accept_rollback(&class),
+        false => extensions.rollback_to(&class, to.as_deref(), &requester, force),
+    };
+    let restored = audit::change_class(&access, audit::ROLLBACK, describe, roll_back).await?;
+    let replaced_at =
+        previous.iter().find(|version| version.sha256 == restored.sha256).and_then(|version| version.until);
+    let undone = Undone {
+        subject,
+        restored: restored.sha256.clone(),
+        since: replaced_at.map_or(0, timestamp),
+        state: access.admin.bindings.draft(None),
+        is_removal: false,
+    };
+    let unconfirmed = confirm(&access, CONFIRM_TIMEOUT).await;
+    if accept {
+        return Ok(Warned(Json(Rollback { restored, recovery: Recovery::default() }), unconfirmed));
+    }
+    let is_unchanged = restored.sha256 == restored.from_sha256;
+    Stored { restored, undone, is_unchanged, unconfirmed }.respond(&access).await
+}
+
+/// A group's consumers send their class again, so only they can replace it.
+fn refuse_upload_of_a_group(access: &Access, class: &ClassName) -> ApiResult<()> {
+    let extensions = &access.admin.extensions;
+    if extensions.info(class).is_some() || !access.caller.is_superuser {
+        return Ok(());
+    }
+    let mut scopes = extensions
+        .list()
+        .into_iter()
+        .filter(|info| info.key.class == *class)
+        .filter_map(|info| info.summary.scope);
+    let Some(scope) = scopes.next() else { return Ok(()) };
+    let (topic, group) = scope.split_once('@').unwrap_or((&scope, ""));
+    let others = if scopes.next().is_some() { " and others" } else { "" };
+    Err(ApiError::not_found(format!(
+        "{class} cannot be rolled back, because the consumers of the RocketMQ group {scope}{others} have uploaded it; restart \
+         them with the right class, and then reset the group's offset to a time before the mistake, in milliseconds since \
+         1970: `{}`",
+        ShellCommand::reset_offset(topic, group, "TIME")
+    )))
+}
+
+async fn roll_back_config(access: &Access, class: ClassName) -> RollbackResponse<RolledBack> {
+    let admin = &access.admin;
+    admin.refresh().await?;
+    let info = admin.extensions.info(&class).ok_or_else(|| RollbackError::Missing(class.clone()))?;
+    let (instance, name) = (admin.instance(), class.clone());
+    let previous = blocking(admin, move |_| PreviousConfig::of(&instance, &name)).await?;
+    let previous = previous
+        .map_err(|error| ApiError::internal(format!("cannot read the previous configuration: {error}")))?;
+    let previous = previous.ok_or_else(|| {
+        let configure = ShellCommand::new("weir extension configure").arg(&class).arg("{…}");
+        ApiError::conflict(format!(
+            "{class} has no previous configuration; set the right one with `{configure}`, and rewind by hand"
+        ))
+    })?;
+    let undone = Undone {
+        subject: Subject::Config(class.clone()),
+        restored: previous.version(),
+        since: previous.until,
+        state: admin.bindings.draft(None),
+        is_removal: false,
+    };
+    let is_unchanged = previous.config == info.config;
+    if !is_unchanged {
+        let sha256 = digest(previous.config.as_ref(), None);
+        let describe =
+            move |_: &ClassChange| (sha256.clone(), Some("to the previous configuration".to_owned()));
+        let restore = move |extensions: &audit::Requests<'_>| match previous.config {
+            Some(config) => extensions.set_config(&class, config),
+            None => extensions.clear_config(&class),
+        };
+        audit::change_class(access, audit::ROLLBACK, describe, restore).await?;
+    }
+    let restored = RolledBack {
+        class: info.summary.class,
+        from_sha256: info.summary.sha256.clone(),
+        from_version: info.summary.version.clone(),
+        sha256: info.summary.sha256,
+        version: info.summary.version,
+        configuration_too: true,
+    };
+    let unconfirmed = confirm(access, CONFIRM_TIMEOUT).await;
+    Stored { restored, undone, is_unchanged, unconfirmed }.respond(access).await
+}

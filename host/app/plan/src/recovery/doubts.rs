@@ -1,0 +1,336 @@
+//! The rule for calling a recovery complete.
+//!
+//! The rejected messages of an affected subscription are known to return only if all of these hold. Each one that is not
+//! established, for whatever reason, is reported with what is left to do.
+//!
+//! | Condition | Reported as |
+//! | --- | --- |
+//! | Every affected subscription has been found | A warning, from the survey's gaps |
+//! | It still exists, and has a stored cursor | A warning |
+//! | Its start is known, and the messages from there on are stored | `position` and `missing` of its rewind |
+//! | It has not been moved before that start | A warning |
+//! | It has the filters from before the mistake, or fewer | A warning, and further rollbacks |
+//! | Its consumers hold no message from before the rollback | `busy` |
+//! | Its consumers do not acknowledge cumulatively | `cumulative`, or the failure of a [`RewindCheck`] |
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::slice::from_ref;
+
+use weir_filter::observations::{Behaviour, Observation};
+use weir_inspect::ToolError;
+use weir_model::{Recovery, Rewind};
+use weir_text::ShellCommand;
+use weir_types::{Domain, Position, TopicName};
+
+use super::checkpoint::Checkpoint;
+use super::observed;
+use super::rewinds::Undone;
+use super::subject::{Dependents, Subject};
+use super::survey::{Backlogs, Survey};
+use crate::context::Instance;
+use crate::error::{PlanError, PlanResult};
+
+/// A base topic and a subscription. Consumers without a stored cursor have the empty name.
+type Name = (TopicName, String);
+
+/// What is known after a rollback about the subscriptions that it may concern.
+pub(super) struct Review<'a> {
+    instance: &'a Instance,
+    undone: &'a Undone,
+    key: String,
+    then: &'a Checkpoint,
+    now: &'a Survey,
+    dependents: &'a Dependents,
+    /// Those whose consumers have named the rolled-back class: ever, and since the mistake.
+    named_class: [BTreeSet<Name>; 2],
+    /// Those that had a consumer without a cursor: ever, and since the mistake.
+    without_cursor: [BTreeSet<Name>; 2],
+    sought: BTreeSet<Name>,
+    cumulative: BTreeSet<Name>,
+    warnings: BTreeSet<String>,
+}
+
+impl<'a> Review<'a> {
+    /// Reads the observations of all instances. Blocks.
+    pub(super) fn new(
+        instance: &'a Instance,
+        undone: &'a Undone,
+        then: &'a Checkpoint,
+        now: &'a Survey,
+        dependents: &'a Dependents,
+    ) -> Self {
+        let (since, mut warnings) = (then.time.unwrap_or(undone.since), BTreeSet::new());
+        let mut read = |behaviour: Behaviour, time| {
+            let found = observed::since(instance, &behaviour, time).unwrap_or_else(|error| {
+                warnings.insert(format!("cannot read what consumers have done: {error}; run the rewinds again once the store works"));
+                Vec::new()
+            });
+            let name = |it: Observation| Some((TopicName::new(&it.topic).ok()?, it.subscription?));
+            BTreeSet::from_iter(found.into_iter().filter_map(name))
+        };
+        let named_class = undone
+            .subject
+            .class()
+            .map(|class| [0, since].map(|time| read(Behaviour::NamedClass(class.clone()), time)));
+        Self {
+            instance,
+            undone,
+            key: undone.subject.key(),
+            then,
+            now,
+            dependents,
+            named_class: named_class.unwrap_or_default(),
+            without_cursor: [0, since].map(|time| read(Behaviour::ReadWithoutCursor, time)),
+            sought: read(Behaviour::Sought, since),
+            cumulative: read(Behaviour::AckedCumulatively, 0),
+            warnings,
+        }
+    }
+
+    /// Returns whether the undone state may have evaluated messages for a subscription.
+    pub(super) fn is_affected(&self, partition: &TopicName, name: &str) -> bool {
+        if self.undone.is_removal && self.dependents.wrong.chain(partition, name).is_none() {
+            return false;
+        }
+        let then = self.then.partitions.get(partition);
+        let now = self.now.partitions.get(partition).map(|(now, _)| now);
+        let uses = |backlogs: &Backlogs| backlogs.uses.get(name).is_some_and(|keys| keys.contains(&self.key));
+        then.into_iter().chain(now).any(uses)
+            || self.dependents.of_subscription(partition, name).contains(&self.key)
+            || self.dependents.of_required(partition).contains(&self.key)
+            || self.was_observed(&self.named_class, partition, name)
+    }
+
+    /// A consumer that connected before the mistake is in the checkpoint. Without one, any earlier consumer counts.
+    fn was_observed(&self, [ever, since]: &[BTreeSet<Name>; 2], partition: &TopicName, name: &str) -> bool {
+        let surveyed = self.then.partitions.get(partition).is_some_and(|then| !then.filters.is_empty());
+        let names = if surveyed { since } else { ever };
+        names.contains(&(partition.base(), name.to_owned()))
+    }
+
+    /// Adds every doubt to a recovery that has its rewinds.
+    pub(super) fn finish(mut self, recovery: &mut Recovery) {
+        self.list_those_without_a_cursor();
+        self.list_deleted(recovery);
+        let mut partitions = BTreeMap::<String, Vec<&TopicName>>::new();
+        for partition in self.now.partitions.keys() {
+            partitions.entry(partition.base().to_string()).or_default().push(partition);
+        }
+        let mut rollbacks = BTreeSet::new();
+        for rewind in &mut recovery.rewinds {
+            for partition in &partitions[&rewind.topic] {
+                self.check_consumers(partition, rewind);
+                rollbacks.extend(self.check_filters(partition, rewind));
+            }
+        }
+        if !recovery.resets.is_empty() {
+            rollbacks.extend(
+                self.further_rollbacks(|key| self.dependents.groups.values().any(|keys| keys.contains(key))),
+            );
+        }
+        recovery.commands.extend(rollbacks);
+        recovery.warnings.extend(self.warnings);
+        recovery.reviewed = true;
+    }
+
+    fn list_those_without_a_cursor(&mut self) {
+        let mut topics = BTreeSet::new();
+        let surveys =
+            self.then.partitions.iter().chain(self.now.partitions.iter().map(|(name, (now, _))| (name, now)));
+        for (partition, backlogs) in surveys {
+            let has_cursor = |name: &String| {
+                backlogs.starts.contains_key(name)
+                    || self
+                        .now
+                        .partitions
+                        .get(partition)
+                        .is_some_and(|(now, _)| now.starts.contains_key(name))
+            };
+            let has_reader =
+                backlogs.uses.keys().any(|name| !has_cursor(name) && self.is_affected(partition, name));
+            if has_reader
+                || (self.was_observed(&self.without_cursor, partition, "") && self.is_affected(partition, ""))
+            {
+                topics.insert(partition.base());
+            }
+        }
+        // A survey leaves these out, because they have nothing to rewind.
+        let non_persistent = self.without_cursor[0]
+            .iter()
+            .map(|(topic, _)| topic)
+            .filter(|topic| topic.domain() != Domain::Persistent);
+        topics.extend(
+            non_persistent
+                .filter(|topic| self.is_affected(topic, "") || self.dependents.covers(topic))
+                .cloned(),
+        );
+        self.warnings.extend(topics.into_iter().map(|topic| match topic.domain() {
+            Domain::Persistent => format!(
+                "{topic} has had readers, which have no stored cursor; their applications must seek back"
+            ),
+            Domain::NonPersistent => {
+                format!("{topic} is non-persistent, so its rejected messages are gone; publish them again")
+            }
+        }));
+    }
+
+    fn list_deleted(&mut self, recovery: &mut Recovery) {
+        let (mut deleted, mut gone) = (BTreeSet::new(), BTreeSet::new());
+        for (partition, then) in &self.then.partitions {
+            let now = self.now.partitions.get(partition).map(|(now, _)| now);
+            for name in then.starts.keys().filter(|name| self.is_affected(partition, name)) {
+                match now {
+                    Some(now) if now.starts.contains_key(name) => {}
+                    Some(_) => drop(deleted.insert((partition.base(), name))),
+                    // A gap has its own warning.
+                    None if !self.now.gaps.is_empty() => {}
+                    None => drop(gone.insert(partition.base())),
+                }
+            }
+        }
+        self.warnings.extend(
+            gone.iter().map(|topic| format!("{topic} has been deleted, so its rejected messages are gone")),
+        );
+        for (topic, name) in deleted {
+            self.warnings.insert(format!(
+                "subscription {name} of {topic} has been deleted; if it is still needed, create it again and rewind it"
+            ));
+            recovery.commands.push(
+                ShellCommand::new("pulsar-admin topics create-subscription")
+                    .arg(topic)
+                    .option("-s", name)
+                    .flags("-m earliest")
+                    .to_string(),
+            );
+        }
+    }
+
+    fn check_consumers(&mut self, partition: &TopicName, rewind: &mut Rewind) {
+        let name = (partition.base(), rewind.subscription.clone());
+        rewind.cumulative = self.cumulative.contains(&name);
+        rewind.busy |= rewind.cumulative;
+        if self.sought.contains(&name) {
+            self.warnings.insert(format!(
+                "subscription {} of {} has been moved by a seek since the mistake; if that went back, repeat it",
+                rewind.subscription, rewind.topic
+            ));
+        }
+    }
+
+    /// Returns the rollbacks that the subscription may also need.
+    fn check_filters(&mut self, partition: &TopicName, rewind: &Rewind) -> Vec<String> {
+        let Rewind { topic, subscription, .. } = rewind;
+        // Without a checkpoint the start is unknown, which is reported already.
+        let Some(then) = self.then.partitions.get(partition) else { return Vec::new() };
+        let Some((now, _)) = self.now.partitions.get(partition) else { return Vec::new() };
+        let own_class = self
+            .undone
+            .subject
+            .class()
+            .filter(|_| self.was_observed(&self.named_class, partition, subscription));
+        let mut used = self.dependents.used_by(partition, subscription);
+        used.extend(now.uses.get(subscription).into_iter().flatten().cloned());
+        used.extend(own_class.into_iter().flat_map(Subject::of_class).map(|subject| subject.key()));
+        let rollbacks = self.further_rollbacks(|key| used.contains(key));
+        let before = then.filters.get(subscription).or(then.filters.get(""));
+        let problem = match before {
+            None => "were not recorded before the mistake",
+            Some(before)
+                if rollbacks.is_empty()
+                    && self.dependents.filters(partition, subscription).is_subset(before) =>
+            {
+                return rollbacks;
+            }
+            Some(_) => "differ from those before the mistake",
+        };
+        self.warnings.insert(format!(
+            "the filters of subscription {subscription} of {topic} {problem}, so they may reject the messages again; if its \
+             binding, or the version or configuration of a class, is still wrong, roll that back with --rewind too"
+        ));
+        rollbacks
+    }
+
+    /// Returns the commands that restore what else the mistake has changed, as far as it is used and still differs.
+    fn further_rollbacks(&self, is_used: impl Fn(&String) -> bool) -> Vec<String> {
+        let others = self.then.versions.iter().filter(|(key, _)| **key != self.key && is_used(key));
+        let command = |(key, version): (&String, &String)| {
+            let subject = Subject::parse(key)?;
+            let differs = subject.version_in(&self.instance.extensions).as_ref() != Some(version);
+            Some(subject.rollback_command(version).filter(|_| differs)?.to_string())
+        };
+        others.filter_map(command).collect()
+    }
+}
+
+/// The check around a rewind that no cumulative acknowledgement undoes it.
+///
+/// A client that has acknowledged cumulatively drops all earlier messages as duplicates, even after it has reconnected.
+/// Its first such acknowledgement can also be under way. So a consumer that could send one must be known to acknowledge
+/// individually, or have nothing to acknowledge.
+pub struct RewindCheck {
+    subscription: String,
+    /// The partitions whose consumer has shown neither way of acknowledging, with their cursors.
+    undecided: Vec<(TopicName, Position)>,
+    is_cumulative: bool,
+}
+
+impl RewindCheck {
+    /// Looks at the consumers before the partitions of one topic are rewound.
+    ///
+    /// # Errors
+    /// Fails if the cluster or the store does.
+    pub async fn begin(
+        instance: &Instance,
+        partitions: &[TopicName],
+        subscription: &str,
+    ) -> PlanResult<Self> {
+        let mut check =
+            Self { subscription: subscription.to_owned(), undecided: Vec::new(), is_cumulative: false };
+        let Some(topic) = partitions.first() else { return Ok(check) };
+        if !check.has(instance, topic, Behaviour::AckedIndividually).await? {
+            for partition in partitions {
+                let stats = &instance.cluster.stats(partition).await?["subscriptions"][subscription];
+                if !stats["consumers"][0].is_null()
+                    && stats["type"] != "Shared"
+                    && stats["type"] != "Key_Shared"
+                {
+                    let positions =
+                        instance.cluster.positions(partition, from_ref(&check.subscription)).await?;
+                    let cursor = positions.backlogs.get(subscription).copied().unwrap_or(Position::MIN);
+                    check.undecided.push((partition.clone(), cursor));
+                }
+            }
+        }
+        // This comes last, because an acknowledgement is observed before it moves the cursor.
+        check.is_cumulative = check.has(instance, topic, Behaviour::AckedCumulatively).await?;
+        Ok(check)
+    }
+
+    /// Returns what is left to do after the rewind, if it is not known to last.
+    ///
+    /// # Errors
+    /// Fails if the cluster does.
+    pub async fn finish(self, instance: &Instance) -> Result<Option<&'static str>, ToolError> {
+        if self.is_cumulative {
+            return Ok(Some(
+                "its consumers acknowledge cumulatively, and drop these messages as duplicates; stop them, and rewind again",
+            ));
+        }
+        for (partition, cursor) in &self.undecided {
+            if instance.cluster.positions(partition, &[]).await?.first_from(*cursor).is_some() {
+                return Ok(Some(
+                    "its consumer has acknowledged nothing yet, and a cumulative acknowledgement would undo this; stop it, and rewind again",
+                ));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn has(&self, instance: &Instance, topic: &TopicName, behaviour: Behaviour) -> PlanResult<bool> {
+        let (owned, observation) = (instance.clone(), Observation::new(behaviour, topic, &self.subscription));
+        let found = instance.blocking(move |_| observed::exists(&owned, &observation)).await?;
+        found.map_err(|error| {
+            PlanError::internal(format!("cannot read how its consumers acknowledge: {error}"))
+        })
+    }
+}

@@ -1,0 +1,91 @@
+//! The stored [observations](weir_filter::observations) of all instances. Functions that are not async block.
+
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
+
+use serde::{Deserialize, Serialize};
+use weir_auth::AuditLog;
+use weir_filter::Bindings;
+use weir_filter::observations::{Behaviour, Observation};
+use weir_model::timestamp;
+use weir_tasks::Problem;
+
+use crate::context::Instance;
+
+/// The pause after a write, in which repetitions of an observation are combined.
+const WRITE_INTERVAL: Duration = Duration::from_millis(200);
+
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The difference between the clocks of two instances that is allowed for, in milliseconds.
+const INSTANCE_CLOCK_MARGIN: u64 = 1000;
+
+/// The same for the store's clock, which only saves reads.
+const STORE_CLOCK_MARGIN: u64 = 3_600_000;
+
+/// The serde names are the stored format.
+#[derive(Serialize, Deserialize)]
+struct Note {
+    #[serde(flatten)]
+    observation: Observation,
+    /// When it was last made, in milliseconds since the Unix epoch.
+    time: u64,
+}
+
+fn json(value: &impl Serialize) -> String {
+    serde_json::to_string(value).expect("an observation has only string keys")
+}
+
+/// Stores this instance's observations as they are made. Never returns.
+pub async fn store_observations(audit: AuditLog, bindings: Arc<Bindings>) {
+    let problem = Problem::default();
+    loop {
+        bindings.observations().added().await;
+        let (audit, bindings) = (audit.clone(), Arc::clone(&bindings));
+        let stored = tokio::task::spawn_blocking(move || store(&audit, &bindings)).await;
+        let failure = stored.map_err(io::Error::from).flatten().err();
+        let pause = if failure.is_some() { RETRY_INTERVAL } else { WRITE_INTERVAL };
+        problem.set(failure.map(|error| {
+            format!(
+                "cannot store how consumers read and acknowledge: {error}; a rewind cannot allow for that until \
+                 gateway.state, or without it storage.data, is writable"
+            )
+        }));
+        tokio::time::sleep(pause).await;
+    }
+}
+
+fn store(audit: &AuditLog, bindings: &Bindings) -> io::Result<()> {
+    let mut unstored = bindings.observations().take();
+    while let Some((observation, time)) = unstored.first_key_value() {
+        let note = time.map(|time| json(&Note { observation: observation.clone(), time: timestamp(time) }));
+        let (group, key) = (json(&observation.behaviour), json(observation));
+        if let Err(error) = audit.set_note(&group, &key, note.as_deref().map(str::as_bytes)) {
+            bindings.observations().put_back(unstored);
+            return Err(error);
+        }
+        unstored.pop_first();
+    }
+    Ok(())
+}
+
+/// Returns where a behaviour may have been observed at or after a time, in milliseconds since the Unix epoch.
+pub(super) fn since(instance: &Instance, behaviour: &Behaviour, time: u64) -> io::Result<Vec<Observation>> {
+    store(&instance.audit, &instance.bindings)?;
+    let written = UNIX_EPOCH + Duration::from_millis(time.saturating_sub(STORE_CLOCK_MARGIN));
+    let mut found = Vec::new();
+    for json in instance.audit.notes(&json(behaviour), written)? {
+        let note: Note = serde_json::from_slice(&json)?;
+        if note.time >= time.saturating_sub(INSTANCE_CLOCK_MARGIN) {
+            found.push(note.observation);
+        }
+    }
+    Ok(found)
+}
+
+/// Returns whether an observation has ever been made.
+pub(super) fn exists(instance: &Instance, observation: &Observation) -> io::Result<bool> {
+    store(&instance.audit, &instance.bindings)?;
+    Ok(instance.audit.note(&json(&observation.behaviour), &json(observation))?.is_some())
+}

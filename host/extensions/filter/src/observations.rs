@@ -1,0 +1,119 @@
+//! Observations: what consumers have done that the broker does not remember, and that a rewind must allow for.
+//!
+//! The protocols add them without I/O. The server [takes](Observations::take) them, and stores them for all instances.
+
+use std::collections::BTreeMap;
+use std::time::SystemTime;
+
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
+use weir_types::{ClassName, TopicName};
+
+use crate::chain::Chain;
+
+/// Maximum number of observations that wait to be stored. It is reached only while the store is down.
+const MAX_UNSTORED: usize = 100_000;
+
+/// What a consumer has done. The serde names are the stored format.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Behaviour {
+    /// It was filtered without a stored cursor, as a reader or on a non-persistent topic.
+    ReadWithoutCursor,
+    /// It has moved its cursor.
+    Sought,
+    /// It has acknowledged cumulatively.
+    AckedCumulatively,
+    /// It has acknowledged individually behind a filter.
+    AckedIndividually,
+    /// Its own filter names this class.
+    NamedClass(ClassName),
+}
+
+/// A behaviour of some consumer of a subscription. The serde names are the stored format.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Observation {
+    /// What it has done.
+    pub behaviour: Behaviour,
+    /// A Pulsar topic without its partition suffix, or a RocketMQ `topic@group`.
+    pub topic: String,
+    /// Empty if it has no stored cursor, because readers have random names. `None` for a RocketMQ group.
+    pub subscription: Option<String>,
+}
+
+impl Observation {
+    /// Describes a consumer of a Pulsar topic or partition.
+    pub fn new(behaviour: Behaviour, topic: &TopicName, subscription: &str) -> Self {
+        Self { behaviour, topic: topic.base().to_string(), subscription: Some(subscription.to_owned()) }
+    }
+}
+
+/// The last time of each observation, or `None` for one that is to be deleted.
+pub type Unstored = BTreeMap<Observation, Option<SystemTime>>;
+
+/// The observations of this instance that are not stored yet.
+#[derive(Default)]
+pub struct Observations {
+    unstored: Mutex<Unstored>,
+    added: Notify,
+}
+
+impl Observations {
+    /// Notes a behaviour on a durable subscription.
+    pub fn add(&self, behaviour: Behaviour, topic: &TopicName, subscription: &str) {
+        self.set(Observation::new(behaviour, topic, subscription), Some(SystemTime::now()));
+    }
+
+    /// Notes that a chain applies to a consumer. `subscription` is `None` if it has no stored cursor.
+    pub fn add_filtered(&self, chain: &Chain, topic: &TopicName, subscription: Option<&str>) {
+        if subscription.is_none() {
+            self.add(Behaviour::ReadWithoutCursor, topic, "");
+        }
+        if let Some(class) =
+            chain.consumer_filter().filter(|filter| !filter.is_expression()).and_then(|filter| filter.class())
+        {
+            self.add(Behaviour::NamedClass(class.clone()), topic, subscription.unwrap_or_default());
+        }
+    }
+
+    /// Notes that a RocketMQ group, given as `topic@group`, names a class.
+    pub(crate) fn add_group(&self, group: String, class: &ClassName) {
+        let observation =
+            Observation { behaviour: Behaviour::NamedClass(class.clone()), topic: group, subscription: None };
+        self.set(observation, Some(SystemTime::now()));
+    }
+
+    /// Forgets what the consumers of a deleted subscription have done with its cursor.
+    pub fn forget(&self, topic: &TopicName, subscription: &str) {
+        for behaviour in [Behaviour::Sought, Behaviour::AckedCumulatively, Behaviour::AckedIndividually] {
+            self.set(Observation::new(behaviour, topic, subscription), None);
+        }
+    }
+
+    /// Waits until something has been added since the last call.
+    pub async fn added(&self) {
+        self.added.notified().await;
+    }
+
+    /// Removes and returns all. The caller must store them, or [return](Self::put_back) them.
+    pub fn take(&self) -> Unstored {
+        std::mem::take(&mut self.unstored.lock())
+    }
+
+    /// Takes back those that could not be stored, unless they have been observed again.
+    pub fn put_back(&self, mut rest: Unstored) {
+        let mut unstored = self.unstored.lock();
+        rest.append(&mut unstored);
+        *unstored = rest;
+        self.added.notify_one();
+    }
+
+    fn set(&self, observation: Observation, time: Option<SystemTime>) {
+        let mut unstored = self.unstored.lock();
+        if unstored.len() < MAX_UNSTORED {
+            unstored.insert(observation, time);
+            self.added.notify_one();
+        }
+    }
+}
