@@ -41,8 +41,10 @@ def is_masked(run):
     return is_by_default or (client.has_index_acks and client.is_declared)
 
 
-def acknowledges_rewritten_indexes(run):
-    return run.route == "gateway" and run.client.has_index_acks and not is_masked(run)
+def switches_to_masking(run):
+    """Returns whether the first index acknowledgement ends the rewriting of batches."""
+    is_excluded = run.client.language == "python" and run.scenario.type in ("shared", "key-shared")
+    return run.route == "gateway" and run.client.has_index_acks and not is_masked(run) and not is_excluded
 
 
 @known
@@ -56,31 +58,24 @@ def backlog_index_acks(run, change):
     is_repeated = change.is_duplicate or (change.step == "further attempts" and change.surplus == 1)
     if not (is_repeated and run.is_selective and run.client.has_index_acks and not is_masked(run)):
         return False
+    if run.scenario.family.endswith("-masked"):
+        return False
     if run.route == "embedded":
         is_second = run.scenario.family == "resubscribe" and change.step == "redelivered twice"
         return is_second and run.client != JAVA_4_1 and run.entries[change.number].is_partial
     entry = run.entries[change.number]
-    if run.scenario.family in ("negative", "dead-letters"):
-        return entry.is_partial and change.number < run.initial_backlog
+    if run.scenario.family in ("negative", "dead-letters") or switches_to_masking(run):
+        return entry.is_partial and change.number < run.initial_backlog and change.step != "redelivered twice"
     # The consumer subscribes again, and finds everything in the backlog.
     return run.scenario.family in ("resubscribe", "takeover", "restart", "unload") and len(entry.accepted) > 1
 
 
 @known
-def cumulative_index_acks(run, change):
-    is_affected = run.scenario.family in (
-        "resubscribe-cumulative",
-        "restart-cumulative",
-    ) and acknowledges_rewritten_indexes(run)
-    return (
-        is_affected and change.is_duplicate and run.is_selective and change.number in run.observations["batch"].numbers
-    )
-
-
-@known
 def seek_by_stored_id(run, change):
     is_affected = run.scenario.family == "seek-stored" and run.is_selective and not is_masked(run)
-    return is_affected and change.step == "after the seek" and change.surplus < 0
+    if not (is_affected and change.step == "after the seek" and change.surplus < 0):
+        return False
+    return any(run.topic in line and "seek to a message id" in line for line in run.server.log.read_text().splitlines())
 
 
 @known
@@ -91,8 +86,13 @@ def undeclared_option(run, change):
 
 @known
 def ack_timeout(run, change):
-    is_affected = run.scenario.family == "ack-timeout" and is_masked(run) and change.step == "dead-lettered"
-    return is_affected and change.is_duplicate and run.entries[change.number].is_partial
+    if not (change.step == "dead-lettered" and change.is_duplicate):
+        return False
+    entry = run.entries[change.number]
+    if run.scenario.family == "ack-timeout-masked":
+        # A whole batch has an ack set too if the client may hold it rewritten.
+        return entry.is_partial or (len(entry.numbers) > 1 and change.number < run.initial_backlog)
+    return run.scenario.family == "ack-timeout" and is_masked(run) and entry.is_partial
 
 
 @known
@@ -104,16 +104,5 @@ def empty_dead_letters(run, change):
 
 @known
 def grouped_filter_change(run, change):
-    is_affected = run.scenario.family == "rebind-grouped" and acknowledges_rewritten_indexes(run)
+    is_affected = run.scenario.family == "rebind-grouped" and switches_to_masking(run)
     return is_affected and change.step == "redelivered" and change.number == run.entries[0].numbers[-1]
-
-
-@known
-def cumulative_filter_change(run, change):
-    is_affected = run.scenario.family == "rebind-cumulative" and acknowledges_rewritten_indexes(run)
-    return (
-        is_affected
-        and change.step == "redelivered"
-        and change.surplus < 0
-        and len(run.entries[change.number].numbers) > 1
-    )

@@ -11,6 +11,8 @@ from .run import FILTERS, RETRIES, SUBSCRIPTION, number_of
 SCENARIOS = []
 JAVA, GO = ([client for client in CLIENTS if client.language == name] for name in ("java", "go"))
 GROUPING = [client for client in JAVA + GO if client.has_index_acks]
+# These get masked batches once a consumer of the subscription has acknowledged by index.
+SWITCHING = [client for client in GROUPING if client.library in ("java-4.0.9", "go")]
 
 
 @dataclasses.dataclass
@@ -33,9 +35,12 @@ class Scenario:
 
 def scenario(*types, is_short=True, **options):
     """Registers a scenario for each subscription type. Only the first is in the short form, and has all filters."""
-    return lambda steps: SCENARIOS.extend(
-        Scenario(steps, kind, is_short and kind == types[0], **options) for kind in types
-    )
+
+    def register(steps):
+        SCENARIOS.extend(Scenario(steps, kind, is_short and kind == types[0], **options) for kind in types)
+        return steps
+
+    return register
 
 
 # Common steps
@@ -79,6 +84,24 @@ def acknowledge_into_batch(run):
     run.observe("batch", run.drain())
     run.acknowledge_up_to(batch[3])
     run.await_cursor(before)
+
+
+def await_record(run):
+    """The gateway delivers nothing until it has recorded how the consumer acknowledges."""
+    list(run.receive(run.publish("+")))
+
+
+def switch_to_masking(run):
+    """Lets an earlier consumer acknowledge by index."""
+    run.fences = run.publish("+")
+    run.subscribe()
+    _, first, *_ = run.receive(run.fences + run.publish("-++"))
+    run.acknowledge([first])
+    run.await_acknowledgements()
+    await_record(run)
+    finish(run)
+    run.ask("close")
+    run.initial_backlog = None
 
 
 def receive_again(run, step="redelivered", wanted=()):
@@ -297,6 +320,18 @@ def ack_timeout(run):
     run.observe("dead-lettered", letters)
 
 
+@scenario("shared", clients=SWITCHING, runs_embedded=False, is_short=False)
+def dead_letters_masked(run):
+    switch_to_masking(run)
+    dead_letters(run)
+
+
+@scenario("shared", clients=[client for client in SWITCHING if client in JAVA], runs_embedded=False, is_short=False)
+def ack_timeout_masked(run):
+    switch_to_masking(run)
+    ack_timeout(run)
+
+
 @scenario("shared", clients=JAVA + GO)
 def retry(run):
     receive_traffic(run, retries="yes")
@@ -454,6 +489,7 @@ def skip(run):
 def restart(run):
     receive_traffic(run)
     acknowledge_part(run)
+    await_record(run)
     run.restart()
     receive_again(run)
     finish(run)
@@ -463,6 +499,7 @@ def restart(run):
 def restart_cumulative(run):
     """If the rest of the batch comes back with lower indexes, the client drops it as duplicates."""
     acknowledge_into_batch(run)
+    await_record(run)
     run.restart()
     run.observe("redelivered", run.drain())
     finish_cumulatively(run)
@@ -534,6 +571,7 @@ def rebind(run):
 @scenario("exclusive")
 def rebind_cumulative(run):
     acknowledge_into_batch(run)
+    await_record(run)
     reject_acknowledged(run)
     run.restart()
     observe_pending(run, run.drain())
@@ -554,6 +592,12 @@ def rebind_grouped(run):
     observe_pending(run, numbers := run.drain())
     run.acknowledge(numbers)
     run.await_backlog()
+
+
+@scenario("exclusive", clients=SWITCHING, runs_embedded=False, is_short=False)
+def rebind_grouped_masked(run):
+    switch_to_masking(run)
+    rebind_grouped(run)
 
 
 def acknowledge_late(run, reconnect):

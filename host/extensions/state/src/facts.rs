@@ -25,6 +25,8 @@ pub enum Mark {
     Rewritten,
     /// A consumer has acknowledged by index.
     IndexAcks,
+    /// A consumer whose client does not by default has acknowledged by index, and gets masked batches for that.
+    OptionalIndexAcks,
     /// A consumer has left masked batches unacknowledged.
     NoIndexAcks,
     /// A consumer has acknowledged in a transaction.
@@ -34,13 +36,20 @@ pub enum Mark {
 }
 
 impl Mark {
-    const ALL: [Self; 5] =
-        [Self::Rewritten, Self::IndexAcks, Self::NoIndexAcks, Self::Transactions, Self::FilterOfConsumer];
+    const ALL: [Self; 6] = [
+        Self::Rewritten,
+        Self::IndexAcks,
+        Self::OptionalIndexAcks,
+        Self::NoIndexAcks,
+        Self::Transactions,
+        Self::FilterOfConsumer,
+    ];
 
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Rewritten => "rewritten",
             Self::IndexAcks => "index-acks",
+            Self::OptionalIndexAcks => "optional-index-acks",
             Self::NoIndexAcks => "no-index-acks",
             Self::Transactions => "transactions",
             Self::FilterOfConsumer => "filter-of-consumer",

@@ -53,6 +53,8 @@ pub struct BatchSupport {
     pub counts_empty_slots: bool,
     /// Whether it is the Java client.
     pub is_java: bool,
+    /// Whether it has set `weir.batch-index-ack` to false, which asks for rewritten batches.
+    pub declines_masking: bool,
 }
 
 impl BatchSupport {
@@ -132,6 +134,7 @@ impl ClientKind {
             skips_hidden: skips,
             counts_empty_slots,
             is_java: matches!(self, Self::Java(_)),
+            declines_masking: acknowledges_by_index == Some(false),
         })
     }
 }

@@ -75,7 +75,8 @@ fn backlog_reaches_zero_with_masked_batches() {
 fn backlog_reaches_zero_with_rewritten_batches() {
     let gateway = Gateway::start("rewritten", LATE, &[]);
     let [mut java, mut python] = gateway.clients([OLD_JAVA, Client::Python]);
-    drain_every_subscription_type(&gateway, &mut java, "\tbatch-index=yes", BatchForm::Rewritten);
+    let declined = "\tbatch-index=yes\t.weir.batch-index-ack=false";
+    drain_every_subscription_type(&gateway, &mut java, declined, BatchForm::Rewritten);
     drain_every_subscription_type(&gateway, &mut python, "", BatchForm::Rewritten);
 }
 

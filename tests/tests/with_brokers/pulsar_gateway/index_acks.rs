@@ -36,6 +36,36 @@ fn java_without_index_acknowledgements_gets_rewritten_batches_after_one_silent_c
 }
 
 #[test]
+fn consumers_that_acknowledge_one_message_each_make_progress_with_and_without_the_option() {
+    let gateway = Gateway::start("one-each", LATE, &[]);
+    let ([mut go], topic) = (gateway.clients([Client::Go]), gateway.filtered_topic("t"));
+    let options = "\tbatch-index=yes\tungrouped=yes\treceipts=yes";
+    go.subscribe(&topic, "s", options);
+    go.publish(&topic, "\tbatch=8", &letters("aBcDeFgH"));
+    go.consume("s", &["B"]);
+    gateway.wait_for_status(&topic, "s", "warning", "still holds rewritten batches");
+    for (payload, index) in [("D", 3), ("F", 5)] {
+        go.run("close\tas=s");
+        go.subscribe(&topic, "s", options);
+        // The first acknowledgement is dropped if the batch has overtaken the gateway's request for the topic's end.
+        if go.receive("s")["payload"] == "B" && payload == "D" {
+            go.run("acknowledge\tas=s\tpayload=B");
+            go.expect("s", &[payload]);
+        }
+        go.run(&format!("acknowledge\tas=s\tpayload={payload}"));
+        assert_eq!(go.id(payload).1, index);
+    }
+    go.run("close\tas=s");
+    // Without the option, the first consumer cannot complete the masked batch, and the second gets it rewritten.
+    for expected in [&["H"][..], &["B", "D", "F", "H"]] {
+        go.subscribe(&topic, "s", "\tungrouped=yes\treceipts=yes");
+        go.consume("s", expected);
+        go.run("close\tas=s");
+    }
+    gateway.cluster.wait_for_backlog(&topic, "s", 0);
+}
+
+#[test]
 fn late_acknowledgement_of_a_rewritten_batch_loses_nothing_after_its_binding_is_gone() {
     let gateway = Gateway::start("late-index-ack", LATE, &[]);
     let ([mut python], topic) = (gateway.clients([Client::Python]), gateway.filtered_topic("t"));

@@ -39,7 +39,6 @@ fn a_change_of_the_catalogue_reaches_the_watch_of_a_pattern_consumer() {
     assert_eq!(gateway.cluster.get(&format!("{}/subscriptions", topic_path(&topics[2]))), json!([]));
 }
 
-/// With another filter, this is the loss `cumulative-filter-change`.
 #[test]
 fn a_new_version_loses_nothing_after_a_cumulative_acknowledgement_of_part_of_a_batch() {
     let gateway = Gateway::start("table-versions", LATE, &[]);

@@ -274,8 +274,9 @@ impl Backend for EmbeddedBackend {
     }
 
     fn visit_subscriptions(&self, visit: &mut dyn FnMut(&TopicName, &str, Findings)) {
-        self.broker.visit_subscriptions(&mut |topic: &TopicName, name: &str, paused, quarantined| {
-            visit(topic, name, Findings { paused, quarantined, ..Findings::default() });
+        self.broker.visit_subscriptions(|topic, name, paused, quarantined, warning| {
+            let warning = warning.map(str::to_owned);
+            visit(topic, name, Findings { paused, warning, quarantined, ..Findings::default() });
         });
     }
 

@@ -61,11 +61,16 @@ impl Broker {
         self.inner.loaded.read().get(name).cloned()
     }
 
-    /// Calls `visit` for each subscription of a loaded topic, with its name, the reason why it is paused, and its
-    /// number of quarantined messages. Does no disk I/O.
-    pub fn visit_subscriptions(&self, mut visit: impl FnMut(&TopicName, &str, Option<String>, u64)) {
+    /// Calls `visit` for each subscription of a loaded topic, with its name, the reason why it is paused, its
+    /// number of quarantined messages, and a warning if it may have skipped some. Does no disk I/O.
+    pub fn visit_subscriptions(
+        &self,
+        mut visit: impl FnMut(&TopicName, &str, Option<String>, u64, Option<&str>),
+    ) {
         for topic in self.loaded() {
-            topic.visit_subscriptions(|name, paused, count| visit(topic.name(), name, paused, count));
+            topic.visit_subscriptions(|name, paused, count, warning| {
+                visit(topic.name(), name, paused, count, warning)
+            });
         }
     }
 

@@ -160,6 +160,8 @@ pub(crate) struct DispatchState {
     pub(super) checked_bindings: Option<u64>,
     /// Whether a required binding has applied since the subscription was loaded.
     pub(super) was_restricted: bool,
+    /// Whether a consumer of rewritten batches has sought a message id since the subscription was loaded.
+    pub has_inexact_seek: bool,
     filter_stats: FilterStats,
     expired: u64,
 }
@@ -200,6 +202,7 @@ impl DispatchState {
             skipped: Vec::new(),
             checked_bindings: None,
             was_restricted: false,
+            has_inexact_seek: false,
             filter_stats: FilterStats::default(),
             expired: 0,
         }

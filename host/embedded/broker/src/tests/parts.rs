@@ -118,9 +118,12 @@ async fn seek_targets_a_message_within_a_batch() {
         let mut client = Client::with(&topic, masked(SubscriptionType::Exclusive), 100).await;
         assert_eq!(visible(&client.next().await).0, first, "from {index}");
     }
+    assert_eq!(topic.stats().await.unwrap().subscriptions["s"].warning, None);
     // A client that receives rewritten batches skips messages itself, so it receives the entire batch.
     Client::new(&topic, SubscriptionType::Exclusive, 0).await.consumer.seek(to(3)).await.unwrap();
     assert_eq!(Client::new(&topic, SubscriptionType::Exclusive, 100).await.read(1).await, ["a", "b", "c"]);
+    let warning = topic.stats().await.unwrap().subscriptions["s"].warning.clone();
+    assert!(warning.unwrap().contains("may have skipped"));
     topic.seek("s", to(2)).await.unwrap();
     drop(topic);
     let harness = harness.restart().await;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use weir_filter::consumer_filter::ConsumerFilter;
+use weir_filter::observations::Behaviour;
 use weir_pipeline::PartialBatches;
 use weir_types::{Position, SeekTo};
 
@@ -12,6 +13,7 @@ use crate::position::TopicBounds;
 use crate::subscription::Subscription;
 use crate::subscription::cursor::wait_until_persisted;
 use crate::subscription::deliveries::Deliveries;
+use crate::subscription::dispatch_state::DispatchState;
 use crate::subscription::required::Audience;
 use crate::subscription::types::{Ack, AckKind, ConsumerOptions};
 
@@ -117,7 +119,17 @@ impl Consumer {
             SeekTo::Message(location) if is_rewritten => SeekTo::Position(location.position),
             other => other,
         };
-        self.subscription.seek(to).await
+        if self.subscription.chain().is_some() {
+            self.subscription.observe(Behaviour::Sought);
+        }
+        self.subscription.seek(to).await?;
+        // Only Java's seek says whether its id is in a batch, and none how that was numbered.
+        if is_rewritten && matches!(to, SeekTo::Position(_)) {
+            self.subscription.state.lock().has_inexact_seek = true;
+            let (topic, subscription) = (self.topic.name(), self.subscription());
+            tracing::warn!(%topic, subscription, "{}", DispatchState::INEXACT_SEEK);
+        }
+        Ok(())
     }
 
     /// Returns the topic's first and last entries, or `None` if it is empty. Filtered-out messages are

@@ -12,11 +12,12 @@ use crate::subscription::diagnosis::DeliveryDiagnosis;
 use crate::subscription::task::dry_run_task;
 
 impl Topic {
-    /// Calls `visit` with each subscription's name, pause reason and number of quarantined messages.
-    pub(crate) fn visit_subscriptions(&self, mut visit: impl FnMut(&str, Option<String>, u64)) {
+    /// Calls `visit` with each subscription's name, pause reason, number of quarantined messages and warning of a seek.
+    pub(crate) fn visit_subscriptions(&self, mut visit: impl FnMut(&str, Option<String>, u64, Option<&str>)) {
         for subscription in self.all_subscriptions() {
             let (paused, quarantined) = subscription.health();
-            visit(&subscription.name, paused, quarantined);
+            let warning = subscription.state.lock().seek_warning();
+            visit(&subscription.name, paused, quarantined, warning);
         }
     }
 

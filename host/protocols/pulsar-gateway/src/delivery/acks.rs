@@ -53,6 +53,10 @@ pub(crate) struct Acks {
     batches: BTreeMap<Position, Batch>,
     /// The sum of [`Batch::hidden`].
     hidden: u64,
+    /// The number of `batches` that this connection has sent rewritten.
+    rewritten: usize,
+    /// The batch of the latest index acknowledgement that was dropped.
+    last_dropped: Option<Position>,
     /// Acknowledgements of rejected messages, to be sent before any others.
     rejections: Vec<MessageIdData>,
 }
@@ -77,6 +81,8 @@ impl Acks {
             broker_has_index_acks: None,
             batches: BTreeMap::new(),
             hidden: 0,
+            rewritten: 0,
+            last_dropped: None,
             rejections: Vec::new(),
         }
     }
@@ -116,6 +122,16 @@ impl Acks {
         let counts_slots = !hides || self.forms.client.counts_empty_slots;
         let permits = if counts_slots { slots } else { shown.count(entry.messages) };
         Some((CommandMessage { ack_set, ..entry.command.clone() }, permits))
+    }
+
+    /// Returns whether the consumer has yet to acknowledge a batch that it has received rewritten.
+    pub(crate) fn holds_rewritten(&self) -> bool {
+        self.rewritten > 0
+    }
+
+    /// Returns whether the next consumer would get acknowledged messages again, and have its acknowledgements dropped too.
+    pub(crate) fn makes_no_progress(&self) -> bool {
+        !self.forms.stays_masked() && self.last_dropped.is_some_and(|at| self.batches.contains_key(&at))
     }
 
     /// Takes the acknowledgements of rejected messages that deliveries have caused.
@@ -191,6 +207,7 @@ impl Acks {
             }
         }
         self.hidden += u64::from(batch.hidden);
+        self.rewritten += usize::from(batch.numberings.is_rewritten_here());
         self.batches.insert(position, batch);
         self.limit_hidden(position);
     }
@@ -209,6 +226,7 @@ impl Acks {
         self.grouping.remove_stuck(position);
         let batch = self.batches.remove(&position)?;
         self.hidden -= u64::from(batch.hidden);
+        self.rewritten -= usize::from(batch.numberings.is_rewritten_here());
         Some(batch)
     }
 
@@ -271,14 +289,18 @@ impl Acks {
         let Some(batch) = self.batches.get_mut(&position) else {
             return self.is_stored(position).then_some(id);
         };
-        let slots = numberings.of(&id, false, batch.messages)?;
+        let Some(slots) = numberings.of(&id, false, batch.messages) else {
+            self.last_dropped = Some(position);
+            return None;
+        };
         let mut unacked = batch.unacked_by(&id, &slots);
         unacked.retain(|index| {
             let is_earlier = is_cumulative && !batch.offered.contains(*index);
             batch.unacked.contains(*index) && !batch.is_hidden(*index) && !is_earlier
         });
         // The rest could come back with lower indexes, which clients drop as duplicates.
-        if is_cumulative && slots != Indexes::All && !unacked.is_empty() {
+        if is_cumulative && slots != Indexes::All && !unacked.is_empty() && !self.forms.stays_masked() {
+            self.last_dropped = Some(position);
             return None;
         }
         if batch.is_masked && unacked.is_empty() {

@@ -4,7 +4,7 @@ use tracing::warn;
 use weir_filter::Bindings;
 use weir_types::TopicName;
 
-pub(crate) const NO_INDEX_ACKS: &str = "a Java consumer has left masked batches unacknowledged, so they are delivered \
+pub(crate) const NO_INDEX_ACKS: &str = "a consumer has left masked batches unacknowledged, so they are delivered \
     again; if it has batch index acknowledgement turned off, give it the property weir.batch-index-ack=false";
 
 pub(crate) const ACK_TIMEOUT: &str = "a Java consumer's ackTimeout has expired for a masked batch that it had \
@@ -13,6 +13,19 @@ pub(crate) const ACK_TIMEOUT: &str = "a Java consumer's ackTimeout has expired f
 
 pub(crate) const EMPTY_DEAD_LETTERS: &str = "a masked batch was redelivered to a C++ or Python consumer, whose \
     dead-letter policy would publish its empty slots too; if it has one, remove the property weir.batch-index-ack";
+
+pub(crate) const FIRST_BATCHES: &str = "a consumer that acknowledges by index still holds rewritten batches, and can lose \
+    their messages if it reconnects or the filter changes; its later batches are masked. With the property \
+    weir.batch-index-ack=true, all are";
+
+pub(crate) const REWRITTEN_INDEX_ACKS: &str = "a consumer that acknowledges by index gets rewritten batches, and can lose \
+    their messages if the filter changes; give it the property weir.batch-index-ack=true";
+
+pub(crate) const DROPPED_INDEX_ACKS: &str = "a consumer has closed after acknowledging part of a rewritten batch, so the \
+    next one gets those messages again; give it the property weir.batch-index-ack=true";
+
+pub(crate) const INEXACT_SEEK: &str = "a consumer that gets rewritten batches has made a seek to a message id, and may \
+    have skipped accepted messages of that batch; seek by time, or use a reader";
 
 pub(crate) const GO_SEEK: &str = "a Go consumer has sought a message id, and will acknowledge unseen any earlier \
     message that is delivered to it; close it and subscribe again after a seek";

@@ -4,6 +4,9 @@
 //! option. If it is off, they stay silent about the batch, exactly like a slow application. So a silent consumer
 //! gets a *resend*: its latest masked batch once more, rewritten. If it acknowledges that, and nothing by index,
 //! the gateway falls back to rewriting. What one consumer has shown is marked in the subscription's record.
+//!
+//! A client that acknowledges by index can drop messages when a rewritten batch returns with other numbers. So one
+//! that has the option off by default gets masked batches too, once a consumer of its subscription has used it.
 
 use std::time::{Duration, Instant};
 
@@ -13,6 +16,7 @@ use weir_types::Position;
 use weir_wire::pulsar::command::{AckType, CommandAck};
 
 use super::acks::position;
+use super::advice;
 use super::numbering::Numberings;
 use super::queue::{Delivery, Form, Layout, Received};
 
@@ -22,6 +26,19 @@ const RESEND_DELAY: Duration = Duration::from_secs(30);
 /// The same, if the application is probably just slow: it has left other entries unacknowledged too, or earlier
 /// consumers of the subscription have acknowledged by index.
 const LONG_RESEND_DELAY: Duration = Duration::from_secs(300);
+
+/// What decides, besides the record, whether index acknowledgements lead to masked batches.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Circumstances {
+    /// Whether verdicts change routinely, because a filter reads a table.
+    pub(crate) reads_tables: bool,
+    /// Whether the client may reconnect to a release that would renumber a masked batch, unless a table is read.
+    pub(crate) has_older_peers: bool,
+    /// Whether the record may lack the marks of other instances.
+    pub(crate) is_record_local: bool,
+    /// What a consumer of the subscription has [shown](FormChooser::take_finding) last on this instance.
+    pub(crate) latest_finding: Option<bool>,
+}
 
 /// Chooses the form of a consumer's batches.
 #[derive(Default)]
@@ -50,6 +67,17 @@ pub(crate) struct FormChooser {
     has_fallen_back: bool,
     /// See [`Self::expect_changes`].
     expects_changes: bool,
+    /// Whether it gets masked batches from the start, because an earlier consumer has acknowledged by index.
+    inherits_masking: bool,
+    /// Whether the broker's ack set stands in for a mark that the record may lack.
+    trusts_ack_sets: bool,
+    /// Whether its index acknowledgements have led to masked batches.
+    is_confirmed: bool,
+    finding: Option<bool>,
+    has_cumulative_acks: bool,
+    /// Whether it has received a rewritten batch, and whether the filters may have changed since.
+    has_rewritten: bool,
+    has_new_filters: bool,
 }
 
 impl FormChooser {
@@ -78,19 +106,41 @@ impl FormChooser {
         }
     }
 
-    /// Declares that verdicts change routinely, because a filter reads a table. A client that acknowledges by index can drop
-    /// messages when a rewritten batch returns with other numbers, so it gets masked batches once it has shown that it does.
-    pub(crate) fn expect_changes(&mut self) {
-        let is_at_risk = match self.client.masking {
-            Masking::WithIndexAcks => true,
-            // Only its cumulative acknowledgements are at risk, and those exclude a dead-letter policy.
-            Masking::Never => self.client.skips_hidden && !self.shares_subscription,
-            Masking::Always | Masking::ByDefault => false,
-        };
-        if is_at_risk && !std::mem::replace(&mut self.expects_changes, true) {
-            let has = |mark| self.marks.as_ref().is_some_and(|marks| marks.contains(&mark));
-            self.is_assumed |= has(Mark::IndexAcks) && !has(Mark::NoIndexAcks);
+    /// Makes index acknowledgements lead to masked batches from now on, if the client needs that and nothing forbids it.
+    pub(crate) fn expect_changes(&mut self, circumstances: Circumstances) {
+        let Circumstances { reads_tables, has_older_peers, is_record_local, latest_finding } = circumstances;
+        let is_marked = self.has(Mark::OptionalIndexAcks)
+            || (reads_tables && self.has(Mark::IndexAcks) && !self.has(Mark::NoIndexAcks));
+        // A subscription that has had masked batches keeps them beside an older release.
+        let is_allowed = reads_tables || (!self.client.declines_masking && (is_marked || !has_older_peers));
+        if self.expects_changes || !self.is_at_risk() || !is_allowed {
+            return;
         }
+        self.expects_changes = true;
+        self.trusts_ack_sets = is_record_local && !self.shares_subscription && latest_finding.is_none();
+        if self.has_index_acks {
+            self.confirm_index_acks();
+        } else if latest_finding.unwrap_or(is_marked) {
+            self.inherit_masking();
+        }
+    }
+
+    /// Learns from an entry that the broker has sent.
+    pub(crate) fn receive(&mut self, entry: &Received) {
+        // Another instance may have sent it masked, and the client would drop the lower indexes of a rewritten one.
+        if !entry.command.ack_set.is_empty() && std::mem::take(&mut self.trusts_ack_sets) {
+            self.inherit_masking();
+        }
+    }
+
+    /// Takes note that the filters may have changed.
+    pub(crate) fn change_filters(&mut self) {
+        self.has_new_filters = self.has_rewritten;
+    }
+
+    /// Returns, once, whether the consumer has turned out to have index acknowledgements that are off by default.
+    pub(crate) fn take_finding(&mut self) -> Option<bool> {
+        self.finding.take()
     }
 
     /// Returns the form of a batch that the client has never received.
@@ -98,13 +148,45 @@ impl FormChooser {
         match self.client.masking {
             Masking::Always => Form::Masked,
             Masking::ByDefault if self.is_assumed || self.is_proven() => Form::Masked,
-            _ if self.expects_changes && (self.is_assumed || self.has_index_acks) => Form::Masked,
-            _ => Form::Rewritten { unbatches: self.client.is_java },
+            _ if self.inherits_masking || (self.expects_changes && self.has_index_acks) => Form::Masked,
+            _ => self.rewritten(),
+        }
+    }
+
+    /// Returns whether the consumer gets masked batches, now and after a reconnect.
+    pub(crate) fn stays_masked(&self) -> bool {
+        self.usual() == Form::Masked && (self.client.masking == Masking::Always || self.marks.is_some())
+    }
+
+    /// Returns whether a batch that the consumer has received rewritten keeps that form. The client would merge its
+    /// individual acknowledgements of two numberings, so only other verdicts justify a second one.
+    pub(crate) fn keeps_rewritten(&self) -> bool {
+        self.expects_changes
+            && self.has_rewritten
+            && self.client.merges_index_acks()
+            && !(self.inherits_masking
+                || self.has_new_filters
+                || self.has_cumulative_acks
+                || self.has_transactions)
+    }
+
+    /// Returns a warning if the consumer can lose messages of rewritten batches.
+    pub(crate) fn risk(&self, holds_rewritten: bool) -> Option<&'static str> {
+        if !(self.has_index_acks && self.has_rewritten && self.is_at_risk()) {
+            None
+        } else if self.usual().is_rewritten() {
+            Some(advice::REWRITTEN_INDEX_ACKS)
+        } else {
+            let merges = self.client.merges_index_acks() && !self.has_cumulative_acks;
+            (merges && holds_rewritten).then_some(advice::FIRST_BATCHES)
         }
     }
 
     /// Returns the form of a batch that the client may already hold in these numberings.
     pub(crate) fn choose(&self, entry: &Received, held: &Numberings) -> Form {
+        if self.keeps_rewritten() && held.is_rewritten_here() {
+            return self.rewritten();
+        }
         let is_masked = match self.client.masking {
             _ if self.usual() == Form::Masked => true,
             Masking::WithIndexAcks if self.is_assumed || self.has_transactions => !held.differ_in_size(),
@@ -134,6 +216,7 @@ impl FormChooser {
         }
         let is_masked = matches!(delivery.layout, Layout::Masked { .. });
         self.has_unmasked |= !is_masked;
+        self.has_rewritten |= delivery.layout == Layout::Rewritten;
         if is_masked && self.is_assumed && !self.is_proven() {
             let since = self.unanswered.take().map_or(now, |(_, since)| since);
             self.unanswered = Some((delivery.clone(), since));
@@ -144,6 +227,7 @@ impl FormChooser {
     /// Learns from an acknowledgement.
     pub(crate) fn observe(&mut self, ack: &CommandAck, now: Instant) {
         self.has_acks = true;
+        self.has_cumulative_acks |= ack.ack_type() == AckType::Cumulative;
         let names = |entry| ack.message_id.iter().any(|id| position(id) == entry);
         if ack.message_id.iter().any(|id| !id.ack_set.is_empty()) {
             let is_transactional = ack.txnid_most_bits.is_some();
@@ -153,7 +237,7 @@ impl FormChooser {
             match self.client.masking {
                 Masking::ByDefault => self.mark(Mark::IndexAcks),
                 Masking::WithIndexAcks if is_transactional => self.mark(Mark::Transactions),
-                _ if self.expects_changes && !is_transactional => self.mark(Mark::IndexAcks),
+                _ if self.expects_changes && !is_transactional => self.confirm_index_acks(),
                 _ => {}
             }
         } else if self.resend.is_some_and(names) {
@@ -161,6 +245,7 @@ impl FormChooser {
             self.resend = None;
             self.is_assumed = false;
             self.has_fallen_back = true;
+            self.deny_index_acks();
             self.mark(Mark::NoIndexAcks);
         } else if let (AckType::Cumulative, [id]) = (ack.ack_type(), &ack.message_id[..]) {
             // It completes the earlier masked batches.
@@ -198,11 +283,19 @@ impl FormChooser {
         std::mem::take(&mut self.has_fallen_back)
     }
 
-    /// Returns whether the consumer is silent about masked batches, although it should acknowledge them by default.
+    /// Returns whether the consumer is silent about masked batches, although it is assumed to acknowledge them.
     pub(crate) fn is_silent(&self) -> bool {
-        self.client.masking == Masking::ByDefault
+        (self.client.masking == Masking::ByDefault || self.inherits_masking)
             && !self.is_slow()
             && (self.unanswered.is_some() || self.resend.is_some())
+    }
+
+    /// Stops taking the index acknowledgements of earlier consumers as evidence.
+    pub(crate) fn deny_index_acks(&mut self) {
+        self.trusts_ack_sets = false;
+        if std::mem::take(&mut self.inherits_masking) {
+            self.finding = Some(false);
+        }
     }
 
     /// Returns the next mark to record.
@@ -212,6 +305,40 @@ impl FormChooser {
 
     pub(crate) fn recorded(&mut self, mark: Mark) {
         self.unrecorded.retain(|other| *other != mark);
+    }
+
+    /// Returns whether the client gets rewritten batches by default, and can lose their messages by index acknowledgements.
+    fn is_at_risk(&self) -> bool {
+        let is_affected = match self.client.masking {
+            Masking::WithIndexAcks => true,
+            // Only its cumulative acknowledgements are at risk, and those exclude a dead-letter policy.
+            Masking::Never => self.client.skips_hidden && !self.shares_subscription,
+            Masking::Always | Masking::ByDefault => false,
+        };
+        is_affected && self.marks.is_some()
+    }
+
+    fn inherit_masking(&mut self) {
+        self.inherits_masking = true;
+        self.is_assumed = true;
+        self.resend_delay = RESEND_DELAY;
+    }
+
+    fn confirm_index_acks(&mut self) {
+        if !std::mem::replace(&mut self.is_confirmed, true) {
+            self.finding = Some(true);
+            self.mark(Mark::OptionalIndexAcks);
+            // Earlier releases read only this one, and only behind a table.
+            self.mark(Mark::IndexAcks);
+        }
+    }
+
+    fn rewritten(&self) -> Form {
+        Form::Rewritten { unbatches: self.client.is_java }
+    }
+
+    fn has(&self, mark: Mark) -> bool {
+        self.marks.as_ref().is_some_and(|marks| marks.contains(&mark))
     }
 
     fn is_slow(&self) -> bool {

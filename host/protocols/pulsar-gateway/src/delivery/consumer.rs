@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use weir_filter::TopicSchedule;
+use weir_filter::observations::Behaviour;
 use weir_pipeline::ConsumerIdentity;
 use weir_pulsar_common::frames::properties;
 use weir_pulsar_common::{BatchSupport, ClientKind, Masking, RequestError};
@@ -58,6 +59,8 @@ pub(crate) struct Consumer {
     generation: Option<u64>,
     /// The permits that the broker has, while the consumer is not filtered.
     pub(crate) relayed_permits: i64,
+    /// Whether an individual and a cumulative acknowledgement have been [observed](Self::observe).
+    observed_acks: [bool; 2],
     filtered: Option<Box<Filtered>>,
 }
 
@@ -99,6 +102,7 @@ impl Consumer {
             is_outdated: false,
             generation: None,
             relayed_permits: 0,
+            observed_acks: [false; 2],
             filtered: None,
         })
     }
@@ -136,6 +140,25 @@ impl Consumer {
     pub(crate) fn relayed(&mut self, position: Position, permits: u32) {
         self.relayed_permits -= i64::from(permits);
         self.earlier.add_stored(position);
+    }
+
+    /// Notes the first acknowledgement of each kind. Individual ones matter only where cumulative ones are possible.
+    pub(crate) fn observe_ack(&mut self, gateway: &Gateway, is_cumulative: bool) {
+        let is_single = matches!(self.request.sub_type(), SubType::Exclusive | SubType::Failover);
+        let matters = is_cumulative || (is_single && self.filtered.is_some());
+        if matters && !std::mem::replace(&mut self.observed_acks[usize::from(is_cumulative)], true) {
+            self.observe(
+                gateway,
+                if is_cumulative { Behaviour::AckedCumulatively } else { Behaviour::AckedIndividually },
+            );
+        }
+    }
+
+    /// Notes a behaviour that a later rewind must allow for.
+    pub(crate) fn observe(&self, gateway: &Gateway, behaviour: Behaviour) {
+        if self.admission.has_record {
+            gateway.bindings.observations().add(behaviour, &self.topic, self.subscription());
+        }
     }
 
     /// Tells the scheduler that the consumer receives entries unfiltered.
@@ -189,6 +212,10 @@ impl Consumer {
             self.is_outdated |= !self.admission.keeps(current, self.filtered.is_some());
             let policy = &self.admission.policy;
             let chain = gateway.bindings.chain_with(&self.topic, name, policy, filter);
+            if let Some(chain) = &chain {
+                let subscription = self.admission.has_record.then_some(name.as_str());
+                gateway.bindings.observations().add_filtered(chain, &self.topic, subscription);
+            }
             if self.filtered.is_none()
                 && (chain.is_some()
                     || self.is_outdated
@@ -199,7 +226,7 @@ impl Consumer {
             }
             if let Some(filtered) = &mut self.filtered {
                 filtered.chain = chain.map(|chain| filtered.evaluator.subscription.share(chain));
-                filtered.prepare_for_tables();
+                filtered.prepare_for_changes();
                 if has_new_filter {
                     filtered.restart(Instant::now());
                 }
@@ -291,7 +318,7 @@ impl Consumer {
         if batches.merges_index_acks() {
             acks.grouping = Grouping::after_subscribe(Instant::now());
         }
-        Filtered::new(
+        let mut filtered = Filtered::new(
             self.serial,
             self.client,
             evaluator,
@@ -299,6 +326,9 @@ impl Consumer {
             rules,
             self.relayed_permits,
             Arc::clone(memory),
-        )
+        );
+        filtered.is_record_local =
+            gateway.shared_state.is_none() || self.record.as_ref().is_some_and(|record| record.is_stale);
+        filtered
     }
 }

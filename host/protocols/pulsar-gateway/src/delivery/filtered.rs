@@ -9,14 +9,15 @@ use tokio::task::JoinSet;
 use tracing::{info, warn};
 use weir_filter::{Chain, ChainRevision, SubscriptionSchedule};
 use weir_pipeline::EntryDecoder as _;
-use weir_pulsar_common::ClientKind;
-use weir_state::Mark;
+use weir_pulsar_common::{ClientKind, Masking};
+use weir_state::{Mark, SharedState};
 use weir_types::Position;
 use weir_wire::pulsar::command::{
     CommandAck, CommandFlow, CommandGetLastMessageIdResponse, CommandRedeliverUnacknowledgedMessages,
 };
 
 use super::acks::{Acks, Translated, individual, position, whole};
+use super::batch_form::Circumstances;
 use super::evaluation::Evaluator;
 use super::memory::{Memory, Shortage};
 use super::queue::{DeadLetters, Evaluated, Layout, Queue, Received, Rules};
@@ -44,6 +45,10 @@ pub(crate) struct Filtered {
     pub(crate) acks: Acks,
     pub(crate) evaluator: Arc<Evaluator>,
     pub(crate) chain: Option<Arc<Chain>>,
+    /// See [`Circumstances::is_record_local`].
+    pub(crate) is_record_local: bool,
+    /// Whether an older release was live when the form of batches was last reviewed.
+    had_older_peers: bool,
     serial: u64,
     client: ClientKind,
     rules: Rules,
@@ -119,6 +124,8 @@ impl Filtered {
             is_busy: false,
             evaluator: Arc::new(evaluator),
             chain: None,
+            is_record_local: false,
+            had_older_peers: false,
             serial,
             client,
             rules,
@@ -142,6 +149,10 @@ impl Filtered {
 
     pub(crate) fn receive(&mut self, entry: Received, now: Instant) {
         let chunk = self.evaluator.gateway.decoder.delivery_metadata(&entry.bytes).chunk;
+        if self.acks.holds_rewritten() && self.acks.forms.keeps_rewritten() {
+            self.notice_changes(now);
+        }
+        self.acks.forms.receive(&entry);
         let form = self.acks.form(&entry);
         self.queue.receive(entry, chunk, form, now);
     }
@@ -149,7 +160,26 @@ impl Filtered {
     pub(crate) fn acknowledge(&mut self, ack: CommandAck) -> Translated {
         let mut translated = self.acks.translate(ack, Instant::now());
         self.returned.append(&mut translated.returned);
+        if self.had_older_peers && !self.has_older_peers() {
+            self.prepare_for_changes();
+        }
+        self.share_finding();
         translated
+    }
+
+    /// Prepares for the client's CLOSE_CONSUMER. A consumer that lives too briefly for a resend would otherwise leave
+    /// the same masked batches unacknowledged each time.
+    pub(crate) fn close(&mut self) {
+        if self.acks.forms.is_silent() {
+            self.evaluator.subscription.warn(advice::NO_INDEX_ACKS);
+            self.acks.forms.deny_index_acks();
+            self.share_finding();
+            if self.acks.forms.client.masking == Masking::ByDefault {
+                self.record_detached(Mark::NoIndexAcks);
+            }
+        } else if self.acks.makes_no_progress() {
+            self.evaluator.subscription.advise(advice::DROPPED_INDEX_ACKS);
+        }
     }
 
     /// Prepares for a redelivery of these entries, or without any, of all.
@@ -293,18 +323,42 @@ impl Filtered {
         self.restarts += 1;
         self.tail = None;
         self.searched = None;
-        self.prepare_for_tables();
+        self.acks.forms.change_filters();
+        self.prepare_for_changes();
     }
 
-    /// Chooses a form of batches that survives new versions of the chain's tables, if it has any.
-    pub(crate) fn prepare_for_tables(&mut self) {
-        if self.chain.as_ref().is_some_and(|chain| chain.may_read_tables()) {
-            self.acks.forms.expect_changes();
+    /// Chooses a form of batches that survives a change of the filters or their tables.
+    pub(crate) fn prepare_for_changes(&mut self) {
+        self.had_older_peers = self.has_older_peers();
+        let latest_finding = *self.evaluator.subscription.has_index_acks.lock();
+        self.acks.forms.expect_changes(Circumstances {
+            reads_tables: self.chain.as_ref().is_some_and(|chain| chain.may_read_tables()),
+            has_older_peers: self.had_older_peers,
+            is_record_local: self.is_record_local,
+            latest_finding,
+        });
+        self.share_finding();
+    }
+
+    fn has_older_peers(&self) -> bool {
+        self.evaluator.gateway.shared_state.as_ref().is_some_and(SharedState::has_peers_of_earlier_releases)
+    }
+
+    fn share_finding(&mut self) {
+        if let Some(finding) = self.acks.forms.take_finding() {
+            *self.evaluator.subscription.has_index_acks.lock() = Some(finding);
+        }
+    }
+
+    /// Adds a mark in a task that outlives the connection.
+    fn record_detached(&self, mark: Mark) {
+        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+            runtime.spawn(weir_tasks::contain_async("the update of a record", self.record(mark)));
         }
     }
 
     /// Returns a job that adds a mark to the subscription's record.
-    pub(crate) fn record(&self, mark: Mark) -> impl Future<Output = ()> + use<> {
+    fn record(&self, mark: Mark) -> impl Future<Output = ()> + use<> {
         let gateway = Arc::clone(&self.evaluator.gateway);
         let subscription = Arc::clone(&self.evaluator.subscription);
         async move { gateway.records.mark(&subscription.topic, &subscription.name, mark).await }
@@ -541,10 +595,11 @@ impl Filtered {
         if self.queue.take_queue_advice() {
             self.evaluator.subscription.advise(advice::SMALL_QUEUE);
         }
+        let risk = self.acks.forms.risk(self.acks.holds_rewritten());
         let status = ConsumerStatus {
             paused: self.queue.pause_reason(),
             withheld: self.queue.waiting_messages(),
-            warning: self.tail_warning.clone(),
+            warning: advice::join(self.tail_warning.clone().into_iter().chain(risk.map(str::to_owned))),
         };
         if status != self.status {
             let subscription = &self.evaluator.subscription;
@@ -563,6 +618,10 @@ impl Filtered {
 impl Drop for Filtered {
     fn drop(&mut self) {
         self.memory.update(self.accounted, (0, false));
+        // The client's last frame may have been its first index acknowledgement.
+        if self.acks.forms.unrecorded() == Some(Mark::OptionalIndexAcks) {
+            self.record_detached(Mark::OptionalIndexAcks);
+        }
         let Evaluator { gateway, subscription, stored_properties, .. } = &*self.evaluator;
         subscription.remove_consumer(self.serial);
         // Only a durable subscription of a persistent topic outlives its consumers.

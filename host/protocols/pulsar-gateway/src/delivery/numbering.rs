@@ -84,6 +84,11 @@ impl Numberings {
         self.unknown || self.rewritten.is_some()
     }
 
+    /// Returns whether this connection has sent the batch rewritten.
+    pub(crate) fn is_rewritten_here(&self) -> bool {
+        self.rewritten.is_some()
+    }
+
     /// Returns whether the batch size identifies the numbering. Transactional acknowledgements state it.
     pub(crate) fn differ_in_size(&self) -> bool {
         !self.unknown

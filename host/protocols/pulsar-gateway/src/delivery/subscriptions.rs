@@ -34,6 +34,9 @@ pub(crate) struct Subscription {
     pub(crate) consumers: Mutex<HashMap<u64, ConsumerStatus>>,
     /// The number of failed messages that a reader has skipped.
     pub(crate) skipped: AtomicU64,
+    /// Whether its consumers have turned on index acknowledgements, as far as the latest one has shown. The record can
+    /// lag behind this, and never forgets.
+    pub(crate) has_index_acks: Mutex<Option<bool>>,
     warning: Mutex<Option<String>>,
     chain: Mutex<Option<Arc<Chain>>>,
 }
@@ -70,6 +73,7 @@ impl Subscriptions {
             stats: Mutex::default(),
             consumers: Mutex::default(),
             skipped: AtomicU64::new(0),
+            has_index_acks: Mutex::default(),
             warning: Mutex::default(),
             chain: Mutex::default(),
         };

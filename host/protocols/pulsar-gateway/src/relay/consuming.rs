@@ -2,10 +2,11 @@
 
 use std::time::Instant;
 
+use weir_filter::observations::Behaviour;
 use weir_pulsar_common::{ClientKind, ConnectionError};
-use weir_state::Mark;
 use weir_wire::pulsar::command::{
-    CommandAck, CommandGetLastMessageId, CommandGetLastMessageIdResponse, CommandMessage, CommandSeek,
+    AckType, CommandAck, CommandGetLastMessageId, CommandGetLastMessageIdResponse, CommandMessage,
+    CommandSeek,
 };
 
 use super::{Event, Relay, Request};
@@ -39,7 +40,11 @@ impl Relay {
     }
 
     pub(super) fn acknowledge(&mut self, ack: CommandAck, bytes: &[u8]) {
-        let is_open = self.consumers.contains_key(&ack.consumer_id);
+        let consumer = self.consumers.get_mut(&ack.consumer_id);
+        let is_open = consumer.is_some();
+        if let Some(consumer) = consumer {
+            consumer.observe_ack(&self.gateway, ack.ack_type() == AckType::Cumulative);
+        }
         let translated = match self.filtered(ack.consumer_id) {
             Some(filtered) => filtered.acknowledge(ack),
             None if is_open => return self.to_broker.forward(bytes),
@@ -50,29 +55,31 @@ impl Relay {
     }
 
     pub(super) fn seek(&mut self, mut seek: CommandSeek) {
+        if self.filtered(seek.consumer_id).is_some() {
+            self.consumers[&seek.consumer_id].observe(&self.gateway, Behaviour::Sought);
+        }
         let is_go = matches!(self.kind, ClientKind::Go(_));
         if let Some((filtered, id)) = self.filtered(seek.consumer_id).zip(seek.message_id.as_mut()) {
             // The ack set would be in the numbering of a rewritten batch.
             if filtered.acks.forms.usual().is_rewritten() {
                 id.ack_set.clear();
             }
-            if is_go && id.ledger_id.cast_signed() >= 0 && filtered.evaluator.own_properties.is_none() {
-                filtered.evaluator.subscription.warn(advice::GO_SEEK);
+            // No client's seek shows reliably whether its id is in a batch, or how that was numbered.
+            let is_message = (0..i64::MAX).contains(&id.ledger_id.cast_signed());
+            let is_inexact = is_message && filtered.chain.is_some() && !filtered.acks.forms.stays_masked();
+            let discards =
+                is_go && id.ledger_id.cast_signed() >= 0 && filtered.evaluator.own_properties.is_none();
+            let warnings = [is_inexact.then_some(advice::INEXACT_SEEK), discards.then_some(advice::GO_SEEK)];
+            if let Some(warning) = advice::join(warnings.into_iter().flatten().map(str::to_owned)) {
+                filtered.evaluator.subscription.warn(&warning);
             }
         }
         self.to_broker.send(seek);
     }
 
-    /// Prepares for a client's CLOSE_CONSUMER. A consumer that lives too briefly for a resend would otherwise leave
-    /// the same masked batches unacknowledged each time.
     pub(super) fn before_close(&mut self, id: u64) {
-        if let Some(filtered) = self.filtered(id).filter(|filtered| filtered.acks.forms.is_silent()) {
-            filtered.evaluator.subscription.warn(advice::NO_INDEX_ACKS);
-            // The job must outlive the connection.
-            tokio::spawn(weir_tasks::contain_async(
-                "the update of a record",
-                filtered.record(Mark::NoIndexAcks),
-            ));
+        if let Some(filtered) = self.filtered(id) {
+            filtered.close();
         }
     }
 

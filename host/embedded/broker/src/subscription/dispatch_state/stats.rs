@@ -15,6 +15,14 @@ use crate::subscription::consumer_state::ConsumerState;
 use crate::subscription::types::SubscriptionType;
 
 impl DispatchState {
+    /// The warning for [`has_inexact_seek`](Self::has_inexact_seek).
+    pub(crate) const INEXACT_SEEK: &str = "a consumer that gets rewritten batches has made a seek to a message id, and may \
+        have skipped accepted messages of that batch; seek by time, or use a reader";
+
+    pub(crate) fn seek_warning(&self) -> Option<&'static str> {
+        self.has_inexact_seek.then_some(Self::INEXACT_SEEK)
+    }
+
     /// Returns the filter statistics and whether delivery is paused, or `None` if no filter has had an effect.
     pub(crate) fn filter_stats(&self) -> Option<(FilterStats, bool)> {
         let (is_paused, withheld_now) = (self.pause.stats().is_some(), self.waiting.withheld() as u64);
@@ -32,7 +40,7 @@ impl DispatchState {
         metrics.quarantined_messages += self.quarantine.rows() as u64;
     }
 
-    /// Returns why messages stay in the backlog although delivery is not paused.
+    /// Returns why messages do not reach a consumer although delivery is not paused.
     fn warning(&self) -> Option<String> {
         let declined = || {
             let is_for_none = |open: &OpenPart| {
@@ -44,7 +52,12 @@ impl DispatchState {
                  that it accepts, or use one subscription for each audience"
             ))
         };
-        self.consumers.values().find_map(|consumer| self.late_warning(consumer)).or_else(declined)
+        let sought = || self.seek_warning().map(str::to_owned);
+        self.consumers
+            .values()
+            .find_map(|consumer| self.late_warning(consumer))
+            .or_else(declined)
+            .or_else(sought)
     }
 
     /// Returns the statistics, with only the open parts counted as backlog.

@@ -4,14 +4,20 @@ use weir_pulsar_common::{BatchSupport, Masking};
 use weir_state::Mark;
 
 use super::*;
+use crate::delivery::advice;
+use crate::delivery::batch_form::Circumstances;
 
 const AT: Position = Position { ledger: 3, entry: 5 };
 const MASKED: Layout = Layout::Masked { slots: 6 };
 
+fn client(masking: Masking) -> BatchSupport {
+    BatchSupport { masking, skips_hidden: true, is_java: true, ..BatchSupport::default() }
+}
+
 /// Returns a consumer of a subscription that has had rewritten batches. The topic ended before or at [`AT`].
 fn consumer(masking: Masking, is_backlog: bool) -> Acks {
     let marks = vec![Mark::Rewritten, Mark::IndexAcks, Mark::NoIndexAcks, Mark::Transactions];
-    let client = BatchSupport { masking, skips_hidden: true, counts_empty_slots: false, is_java: true };
+    let client = client(masking);
     let mut earlier = EarlierDeliveries::new(masking != Masking::Always);
     earlier.end_at(Position { entry: 4 + u64::from(is_backlog), ..AT });
     Acks::new(FormChooser::new(client, true, 100, Some(marks)), earlier)
@@ -80,6 +86,7 @@ fn drops_indexes_of_the_backlog_but_answers_and_sends_no_ack_set() {
     deliver(&mut acks, Layout::Rewritten, &[1, 4], &[]);
     let expected = Translated { to_client: response(&ack(0b10), false), ..Translated::default() };
     assert_eq!(acks.translate(ack(0b10), Instant::now()), expected);
+    assert!(acks.makes_no_progress());
     assert!(deliver(&mut acks, Layout::Rewritten, &[1, 4], &[0b01_0000]).is_empty());
 }
 
@@ -166,6 +173,97 @@ fn partial_cumulative_acknowledgement_is_not_applied_beside_an_older_release() {
         deliver(&mut acks, MASKED, &[1, 4], &[]);
         let cumulative = CommandAck { ack_type: AckType::Cumulative.into(), ..ack(0b11_1100) };
         assert_eq!(sent(&mut acks, cumulative), [expected]);
+    }
+}
+
+#[test]
+fn index_acknowledgements_lead_to_masked_batches_where_that_is_safe() {
+    let usual = Circumstances::default();
+    let upgrading = Circumstances { has_older_peers: true, ..usual };
+    let java = client(Masking::WithIndexAcks);
+    let declining = BatchSupport { declines_masking: true, ..java };
+    let marked = &[Mark::OptionalIndexAcks, Mark::NoIndexAcks][..];
+    // Whether batches are masked at the start, and after an index acknowledgement.
+    for (case, client, is_shared, marks, circumstances, expected) in [
+        ("first consumer", java, true, &[][..], usual, [false, true]),
+        ("later consumer", java, true, marked, usual, [true, true]),
+        ("after Java 4.1", java, true, &[Mark::IndexAcks], usual, [false, true]),
+        (
+            "before the mark",
+            java,
+            true,
+            &[],
+            Circumstances { latest_finding: Some(true), ..usual },
+            [true, true],
+        ),
+        (
+            "turned off",
+            java,
+            true,
+            marked,
+            Circumstances { latest_finding: Some(false), ..usual },
+            [false, true],
+        ),
+        ("upgrade", java, true, &[], upgrading, [false, false]),
+        ("going back", java, true, marked, upgrading, [true, true]),
+        (
+            "table in an upgrade",
+            java,
+            true,
+            &[],
+            Circumstances { reads_tables: true, ..upgrading },
+            [false, true],
+        ),
+        ("declined", declining, true, marked, usual, [false, false]),
+        ("C++, Exclusive", client(Masking::Never), false, &[], usual, [false, true]),
+        ("C++, Shared", client(Masking::Never), true, marked, usual, [false, false]),
+    ] {
+        let mut forms = FormChooser::new(client, is_shared, 100, Some(marks.into()));
+        forms.expect_changes(circumstances);
+        let at_start = forms.stays_masked();
+        forms.observe(&ack(0b10), Instant::now());
+        assert_eq!([at_start, forms.stays_masked()], expected, "{case}");
+        assert_eq!(forms.take_finding(), expected[1].then_some(true), "{case}");
+    }
+}
+
+#[test]
+fn first_batches_keep_their_numbering_until_the_filter_changes_and_are_reported() {
+    let mut acks = consumer(Masking::WithIndexAcks, false);
+    let (entry, risk) =
+        (delivery(MASKED, &[], &[]).entry, |acks: &Acks| acks.forms.risk(acks.holds_rewritten()));
+    deliver(&mut acks, Layout::Rewritten, &[1, 4], &[]);
+    assert_eq!(risk(&acks), None);
+    assert_eq!(sent(&mut acks, ack(0b10)), [(5, vec![0b01_0000], false)]);
+    assert_eq!(risk(&acks), Some(advice::REWRITTEN_INDEX_ACKS));
+    acks.forms.expect_changes(Circumstances::default());
+    assert_eq!(risk(&acks), Some(advice::FIRST_BATCHES));
+    assert!(acks.form(&entry).is_rewritten());
+    acks.forms.change_filters();
+    assert_eq!(acks.form(&entry), Form::Padded { even_if_whole: true });
+    assert_eq!(sent(&mut acks, ack(0b01)), [(5, vec![], false)]);
+    assert_eq!(risk(&acks), None);
+}
+
+#[test]
+fn partial_cumulative_acknowledgement_is_applied_if_the_rest_returns_masked() {
+    let mut acks = consumer(Masking::WithIndexAcks, false);
+    acks.forms.expect_changes(Circumstances::default());
+    deliver(&mut acks, Layout::Rewritten, &[1, 4], &[]);
+    let cumulative = CommandAck { ack_type: AckType::Cumulative.into(), ..ack(0b10) };
+    assert_eq!(sent(&mut acks, cumulative), [(5, vec![0b01_0000], false)]);
+    assert!(!acks.form(&delivery(MASKED, &[], &[]).entry).is_rewritten());
+}
+
+#[test]
+fn ack_set_of_the_broker_replaces_a_mark_that_a_local_record_cannot_have() {
+    for is_record_local in [false, true] {
+        let mut forms = FormChooser::new(client(Masking::WithIndexAcks), false, 100, Some(Vec::new()));
+        forms.expect_changes(Circumstances { is_record_local, ..Circumstances::default() });
+        forms.receive(&delivery(MASKED, &[], &[]).entry);
+        assert!(!forms.stays_masked());
+        forms.receive(&delivery(MASKED, &[], &[0b01_0000]).entry);
+        assert_eq!(forms.stays_masked(), is_record_local);
     }
 }
 

@@ -340,7 +340,13 @@ fn clients() -> impl Strategy<Value = (BatchSupport, bool)> {
     ]);
     (masking, any::<[bool; 2]>()).prop_map(|(masking, [is_java, by_index])| {
         (
-            BatchSupport { masking, skips_hidden: true, counts_empty_slots: !is_java, is_java },
+            BatchSupport {
+                masking,
+                skips_hidden: true,
+                counts_empty_slots: !is_java,
+                is_java,
+                declines_masking: false,
+            },
             by_index || masking == Masking::Always,
         )
     })
