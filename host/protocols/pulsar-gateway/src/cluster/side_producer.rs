@@ -60,6 +60,12 @@ impl SideProducer {
         }
     }
 
+    /// Returns the connection, for other requests while no entry is unconfirmed. If one of them consumes the notice that
+    /// the producer is closed, its own response makes the next [`confirm`](Self::confirm) fail.
+    pub(crate) fn connection(&mut self) -> &mut SideConnection {
+        &mut self.connection
+    }
+
     /// Returns a `uuid` for the chunks of the next message.
     pub(crate) fn next_uuid(&self) -> String {
         format!("{}-{}", self.name, self.sequence_id)

@@ -35,8 +35,8 @@ const MAX_ACKNOWLEDGED_IDS: usize = 1000;
 const MAX_SUGGESTED_IDS: usize = 100;
 
 /// A gateway that is publishing dead letters occupies their subscription briefly, so subscribing retries.
-const SUBSCRIBE_RETRIES: u32 = 10;
-const SUBSCRIBE_RETRY_DELAY: Duration = Duration::from_millis(200);
+const SUBSCRIBE_RETRIES: u32 = 40;
+const SUBSCRIBE_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// The start of a page: a subscription, and a position in its dead-letter topic.
 pub type PageStart = (String, Position);

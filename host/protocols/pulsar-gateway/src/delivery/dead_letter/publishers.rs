@@ -27,9 +27,6 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 /// Time for which a task takes letters.
 const LIFETIME: Duration = Duration::from_secs(60);
 
-/// Time for which the subscription is assumed to exist. If it has been deleted, nothing retains new letters.
-const SUBSCRIPTION_VALIDITY: Duration = Duration::from_secs(1);
-
 /// Maximum number of tasks that wait for letters. A further task ends after its first request.
 const MAX_KEPT: usize = 256;
 
@@ -84,7 +81,7 @@ impl Publishers {
             is_encrypted,
             producer: None,
             has_opened: false,
-            prepared: Instant::now(),
+            consumer_id: 0,
         };
         // A panic fails the waiting requests, and their retry starts another task.
         tokio::spawn(weir_tasks::contain_async(
@@ -101,10 +98,11 @@ struct Publisher {
     client: Option<Credentials>,
     topic: TopicName,
     is_encrypted: bool,
-    producer: Option<SideProducer>,
+    /// With the topic or partition that it publishes to.
+    producer: Option<(SideProducer, TopicName)>,
     has_opened: bool,
-    /// When the subscription was last known to exist.
-    prepared: Instant,
+    /// The id of the last consumer that has checked the subscription.
+    consumer_id: u64,
 }
 
 impl Publisher {
@@ -119,7 +117,7 @@ impl Publisher {
             }
             let lost = async {
                 match &mut self.producer {
-                    Some(producer) => producer.idle().await,
+                    Some((producer, _)) => producer.idle().await,
                     None => std::future::pending().await,
                 }
             };
@@ -134,45 +132,62 @@ impl Publisher {
 
     async fn publish(&mut self, group: &[Request]) -> Result<(), RequestError> {
         // The topic may just have moved, so a kept producer's failure is not final.
-        if let Some(producer) = self.producer.take()
-            && (self.prepared.elapsed() < SUBSCRIPTION_VALIDITY
-                || until(Instant::now() + TIMEOUT, self.prepare()).await.is_ok())
-            && self.send(producer, group).await.is_ok()
+        if let Some((mut producer, topic)) = self.producer.take()
+            && until(Instant::now() + TIMEOUT, self.ensure_subscription(&mut producer, &topic)).await.is_ok()
+            && self.send(producer, topic, group).await.is_ok()
         {
             return Ok(());
         }
-        let producer = until(Instant::now() + TIMEOUT, self.open()).await?;
-        self.send(producer, group).await
+        let (producer, topic) = until(Instant::now() + TIMEOUT, self.open()).await?;
+        self.send(producer, topic, group).await
+    }
+
+    /// Precedes each group of letters, because nothing would retain them if the subscription had been deleted, and a
+    /// producer is not told of that.
+    async fn ensure_subscription(
+        &mut self,
+        producer: &mut SideProducer,
+        topic: &TopicName,
+    ) -> Result<(), RequestError> {
+        self.consumer_id += setup::IDS_PER_SUBSCRIBE;
+        let Err(_refused) = setup::subscribe_on(producer.connection(), topic, self.consumer_id, false).await
+        else {
+            return Ok(());
+        };
+        self.prepare().await.map(drop)
     }
 
     /// Keeps the producer if it succeeds.
-    async fn send(&mut self, mut producer: SideProducer, group: &[Request]) -> Result<(), RequestError> {
+    async fn send(
+        &mut self,
+        mut producer: SideProducer,
+        topic: TopicName,
+        group: &[Request],
+    ) -> Result<(), RequestError> {
         for (entries, _) in group {
             for entry in entries {
                 until(Instant::now() + TIMEOUT, producer.send(entry.clone())).await?;
             }
         }
         until(Instant::now() + TIMEOUT, producer.confirm()).await?;
-        self.producer = Some(producer);
+        self.producer = Some((producer, topic));
         Ok(())
     }
 
-    async fn prepare(&mut self) -> Result<setup::Prepared, RequestError> {
+    async fn prepare(&self) -> Result<setup::Prepared, RequestError> {
         let credentials = match &self.client {
             Some(credentials) => credentials.clone(),
             None => self.cluster.own_credentials().await?,
         };
-        let ready = setup::prepare(&self.cluster, &credentials, &self.rest, &self.topic).await?;
-        self.prepared = Instant::now();
-        Ok(ready)
+        setup::prepare(&self.cluster, &credentials, &self.rest, &self.topic).await
     }
 
-    async fn open(&mut self) -> Result<SideProducer, RequestError> {
+    async fn open(&mut self) -> Result<(SideProducer, TopicName), RequestError> {
         let ready = self.prepare().await?;
         let producer = SideProducer::open(ready.connection, &ready.topic, None, self.is_encrypted).await;
         // A new policy of the namespace may be what refused the producer, and a deletion what closed the last one.
         self.exemptions.ensure(&self.rest, &self.topic, ready.is_new || producer.is_err() || self.has_opened);
         self.has_opened = true;
-        producer
+        Ok((producer?, ready.topic))
     }
 }

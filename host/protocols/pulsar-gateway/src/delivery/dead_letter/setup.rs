@@ -14,6 +14,9 @@ use crate::cluster::credentials::Credentials;
 use crate::cluster::rest::Rest;
 use crate::cluster::side_connection::SideConnection;
 
+/// Number of consumer ids that [`subscribe_on`] may use, one for each subscription type.
+pub(super) const IDS_PER_SUBSCRIBE: u64 = 4;
+
 /// A dead-letter topic that retains its messages.
 pub(super) struct Prepared {
     /// The topic or partition to publish to, and a connection to its owner.
@@ -58,28 +61,42 @@ pub(super) async fn prepare(
     Err(RequestError::new(refusal.code, text))
 }
 
-/// Creates the subscription by using it briefly, and returns the connection.
+/// Creates the subscription, and returns a connection to the topic's owner.
 async fn subscribe(
     cluster: &Cluster,
     credentials: &Credentials,
     topic: &TopicName,
 ) -> Result<SideConnection, RequestError> {
     let mut connection = SideConnection::to_owner(cluster, credentials, topic).await?;
+    subscribe_on(&mut connection, topic, 0, true).await?;
+    Ok(connection)
+}
+
+/// Creates the subscription by using it briefly. The connection must not have used the ids from `consumer_id` on,
+/// because a broker may answer for an earlier consumer.
+pub(super) async fn subscribe_on(
+    connection: &mut SideConnection,
+    topic: &TopicName,
+    consumer_id: u64,
+    may_create_topic: bool,
+) -> Result<(), RequestError> {
     let request = CommandSubscribe {
         topic: topic.to_string(),
         subscription: SUBSCRIPTION.to_owned(),
+        consumer_id,
         initial_position: Some(InitialPosition::Earliest.into()),
+        force_topic_creation: Some(may_create_topic),
         ..CommandSubscribe::default()
     };
     match connection.subscribe(request).await {
-        Ok(consumer_id) => {
-            connection
-                .request(CommandCloseConsumer { consumer_id, ..CommandCloseConsumer::default() })
-                .await?;
-        }
+        Ok(consumer_id) => connection
+            .request(CommandCloseConsumer { consumer_id, ..CommandCloseConsumer::default() })
+            .await
+            .map(drop),
         // It has a consumer, so it exists. The topic's limits on consumers have the same code, and prove nothing.
-        Err(error) if error.code == ServerError::ConsumerBusy && !error.text.contains("Topic reached") => {}
-        Err(error) => return Err(error),
+        Err(error) if error.code == ServerError::ConsumerBusy && !error.text.contains("Topic reached") => {
+            Ok(())
+        }
+        Err(error) => Err(error),
     }
-    Ok(connection)
 }
