@@ -36,6 +36,19 @@ fn bad_payload_is_quarantined_at_once_on_every_subscription_type() {
         gateway.cluster.wait_for_backlog(&topic, kind, 0);
         assert_eq!(quarantined(&gateway, &topic, kind), 2, "{kind}");
     }
+
+    // An operator empties the quarantine by force, right between two bad messages.
+    let letters = topic_path(&format!("{topic}-exclusive-WEIR-DLQ"));
+    let subscription = format!("{letters}/subscription/weir-quarantine");
+    python.run(&format!("produce\tas=open\ttopic={topic}"));
+    for deleted in [&subscription, &letters, &subscription] {
+        python.send("open", &["bad", "1"]);
+        python.consume("exclusive", &["1"]);
+        let _ = gateway.cluster.call("DELETE", &format!("{deleted}?force=true"), &Value::Null).ok();
+        python.send("open", &["bad", "2"]);
+        python.consume("exclusive", &["2"]);
+        assert!(quarantined(&gateway, &topic, "exclusive") > 0, "{deleted}");
+    }
 }
 
 #[test]
@@ -67,10 +80,29 @@ fn run_of_bad_payloads_keeps_the_backlog_until_a_newer_message_gets_a_verdict() 
 }
 
 #[test]
-fn non_persistent_topic_resumes_after_a_run_of_bad_payloads() {
+fn non_persistent_topic_delivers_a_first_burst_and_resumes_after_a_run_of_bad_payloads() {
     let (gateway, mut python, topic) = start("bad-run-unstored", "withhold", &[]);
     let topic = format!("non-{topic}");
     gateway.bind_expression(&topic, "payload > 0", "withhold");
+    // A broker drops what exceeds the permits, so those that it has for an idle consumer decide on the first burst.
+    let burst = Vec::from_iter((1..=900).map(|n| n.to_string()));
+    python.subscribe(&topic, "burst", "\tqueue=1000");
+    for is_reconnected in [false, true] {
+        if is_reconnected {
+            gateway.cluster.unload(&topic);
+        }
+        wait::until("all the client's permits at the broker", || {
+            let stats = gateway
+                .cluster
+                .call("GET", &format!("{}/stats", topic_path(&topic)), &Value::Null)
+                .to_string();
+            if stats.contains("\"availablePermits\":1000,") { Ok(()) } else { Err(stats) }
+        });
+        python.publish(&topic, "\tbatch=100", &burst);
+        python.expect("burst", &burst);
+    }
+    python.run("close\tas=burst");
+
     python.subscribe(&topic, "s", "\tqueue=10");
     wait::until("a pause", || {
         python.publish(&topic, "\tbatch=50", &["bad"; 50]);

@@ -194,5 +194,12 @@ fn non_persistent_topic_delivers_to_connected_consumers() {
     assert_eq!(topics("PERSISTENT"), json!([full_name("stored")]));
     assert_eq!(topics("NON_PERSISTENT"), json!([topic]));
     assert_eq!(topics("ALL"), json!([topic, full_name("stored")]));
+
+    // A filter that is slower than a burst loses none of it.
+    weir.bind(topic, "s", "weir.Cel", &json!({ "expression": "payload >= 0" }), "withhold");
+    let mut producing = python::start("produce.py", &[&*url, topic, "--batch", "100"]);
+    (0..900).for_each(|n| producing.send(&json!({ "payload": n.to_string() }).to_string()));
+    assert_eq!(producing.rest().len(), 900);
+    (0..900).for_each(|n| assert_eq!(payload(&consumer.json()), n.to_string()));
     assert_eq!(consumer.rest(), Vec::<Value>::new());
 }

@@ -221,8 +221,12 @@ impl Queue {
             return self.fresh.push_back(id);
         }
         // Permits bound the number of messages, but they may be far larger than the earlier ones.
-        self.has_discarded |=
-            (self.bytes > self.max_stalled_bytes() && self.is_stalled()) || self.has_scanned_too_far();
+        let is_too_much = self.bytes > self.max_stalled_bytes() && self.is_stalled();
+        // A reconnect would bring nothing back, and would lose what is published meanwhile.
+        if !self.rules.is_persistent && (is_too_much || self.is_clogged()) {
+            return;
+        }
+        self.has_discarded |= is_too_much || self.has_scanned_too_far();
         let is_same = |id| {
             let held: &Held = &self.held[id];
             held.entry.position() == position && held.entry.bytes == entry.bytes
@@ -463,6 +467,12 @@ impl Queue {
 
     fn max_stalled_bytes(&self) -> usize {
         if self.shortage == Shortage::None { self.rules.max_bytes } else { RESERVED_BYTES }
+    }
+
+    /// Returns whether decided entries exceed the memory, and no running job will free it.
+    fn is_clogged(&self) -> bool {
+        let max_bytes = if self.shortage == Shortage::Total { RESERVED_BYTES } else { self.rules.max_bytes };
+        self.bytes > max_bytes && self.fresh.is_empty() && !self.is_busy() && !self.is_assembling()
     }
 
     fn is_assembling(&self) -> bool {

@@ -4,6 +4,9 @@
 //! still take, less those on their way. This refunds the permits of rejected messages, and bounds memory
 //! without leaving the socket unread.
 //!
+//! A non-persistent topic drops what it has no permits for, so a healthy consumer of one asks for all that the client can
+//! take. The connection bounds its memory instead, by not reading while too much is being evaluated or written.
+//!
 //! A consumer that has its subscription to itself also asks for the messages that its filters will probably reject, so
 //! that it does not wait for the broker after each. On other types, that would take work from idle consumers.
 
@@ -70,7 +73,7 @@ pub(super) struct Permits {
 }
 
 impl Queue {
-    /// Returns what to ask the broker for. While memory is short, that is one message at a time.
+    /// Returns what to ask the broker for. While memory is short, that is one stored message at a time.
     pub(super) fn demand(&self) -> Demand {
         let window = self.rules.max_bytes / WINDOW_DIVISOR;
         let active = self.bytes - self.waiting_bytes();
@@ -87,6 +90,9 @@ impl Queue {
             _ if self.is_sampling() => Demand::Ahead { bytes: ONE_MESSAGE },
             _ if self.has_discarded || (is_stalled && self.bytes >= self.max_stalled_bytes()) => {
                 Demand::Nothing
+            }
+            _ if !self.rules.is_persistent && !is_stalled && !self.is_full() && !self.is_assembling() => {
+                for_client(usize::MAX)
             }
             Shortage::Total if self.is_full() => Demand::Nothing,
             Shortage::Total => for_client(least),

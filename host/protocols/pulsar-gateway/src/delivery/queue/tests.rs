@@ -238,6 +238,33 @@ fn paused_consumer_discards_what_exceeds_its_memory_and_then_reconnects() {
 }
 
 #[test]
+fn non_persistent_consumer_asks_for_all_that_the_client_can_take_and_stays_within_its_memory() {
+    for (shortage, is_paused) in
+        [(Shortage::None, false), (Shortage::Connection, false), (Shortage::None, true)]
+    {
+        let rules = Rules { is_persistent: false, max_bytes: 2000, ..rules(Dispatch::Single) };
+        let (mut queue, now) = (Queue::new(rules, 0), Instant::now());
+        queue.set_shortage(shortage);
+        queue.grant(1000);
+        assert_eq!(queue.output(now).permits, 1000);
+        for entry in 0..100 {
+            receive(&mut queue, [entry], now);
+            if !is_paused {
+                evaluate(&mut queue, now);
+            } else if queue.work(now).is_some() {
+                let pause = Pause { reason: String::new(), delay: Duration::ZERO, is_failing: false };
+                queue.evaluated(Evaluated { pause: Some(pause), ..Evaluated::default() }, now);
+            }
+        }
+        assert!(queue.bytes() < 2500, "{}", queue.bytes());
+        evaluate(&mut queue, now);
+        assert_eq!(delivered(&mut queue), [0, 1, 2, 3, 4]);
+        // The permits of the dropped entries are granted again.
+        assert_eq!((queue.output(now).permits, queue.must_reconnect()), (95, false));
+    }
+}
+
+#[test]
 fn minute_of_an_incomplete_message_runs_only_while_the_broker_has_permits() {
     let (mut queue, now) = (Queue::new(rules(Dispatch::Single), 1), Instant::now());
     let minutes = |minutes: u64| now + Duration::from_secs(60 * minutes);
