@@ -1,6 +1,7 @@
 //! `weir export`, `weir diff` and `weir apply`: declarative management from a directory.
 
 mod read;
+mod table_files;
 mod write;
 
 use std::path::PathBuf;
@@ -17,6 +18,8 @@ use super::output::{self, pluralize};
 use super::{GlobalOptions, arguments, preview};
 
 const NO_PREVIEW: &str = "--strict needs a preview, which this server is too old to give; upgrade it";
+
+const UNNAMED: &str = "any candidates, uploads of RocketMQ groups, plugin files and previous versions, which this server is too old to name";
 
 /// A manifest, and the part of the server that it is about.
 #[derive(Debug, Args)]
@@ -72,11 +75,18 @@ pub(super) struct Diff {
 impl Export {
     pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
         let (admin, Location { directory, tenant }) = (global.admin_showing_progress(true)?, self.location);
-        let manifest = match self.running {
-            true => admin.running_manifest(tenant.as_deref()).await?,
-            false => admin.manifest(tenant.as_deref()).await?,
+        let mut manifest = match admin.export_manifest(tenant.as_deref(), self.running).await {
+            Err(error) if lacks_parameter(&error, "all") => {
+                let mut manifest = match self.running {
+                    true => admin.running_manifest(tenant.as_deref()).await?,
+                    false => admin.manifest(tenant.as_deref()).await?,
+                };
+                manifest.left_out.push(UNNAMED.to_owned());
+                manifest
+            }
+            result => result?,
         };
-        let file = write::write(&directory, &manifest, &admin).await?;
+        let file = write::write(&directory, &mut manifest, &admin).await?;
         output::result(global.output, &manifest, |manifest| {
             let classes = pluralize(manifest.extensions.len() as u64, "extension", "extensions");
             let bindings = pluralize(manifest.bindings.len() as u64, "binding", "bindings");
@@ -84,6 +94,7 @@ impl Export {
             let tables = Some(manifest.tables.len() as u64).filter(|count| *count > 0);
             let tables = tables.map(|count| pluralize(count, "table", "tables") + ", ").unwrap_or_default();
             output::line(&format!("wrote {lister}{tables}{classes} and {bindings} to {}", file.display()));
+            manifest.left_out.iter().for_each(|item| output::note(&format!("the export leaves out {item}")));
         })
     }
 }
@@ -110,7 +121,8 @@ impl Apply {
             (self.location.tenant, self.prune, self.force, count);
         options.allow_mixed_state = self.allow_mixed_state;
         let mut artifacts = files.load_artifacts(&admin, options.tenant.as_deref(), global.output).await?;
-        artifacts.extend(files.load_tables(&admin).await?);
+        let tables = files.load_tables(&admin, artifacts.iter().map(|it| it.len() as u64).sum()).await?;
+        artifacts.extend(tables);
         let sent = match count {
             Some(_) => admin.diff_manifest(&files.manifest, &artifacts, &options).await,
             None => {
@@ -118,8 +130,10 @@ impl Apply {
                 (previewing.preview, previewing.strict) = (true, self.strict);
                 previewing.preview_timeout = (!self.strict).then_some(preview::CHECK_TIMEOUT);
                 match admin.apply_manifest(&files.manifest, &artifacts, &previewing).await {
-                    Err(error) if lacks_preview(&error) && self.strict => anyhow::bail!("{NO_PREVIEW}"),
-                    Err(error) if lacks_preview(&error) => {
+                    Err(error) if lacks_parameter(&error, "preview") && self.strict => {
+                        anyhow::bail!("{NO_PREVIEW}")
+                    }
+                    Err(error) if lacks_parameter(&error, "preview") => {
                         admin.apply_manifest(&files.manifest, &artifacts, &options).await
                     }
                     sent => sent,
@@ -163,9 +177,9 @@ pub(super) fn print_diff(global: &GlobalOptions, plan: &Plan) -> anyhow::Result<
     Ok(())
 }
 
-/// Returns whether an older server has refused the parameter that asks for a preview.
-fn lacks_preview(error: &AdminError) -> bool {
-    matches!(error, AdminError::Refused { status: StatusCode::BAD_REQUEST, reason, .. } if reason.starts_with("unknown") && reason.contains("preview"))
+/// Returns whether an older server has refused a parameter.
+fn lacks_parameter(error: &AdminError, name: &str) -> bool {
+    matches!(error, AdminError::Refused { status: StatusCode::BAD_REQUEST, reason, .. } if reason.starts_with("unknown") && reason.contains(name))
 }
 
 fn warn(plan: &Plan) {

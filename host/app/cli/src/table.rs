@@ -146,7 +146,10 @@ impl Table {
 
 impl Put {
     async fn run(self, admin: &Admin, global: &GlobalOptions) -> anyhow::Result<()> {
-        let file = read_file(&self.file, admin.tables().await?.max_size)?;
+        let file = read_file(
+            &self.file,
+            weir_table::max_file_bytes(self.format.as_deref(), admin.tables().await?.max_size),
+        )?;
         if self.dry_run {
             return self.preview(admin, global, file).await;
         }

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `options`, `wanted` | A request, and its manifest with the artifacts |
 //! | `managed` | What there is now |
+//! | `left_out` | What an export lacks |
 //! | `difference` | Finds its changes |
 //! | `table_item`, `tables` | The same for its lookup tables, and their export |
 //! | `plan` | Makes them in a proposal, which validates them |
@@ -12,6 +13,7 @@
 
 mod apply;
 mod difference;
+mod left_out;
 mod managed;
 mod options;
 mod plan;
@@ -31,6 +33,19 @@ pub use self::structure::diff as diff_structure;
 pub use self::wanted::{Document, Wanted};
 use crate::bindings;
 use crate::context::Instance;
+use crate::ownership::owner_of;
+
+/// Returns a warning if an export has bindings that the configuration file overrides.
+pub fn overridden_warning(instance: &Instance, options: &Options) -> Option<String> {
+    let mut hidden = instance.bindings.hidden();
+    hidden.retain(|binding| options.covers(owner_of(&binding.id()).as_deref()));
+    let first = hidden.first()?.scope();
+    let others = if hidden.len() > 1 { format!(" and {} more", hidden.len() - 1) } else { String::new() };
+    Some(format!(
+        "the configuration file overrides the exported binding of {first}{others}; before you apply the manifest to \
+         another server with that file, remove what is overridden from it"
+    ))
+}
 
 /// Returns the manifest of what has been set through the API.
 pub fn export(instance: &Instance, options: &Options) -> Manifest {
@@ -55,5 +70,8 @@ pub fn export(instance: &Instance, options: &Options) -> Manifest {
         lister.config = chosen.config;
         lister
     });
+    if options.all {
+        manifest.left_out = left_out::list(instance, options, &manifest);
+    }
     manifest
 }

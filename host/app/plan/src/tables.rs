@@ -51,8 +51,8 @@ pub fn parse(
 }
 
 /// Refuses a file that is too large.
-pub fn check_size(instance: &Instance, size: u64) -> PlanResult<()> {
-    match instance.max_artifact_size {
+pub fn check_size(instance: &Instance, size: u64, format: Option<&str>) -> PlanResult<()> {
+    match weir_table::max_file_bytes(format, instance.max_artifact_size) {
         limit if size > limit => Err(PlanError::new(
             ErrorKind::TooLarge,
             format!("the file is {size} bytes, the limit is {limit} (plugins.max-artifact-size)"),

@@ -53,6 +53,22 @@ impl Admin {
         self.fetch_json(self.call(Method::GET, &["weir", "v1", "manifest"], &query)).await
     }
 
+    /// Like [`manifest`](Self::manifest) or [`running_manifest`](Self::running_manifest), with what it
+    /// [leaves out](Manifest::left_out).
+    ///
+    /// # Errors
+    /// 400 if the server is too old to say that. See [`AdminError`].
+    pub async fn export_manifest(
+        &self,
+        tenant: Option<&str>,
+        is_running: bool,
+    ) -> Result<Manifest, AdminError> {
+        let mut query = vec![("all", "true")];
+        query.extend(is_running.then_some(("running", "true")));
+        query.extend(tenant.map(|tenant| ("tenant", tenant)));
+        self.fetch_json(self.call(Method::GET, &["weir", "v1", "manifest"], &query)).await
+    }
+
     /// Downloads the active version of an uploaded class.
     ///
     /// # Errors

@@ -75,6 +75,16 @@ impl Admin {
         self.fetch_json(self.call(Method::GET, &["weir", "v1", "tables", name, "row"], &[("key", key)])).await
     }
 
+    /// Downloads a table as a file in the format `weir`, which any server with the same limits accepts.
+    ///
+    /// # Errors
+    /// 404 if there is no such table, and 400 if the server is too old. See [`AdminError`].
+    pub async fn packed_table(&self, name: &str) -> Result<Vec<u8>, AdminError> {
+        let mut call = self.call(Method::GET, &["weir", "v1", "tables", name, "rows"], &[("format", "weir")]);
+        call.timeout = REGISTER_TIMEOUT;
+        self.send(call).await
+    }
+
     /// Downloads all rows as JSON Lines.
     ///
     /// # Errors

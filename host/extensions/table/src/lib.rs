@@ -19,7 +19,7 @@ mod tests;
 
 pub use key::Key;
 pub use name::TableName;
-pub use parse::{FileOptions, MAX_COLUMNS, ParseError, Parsed};
+pub use parse::{FileOptions, MAX_COLUMNS, PACKED_FORMAT, ParseError, Parsed, is_packed, max_file_bytes};
 pub use row::{Cell, Row};
 pub use table::Table;
 

@@ -5,10 +5,12 @@ mod dialect;
 mod doubt;
 mod header;
 mod json;
+mod packed;
 mod text;
 
 use self::dialect::{Dialect, Format};
 use self::doubt::{Doubt, Doubts};
+pub use self::packed::{PACKED_FORMAT, is_packed, max_file_bytes};
 use crate::column_name;
 use crate::key::is_digits;
 use crate::row::Cell;
@@ -71,11 +73,14 @@ impl ParseError {
 }
 
 impl Table {
-    /// Parses delimited text or JSON, which may be compressed with gzip.
+    /// Parses delimited text, JSON or the [`PACKED_FORMAT`], which may be compressed with gzip.
     ///
     /// # Errors
     /// Fails if an option is invalid, the file is malformed or ambiguous, or two rows with one key differ.
     pub fn parse(file: &[u8], options: FileOptions<'_>) -> Result<Parsed, ParseError> {
+        if is_packed(options.format) {
+            return Ok(Parsed { table: packed::read(file, options)?, warnings: Vec::new() });
+        }
         let format = options.format.map(Format::named).transpose().map_err(ParseError::whole)?;
         let mut columns = Vec::new();
         add_column(&mut columns, column_name(options.key))

@@ -90,11 +90,11 @@ impl Builder {
     pub(crate) fn for_text(text: &str) -> Self {
         // Blank lines must not reserve more than the file's own size.
         let lines = text.bytes().filter(|byte| *byte == b'\n').count().min(text.len() / 8);
-        Self {
-            rows: Vec::with_capacity(text.len() + lines),
-            keys: KeyIndex::with_capacity(lines),
-            lines: Vec::new(),
-        }
+        Self::with_capacity(text.len() + lines, lines)
+    }
+
+    pub(crate) fn with_capacity(bytes: usize, rows: usize) -> Self {
+        Self { rows: Vec::with_capacity(bytes), keys: KeyIndex::with_capacity(rows), lines: Vec::new() }
     }
 
     /// Adds a row, whose first cell is the key. A repeated row counts once.

@@ -10,6 +10,13 @@ fn read(file: &[u8], key: &str) -> Result<Table, ParseError> {
     Table::parse(file, FileOptions::new(key, 1 << 20)).map(|parsed| parsed.table)
 }
 
+const MAGIC: &[u8] = b"weir table\0";
+
+fn unpack(file: &[u8]) -> Result<Table, ParseError> {
+    let options = FileOptions { format: Some("weir"), ..FileOptions::new("id", 1 << 20) };
+    Table::parse(file, options).map(|parsed| parsed.table)
+}
+
 fn parse(text: &str) -> Table {
     read(text.as_bytes(), "id").unwrap_or_else(|error| panic!("{text:?}: {error}"))
 }
@@ -151,6 +158,25 @@ fn rows_are_the_same_in_any_order() {
 }
 
 #[test]
+fn packed_file_is_exact_and_is_checked() {
+    for table in [PLAIN, "id,a\n", r#"{"id":" 1\r\n\u0000","n":1.50,"s":"null","o":{"a":[null]}}"#].map(parse)
+    {
+        let file = table.pack();
+        assert_eq!(unpack(&file).unwrap().content(), table.content());
+        assert!(unpack(&file[..file.len() - 1]).is_err());
+        assert!(read(&file, "id").unwrap_err().to_string().contains("--format weir"));
+    }
+    let content = [MAGIC, parse(r#"{"id":"k","aa":true}"#).content()].concat();
+    let text = String::from_utf8(content).unwrap();
+    for (old, new, expected) in
+        [("true", "tru{", "damaged"), ("aa", "id", "damaged"), ("id", "no", "key column")]
+    {
+        let error = unpack(text.replace(old, new).as_bytes()).unwrap_err().to_string();
+        assert!(error.contains(expected), "{new}: {error}");
+    }
+}
+
+#[test]
 fn fuzz_files() {
     let seeds = [
         PLAIN,
@@ -169,6 +195,7 @@ fn fuzz_files() {
             let Ok(parsed) = Table::parse(file, options) else { continue };
             let stored = Table::from_content(parsed.table.content().clone()).unwrap();
             assert_eq!(stored.rows().count(), parsed.table.len());
+            assert_eq!(unpack(&[MAGIC, stored.content()].concat()).unwrap().content(), stored.content());
             for row in parsed.table.rows() {
                 assert_eq!(stored.get(row.cell(0).text().unwrap()).unwrap().to_json(), row.to_json());
             }
@@ -179,6 +206,9 @@ fn fuzz_files() {
 #[test]
 fn fuzz_content() {
     weir_fuzz::fuzz(&[parse(PLAIN).content().to_vec()], |content, _| {
+        for row in unpack(&[MAGIC, content].concat()).iter().flat_map(Table::rows) {
+            serde_json::from_str::<&serde_json::value::RawValue>(&row.to_json()).unwrap();
+        }
         let Some(table) = Table::from_content(content.to_vec().into()) else { return };
         table.rows().for_each(|row| drop(row.to_json()));
         assert!(table.rows_with(0, "007").count() <= table.rows().count());

@@ -24,6 +24,9 @@ pub struct Manifest {
     /// The lookup tables.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub tables: Vec<ManifestTable>,
+    /// What the server has and the manifest lacks, one kind in each item. Only an export with `all=true` has it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub left_out: Vec<String>,
 }
 
 /// A class in a [`Manifest`].

@@ -77,6 +77,8 @@ pub struct TableList {
     pub tables: Vec<TableDetails>,
     /// The size of the largest file that the server accepts, in bytes.
     pub max_size: u64,
+    /// The limit on the files and new artifacts of one manifest together, in bytes. 0 if the server does not say.
+    pub max_manifest_size: u64,
 }
 
 /// The result of putting a table or rolling it back. Every known instance has confirmed it.
@@ -111,7 +113,7 @@ pub struct TableOptions {
     pub expect_rows: Option<u64>,
     /// Accepts a version that is empty, drops more than half of the rows or a column, or has another key column.
     pub force: bool,
-    /// The format of the file: `csv`, `tsv`, `pipes`, `mysql`, `postgres` or `json`. By default it is detected.
+    /// The format of the file: `csv`, `tsv`, `pipes`, `mysql`, `postgres`, `json` or `weir`. By default it is detected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub format: Option<String>,
     /// The encoding of a file that is neither UTF-8 nor UTF-16, such as `windows-1252`.
@@ -140,7 +142,7 @@ pub struct ManifestTable {
     /// In an export, whether a manifest has put the rows.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_file: bool,
-    /// The format of the file: `csv`, `tsv`, `pipes`, `mysql`, `postgres` or `json`. By default it is detected.
+    /// The format of the file: `csv`, `tsv`, `pipes`, `mysql`, `postgres`, `json` or `weir`. By default it is detected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub format: Option<String>,
     /// The encoding of a file that is neither UTF-8 nor UTF-16, such as `windows-1252`.

@@ -216,7 +216,10 @@ fn binding_that_the_file_hides_is_exported_and_pruned() {
     let (weir, directory) = (Home::new().start(), tempfile::tempdir().unwrap());
     crate::rust_only::extensions::instances::run(&weir, "filter bind --topic t --cel false").unwrap();
     let weir = weir.kill().config("[[bindings]]\ntopic = 't'\nfilters = ['weir.Tag']").start();
-    assert_has(&run(&weir, "export", directory.path(), 0), &["1 binding"]);
+    assert_has(
+        &run(&weir, "export", directory.path(), 0),
+        &["1 binding", "overrides the exported binding", "the bindings of the configuration file"],
+    );
     run(&weir, "diff --prune", directory.path(), 0);
     fs::write(directory.path().join("manifest.toml"), "bindings = []").unwrap();
     assert_has(&run(&weir, "apply --prune", directory.path(), 0), &["remove the binding", "false"]);

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use serde_json::json;
 use weir_tests::artifacts::{self, Form};
+use weir_tests::rocketmq::Remoting;
 use weir_tests::weir::{Home, Weir};
 
 use super::instances::{add_vanished, name, run};
@@ -134,6 +135,64 @@ fn a_manifest_changes_tables_together_with_their_bindings() {
     command("apply", "copy").unwrap();
     assert_eq!(weir.get("/weir/v1/tables/plans/row?key=2"), json!({"id": "2", "level": "b"}));
     assert_eq!(weir.get("/weir/v1/tables/plans")["max-age"], 3600);
+}
+
+#[test]
+fn an_export_at_the_limits_can_be_applied_and_names_what_it_leaves_out() {
+    const LIMIT: usize = 64 << 10;
+    let start = || Home::new().set(&format!("plugins.max-artifact-size={LIMIT}")).start();
+    let (weir, directory) = (start(), tempfile::tempdir().unwrap());
+    let path = directory.path().display();
+    let put_as = |name: &str, file: &[u8], options: &str| {
+        fs::write(directory.path().join("source"), file).unwrap();
+        run(&weir, &format!("table put {name} {path}/source --key id --force{options}")).unwrap();
+    };
+    put_as("empty", b"id,tier\n", "");
+    weir.bind("t", "s", "weir.Cel", &json!({"expression": "table('empty')[key].tier == 'a'"}), "withhold");
+    put_as("dirty", b"id\ta\tb\n 1 \t\\N\tx\\r\\ny\\0\n2.0\tnull\t\"\n", " --format postgres");
+    put_as("Dirty", b"id\n1\n", "");
+    put_as("Dirty", br#"{"id": 2, "n": 1.50, "o": {"a": [null]}}"#, "");
+    // Random windows-1252 grows as UTF-8, and then no longer compresses to the size of its file.
+    let mut seed = 1_u64;
+    for name in ["a", "b", "c", "d", "e"] {
+        let mut file = Vec::from(b"id\ttext\n1\t");
+        while file.len() < LIMIT {
+            seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            file.push(0x41 + u8::try_from((seed >> 33) % 191).unwrap());
+        }
+        put_as(name, &file, " --encoding windows-1252 --format tsv");
+    }
+    let class = format!("demo.{}", "X".repeat(250));
+    let component = artifacts::accepting(&class);
+    let _ = weir.register(&class, &component).ok();
+    fs::write(directory.path().join("next.wasm"), artifacts::salted(&component, 2)).unwrap();
+    run(&weir, &format!("extension register {path}/next.wasm --shadow")).unwrap();
+    let group = json!({ "consumerGroup": "G", "topic": "T", "className": "my.Large", "classCRC": "0" });
+    assert_eq!(Remoting::connect(weir.rocketmq.unwrap()).request(302, &group, b"sql92:n > 1").code, 0);
+
+    assert!(run(&weir, &format!("export {path}/plain")).unwrap().contains("--running includes: Dirty; a; "));
+    let printed = run(&weir, &format!("export --running {path}/out")).unwrap();
+    for part in [
+        &*format!("candidates of these classes: {class}"),
+        "my.Large of T@G",
+        "versions of these tables: Dirty",
+    ] {
+        assert!(printed.contains(part), "{printed}");
+    }
+    assert!(fs::metadata(directory.path().join("out/tables/a.weir.gz")).unwrap().len() > LIMIT as u64);
+    run(&weir, &format!("diff --prune {path}/out")).unwrap();
+
+    // Together they exceed one request, so the first apply says which ones to put beforehand.
+    let (other, apply) = (start(), format!("apply {path}/out"));
+    for command in run(&other, &apply).unwrap_err().split('`').skip(1).step_by(2) {
+        run(&other, command.strip_prefix("weir ").unwrap()).unwrap();
+    }
+    run(&other, &apply).unwrap();
+    let versions = |weir: &Weir| {
+        let list = weir.get("/weir/v1/tables");
+        Vec::from_iter(list["tables"].as_array().unwrap().iter().map(|it| it["active"]["sha256"].clone()))
+    };
+    assert_eq!(versions(&other), versions(&weir));
 }
 
 #[test]

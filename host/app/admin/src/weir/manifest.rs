@@ -37,8 +37,8 @@ pub(crate) fn routes() -> Api {
             "/manifest",
             export.without(&["prune", "force", "allow-mixed-state", "count", "timeout", "preview", "strict"]),
         )
-        .route("/manifest/diff", diff.without(&["preview", "strict", "running"]))
-        .route("/manifest/apply", apply.without(&["running"]))
+        .route("/manifest/diff", diff.without(&["preview", "strict", "running", "all"]))
+        .route("/manifest/apply", apply.without(&["running", "all"]))
         .route("/extensions/{class}/artifact", artifact)
 }
 
@@ -62,8 +62,8 @@ async fn export(
     QueryParams(options): QueryParams<Options>,
 ) -> ApiResult<Warned<Json<Manifest>>> {
     admit(&options, &access).await?;
-    let instance = access.admin.shared_state.as_ref().filter(|_| options.running).map(SharedState::instance);
-    let warning = match instance.map(|instance| (instance.name, instance.generation)) {
+    let reporter = access.admin.shared_state.as_ref().filter(|_| options.running).map(SharedState::instance);
+    let warning = match reporter.map(|instance| (instance.name, instance.generation)) {
         None => None,
         Some((name, None)) => {
             return Err(ApiError::conflict(format!(
@@ -74,7 +74,14 @@ async fn export(
             "this is generation {generation}, which instance {name} runs; another instance may have a later one"
         )),
     };
-    Ok(Warned(Json(manifest::export(&access.admin.instance(), &options)), warning))
+    let instance = access.admin.instance();
+    let manifest = manifest::export(&instance, &options);
+    let warnings = [
+        warning,
+        manifest::overridden_warning(&instance, &options),
+        request::size_warning(&access.admin, &manifest),
+    ];
+    Ok(Warned(Json(manifest), warnings.into_iter().flatten().reduce(|all, next| all + "; " + &next)))
 }
 
 async fn artifact(admin: Shared, class: ClassName) -> ApiResult<Response> {

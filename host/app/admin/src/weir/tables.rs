@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use axum::Json;
 use axum::body::{Body, Bytes, to_bytes};
 use axum::http::{HeaderMap, StatusCode, header};
-use axum::response::Response;
+use axum::response::{IntoResponse as _, Response};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value};
@@ -22,7 +22,6 @@ use weir_table::{Table, TableName};
 
 use super::commit::in_turn;
 use super::recovery::{RollbackResponse, Stored};
-use crate::Admin;
 use crate::blocking::blocking;
 use crate::http::access::Access;
 use crate::http::auth::refuse_read_only;
@@ -31,6 +30,7 @@ use crate::http::extractors::{NoBody, QueryParams};
 use crate::http::ndjson;
 use crate::http::route_builder::{Api, get, post};
 use crate::http::signature::Content;
+use crate::{Admin, MAX_UPLOADS};
 
 /// Time that a change waits for the other instances, which have to download and index the rows.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(30);
@@ -50,7 +50,10 @@ pub(crate) fn routes() -> Api {
         .route("/tables/{table}", one)
         .route("/tables/{table}/rollback", post(roll_back, "Restore a lookup table's previous version"))
         .route("/tables/{table}/row", get(get_row, "Get the row with a key").returns(row))
-        .route("/tables/{table}/rows", get(export, "Download all rows of a lookup table").returns(rows))
+        .route(
+            "/tables/{table}/rows",
+            get(export, "Download all rows of a lookup table").returns(rows).returns(Content::Bytes),
+        )
 }
 
 impl From<TableError> for ApiError {
@@ -66,6 +69,7 @@ async fn list(access: Access) -> ApiResult<Json<TableList>> {
     let mut list = TableList::default();
     list.tables = access.own(access.admin.extensions.tables(), |table| tenant_of(&table.name)).await?;
     list.max_size = access.admin.options.max_artifact_size.0;
+    list.max_manifest_size = list.max_size.saturating_mul(MAX_UPLOADS as u64);
     Ok(Json(list))
 }
 
@@ -80,13 +84,13 @@ async fn show(access: Access, name: TableName) -> ApiResult<Json<TableDetails>> 
 }
 
 /// Refuses an oversized file by its declared length, before any of it is buffered.
-fn check_length(admin: &Admin, headers: &HeaderMap) -> ApiResult<()> {
+fn check_length(admin: &Admin, headers: &HeaderMap, format: Option<&str>) -> ApiResult<()> {
     let length = headers.get(header::CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
-    Ok(check_size(&admin.instance(), length.unwrap_or(0))?)
+    Ok(check_size(&admin.instance(), length.unwrap_or(0), format)?)
 }
 
-async fn read_file(admin: &Admin, body: Body) -> ApiResult<Bytes> {
-    let limit = admin.options.max_artifact_size;
+async fn read_file(admin: &Admin, body: Body, format: Option<&str>) -> ApiResult<Bytes> {
+    let limit = weir_units::ByteSize(weir_table::max_file_bytes(format, admin.options.max_artifact_size.0));
     to_bytes(body, limit.bytes()).await.map_err(|error| {
         ApiError::bad_request(format!(
             "the file is incomplete, or larger than {limit} (plugins.max-artifact-size): {error}"
@@ -102,10 +106,10 @@ async fn put(
     body: Body,
 ) -> ApiResult<Json<TableChange>> {
     let admin = &access.admin;
-    check_length(admin, &headers)?;
+    check_length(admin, &headers, options.format.as_deref())?;
     access.admit_upload()?;
     let permit = admin.permits.uploads.acquire().await.map_err(|_never_closed| ApiError::unavailable())?;
-    let file = read_file(admin, body).await?;
+    let file = read_file(admin, body, options.format.as_deref()).await?;
     admin.refresh().await?;
     access.peer.activity.enter("reading the table");
     let columns = options.columns.map(|names| names.split(',').map(str::to_owned).collect());
@@ -258,13 +262,30 @@ async fn get_row(
 ) -> ApiResult<Response> {
     let row = rows(&access, &name, Registry::table_rows).await?.get(&key).map(weir_table::Row::to_json);
     let row = row.ok_or_else(|| ApiError::not_found(format!("the table {name} has no row with this key")))?;
-    Ok(axum::response::IntoResponse::into_response(([(header::CONTENT_TYPE, "application/json")], row)))
+    Ok(([(header::CONTENT_TYPE, "application/json")], row).into_response())
 }
 
-async fn export(access: Access, name: TableName) -> ApiResult<Response> {
-    let chunks = rows(&access, &name, Registry::stored_table_rows)
-        .await?
-        .into_json_lines(ROWS_PER_CHUNK)
-        .map(std::io::Result::Ok);
+#[derive(Deserialize, JsonSchema)]
+struct ExportParams {
+    /// `weir` for a compact file that a put accepts in that format. The default is JSON lines.
+    format: Option<String>,
+}
+
+async fn export(
+    access: Access,
+    name: TableName,
+    QueryParams(ExportParams { format }): QueryParams<ExportParams>,
+) -> ApiResult<Response> {
+    let table = rows(&access, &name, Registry::stored_table_rows).await?;
+    if weir_table::is_packed(format.as_deref()) {
+        let file = blocking(&access.admin, move |_| table.pack()).await?;
+        return Ok(([(header::CONTENT_TYPE, "application/octet-stream")], file).into_response());
+    }
+    if let Some(format) = format {
+        return Err(ApiError::bad_request(format!(
+            "the format {format:.40?} is unknown; expected weir, or none for JSON lines"
+        )));
+    }
+    let chunks = table.into_json_lines(ROWS_PER_CHUNK).map(std::io::Result::Ok);
     Ok(ndjson::response(Body::from_stream(futures_util::stream::iter(chunks))))
 }

@@ -15,6 +15,7 @@ use weir_client::{Admin, AdminError};
 use weir_oci::Reference;
 use weir_server::config::{ConfigError, ConfigIssue, KeyLines, parse_toml};
 
+use super::table_files::{self, TableFile};
 use crate::{Format, arguments, artifact, output};
 
 const EXTENSION_KEYS: &[&str] = &["class", "artifact", "signature", "config", "config-json"];
@@ -250,26 +251,33 @@ impl Files {
         self.check().map(|()| artifacts)
     }
 
-    /// Adds the sizes of the tables' files, and returns the files.
-    pub(super) async fn load_tables(&mut self, admin: &Admin) -> anyhow::Result<Vec<Bytes>> {
-        let mut files = Vec::new();
+    /// Adds the sizes of the tables' files, and returns the files. `artifact_bytes` of the request are taken.
+    pub(super) async fn load_tables(
+        &mut self,
+        admin: &Admin,
+        artifact_bytes: u64,
+    ) -> anyhow::Result<Vec<Bytes>> {
         if self.table_files.iter().all(Option::is_none) {
-            return Ok(files);
+            return Ok(Vec::new());
         }
-        let limit = admin.tables().await?.max_size;
+        let (server, mut files) = (admin.tables().await?, Vec::new());
         for (i, (table, path)) in self.manifest.tables.iter_mut().zip(&self.table_files).enumerate() {
-            match path.as_ref().map(|path| crate::table::read_file(path, limit)).transpose() {
-                Ok(file) => {
-                    table.size = file.as_ref().map(|file| file.len() as u64);
-                    files.extend(file);
-                }
+            let Some(path) = path else { continue };
+            match crate::table::read_file(
+                path,
+                weir_table::max_file_bytes(table.format.as_deref(), server.max_size),
+            ) {
+                Ok(bytes) => files.push(TableFile { table, path, bytes }),
                 Err(error) => {
                     let reason = format!("is invalid: {}", output::format_error(&error));
                     self.issues.push(ConfigIssue { reason, ..self.places[&format!("tables[{i}]")].clone() });
                 }
             }
         }
-        self.check().map(|()| files)
+        if !self.issues.is_empty() {
+            return Err(ConfigError::Invalid(std::mem::take(&mut self.issues)).into());
+        }
+        table_files::select(files, &server, artifact_bytes)
     }
 
     /// Replaces the names of items in the server's refusal with their files and lines.

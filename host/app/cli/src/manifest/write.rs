@@ -10,13 +10,21 @@ use weir_client::Admin;
 use weir_client::admin::model::{BindingDetails, Filter, Manifest, ManifestExtension, ManifestTable};
 
 use super::read::{to_json, toml_files};
+use super::table_files;
 use crate::arguments;
 
 const FILE_NAME: &str = "manifest.toml";
 const ARTIFACTS: &str = "artifacts";
 
-/// Returns the path of the TOML file. Nothing is written until everything has been downloaded.
-pub(super) async fn write(directory: &Path, manifest: &Manifest, admin: &Admin) -> anyhow::Result<PathBuf> {
+/// Maximum length of a file's name without its extension. File systems allow 255 bytes in all.
+const MAX_STEM_BYTES: usize = 200;
+
+/// Sets the formats of the tables, and returns the path of the TOML file. Nothing is written until everything has been downloaded.
+pub(super) async fn write(
+    directory: &Path,
+    manifest: &mut Manifest,
+    admin: &Admin,
+) -> anyhow::Result<PathBuf> {
     let file = directory.join(FILE_NAME);
     if directory.exists()
         && let Some(other) = toml_files(directory)?.into_iter().find(|other| *other != file)
@@ -36,16 +44,25 @@ pub(super) async fn write(directory: &Path, manifest: &Manifest, admin: &Admin) 
             weir_registry::digest_of(&bytes) == *sha256,
             "{class} has changed during the export; run it again"
         );
-        files.push((artifact_path(class, "wasm"), bytes));
+        files.push((artifact_path(manifest, class, "wasm"), bytes));
         files.extend(
             signature
                 .as_ref()
-                .map(|text| (artifact_path(class, "signature.json"), text.clone().into_bytes())),
+                .map(|text| (artifact_path(manifest, class, "signature.json"), text.clone().into_bytes())),
         );
     }
-    for ManifestTable { name, .. } in manifest.tables.iter().filter(|table| table.has_file) {
-        arguments::table(name).map_err(|reason| anyhow!(reason))?;
-        files.push((table_path(name), admin.table_rows(name).await?));
+    if manifest.tables.iter().any(|table| table.has_file) {
+        let limit = admin.tables().await?.max_size;
+        // JSON Lines repeat the names of the columns, so together they get only the room of one file.
+        let mut room = limit;
+        for index in 0..manifest.tables.len() {
+            let table = &mut manifest.tables[index];
+            if table.has_file {
+                arguments::table(&table.name).map_err(|reason| anyhow!(reason))?;
+                let bytes = table_files::download(admin, table, limit, &mut room).await?;
+                files.push((table_path(manifest, &manifest.tables[index]), bytes));
+            }
+        }
     }
     files.push((FILE_NAME.to_owned(), to_toml(manifest).into_bytes()));
     for (path, bytes) in files.into_iter().map(|(name, bytes)| (directory.join(name), bytes)) {
@@ -56,12 +73,25 @@ pub(super) async fn write(directory: &Path, manifest: &Manifest, admin: &Admin) 
     Ok(file)
 }
 
-fn artifact_path(class: &str, extension: &str) -> String {
-    format!("{ARTIFACTS}/{class}.{extension}")
+fn artifact_path(manifest: &Manifest, class: &str, extension: &str) -> String {
+    format!("{ARTIFACTS}/{}.{extension}", stem(class, manifest.extensions.iter().map(|it| &*it.class)))
 }
 
-fn table_path(name: &str) -> String {
-    format!("tables/{name}.jsonl")
+fn table_path(manifest: &Manifest, table: &ManifestTable) -> String {
+    let extension = if table.format.is_some() { "weir.gz" } else { "jsonl" };
+    format!("tables/{}.{extension}", stem(&table.name, manifest.tables.iter().map(|it| &*it.name)))
+}
+
+/// Returns a file's name without its extension. It differs from those of `all` names also where letter case is ignored.
+fn stem<'a>(name: &str, mut all: impl Iterator<Item = &'a str>) -> String {
+    if name.len() <= MAX_STEM_BYTES && !all.any(|other| other != name && other.eq_ignore_ascii_case(name)) {
+        return name.to_owned();
+    }
+    format!(
+        "{}+{:.16}",
+        &name[..name.floor_char_boundary(MAX_STEM_BYTES)],
+        weir_registry::digest_of(name.as_bytes())
+    )
 }
 
 fn to_toml(manifest: &Manifest) -> String {
@@ -71,7 +101,7 @@ fn to_toml(manifest: &Manifest) -> String {
     let mut tables = vec!["# Managed with `weir diff` and `weir apply`.\n".to_owned()];
     tables.extend(manifest.bindings.is_empty().then(|| "bindings = []\n".to_owned()));
     for ManifestExtension { class, sha256, signature, config: value, .. } in &manifest.extensions {
-        let path = |key, extension| text(key, &artifact_path(class, extension));
+        let path = |key, extension| text(key, &artifact_path(manifest, class, extension));
         let files = [
             sha256.as_ref().map(|_| path("artifact", "wasm")),
             signature.as_ref().map(|_| path("signature", "signature.json")),
@@ -81,10 +111,11 @@ fn to_toml(manifest: &Manifest) -> String {
             [&[Some(text("class", class))], &files[..], &[value.as_ref().map(config)]].concat(),
         ));
     }
-    for ManifestTable { name, key, max_age, has_file, .. } in &manifest.tables {
+    for item @ ManifestTable { name, key, format, max_age, has_file, .. } in &manifest.tables {
         let pairs = vec![
             Some(text("name", name)),
-            has_file.then(|| text("file", &table_path(name))),
+            has_file.then(|| text("file", &table_path(manifest, item))),
+            format.as_ref().map(|format| text("format", format)),
             key.as_ref().map(|key| text("key", key)),
             max_age.map(|seconds| text("max-age", &crate::table::format_max_age(seconds))),
         ];
@@ -134,7 +165,13 @@ fn filter(filter: &Filter) -> String {
 /// TOML has no null and no unsigned 64-bit integers, so a configuration with those stays JSON.
 fn config(json: &Json) -> String {
     let reads_back = |pair: &String| {
-        pair.parse::<toml::Table>().is_ok_and(|table| to_json(&table["config"]).as_ref() == Ok(json))
+        // The parser limits nesting, and a filter's configuration is the deepest.
+        let nested = format!(
+            "[[bindings]]
+filters = [{{ {pair} }}]"
+        )
+        .parse::<toml::Table>();
+        nested.is_ok_and(|table| to_json(&table["bindings"][0]["filters"][0]["config"]).as_ref() == Ok(json))
     };
     let pair = Value::try_from(json).ok().map(|value| format!("config = {value}"));
     pair.filter(reads_back).unwrap_or_else(|| text("config-json", &json.to_string()))
@@ -149,7 +186,8 @@ mod tests {
 
     #[test]
     fn any_configuration_reads_back_after_conversion_to_crlf() {
-        for config in [
+        let nested = (60..=120).map(|depth| (0..depth).fold(json!(1), |inner, _| json!([inner])));
+        for config in nested.chain([
             json!({ "expression": "a == \"x\" &&\n b == 'y' \\ \'\'\' \"\"\"\r\n\u{0}\u{feff}" }),
             json!({ "a": null, "b": [1, null] }),
             json!({ "big": u64::MAX, "min": i64::MIN }),
@@ -157,7 +195,7 @@ mod tests {
             json!({ "$__toml_private_datetime": "2026-01-01" }),
             json!([{ "a": 1 }]),
             json!("text"),
-        ] {
+        ]) {
             let manifest: Manifest = serde_json::from_value(json!({
                 "extensions": [{ "class": "a.B", "config": config }],
                 "bindings": [{ "pattern": "a/\\d+", "subscription": "s\n'", "filters": ["a.B", { "class": "c", "config": config }] }],

@@ -14,6 +14,8 @@ pub struct Options {
     pub tenant: Option<String>,
     /// Exports what this instance runs, with the rows of all tables, without reading the shared state.
     pub running: bool,
+    /// Accounts for all of the state, by naming what the export leaves out.
+    pub(super) all: bool,
     /// Removes what the manifest lacks.
     pub(super) prune: bool,
     /// Activates new versions without a trial, even if they were rolled back, and accepts tables that look incomplete.

@@ -29,6 +29,8 @@ pub(super) struct WantedTable {
     pub(super) name: TableName,
     pub(super) key: Option<String>,
     pub(super) rows: Option<NewTable>,
+    /// Whether an export has written the file, which therefore cannot have lost rows.
+    pub(super) is_packed: bool,
     pub(super) warnings: Vec<String>,
     pub(super) max_age: Option<u64>,
 }
@@ -50,16 +52,29 @@ impl TableItem {
         let file = size.map(|size| files.split_to(size));
         // An error in the file could reveal the key column of someone else's table.
         options.check_tenant(name.tenant(), ", whose tables are named NAME@TENANT")?;
-        check_size(&requester.instance, size.unwrap_or(0) as u64).map_err(|error| error.reason)?;
+        check_size(&requester.instance, size.unwrap_or(0) as u64, settings.format.as_deref())
+            .map_err(|error| error.reason)?;
         let (mut rows, warnings) =
             file.map(|file| parse(requester, &name, &file, &settings)).transpose()?.unzip();
         if let Some(rows) = &mut rows {
-            *room = room.checked_sub(rows.details().size).ok_or(
+            // The rows of the active version are in memory already.
+            let (details, active) = (rows.details(), requester.instance.extensions.table(name.as_str()));
+            let is_active =
+                active.is_some_and(|it| it.problem.is_none() && it.active.sha256 == details.sha256);
+            *room = room.checked_sub(if is_active { 0 } else { details.size }).ok_or(
                 "the tables together are too large for one manifest; put some with `weir table put`",
             )?;
             (rows.source, rows.is_from_manifest, rows.force) =
                 (format!("a manifest from {}", requester.address), true, options.force);
         }
-        Ok(WantedTable { name, key: settings.key, rows, warnings: warnings.unwrap_or_default(), max_age })
+        let is_packed = weir_table::is_packed(settings.format.as_deref());
+        Ok(WantedTable {
+            name,
+            key: settings.key,
+            rows,
+            is_packed,
+            warnings: warnings.unwrap_or_default(),
+            max_age,
+        })
     }
 }

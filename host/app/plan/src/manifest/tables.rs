@@ -75,11 +75,15 @@ impl Differ<'_> {
 
     fn table(
         &mut self,
-        WantedTable { name, key, rows, warnings, max_age }: WantedTable,
+        WantedTable { name, key, mut rows, is_packed, warnings, max_age }: WantedTable,
         item: &str,
     ) -> Result<Option<TableChange>, String> {
         self.plan.warnings.extend(warnings.iter().map(|warning| format!("the table {name}, {warning}")));
         let old = self.instance.extensions.table(name.as_str());
+        if let Some(rows) = &mut rows {
+            // A new table may be empty on purpose.
+            rows.force |= is_packed && old.is_none();
+        }
         let Some(version) =
             rows.as_ref().map(NewTable::details).or_else(|| Some(old.as_ref()?.active.clone()))
         else {

@@ -42,6 +42,9 @@ pub struct Document {
     tables: Vec<Value>,
     bindings: Vec<Value>,
     lister: Option<Value>,
+    /// Ignored, so that an export can be sent back.
+    #[serde(rename = "left-out")]
+    _left_out: Vec<String>,
 }
 
 #[derive(Deserialize)]

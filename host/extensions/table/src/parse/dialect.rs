@@ -37,7 +37,7 @@ impl Format {
             "json" | "jsonl" => return Ok(Self::Json),
             _ => {
                 return Err(format!(
-                    "the format {name:.40?} is unknown; expected csv, tsv, pipes, mysql, postgres or json"
+                    "the format {name:.40?} is unknown; expected csv, tsv, pipes, mysql, postgres, json or weir"
                 ));
             }
         }))

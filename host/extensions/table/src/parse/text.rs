@@ -12,7 +12,8 @@ use super::{FileOptions, ParseError};
 const GZIP: &[u8] = b"\x1f\x8b";
 
 /// The start of files that are often mistaken for CSV, with the remedy.
-const OTHER_FORMATS: [(&[u8], &str); 7] = [
+const OTHER_FORMATS: [(&[u8], &str); 8] = [
+    (super::packed::MAGIC, "weir export has written it; pass --format weir"),
     (b"PK\x03\x04", "it is a spreadsheet or a ZIP archive; save it as CSV"),
     (b"\xd0\xcf\x11\xe0", "it is an Excel workbook; save it as CSV"),
     (GZIP, "it is compressed twice; decompress it"),

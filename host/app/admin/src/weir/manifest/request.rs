@@ -3,17 +3,28 @@
 use axum::body::{Body, Bytes, to_bytes};
 use axum::http::{HeaderMap, StatusCode, header};
 use tokio::sync::SemaphorePermit;
-use weir_model::MANIFEST_BYTES_HEADER;
+use weir_model::{MANIFEST_BYTES_HEADER, Manifest};
 use weir_plan::manifest::{Document, Options, Wanted};
 
-use crate::MAX_UPLOADS;
 use crate::blocking::blocking;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::from_json;
+use crate::{Admin, MAX_UPLOADS};
 
 /// A manifest can be this many times as large as other requests, because it holds all bindings.
 const MANIFEST_BODY_FACTOR: u64 = 16;
+
+/// Returns a warning if bindings that were made one by one are too large for one manifest.
+pub(super) fn size_warning(admin: &Admin, manifest: &Manifest) -> Option<String> {
+    let needed = (serde_json::to_vec(manifest).ok()?.len() as u64).div_ceil(MANIFEST_BODY_FACTOR);
+    (needed > admin.options.limits.admin_body.0).then(|| {
+        format!(
+            "the manifest is too large for one request; to apply it, raise limits.admin-body to {}KiB",
+            needed.div_ceil(1024) + 1
+        )
+    })
+}
 
 /// Hold the permit while the artifacts are in memory.
 pub(super) async fn read<'a>(
