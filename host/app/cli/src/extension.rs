@@ -330,7 +330,9 @@ async fn roll_back(
 async fn roll_back_config(global: &GlobalOptions, class: &str, recover: Recover) -> anyhow::Result<()> {
     let rollback = global.admin()?.restore_extension_config(class).await?;
     let outcome = match rollback.recovery.unchanged {
-        true => format!("{class} already has its previous configuration; nothing changed"),
+        true => {
+            format!("the configuration of {class} has already been rolled back or reverted; nothing changed")
+        }
         false => format!("rolled back {class} to its previous configuration"),
     };
     confirm(global.output, &outcome)?;

@@ -84,9 +84,10 @@ impl Observations {
         self.set(observation, Some(SystemTime::now()));
     }
 
-    /// Forgets what the consumers of a deleted subscription have done with its cursor.
+    /// Forgets what the consumers of a deleted subscription have done with its cursor. Cumulative acknowledgements stay,
+    /// because a client that keeps running creates the subscription again, and still remembers them.
     pub fn forget(&self, topic: &TopicName, subscription: &str) {
-        for behaviour in [Behaviour::Sought, Behaviour::AckedCumulatively, Behaviour::AckedIndividually] {
+        for behaviour in [Behaviour::Sought, Behaviour::AckedIndividually] {
             self.set(Observation::new(behaviour, topic, subscription), None);
         }
     }

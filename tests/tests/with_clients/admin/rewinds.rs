@@ -54,6 +54,7 @@ fn rewind_can_follow_a_rollback_and_never_restores_the_mistake() {
     assert!(mistake.roll_back(" --to 1 --rewind").unwrap().contains("done: weir subscription rewind"));
     mistake.client.consume("s", &["eu2"]);
     assert!(mistake.roll_back("").unwrap().contains("undoes the rollback that was change 3"));
+    assert!(mistake.roll_back(" --rewind").unwrap_err().contains("--to 1 --rewind`"));
 }
 
 #[test]
@@ -79,6 +80,14 @@ fn whatever_is_not_established_is_listed() {
     let reset = "/admin/v2/persistent/public/default/moved/subscription/s/resetcursor/1";
     let _ = weir.call("POST", reset, b"").ok();
     mistake.assert_listed("has been moved by a seek");
+
+    let mut mistake = Mistake::of_binding(&weir, "recreated");
+    mistake.client.run("close\tas=s");
+    let _ = weir.call("DELETE", "/admin/v2/persistent/public/default/recreated?force=true", b"").ok();
+    mistake.client.subscribe("recreated", "s", "");
+    mistake.client.publish("recreated", "", &["us4\t.region=us"]);
+    mistake.client.consume("s", &["us4"]);
+    mistake.assert_listed("no longer stored");
 
     Mistake::of_binding(&weir, "non-persistent://public/default/t")
         .assert_listed("its rejected messages are gone");
@@ -106,6 +115,12 @@ fn class_configuration_is_shown_and_can_be_undone_after_a_restart() {
     client.subscribe("t", "s", "");
     client.consume("s", &["eu2"]);
     assert!(!run(&weir, "audit -o json").unwrap().contains("region"));
+
+    // After a correction by hand, the rollback only rewinds.
+    for command in [&wrong, &right] {
+        run(&weir, command).unwrap();
+    }
+    assert!(run(&weir, "extension rollback weir.Cel --config").unwrap().contains("nothing changed"));
 
     // A class that is registered again starts without a past.
     let _ = weir.register("demo.A", &accepting("demo.A")).ok();

@@ -114,6 +114,7 @@ async fn roll_back_config(access: &Access, class: ClassName) -> RollbackResponse
             "{class} has no previous configuration; set the right one with `{configure}`, and rewind by hand"
         ))
     })?;
+    let previous = previous.rollback_target(info.config.as_ref());
     let undone = Undone {
         subject: Subject::Config(class.clone()),
         restored: previous.version(),

@@ -61,7 +61,12 @@ async fn roll_back(
     let undone = first_to_undo(admin, &change, to, current.as_ref()).await?;
     let undoes_rollback = undone.restores.filter(|_| to.is_none());
     if for_rewind && let Some(restored) = undoes_rollback {
-        return Err(repeated_rollback(&change.id, undone.number, restored));
+        // If it has undone another rollback, the rewind must reach back as far as that one's.
+        let before = undone.number.saturating_sub(1);
+        let earlier = read(admin, &change, Revisions::After(before.saturating_sub(1))).await?;
+        let before =
+            earlier.first().filter(|it| it.number == before).and_then(|it| it.restores).unwrap_or(before);
+        return Err(repeated_rollback(&change.id, restored, before));
     }
     change.binding = stored_binding(undone.before)?;
     let is_unchanged = change.binding == current;
@@ -123,8 +128,8 @@ async fn state_with(admin: &Shared, wrong: Option<Binding>) -> ApiResult<Binding
     Ok(blocking(admin, move |_| state.put(wrong, []).map(|()| state)).await??)
 }
 
-/// Refuses to undo the rollback with the number `last`, which has restored the result of change `restored`.
-fn repeated_rollback(id: &BindingId, last: u64, restored: u64) -> ApiError {
+/// Refuses to undo a rollback that has gone from the result of change `before` to that of change `restored`.
+fn repeated_rollback(id: &BindingId, restored: u64, before: u64) -> ApiError {
     let command = ShellCommand::new("weir filter rollback");
     let command = match id {
         BindingId::Required(name) => command.option("--required", name),
@@ -137,8 +142,7 @@ fn repeated_rollback(id: &BindingId, last: u64, restored: u64) -> ApiError {
             subscription.iter().fold(command, |command, name| command.option("--subscription", name))
         }
     };
-    let [keep, undo] =
-        [restored, last.saturating_sub(1)].map(|to| command.clone().option("--to", to).flags("--rewind"));
+    let [keep, undo] = [restored, before].map(|to| command.clone().option("--to", to).flags("--rewind"));
     ApiError::conflict(format!(
         "the last change of the binding was a rollback, and repeating it would restore what it has undone; nothing has \
          changed. To keep that rollback and rewind, run `{keep}`. To undo it, run `{undo}`"

@@ -3,7 +3,6 @@
 use axum::Json;
 use weir_model::Rollback;
 use weir_plan::recovery::{self, Undone};
-use weir_state::SharedState;
 
 use crate::blocking::blocking;
 use crate::http::access::Access;
@@ -35,13 +34,6 @@ impl<T> Stored<T> {
             recovery
                 .warnings
                 .push(format!("each instance has its own topics, and only those of {name} were searched"));
-        }
-        if access.admin.shared_state.as_ref().is_some_and(SharedState::has_peers_of_earlier_releases) {
-            recovery.warnings.push(
-                "an instance runs an earlier release, which does not record its readers, consumer filters and cumulative \
-                 acknowledgements; restart such consumers, and rewind them by hand"
-                    .to_owned(),
-            );
         }
         recovery.unchanged = is_unchanged;
         recovery.unconfirmed.clone_from(&unconfirmed);

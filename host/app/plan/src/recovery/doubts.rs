@@ -6,6 +6,7 @@
 //! | Condition | Reported as |
 //! | --- | --- |
 //! | Every affected subscription has been found | A warning, from the survey's gaps |
+//! | Every instance has recorded what its consumers do | A warning |
 //! | It still exists, and has a stored cursor | A warning |
 //! | Its start is known, and the messages from there on are stored | `position` and `missing` of its rewind |
 //! | It has not been moved before that start | A warning |
@@ -112,6 +113,14 @@ impl<'a> Review<'a> {
     pub(super) fn finish(mut self, recovery: &mut Recovery) {
         self.list_those_without_a_cursor();
         self.list_deleted(recovery);
+        self.list_sought();
+        if self.instance.has_peers_of_earlier_releases || self.then.involves_earlier_release() {
+            self.warnings.insert(
+                "an earlier release runs, or ran during the mistake, and does not record readers, consumer filters and cumulative \
+                 acknowledgements; stop such consumers, and rewind them by hand"
+                    .to_owned(),
+            );
+        }
         let mut partitions = BTreeMap::<String, Vec<&TopicName>>::new();
         for partition in self.now.partitions.keys() {
             partitions.entry(partition.base().to_string()).or_default().push(partition);
@@ -119,7 +128,9 @@ impl<'a> Review<'a> {
         let mut rollbacks = BTreeSet::new();
         for rewind in &mut recovery.rewinds {
             for partition in &partitions[&rewind.topic] {
-                self.check_consumers(partition, rewind);
+                rewind.cumulative =
+                    self.cumulative.contains(&(partition.base(), rewind.subscription.clone()));
+                rewind.busy |= rewind.cumulative;
                 rollbacks.extend(self.check_filters(partition, rewind));
             }
         }
@@ -161,7 +172,9 @@ impl<'a> Review<'a> {
             .filter(|topic| topic.domain() != Domain::Persistent);
         topics.extend(
             non_persistent
-                .filter(|topic| self.is_affected(topic, "") || self.dependents.covers(topic))
+                .filter(|topic| {
+                    self.is_affected(topic, "") || self.dependents.named_on(topic).next().is_some()
+                })
                 .cloned(),
         );
         self.warnings.extend(topics.into_iter().map(|topic| match topic.domain() {
@@ -205,16 +218,18 @@ impl<'a> Review<'a> {
         }
     }
 
-    fn check_consumers(&mut self, partition: &TopicName, rewind: &mut Rewind) {
-        let name = (partition.base(), rewind.subscription.clone());
-        rewind.cumulative = self.cumulative.contains(&name);
-        rewind.busy |= rewind.cumulative;
-        if self.sought.contains(&name) {
-            self.warnings.insert(format!(
-                "subscription {} of {} has been moved by a seek since the mistake; if that went back, repeat it",
-                rewind.subscription, rewind.topic
-            ));
+    /// A seek can have exposed earlier messages to the mistake, even if the subscription has no other rewind.
+    fn list_sought(&mut self) {
+        let mut moved = BTreeSet::new();
+        for (partition, (now, _)) in &self.now.partitions {
+            let names = now.starts.keys().map(|name| (partition.base(), name.clone()));
+            moved.extend(
+                names.filter(|name| self.sought.contains(name) && self.is_affected(partition, &name.1)),
+            );
         }
+        self.warnings.extend(moved.into_iter().map(|(topic, name)| {
+            format!("subscription {name} of {topic} has been moved by a seek since the mistake; if that went back, repeat it")
+        }));
     }
 
     /// Returns the rollbacks that the subscription may also need.
@@ -237,7 +252,7 @@ impl<'a> Review<'a> {
             None => "were not recorded before the mistake",
             Some(before)
                 if rollbacks.is_empty()
-                    && self.dependents.filters(partition, subscription).is_subset(before) =>
+                    && self.dependents.filters(partition, subscription, false).is_subset(before) =>
             {
                 return rollbacks;
             }
@@ -245,7 +260,7 @@ impl<'a> Review<'a> {
         };
         self.warnings.insert(format!(
             "the filters of subscription {subscription} of {topic} {problem}, so they may reject the messages again; if its \
-             binding, or the version or configuration of a class, is still wrong, roll that back with --rewind too"
+             binding, a class, a configuration or a table is still wrong, roll that back with --rewind too"
         ));
         rollbacks
     }

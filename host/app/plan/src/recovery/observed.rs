@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use weir_auth::AuditLog;
 use weir_filter::Bindings;
@@ -57,6 +58,9 @@ pub async fn store_observations(audit: AuditLog, bindings: Arc<Bindings>) {
 }
 
 fn store(audit: &AuditLog, bindings: &Bindings) -> io::Result<()> {
+    // A reader must wait for what another thread has taken and is still writing.
+    static WRITING: Mutex<()> = Mutex::new(());
+    let _writing = WRITING.lock();
     let mut unstored = bindings.observations().take();
     while let Some((observation, time)) = unstored.first_key_value() {
         let note = time.map(|time| json(&Note { observation: observation.clone(), time: timestamp(time) }));

@@ -27,6 +27,10 @@ pub struct PreviousConfig {
     pub until: u64,
     /// The version of its successor.
     replaced_by: String,
+    /// Set if its successor is the configuration that it had itself replaced at this time. Someone has then corrected it
+    /// by hand, so a rollback must not restore it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    reverted_to: Option<u64>,
 }
 
 /// The notes to write after a commit. `None` deletes that of a removed class.
@@ -38,11 +42,24 @@ impl PreviousConfig {
     /// # Errors
     /// Fails if the store does.
     pub fn of(instance: &Instance, class: &ClassName) -> io::Result<Option<Self>> {
-        let Some(json) = instance.audit.note(GROUP, class.as_str())? else { return Ok(None) };
-        let previous: Self = weir_model::json::from_slice(&json)?;
+        let Some(previous) = Self::read(instance, class)? else { return Ok(None) };
         // An older instance, or a reload, may have changed the configuration without a note.
         let active = config_version(config_of(&instance.extensions, class).as_ref());
         Ok((active == previous.replaced_by || active == previous.version()).then_some(previous))
+    }
+
+    fn read(instance: &Instance, class: &ClassName) -> io::Result<Option<Self>> {
+        let json = instance.audit.note(GROUP, class.as_str())?;
+        Ok(json.map(|json| weir_model::json::from_slice(&json)).transpose()?)
+    }
+
+    /// Returns what a rollback restores. If the last change was a revert, that is the `active` configuration.
+    #[must_use]
+    pub fn rollback_target(self, active: Option<&Value>) -> Self {
+        match self.reverted_to {
+            Some(until) => Self { config: active.cloned(), until, ..self },
+            None => self,
+        }
     }
 
     /// Returns its version as a [subject](super::Subject::Config).
@@ -59,7 +76,7 @@ pub(super) fn updates(instance: &Instance, proposal: &Proposal, until: u64) -> U
     let replaced = proposal.classes.replaced().filter_map(|class| {
         let config = config_of(&instance.extensions, class);
         let replaced_by = config_version(config_of(proposal.classes.registry(), class).as_ref());
-        let previous = PreviousConfig { config, until, replaced_by };
+        let previous = PreviousConfig { config, until, replaced_by, reverted_to: None };
         (previous.version() != previous.replaced_by).then(|| (class.clone(), Some(previous)))
     });
     replaced.chain(proposal.classes.removed().map(|class| (class.clone(), None))).collect()
@@ -67,9 +84,18 @@ pub(super) fn updates(instance: &Instance, proposal: &Proposal, until: u64) -> U
 
 pub(super) fn store(instance: &Instance, updates: &Updates) {
     for (class, previous) in updates {
-        let json = previous.as_ref().map(|it| serde_json::to_vec(it).expect("JSON has only string keys"));
-        if let Err(error) = instance.audit.set_note(GROUP, class.as_str(), json.as_deref()) {
+        if let Err(error) = write(instance, class, previous.clone()) {
             warn!(%class, %error, "cannot store the previous configuration, so a rollback cannot restore it");
         }
     }
+}
+
+fn write(instance: &Instance, class: &ClassName, previous: Option<PreviousConfig>) -> io::Result<()> {
+    let Some(mut previous) = previous else { return instance.audit.set_note(GROUP, class.as_str(), None) };
+    // A note that cannot be read is replaced like any other.
+    let earlier = PreviousConfig::read(instance, class).unwrap_or_default();
+    let is_reverted =
+        |earlier: &PreviousConfig| earlier.reverted_to.is_none() && earlier.version() == previous.replaced_by;
+    previous.reverted_to = earlier.filter(is_reverted).map(|earlier| earlier.until);
+    instance.audit.set_note(GROUP, class.as_str(), Some(&serde_json::to_vec(&previous)?))
 }

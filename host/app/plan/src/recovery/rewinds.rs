@@ -67,7 +67,11 @@ impl Leg<'_> {
     }
 
     fn may_lack_messages(&self) -> bool {
-        self.start.unwrap_or(Position::MIN) < self.positions.floor
+        let start = self.start.unwrap_or(Position::MIN);
+        // A topic that has been deleted and created again has only later ledgers.
+        let is_ledger_gone =
+            start > Position::MIN && self.positions.ends.first().is_none_or(|end| start.ledger < end.ledger);
+        start < self.positions.floor || is_ledger_gone
     }
 }
 

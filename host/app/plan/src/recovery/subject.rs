@@ -246,15 +246,27 @@ impl Dependents {
         Subject::of_class(class).iter().filter(|_| is_subject).map(Subject::key).collect()
     }
 
-    /// Identifies each filter of a subscription's ordinary binding in the right state, with its version and configuration.
-    pub(super) fn filters(&self, topic: &TopicName, name: &str) -> BTreeSet<String> {
+    /// Identifies each filter of a subscription's ordinary binding in the right state, with its version and configuration,
+    /// and each of its tables. `with_previous` adds the tables' earlier versions, to which a rollback may return. Blocks.
+    pub(super) fn filters(&self, topic: &TopicName, name: &str, with_previous: bool) -> BTreeSet<String> {
         let Some(chain) = self.right.chain(topic, name) else { return BTreeSet::new() };
-        let classes = self.right.extensions().snapshot();
+        let extensions = self.right.extensions();
+        let classes = extensions.snapshot();
         // Built-in classes have no artifact, so their revisions do not tell them apart.
         let identify = |filter: &FilterRef| {
             format!("{} {}", filter.class, classes.revision(&filter.class, filter.config.as_ref()))
         };
-        chain.binding().filters.iter().map(identify).collect()
+        let mut found = BTreeSet::from_iter(chain.binding().filters.iter().map(identify));
+        for subject in subjects_of(&self.right, chain.binding(), true) {
+            if let Subject::Table(name) = &subject
+                && let Some(table) = extensions.table(name.as_str())
+            {
+                let versions =
+                    [&table.active].into_iter().chain(table.previous.iter().filter(|_| with_previous));
+                found.extend(versions.map(|version| format!("{} {}", subject.key(), version.sha256)));
+            }
+        }
+        found
     }
 
     /// Returns the subjects on which the ordinary binding of a subscription depends.
@@ -263,13 +275,14 @@ impl Dependents {
         self.of_bindings(chains.iter().flatten().map(|chain| chain.binding().id()))
     }
 
-    /// Returns whether a binding of a single subscription, which depends on a subject, is for this topic.
-    pub(super) fn covers(&self, topic: &TopicName) -> bool {
-        let mut names = self.bindings.keys().filter_map(|id| match id {
+    /// Returns the subscriptions of a topic that a dependent binding names, whether or not they exist.
+    pub(super) fn named_on<'a>(&'a self, topic: &'a TopicName) -> impl Iterator<Item = &'a str> {
+        let names = self.bindings.keys().filter_map(move |id| match id {
+            BindingId::Ordinary(Target::Topic(other), _) if other.base() != topic.base() => None,
             BindingId::Ordinary(_, name) => name.as_deref(),
             BindingId::Required(_) => None,
         });
-        names.any(|name| !self.of_subscription(topic, name).is_empty())
+        names.filter(|name| !self.of_subscription(topic, name).is_empty())
     }
 
     /// Returns all that the ordinary binding of a subscription uses in the right state. Blocks.

@@ -183,8 +183,9 @@ impl Surveyor<'_> {
             }
         }
         let positions = self.instance.cluster.positions(partition, &durable).await?;
-        let names = uses.keys().map(String::as_str).chain([""]);
-        let filters = names.map(|name| (name.to_owned(), self.dependents.filters(partition, name))).collect();
+        let names = uses.keys().map(String::as_str).chain(self.dependents.named_on(partition)).chain([""]);
+        let filters =
+            names.map(|name| (name.to_owned(), self.dependents.filters(partition, name, true))).collect();
         let backlogs = Backlogs {
             starts: positions
                 .backlogs
