@@ -23,8 +23,8 @@ async fn panic_stops_one_subscription_with_a_reason_and_keeps_its_backlog() {
     let client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
     publish(&topic, [single("a")]).await;
 
-    let stats = until(&topic, |stats| stats.filter.paused.is_some() && stats.consumers.is_empty()).await;
-    let reason = stats.filter.paused.unwrap().reason;
+    let stats = until(&topic, |stats| stats.paused.is_some() && stats.consumers.is_empty()).await;
+    let reason = stats.paused.unwrap().reason;
     assert!(reason.ends_with("`pulsar-admin topics unload persistent://public/default/t`"), "{reason}");
     drop(client);
     let refusal = topic.subscribe(options(SubscriptionType::Exclusive)).await.err().unwrap();
