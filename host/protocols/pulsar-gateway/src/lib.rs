@@ -231,7 +231,7 @@ impl Gateway {
                 weir_tasks::essential("pulsar-departures", Arc::clone(&self).follow_departures());
             let gateway = Arc::clone(&self);
             let bypasses = weir_tasks::essential("pulsar-bypasses", async move {
-                gateway.bypasses.follow(&gateway.bindings).await
+                gateway.bypasses.follow(&gateway.bindings).await;
             });
             let _tasks = [tokio::spawn(departures), tokio::spawn(bypasses)].map(AbortOnDropHandle::new);
             acceptor.run(listeners, &stop, serve).await;

@@ -69,7 +69,7 @@ impl Broker {
     ) {
         for topic in self.loaded() {
             topic.visit_subscriptions(|name, paused, count, warning| {
-                visit(topic.name(), name, paused, count, warning)
+                visit(topic.name(), name, paused, count, warning);
             });
         }
     }

@@ -30,7 +30,7 @@ pub(super) fn start_maintenance(broker: &Arc<BrokerInner>) {
             // A visit closes the consumers whose required bindings have changed.
             for topic in broker.loaded(None) {
                 let _logged = contain("the check of a topic's consumers", || {
-                    topic.visit_subscriptions(|_, _, _, _| {})
+                    topic.visit_subscriptions(|_, _, _, _| {});
                 });
             }
         }

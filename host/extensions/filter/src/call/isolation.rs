@@ -102,7 +102,7 @@ impl<'a> CallSequence<'a> {
                 if !reason.starts_with(RETURNED_ERROR) && *kind != CallFailureKind::Temporary {
                     log_failure(class.as_str(), version, reason);
                 }
-                let logs = ShellCommand::new("weir extension logs").arg(&class);
+                let logs = ShellCommand::new("weir extension logs").arg(class);
                 *reason = format!("a required binding hides the reason; see {logs}");
             }
         }

@@ -208,7 +208,7 @@ impl GroupFilters {
     ) -> Result<GroupSelection, NoGroupFilter> {
         let name = format!("{topic}@{group}");
         let bypass = |binding: &Arc<Binding>| {
-            self.log_bypass(&name, binding, "subscribes with a class that is uploaded or installed")
+            self.log_bypass(&name, binding, "subscribes with a class that is uploaded or installed");
         };
         select_for_class(&self.bindings, topic, group, named, bypass)
             .ok_or_else(|| self.no_filter(name, named))

@@ -54,7 +54,7 @@ impl Service {
         match blocking(move || queues.saved_subscriptions()).await {
             Ok(saved) => {
                 let _logged = contain("the loading of saved subscriptions", || {
-                    self.groups.restore(saved, Instant::now())
+                    self.groups.restore(saved, Instant::now());
                 });
             }
             Err(error) => warn!(reason = error.remark, "cannot load the saved subscriptions"),
