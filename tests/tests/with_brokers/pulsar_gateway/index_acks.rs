@@ -56,12 +56,16 @@ fn consumers_that_acknowledge_one_message_each_make_progress_with_and_without_th
         assert_eq!(go.id(payload).1, index);
     }
     go.run("close\tas=s");
-    // Without the option, the first consumer cannot complete the masked batch, and the second gets it rewritten.
-    for expected in [&["H"][..], &["B", "D", "F", "H"]] {
+    // A consumer without the option cannot complete the masked batch. It must not end the masking for others.
+    for _ in 0..2 {
         go.subscribe(&topic, "s", "\tungrouped=yes\treceipts=yes");
-        go.consume("s", expected);
+        go.consume("s", &["H"]);
+        assert_eq!(go.id("H").1, 7);
         go.run("close\tas=s");
     }
+    gateway.weir.wait_for_log("weir.batch-index-ack=false");
+    go.subscribe(&topic, "s", "\tungrouped=yes\treceipts=yes\t.weir.batch-index-ack=false");
+    go.consume("s", &["B", "D", "F", "H"]);
     gateway.cluster.wait_for_backlog(&topic, "s", 0);
 }
 

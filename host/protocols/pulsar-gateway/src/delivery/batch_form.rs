@@ -6,7 +6,8 @@
 //! the gateway falls back to rewriting. What one consumer has shown is marked in the subscription's record.
 //!
 //! A client that acknowledges by index can drop messages when a rewritten batch returns with other numbers. So one
-//! that has the option off by default gets masked batches too, once a consumer of its subscription has used it.
+//! that has the option off by default gets masked batches too, once a consumer of its subscription has used it. That never
+//! ends for the subscription, because a new connection may belong to a consumer that holds masked batches.
 
 use std::time::{Duration, Instant};
 
@@ -36,8 +37,8 @@ pub(crate) struct Circumstances {
     pub(crate) has_older_peers: bool,
     /// Whether the record may lack the marks of other instances.
     pub(crate) is_record_local: bool,
-    /// What a consumer of the subscription has [shown](FormChooser::take_finding) last on this instance.
-    pub(crate) latest_finding: Option<bool>,
+    /// Whether a consumer of the subscription has been [confirmed](FormChooser::is_confirmed) on this instance.
+    pub(crate) is_confirmed_here: bool,
 }
 
 /// Chooses the form of a consumer's batches.
@@ -73,7 +74,6 @@ pub(crate) struct FormChooser {
     trusts_ack_sets: bool,
     /// Whether its index acknowledgements have led to masked batches.
     is_confirmed: bool,
-    finding: Option<bool>,
     has_cumulative_acks: bool,
     /// Whether it has received a rewritten batch, and whether the filters may have changed since.
     has_rewritten: bool,
@@ -108,7 +108,8 @@ impl FormChooser {
 
     /// Makes index acknowledgements lead to masked batches from now on, if the client needs that and nothing forbids it.
     pub(crate) fn expect_changes(&mut self, circumstances: Circumstances) {
-        let Circumstances { reads_tables, has_older_peers, is_record_local, latest_finding } = circumstances;
+        let Circumstances { reads_tables, has_older_peers, is_record_local, is_confirmed_here } =
+            circumstances;
         let is_marked = self.has(Mark::OptionalIndexAcks)
             || (reads_tables && self.has(Mark::IndexAcks) && !self.has(Mark::NoIndexAcks));
         // A subscription that has had masked batches keeps them beside an older release.
@@ -117,10 +118,10 @@ impl FormChooser {
             return;
         }
         self.expects_changes = true;
-        self.trusts_ack_sets = is_record_local && !self.shares_subscription && latest_finding.is_none();
+        self.trusts_ack_sets = is_record_local && !self.shares_subscription;
         if self.has_index_acks {
             self.confirm_index_acks();
-        } else if latest_finding.unwrap_or(is_marked) {
+        } else if is_marked || is_confirmed_here {
             self.inherit_masking();
         }
     }
@@ -138,9 +139,9 @@ impl FormChooser {
         self.has_new_filters = self.has_rewritten;
     }
 
-    /// Returns, once, whether the consumer has turned out to have index acknowledgements that are off by default.
-    pub(crate) fn take_finding(&mut self) -> Option<bool> {
-        self.finding.take()
+    /// Returns whether the consumer has turned out to have index acknowledgements that are off by default.
+    pub(crate) fn is_confirmed(&self) -> bool {
+        self.is_confirmed
     }
 
     /// Returns the form of a batch that the client has never received.
@@ -245,7 +246,8 @@ impl FormChooser {
             self.resend = None;
             self.is_assumed = false;
             self.has_fallen_back = true;
-            self.deny_index_acks();
+            self.trusts_ack_sets = false;
+            self.inherits_masking = false;
             self.mark(Mark::NoIndexAcks);
         } else if let (AckType::Cumulative, [id]) = (ack.ack_type(), &ack.message_id[..]) {
             // It completes the earlier masked batches.
@@ -290,14 +292,6 @@ impl FormChooser {
             && (self.unanswered.is_some() || self.resend.is_some())
     }
 
-    /// Stops taking the index acknowledgements of earlier consumers as evidence.
-    pub(crate) fn deny_index_acks(&mut self) {
-        self.trusts_ack_sets = false;
-        if std::mem::take(&mut self.inherits_masking) {
-            self.finding = Some(false);
-        }
-    }
-
     /// Returns the next mark to record.
     pub(crate) fn unrecorded(&self) -> Option<Mark> {
         self.unrecorded.first().copied()
@@ -326,7 +320,6 @@ impl FormChooser {
 
     fn confirm_index_acks(&mut self) {
         if !std::mem::replace(&mut self.is_confirmed, true) {
-            self.finding = Some(true);
             self.mark(Mark::OptionalIndexAcks);
             // Earlier releases read only this one, and only behind a table.
             self.mark(Mark::IndexAcks);

@@ -172,8 +172,6 @@ impl Filtered {
     pub(crate) fn close(&mut self) {
         if self.acks.forms.is_silent() {
             self.evaluator.subscription.warn(advice::NO_INDEX_ACKS);
-            self.acks.forms.deny_index_acks();
-            self.share_finding();
             if self.acks.forms.client.masking == Masking::ByDefault {
                 self.record_detached(Mark::NoIndexAcks);
             }
@@ -330,12 +328,11 @@ impl Filtered {
     /// Chooses a form of batches that survives a change of the filters or their tables.
     pub(crate) fn prepare_for_changes(&mut self) {
         self.had_older_peers = self.has_older_peers();
-        let latest_finding = *self.evaluator.subscription.has_index_acks.lock();
         self.acks.forms.expect_changes(Circumstances {
             reads_tables: self.chain.as_ref().is_some_and(|chain| chain.may_read_tables()),
             has_older_peers: self.had_older_peers,
             is_record_local: self.is_record_local,
-            latest_finding,
+            is_confirmed_here: self.evaluator.subscription.has_index_acks.load(Ordering::Relaxed),
         });
         self.share_finding();
     }
@@ -344,9 +341,9 @@ impl Filtered {
         self.evaluator.gateway.shared_state.as_ref().is_some_and(SharedState::has_peers_of_earlier_releases)
     }
 
-    fn share_finding(&mut self) {
-        if let Some(finding) = self.acks.forms.take_finding() {
-            *self.evaluator.subscription.has_index_acks.lock() = Some(finding);
+    fn share_finding(&self) {
+        if self.acks.forms.is_confirmed() {
+            self.evaluator.subscription.has_index_acks.store(true, Ordering::Relaxed);
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use tracing::warn;
@@ -34,9 +34,8 @@ pub(crate) struct Subscription {
     pub(crate) consumers: Mutex<HashMap<u64, ConsumerStatus>>,
     /// The number of failed messages that a reader has skipped.
     pub(crate) skipped: AtomicU64,
-    /// Whether its consumers have turned on index acknowledgements, as far as the latest one has shown. The record can
-    /// lag behind this, and never forgets.
-    pub(crate) has_index_acks: Mutex<Option<bool>>,
+    /// Whether a consumer has turned on index acknowledgements. The record can lag behind this.
+    pub(crate) has_index_acks: AtomicBool,
     warning: Mutex<Option<String>>,
     chain: Mutex<Option<Arc<Chain>>>,
 }
@@ -73,7 +72,7 @@ impl Subscriptions {
             stats: Mutex::default(),
             consumers: Mutex::default(),
             skipped: AtomicU64::new(0),
-            has_index_acks: Mutex::default(),
+            has_index_acks: AtomicBool::new(false),
             warning: Mutex::default(),
             chain: Mutex::default(),
         };

@@ -193,16 +193,8 @@ fn index_acknowledgements_lead_to_masked_batches_where_that_is_safe() {
             java,
             true,
             &[],
-            Circumstances { latest_finding: Some(true), ..usual },
+            Circumstances { is_confirmed_here: true, ..usual },
             [true, true],
-        ),
-        (
-            "turned off",
-            java,
-            true,
-            marked,
-            Circumstances { latest_finding: Some(false), ..usual },
-            [false, true],
         ),
         ("upgrade", java, true, &[], upgrading, [false, false]),
         ("going back", java, true, marked, upgrading, [true, true]),
@@ -223,7 +215,7 @@ fn index_acknowledgements_lead_to_masked_batches_where_that_is_safe() {
         let at_start = forms.stays_masked();
         forms.observe(&ack(0b10), Instant::now());
         assert_eq!([at_start, forms.stays_masked()], expected, "{case}");
-        assert_eq!(forms.take_finding(), expected[1].then_some(true), "{case}");
+        assert_eq!(forms.is_confirmed(), expected[1], "{case}");
     }
 }
 
