@@ -90,7 +90,9 @@ pub(crate) fn count_in_log(weir: &Weir, text: &str) -> usize {
 /// Returns the stored audit records, oldest first.
 pub(crate) fn audit_records(weir: &Weir) -> Vec<Value> {
     let list = |directory| std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
-    let mut files: Vec<_> = list(weir.home().data().join("audit")).flat_map(list).collect();
+    let months = list(weir.home().data().join("audit"))
+        .filter(|path| path.file_name().unwrap().as_encoded_bytes().starts_with(b"audit-"));
+    let mut files: Vec<_> = months.flat_map(list).collect();
     files.sort();
     files.iter().map(|file| serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap()).collect()
 }
