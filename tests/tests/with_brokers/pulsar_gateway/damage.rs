@@ -106,7 +106,7 @@ fn damaged_entries_are_quarantined_for_good_and_intact_ones_arrive() {
 
     let printed =
         command(&weir, &["quarantine", "release", &filtered, "-s", "filtered", "--all", "--to", &repair], 1);
-    assert!(printed.contains("released 1 messages, but 2 entries"), "{printed}");
+    assert!(printed.contains("released 1 messages, but damaged entries (2, such as"), "{printed}");
     let listed: Value = weir.get(&format!("/weir/v1/quarantine?topic={filtered}"));
     assert_eq!(listed.to_string().matches("so it is damaged").count(), 2, "{listed}");
     python.subscribe(&repair, "repair", "");
