@@ -101,6 +101,9 @@ class Drill:
     def follow(self, weir, printed):
         if re.search("stop (them|it)", printed):
             self.site.disconnect()
+        if "keep it stopped" in printed:
+            for name in self.site.cumulative & self.site.consumers.keys():
+                self.site.consumers.pop(name).close()
         for line in printed.splitlines():
             if not line.startswith("  weir "):
                 continue

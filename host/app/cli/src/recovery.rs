@@ -14,6 +14,8 @@ use super::{Format, GlobalOptions, preview};
 
 const REPEATS: &str =
     "Rejected messages stay acknowledged until a rewind. Accepted messages since then will arrive again.";
+const CUMULATIVE: &str = "If a consumer acknowledges cumulatively, keep it stopped while you run its command. Otherwise \
+                          it can drop the messages as duplicates.";
 
 #[derive(Clone, Copy, Debug, Args)]
 pub(super) struct Recover {
@@ -78,6 +80,12 @@ impl Recover {
     }
 
     fn print_rest(self, recovery: &Recovery, outcomes: &[Outcome]) {
+        // A consumer that has not acknowledged anything yet has not shown how it does.
+        if recovery.rewinds.iter().zip(outcomes).any(|(rewind, outcome)| {
+            !rewind.cumulative && matches!(outcome, Outcome::Printed | Outcome::UnknownStart)
+        }) {
+            output::line(CUMULATIVE);
+        }
         for OffsetReset { topic, group, to, .. } in &recovery.resets {
             output::line(&format!("  {}", ShellCommand::reset_offset(topic, group, *to)));
             if *to == 0 {
