@@ -139,9 +139,10 @@ def outage_on_two_gateways():
                 until("the acknowledgements", lambda name=name: cluster.subscription(topic, name)["msgBacklog"] == 0)
             service.stop()
             send(cluster, topic, "y8", "n9")
+            # A starting instance stays unready while the binding works on another one, so both stop first.
             a.stop(signal.SIGKILL)
-            a.start(a.binary)
             b.stop(signal.SIGTERM)
+            a.start(a.binary)
             shutil.rmtree(b.log.with_name("data"))
             b.start(b.binary)
             service.start()
