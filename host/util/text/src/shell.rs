@@ -4,7 +4,7 @@ use std::fmt::{self, Display, Write as _};
 
 use crate::needs_escape;
 
-/// A command line whose values reach the program unchanged, whoever has chosen them.
+/// A command line whose values reach the program unchanged, even if a client has chosen them.
 ///
 /// It is displayed as one line that needs no [escaping](crate::escape), and that collapsing white space does not change.
 /// A placeholder such as `ROLE` is an ordinary value.
