@@ -28,6 +28,7 @@ use crate::verdict::Error;
 /// A field can have any of these types:
 ///
 /// - a number, `bool` or `String`
+/// - `serde_json::Value`, for any JSON
 /// - a struct, or an enum with only unit variants, that derives `Config`
 /// - an `Option` or `Vec` of a supported type, or a `BTreeMap` from `String` to one
 pub trait Config: Sized {
@@ -58,7 +59,7 @@ impl Config for () {
 /// A type that can be used for a configuration field.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be used as a configuration field",
-    note = "use a number, bool, String, Option, Vec, BTreeMap<String, _>, or a type that derives Config"
+    note = "use a number, bool, String, serde_json::Value, Option, Vec, BTreeMap<String, _>, or a type that derives Config"
 )]
 pub trait Schema {
     /// The type's JSON Schema, which must be an object with at least one key.
@@ -71,6 +72,7 @@ macro_rules! schemas {
 schemas! {
     bool => r#"{"type":"boolean"}"#,
     String => r#"{"type":"string"}"#,
+    serde_json::Value => r#"{"type":["object","array","string","number","boolean","null"]}"#,
     f32 => r#"{"type":"number"}"#,
     f64 => r#"{"type":"number"}"#,
     i8 => r#"{"type":"integer","minimum":-128,"maximum":127}"#,

@@ -110,6 +110,21 @@ fn given_fields_are_parsed() {
 }
 
 #[test]
+fn a_value_field_takes_any_json() {
+    #[derive(Config)]
+    struct Free {
+        /// Any document.
+        document: Value,
+    }
+    let types = ["object", "array", "string", "number", "boolean", "null"];
+    let expected = json!({"type": types, "description": "Any document."});
+    assert_eq!(schema::<Free>()["properties"]["document"], expected);
+    for document in [json!({"a": [1]}), json!(true), Value::Null] {
+        assert_eq!(Free::parse(&json!({"document": document}).to_string()).unwrap().document, document);
+    }
+}
+
+#[test]
 fn invalid_fields_are_rejected_by_name() {
     assert_rejected("{}", "missing field `minutes`");
     assert_rejected(r#"{"minutes": 60, "hours": 1}"#, "unknown field `hours`");
