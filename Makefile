@@ -20,7 +20,7 @@ export MAVEN_OPTS += -XX:TieredStopAtLevel=1
 
 .PHONY: help
 help: ## list the targets
-	@awk -F':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-20s %s\n", $$1, $$2 }' tests/tiers.mk Makefile
+	@awk -F':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-20s %s\n", $$1, $$2 }' tests/tiers.mk plugins/guests.mk Makefile
 
 include plugins/guests.mk
 

@@ -51,7 +51,8 @@ third_party_licences() {
 # Installs what every package has below the prefix $1.
 install_program() {
     install -D --strip "$binary" "$1/bin/weir"
-    install -D -m 644 -t "$1/lib/weir/samples" "$samples/late-flights.wasm" "$samples/tenant-lister.so"
+    install -D -m 644 -t "$1/lib/weir/samples" "$samples/late-flights.wasm"
+    install -m 644 --strip -t "$1/lib/weir/samples" "$samples/tenant-lister.so"
     install -D -m 644 -t "$1/share/doc/weir" LICENSE
     third_party_licences | gzip -9n > "$1/share/doc/weir/THIRD-PARTY-LICENSES.gz"
 }

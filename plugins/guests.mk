@@ -5,6 +5,8 @@
 # changed file.
 
 guest_samples := catalogue-lister late-flights tenant-lister
+# Samples with unit tests. Only `make plugins` builds their artifacts, which is slow.
+guest_plugins := json-schema key-sample
 # Components that only the benchmarks need. They are slow to build.
 guest_benches := guest-bulky
 # The packages of test extensions have the prefix guest-, but their artifacts do not.
@@ -20,7 +22,7 @@ copy_component = $(call copy_changed,$(TARGET)/$(guest_wasm)/guest/$(subst -,_,$
 copy_libraries  = $(foreach guest,$(2),$(call copy_library,$(1),$(guest),$(TARGET)/guests/$(guest:guest-%=%).so))
 copy_components = $(foreach guest,$(1),$(call copy_component,$(guest),$(TARGET)/guests/$(guest:guest-%=%).wasm))
 
-.PHONY: guests guest-components release-guests bench-guests sample-component samples guest-target
+.PHONY: guests guest-components release-guests bench-guests plugins sample-component samples guest-target
 
 guests: guest-components
 	cargo build --locked $(SHARED_FEATURES) $(addprefix -p ,$(guests)) --lib
@@ -37,6 +39,15 @@ release-guests: guest-components
 bench-guests: release-guests
 	cargo build --locked --profile guest $(addprefix -p ,$(guest_benches)) --target $(guest_wasm)
 	@$(call copy_components,$(guest_benches))
+
+# Cargo merges the features of the packages in one command, so a single one would change the artifacts of `guests`.
+plugins: guest-target ## build every sample as a component and a native library, in target/plugins
+	for packages in '$(addprefix -p ,$(guest_samples))' '$(addprefix -p ,$(guest_plugins))'; do \
+		cargo build --locked --profile guest $$packages --target $(guest_wasm); \
+		cargo build --locked --profile guest $$packages; \
+	done
+	@$(foreach guest,$(guest_samples) $(guest_plugins),$(call copy_component,$(guest),$(TARGET)/plugins/$(guest).wasm) \
+		$(call copy_library,guest,$(guest),$(TARGET)/plugins/$(guest).so))
 
 # The plugin directory gets one artifact of each form: the filter as a component and the lister as a native library.
 sample_component := plugins/late-flights.wasm

@@ -23,6 +23,12 @@ test-crate: guests ## run the unit tests of one crate (CRATE=broker [FILTER=curs
 	$(if $(CRATE),,$(error name a crate, as in: make test-crate CRATE=broker))
 	$(TEST) $(SHARED_FEATURES) -p weir-$(CRATE:weir-%=%) --lib -- $(FILTER)
 
+PLUGIN_TESTS := $(TEST) $(SHARED_FEATURES) $(addprefix -p ,$(guest_plugins)) --lib
+
+.PHONY: test-plugins
+test-plugins: ## run the unit tests of the samples in plugins/ ([FILTER=…])
+	$(PLUGIN_TESTS) -- $(FILTER)
+
 .PHONY: check
 check: fmt clippy guests ## check format, lints and unit tests; needs only Rust
 	$(TEST) --lib -- --quiet
@@ -82,13 +88,14 @@ test-all: programs-tools ## run the linters and all tiers, and print the time of
 # No linter runs beside the tests, because weir compiles components at a low priority.
 .PHONY: test-rest
 test-rest: programs-tools
-	+@tests/steps fmt for-tools deny compile-rest+lint test-other-tiers test-state-on-s3
+	+@tests/steps fmt for-tools deny compile-rest+lint test-plugins test-other-tiers test-state-on-s3
 
 # `lint` leaves a core free for this.
 .PHONY: compile-rest
 compile-rest: clippy
 	$(TIERS) --no-run
 	$(STATE_ON_S3) --no-run
+	$(PLUGIN_TESTS) --no-run
 
 # Whatever fails here is tried again by `for-tools`.
 .PHONY: try-install
@@ -102,5 +109,5 @@ test-full: ## run `make test-all`, then rustdoc and every full-* target
 	+@tests/steps test-all $(FULL_PARTS)
 
 .PHONY: full-repetitions
-full-repetitions: for-tools pulsar-4.0 rocketmq-matrix ## run the modules named `full`: other versions, languages, sizes and modes ([FILTER=START_OF_NAME])
+full-repetitions: for-tools plugins pulsar-4.0 rocketmq-matrix ## run the modules named `full`: other versions, languages, sizes and modes ([FILTER=START_OF_NAME])
 	$(TIERS) -- full::$(FILTER)
