@@ -53,13 +53,17 @@ impl New {
         let name = self.name.map_or_else(|| directory_name(&self.dir), Ok)?;
         let manifest = Manifest::new(&name, self.lang, kind)
             .map_err(|error| anyhow!("{error}; choose another with --name"))?;
-        weir_project::create(&self.dir, &manifest)?;
+        let workspace = weir_project::create(&self.dir, &manifest)?;
 
         let (class, source) = (manifest.initial_class(), self.dir.join(manifest.source()));
         let (dir, source) = (self.dir.to_string_lossy(), source.to_string_lossy());
-        let created = json!({ "directory": dir, "name": name, "class": class, "source": source });
+        let workspace = workspace.as_deref().map(Path::to_string_lossy);
+        let created = json!({ "directory": dir, "name": name, "class": class, "source": source, "workspace": workspace });
         output::result(global.output, &created, |_| {
             output::line(&format!("created the {} {class} in {source}", kind.name()));
+            if let Some(root) = &workspace {
+                output::line(&format!("added it to the Cargo workspace in {root}"));
+            }
             output::paragraph(&format!("Next, in {dir}:"));
             output::line("  weir build");
             let artifact = format!("dist/{name}.wasm");
@@ -83,7 +87,7 @@ pub(super) struct Build {
     /// Directory of the project. The component is written to `dist/NAME.wasm` in it.
     #[arg(default_value = ".")]
     dir: PathBuf,
-    /// Build the native library `dist/NAME.so`, and run the samples on it (Rust only). The component is then optional.
+    /// Build the native library `dist/NAME.so` too (Rust only). A component that fails is then omitted.
     #[arg(long)]
     native: bool,
     /// Install build tools here, to share them between projects [env: WEIR_TOOLS_DIR] [default: .weir/tools in

@@ -1,10 +1,11 @@
 //! The context of one build: its directories, progress reports, and the tools that it runs.
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::fs::File;
-use std::io;
+use std::io::{self, BufRead as _, Write as _};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Command, Output, Stdio};
+use std::thread;
 
 use crate::{Error, Manifest, files};
 
@@ -16,7 +17,7 @@ pub(crate) struct Build<'a> {
     pub(crate) manifest: &'a Manifest,
     /// The project's directory.
     pub(crate) dir: &'a Path,
-    /// The project's copy of the SDK.
+    /// The project's copy of the SDK. A member of a Cargo workspace has none.
     pub(crate) sdk: PathBuf,
     /// The directory that contains `weir.wit`.
     pub(crate) wit: PathBuf,
@@ -26,6 +27,8 @@ pub(crate) struct Build<'a> {
     pub(crate) tools: PathBuf,
     pub(crate) progress: &'a dyn Fn(&str),
     pub(crate) warnings: RefCell<Vec<String>>,
+    /// The lock on a compiler's output directory that other projects share. It lasts until `dist` is written.
+    pub(crate) cache_lock: OnceCell<File>,
 }
 
 impl Build<'_> {
@@ -62,6 +65,35 @@ impl Build<'_> {
     /// Runs a command and returns its standard output. Its diagnostics go to standard error.
     pub(crate) fn output(&self, command: &mut Command) -> Result<String, Error> {
         finish(command.stdout(Stdio::piped()))
+    }
+
+    /// Like [`output`](Self::output), but a failure gets the advice that `advise` finds for the diagnostics.
+    pub(crate) fn output_or_advice(
+        &self,
+        command: &mut Command,
+        advise: impl FnOnce(&str) -> Option<&'static str>,
+    ) -> Result<String, Error> {
+        let path = PathBuf::from(command.get_program());
+        let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
+        let mut child = child.map_err(Error::io("run", &path))?;
+        let stderr = child.stderr.take().expect("it is piped");
+        let mut diagnostics = String::new();
+        let output = thread::scope(|scope| {
+            scope.spawn(|| {
+                for line in io::BufReader::new(stderr).split(b'\n').map_while(Result::ok) {
+                    let line = String::from_utf8_lossy(&line) + "\n";
+                    // The build goes on if nobody reads its progress.
+                    let _closed = io::stderr().write_all(line.as_bytes());
+                    diagnostics.push_str(&line);
+                }
+            });
+            child.wait_with_output()
+        });
+        let output = output.map_err(Error::io("run", &path))?;
+        standard_output(&path, &output).map_err(|error| match advise(&diagnostics) {
+            Some(advice) => Error::Invalid(format!("{error}; {advice}")),
+            None => error,
+        })
     }
 
     /// Returns the directory of a pinned tool, which the project sees as `.weir/tools/NAME`. Unless that
@@ -103,6 +135,10 @@ impl Build<'_> {
 fn finish(command: &mut Command) -> Result<String, Error> {
     let path = PathBuf::from(command.get_program());
     let output = command.stderr(Stdio::inherit()).output().map_err(Error::io("run", &path))?;
+    standard_output(&path, &output)
+}
+
+fn standard_output(path: &Path, output: &Output) -> Result<String, Error> {
     if !output.status.success() {
         let program = path.file_name().unwrap_or_default().display().to_string();
         return Err(Error::ToolFailed { program, status: output.status });

@@ -1,10 +1,18 @@
 //! The SDKs and templates that the build script embeds in the binary.
 
 use crate::files::Tree;
-use crate::languages::standalone_manifest;
+use crate::languages::rust;
 use crate::{Error, Language, Manifest};
 
 static FILES: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/embedded.rs"));
+
+/// What a project's README says about its SDK.
+const IGNORED_SDK: &str = "\
+`.weir/sdk` holds the SDK, and `.weir/sdk/README.md` is its manual. `weir build` restores that directory, so do not edit or
+commit it. In a fresh clone, build before you run the unit test.";
+const COMMITTED_SDK: &str = "\
+`.weir/sdk`, at the root of the Cargo workspace, holds the SDK, and `.weir/sdk/README.md` is its manual. Commit that
+directory, so that Cargo works in a fresh clone. Do not edit it, because `weir build` restores it.";
 
 /// Returns the files below a directory, with relative paths.
 fn below(directory: String) -> impl Iterator<Item = (&'static str, &'static [u8])> {
@@ -14,12 +22,12 @@ fn below(directory: String) -> impl Iterator<Item = (&'static str, &'static [u8]
 
 /// Returns a language's SDK.
 pub(crate) fn sdk(language: &Language) -> Tree {
-    let files = below(format!("sdk/{}", language.name)).map(|(path, content)| {
-        let content =
-            if path.ends_with("Cargo.toml") { standalone_manifest(content) } else { content.to_vec() };
-        (path.into(), content)
-    });
-    files.collect()
+    let files = below(format!("sdk/{}", language.name));
+    let mut sdk = Tree::from_iter(files.map(|(path, content)| (path.into(), content.to_vec())));
+    if language.is_rust() {
+        rust::sdk::make_standalone(&mut sdk);
+    }
+    sdk
 }
 
 /// Returns the files of a new project.
@@ -39,8 +47,9 @@ pub(crate) fn template(manifest: &Manifest) -> Result<Tree, Error> {
     let placeholders = [
         ("{{source}}", &*manifest.source()),
         ("{{test}}", language.test),
+        ("{{sdk}}", if language.is_rust() { COMMITTED_SDK } else { IGNORED_SDK }),
         ("{{requires}}", language.requires),
-        ("{{ignore}}", &[&["/.weir/", "/dist/"], language.ignore].concat().join("\n")),
+        ("{{ignore}}", &[&["/.weir/*", "/dist/"], language.ignore].concat().join("\n")),
         ("{{language}}", language.name),
         ("{{kind}}", kind),
         ("{{name}}", &manifest.name),

@@ -72,16 +72,21 @@ pub(crate) fn write_tree(dir: &Path, tree: &Tree) -> Result<(), Error> {
     tree.iter().try_for_each(|(path, content)| write(&dir.join(path), content))
 }
 
-/// Makes a directory hold exactly these files. If it already does, their times do not change, so compilers
-/// can reuse their output.
-pub(crate) fn mirror(dir: &Path, tree: &Tree) -> Result<(), Error> {
+/// Returns the first directory or file that writing to an absolute path would create.
+pub(crate) fn first_missing(path: &Path) -> Option<PathBuf> {
+    path.ancestors().take_while(|path| path.symlink_metadata().is_err()).last().map(Path::to_owned)
+}
+
+/// Makes a directory hold exactly these files, and returns whether it has changed. If not, their times do not
+/// change either, so compilers can reuse their output.
+pub(crate) fn mirror(dir: &Path, tree: &Tree) -> Result<bool, Error> {
     let is_current = count_files(dir).is_ok_and(|count| count == tree.len())
         && tree.iter().all(|(path, content)| has_content(&dir.join(path), content));
     if is_current {
-        return Ok(());
+        return Ok(false);
     }
     remove(dir)?;
-    write_tree(dir, tree)
+    write_tree(dir, tree).map(|()| true)
 }
 
 fn count_files(dir: &Path) -> io::Result<usize> {

@@ -4,12 +4,10 @@ mod c;
 mod go;
 pub(crate) mod java;
 mod python;
-mod rust;
+pub(crate) mod rust;
 mod typescript;
 
 use std::path::PathBuf;
-
-pub(crate) use rust::standalone_manifest;
 
 use crate::{Build, Error};
 
@@ -46,6 +44,10 @@ impl Language {
         &c::LANGUAGE,
         &java::LANGUAGE,
     ];
+
+    pub(crate) fn is_rust(&self) -> bool {
+        self.name == rust::LANGUAGE.name
+    }
 
     /// Returns the language with this name.
     ///

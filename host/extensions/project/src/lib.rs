@@ -1,7 +1,7 @@
 //! Extension projects: what `weir new` writes and `weir build` compiles.
 //!
-//! The SDKs are not published as packages. The binary embeds them, and each project gets a copy in `.weir`,
-//! which every build refreshes.
+//! The SDKs are not published as packages. The binary embeds them, and each project or Cargo workspace gets a
+//! copy in `.weir`, which every build refreshes.
 //!
 //! Start with [`create`] and [`build()`]. Everything that differs between languages is in a [`Language`].
 

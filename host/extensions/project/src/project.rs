@@ -1,16 +1,20 @@
 //! Creating and building a project.
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use crate::build::TOOLS_DIR;
 use crate::files::{self, Tree};
+use crate::languages::rust::workspace::Workspace;
 use crate::{Build, Error, Manifest, WIT, embedded, samples};
 
-const SDK_DIR: &str = ".weir/sdk";
+pub(crate) const SDK_DIR: &str = ".weir/sdk";
 const WIT_DIR: &str = ".weir/wit";
 const SCRATCH_DIR: &str = ".weir/build";
+
+/// Leaves only the SDK to be committed from a workspace's `.weir`.
+const WORKSPACE_IGNORE: &[u8] = b"/*\n!/.gitignore\n!/sdk/\n";
 
 /// Options of [`build`].
 #[derive(Debug, Default)]
@@ -28,7 +32,7 @@ pub struct BuildOptions {
 /// The files that a build wrote.
 #[derive(Debug, serde::Serialize)]
 pub struct Artifacts {
-    /// The component. A native build has none if its source compiles only for this system.
+    /// The component. A native build has none if it does not compile or fails the samples.
     pub component: Option<PathBuf>,
     /// The native library, if it was requested.
     pub native: Option<PathBuf>,
@@ -37,12 +41,12 @@ pub struct Artifacts {
     pub warnings: Vec<String>,
 }
 
-/// Writes a new project into `dir`.
+/// Writes a new project into `dir`. Returns the root of the Cargo workspace that it has joined, if any.
 ///
 /// # Errors
-/// Fails without writing anything if the directory contains more than a Git repository, or if the language
-/// does not support the kind.
-pub fn create(dir: &Path, manifest: &Manifest) -> Result<(), Error> {
+/// Fails without a change if the directory contains more than a Git repository, if the language does not support
+/// the kind, or if Cargo could not load the workspace with the project.
+pub fn create(dir: &Path, manifest: &Manifest) -> Result<Option<PathBuf>, Error> {
     let template = embedded::template(manifest)?;
     let is_empty = match fs::read_dir(dir) {
         Ok(mut entries) => entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == ".git")),
@@ -52,12 +56,37 @@ pub fn create(dir: &Path, manifest: &Manifest) -> Result<(), Error> {
     if !is_empty {
         return Err(Error::Invalid(format!("{} is not empty: name a new directory", dir.display())));
     }
-    files::write_tree(dir, &template)?;
-    refresh_sdk(dir, manifest)
+    let absolute = std::path::absolute(dir).map_err(Error::io("open", dir))?;
+    let mut created = Vec::from_iter(files::first_missing(&absolute));
+    write_project(dir, manifest, template, &mut created)
+        .or_else(|error| created.iter().try_for_each(|path| files::remove(path)).and(Err(error)))
+}
+
+/// Writes a project, and notes in `created` what to remove after a failure.
+fn write_project(
+    dir: &Path,
+    manifest: &Manifest,
+    mut template: Tree,
+    created: &mut Vec<PathBuf>,
+) -> Result<Option<PathBuf>, Error> {
+    let dir = existing_dir(dir)?;
+    let workspace = if manifest.language.is_rust() { Workspace::around(&dir)? } else { None };
+    if let Some(workspace) = &workspace {
+        workspace.adapt(&mut template);
+        created.extend(files::first_missing(&workspace.root.join(SDK_DIR)));
+    }
+    let paths = template.keys().map(PathBuf::as_path).chain([Path::new(SDK_DIR)]);
+    created.extend(paths.filter_map(|path| files::first_missing(&dir.join(path))));
+    files::write_tree(&dir, &template)?;
+    refresh_sdk(&dir, manifest, &|_| {})?;
+    let Some(workspace) = workspace else { return Ok(None) };
+    let root = workspace.root.clone();
+    workspace.add_member(&dir)?;
+    Ok(Some(root))
 }
 
 /// Builds the project in `dir` into its `dist` directory, and reports each step to `progress`. The tools that
-/// it runs write to standard error.
+/// it runs write to standard error. A form that this build does not write is removed from `dist`.
 ///
 /// # Errors
 /// Fails if the manifest is not valid, a tool is missing, the source does not compile, or a strict build has a
@@ -82,36 +111,63 @@ pub fn build(dir: &Path, options: &BuildOptions, progress: &dyn Fn(&str)) -> Res
         tools: existing_dir(options.tools_dir.as_ref().unwrap_or(&absolute.join(TOOLS_DIR)))?,
         progress,
         warnings: RefCell::default(),
+        cache_lock: OnceCell::new(),
     };
     let _lock = build.lock(&absolute.join(".weir/lock"))?;
-    refresh_sdk(dir, &manifest)?;
+    refresh_sdk(&absolute, &manifest, progress)?;
 
-    let native = language.native.filter(|_| options.native).map(|compile| compile(&build)).transpose()?;
-    let component = match (language.component)(&build) {
-        Err(error) if native.is_some() => {
-            build.step(&format!(
-                "Building only the native library, because the component cannot be built: {error}"
-            ));
-            None
-        }
-        component => Some(component?),
+    let check = |artifact: &Path| match &options.sample_runner {
+        Some(weir) => samples::check(&build, weir, artifact),
+        None => Ok(Vec::new()),
     };
-    if let Some((weir, artifact)) = options.sample_runner.as_ref().zip(native.as_ref().or(component.as_ref()))
-    {
-        samples::check(&build, weir, artifact)?;
-    }
+    let native = language.native.filter(|_| options.native);
+    let required = native.unwrap_or(language.component)(&build)?;
+    check(&required)?.into_iter().for_each(|problem| build.warn(problem));
     let warnings = build.warnings.take();
     if options.strict && !warnings.is_empty() {
         return Err(Error::Strict(warnings));
     }
-
-    let publish = |compiled: PathBuf, extension: &str| {
-        let path = dir.join("dist").join(&manifest.name).with_extension(extension);
-        files::replace(&path, &files::read(&compiled)?).map(|()| path)
+    let (component, native) = match native {
+        Some(_) => (optional_component(&build, check)?, Some(required)),
+        None => (Some(required), None),
     };
-    let component = component.map(|component| publish(component, "wasm")).transpose()?;
-    let native = native.map(|library| publish(library, "so")).transpose()?;
+
+    let stem = dir.join("dist").join(&manifest.name);
+    let component = publish(&build, component.as_deref(), stem.with_extension("wasm"))?;
+    let native = publish(&build, native.as_deref(), stem.with_extension("so"))?;
     Ok(Artifacts { component, native, warnings })
+}
+
+/// Returns the component of a native build, unless it does not compile or `check` finds a problem.
+fn optional_component(
+    build: &Build<'_>,
+    check: impl FnOnce(&Path) -> Result<Vec<String>, Error>,
+) -> Result<Option<PathBuf>, Error> {
+    let reason = match (build.manifest.language.component)(build) {
+        Ok(component) => {
+            let problems = check(&component)?;
+            if problems.is_empty() {
+                return Ok(Some(component));
+            }
+            format!("fails the samples:\n  {}", problems.join("\n  "))
+        }
+        Err(error) => format!("cannot be built: {error}"),
+    };
+    build.step(&format!("Building only the native library, because the component {reason}"));
+    Ok(None)
+}
+
+/// Copies an artifact to `path`. Without one, it removes the file of an earlier build.
+fn publish(build: &Build<'_>, artifact: Option<&Path>, path: PathBuf) -> Result<Option<PathBuf>, Error> {
+    if let Some(artifact) = artifact {
+        files::replace(&path, &files::read(artifact)?)?;
+        return Ok(Some(path));
+    }
+    if path.exists() {
+        build.step(&format!("Removing {}, which is from an earlier build", path.display()));
+        files::remove(&path)?;
+    }
+    Ok(None)
 }
 
 /// Creates a directory if necessary, and returns its canonical path.
@@ -120,8 +176,25 @@ fn existing_dir(path: &Path) -> Result<PathBuf, Error> {
     path.canonicalize().map_err(Error::io("open", path))
 }
 
-/// Makes the project's copies of the SDK and the contract equal to this binary's.
-pub(crate) fn refresh_sdk(dir: &Path, manifest: &Manifest) -> Result<(), Error> {
-    files::mirror(&dir.join(SDK_DIR), &embedded::sdk(manifest.language))?;
-    files::mirror(&dir.join(WIT_DIR), &Tree::from([("weir.wit".into(), WIT.into())]))
+/// Makes the copies of the SDK and the contract equal to this binary's, for the project in a canonical directory.
+pub(crate) fn refresh_sdk(dir: &Path, manifest: &Manifest, progress: &dyn Fn(&str)) -> Result<(), Error> {
+    files::mirror(&dir.join(WIT_DIR), &Tree::from([("weir.wit".into(), WIT.into())]))?;
+    let workspace = if manifest.language.is_rust() { Workspace::providing_sdk(dir)? } else { None };
+    let sdk = match workspace {
+        None => dir.join(SDK_DIR),
+        Some(workspace) if workspace.has_own_sdk() => {
+            let ignore = workspace.root.join(".weir/.gitignore");
+            if !ignore.exists() {
+                files::write(&ignore, WORKSPACE_IGNORE)?;
+            }
+            workspace.root.join(SDK_DIR)
+        }
+        Some(_) => return Ok(()),
+    };
+    let _lock = files::lock(&sdk.with_extension("lock"), || progress("Waiting for another build"))?;
+    let existed = sdk.exists();
+    if files::mirror(&sdk, &embedded::sdk(manifest.language))? && existed {
+        progress(&format!("Updated the SDK in {}", sdk.display()));
+    }
+    Ok(())
 }

@@ -71,11 +71,11 @@ impl SampleResult {
     }
 }
 
-/// Warns about each sample that fails or misses its expectation, and if the samples cannot be run.
-pub(crate) fn check(build: &Build<'_>, weir: &Path, artifact: &Path) -> Result<(), Error> {
+/// Describes each sample that fails or misses its expectation, or why the samples cannot be run.
+pub(crate) fn check(build: &Build<'_>, weir: &Path, artifact: &Path) -> Result<Vec<String>, Error> {
     if !build.dir.join(FILE_NAME).metadata().is_ok_and(|file| file.len() > 0) {
         build.step(&format!("Running no samples, because {FILE_NAME} is missing or empty"));
-        return Ok(());
+        return Ok(Vec::new());
     }
     build.step(&format!("Running {FILE_NAME}"));
     let mut command = build.command(weir);
@@ -92,8 +92,7 @@ pub(crate) fn check(build: &Build<'_>, weir: &Path, artifact: &Path) -> Result<(
              in the project's weir.toml)"
         ));
     }
-    problems.into_iter().for_each(|problem| build.warn(problem));
-    Ok(())
+    Ok(problems)
 }
 
 fn problems(results: &[u8]) -> Vec<String> {

@@ -3,6 +3,7 @@
 //! componentize-py and componentize-qjs let the interpreter read the real clock and random numbers, and have no
 //! option to fix either, so no two snapshots are equal. A build therefore reuses the snapshot of the same inputs.
 
+use std::collections::HashMap;
 use std::fs::{self, File};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::io;
@@ -15,39 +16,52 @@ use crate::{Build, Error, WIT, files};
 const MAX_SNAPSHOTS: usize = 8;
 
 /// A fingerprint of everything that a snapshot is made from. It depends on no absolute path and no file time.
-pub(crate) struct Inputs(DefaultHasher);
+#[derive(Default)]
+pub(crate) struct Inputs {
+    hasher: DefaultHasher,
+    /// The canonical directories that were added, with their positions. Links can form a cycle.
+    directories: HashMap<PathBuf, usize>,
+}
 
 impl Inputs {
     /// Starts with the contract, the SDK and the versions of the tools.
     pub(crate) fn new(build: &Build<'_>, tool_versions: &str) -> Self {
-        let mut inputs = Self(DefaultHasher::new());
-        (WIT, build.manifest.kind.name(), tool_versions).hash(&mut inputs.0);
+        let mut inputs = Self::default();
+        (WIT, build.manifest.kind.name(), tool_versions).hash(&mut inputs.hasher);
         inputs.add(&build.sdk, &|_| false);
         inputs
     }
 
-    /// Adds a file, or a directory without the entries that `skip` selects. A link counts as its target's name.
+    /// Adds a file, or a directory without the entries that `skip` selects. It follows links, as compilers do.
     pub(crate) fn add(&mut self, path: &Path, skip: &dyn Fn(&Path) -> bool) {
         // A compiler could not read it either, and fails only if it needs it.
         if let Err(error) = self.try_add(path, skip) {
-            error.kind().hash(&mut self.0);
+            error.kind().hash(&mut self.hasher);
         }
     }
 
+    pub(crate) fn fingerprint(&self) -> String {
+        format!("{:016x}", self.hasher.finish())
+    }
+
     fn try_add(&mut self, path: &Path, skip: &dyn Fn(&Path) -> bool) -> io::Result<()> {
-        let kind = fs::symlink_metadata(path)?.file_type();
-        (kind.is_file(), kind.is_symlink()).hash(&mut self.0);
+        let kind = fs::metadata(path)?.file_type();
+        kind.is_file().hash(&mut self.hasher);
         if kind.is_file() {
-            fs::read(path)?.hash(&mut self.0);
-        } else if kind.is_symlink() {
-            fs::read_link(path)?.hash(&mut self.0);
+            fs::read(path)?.hash(&mut self.hasher);
         } else if kind.is_dir() {
+            let count = self.directories.len();
+            let position = *self.directories.entry(path.canonicalize()?).or_insert(count);
+            position.hash(&mut self.hasher);
+            if position < count {
+                return Ok(());
+            }
             let mut entries = list(path)?;
             entries.retain(|entry| !skip(entry));
             entries.sort();
-            entries.len().hash(&mut self.0);
+            entries.len().hash(&mut self.hasher);
             for entry in entries {
-                entry.file_name().hash(&mut self.0);
+                entry.file_name().hash(&mut self.hasher);
                 self.add(&entry, skip);
             }
         }
@@ -63,7 +77,7 @@ pub(crate) fn reuse_or_compile(
 ) -> Result<PathBuf, Error> {
     let dir = build.tools.join("snapshots").join(&build.manifest.name);
     let _lock = build.lock(&dir.with_extension("lock"))?;
-    let cached = dir.join(format!("{:016x}.wasm", inputs.0.finish()));
+    let cached = dir.join(inputs.fingerprint() + ".wasm");
     let output = build.scratch.join("component.wasm");
     if cached.exists() {
         build.step("Reusing the component of an earlier build, whose sources were the same");

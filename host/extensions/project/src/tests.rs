@@ -1,6 +1,6 @@
 //! Tests that need no compiler. The integration tests build projects.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -14,7 +14,17 @@ fn rust_filter(name: &str) -> Result<Manifest, Error> {
 
 fn build_in<'a>(dir: &'a Path, manifest: &'a Manifest, tools: PathBuf) -> Build<'a> {
     let [sdk, wit, scratch] = ["sdk", "wit", "build"].map(|name| dir.join(".weir").join(name));
-    Build { manifest, dir, sdk, wit, scratch, tools, progress: &|_| {}, warnings: RefCell::default() }
+    Build {
+        manifest,
+        dir,
+        sdk,
+        wit,
+        scratch,
+        tools,
+        progress: &|_| {},
+        warnings: RefCell::default(),
+        cache_lock: OnceCell::new(),
+    }
 }
 
 #[test]
@@ -39,7 +49,7 @@ fn every_project_template_is_complete() {
         let read = |name: &str| fs::read_to_string(dir.path().join(name)).expect(name);
         assert!(read(&manifest.source()).contains("\"my.AB\""), "{manifest:?}");
         assert!(read("README.md").contains("dist/a-b.wasm") && !read("README.md").contains("{{"));
-        assert!(read(".gitignore").starts_with("/.weir/\n/dist/\n"));
+        assert!(read(".gitignore").starts_with("/.weir/*\n/dist/\n"));
         assert!(read("messages.jsonl").contains("expect") && !read(".weir/sdk/README.md").is_empty());
         let saved = Manifest::read(dir.path()).unwrap();
         assert_eq!((&*saved.name, saved.language.name, saved.kind), ("a-b", language.name, kind));
@@ -63,12 +73,12 @@ fn project_sdk_is_rewritten_only_if_it_differs() {
     let content = fs::read(&file).unwrap();
 
     fs::File::open(&file).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
-    refresh_sdk(dir.path(), &manifest).unwrap();
+    refresh_sdk(dir.path(), &manifest, &|_| {}).unwrap();
     assert_eq!(file.metadata().unwrap().modified().unwrap(), std::time::UNIX_EPOCH);
 
     for changed in [&file, &obsolete] {
         fs::write(changed, "from an older weir").unwrap();
-        refresh_sdk(dir.path(), &manifest).unwrap();
+        refresh_sdk(dir.path(), &manifest, &|_| {}).unwrap();
         assert!(fs::read(&file).unwrap() == content && !obsolete.exists());
     }
 }
@@ -128,4 +138,21 @@ fn project_snapshot_is_reused_only_for_the_same_inputs() {
         build("a", &tool.to_string(), &[]);
     }
     assert_eq!(fs::read_dir(root.path().join("tools/snapshots/a")).unwrap().count(), 8);
+}
+
+#[test]
+fn project_snapshot_depends_on_what_links_point_to() {
+    let root = tempfile::tempdir().unwrap();
+    let (project, shared) = (root.path().join("project"), root.path().join("shared"));
+    files::create_dir(&project).unwrap();
+    std::os::unix::fs::symlink("../shared", project.join("shared")).unwrap();
+    std::os::unix::fs::symlink(".", project.join("cycle")).unwrap();
+    let fingerprint = |text: &str| {
+        files::write(&shared.join("rules.py"), text.as_bytes()).unwrap();
+        let mut inputs = Inputs::default();
+        inputs.add(&project, &|_| false);
+        inputs.fingerprint()
+    };
+    assert_eq!(fingerprint("1"), fingerprint("1"));
+    assert_ne!(fingerprint("1"), fingerprint("2"));
 }

@@ -36,7 +36,8 @@ fn component(build: &Build<'_>) -> Result<PathBuf, Error> {
     let mut command = build.command(clang);
     command.args([target, "-mexec-model=reactor", "-O2", "-Werror=implicit-function-declaration"]);
     // With the stack first in memory, an overflow traps instead of overwriting variables.
-    command.arg("-Wl,--strip-all,--stack-first,-z,stack-size=1048576").arg("-I").arg(&build.sdk);
+    // Function names stay, for backtraces.
+    command.arg("-Wl,--strip-debug,--stack-first,-z,stack-size=1048576").arg("-I").arg(&build.sdk);
     // `__FILE__` and `__DATE__` must not depend on where and when the project is built.
     command.arg(format!("-ffile-prefix-map={}=.", build.dir.display()));
     command.env("SOURCE_DATE_EPOCH", env::var_os("SOURCE_DATE_EPOCH").unwrap_or_else(|| "0".into()));

@@ -27,8 +27,8 @@ fn component(build: &Build<'_>) -> Result<PathBuf, Error> {
     }
     build.step("Compiling with Go");
     let module = build.scratch.join("module.wasm");
-    // Go keeps the tables for tracebacks when it strips a program.
-    let flags = ["-buildmode=c-shared", "-buildvcs=false", "-trimpath", "-ldflags=-s -w"];
+    // With `-s`, the module would lose the function names for backtraces.
+    let flags = ["-buildmode=c-shared", "-buildvcs=false", "-trimpath", "-ldflags=-w"];
     build.run(go(build).arg("build").args(flags).arg("-o").arg(&module).arg("."))?;
     warn_about_clock(build)?;
     componentize(build, &module, DeniedClock::Simulate)

@@ -91,12 +91,22 @@ fn install_tools(build: &Build<'_>, environment: &Path) -> Result<(), Error> {
     build.run(pip.arg(format!("pytz=={PYTZ}")).arg("--target").arg(environment.join("zones")))
 }
 
-/// Installs the project's `requirements.txt` if it has changed, and returns the packages' directory.
+/// Installs the project's `requirements.txt` if it or a file that it names has changed, and returns the packages' directory.
 fn install_requirements(build: &Build<'_>, environment: &Path) -> Result<PathBuf, Error> {
     let (file, packages) = (build.dir.join("requirements.txt"), build.scratch.join("packages"));
     let requirements = if file.exists() { files::read(&file)? } else { Vec::new() };
     let installed = packages.join(".requirements");
-    if files::has_content(&installed, &requirements) {
+    let mut state = requirements.clone();
+    for path in local_requirements(&file) {
+        let mut inputs = Inputs::default();
+        // pip builds a local package in place.
+        let is_from_pip = |entry: &Path| {
+            entry == path.join("build") || entry.extension().is_some_and(|extension| extension == "egg-info")
+        };
+        inputs.add(&path, &|entry| is_generated(build, entry) || is_from_pip(entry));
+        state.extend(inputs.fingerprint().into_bytes());
+    }
+    if files::has_content(&installed, &state) {
         return Ok(packages);
     }
     files::remove(&packages)?;
@@ -108,12 +118,62 @@ fn install_requirements(build: &Build<'_>, environment: &Path) -> Result<PathBuf
         pip.args(["--platform=any", "--no-compile", "--python-version", GUEST_PYTHON]);
         build.run(pip.arg("--requirement").arg(&file).arg("--target").arg(&packages))?;
     }
-    files::write(&installed, &requirements)?;
+    files::write(&installed, &state)?;
     Ok(packages)
+}
+
+/// Returns the files and directories that a requirements file names, directly or through another such file.
+fn local_requirements(file: &Path) -> Vec<PathBuf> {
+    let (mut found, mut unread) = (Vec::new(), vec![file.to_owned()]);
+    while let Some(file) = unread.pop() {
+        // pip reports a file that it cannot read.
+        let text = weir_text::read(&file).unwrap_or_default();
+        let lines = text.lines().filter_map(|line| line.split('#').next());
+        let words = lines.flat_map(|line| line.split([' ', '\t', '=', '[']));
+        // To pip, any other word is the name of a package.
+        let names =
+            words.filter(|word| word.contains(['.', '/'])).map(|word| word.trim_start_matches("file:"));
+        for path in names.filter_map(|name| file.parent()?.join(name).canonicalize().ok()) {
+            if found.contains(&path) {
+                continue;
+            }
+            if path.is_file() && path.extension().is_none_or(|extension| extension != "whl") {
+                unread.push(path.clone());
+            }
+            found.push(path);
+        }
+    }
+    found
 }
 
 fn pip_install(build: &Build<'_>, environment: &Path) -> Command {
     let mut command = build.command(environment.join("bin/pip"));
     command.args(["install", "--quiet", "--disable-pip-version-check", "--only-binary=:all:"]);
     command
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requirements_name_local_files_through_other_files() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = |name: &str| dir.path().canonicalize().unwrap().join(name);
+        for (name, text) in [
+            (
+                "requirements.txt",
+                "six==1.17.0  # see ./notes.md\r\n--requirement=more/base.txt\n./shared[fast]\n",
+            ),
+            ("more/base.txt", "-r base.txt\n../a-1-py3-none-any.whl\nb @ https://example.com/b.whl\n"),
+            ("a-1-py3-none-any.whl", "./notes.md"),
+            ("shared/pyproject.toml", ""),
+            ("six/__init__.py", ""),
+            ("notes.md", ""),
+        ] {
+            files::write(&path(name), text.as_bytes()).unwrap();
+        }
+        let expected = ["more/base.txt", "shared", "a-1-py3-none-any.whl"].map(path);
+        assert_eq!(local_requirements(&path("requirements.txt")), expected);
+    }
 }

@@ -1,0 +1,150 @@
+//! The Cargo commands of a build.
+//!
+//! They use the profile `weir`, which inherits from `release`. Cargo does not know what the [wrapper] changes, so
+//! in a shared profile it would reuse crates that a plain `cargo build` has compiled.
+
+use std::env::consts::DLL_EXTENSION;
+use std::fs::{self, File};
+use std::io::{self, IsTerminal as _};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use serde::Deserialize;
+
+use super::{TARGET, advice, wrapper};
+use crate::{Build, Error, files};
+
+/// The SDK catches the panics of a native library. A component always aborts.
+const PROFILE: [&str; 3] =
+    ["--profile=weir", "--config=profile.weir.inherits='release'", "--config=profile.weir.panic='unwind'"];
+
+/// Tells backup programs to skip a directory. Cargo writes it only if it creates the directory itself.
+const CACHE_TAG: &[u8] = b"Signature: 8a477f597d28d172789f06886806bc55\n";
+
+/// What Cargo compiles a project to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Form {
+    Component,
+    Native,
+}
+
+impl Form {
+    /// Returns the value of `--target`. Without one, `build.target` would apply.
+    fn target(self) -> &'static str {
+        match self {
+            Self::Component => TARGET,
+            Self::Native => "host-tuple",
+        }
+    }
+
+    fn extension(self) -> &'static str {
+        match self {
+            Self::Component => "wasm",
+            Self::Native => DLL_EXTENSION,
+        }
+    }
+}
+
+/// Cargo's report of a compiled crate.
+#[derive(Deserialize)]
+struct CompilerArtifact {
+    manifest_path: PathBuf,
+    filenames: Vec<PathBuf>,
+}
+
+/// Cargo's description of a workspace.
+#[derive(Deserialize)]
+pub(super) struct Metadata {
+    pub(super) packages: Vec<Member>,
+    target_directory: PathBuf,
+    /// Cargo reports it from version 1.91.
+    build_directory: Option<PathBuf>,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Member {
+    name: String,
+    pub(super) manifest_path: PathBuf,
+}
+
+impl Metadata {
+    /// Loads the workspace of the manifest in `dir`, without resolving its dependencies.
+    pub(super) fn load(dir: &Path) -> Result<Self, Error> {
+        let mut cargo = Command::new("cargo");
+        cargo.args(["metadata", "--no-deps", "--format-version=1", "--manifest-path=Cargo.toml"]);
+        let output = cargo.current_dir(dir).output().map_err(Error::io("run", "cargo"))?;
+        if !output.status.success() {
+            let cause = String::from_utf8_lossy(&output.stderr);
+            return Err(Error::Invalid(format!(
+                "Cargo cannot load {}:\n{}",
+                dir.display(),
+                cause.trim_end()
+            )));
+        }
+        serde_json::from_slice(&output.stdout)
+            .map_err(|error| Error::Invalid(format!("cannot read the output of cargo metadata: {error}")))
+    }
+}
+
+/// Runs Cargo and returns the artifact. Cargo reports the path, because its configuration can move the target
+/// directory and rename the library.
+pub(super) fn compile(build: &Build<'_>, form: Form) -> Result<PathBuf, Error> {
+    if build.cache_lock.get().is_none() {
+        let lock = claim_build_directory(build)?;
+        build.cache_lock.get_or_init(|| lock);
+    }
+    let (manifest, extension) = (build.dir.join("Cargo.toml"), form.extension());
+    let mut cargo = build.command("cargo");
+    wrapper::install(build, &mut cargo)?;
+    // An incremental build depends on the ones before it.
+    cargo.env("CARGO_INCREMENTAL", "0");
+    if io::stderr().is_terminal() && std::env::var_os("CARGO_TERM_COLOR").is_none() {
+        cargo.env("CARGO_TERM_COLOR", "always");
+    }
+    cargo.args(["build", "--lib", "--message-format=json-render-diagnostics", "--target", form.target()]);
+    cargo.args(PROFILE).arg("--manifest-path").arg(&manifest);
+    let reports = build.output_or_advice(&mut cargo, |diagnostics| advice::find(diagnostics, form))?;
+    // The other lines report build scripts and the end of the build.
+    let artifacts = reports.lines().filter_map(|line| serde_json::from_str::<CompilerArtifact>(line).ok());
+    artifacts
+        .filter(|artifact| artifact.manifest_path == manifest)
+        .flat_map(|artifact| artifact.filenames)
+        .find(|file| file.extension().is_some_and(|found| found == extension))
+        .ok_or_else(|| {
+            Error::Invalid(format!(
+                "Cargo built no .{extension} file: set crate-type = [\"cdylib\"] under [lib] in {}",
+                manifest.display()
+            ))
+        })
+}
+
+/// Locks the profile's directory, and removes the members that another checkout has compiled into it. Cargo tells
+/// checkouts apart only by file times, so it would take the newer one's output for this one's.
+fn claim_build_directory(build: &Build<'_>) -> Result<File, Error> {
+    let metadata = Metadata::load(build.dir)?;
+    let directory = metadata.build_directory.unwrap_or(metadata.target_directory);
+    if !directory.exists() {
+        files::write(&directory.join("CACHEDIR.TAG"), CACHE_TAG)?;
+    }
+    let origins = directory.join("weir/origins");
+    let lock = build.lock(&origins.with_extension("lock"))?;
+
+    let mut foreign = Vec::new();
+    for member in &metadata.packages {
+        let origin = member.manifest_path.as_os_str().as_encoded_bytes();
+        if fs::read(origins.join(&member.name)).is_ok_and(|found| found != origin) {
+            foreign.push(format!("--package={}", member.name));
+        }
+    }
+    if !foreign.is_empty() {
+        let mut cargo = build.command("cargo");
+        cargo.args(["clean", "--quiet"]).args(PROFILE).args(foreign);
+        build.run(
+            cargo.args([Form::Component, Form::Native].map(|form| format!("--target={}", form.target()))),
+        )?;
+    }
+    for member in &metadata.packages {
+        files::write(&origins.join(&member.name), member.manifest_path.as_os_str().as_encoded_bytes())?;
+    }
+    Ok(lock)
+}
