@@ -5,10 +5,14 @@
 ///
 /// Use `export!(MyFilter)` for a [`MessageFilter`](crate::MessageFilter), `export!(transform MyTransform)` for a
 /// [`MessageTransform`](crate::MessageTransform), and `export!(lister MyLister)` for a
-/// [`TopicLister`](crate::TopicLister). The crate must be a `cdylib` and can invoke this macro only once.
+/// [`TopicLister`](crate::TopicLister). The crate must be a `cdylib`.
+///
+/// An artifact holds one class, so a crate and its dependencies can invoke this macro only once.
 #[macro_export]
 macro_rules! export {
     (lister $type:ty) => {
+        $crate::__only_once!();
+
         #[cfg(target_family = "wasm")]
         const _: () = {
             use $crate::component as weir;
@@ -56,6 +60,8 @@ macro_rules! export {
 
     // A type would also match the filter `transform::Name`.
     (transform $($path:ident)::+) => {
+        $crate::__only_once!();
+
         #[cfg(target_family = "wasm")]
         const _: () = {
             use $crate::component as weir;
@@ -171,6 +177,19 @@ macro_rules! export {
     };
 }
 
+/// Makes a second `export!` in any module of a crate fail with a name that explains why.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __only_once {
+    () => {
+        #[doc(hidden)]
+        #[macro_export]
+        macro_rules! an_artifact_holds_one_class_so_call_export_only_once {
+            () => {};
+        }
+    };
+}
+
 /// Generates a filter component's exports for one minor version.
 #[doc(hidden)]
 #[macro_export]
@@ -179,6 +198,8 @@ macro_rules! __filter_component {
         $type:ty, $contract:literal, $section:literal, $world:ident, $minor:ident,
         $describe:literal, $configure:literal, $judge:literal
     ) => {
+        $crate::__only_once!();
+
         #[cfg(target_family = "wasm")]
         const _: () = {
             use $crate::component as weir;
@@ -231,17 +252,21 @@ macro_rules! __component_type {
 #[macro_export]
 macro_rules! __native_root {
     ($minor:ident, $root:expr) => {
-        #[cfg(panic = "abort")]
-        compile_error!("a native extension must unwind on panic: build it with panic = \"unwind\"");
-
         use $crate::private::abi_stable::library::{
             __call_root_module_loader, CheckTypeLayout, LibHeader, RootModuleResult,
         };
         use $crate::private::abi_stable::prefix_type::PrefixTypeTrait as _;
+        use $crate::private::abi_stable::std_types::RBoxError;
 
-        fn root() -> weir::$minor::RootRef {
+        fn root() -> ::core::result::Result<weir::$minor::RootRef, RBoxError> {
+            // A compile error would fail every build of a workspace whose profile aborts.
+            if cfg!(panic = "abort") {
+                return ::core::result::Result::Err(RBoxError::from_fmt(
+                    "a native extension must unwind on panic: build it with `weir build --native` or panic = \"unwind\"",
+                ));
+            }
             weir::constructed();
-            $root.leak_into_prefix()
+            ::core::result::Result::Ok($root.leak_into_prefix())
         }
         extern "C" fn erased_root() -> RootModuleResult {
             __call_root_module_loader(root)
