@@ -60,7 +60,7 @@ weir_verdict weir_fail_at(weir_message *message, const char *location, const cha
         va_start(arguments, format);
         vsnprintf(reason, sizeof reason, format, arguments);
         va_end(arguments);
-        weir_log(WEIR_WARN, "%s (%s)", reason, location);
+        weir_log(WEIR_REASON, "%s (%s)", reason, location);
         message->failed = true;
     }
     return (weir_verdict){WEIR_FAILED, 0};

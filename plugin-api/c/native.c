@@ -77,7 +77,8 @@ bool weir_row_look_up(weir_row *row, const char *table, weir_text key, const cha
 
 void weir_write_log(weir_level level, char *text) {
     static const char *const LEVELS[] = {"trace", "debug", "info", "warn", "error"};
-    fprintf(stderr, "%s: %s\n", LEVELS[level < WEIR_ERROR ? level : WEIR_ERROR], text);
+    weir_level shown = level == WEIR_REASON ? WEIR_WARN : level;
+    fprintf(stderr, "%s: %s\n", LEVELS[shown < WEIR_ERROR ? shown : WEIR_ERROR], text);
 }
 
 const char *weir_test_configure(const char *json) { return weir_configure(json); }

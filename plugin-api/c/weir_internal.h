@@ -10,6 +10,9 @@
 /// The host's limits.
 enum { WEIR_MAX_FIELDS = 256, WEIR_MAX_LINE_BYTES = 4096 };
 
+/// The level of a warning that says why a message has failed.
+#define WEIR_REASON ((weir_level)131)
+
 /// The values of one message: a row of a batch in component.c, or samples in native.c.
 typedef struct weir_row weir_row;
 

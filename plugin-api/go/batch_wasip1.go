@@ -61,6 +61,9 @@ func (r *batchRow) number(slot int) (int64, bool) {
 
 func (r *batchRow) fetchPayload() ([]byte, error) { return fetchPayload(uint32(r.index)) }
 
+// levelReason marks a warning that says why a message has failed.
+const levelReason uint32 = 131
+
 // evaluateBatch returns the encoded verdicts. It relies on the host's guarantee that offsets are in range.
 func (i *Instance) evaluateBatch(batch []byte) ([]byte, error) {
 	if le.Uint16(batch) != layoutVersion {
@@ -80,7 +83,7 @@ func (i *Instance) evaluateBatch(batch []byte) ([]byte, error) {
 	for row.index = range count {
 		verdict, err := i.evaluate(message)
 		if err != nil {
-			writeLog(levelWarn, err.Error())
+			writeLog(levelReason, err.Error())
 			encoded[row.index] = codeFailed
 			continue
 		}

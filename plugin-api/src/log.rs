@@ -3,7 +3,8 @@
 //! They are discarded until the host has initialized the extension, for example in the extension's unit
 //! tests.
 //!
-//! The output of the `log` crate, from the level info on, goes there too.
+//! The output of the `log` crate goes there too, from the level info on. For `log::debug!`, call
+//! `log::set_max_level(log::LevelFilter::Debug)` in `new`. The crate `tracing` needs its feature `log`.
 
 /// Logs at debug level, for details that help a developer.
 pub fn debug(text: &str) {
@@ -25,10 +26,16 @@ pub fn error(text: &str) {
     write(4, text);
 }
 
+/// Logs why a message has failed. The host shows the line as a warning, and keeps it with the message.
+pub(crate) fn reason(text: &str) {
+    write(131, text);
+}
+
 /// Creates an instance, and makes the host the logger of the `log` crate unless the extension has installed its own.
 pub(crate) fn around_new<T>(new: impl FnOnce() -> T) -> T {
     let install = || {
-        if ::log::set_logger(&HostLogger).is_ok() {
+        // Keep a level that `new` has chosen.
+        if ::log::set_logger(&HostLogger).is_ok() && ::log::max_level() == ::log::LevelFilter::Off {
             ::log::set_max_level(::log::LevelFilter::Info);
         }
     };

@@ -83,7 +83,7 @@ impl Error {
 
     #[cold]
     pub(crate) fn log(&self) {
-        crate::log::warn(&self.with_location());
+        crate::log::reason(&self.with_location());
     }
 
     pub(crate) fn into_message(self) -> String {

@@ -103,8 +103,7 @@ def _open(batch: bytes) -> tuple[int, Message]:
 
 def _fail_message(error: BaseException) -> None:
     _unavailable.acknowledge(error)
-    # The host takes the last warning as the reason for the failure.
-    _sandbox.log(_sandbox.WARN, _report(error))
+    _sandbox.log(_sandbox.REASON, _report(error))
 
 
 def _finish(response: bytearray) -> bytes:

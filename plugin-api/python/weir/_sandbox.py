@@ -14,6 +14,8 @@ from wit_world.imports import host
 from . import _clock, _files, _imports
 
 INFO, WARN, ERROR = 2, 3, 4
+# A warning that says why a message has failed.
+REASON = 131
 
 _MAX_LINE_LENGTH = 4096
 

@@ -3,6 +3,7 @@
 //! Results stay in statics until the next call. The host copies them immediately, so no `post-return`
 //! function is needed.
 
+use std::io::Write as _;
 use std::panic::set_hook;
 
 use super::Global;
@@ -71,6 +72,7 @@ impl<F: MessageFilter> Filter<F> {
         // SAFETY: the host's string stays in the arena until this export returns.
         let config = unsafe { text(config, len) };
         let ready = crate::log::around_new(|| Ready::<F>::new(config));
+        flush_output();
         // SAFETY: the filter has copied whatever it keeps from the string.
         unsafe { arena::reset() };
         match ready {
@@ -122,6 +124,7 @@ impl<F: MessageFilter> Filter<F> {
             }
             first += AT_ONCE;
         }
+        flush_output();
         let len = n + later::write_at(n, answer);
         // SAFETY: each message was borrowed only for its own evaluation.
         unsafe { arena::reset() };
@@ -188,6 +191,7 @@ impl<L: TopicLister> Lister<L> {
         // SAFETY: the host's string stays in the arena until this export returns.
         let config = unsafe { text(config, len) };
         let lister = crate::log::around_new(|| L::Config::parse(config).and_then(L::new));
+        flush_output();
         // SAFETY: the lister has copied whatever it keeps from the string.
         unsafe { arena::reset() };
         match lister {
@@ -216,6 +220,7 @@ impl<L: TopicLister> Lister<L> {
         let answer: Result<u32, Error> = request.and_then(|request| {
             Ok(lister.answer(&request, &Topics::new(&Sets)).inspect_err(Error::log)?.into_handle())
         });
+        flush_output();
         match answer {
             Ok(handle) => {
                 // SAFETY: the host reads `RESULT` before the next call.
@@ -232,7 +237,16 @@ impl<L: TopicLister> Lister<L> {
 /// message, which the trap would otherwise lose.
 fn begin(imports: Imports) {
     imports::set(imports);
-    set_hook(Box::new(|info| imports::log(4, &info.to_string())));
+    set_hook(Box::new(|info| {
+        flush_output();
+        imports::log(4, &info.to_string());
+    }));
+}
+
+/// Passes on what `print!` has written without a line feed. It would otherwise appear in a later call, or never.
+fn flush_output() {
+    // The host's log accepts everything.
+    let _ = std::io::stdout().flush();
 }
 
 /// Borrows a string from the host.

@@ -42,7 +42,12 @@ pub(crate) fn log(level: u8, text: &str) {
 /// Installs the panic hook. Called by the root module's constructor. Each library has its own copy of the
 /// standard library, whose default hook would write to the host's standard error instead of its log.
 pub fn constructed() {
-    set_hook(Box::new(|info| PANIC.set(info.to_string())));
+    set_hook(Box::new(|info| {
+        let text = info.to_string();
+        // The SDK does not catch a panic on one of the library's own threads.
+        log(4, &text);
+        PANIC.set(text);
+    }));
 }
 
 /// Implements `Root::start`.

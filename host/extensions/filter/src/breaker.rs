@@ -241,7 +241,7 @@ mod tests {
     use super::*;
 
     fn trap() -> CallFailure {
-        CallFailure { kind: CallFailureKind::Trap, reason: "unreachable".to_owned() }
+        CallFailure::new(CallFailureKind::Trap, "unreachable")
     }
 
     #[test]

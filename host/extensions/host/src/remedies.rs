@@ -8,7 +8,7 @@ use regex::Regex;
 /// Each pattern of the server's wording, with its replacement.
 const REMEDIES: &[(&str, &str)] = &[
     (r"set plugins\.hash-key-file, or for weir try, --hash-key-file", "set it with Builder::hash_key"),
-    (r"add `grants = .*? restart the server", "call Builder::grant_clock"),
+    (r"add `grants = .*? (restart the server|reload it with SIGHUP)", "call Builder::grant_clock"),
     (r"set descriptor-set and .*? configuration file", "call Chain::protobuf"),
     (r"set byte-order .*? configuration file", "call Chain::big_endian or Chain::little_endian"),
     (r"the required binding chain-[0-9]+", "an earlier step"),

@@ -98,7 +98,7 @@ impl MessageFilter for Words {
         let texts = || rows.iter().map(|row| messages.text(*row, 0).unwrap());
         let slow = u32::try_from(texts().filter(|text| *text == "slow").count()).unwrap();
         if slow >= 20 {
-            return Err(CallFailure { kind: CallFailureKind::Deadline, reason: "too slow".to_owned() });
+            return Err(CallFailure::new(CallFailureKind::Deadline, "too slow"));
         }
         #[expect(clippy::disallowed_methods, reason = "simulates a slow filter")]
         std::thread::sleep(Duration::from_millis(10) * slow);

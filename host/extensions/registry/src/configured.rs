@@ -2,18 +2,19 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use weir_model::Explanation;
-use weir_runtime::{Limits, LoadedArtifact, log_failure, take_last_warning};
+use weir_runtime::{Limits, LoadedArtifact, log_about_version, log_failure, take_last_warning};
 use weir_schema::decode::{Format, PayloadRead};
 use weir_table::TableName;
 use weir_table::scope::{self, Declarations, Tables};
 use weir_types::clock::Stopwatch;
 use weir_types::message::Decoding;
 use weir_types::{
-    CallFailure, CallFailureKind, ClassName, Field, Kind, ListRequest, MessageFilter, MessagePart, Messages,
-    Rewrite, RuleMatches, TopicLister, TopicSchemas, TopicSet, Topics, Transforming, Verdict,
+    Backtrace, CallFailure, CallFailureKind, ClassName, Field, Kind, ListRequest, MessageFilter, MessagePart,
+    Messages, Rewrite, RuleMatches, TopicLister, TopicSchemas, TopicSet, Topics, Transforming, Verdict,
 };
 
 use crate::stats::{BatchStats, VersionCounters};
@@ -43,6 +44,19 @@ pub struct VersionIdentity {
     pub tables: Vec<(TableName, String)>,
 }
 
+impl VersionIdentity {
+    /// Writes a warning about this version to the class's log.
+    fn log(&self, class: &ClassName, text: &str, backtrace: Option<&Backtrace>) {
+        log_about_version(class.as_str(), &self.version, &self.sha256, text, backtrace);
+    }
+
+    #[cold]
+    fn log_failure(&self, class: &ClassName, subject: &str, failure: &CallFailure) {
+        let CallFailure { kind, reason, backtrace } = failure;
+        self.log(class, &format!("{subject} failed ({kind}): {reason}"), backtrace.as_deref());
+    }
+}
+
 impl std::fmt::Display for VersionIdentity {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(&weir_model::build_label(&self.version, &self.sha256))
@@ -70,24 +84,25 @@ pub struct ConfiguredExtension {
     has_failed: AtomicBool,
 }
 
-/// An instance that is included in the live instance count until it is dropped.
+/// An instance that is included in the live instance count until it is dropped. Its failed calls go to its class's log.
 struct CountedInstance<T: ?Sized> {
     /// Declared first, so that its resources are released before the counters are dropped.
     instance: Box<T>,
     counters: Arc<VersionCounters>,
-    /// The class and advisory limits of a native instance.
-    advisory_limits: Option<(ClassName, Limits)>,
+    class: ClassName,
+    identity: Arc<VersionIdentity>,
+    /// Set for a native instance.
+    advisory_limits: Option<Limits>,
     /// Weak, so that an idle instance does not keep a replaced table in memory.
     tables: Weak<Tables>,
 }
 
 impl<T: ?Sized> CountedInstance<T> {
     fn new(extension: &ConfiguredExtension, instance: Box<T>) -> Box<Self> {
-        extension.code.counters.instances.fetch_add(1, Ordering::Relaxed);
-        let advisory_limits =
-            extension.code.advisory_limits.map(|limits| (extension.class().clone(), limits));
+        let VersionCode { class, identity, advisory_limits, counters, .. } = extension.code.clone();
+        counters.instances.fetch_add(1, Ordering::Relaxed);
         let tables = extension.tables.as_ref().map(|(tables, _)| Arc::downgrade(tables)).unwrap_or_default();
-        Box::new(Self { counters: Arc::clone(&extension.code.counters), advisory_limits, tables, instance })
+        Box::new(Self { instance, counters, class, identity, advisory_limits, tables })
     }
 
     /// Makes a call in which the extension can read its tables.
@@ -98,6 +113,26 @@ impl<T: ?Sized> CountedInstance<T> {
             None => call(&mut self.instance),
         }
     }
+}
+
+impl CountedInstance<dyn MessageFilter> {
+    /// Counts a native call that has exceeded its deadline.
+    #[cold]
+    fn record_late_call(&self, rows: usize, elapsed: Duration, deadline: Duration) {
+        let late = self.counters.late_calls.fetch_add(1, Ordering::Relaxed) + 1;
+        // Log only at powers of two, because every call may be late.
+        if late.is_power_of_two() {
+            let text = format!(
+                "the native filter exceeded its deadline of {deadline:?}: {} took {elapsed:.1?} (late calls: {late})",
+                call_with(rows)
+            );
+            self.identity.log(&self.class, &text, None);
+        }
+    }
+}
+
+fn call_with(rows: usize) -> String {
+    if rows == 1 { "a call with one message".to_owned() } else { format!("a call with {rows} messages") }
 }
 
 impl<T: ?Sized> Drop for CountedInstance<T> {
@@ -113,20 +148,20 @@ impl MessageFilter for CountedInstance<dyn MessageFilter> {
         rows: &[u32],
         verdicts: &mut Vec<Verdict>,
     ) -> Result<(), CallFailure> {
-        let Some(deadline) =
-            self.advisory_limits.as_ref().map(|(_, limits)| limits.batch_deadline(rows.len()))
-        else {
-            return self.call(|instance| instance.evaluate(messages, rows, verdicts));
-        };
-        let mut stopwatch = Stopwatch::start(true);
+        let timed =
+            self.advisory_limits.map(|limits| (limits.batch_deadline(rows.len()), Stopwatch::start(true)));
         let result = self.call(|instance| instance.evaluate(messages, rows, verdicts));
-        let elapsed = stopwatch.lap();
-        if elapsed > deadline {
-            let late = self.counters.late_calls.fetch_add(1, Ordering::Relaxed) + 1;
-            // Log only at powers of two, because every call may be late.
-            if let Some((class, _)) = self.advisory_limits.as_ref().filter(|_| late.is_power_of_two()) {
-                tracing::warn!(%class, ?elapsed, ?deadline, rows = rows.len(), late, "native filter exceeded its deadline");
+        if let Some((deadline, mut stopwatch)) = timed {
+            let elapsed = stopwatch.lap();
+            if elapsed > deadline {
+                self.record_late_call(rows.len(), elapsed, deadline);
             }
+        }
+        // The library has logged the reason for a temporary failure.
+        if let Err(failure) = &result
+            && failure.kind != CallFailureKind::Temporary
+        {
+            self.identity.log_failure(&self.class, &call_with(rows.len()), failure);
         }
         result
     }
@@ -171,6 +206,7 @@ impl MessageFilter for CountedInstance<dyn MessageFilter> {
 impl TopicLister for CountedInstance<dyn TopicLister> {
     fn answer(&mut self, request: &ListRequest, topics: &Arc<dyn Topics>) -> Result<TopicSet, CallFailure> {
         self.call(|instance| instance.answer(request, topics))
+            .inspect_err(|failure| self.identity.log_failure(&self.class, "a listing", failure))
     }
 }
 
@@ -319,10 +355,11 @@ impl ConfiguredExtension {
                 .map(|it| Box::new(Transforming::new(it)) as _),
             false => self.code.loaded.filter(&self.config, &self.fields),
         };
+        let created = created.inspect_err(|failure| self.log_failed_creation(failure));
         let instance =
             match (created, self.code.advisory_limits.is_some_and(|limits| limits.temporary_errors)) {
                 (Ok(instance), true) => Box::new(TemporaryErrors(instance)),
-                (Err(CallFailure { kind: CallFailureKind::Error, reason }), true) => {
+                (Err(CallFailure { kind: CallFailureKind::Error, reason, .. }), true) => {
                     return Err(CallFailure::new(CallFailureKind::Temporary, reason));
                 }
                 (created, _) => created?,
@@ -334,8 +371,12 @@ impl ConfiguredExtension {
 
     /// Creates a lister instance for the calling worker.
     pub fn lister(self: &Arc<Self>) -> Result<Box<dyn TopicLister>, CallFailure> {
-        let instance = self.code.loaded.lister(&self.config)?;
-        Ok(CountedInstance::new(self, instance))
+        let created = self.code.loaded.lister(&self.config);
+        Ok(CountedInstance::new(self, created.inspect_err(|failure| self.log_failed_creation(failure))?))
+    }
+
+    fn log_failed_creation(&self, failure: &CallFailure) {
+        self.identity().log_failure(self.class(), "creating an instance", failure);
     }
 
     /// Writes a warning about its output to the extension's log.
@@ -350,6 +391,7 @@ impl ConfiguredExtension {
 
     /// Records that a call hangs. It occupies its thread until it returns.
     pub fn begin_hung_call(&self) {
+        self.identity().log(self.class(), "a call has not returned, and cannot be interrupted", None);
         self.hung_calls.fetch_add(1, Ordering::Relaxed);
         self.code.counters.hung_calls.fetch_add(1, Ordering::Relaxed);
     }

@@ -200,7 +200,7 @@ impl LoadedArtifact for FakeArtifact {
     }
 
     fn configure(&self, _: &str) -> Result<Vec<Field>, ConfigureError> {
-        let fail = |kind, reason: &str| Err(CallFailure { kind, reason: reason.into() }.into());
+        let fail = |kind, reason: &str| Err(CallFailure::new(kind, reason).into());
         if self.configure_fails.load(Ordering::Relaxed) {
             return fail(CallFailureKind::Deadline, "the machine is busy");
         }
@@ -218,7 +218,7 @@ impl LoadedArtifact for FakeArtifact {
     }
 
     fn lister(&self, _: &str) -> Result<Box<dyn TopicLister>, CallFailure> {
-        Err(CallFailure { kind: CallFailureKind::Error, reason: "not a lister".into() })
+        Err(CallFailure::new(CallFailureKind::Error, "not a lister"))
     }
 }
 

@@ -2,8 +2,8 @@
 //!
 //! Bottom-up: `shared_memory`, `limits` and `deadline` bound an instance, and `instance_state` holds its
 //! host-side state. `topic_sets` and `imports` define the host functions, and `code` creates instances.
-//! `columns` encodes a batch and `verdicts` decodes the response. `filter` and `lister` implement the
-//! traits.
+//! `columns` encodes a batch and `verdicts` decodes the response. `failure` and `backtrace` explain a failed
+//! call. `filter` and `lister` implement the traits.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,17 +11,19 @@ use std::time::Duration;
 use wasmtime::component::{
     Component, ComponentExportIndex, ComponentNamedList, Instance, Lift, Lower, TypedFunc,
 };
-use wasmtime::{Config, Engine, Store, Strategy, Trap};
-use weir_types::{CallFailure, CallFailureKind, Field, Kind, MessageFilter, MessageTransform, TopicLister};
+use wasmtime::{Config, Engine, Store, Strategy};
+use weir_types::{CallFailure, Field, Kind, MessageFilter, MessageTransform, TopicLister};
 
 use crate::artifact::calls::invalid_response;
 use crate::artifact::{CompilerInfo, ComponentCost, ConfigureError, Description, LoadedArtifact};
 use crate::guest_log::{LogSource, truncate_reason};
 use crate::limits::{Limits, SharedLimits};
 
+mod backtrace;
 mod code;
 mod columns;
 mod deadline;
+mod failure;
 mod filter;
 mod imports;
 mod instance_state;
@@ -44,9 +46,6 @@ use shared_memory::SharedMemory;
 
 /// Time limit for `describe`, which only returns a constant.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Minimum time limit for `configure`, which may compile patterns and build tables.
-const CONFIGURE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The compiler that produced a component's code. Each tier's code runs only in its own engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -106,9 +105,9 @@ impl Runtime {
             // Extensions use no async tasks. Disabling their bookkeeping cuts a call from 341 ns to 109 ns.
             .concurrency_support(false)
             .epoch_interruption(true)
-            // A backtrace lists guest function names, which stripped guests lack.
-            .wasm_backtrace_max_frames(None)
-            // Only backtraces use the address map.
+            // The stack is walked only after a trap.
+            .wasm_backtrace_max_frames(Some(backtrace::CAPTURED_FRAMES))
+            // Only the offsets in backtraces need the address map, and they are not shown.
             .generate_address_map(false);
         Engine::new(&config)
     }
@@ -283,37 +282,9 @@ impl Guest {
         let result = function.call(&mut self.store, params);
         self.store.data_mut().end_of_call();
         result.map_err(|error| {
-            let failure = classify_failure(&error, self.store.data_mut());
+            let failure = failure::classify(&error, self.store.data_mut());
             self.first_failure = Some(failure.clone());
             failure
         })
-    }
-}
-
-fn classify_failure(error: &wasmtime::Error, state: &mut InstanceState) -> CallFailure {
-    let last_error = state.log.last_error.take();
-    let denial = state.limiter.denial();
-    let (kind, reason) = match error.downcast_ref::<Trap>() {
-        _ if denial.is_some() => (CallFailureKind::Memory, denial.unwrap_or_default()),
-        Some(Trap::Interrupt) => {
-            let reason = "the call exceeded its deadline (extensions.CLASS.deadline)";
-            return CallFailure::new(CallFailureKind::Deadline, reason);
-        }
-        Some(Trap::UnreachableCodeReached) => {
-            (CallFailureKind::Trap, "the component panicked or aborted".into())
-        }
-        // Rust and C keep their stack in linear memory, and it overflows past the lower bound.
-        Some(trap @ Trap::MemoryOutOfBounds) => {
-            (CallFailureKind::Trap, format!("{trap}; this may be a stack overflow from deep recursion"))
-        }
-        Some(trap) => (CallFailureKind::Trap, trap.to_string()),
-        None => {
-            let reason = imports::with_clock_hint(truncate_reason(&format!("{error:#}")));
-            (if limits::is_limit(&reason) { CallFailureKind::Memory } else { CallFailureKind::Trap }, reason)
-        }
-    };
-    match last_error {
-        Some(last_error) => CallFailure::new(kind, format!("{reason}; last error logged: {last_error}")),
-        None => CallFailure::new(kind, reason),
     }
 }

@@ -2,9 +2,9 @@
 //!
 //! `guest_log/buffer.rs` rate-limits and retains the lines of each class. `guest_log/context.rs` tracks the
 //! topic and subscription that a thread is working on. `guest_log/capture.rs` diverts all lines to the caller.
+//! `guest_log/reasons.rs` finds the lines that say why messages have failed.
 
-use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
+use std::cell::Cell;
 use std::sync::Arc;
 use std::thread::LocalKey;
 use std::time::Instant;
@@ -14,24 +14,26 @@ use tracing::{debug, error, info, trace, warn};
 mod buffer;
 mod capture;
 mod context;
+mod reasons;
 
 use buffer::LOG_BUFFER;
 pub use buffer::{LogLagged, LogMetrics, last_lines, lines_after, log_metrics};
 pub use capture::{CapturedLine, LogCapture};
 pub use context::LogContext;
+pub use reasons::{take_failure_reasons, take_last_warning};
 use weir_text::ShellCommand;
+use weir_types::Backtrace;
 
 /// Maximum length of a logged message, in bytes. Longer text is truncated.
 pub(crate) const MAX_LINE_BYTES: usize = 4 << 10;
 
-/// Maximum length of the text returned by [`take_last_warning`], in bytes.
-const MAX_WARNING_BYTES: usize = 512;
+/// The level of a warning, in `wit/weir.wit`.
+const WARN: u8 = 3;
 
-/// Maximum number of warnings retained on a thread.
-const MAX_WARNINGS: usize = 1024;
+/// The level with which an SDK marks a warning as the reason why a message has failed.
+pub(crate) const REASON_LEVEL: u8 = 131;
 
 thread_local! {
-    static WARNINGS: RefCell<Warnings> = RefCell::default();
     static IN_SHADOW_MODE: Cell<bool> = const { Cell::new(false) };
     static IS_CONFIDENTIAL: Cell<bool> = const { Cell::new(false) };
 }
@@ -82,36 +84,6 @@ fn tenant_of(class: &str) -> Option<&str> {
     Some(class.split_once('@')?.1)
 }
 
-/// Takes the last message that an extension logged on this thread at level `warn` or above since the previous
-/// call. It is one line of at most 512 bytes.
-///
-/// The contract cannot attach text to a verdict, so the SDK logs the reason when it returns an error for a
-/// message.
-pub fn take_last_warning() -> Option<String> {
-    take_failure_reasons(1).pop_back()
-}
-
-/// The warnings that a thread has logged since they were last taken.
-#[derive(Default)]
-struct Warnings {
-    count: usize,
-    latest: VecDeque<String>,
-}
-
-/// Like [`take_last_warning`], after a call that failed on `failures` messages. Returns the reasons for the last
-/// of those messages, in order. For each failure, an SDK logs a reason, or a traceback and a reason. With any
-/// other number of warnings, only the last reason is known.
-pub fn take_failure_reasons(failures: usize) -> VecDeque<String> {
-    let Warnings { count, mut latest } = WARNINGS.take();
-    if count == failures {
-        latest
-    } else if count == 2 * failures {
-        latest.into_iter().rev().step_by(2).rev().collect()
-    } else {
-        latest.pop_back().into_iter().collect()
-    }
-}
-
 /// Runs `work` in shadow mode: messages that extensions log on this thread are attributed to the separate
 /// class `CLASS$candidate`, or `CLASS$candidate@TENANT`.
 pub fn in_shadow_mode<T>(work: impl FnOnce() -> T) -> T {
@@ -135,28 +107,21 @@ fn with_flag<T>(flag: &'static LocalKey<Cell<bool>>, work: impl FnOnce() -> T) -
     work()
 }
 
-/// Retains a message for [`take_last_warning`], even if it is not logged.
-fn retain_warning(level: u8, text: &str) {
-    if level >= 3 {
-        WARNINGS.with_borrow_mut(|Warnings { count, latest }| {
-            *count += 1;
-            if latest.len() == MAX_WARNINGS {
-                latest.pop_front();
-            }
-            latest.push_back(one_line(&text[..text.floor_char_boundary(MAX_WARNING_BYTES)]));
-        });
-    }
-}
-
 /// Logs and retains a message from an extension. The levels are those of `wit/weir.wit`, with 4 and above
 /// meaning error. Lines beyond [`buffer::MAX_LINES_PER_SECOND`] for a class are only counted.
 ///
 /// Control characters are escaped, because a line feed would let an extension forge weir's own log lines.
 pub(crate) fn log(source: &LogSource, level: u8, text: &str) {
-    retain_warning(level, text);
-    if let Some(capture) = capture::CAPTURE.get() {
-        return capture.push(level, text);
+    reasons::retain(level, text);
+    let level = if level == REASON_LEVEL { WARN } else { level };
+    match capture::CAPTURE.get() {
+        Some(capture) => capture.push(level, text),
+        None => append(source, level, text),
     }
+}
+
+/// Writes a line to the class's log and to the server's.
+fn append(source: &LogSource, level: u8, text: &str) {
     let candidate = IN_SHADOW_MODE.get().then(|| source.for_candidate());
     let source = candidate.as_ref().unwrap_or(source);
     let Some(line) = LOG_BUFFER.append(source, level, text, Instant::now()) else { return };
@@ -180,7 +145,26 @@ pub(crate) fn log(source: &LogSource, level: u8, text: &str) {
 
 /// Logs why a message failed in weir's own code for a filter, as an SDK does for an extension's code.
 pub fn log_failure(class: &str, version: &str, reason: &str) {
-    log(&LogSource::new(class, version), 3, reason);
+    log(&LogSource::new(class, version), REASON_LEVEL, reason);
+}
+
+/// Logs a warning of weir's about one build of an extension, such as a failure that it could not report itself.
+///
+/// A [`LogCapture`] does not receive the line, because its owner gets each failure from the call.
+pub fn log_about_version(
+    class: &str,
+    version: &str,
+    sha256: &str,
+    text: &str,
+    backtrace: Option<&Backtrace>,
+) {
+    if capture::CAPTURE.get().is_some() {
+        return;
+    }
+    // A panic's message could leave no room for the backtrace. It has had a line of its own.
+    let text = &text[..text.floor_char_boundary(MAX_LINE_BYTES / 4)];
+    let backtrace = backtrace.map(|frames| format!("; backtrace: {frames}")).unwrap_or_default();
+    append(&LogSource::new(class, version).with_digest(sha256), WARN, &format!("{text}{backtrace}"));
 }
 
 /// Closes expired rate-limit windows and reports their dropped lines. Call this about once a second, because
@@ -224,31 +208,6 @@ mod tests {
         check("one\n2026-11-30T00:00:00Z ERROR forged", "one\\n2026-11-30T00:00:00Z ERROR forged");
         check("\u{1b}[31mred\r\0", "\\u{1b}[31mred\\r\\u{0}");
         check("\u{9b}31mred", "\\u{9b}31mred");
-    }
-
-    #[test]
-    fn last_warning_is_returned_once() {
-        let source = LogSource::new("test.LastWords", "1");
-        log(&source, 3, "why");
-        log(&source, 2, "by the way");
-        assert_eq!(take_last_warning().as_deref(), Some("why"));
-        assert_eq!(take_last_warning(), None);
-        retain_warning(4, &"ü".repeat(MAX_LINE_BYTES));
-        assert_eq!(take_last_warning().map(|words| words.len()), Some(MAX_WARNING_BYTES));
-    }
-
-    #[test]
-    fn warnings_are_matched_to_failures_only_if_their_numbers_agree() {
-        for (warnings, failures, expected) in
-            [(3, 3, 0..3), (3, 2, 2..3), (0, 1, 0..0), (1030, 1030, 6..1030)]
-        {
-            (0..warnings).for_each(|n| retain_warning(3, &n.to_string()));
-            assert_eq!(take_failure_reasons(failures), Vec::from_iter(expected.map(|n| n.to_string())));
-        }
-        for text in ["traceback", "one", "traceback", "two"] {
-            retain_warning(3, text);
-        }
-        assert_eq!(take_failure_reasons(2), ["one", "two"]);
     }
 
     #[test]

@@ -34,7 +34,8 @@ pub use artifact::{
 pub use child::run_child_task;
 pub use guest_log::{
     CapturedLine, LogCapture, LogContext, LogLagged, LogMetrics, in_shadow_mode, last_lines, lines_after,
-    log_failure, log_metrics, take_failure_reasons, take_last_warning, with_confidential_log,
+    log_about_version, log_failure, log_metrics, take_failure_reasons, take_last_warning,
+    with_confidential_log,
 };
 pub use limits::{Grant, Grants, Limits, SharedLimits};
 pub use loader::{Loader, LoaderMetrics, LoaderOptions};

@@ -47,6 +47,9 @@ pub struct Limits {
     /// Time limit for one message or listing. A batch gets this limit per message, up to this limit plus 500
     /// ms.
     pub deadline: Duration,
+    /// Time for an instance to initialize itself, in `configure` or later. Its calls may overrun their deadlines by
+    /// what `configure` has left of it. `configure` gets the deadline if that is longer.
+    pub initialization: Duration,
     /// Limit on the total memory of one instance, in bytes.
     pub memory: usize,
     /// Granted capabilities. A native library needs none, because it runs with weir's permissions.
@@ -59,10 +62,16 @@ impl Limits {
     /// The default limits.
     pub const DEFAULT: Self = Self {
         deadline: Duration::from_millis(50),
+        initialization: Duration::from_secs(1),
         memory: 64 << 20,
         grants: Grants::NONE,
         temporary_errors: false,
     };
+
+    /// Returns the time limit for a component's start functions, and for `configure`.
+    pub(crate) fn creation_timeout(&self) -> Duration {
+        self.initialization.max(self.deadline)
+    }
 
     /// A message gets the deadline once more for each this many bytes.
     const BYTES_PER_DEADLINE: usize = 64 << 10;

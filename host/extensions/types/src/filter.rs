@@ -1,5 +1,6 @@
 //! The message filter trait, verdicts and call failures.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use weir_model::Explanation;
@@ -113,12 +114,35 @@ pub struct CallFailure {
     pub kind: CallFailureKind,
     /// A one-line message for the operator.
     pub reason: String,
+    /// Where a component was when it trapped or was interrupted.
+    pub backtrace: Option<Arc<Backtrace>>,
+}
+
+/// The functions that a component was running. It contains no data of the component.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Backtrace {
+    /// The escaped function names, innermost first. Empty if the component has no names.
+    pub frames: Vec<String>,
+}
+
+impl Backtrace {
+    /// What is shown for a backtrace without frames.
+    pub const UNAVAILABLE: &str = "unavailable, because the component was built without function names";
+}
+
+impl std::fmt::Display for Backtrace {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self.frames.is_empty() {
+            true => f.write_str(Self::UNAVAILABLE),
+            false => f.write_str(&self.frames.join(" <- ")),
+        }
+    }
 }
 
 impl CallFailure {
     /// Creates a failure.
     pub fn new(kind: CallFailureKind, reason: impl Into<String>) -> Self {
-        Self { kind, reason: reason.into() }
+        Self { kind, reason: reason.into(), backtrace: None }
     }
 
     /// Returns the failure of a later call to the instance that failed with this one.

@@ -29,7 +29,7 @@ mod transform;
 
 pub use class::{ClassName, Form, Key, Kind, Scope};
 pub use cpu_yield::{CpuYielder, YIELD_INTERVAL, yield_cpu, yielding_chunks};
-pub use filter::{CallFailure, CallFailureKind, Delay, MessageFilter, Verdict};
+pub use filter::{Backtrace, CallFailure, CallFailureKind, Delay, MessageFilter, Verdict};
 pub use histogram::{AtomicHistogram, LatencyHistogram};
 pub use lister::{ListRequest, Mode, TopicLister, TopicSet, Topics};
 pub use message::{Cell, DeliveryContext, Field, Messages, Properties, Row, Rows, SharedView};

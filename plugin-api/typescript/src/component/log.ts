@@ -7,6 +7,9 @@ import { checkUnsupportedUse } from "./unsupported.ts";
 
 export const LEVELS = { trace: 0, debug: 1, info: 2, warn: 3, error: 4 } as const;
 
+/** A warning that says why a message has failed. */
+const REASON_LEVEL = 131;
+
 const MAX_LINE_LENGTH = 4096;
 
 /** Lines from top-level code, which runs during the build, when there is no host. */
@@ -24,11 +27,11 @@ export function connect(): void {
   for (const line of lines) log(...line);
 }
 
-/** Logs why a message failed. The host takes the last warning as the reason. */
+/** Logs why a message failed. */
 export function reportFailure(error: unknown): void {
   const { details, summary } = describeError(error);
   if (details) log(LEVELS.warn, `Stack trace:\n${details}`);
-  log(LEVELS.warn, summary);
+  log(REASON_LEVEL, summary);
 }
 
 /** Runs the body of an export. The bindings return an exception's message as the export's error. */

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::hint::black_box;
 use std::net::{SocketAddr, TcpListener};
+use std::sync::Once;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use weir_plugin_api::{Config, Error, Field, Fields, Message, MessageFilter, Verdict, export, log};
@@ -72,6 +73,15 @@ impl MessageFilter for Misbehaving {
                 (0..1_000_000_u32).for_each(|step| _ = black_box(step));
                 Ok(Verdict::Reject)
             }
+            // Computes for `ms` on the first such message, as a `LazyLock` would. It needs the clock.
+            "initialize" => {
+                static INITIALIZED: Once = Once::new();
+                INITIALIZED.call_once(|| {
+                    let start = Instant::now();
+                    while start.elapsed() < ms {}
+                });
+                Ok(Verdict::Accept)
+            }
             "grow" => {
                 self.grow();
                 Ok(Verdict::Accept)
@@ -111,6 +121,13 @@ impl MessageFilter for Misbehaving {
                 )]
                 {
                     println!("told to print");
+                }
+                Ok(Verdict::Accept)
+            }
+            "print-a-part" => {
+                #[expect(clippy::print_stdout, reason = "tests that the SDK flushes the output")]
+                {
+                    print!("told to print a part of a line");
                 }
                 Ok(Verdict::Accept)
             }
@@ -173,6 +190,7 @@ impl Drop for PanicsInDrop {
     }
 }
 
+#[inline(never)]
 fn endless_loop() -> ! {
     let mut spins = 0_u64;
     loop {

@@ -93,6 +93,7 @@ fn limits_and_grants_apply_and_unmet_expectations_fail_the_command() {
         &[
             "line 1  accept  do=tell-time\n",
             "do=loop\n    failure (deadline)",
+            "backtrace: innermost first\n      guest_misbehaving::endless_loop\n",
             "failure (memory)",
             "do=first\n    in a batch: reject",
             "do=reject\n    MISMATCH: expected accept",

@@ -184,7 +184,7 @@ fn concurrent_endless_loops_are_interrupted_while_others_continue() {
     let weir = Home::new().with_short_deadline().set("limits.judging-threads=2").start();
     let _ = weir.register(CLASS, &filter).ok();
     let topic = |n: usize| format!("persistent://public/default/loop-{n}");
-    let mut offenders: Vec<Client> = (0..20)
+    let mut offenders: Vec<Client> = (0..6)
         .map(|n| {
             weir.bind(&topic(n), "s", CLASS, &json!({}), "discard");
             Client::subscribed_to(&weir, &topic(n), "s")

@@ -150,6 +150,30 @@ fn library_logs_are_streamed_and_rate_limited() {
 }
 
 #[test]
+fn every_kind_of_failure_is_logged_with_its_backtrace() {
+    let weir = Home::new().with_deadline(CLASS, "250ms").start();
+    let _ = weir.register(CLASS, &artifacts::read("misbehaving", Form::Component)).ok();
+    weir.bind(TOPIC, "s", CLASS, &json!({}), "deliver");
+    let (mut follower, mut publisher) = (Follower::new(&weir, "follow=true&lines=0"), Publisher::new(&weir));
+    for (action, kind, expected) in [
+        ("loop", "deadline", "backtrace: guest_misbehaving::endless_loop <- "),
+        ("recurse", "trap", "backtrace: guest_misbehaving::recurse ("),
+        ("grow", "memory", "memory limit"),
+        ("tell-time", "trap", "reload it"),
+    ] {
+        publisher.publish(1, &[("do", action)]);
+        let _ = publisher.connection.read_kind(kind::MESSAGE);
+        let prefix = format!("a call with one message failed ({kind}): ");
+        let record = std::iter::from_fn(|| follower.next())
+            .find(|record| record["text"].as_str().unwrap().starts_with(&prefix))
+            .unwrap();
+        assert!(record["text"].as_str().unwrap().contains(expected), "{record}");
+        assert_eq!(record["about"], format!("{TOPIC}, subscription s"));
+        assert_eq!(record["sha256"], weir.extension(CLASS).unwrap()["sha256"]);
+    }
+}
+
+#[test]
 fn followers_are_limited_and_do_not_block_shutdown() {
     let weir = start(Form::Component);
     let unknown = weir.call("GET", "/weir/v1/extensions/demo.Unknown/logs", b"");
@@ -218,8 +242,10 @@ fn component_stdout_is_logged_and_rate_limited() {
         "{record}"
     );
     assert_eq!(record["version"], weir.extension(CLASS).unwrap()["version"], "{record}");
+    publisher.publish(1, &[("do", "print-a-part")]);
+    assert_eq!(follower.next().unwrap()["text"], "told to print a part of a line");
     publisher.publish(1, &[("do", "print-for-ever")]);
-    for _ in 0..2 {
+    for _ in 0..3 {
         let _ = publisher.connection.read_kind(kind::MESSAGE);
     }
     wait::until("more lines to be dropped than logged", || {

@@ -144,7 +144,7 @@ impl Evaluator {
                 if outcome.duration.is_some() {
                     let text =
                         format!("weir repeated this call on a new instance after a failure ({failure})");
-                    outcome.logs.insert(0, CapturedLine { level: "warn", text });
+                    outcome.logs.splice(..0, logs.into_iter().chain([CapturedLine { level: "warn", text }]));
                 }
                 return Ok(outcome);
             }

@@ -5,7 +5,7 @@ use anyhow::bail;
 use serde::Serialize;
 use weir_model::build_label;
 use weir_runtime::{CapturedLine, LogCapture};
-use weir_types::CallFailure;
+use weir_types::{Backtrace, CallFailure};
 
 use super::LocalExtension;
 use super::sample::Origin;
@@ -18,11 +18,14 @@ const MAX_NAMED_MISMATCHES: usize = 10;
 pub(super) struct Failure {
     kind: &'static str,
     reason: String,
+    /// Innermost first. Empty if the component has no function names.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    backtrace: Option<Vec<String>>,
 }
 
 impl From<CallFailure> for Failure {
-    fn from(CallFailure { kind, reason }: CallFailure) -> Self {
-        Self { kind: kind.as_str(), reason }
+    fn from(CallFailure { kind, reason, backtrace }: CallFailure) -> Self {
+        Self { kind: kind.as_str(), reason, backtrace: backtrace.map(|backtrace| backtrace.frames.clone()) }
     }
 }
 
@@ -43,8 +46,13 @@ pub(super) fn print_details(logs: &[CapturedLine], failure: Option<&Failure>) {
     // A filter gives the reason for a failure by logging it.
     let is_reason = |line: &CapturedLine| failure.is_some_and(|failure| failure.reason == line.text);
     logs.iter().filter(|line| !is_reason(line)).for_each(|line| print_detail(line.level, &line.text));
-    if let Some(Failure { kind, reason }) = failure {
+    if let Some(Failure { kind, reason, backtrace }) = failure {
         print_detail(&format!("failure ({kind})"), reason);
+        match backtrace.as_deref() {
+            None => {}
+            Some([]) => print_detail("backtrace", Backtrace::UNAVAILABLE),
+            Some(frames) => print_detail("backtrace", &format!("innermost first\n{}", frames.join("\n"))),
+        }
         if reason.contains(r#"grants = ["clock"]"#) {
             print_detail(
                 "hint",

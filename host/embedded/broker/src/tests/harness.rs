@@ -297,10 +297,7 @@ impl MessageFilter for Words {
         };
         let slow = rows.iter().map(text).filter(|text| text.starts_with("slow")).count();
         if slow >= SLOW_LIMIT {
-            return Err(CallFailure {
-                kind: CallFailureKind::Deadline,
-                reason: "too many slow messages in one call".to_owned(),
-            });
+            return Err(CallFailure::new(CallFailureKind::Deadline, "too many slow messages in one call"));
         }
         #[expect(clippy::disallowed_methods, reason = "simulates a slow filter")]
         std::thread::sleep(SLOW_EVALUATION_TIME * u32::try_from(slow).unwrap());

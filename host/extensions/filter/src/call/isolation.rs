@@ -7,14 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use weir_registry::{BatchStats, ConfiguredExtension, Unavailable};
-use weir_runtime::{LogContext, log_failure, take_failure_reasons, take_last_warning, with_confidential_log};
+use weir_runtime::{LogContext, take_failure_reasons, take_last_warning, with_confidential_log};
 use weir_tasks::panic_text;
 use weir_text::ShellCommand;
 use weir_types::{CallFailure, CallFailureKind, MessageFilter, Messages, Verdict, yield_cpu};
 
 use super::FilterCaller;
 use super::batch_size::{MAX_CALL_DURATION, TimeBudget};
-use super::row_result::{RETURNED_ERROR, RowResult};
+use super::row_result::RowResult;
 
 /// Size of the results of a transform at which no further call starts. A transform can multiply its input.
 const MAX_REWRITTEN_BYTES: usize = 32 << 20;
@@ -94,15 +94,11 @@ impl<'a> CallSequence<'a> {
     /// Leaves the reasons for failures to the class's log, which only its owner reads. They can quote a message, and
     /// would reach statistics, traces and quarantine records.
     fn conceal_reasons(&mut self) {
-        let (class, version) = (self.filter.class(), &self.filter.identity().version);
         for result in &mut self.results {
-            if let RowResult::Failed(CallFailure { kind, reason }) = result
+            if let RowResult::Failed(CallFailure { kind, reason, .. }) = result
                 && *kind != CallFailureKind::Deadline
             {
-                if !reason.starts_with(RETURNED_ERROR) && *kind != CallFailureKind::Temporary {
-                    log_failure(class.as_str(), version, reason);
-                }
-                let logs = ShellCommand::new("weir extension logs").arg(class);
+                let logs = ShellCommand::new("weir extension logs").arg(self.filter.class());
                 *reason = format!("a required binding hides the reason; see {logs}");
             }
         }
@@ -177,11 +173,10 @@ impl<'a> CallSequence<'a> {
         let mut used: Option<Box<dyn MessageFilter>> = None;
         let (mut all_succeeded, mut success_time) = (true, Duration::ZERO);
         for row in rows {
-            if !self.results.is_empty()
-                && (self.budget.is_exhausted()
-                    || self.rewritten_bytes >= MAX_REWRITTEN_BYTES
-                    || (all_succeeded && success_time >= MAX_CALL_DURATION))
-            {
+            // The failed batch alone may have used the budget, so the search for its first bad row has its own limit.
+            let is_out_of_time =
+                if all_succeeded { success_time >= MAX_CALL_DURATION } else { self.budget.is_exhausted() };
+            if !self.results.is_empty() && (is_out_of_time || self.rewritten_bytes >= MAX_REWRITTEN_BYTES) {
                 break;
             }
             self.caller.begin_call(self.filter);
@@ -232,7 +227,7 @@ impl<'a> CallSequence<'a> {
             Ok(Ok(())) => {
                 let reason =
                     format!("the filter returned {} verdicts for {} messages", verdicts.len(), rows.len());
-                CallFailure { kind: CallFailureKind::InvalidResponse, reason }
+                CallFailure::new(CallFailureKind::InvalidResponse, reason)
             }
             Ok(Err(cause)) => cause,
             Err(panic) => panicked(&*panic),

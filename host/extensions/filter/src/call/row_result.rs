@@ -2,9 +2,6 @@
 
 use weir_types::{CallFailure, CallFailureKind, Delay, Rewrite, Verdict};
 
-/// The start of the reason for an error that the filter has logged.
-pub(super) const RETURNED_ERROR: &str = "the filter returned an error for this message";
-
 pub(crate) enum RowResult {
     Accept,
     /// A transform has accepted the message with these changes.
@@ -19,7 +16,7 @@ pub(crate) enum RowResult {
 impl RowResult {
     /// Returns the same error for each row, for a filter that cannot be called at all.
     pub(crate) fn fail_all(rows: &[u32], reason: String) -> Vec<Self> {
-        let cause = CallFailure { kind: CallFailureKind::Error, reason };
+        let cause = CallFailure::new(CallFailureKind::Error, reason);
         rows.iter().map(|_| Self::Failed(cause.clone())).collect()
     }
 
@@ -30,7 +27,7 @@ impl RowResult {
             Verdict::Reschedule(delay) => Self::Reschedule(delay),
             Verdict::Failed => {
                 let detail = guest_message().map_or_else(String::new, |message| format!(": {message}"));
-                let reason = format!("{RETURNED_ERROR}{detail}");
+                let reason = format!("the filter returned an error for this message{detail}");
                 Self::Failed(CallFailure::new(CallFailureKind::Error, reason))
             }
         }

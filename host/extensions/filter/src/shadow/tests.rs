@@ -47,7 +47,7 @@ impl MessageFilter for Scripted {
                 Some(Later(millis)) => Verdict::Reschedule(Delay::from_millis(*millis)),
                 Some(Error) => Verdict::Failed,
                 Some(Trap) => {
-                    return Err(CallFailure { kind: CallFailureKind::Trap, reason: "boom".to_owned() });
+                    return Err(CallFailure::new(CallFailureKind::Trap, "boom"));
                 }
             });
         }

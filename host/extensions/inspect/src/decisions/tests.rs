@@ -23,7 +23,7 @@ fn at(ledger: u64, entry: u64) -> Position {
 
 fn failure() -> Arc<Failure> {
     let FilterVersion { class, identity } = filters(&["a.B"])[0].clone();
-    let failure = CallFailure { kind: CallFailureKind::Error, reason: "test failure".to_owned() };
+    let failure = CallFailure::new(CallFailureKind::Error, "test failure");
     Arc::new(Failure::Failed { class, identity: identity.unwrap(), cause: failure })
 }
 

@@ -188,7 +188,7 @@ impl Lister {
         };
         let failure = match &error {
             ListError::Failed { cause, .. } => cause.clone(),
-            other => CallFailure { kind: CallFailureKind::Error, reason: other.to_string() },
+            other => CallFailure::new(CallFailureKind::Error, other.to_string()),
         };
         trial.count(0, 1, Some(&failure));
         if trial.may_fall_back() { Ok(fallback) } else { Err(error) }
@@ -294,7 +294,7 @@ impl Lister {
             "the call did not return within {} s (listing.call-timeout)",
             self.call_timeout.as_secs_f32()
         );
-        ListError::Failed { class, cause: CallFailure { kind: CallFailureKind::Deadline, reason } }
+        ListError::Failed { class, cause: CallFailure::new(CallFailureKind::Deadline, reason) }
     }
 
     /// Calls the lister on an exclusive instance, which is dropped if the call fails.

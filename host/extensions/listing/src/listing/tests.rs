@@ -240,7 +240,7 @@ async fn ranks_of_other_mode_are_dropped() {
 async fn lister_failure_returns_error_and_no_list() {
     let calls = Arc::new(AtomicUsize::new(0));
     let listing = listing_by(move |_, topics| match calls.fetch_add(1, Ordering::Relaxed) {
-        0 => Err(CallFailure { kind: CallFailureKind::Error, reason: "no database".to_owned() }),
+        0 => Err(CallFailure::new(CallFailureKind::Error, "no database")),
         1 => panic!("boom"),
         2 => Ok(TopicSet {
             names: Arc::new(
@@ -590,7 +590,7 @@ async fn trial_falls_back_to_last_good_lister_on_failure() {
     let config = Config { class: scripted_class(), ..Config::default() };
     let listing = Listing::new(Arc::clone(&extensions), Arc::default(), config);
     put(listing.index(), "A", None, &[]);
-    let trap = || Err(CallFailure { kind: CallFailureKind::Trap, reason: "unreachable".to_owned() });
+    let trap = || Err(CallFailure::new(CallFailureKind::Trap, "unreachable"));
     let calls = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&calls);
     let new = scripted(move |request, topics| {

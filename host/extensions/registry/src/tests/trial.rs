@@ -36,7 +36,7 @@ fn info(fixture: &RegistryFixture) -> ExtensionInfo {
 }
 
 fn trap() -> CallFailure {
-    CallFailure { kind: CallFailureKind::Trap, reason: "unreachable".to_owned() }
+    CallFailure::new(CallFailureKind::Trap, "unreachable")
 }
 
 /// Records results, waits for the trial to end, and asserts that `version` is active.

@@ -16,7 +16,7 @@ use super::imports;
 use super::instance_state::InstanceState;
 use super::limits::Limiter;
 use super::shared_memory::MemoryAccount;
-use super::{CONFIGURE_TIMEOUT, DESCRIBE_TIMEOUT, Exports, Guest, Runtime, Tier, classify_failure, limits};
+use super::{DESCRIBE_TIMEOUT, Exports, Guest, Runtime, Tier, failure, limits};
 use crate::artifact::calls::returned_error;
 use crate::artifact::{CompilerInfo, ComponentCost, Description, parse_fields};
 use crate::guest_log::LogSource;
@@ -118,8 +118,17 @@ impl ComponentCode {
         let mut guest = linked.instantiate(&self.settings)?;
         let configure =
             guest.function::<(String,), (Result<String, String>,)>(&linked.exports.configure, "configure")?;
-        let deadline = CONFIGURE_TIMEOUT.max(self.settings.limits.deadline);
-        let (response,) = guest.call(&configure, (config.to_owned(),), deadline)?;
+        let timeout = self.settings.limits.creation_timeout();
+        let (response,) = guest.call(&configure, (config.to_owned(),), timeout).map_err(|mut failure| {
+            if failure.kind == CallFailureKind::Deadline {
+                failure.reason = format!(
+                    "creating an instance took longer than {timeout:?}; do less at startup, or set \
+                     extensions.CLASS.deadline above that"
+                );
+            }
+            failure
+        })?;
+        guest.store.data_mut().time_budget.spare_rest_of(self.settings.limits.initialization);
         let fields = parse_fields(&response.map_err(|reason| returned_error(&reason))?)?;
         let source =
             InstanceSource { code: self.clone(), linked, config: config.into(), tier_up_failed: false };
@@ -166,21 +175,21 @@ impl LinkedComponent {
         store.set_max_component_handles(limits::MAX_HANDLES);
         // Instantiation runs the guest's start functions.
         store.epoch_deadline_callback(|mut store| Ok(store.data_mut().time_budget.poll()));
-        InstanceState::begin_call(&mut store, CONFIGURE_TIMEOUT.max(limits.deadline));
+        InstanceState::begin_call(&mut store, limits.creation_timeout());
         let instance =
-            self.pre.instantiate(&mut store).map_err(|error| classify_failure(&error, store.data_mut()))?;
+            self.pre.instantiate(&mut store).map_err(|error| failure::classify(&error, store.data_mut()))?;
         store.data_mut().end_of_call();
         Ok(Guest { store, instance, first_failure: None })
     }
 
     pub(super) fn describe(&self, settings: &InstanceSettings) -> Result<Description, String> {
-        let failure = |CallFailure { kind, reason }| match kind {
+        let failure = |CallFailure { kind, reason, .. }| match kind {
             CallFailureKind::Deadline => {
                 format!("describe did not return within {} s", DESCRIBE_TIMEOUT.as_secs())
             }
             kind => format!("describe failed ({kind}): {reason}"),
         };
-        let mut guest = self.instantiate(settings).map_err(|CallFailure { kind, reason }| {
+        let mut guest = self.instantiate(settings).map_err(|CallFailure { kind, reason, .. }| {
             format!("cannot instantiate the component ({kind}): {reason}")
         })?;
         let describe =

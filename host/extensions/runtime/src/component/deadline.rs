@@ -75,7 +75,7 @@ impl Ticker {
     }
 }
 
-/// The CPU time budget of a call. Deadlines count the thread's CPU time, not wall-clock time: on an
+/// The CPU time budget of an instance's current call. Deadlines count the thread's CPU time, not wall-clock time: on an
 /// overloaded machine a thread can wait longer than the deadline through no fault of the filter.
 ///
 /// Reading the thread's CPU time costs more than evaluating a message, so only calls that are still running
@@ -83,6 +83,11 @@ impl Ticker {
 #[derive(Default)]
 pub(super) struct TimeBudget {
     deadline: Duration,
+    /// The time by which this call and later ones may together overrun their deadlines. An interrupted instance is
+    /// dropped, so without it a lazy initialization that exceeds one deadline would never complete.
+    spare: Duration,
+    /// The CPU time that the call had used at its last check.
+    used: Duration,
     /// The thread's total CPU time at the first check.
     first_check: Option<Duration>,
     /// Bytes processed by imports since the last check.
@@ -90,11 +95,17 @@ pub(super) struct TimeBudget {
 }
 
 impl TimeBudget {
-    /// Creates a budget that interrupts the guest after it has run for `deadline`, or up to three ticks
-    /// longer.
+    /// Begins a call. The guest is interrupted after it has run for `deadline` and the spare time, or up to three
+    /// ticks longer.
     #[inline]
-    pub(super) fn new(deadline: Duration) -> Self {
-        Self { deadline, ..Self::default() }
+    pub(super) fn begin(&mut self, deadline: Duration) {
+        let overrun = self.used.saturating_sub(self.deadline);
+        *self = Self { deadline, spare: self.spare.saturating_sub(overrun), ..Self::default() };
+    }
+
+    /// Makes what the last call has left of `time` the spare time of later calls.
+    pub(super) fn spare_rest_of(&mut self, time: Duration) {
+        self.spare = time.saturating_sub(self.used);
     }
 
     /// Checks the deadline before an import does slow work. Epochs are checked only in guest loops and
@@ -127,11 +138,11 @@ impl TimeBudget {
     /// Checks the deadline. The store calls this at each epoch.
     pub(super) fn poll(&mut self) -> UpdateDeadline {
         let now = thread_cpu_time();
-        let cpu_used = now.saturating_sub(*self.first_check.get_or_insert(now));
-        if cpu_used >= self.deadline {
+        self.used = now.saturating_sub(*self.first_check.get_or_insert(now));
+        if self.used >= self.deadline.saturating_add(self.spare) {
             return UpdateDeadline::Interrupt;
         }
-        if cpu_used >= YIELD_INTERVAL {
+        if self.used >= YIELD_INTERVAL {
             LONG_CALL_CHECKS.fetch_add(1, Ordering::Relaxed);
             yield_cpu();
         }
@@ -169,8 +180,22 @@ mod tests {
     #[test]
     fn long_call_is_signalled_before_its_deadline() {
         let before = LONG_CALL_CHECKS.load(Ordering::Relaxed);
-        let mut budget = TimeBudget::new(Duration::from_millis(50));
+        let mut budget = TimeBudget::default();
+        budget.begin(Duration::from_millis(50));
         while budget.check().is_ok() {}
         assert!(LONG_CALL_CHECKS.load(Ordering::Relaxed) > before);
+    }
+
+    #[test]
+    fn only_overruns_use_the_spare_time() {
+        let ms = Duration::from_millis;
+        let mut budget = TimeBudget { deadline: ms(1000), used: ms(300), ..TimeBudget::default() };
+        budget.spare_rest_of(ms(1000));
+        budget.begin(ms(50));
+        for (used, spare) in [(0, 700), (50, 700), (250, 500), (20, 500), (549, 1), (60, 0)] {
+            budget.used = ms(used);
+            budget.begin(ms(50));
+            assert_eq!(budget.spare, ms(spare), "after a call of {used} ms");
+        }
     }
 }

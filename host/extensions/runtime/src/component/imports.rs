@@ -328,7 +328,7 @@ pub(super) fn with_clock_hint(reason: String) -> String {
         true => {
             "the extension or one of its libraries read the clock; to let the component read the time, add \
                  `grants = [\"clock\"]` under [extensions.\"CLASS\"] in the server's configuration file, and \
-                 restart the server"
+                 reload it with SIGHUP"
                 .to_owned()
         }
         false => reason,

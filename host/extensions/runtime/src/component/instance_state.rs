@@ -10,7 +10,7 @@ use weir_types::{NamespaceName, TopicSet, Topics};
 
 use super::deadline::TimeBudget;
 use super::limits::{Limiter, MAX_HANDLES, TOO_MANY_SETS};
-use crate::guest_log::{self, LogSource, MAX_LINE_BYTES, one_line};
+use crate::guest_log::{self, LogSource, MAX_LINE_BYTES, REASON_LEVEL, one_line};
 
 pub(super) type Context<'a> = StoreContextMut<'a, InstanceState>;
 
@@ -41,7 +41,7 @@ impl InstanceState {
     /// Starts the time budget of a call.
     #[inline]
     pub(super) fn begin_call(store: &mut Store<Self>, deadline: Duration) {
-        store.data_mut().time_budget = TimeBudget::new(deadline);
+        store.data_mut().time_budget.begin(deadline);
         store.set_epoch_deadline(1);
     }
 
@@ -79,7 +79,7 @@ impl InstanceLog {
         self.begin();
         // Skip the note at the end of a Rust panic: it refers to environment variables, which a guest does
         // not have.
-        if level >= 4 && !text.starts_with("note: ") {
+        if level >= 4 && level != REASON_LEVEL && !text.starts_with("note: ") {
             self.last_error = Some(one_line(text));
         }
         guest_log::log(&self.log_source, level, text);

@@ -20,7 +20,8 @@ use crate::artifact::LoadedArtifact;
 use crate::limits::{Grant, Limits};
 use crate::tests::{LoaderFixture, filter};
 
-const LIMITS: Limits = Limits { deadline: Duration::from_millis(50), memory: 32 << 20, ..Limits::DEFAULT };
+/// Without time for initialization, which each interrupted call would use up.
+const LIMITS: Limits = Limits { initialization: Duration::ZERO, memory: 32 << 20, ..Limits::DEFAULT };
 
 /// Limits for calls that must not hit their deadline, even on a busy machine.
 const RELAXED_LIMITS: Limits = Limits { deadline: Duration::from_secs(60), ..LIMITS };
@@ -60,6 +61,45 @@ fn classifies_each_failure_kind() {
     assert_fails(&*loaded, "undeclared", CallFailureKind::Trap, "not among the fields");
     assert_fails(&*loaded, "recurse", CallFailureKind::Trap, "stack");
     assert_fails(&*loaded, "sleep", CallFailureKind::Trap, "wasi:");
+}
+
+#[test]
+fn traps_and_deadlines_have_a_backtrace_with_both_compilers() {
+    for winch_from in [0, usize::MAX] {
+        let fixture = LoaderFixture::with(|options| options.winch_from = winch_from);
+        for (what, limits, innermost) in [
+            ("loop", LIMITS, "endless_loop"),
+            ("recurse", RELAXED_LIMITS, "::recurse ("),
+            ("panic", RELAXED_LIMITS, "judge"),
+        ] {
+            let failure = run_commands(&*misbehaving(&fixture, limits), &[what]).unwrap_err();
+            let backtrace = failure.backtrace.unwrap();
+            assert!(backtrace.frames[0].contains(innermost), "{what}: {backtrace}");
+        }
+        let failure = run_commands(&*misbehaving(&fixture, RELAXED_LIMITS), &["read-a-file"]).unwrap_err();
+        assert!(
+            failure.reason.contains("wasi:filesystem") && !failure.reason.contains("backtrace"),
+            "{failure}"
+        );
+    }
+}
+
+#[test]
+fn calls_of_an_instance_share_the_time_that_its_creation_has_left() {
+    let limits = Limits { grants: [Grant::Clock].into_iter().collect(), ..Limits::DEFAULT };
+    let loaded = misbehaving(&LoaderFixture::new(), limits);
+    let (mut filter, fields) = filter(&*loaded, "{}").unwrap();
+    let mut call = |what| {
+        let mut messages = Messages::new(Arc::clone(&fields));
+        let mut row = messages.row();
+        row.property("do", what);
+        row.property("ms", "400");
+        evaluate(&mut *filter, &messages)
+    };
+    for what in ["accept", "initialize", "initialize", "accept"] {
+        assert_eq!(call(what).unwrap(), [Verdict::Accept], "{what}");
+    }
+    assert_eq!(call("loop").unwrap_err().kind, CallFailureKind::Deadline);
 }
 
 #[test]

@@ -53,7 +53,7 @@ pub(crate) fn probe_configuration() -> Result<(), String> {
     let reply = match open(path) {
         Ok(extension) => match scope::recording(|| extension.reads(config)) {
             (Ok(reads), tables) => format!("{READS}\0{}\0{reads}", serde_json::json!(tables)),
-            (Err(CallFailure { kind, reason }), _) => format!("{kind}\0{reason}"),
+            (Err(CallFailure { kind, reason, .. }), _) => format!("{kind}\0{reason}"),
         },
         Err(LibraryRejection { message, .. }) => {
             format!("{}\0cannot reload the library: {message}", CallFailureKind::Panic)
@@ -127,7 +127,7 @@ impl ConfigProbe {
                 };
                 let error = describe_exit(&finished, self.timeout, &phrases);
                 let crashed = matches!(error, OpenError::Crashed(_));
-                Err(ConfigureError { failure: CallFailure { kind, reason: error.to_string() }, crashed })
+                Err(ConfigureError { failure: CallFailure::new(kind, error.to_string()), crashed })
             }
         }
     }

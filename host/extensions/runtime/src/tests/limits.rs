@@ -12,7 +12,8 @@ use super::{LoaderFixture, filter, wat_component};
 use crate::artifact::LoadedArtifact;
 use crate::limits::Limits;
 
-const LIMITS: Limits = Limits { deadline: Duration::from_millis(50), memory: 64 << 20, ..Limits::DEFAULT };
+/// Without time for initialization, which each interrupted call would use up.
+const LIMITS: Limits = Limits { initialization: Duration::ZERO, ..Limits::DEFAULT };
 
 /// Limits for calls that must hit a limit other than the deadline, even on a busy machine.
 const RELAXED_LIMITS: Limits = Limits { deadline: Duration::from_secs(60), ..LIMITS };

@@ -10,7 +10,8 @@ final class FilterExports {
     private static final int REJECT = 1;
     private static final int RESCHEDULE = 2;
     private static final int FAILED = 3;
-    private static final int WARN = 3;
+    /** The level of a warning that says why a message has failed. */
+    private static final int REASON = 131;
 
     private static Judge judge;
 
@@ -65,7 +66,7 @@ final class FilterExports {
         if (verdict != null && !Failures.hasFailed()) {
             return verdict;
         }
-        Host.log(WARN, Failures.hasFailed() ? Failures.reason() : "the filter returned null instead of a verdict");
+        Host.log(REASON, Failures.hasFailed() ? Failures.reason() : "the filter returned null instead of a verdict");
         return null;
     }
 

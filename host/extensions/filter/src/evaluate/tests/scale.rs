@@ -52,7 +52,7 @@ impl MessageFilter for Numbers {
 }
 
 fn poison_trap() -> CallFailure {
-    CallFailure { kind: CallFailureKind::Trap, reason: "poison message".to_owned() }
+    CallFailure::new(CallFailureKind::Trap, "poison message")
 }
 
 fn class() -> ClassName {

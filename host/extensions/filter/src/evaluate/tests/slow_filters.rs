@@ -40,10 +40,7 @@ impl MessageFilter for SlowFilter {
         self.control.calls.fetch_add(1, Ordering::Relaxed);
         if rows.len() > self.control.max_messages.load(Ordering::Relaxed) {
             self.control.missed.fetch_add(1, Ordering::Relaxed);
-            return Err(CallFailure {
-                kind: CallFailureKind::Deadline,
-                reason: "too many at once".to_owned(),
-            });
+            return Err(CallFailure::new(CallFailureKind::Deadline, "too many at once"));
         }
         #[expect(clippy::disallowed_methods, reason = "the sleep simulates a slow filter")]
         std::thread::sleep(self.control.per_call + self.per_message * u32::try_from(rows.len()).unwrap());

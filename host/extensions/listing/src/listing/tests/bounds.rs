@@ -20,7 +20,7 @@ async fn slow_pattern_is_left_to_client() {
 async fn slow_lister_pattern_fails_listing() {
     let config = Config { pattern_timeout: Duration::from_nanos(1), ..Config::default() };
     let listing = listing_with(config, |_, topics| {
-        topics.matching(".*[0-9]").map_err(|reason| CallFailure { kind: CallFailureKind::Error, reason })
+        topics.matching(".*[0-9]").map_err(|reason| CallFailure::new(CallFailureKind::Error, reason))
     });
     for i in 0..1000 {
         put(listing.index(), &format!("{}{i}", "a".repeat(100)), None, &[]);

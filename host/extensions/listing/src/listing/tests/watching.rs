@@ -75,9 +75,7 @@ async fn lister_change_updates_watches() {
     let mut watch = listing.watch(watch_request("public/default/.*", &[])).await.unwrap();
     assert_eq!(watch.topics().to_vec(), full(&["x", "y"]));
     // A failing lister causes no update.
-    extensions.put_builtin(scripted(|_, _| {
-        Err(CallFailure { kind: CallFailureKind::Error, reason: "no".to_owned() })
-    }));
+    extensions.put_builtin(scripted(|_, _| Err(CallFailure::new(CallFailureKind::Error, "no"))));
     extensions.put_builtin(scripted(|_, topics| Ok(topics.matching("public/default/y").unwrap())));
     let update =
         tokio::time::timeout(Duration::from_secs(60), watch.changed()).await.unwrap().unwrap().update();

@@ -1,0 +1,53 @@
+//! Conversion of wasmtime's errors to call failures.
+
+use std::sync::Arc;
+
+use wasmtime::{Trap, WasmBacktrace};
+use weir_types::{CallFailure, CallFailureKind};
+
+use super::instance_state::InstanceState;
+use super::{backtrace, imports, limits};
+use crate::guest_log::truncate_reason;
+
+/// Returns why and where a call or an instantiation has failed.
+#[cold]
+pub(super) fn classify(error: &wasmtime::Error, state: &mut InstanceState) -> CallFailure {
+    let (kind, mut reason) = cause(error, state.limiter.denial());
+    if let Some(last_error) = state.log.last_error.take()
+        && kind != CallFailureKind::Deadline
+    {
+        reason = format!("{reason}; last error logged: {last_error}");
+    }
+    let backtrace = error.downcast_ref::<WasmBacktrace>().map(|trace| Arc::new(backtrace::shorten(trace)));
+    CallFailure { kind, reason, backtrace }
+}
+
+fn cause(error: &wasmtime::Error, denial: Option<String>) -> (CallFailureKind, String) {
+    if let Some(denial) = denial {
+        return (CallFailureKind::Memory, denial);
+    }
+    match error.downcast_ref::<Trap>() {
+        Some(Trap::Interrupt) => {
+            (CallFailureKind::Deadline, "the call exceeded its deadline (extensions.CLASS.deadline)".into())
+        }
+        Some(Trap::UnreachableCodeReached) => {
+            (CallFailureKind::Trap, "the component panicked or aborted".into())
+        }
+        // Rust and C keep their stack in linear memory, and it overflows past the lower bound.
+        Some(trap @ Trap::MemoryOutOfBounds) => {
+            (CallFailureKind::Trap, format!("{trap}; this may be a stack overflow from deep recursion"))
+        }
+        Some(trap) => (CallFailureKind::Trap, trap.to_string()),
+        None => {
+            let reason = imports::with_clock_hint(truncate_reason(&without_backtrace(error)));
+            (if limits::is_limit(&reason) { CallFailureKind::Memory } else { CallFailureKind::Trap }, reason)
+        }
+    }
+}
+
+/// Formats an error and its causes. wasmtime adds the backtrace as one of them.
+fn without_backtrace(error: &wasmtime::Error) -> String {
+    let backtrace = error.downcast_ref::<WasmBacktrace>().map(ToString::to_string);
+    let causes = error.chain().map(ToString::to_string).filter(|cause| Some(cause) != backtrace.as_ref());
+    Vec::from_iter(causes).join(": ")
+}
