@@ -152,6 +152,21 @@ def outage_on_two_gateways():
             until("the status", lambda: [status(weir)["status"] for weir in (a, b)] == ["active"] * 2)
             assert "started below process" in command(a, "logs")
 
+            def end_the_outage():
+                until("the instance to wait", lambda: "which works on instance" in a.log.read_text())
+                service.start()
+
+            service.stop()
+            a.stop(signal.SIGTERM)
+            a.log.write_text("")
+            with concurrent.futures.ThreadPoolExecutor() as pool:
+                ended = pool.submit(end_the_outage)
+                a.start(a.binary)
+                ended.result()
+            send(cluster, topic, "y11")
+            for receiver in receivers:
+                expect(receiver, "y11")
+
 
 def reader_outlasts_its_attempts():
     service = Service()
