@@ -1,7 +1,9 @@
 //! `weir demo`: a temporary server with sample extensions and generated traffic.
 
 mod fraud_check;
+mod quarantine;
 mod rocketmq;
+mod rounds;
 mod scenario;
 mod traffic;
 
@@ -28,10 +30,14 @@ const SETTINGS: &[&str] = &[
     // The sample failures would fill the terminal with warnings.
     "log.filter=error",
     "storage.sync=false",
-    // Recent messages stay available for previews.
-    "storage.retention-time=15m",
+    // Recent messages stay available for previews, and older ones are deleted.
+    "storage.retention-time=10m",
     "storage.retention-size=64MiB",
-    "storage.max-ledger-age=15m",
+    "storage.min-ledger-age=2m",
+    "storage.max-ledger-age=2m",
+    "rocketmq.retention-time=10m",
+    // A subscription that a visitor has left behind would otherwise retain all later messages.
+    "broker.message-ttl=10m",
     "broker.withhold-initial-backoff=200ms",
     "broker.quarantine-after=3",
 ];
@@ -92,8 +98,10 @@ async fn run_until_signal(config: Config, origins: KeyOrigins, format: Format) -
 
 async fn start(ready: Ready, format: Format) -> anyhow::Result<()> {
     let (url, service_url) = (format!("http://{}", ready.admin), format!("pulsar://{}", ready.pulsar));
-    scenario::create(&Admin::new(&url, None)?).await?;
+    let admin = Admin::new(&url, None)?;
+    scenario::create(&admin).await?;
     traffic::start(&Client::connect(&service_url, ClientOptions::default()).await?).await?;
+    quarantine::start(admin);
     let name_server = ready.rocketmq.context("the server has no RocketMQ listener")?;
     rocketmq::start(name_server).await?;
     let text = match format {
@@ -107,6 +115,8 @@ async fn start(ready: Ready, format: Format) -> anyhow::Result<()> {
              Filters, and a new version in shadow mode:\n  \
              weir subscription list orders\n  \
              weir extension diff {}\n\
+             A lookup table that keeps some customers' orders from `marketing`:\n  \
+             weir table show {}\n\
              A transform that masks card numbers:\n  \
              weir consume payments -s me -n 3\n\
              A lister that shows each team its own topics:\n  \
@@ -115,6 +125,7 @@ async fn start(ready: Ready, format: Format) -> anyhow::Result<()> {
              weir extension show {} --scope {}@{}\n\n\
              Press Ctrl-C to stop. All data is then deleted.",
             fraud_check::CLASS,
+            scenario::TABLE,
             rocketmq::CLASS,
             rocketmq::TOPIC,
             rocketmq::GROUP,

@@ -1,10 +1,14 @@
-//! The demo's topics, extensions and bindings: a small online shop.
+//! The demo's topics, extensions, lookup table and bindings: a small online shop.
 
 use serde_json::json;
 use weir_client::Admin;
+use weir_model::TableOptions;
 use weir_types::TopicName;
 
 use super::fraud_check::{self, CLASS};
+use super::traffic::CUSTOMERS;
+
+pub(super) const TABLE: &str = "opted-out";
 
 const LISTER: &str = "demo.TeamTopics";
 
@@ -35,7 +39,12 @@ pub(super) async fn create(admin: &Admin) -> anyhow::Result<()> {
     admin.register(LISTER, wat::parse_str(include_str!("team_topics.wat"))?.into(), None, false).await?;
     admin.use_lister(LISTER, None).await?;
 
+    let mut options = TableOptions::default();
+    options.key = Some("customer".to_owned());
+    admin.put_table(TABLE, opt_outs().into(), &options).await?;
+
     let filter = |class, expression| json!({ "class": class, "config": { "expression": expression } });
+    let has_consented = format!("!(payload.customer.id in table('{TABLE}'))");
     let express = json!([
         filter("weir.Sql92", "region IN ('eu', 'uk')"),
         filter("weir.Cel", "payload.total >= 100"),
@@ -43,6 +52,7 @@ pub(super) async fn create(admin: &Admin) -> anyhow::Result<()> {
     ]);
     for (topic, subscription, filters) in [
         ("orders", "express-europe", express),
+        ("orders", "marketing", json!([filter("weir.Cel", &has_consented)])),
         ("orders", "warehouse-us", json!([filter("weir.Cel", "properties.region == 'us'")])),
         ("payments", "fraud-review", json!([filter("weir.Sql92", "method <> 'voucher'"), CLASS])),
         ("shipments", "notifications", json!([filter("weir.Cel", "payload.status != 'in-transit'")])),
@@ -54,4 +64,11 @@ pub(super) async fn create(admin: &Admin) -> anyhow::Result<()> {
     let binding = json!({ "topic": "payments", "required": "cards", "filters": [redaction] });
     admin.change_binding(&serde_json::from_value(binding)?, None).await?;
     Ok(())
+}
+
+/// Returns the table of the customers who want no marketing, as CSV. It has every fourth customer.
+fn opt_outs() -> String {
+    let row = |customer| format!("{customer},2026-{:02}-{:02}\n", 1 + customer % 11, 1 + customer % 27);
+    let rows = Vec::from_iter((0..CUSTOMERS).step_by(4).map(row));
+    format!("customer,since\n{}", rows.concat())
 }

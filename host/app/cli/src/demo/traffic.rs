@@ -1,17 +1,18 @@
 //! The demo's producers and consumers.
 
-use std::fmt::Display;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-use tokio::time::sleep;
 use weir_client::{
     Client, Consumer, ConsumerOptions, Error, OutgoingMessage, Producer, ProducerOptions, SubType,
 };
 use weir_types::TopicName;
 
-use crate::output;
+use super::rounds::{self, Rounds};
+
+/// The number of customers. Their ids start at 0.
+pub(super) const CUSTOMERS: u64 = 5000;
 
 /// Returns the message with a given serial number.
 type Generator = fn(u64) -> OutgoingMessage;
@@ -21,8 +22,9 @@ const PRODUCERS: [(&str, Generator, f64); 3] =
     [("orders", order, 20.0), ("payments", payment, 12.0), ("shipments", shipment, 16.0)];
 
 /// The topic, the subscription, and the seconds that its consumer rests after catching up, which builds a backlog.
-const CONSUMERS: [(&str, &str, u64); 6] = [
+const CONSUMERS: [(&str, &str, u64); 7] = [
     ("orders", "express-europe", 0),
+    ("orders", "marketing", 0),
     ("orders", "warehouse-us", 0),
     ("orders", "analytics", 60),
     ("payments", "fraud-review", 0),
@@ -43,50 +45,48 @@ pub(super) async fn start(client: &Client) -> anyhow::Result<()> {
     for (topic, subscription, rest) in CONSUMERS {
         let options = ConsumerOptions { sub_type: SubType::Shared, ..ConsumerOptions::default() };
         let consumer = client.subscribe(&[TopicName::new(topic)?.to_string()], subscription, options).await?;
-        spawn(subscription, consume(consumer, Duration::from_secs(rest)));
+        rounds::repeat(subscription, Duration::from_secs(rest), consumer);
     }
     for (topic, generate, rate) in PRODUCERS {
         let options =
             ProducerOptions { name: Some(format!("{topic}-service")), ..ProducerOptions::default() };
         let producer = client.producer(TopicName::new(topic)?.as_str(), options).await?;
         publish(&producer, (0..INITIAL_MESSAGES).map(generate).collect()).await?;
-        spawn(topic, produce(producer, generate, rate));
+        let source = Source { producer, generate, rate, start: Instant::now(), sent: INITIAL_MESSAGES };
+        rounds::repeat(topic, PUBLISH_INTERVAL, source);
     }
     Ok(())
 }
 
-/// The user may delete a topic or subscription, so a client that fails does not end the demo.
-pub(super) fn spawn<E: Display + Send>(
-    name: &'static str,
-    client: impl Future<Output = Result<(), E>> + Send + 'static,
-) {
-    tokio::spawn(async move {
-        if let Err(error) = client.await {
-            // Clients also fail while the runtime stops, but that cancels this task.
-            sleep(Duration::from_secs(1)).await;
-            output::note(&format!("the sample client of {name} has stopped: {error}"));
+impl Rounds for Consumer {
+    async fn run_round(&mut self) -> anyhow::Result<()> {
+        let mut result = Ok(());
+        // After a lost connection, the consumer reconnects only when its queue is empty, so a failure ends no round.
+        while let Some(message) = self.receive_within(IDLE_TIMEOUT).await? {
+            result = result.and(self.acknowledge(&message).await);
         }
-    });
-}
-
-async fn consume(mut consumer: Consumer, rest: Duration) -> Result<(), Error> {
-    loop {
-        sleep(rest).await;
-        while let Some(message) = consumer.receive_within(IDLE_TIMEOUT).await? {
-            consumer.acknowledge(&message).await?;
-        }
+        Ok(result?)
     }
 }
 
-async fn produce(producer: Producer, generate: Generator, rate: f64) -> Result<(), Error> {
-    let (start, mut sent) = (Instant::now(), INITIAL_MESSAGES);
-    loop {
-        sleep(PUBLISH_INTERVAL).await;
+/// A producer with its messages.
+struct Source {
+    producer: Producer,
+    generate: Generator,
+    /// The average number of messages per second.
+    rate: f64,
+    start: Instant,
+    sent: u64,
+}
+
+impl Rounds for Source {
+    async fn run_round(&mut self) -> anyhow::Result<()> {
         // The rate rises and falls, with a different period for each topic.
-        let wave = 1.0 + 0.5 * (start.elapsed().as_secs_f64() * 2.0 / rate).sin();
-        let count = (rate * wave * PUBLISH_INTERVAL.as_secs_f64()).round() as u64;
-        publish(&producer, (sent..sent + count).map(generate).collect()).await?;
-        sent += count;
+        let wave = 1.0 + 0.5 * (self.start.elapsed().as_secs_f64() * 2.0 / self.rate).sin();
+        let count = (self.rate * wave * PUBLISH_INTERVAL.as_secs_f64()).round() as u64;
+        let messages = (self.sent..self.sent + count).map(self.generate).collect();
+        self.sent += count;
+        Ok(publish(&self.producer, messages).await?)
     }
 }
 
@@ -102,7 +102,7 @@ async fn publish(producer: &Producer, messages: Vec<OutgoingMessage>) -> Result<
 }
 
 fn order(n: u64) -> OutgoingMessage {
-    let customer = draw(n, "customer", 5000);
+    let customer = draw(n, "customer", CUSTOMERS);
     let mut region = pick(customer, "region", &["eu", "eu", "uk", "us", "us", "apac"]);
     let mut payload = json!({
         "customer": { "id": customer, "tier": pick(customer, "tier", &["basic", "plus", "plus", "gold"]) },
