@@ -69,6 +69,13 @@ impl Home {
         self
     }
 
+    /// Like [`with_short_deadline`](Self::with_short_deadline), without the second by which each instance may overrun
+    /// it. For tests with many endless loops.
+    #[must_use]
+    pub fn with_strict_deadline(self) -> Self {
+        self.env("NO_LAZY_INITIALIZATION", "1")
+    }
+
     /// Sets the deadline of one class, such as `250ms`.
     #[must_use]
     pub fn with_deadline(self, class: &str, deadline: &str) -> Self {

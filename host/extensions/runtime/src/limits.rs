@@ -47,8 +47,8 @@ pub struct Limits {
     /// Time limit for one message or listing. A batch gets this limit per message, up to this limit plus 500
     /// ms.
     pub deadline: Duration,
-    /// Time for an instance to initialize itself, in `configure` or later. Its calls may overrun their deadlines by
-    /// what `configure` has left of it. `configure` gets the deadline if that is longer.
+    /// Time for an instance to initialize itself lazily. Its calls may overrun their deadlines by what `configure` has
+    /// left of it.
     pub initialization: Duration,
     /// Limit on the total memory of one instance, in bytes.
     pub memory: usize,
@@ -62,15 +62,18 @@ impl Limits {
     /// The default limits.
     pub const DEFAULT: Self = Self {
         deadline: Duration::from_millis(50),
-        initialization: Duration::from_secs(1),
+        initialization: Self::CREATION_TIMEOUT,
         memory: 64 << 20,
         grants: Grants::NONE,
         temporary_errors: false,
     };
 
+    /// Minimum time limit for `configure`, which may compile patterns and build tables.
+    const CREATION_TIMEOUT: Duration = Duration::from_secs(1);
+
     /// Returns the time limit for a component's start functions, and for `configure`.
     pub(crate) fn creation_timeout(&self) -> Duration {
-        self.initialization.max(self.deadline)
+        Self::CREATION_TIMEOUT.max(self.deadline)
     }
 
     /// A message gets the deadline once more for each this many bytes.
@@ -106,9 +109,11 @@ impl std::fmt::Display for Limits {
 
 impl Default for Limits {
     fn default() -> Self {
-        // The harness of the integration tests sets this, so that they do not depend on the machine's speed.
+        // The harness of the integration tests sets these, so that they do not depend on the machine's speed.
         #[cfg(feature = "testing")]
-        if std::env::var_os("LONG_DEFAULT_DEADLINE").is_some() {
+        if std::env::var_os("NO_LAZY_INITIALIZATION").is_some() {
+            return Self { initialization: Duration::ZERO, ..Self::DEFAULT };
+        } else if std::env::var_os("LONG_DEFAULT_DEADLINE").is_some() {
             return Self { deadline: Duration::from_secs(10), ..Self::DEFAULT };
         }
         Self::DEFAULT

@@ -65,7 +65,7 @@ impl Client {
 pub(crate) fn start() -> Weir {
     let filter = artifacts::read("misbehaving", Form::Component);
     // Several of the failing messages use up the whole deadline, one after another.
-    let weir = Home::new().with_deadline(CLASS, "250ms").start();
+    let weir = Home::new().with_strict_deadline().with_deadline(CLASS, "250ms").start();
     let _ = weir.register(CLASS, &filter).ok();
     weir
 }
@@ -181,10 +181,10 @@ fn failure_policies_are_isolated_per_subscription() {
 #[test]
 fn concurrent_endless_loops_are_interrupted_while_others_continue() {
     let filter = artifacts::read("misbehaving", Form::Component);
-    let weir = Home::new().with_short_deadline().set("limits.judging-threads=2").start();
+    let weir = Home::new().with_strict_deadline().set("limits.judging-threads=2").start();
     let _ = weir.register(CLASS, &filter).ok();
     let topic = |n: usize| format!("persistent://public/default/loop-{n}");
-    let mut offenders: Vec<Client> = (0..6)
+    let mut offenders: Vec<Client> = (0..20)
         .map(|n| {
             weir.bind(&topic(n), "s", CLASS, &json!({}), "discard");
             Client::subscribed_to(&weir, &topic(n), "s")

@@ -224,10 +224,10 @@ fn compiler_has_one_thread_and_resource_limits() {
 /// workers.
 #[test]
 fn looping_components_do_not_starve_other_subscriptions() {
-    const OFFENDERS: usize = 6;
+    const OFFENDERS: usize = 20;
     let component = artifacts::read("misbehaving", Form::Component);
     let weir = Home::new()
-        .with_short_deadline()
+        .with_strict_deadline()
         .set("limits.judging-threads=2")
         .set("plugins.trial-messages=0")
         .start();

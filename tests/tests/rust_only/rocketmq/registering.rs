@@ -300,7 +300,7 @@ pub(crate) fn check_repeated_uploads(topics: u32) {
 
 #[test]
 fn misbehaving_filter_does_not_block_other_groups() {
-    let weir = with_messages(Home::new().with_short_deadline(), 100);
+    let weir = with_messages(Home::new().with_strict_deadline(), 100);
     let (mut bad, mut good) = (connect(&weir), connect(&weir));
     check_registered(&mut good, "good", "p.F", b"sql92:n = '57'");
     for (class, component) in [

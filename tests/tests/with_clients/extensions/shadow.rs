@@ -198,7 +198,7 @@ fn candidate_failures_are_reported_and_harmless() {
         ("print-for-ever", Some("broke")),
         ("accept", None),
     ];
-    let weir = home().with_short_deadline().start();
+    let weir = home().with_strict_deadline().start();
     let _ = weir.register(MISBEHAVING, &artifacts::accepting(MISBEHAVING)).ok();
     let _ = put_candidate(&weir, MISBEHAVING, &misbehaving).ok();
     let mut traffic = Traffic::start(&weir, "hostile", MISBEHAVING, "1");
@@ -238,7 +238,7 @@ fn candidate_failures_are_reported_and_harmless() {
 #[test]
 fn always_failing_candidate_is_stopped() {
     let (odd, _) = versions();
-    let weir = home().with_short_deadline().start();
+    let weir = home().with_strict_deadline().start();
     let _ = weir.register(SWAP, &odd).ok();
     let mut traffic = Traffic::start(&weir, "stops", SWAP, "1");
     for (hostile, kind) in [

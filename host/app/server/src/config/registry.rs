@@ -75,7 +75,7 @@ pub(crate) fn registry_options(config: &Config, dir: PathBuf) -> Result<weir_reg
         memory: extension.memory.bytes(),
         grants: extension.grants.iter().copied().collect(),
         temporary_errors: extension.temporary_errors,
-        ..weir_runtime::Limits::DEFAULT
+        ..weir_runtime::Limits::default()
     };
     let allowed = &config.plugins.native_sha256;
     Ok(weir_registry::Options {
