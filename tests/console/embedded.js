@@ -2,8 +2,9 @@
 
 import assert from "node:assert/strict";
 import { Buffer } from "node:buffer";
-import { writeFileSync } from "node:fs";
+import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { crc32 } from "node:zlib";
 import {
   button,
   confirm,
@@ -21,9 +22,16 @@ import {
   step,
 } from "./browser.js";
 import { dropFile, dropFromQuarantine, filterTopic } from "./tasks.js";
+import { followLinks } from "./links.js";
 import { hideField } from "./required.js";
 import { undoMistake } from "./undo.js";
-import { MARKUP, guestPath, numbered, publish, register, rest, rocketmq, setup } from "./weir.js";
+import { MARKUP, guestPath, numbered, publish, register, rest, rocketmq, setup, subscribe } from "./weir.js";
+
+const crcOf = (guest) =>
+  crc32(readFileSync(guestPath(guest)))
+    .toString(16)
+    .padStart(8, "0");
+const fact = (label) => region("Details").locator(`[data-key="${label}"] dd`);
 
 await step("read-only until the admin token is entered", async () => {
   await open("");
@@ -68,6 +76,9 @@ await step(
     await receives(numbered(15));
     await see(/^2 of/, region("Trial"));
     await see(/^active$/, region("Versions"));
+    await see(crcOf("odd"), fact("CRC"));
+    await see(/^[\d.]+ [KM]iB in \d+ instances?$/, fact("Memory in use"));
+    await see("64 MiB for each instance", fact("Memory limit"));
     await look("extension");
     await button("Roll back").click();
     await confirm("Roll back");
@@ -157,7 +168,8 @@ await step(
   "a refused upload says why",
   async () => {
     await follow("Extensions");
-    await row("demo.LateFlights").waitFor();
+    await see(crcOf("late-flights"), row("demo.LateFlights"));
+    await see("lister in use", row("weir.PropertyEquality"));
     await look("extensions");
     await dropFile(Buffer.from("not a component"));
     await button("Upload").click();
@@ -208,10 +220,29 @@ await step("configure a lister, and list as a client", async () => {
   await see("This client gets 2 topics");
   await row("sensor-12").waitFor();
   await look("listing");
+  await follow("demo.TenantLister");
+  await see("lister in use", region("Details"));
+  await follow("Extensions");
+  await see("demo.TenantLister", row("lister in use"));
+  assert.equal(await row("lister in use").count(), 1);
 });
 
 await undoMistake("public/default");
 await hideField("public/default");
+
+await step("a backtrace in the log has a line for each frame", async () => {
+  await rest("PUT", "/weir/v1/bindings", { topic: "panics", filters: ["demo.Misbehaving"] });
+  await subscribe("panics", "s");
+  await publish(
+    "panics",
+    ["panic", "recurse"].map((action) => ({ payload: "", properties: { do: action } })),
+  );
+  await open("extension", { class: "demo.Misbehaving", tab: "logs" });
+  const text = (hasText) => row(hasText).locator("code").first().innerText();
+  assert.match(await text("told to panic backtrace"), /\ntold to panic\nbacktrace: /);
+  assert.match(await text("recurse"), /\nbacktrace: .*recurse.*\n {2}<- /);
+  await look("backtrace");
+});
 
 await step("bind a RocketMQ group", async () => {
   await follow("RocketMQ groups");
@@ -243,6 +274,19 @@ await step("bind a RocketMQ group", async () => {
   await look("groups");
 });
 
+await step("open the class that a group has uploaded", async () => {
+  const source = join(setup.plugins, "../odd.base64");
+  writeFileSync(source, readFileSync(guestPath("odd"), "base64"));
+  const consumer = rocketmq("consume", "Orders", "audit", "CLASS", "demo.Swap", `source=${source}`, "quick");
+  assert.match((await consumer.line()) + (await consumer.line()), /body-1/);
+  await follow("demo.Swap", region("Orders@audit"));
+  await see(crcOf("odd"), fact("CRC"));
+  await follow("Show group");
+  await region("Orders@audit").waitFor();
+});
+
+await followLinks();
+
 await step("theme and menu", async () => {
   const background = () => page.evaluate(() => getComputedStyle(document.body).backgroundColor);
   const light = await background();
@@ -252,7 +296,7 @@ await step("theme and menu", async () => {
   await page.setViewportSize({ width: 390, height: 800 });
   await button("Menu").click();
   await follow("Extensions");
-  await row("demo.Swap").waitFor();
+  await row("demo.LateFlights").waitFor();
 });
 
 await step(

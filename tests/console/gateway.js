@@ -5,6 +5,7 @@ import { readFileSync } from "node:fs";
 import { button, confirm, finish, look, open, region, row, see, step } from "./browser.js";
 import { TOPIC, dropFile, dropFromQuarantine, filterTopic } from "./tasks.js";
 import { renameField } from "./drift.js";
+import { followLinks } from "./links.js";
 import { hideField } from "./required.js";
 import { undoMistake } from "./undo.js";
 import { guestPath, rest, setup } from "./weir.js";
@@ -53,4 +54,5 @@ await step("listing and groups", async () => {
   await see("No RocketMQ groups yet");
 });
 
+await followLinks();
 await finish();

@@ -16,6 +16,7 @@ import {
   see,
   step as anyStep,
 } from "./browser.js";
+import { followLinks } from "./links.js";
 import { exchanges, expired } from "./provider.js";
 import { bindCel, expressionOf, guestPath, publish, register, rest, setup, subscribe } from "./weir.js";
 
@@ -158,4 +159,5 @@ await step("a read-only role sees everything but messages, and is offered no cha
   await see(/^admin/, row("2 · replaced"));
 });
 
+await followLinks();
 await finish();

@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { button, field, finish, follow, look, open, page, row, see, signIn, step } from "./browser.js";
+import { followLinks } from "./links.js";
 import { searchLists } from "./lists.js";
 import { filterTopic } from "./tasks.js";
 import { rest, setup } from "./weir.js";
@@ -55,6 +56,7 @@ await step("what belongs to others is left out or explained", async () => {
 });
 
 await searchLists("acme/shop");
+await followLinks();
 
 await step(
   "a link to another tenant's topic is refused",

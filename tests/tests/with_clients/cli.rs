@@ -1,6 +1,6 @@
 //! The command line.
 
-mod demo;
+pub(crate) mod demo;
 pub(crate) mod dry_run;
 mod manifests;
 mod message_diagnosis;

@@ -110,6 +110,7 @@ interface Extension extends Build {
   scope: string | null;
   kinds: string[];
   form: string;
+  crc32: string;
   source: string;
   status: "active" | "unconfigured" | "misconfigured" | "not-loaded" | "waiting" | "failed";
   state: string;
@@ -119,7 +120,9 @@ interface Extension extends Build {
   reads?: string[];
   config?: unknown;
   "config-set-by"?: string | null;
+  "refers-to"?: string | null;
   "deadline-micros"?: number | null;
+  "memory-limit"?: number | null;
   kept?: (Build & { since: number; until: number | null; reason: string })[];
   "taken-back"?: (Build & { at: number; reason: string })[];
   "unaccepted-rollback"?: "version" | "configuration" | null;
@@ -129,6 +132,7 @@ interface Extension extends Build {
     calls: number;
     broke: number;
     answered: number;
+    instances: number;
     memory: number;
     "p50-micros": number;
     "p99-micros": number;
@@ -208,6 +212,7 @@ interface Rollback {
 }
 
 interface Step extends Filter, Counts {
+  scope?: string;
   source?: string;
   required?: string;
   recent?: Counts;
@@ -371,6 +376,7 @@ interface Responses {
   topics: { total: number; topics: Topic[] };
   subscriptions: Subscription[];
   "rocketmq/groups": { total: number; groups: Group[] };
+  "listing/lister": { class: string };
   messages: Messages;
   "message/why": Diagnosis;
   quarantine: { messages: Quarantined[]; next: string | null };

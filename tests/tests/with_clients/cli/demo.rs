@@ -1,11 +1,12 @@
 //! `weir demo`.
 
 use std::io::{BufRead as _, BufReader, read_to_string};
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 use std::process::{Child, Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
+use tempfile::TempDir;
 use weir_tests::stock::Client;
 use weir_tests::{http, wait, weir};
 
@@ -20,23 +21,38 @@ impl Drop for Running {
     }
 }
 
+/// A demo that has announced its addresses.
+pub(crate) struct Demo {
+    process: Running,
+    /// Its working and temporary directory.
+    directory: TempDir,
+    pub(crate) admin: SocketAddr,
+    service_url: String,
+}
+
+impl Demo {
+    pub(crate) fn start() -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let deployment = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut command = Command::new(weir::binary());
+        command.args(["demo", "--free-ports", "-o", "json"]).current_dir(&directory).env_clear();
+        // The demo must ignore the settings of a real deployment.
+        command.env("WEIR_LISTEN_ADMIN_TLS", deployment.local_addr().unwrap().to_string());
+        command.env(weir::LONG_DEADLINE, "1");
+        command.env("TMPDIR", directory.path()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut process = Running(command.spawn().unwrap());
+        let Some(line) = BufReader::new(process.0.stdout.take().unwrap()).lines().next() else {
+            panic!("{:?}", read_to_string(process.0.stderr.take().unwrap()))
+        };
+        let urls: Value = serde_json::from_str(&line.unwrap()).unwrap();
+        let admin = urls["console"].as_str().unwrap().split('/').nth(2).unwrap().parse().unwrap();
+        Self { process, directory, admin, service_url: urls["pulsar"].as_str().unwrap().to_owned() }
+    }
+}
+
 #[test]
 fn demo_fills_every_view_serves_a_stock_client_and_cleans_up() {
-    let directory = tempfile::tempdir().unwrap();
-    let deployment = TcpListener::bind("127.0.0.1:0").unwrap();
-    let mut command = Command::new(weir::binary());
-    command.args(["demo", "--free-ports", "-o", "json"]).current_dir(&directory).env_clear();
-    // The demo must ignore the settings of a real deployment.
-    command.env("WEIR_LISTEN_ADMIN_TLS", deployment.local_addr().unwrap().to_string());
-    command.env(weir::LONG_DEADLINE, "1");
-    command.env("TMPDIR", directory.path()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut demo = Running(command.spawn().unwrap());
-    let errors = demo.0.stderr.take().unwrap();
-    let Some(line) = BufReader::new(demo.0.stdout.take().unwrap()).lines().next() else {
-        panic!("{:?}", read_to_string(errors))
-    };
-    let urls: Value = serde_json::from_str(&line.unwrap()).unwrap();
-    let admin = urls["console"].as_str().unwrap().split('/').nth(2).unwrap().parse().unwrap();
+    let Demo { directory, process: mut demo, admin, service_url } = Demo::start();
     let call = |path: &str| http::call(admin, "GET", path, &[], b"").unwrap().ok();
     let get = |path: &str| call(&format!("/weir/v1/{path}")).json();
     assert!(call("/").body.to_ascii_lowercase().starts_with(b"<!doctype html>"));
@@ -44,6 +60,9 @@ fn demo_fills_every_view_serves_a_stock_client_and_cleans_up() {
         ("overview", "/attention/0/count"),
         ("subscriptions?topic=orders", "/1/chain/steps/2/rejected"),
         ("subscriptions?topic=orders", "/1/quarantined"),
+        ("subscriptions?topic=orders", "/2/chain/steps/0/accepted"),
+        ("subscriptions?topic=orders", "/2/chain/steps/0/rejected"),
+        ("tables/opted-out", "/active/rows"),
         ("topics?namespace=public/default&search=orders", "/topics/0/activity/backlog"),
         ("listing/preview/public/default?properties=team=finance", "/total"),
         ("extensions/demo.TeamTopics", "/counts/answered"),
@@ -58,7 +77,11 @@ fn demo_fills_every_view_serves_a_stock_client_and_cleans_up() {
         });
     }
 
-    let mut client = Driver::start(Client::Python, urls["pulsar"].as_str().unwrap());
+    // The group's next pull fails, and it uploads its class again while the rest of the test runs.
+    let own_class = "/weir/v1/extensions/demo.LargeTransfers?scope=Transfers@compliance";
+    assert_eq!(http::call(admin, "DELETE", own_class, &[], b"").unwrap().status, 204);
+
+    let mut client = Driver::start(Client::Python, &service_url);
     client.subscribe("orders", "visitor", "");
     assert!(client.receive("visitor")["payload"].contains("customer"));
     client.subscribe("payments", "cashier", "");
@@ -73,10 +96,17 @@ fn demo_fills_every_view_serves_a_stock_client_and_cleans_up() {
     let log = String::from_utf8(call("/weir/v1/extensions/demo.FraudCheck/logs").body).unwrap();
     assert!(log.contains("flagged a payment of 105 EUR with risk score 37"), "{log}");
     drop(client);
+    wait::until("the group to consume again", || {
+        let step = get("rocketmq/groups")["groups"][0]["chain"]["steps"][0].clone();
+        let has_resumed = step["scope"] == "Transfers@compliance" && step["accepted"].as_u64() > Some(0);
+        has_resumed.then_some(()).ok_or(step)
+    });
 
     assert_eq!(directory.path().read_dir().unwrap().count(), 1);
     kill_process(Pid::from_child(&demo.0), Signal::INT).unwrap();
     let status = wait::until("the exit", || demo.0.try_wait().unwrap().ok_or("still running"));
-    assert_eq!((status.code(), read_to_string(errors).unwrap()), (Some(0), String::new()));
+    let errors = read_to_string(demo.0.stderr.take().unwrap()).unwrap();
+    assert_eq!((status.code(), errors.lines().count()), (Some(0), 1), "{errors}");
+    assert!(errors.contains("the sample client of compliance has failed, and tries again"), "{errors}");
     assert_eq!(directory.path().read_dir().unwrap().count(), 0);
 }

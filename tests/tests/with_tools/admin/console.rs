@@ -20,7 +20,6 @@ fn run(scenario: &str, home: Home, setup: Value) {
 
 fn run_with_input(scenario: &str, home: Home, mut setup: Value, input: Stdio) {
     let python = python::interpreter();
-    require(&target().join("tools/console/.ready"), "browser");
     let _turn = BROWSER.lock();
     let weir = home.set("broker.withhold-initial-backoff=10ms").set("broker.quarantine-after=2").start();
     setup["admin"] = json!(format!("http://{}", weir.admin));
@@ -28,6 +27,12 @@ fn run_with_input(scenario: &str, home: Home, mut setup: Value, input: Stdio) {
     setup["rocketmq"] = json!(weir.rocketmq);
     setup["plugins"] = json!(weir.home().plugins());
     setup["python"] = json!(python);
+    browse(scenario, &setup, input);
+}
+
+/// The caller holds `BROWSER`.
+fn browse(scenario: &str, setup: &Value, input: Stdio) {
+    require(&target().join("tools/console/.ready"), "browser");
     let output = Command::new("node")
         .arg(format!("tests/console/{scenario}.js"))
         .arg(setup.to_string())
@@ -42,25 +47,50 @@ fn run_with_input(scenario: &str, home: Home, mut setup: Value, input: Stdio) {
 
 #[test]
 fn an_operator_runs_the_embedded_broker() {
-    const TOKEN: &str = "the-admin-token-of-the-console-test";
-    require(&target().join("java/5.1.0/.ready"), "java");
-    let home = Home::new().set(&format!("listen.token={TOKEN}")).acting_with(TOKEN);
-    run("embedded", home, json!({ "token": TOKEN }));
+    run_embedded(Links::Skip);
 }
 
 #[test]
 fn a_tenant_admin_sees_and_changes_only_its_tenant() {
+    run_tenant(Links::Skip);
+}
+
+#[test]
+fn a_superuser_and_a_read_only_role_sign_in_through_an_issuer() {
+    run_issuer(Links::Skip);
+}
+
+#[test]
+fn an_operator_runs_a_gateway() {
+    run_gateway(Links::Skip);
+}
+
+/// Whether a scenario ends by following every link of every view.
+#[derive(Clone, Copy, PartialEq)]
+enum Links {
+    Follow,
+    Skip,
+}
+
+fn run_embedded(links: Links) {
+    const TOKEN: &str = "the-admin-token-of-the-console-test";
+    require(&target().join("java/5.1.0/.ready"), "java");
+    let home = Home::new().set(&format!("listen.token={TOKEN}")).acting_with(TOKEN);
+    run("embedded", home, json!({ "token": TOKEN, "followsLinks": links == Links::Follow }));
+}
+
+fn run_tenant(links: Links) {
     let secrets = Secrets::new();
     let setup = json!({
         "token": secrets.token(SUPERUSER),
         "alice": secrets.token("alice"),
         "clientTokenFile": secrets.token_login("alice").token_file,
+        "followsLinks": links == Links::Follow,
     });
     run("tenant", secrets.secure(Home::new()), setup);
 }
 
-#[test]
-fn a_superuser_and_a_read_only_role_sign_in_through_an_issuer() {
+fn run_issuer(links: Links) {
     const CLIENT_ID: &str = "weir-console";
     // weir needs the issuer's address at startup, so the scenario's provider inherits a bound socket.
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -78,15 +108,56 @@ fn a_superuser_and_a_read_only_role_sign_in_through_an_issuer() {
         "clientId": CLIENT_ID,
         "token": secrets.token(SUPERUSER),
         "clientTokenFile": secrets.token_login(SUPERUSER).token_file,
+        "followsLinks": links == Links::Follow,
     });
     run_with_input("issuer", home, setup, OwnedFd::from(listener).into());
 }
 
-#[test]
-fn an_operator_runs_a_gateway() {
+fn run_gateway(links: Links) {
     let cluster = PulsarCluster::shared();
     let state = tempfile::tempdir().unwrap();
     let vanished = crate::rust_only::extensions::instances::add_vanished(state.path());
     let home = cluster.gateway().set(&format!("gateway.state={}", state.path().display()));
-    run("gateway", home, json!({ "namespace": cluster.create_namespace("console"), "vanished": vanished }));
+    let namespace = cluster.create_namespace("console");
+    run(
+        "gateway",
+        home,
+        json!({ "namespace": namespace, "vanished": vanished, "followsLinks": links == Links::Follow }),
+    );
+}
+
+mod full {
+    use super::*;
+    use crate::with_clients::cli::demo::Demo;
+
+    #[test]
+    fn every_link_of_the_demo_opens() {
+        let _turn = BROWSER.lock();
+        let demo = Demo::start();
+        browse(
+            "demo",
+            &json!({ "admin": format!("http://{}", demo.admin), "followsLinks": true }),
+            Stdio::null(),
+        );
+    }
+
+    #[test]
+    fn every_link_opens_for_an_operator() {
+        run_embedded(Links::Follow);
+    }
+
+    #[test]
+    fn every_link_opens_for_a_tenant_admin() {
+        run_tenant(Links::Follow);
+    }
+
+    #[test]
+    fn every_link_opens_for_a_read_only_role() {
+        run_issuer(Links::Follow);
+    }
+
+    #[test]
+    fn every_link_opens_on_a_gateway() {
+        run_gateway(Links::Follow);
+    }
 }

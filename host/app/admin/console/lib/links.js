@@ -40,6 +40,7 @@ export const targetOf = ({ topic, pattern, group, subscription, required }) => (
   required,
 });
 
-/** @param {MessageRef} message */
+/** A RocketMQ id has no colon.
+ * @param {MessageRef} message */
 export const whyHref = ({ topic, subscription, id }) =>
-  href("messages/why", { topic, subscription, message: id });
+  href("messages/why", { topic, subscription, message: id, rocketmq: !id.includes(":") });

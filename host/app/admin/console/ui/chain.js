@@ -79,7 +79,7 @@ export function chainDiagram({ messages, accepted }, steps) {
         h(
           "div",
           "row",
-          link(step.class, href("extension", { class: step.class })),
+          link(step.class, href("extension", { class: step.class, scope: step.scope })),
           step.source === "consumer" && badge("set by consumer"),
           step.required && badge(`required: ${step.required}`),
         ),

@@ -8,7 +8,7 @@ import { live } from "../ui/live.js";
 import { candidateTab } from "./extension/candidate.js";
 import { configTab } from "./extension/config.js";
 import { logsTab } from "./extension/logs.js";
-import { describeKind, statusTab } from "./extension/status.js";
+import { describeKind, listerInUse, statusTab } from "./extension/status.js";
 import { dropZone } from "./extension/upload.js";
 
 const TABS = { status: "Status", config: "Configuration", candidate: "Candidate" };
@@ -23,10 +23,13 @@ export async function extensionView(page) {
   const title = heading(
     name,
     describeKind(extension),
-    extension.kinds.some((kind) => kind !== "lister") &&
-      link("Show bindings", href("bindings", { search: name }), "button"),
+    scope
+      ? link("Show group", href("groups", { search: scope }), "button")
+      : extension.kinds.some((kind) => kind !== "lister") &&
+          link("Show bindings", href("bindings", { search: name }), "button"),
   );
-  const status = () => live(page, async () => statusTab(page, await load()));
+  const status = () =>
+    live(page, async () => statusTab(page, ...(await Promise.all([load(), listerInUse(page)]))));
   if (!extension.counts) {
     return [
       title,

@@ -7,7 +7,7 @@ import { href } from "../lib/links.js";
 import { recentShare } from "../ui/charts.js";
 import { code, empty, heading, link } from "../ui/content.js";
 import { pagedList, sliceOf, table } from "../ui/lists.js";
-import { describeKind, stateBadges } from "./extension/status.js";
+import { describeKind, listerInUse, stateBadges } from "./extension/status.js";
 import { dropZone } from "./extension/upload.js";
 
 /** @param {Extension} extension */
@@ -22,7 +22,11 @@ export const extensionsView = (page) => [
   dropZone(page),
   pagedList(page, {
     noun: "extensions",
-    load: async (slice) => sliceOf(await get("extensions"), slice, (row) => `${identify(row)} ${row.sha256}`),
+    async load(slice) {
+      const [extensions, lister] = await Promise.all([get("extensions"), listerInUse(page)]);
+      const rows = extensions.map((extension) => ({ ...extension, lister }));
+      return sliceOf(rows, slice, (row) => `${identify(row)} ${row.crc32} ${row.sha256}`);
+    },
     none: () => empty("extensions", "No extensions yet", "Start one with ", code("weir new"), "."),
     render: (rows) =>
       table(rows, identify, [
@@ -33,8 +37,9 @@ export const extensionsView = (page) => [
             h("small", "", describeKind(row)),
           ],
         ],
-        ["State", stateBadges],
+        ["State", (row) => stateBadges(row, row.lister)],
         ["Version", (row) => code(buildLabel(row))],
+        ["CRC", (row) => (row.crc32 ? code(row.crc32) : "–"), "fit"],
         [
           "Accepted lately",
           ({ class: name, scope, counts }) => (counts ? recentShare(`${name} ${scope}`, counts) : "–"),

@@ -11,7 +11,7 @@ import { pagedList } from "../ui/lists.js";
  * @param {Group} row */
 function groupCard(session, row) {
   const group = `${row.topic}@${row.group}`;
-  const decisions = href("messages/decisions", { topic: row.topic, subscription: row.group });
+  const decisions = href("messages/decisions", { topic: row.topic, subscription: row.group, rocketmq: true });
   return chainCard(session, group, row, {
     target: { group },
     links: row.chain && !isViewer(session) && link("Live decisions", decisions, "button small"),

@@ -22,9 +22,12 @@ const TABS = {
   "messages/quarantine": quarantineTab,
 };
 
+/** The other tabs are only for Pulsar topics. */
+const ROCKETMQ_TABS = ["messages/decisions", "messages/why"];
+
 /** @param {Page} page */
 export function messagesView(page) {
-  const { topic, subscription } = page.params;
+  const { topic, subscription, rocketmq } = page.params;
   const title = heading("Messages", "What was published, and what the filters decided.");
   if (isViewer(page.session)) {
     // Only the quarantine's list is free of message content.
@@ -37,7 +40,9 @@ export function messagesView(page) {
   }
   return [
     title,
-    tabs(LABELS, page.path, (path) => href(path, { topic, subscription })),
+    tabs(LABELS, page.path, (path) =>
+      href(path, rocketmq && !ROCKETMQ_TABS.includes(path) ? {} : { topic, subscription, rocketmq }),
+    ),
     (TABS[page.path] ?? peekTab)(page),
   ];
 }

@@ -5,6 +5,7 @@ use serde::Serialize;
 use serde_json::Value;
 use weir_filter::{Binding, ChainActivity, FilterRef, OnFailure, tenant_of_target as tenant_of};
 use weir_model::VerdictCounts;
+use weir_types::Scope;
 
 use crate::http::access::Access;
 
@@ -26,6 +27,9 @@ pub(crate) struct ChainView {
 #[derive(Serialize, JsonSchema)]
 struct ChainStep {
     class: String,
+    /// `TOPIC@GROUP`, if the class is that RocketMQ group's own registration.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    scope: Option<String>,
     config: Option<Value>,
     /// `required`, `binding` or `consumer`.
     source: &'static str,
@@ -57,6 +61,7 @@ impl ChainView {
         };
         let step = |(index, (filter, counts)): (usize, (FilterRef, _))| ChainStep {
             class: filter.class.to_string(),
+            scope: None,
             config: filter.config.filter(|_| access.sees_configs && is_visible(index)),
             source: if index < required.len() {
                 "required"
@@ -71,5 +76,19 @@ impl ChainView {
         };
         let steps = filters.into_iter().zip(counts.steps).enumerate().map(step).collect();
         Self { binding, on_failure, counts: counts.total, steps }
+    }
+
+    /// Returns the chain of a RocketMQ group, where the consumers' class comes before the binding's filters.
+    pub(crate) fn of_group(access: &Access, group: &Scope, activity: ChainActivity) -> Self {
+        let bound = activity.binding.as_ref().map_or(0, |binding| binding.filters.len());
+        let registration = access.admin.extensions.group_registration(group);
+        let mut view = Self::new(access, activity);
+        let mut steps = view.steps.iter_mut().rev();
+        steps.by_ref().take(bound).for_each(|step| step.source = "binding");
+        if let Some(own) = steps.next() {
+            own.source = "consumer";
+            own.scope = registration.and(group.group()).map(str::to_owned);
+        }
+        view
     }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use axum::Json;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use weir_types::Scope;
 
 use super::chain::ChainView;
 use super::paging::Page;
@@ -75,7 +76,8 @@ async fn list(
                     .and_then(|it| it.paused.as_ref())
                     .map(ToString::to_string)
                     .or_else(|| pauses.get(&name).cloned()),
-                chain: activity.map(|activity| ChainView::new(&access, activity)),
+                chain: activity
+                    .map(|activity| ChainView::of_group(&access, &Scope::of_group(topic, group), activity)),
             })
         };
         Json(GroupPage { total, groups: found.into_iter().filter_map(row).collect() })

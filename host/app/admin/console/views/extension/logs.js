@@ -3,11 +3,18 @@
 import { classPath, lines } from "../../lib/api.js";
 import { h, rolling } from "../../lib/dom.js";
 import { buildLabel, time } from "../../lib/format.js";
-import { badge, code, empty } from "../../ui/content.js";
+import { badge, empty } from "../../ui/content.js";
 import { pagedList, sliceOf, table } from "../../ui/lists.js";
 
 /** @type {Record<string, Tone>} */
 const TONES = { error: "bad", warn: "warn", info: "info" };
+
+/** weir logs an entry as one line. This starts a new one after each escaped line break, and for each frame of a backtrace.
+ * @param {string} text */
+const unfolded = (text) =>
+  text
+    .replaceAll("\\n", "\\n\n")
+    .replace(/; (backtrace: .*)$/, (_, frames) => `\n${frames.replaceAll(" <- ", "\n  <- ")}`);
 
 /** @param {Page} page
  * @param {string} name */
@@ -33,7 +40,7 @@ export const logsTab = (page, name) =>
         table(rows, (line) => String(line.number), [
           ["Time", (line) => time(line.at), "fit"],
           ["Level", (line) => badge(line.level, TONES[line.level]), "fit"],
-          ["Text", (line) => [code(line.text), h("small", "", line.about)]],
+          ["Text", (line) => [h("code", "lines", unfolded(line.text)), h("small", "", line.about)]],
           ["Version", (line) => h("code", "muted", buildLabel(line)), "fit"],
         ]),
       ),

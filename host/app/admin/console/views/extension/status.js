@@ -1,11 +1,11 @@
 // The state, statistics and versions of an extension.
 
-import { call, classPath } from "../../lib/api.js";
+import { call, classPath, get } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { buildLabel, bytes, count, micros, percent, plural, time } from "../../lib/format.js";
 import { go, href } from "../../lib/links.js";
 import { isViewer } from "../../lib/session.js";
-import { badge, card, code, facts, notice, padded, stat } from "../../ui/content.js";
+import { badge, card, code, facts, link, notice, padded, stat } from "../../ui/content.js";
 import { button, checkbox } from "../../ui/controls.js";
 import { confirm } from "../../ui/dialogs.js";
 import { table } from "../../ui/lists.js";
@@ -14,13 +14,19 @@ import { table } from "../../ui/lists.js";
 export const describeKind = ({ kinds, form, scope }) =>
   [kinds.join(" and "), form, scope].filter(Boolean).join(" · ");
 
-/** @param {Extension} extension */
-export function stateBadges({ status, trial, candidate }) {
+/** Returns the class of the lister in use.
+ * @param {Page} page */
+export const listerInUse = async ({ signal }) => (await get("listing/lister", {}, signal)).class;
+
+/** @param {Extension} extension
+ * @param {string} lister The class of the lister in use. */
+export function stateBadges({ class: name, scope, status, trial, candidate }, lister) {
   const inactive = status === "unconfigured" ? badge("unconfigured") : badge("inactive", "bad");
   return h(
     "span",
     "chips",
     status === "active" ? badge("active", "good") : inactive,
+    name === lister && !scope && badge("lister in use", "info"),
     trial && badge(`trial ${percent(trial.judged, trial.messages)}`, "warn"),
     candidate && badge("candidate", "info"),
   );
@@ -133,9 +139,10 @@ const trialCard = (trial) =>
   );
 
 /** @param {Page} page
- * @param {Extension} extension */
-export function statusTab(page, extension) {
-  const { counts, trial, state, size } = extension;
+ * @param {Extension} extension
+ * @param {string} lister The class of the lister in use. */
+export function statusTab(page, extension, lister) {
+  const { counts, trial, state, size, "refers-to": target, "memory-limit": memoryLimit } = extension;
   return [
     extension["last-error"] && notice("warn", `Last refused change: ${extension["last-error"]}`),
     counts &&
@@ -162,11 +169,13 @@ export function statusTab(page, extension) {
     counts && extension.form !== "built-in" && versionsCard(page, extension),
     card(
       "Details",
-      stateBadges(extension),
+      stateBadges(extension, lister),
       padded(
         facts({
           State: state !== "in-force" && state.replace(/^in-force/, "active"),
           Version: extension.version,
+          "Refers to": target && link(target, href("extension", { class: target })),
+          CRC: extension.crc32 && code(extension.crc32),
           "SHA-256": extension.sha256 && code(extension.sha256),
           Size: !!size && bytes(size),
           Reads:
@@ -177,8 +186,10 @@ export function statusTab(page, extension) {
               extension.reads.map((name) => h("code", "chip", name)),
             ),
           Deadline: !!extension["deadline-micros"] && micros(extension["deadline-micros"]),
-          Memory: !!counts?.memory && bytes(counts.memory),
-          "Last failure": counts?.["last-broke"],
+          "Memory in use":
+            counts && !!memoryLimit && `${bytes(counts.memory)} in ${plural(counts.instances, "instance")}`,
+          "Memory limit": !!memoryLimit && `${bytes(memoryLimit)} for each instance`,
+          "Last failure": counts?.["last-broke"] && h("span", "lines", counts["last-broke"]),
         }),
       ),
     ),

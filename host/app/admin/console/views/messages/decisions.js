@@ -50,7 +50,7 @@ const traceTable = (page, rows) =>
     ["Outcome", (row) => outcome(row.outcome), "fit"],
     ["Topic", (row) => shortTopic(row.topic)],
     ["Subscription", (row) => row.subscription],
-    ["Decided by", (row) => [decidedBy(row), h("small", "", row.reason)]],
+    ["Decided by", (row) => [decidedBy(row), h("small", "lines", row.reason)]],
     ["Payload", (row) => payloadButton(page, row), "fit"],
   ]);
 

@@ -12,19 +12,40 @@ import { canRead, storedContent } from "../../ui/message.js";
 import { subscriptionNames, topicFields } from "../../ui/pickers.js";
 
 const MAX_SUBSCRIPTIONS = 10;
+const MAX_GROUPS = 500;
 
-/** @param {Decision} decision */
-const verdicts = ({ filters, reason }) => [
-  filters.map((filter) =>
+/** Returns the first filter of a RocketMQ group. Its class can be the group's own, which only its scope finds.
+ * @param {Diagnosis} diagnosis
+ * @param {AbortSignal} signal */
+async function firstStepOfGroup({ topic, subscription }, signal) {
+  if (topic.includes("://")) return undefined;
+  const { groups } = await get(
+    "rocketmq/groups",
+    { search: `${topic}@${subscription}`, limit: MAX_GROUPS },
+    signal,
+  );
+  return groups.find((row) => row.topic === topic && row.group === subscription)?.chain?.steps[0];
+}
+
+/** @param {Decision} decision
+ * @param {Step | undefined} first */
+const verdicts = ({ filters, reason }, first) => [
+  filters.map((filter, index) =>
     h(
       "div",
       "row verdict",
       outcome(filter.said),
-      link(filter.class, href("extension", { class: filter.class })),
+      link(
+        filter.class,
+        href("extension", {
+          class: filter.class,
+          scope: index === 0 && filter.class === first?.class && first.scope,
+        }),
+      ),
       h("code", "muted", buildLabel(filter)),
     ),
   ),
-  h("small", "", reason),
+  h("small", "lines", reason),
 ];
 
 /** @param {Explanation} explanation */
@@ -45,8 +66,9 @@ function tableRead({ table: name, sha256, at, key, found }) {
 
 /** @param {Page} page
  * @param {string} subscription */
-async function diagnosisCard({ params: { topic, message, again }, signal }, subscription) {
+async function diagnosisCard({ params: { topic, message, again, rocketmq }, signal }, subscription) {
   const result = await get("message/why", { topic, subscription, message, again }, signal);
+  const first = await firstStepOfGroup(result, signal);
   const dryRun = result.again?.decision;
   const decisions = dryRun ? [dryRun, ...result.decisions] : result.decisions;
   return card(
@@ -62,7 +84,7 @@ async function diagnosisCard({ params: { topic, message, again }, signal }, subs
       table(decisions, (row) => String(row.at), [
         ["Evaluated", (row) => (row === dryRun ? "Now (dry run)" : time(row.at)), "fit"],
         ["Outcome", (row) => outcome(row.outcome), "fit"],
-        ["Verdicts", verdicts],
+        ["Verdicts", (row) => verdicts(row, first)],
       ]),
     h(
       "footer",
@@ -77,7 +99,7 @@ async function diagnosisCard({ params: { topic, message, again }, signal }, subs
           !again &&
           link(
             "Evaluate again",
-            href("messages/why", { topic, subscription, message, again: true }),
+            href("messages/why", { topic, subscription, message, rocketmq, again: true }),
             "button small",
           ),
       ),
@@ -106,7 +128,7 @@ async function diagnoses(page) {
 
 /** @param {Page} page */
 export function whyTab(page) {
-  const { topic, subscription, message } = page.params;
+  const { topic, subscription, message, rocketmq } = page.params;
   return [
     queryForm(
       page,
@@ -119,9 +141,12 @@ export function whyTab(page) {
       : empty(
           "search",
           "Enter a message id",
-          "If you do not have it, ",
-          link("search the topic", href("messages", { topic, subscription })),
-          ". For RocketMQ, enter the msgId, and the group as the subscription.",
+          !rocketmq && [
+            "If you do not have it, ",
+            link("search the topic", href("messages", { topic, subscription })),
+            ". ",
+          ],
+          "For RocketMQ, enter the msgId, and the group as the subscription.",
         ),
   ];
 }
