@@ -1,6 +1,8 @@
 //! An author's path in each language: `weir new`, `build`, the unit test, `try`, `register`, and then a stock
 //! client.
 
+mod cargo;
+
 use std::fs;
 
 use serde_json::{Value, json};
@@ -31,6 +33,17 @@ fn assert_warns(project: &Project, expected: &str) {
     assert!(!fs::exists(project.artifact("wasm")).unwrap());
 }
 
+/// Asserts that the component has a text that occurs only in a `name` section, and no debug information or local path.
+#[track_caller]
+fn assert_names_functions(project: &Project, name: &str) {
+    let component = fs::read(project.artifact("wasm")).unwrap();
+    let component = String::from_utf8_lossy(&component);
+    assert!(component.contains(name), "{name}");
+    for text in [".debug_info", "weir projects", "/registry/src/"] {
+        assert!(!component.contains(text), "{text}");
+    }
+}
+
 /// Creates a project, reduces it to what a Git clone would contain, then builds and tests it.
 fn build_from_clone(name: &str, language: &str, kind: &str) -> Project {
     // The snapshots of an earlier test run must not replace the compilation. Languages share a name, and run concurrently.
@@ -44,12 +57,18 @@ fn build_from_clone(name: &str, language: &str, kind: &str) -> Project {
     let project = Project::new(name, language, kind);
     let shell = |script| succeeded(&project.command("sh").args(["-ec", script]).output().unwrap());
     shell("git init -q; git add .; git clean -qfdx");
-    assert!(!project.path(".weir").exists());
+    // Only a Rust project commits its SDK, so that Cargo works at once.
+    assert_eq!(project.path(".weir").exists(), language == "rust");
+    if language == "rust" {
+        succeeded(&project.unit_test());
+    }
 
     let built = project.weir(&["build", "--strict"]);
     assert_eq!(succeeded(&built), format!("built ./dist/{name}.wasm\n"));
     assert!(String::from_utf8_lossy(&built.stderr).contains("weir: Compiling"), "{built:?}");
-    succeeded(&project.unit_test());
+    if language != "rust" {
+        succeeded(&project.unit_test());
+    }
     assert_eq!(shell("git ls-files --others --modified --exclude-standard --exclude='*lock*'"), "");
     project
 }
@@ -155,7 +174,7 @@ fn rust_lister_works() {
 
 #[test]
 fn c_filter_works() {
-    check_filter("c");
+    assert_names_functions(&check_filter("c"), "dlmalloc");
 }
 
 #[test]
@@ -229,6 +248,6 @@ mod full {
 
     #[test]
     fn go_filter_works() {
-        check_filter("go");
+        assert_names_functions(&check_filter("go"), "runtime.__mheap_.alloc");
     }
 }
