@@ -90,6 +90,9 @@ pub(super) struct Build {
     /// Build the native library `dist/NAME.so` too (Rust only). A component that fails is then omitted.
     #[arg(long)]
     native: bool,
+    /// Leave your own code unoptimized, so that a backtrace shows all its functions (Rust only).
+    #[arg(long)]
+    debug: bool,
     /// Install build tools here, to share them between projects [env: WEIR_TOOLS_DIR] [default: .weir/tools in
     /// the project]
     #[arg(long, value_name = "DIR")]
@@ -107,7 +110,13 @@ impl Build {
         let tools_dir = self.tools_dir.or_else(|| env_var("WEIR_TOOLS_DIR").map(PathBuf::from));
         let sample_runner = (!self.no_samples).then(std::env::current_exe).transpose();
         let sample_runner = sample_runner.context("cannot find the weir binary, which runs the samples")?;
-        let options = BuildOptions { native: self.native, tools_dir, sample_runner, strict: self.strict };
+        let options = BuildOptions {
+            native: self.native,
+            debug: self.debug,
+            tools_dir,
+            sample_runner,
+            strict: self.strict,
+        };
         let start = Instant::now();
         let artifacts = weir_project::build(&self.dir, &options, &output::note)?;
         let warnings = match artifacts.warnings.len() as u64 {

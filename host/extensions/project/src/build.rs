@@ -25,6 +25,8 @@ pub(crate) struct Build<'a> {
     pub(crate) scratch: PathBuf,
     /// Where tools are installed. Several projects may share it.
     pub(crate) tools: PathBuf,
+    /// Whether the author's own code is left unoptimized.
+    pub(crate) is_debug: bool,
     pub(crate) progress: &'a dyn Fn(&str),
     pub(crate) warnings: RefCell<Vec<String>>,
     /// The lock on a compiler's output directory that other projects share. It lasts until `dist` is written.

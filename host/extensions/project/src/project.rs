@@ -21,6 +21,8 @@ const WORKSPACE_IGNORE: &[u8] = b"/*\n!/.gitignore\n!/sdk/\n";
 pub struct BuildOptions {
     /// Whether to build a native library as well as the component.
     pub native: bool,
+    /// Whether to leave a Rust project's own code unoptimized, so that a backtrace has all its functions.
+    pub debug: bool,
     /// Where to install build tools, instead of inside the project.
     pub tools_dir: Option<PathBuf>,
     /// The `weir` binary that runs the project's sample messages. Without it, they are not run.
@@ -100,6 +102,10 @@ pub fn build(dir: &Path, options: &BuildOptions, progress: &dyn Fn(&str)) -> Res
             "a {name} project has no native form: build it without --native"
         )));
     }
+    if options.debug && !language.is_rust() {
+        let name = language.name;
+        return Err(Error::Invalid(format!("a {name} project has no debug build: build it without --debug")));
+    }
 
     let absolute = existing_dir(dir)?;
     let build = Build {
@@ -109,6 +115,7 @@ pub fn build(dir: &Path, options: &BuildOptions, progress: &dyn Fn(&str)) -> Res
         wit: absolute.join(WIT_DIR),
         scratch: existing_dir(&absolute.join(SCRATCH_DIR))?,
         tools: existing_dir(options.tools_dir.as_ref().unwrap_or(&absolute.join(TOOLS_DIR)))?,
+        is_debug: options.debug,
         progress,
         warnings: RefCell::default(),
         cache_lock: OnceCell::new(),

@@ -24,6 +24,7 @@ fn build_in<'a>(dir: &'a Path, manifest: &'a Manifest, tools: PathBuf) -> Build<
         progress: &|_| {},
         warnings: RefCell::default(),
         cache_lock: OnceCell::new(),
+        is_debug: false,
     }
 }
 

@@ -21,6 +21,8 @@ use crate::stats::{BatchStats, VersionCounters};
 
 static NEXT_ID: AtomicU64 = AtomicU64::new(1);
 
+const MAX_LOGGED_REASON_BYTES: usize = 1 << 10;
+
 /// What all configurations of a version share.
 #[derive(Clone)]
 pub(crate) struct VersionCode {
@@ -46,14 +48,23 @@ pub struct VersionIdentity {
 
 impl VersionIdentity {
     /// Writes a warning about this version to the class's log.
-    fn log(&self, class: &ClassName, text: &str, backtrace: Option<&Backtrace>) {
-        log_about_version(class.as_str(), &self.version, &self.sha256, text, backtrace);
+    fn log(&self, class: &ClassName, text: &str) {
+        log_about_version(class.as_str(), &self.version, &self.sha256, text);
     }
 
     #[cold]
     fn log_failure(&self, class: &ClassName, subject: &str, failure: &CallFailure) {
         let CallFailure { kind, reason, backtrace } = failure;
-        self.log(class, &format!("{subject} failed ({kind}): {reason}"), backtrace.as_deref());
+        // A panic's message could leave no room for the backtrace. It has had a line of its own.
+        let reason = &reason[..reason.floor_char_boundary(MAX_LOGGED_REASON_BYTES)];
+        let place = match (backtrace, kind) {
+            (Some(frames), CallFailureKind::Deadline) => {
+                format!("; backtrace: {frames} ({})", Backtrace::INLINING_HINT)
+            }
+            (Some(frames), _) => format!("; backtrace: {frames}"),
+            (None, _) => String::new(),
+        };
+        self.log(class, &format!("{subject} failed ({kind}): {reason}{place}"));
     }
 }
 
@@ -126,7 +137,7 @@ impl CountedInstance<dyn MessageFilter> {
                 "the native filter exceeded its deadline of {deadline:?}: {} took {elapsed:.1?} (late calls: {late})",
                 call_with(rows)
             );
-            self.identity.log(&self.class, &text, None);
+            self.identity.log(&self.class, &text);
         }
     }
 }
@@ -391,7 +402,7 @@ impl ConfiguredExtension {
 
     /// Records that a call hangs. It occupies its thread until it returns.
     pub fn begin_hung_call(&self) {
-        self.identity().log(self.class(), "a call has not returned, and cannot be interrupted", None);
+        self.identity().log(self.class(), "a call has not returned, and cannot be interrupted");
         self.hung_calls.fetch_add(1, Ordering::Relaxed);
         self.code.counters.hung_calls.fetch_add(1, Ordering::Relaxed);
     }

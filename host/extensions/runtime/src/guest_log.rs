@@ -22,7 +22,6 @@ pub use capture::{CapturedLine, LogCapture};
 pub use context::LogContext;
 pub use reasons::{take_failure_reasons, take_last_warning};
 use weir_text::ShellCommand;
-use weir_types::Backtrace;
 
 /// Maximum length of a logged message, in bytes. Longer text is truncated.
 pub(crate) const MAX_LINE_BYTES: usize = 4 << 10;
@@ -151,20 +150,10 @@ pub fn log_failure(class: &str, version: &str, reason: &str) {
 /// Logs a warning of weir's about one build of an extension, such as a failure that it could not report itself.
 ///
 /// A [`LogCapture`] does not receive the line, because its owner gets each failure from the call.
-pub fn log_about_version(
-    class: &str,
-    version: &str,
-    sha256: &str,
-    text: &str,
-    backtrace: Option<&Backtrace>,
-) {
-    if capture::CAPTURE.get().is_some() {
-        return;
+pub fn log_about_version(class: &str, version: &str, sha256: &str, text: &str) {
+    if capture::CAPTURE.get().is_none() {
+        append(&LogSource::new(class, version).with_digest(sha256), WARN, text);
     }
-    // A panic's message could leave no room for the backtrace. It has had a line of its own.
-    let text = &text[..text.floor_char_boundary(MAX_LINE_BYTES / 4)];
-    let backtrace = backtrace.map(|frames| format!("; backtrace: {frames}")).unwrap_or_default();
-    append(&LogSource::new(class, version).with_digest(sha256), WARN, &format!("{text}{backtrace}"));
 }
 
 /// Closes expired rate-limit windows and reports their dropped lines. Call this about once a second, because

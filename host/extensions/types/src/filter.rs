@@ -128,6 +128,9 @@ pub struct Backtrace {
 impl Backtrace {
     /// What is shown for a backtrace without frames.
     pub const UNAVAILABLE: &str = "unavailable, because the component was built without function names";
+
+    /// Advice for a missed deadline, which has no source location as a panic does.
+    pub const INLINING_HINT: &str = "inlined functions are missing; in Rust, `weir build --debug` keeps them";
 }
 
 impl std::fmt::Display for Backtrace {

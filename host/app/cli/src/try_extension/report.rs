@@ -5,7 +5,7 @@ use anyhow::bail;
 use serde::Serialize;
 use weir_model::build_label;
 use weir_runtime::{CapturedLine, LogCapture};
-use weir_types::{Backtrace, CallFailure};
+use weir_types::{Backtrace, CallFailure, CallFailureKind};
 
 use super::LocalExtension;
 use super::sample::Origin;
@@ -52,6 +52,9 @@ pub(super) fn print_details(logs: &[CapturedLine], failure: Option<&Failure>) {
             None => {}
             Some([]) => print_detail("backtrace", Backtrace::UNAVAILABLE),
             Some(frames) => print_detail("backtrace", &format!("innermost first\n{}", frames.join("\n"))),
+        }
+        if *kind == CallFailureKind::Deadline.as_str() && backtrace.is_some() {
+            print_detail("hint", Backtrace::INLINING_HINT);
         }
         if reason.contains(r#"grants = ["clock"]"#) {
             print_detail(

@@ -18,6 +18,13 @@ use crate::{Build, Error, files};
 const PROFILE: [&str; 3] =
     ["--profile=weir", "--config=profile.weir.inherits='release'", "--config=profile.weir.panic='unwind'"];
 
+/// Nothing is inlined in the workspace's members. Other crates stay optimized, so that deadlines are still met.
+const DEBUG_PROFILE: [&str; 3] = [
+    "--config=profile.weir.opt-level=0",
+    "--config=profile.weir.lto=false",
+    "--config=profile.weir.package.'*'.opt-level=3",
+];
+
 /// Tells backup programs to skip a directory. Cargo writes it only if it creates the directory itself.
 const CACHE_TAG: &[u8] = b"Signature: 8a477f597d28d172789f06886806bc55\n";
 
@@ -103,6 +110,9 @@ pub(super) fn compile(build: &Build<'_>, form: Form) -> Result<PathBuf, Error> {
     }
     cargo.args(["build", "--lib", "--message-format=json-render-diagnostics", "--target", form.target()]);
     cargo.args(PROFILE).arg("--manifest-path").arg(&manifest);
+    if build.is_debug {
+        cargo.args(DEBUG_PROFILE);
+    }
     let reports = build.output_or_advice(&mut cargo, |diagnostics| advice::find(diagnostics, form))?;
     // The other lines report build scripts and the end of the build.
     let artifacts = reports.lines().filter_map(|line| serde_json::from_str::<CompilerArtifact>(line).ok());
