@@ -1,7 +1,7 @@
 //! The Cargo commands of a build.
 //!
-//! They use the profile `weir`, which inherits from `release`. Cargo does not know what the [wrapper] changes, so
-//! in a shared profile it would reuse crates that a plain `cargo build` has compiled.
+//! They use `weir` within Cargo's own directory. Cargo does not know what the [wrapper] changes, so in the same
+//! directory it would reuse crates that a plain `cargo build` has compiled.
 
 use std::env::consts::DLL_EXTENSION;
 use std::fs::{self, File};
@@ -15,14 +15,13 @@ use super::{TARGET, advice, wrapper};
 use crate::{Build, Error, files};
 
 /// The SDK catches the panics of a native library. A component always aborts.
-const PROFILE: [&str; 3] =
-    ["--profile=weir", "--config=profile.weir.inherits='release'", "--config=profile.weir.panic='unwind'"];
+const PROFILE: [&str; 2] = ["--release", "--config=profile.release.panic='unwind'"];
 
 /// Nothing is inlined in the workspace's members. Other crates stay optimized, so that deadlines are still met.
 const DEBUG_PROFILE: [&str; 3] = [
-    "--config=profile.weir.opt-level=0",
-    "--config=profile.weir.lto=false",
-    "--config=profile.weir.package.'*'.opt-level=3",
+    "--config=profile.release.opt-level=0",
+    "--config=profile.release.lto=false",
+    "--config=profile.release.package.'*'.opt-level=3",
 ];
 
 /// Tells backup programs to skip a directory. Cargo writes it only if it creates the directory itself.
@@ -91,17 +90,32 @@ impl Metadata {
         serde_json::from_slice(&output.stdout)
             .map_err(|error| Error::Invalid(format!("cannot read the output of cargo metadata: {error}")))
     }
+
+    /// Returns the directory of Cargo's intermediate files.
+    fn directory(&self) -> &Path {
+        self.build_directory.as_ref().unwrap_or(&self.target_directory)
+    }
+
+    /// Returns a command that writes only to weir's subdirectory.
+    fn cargo(&self, build: &Build<'_>) -> Command {
+        let mut cargo = build.command("cargo");
+        cargo.envs(
+            ["CARGO_TARGET_DIR", "CARGO_BUILD_BUILD_DIR"].map(|name| (name, self.directory().join("weir"))),
+        );
+        cargo
+    }
 }
 
 /// Runs Cargo and returns the artifact. Cargo reports the path, because its configuration can move the target
 /// directory and rename the library.
 pub(super) fn compile(build: &Build<'_>, form: Form) -> Result<PathBuf, Error> {
+    let metadata = Metadata::load(build.dir)?;
     if build.cache_lock.get().is_none() {
-        let lock = claim_build_directory(build)?;
+        let lock = claim_build_directory(build, &metadata)?;
         build.cache_lock.get_or_init(|| lock);
     }
     let (manifest, extension) = (build.dir.join("Cargo.toml"), form.extension());
-    let mut cargo = build.command("cargo");
+    let mut cargo = metadata.cargo(build);
     wrapper::install(build, &mut cargo)?;
     // An incremental build depends on the ones before it.
     cargo.env("CARGO_INCREMENTAL", "0");
@@ -128,15 +142,16 @@ pub(super) fn compile(build: &Build<'_>, form: Form) -> Result<PathBuf, Error> {
         })
 }
 
-/// Locks the profile's directory, and removes the members that another checkout has compiled into it. Cargo tells
+/// Locks weir's subdirectory, and removes the members that another checkout has compiled into it. Cargo tells
 /// checkouts apart only by file times, so it would take the newer one's output for this one's.
-fn claim_build_directory(build: &Build<'_>) -> Result<File, Error> {
-    let metadata = Metadata::load(build.dir)?;
-    let directory = metadata.build_directory.unwrap_or(metadata.target_directory);
-    if !directory.exists() {
-        files::write(&directory.join("CACHEDIR.TAG"), CACHE_TAG)?;
+fn claim_build_directory(build: &Build<'_>, metadata: &Metadata) -> Result<File, Error> {
+    let own = metadata.directory().join("weir");
+    for directory in [metadata.directory(), &own] {
+        if !directory.exists() {
+            files::write(&directory.join("CACHEDIR.TAG"), CACHE_TAG)?;
+        }
     }
-    let origins = directory.join("weir/origins");
+    let origins = own.join("origins");
     let lock = build.lock(&origins.with_extension("lock"))?;
 
     let mut foreign = Vec::new();
@@ -147,7 +162,7 @@ fn claim_build_directory(build: &Build<'_>) -> Result<File, Error> {
         }
     }
     if !foreign.is_empty() {
-        let mut cargo = build.command("cargo");
+        let mut cargo = metadata.cargo(build);
         cargo.args(["clean", "--quiet"]).args(PROFILE).args(foreign);
         build.run(
             cargo.args([Form::Component, Form::Native].map(|form| format!("--target={}", form.target()))),
