@@ -88,9 +88,7 @@ pub(crate) fn check_tenant_quota(
     extensions: &Registry,
 ) -> PlanResult<()> {
     bindings.retain(|it| owner_of(&it.id()).as_deref() == tenant);
-    let is_built_in = |class: &ClassName| {
-        extensions.info(class).is_some_and(|info| info.summary.form == Form::BuiltIn.as_str())
-    };
+    let is_built_in = |class: &ClassName| extensions.form_of(class) == Some(Form::BuiltIn);
     check_quota(&bindings, is_built_in)
 }
 

@@ -262,7 +262,7 @@ impl Bindings {
         let classes = binding.filters.iter().map(|filter| &filter.class);
         classes
             .filter(|_| !matches!(binding.target, Target::Group(_)))
-            .find(|class| self.extensions().info(class).is_none())
+            .find(|class| self.extensions().form_of(class).is_none())
     }
 
     /// Returns the bindings of the REST API that are inactive because the configuration file has the same ones.

@@ -81,7 +81,11 @@ fn write_project(
     created.extend(paths.filter_map(|path| files::first_missing(&dir.join(path))));
     files::write_tree(&dir, &template)?;
     refresh_sdk(&dir, manifest, &|_| {})?;
-    let Some(workspace) = workspace else { return Ok(None) };
+    let Some(workspace) = workspace else {
+        // A Cargo manifest that cannot be read is no reason to refuse a project in another language.
+        let around = Workspace::around(&dir).ok().flatten().filter(|_| !manifest.language.is_rust());
+        return around.map_or(Ok(()), |workspace| workspace.keep_out(&dir)).map(|()| None);
+    };
     let root = workspace.root.clone();
     workspace.add_member(&dir)?;
     Ok(Some(root))

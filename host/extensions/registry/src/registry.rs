@@ -9,7 +9,7 @@ use serde_json::Value;
 use weir_model::Registered;
 use weir_model::recording::Recorder;
 use weir_runtime::{Loader, LoaderMetrics};
-use weir_types::{ClassName, Key, Kind, Scope};
+use weir_types::{ClassName, Form, Key, Kind, Scope};
 
 use crate::builtin::Builtin;
 use crate::candidate::Candidate;
@@ -424,6 +424,11 @@ impl Registry {
         let loaded =
             classes.entries().filter(|entry| entry.registration.key.is_installed() && entry.opened.is_ok());
         loaded.map(|entry| entry.class().clone()).collect()
+    }
+
+    /// Returns the form of an installed class. Unlike [`info`](Self::info), it is cheap enough to call for each binding.
+    pub fn form_of(&self, class: &ClassName) -> Option<Form> {
+        self.state.classes.installed(class).map(|entry| entry.registration.active.form)
     }
 
     /// Returns the [`list`](Self::list) entry of an installed class.

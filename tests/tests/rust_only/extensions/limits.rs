@@ -248,8 +248,8 @@ fn suspended_time_does_not_count_against_component() {
     let counts = weir.extension("demo.Misbehaving").unwrap()["counts"].clone();
     assert_eq!(
         counts["broken-calls"],
-        json!({ "deadline": 2 }),
-        "expected one failure for the batch and one for the single message"
+        json!({ "deadline": 3 }),
+        "expected failures for the batch, and for the single message on a used and on a new instance"
     );
     assert!(!has_logged(" hangs"));
 }

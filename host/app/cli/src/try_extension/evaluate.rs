@@ -43,7 +43,7 @@ pub(super) struct Outcome {
     pub(super) logs: Vec<CapturedLine>,
     pub(super) explanation: Option<Explanation>,
     /// The active time of the call, or `None` if the whole call failed.
-    duration: Option<Duration>,
+    pub(super) duration: Option<Duration>,
 }
 
 /// The measured cost of batched calls.
@@ -105,8 +105,8 @@ impl Evaluator {
         Ok(Evaluation { outcomes, cost, warnings: warnings.unwrap_or_default() })
     }
 
-    /// As in the server, a failed call discards its instance. Unless it missed the deadline, a call that fails on a
-    /// used instance is repeated on a new one.
+    /// As in the server, a failed call discards its instance. A call that fails on a used
+    /// instance is repeated on a new one.
     fn evaluate_alone(
         &self,
         index: usize,
@@ -135,9 +135,7 @@ impl Evaluator {
                 });
                 (verdicts[0], failure, Some(duration))
             }
-            Err(failure) if is_fresh || failure.kind == CallFailureKind::Deadline => {
-                (Verdict::Failed, Some(failure), None)
-            }
+            Err(failure) if is_fresh => (Verdict::Failed, Some(failure), None),
             Err(failure) => {
                 drop(instance);
                 let mut outcome = self.evaluate_alone(index, used)?;

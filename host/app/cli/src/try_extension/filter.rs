@@ -61,7 +61,17 @@ pub(super) async fn run(
 ) -> anyhow::Result<()> {
     let kind = extension.message_kind().unwrap_or(Kind::Filter);
     let (filter, samples) = (extension.configured(kind)?, Arc::from(samples));
-    let Evaluation { outcomes, cost, warnings } = evaluate(extension, &filter, &samples).await?;
+    let Evaluation { outcomes, cost, mut warnings } = evaluate(extension, &filter, &samples).await?;
+    let deadline = extension.limits.deadline;
+    // One slow message is usually the one that has initialized the instance.
+    if let late @ 2.. = outcomes.iter().filter(|outcome| outcome.duration > Some(deadline)).count() {
+        warnings.push(format!(
+            "{late} messages took longer than the deadline of {}; unless they initialize something, make the {} faster \
+             or raise its deadline",
+            output::format_duration(deadline),
+            kind.as_str()
+        ));
+    }
     let per_message = cost.as_ref().ok().and_then(Option::as_ref).map(|cost| cost.per_message);
     let results: Vec<_> = samples
         .iter()

@@ -154,8 +154,7 @@ impl<'a> CallSequence<'a> {
         let before = self.results.len();
         let all_succeeded = self.evaluate_individually(rows)?;
         let individual = &self.results[before..];
-        // If time ran out, a message that was not evaluated may have caused the failure.
-        if all_succeeded && (individual.len() == rows.len() || !self.budget.is_exhausted()) {
+        if all_succeeded {
             self.caller.batch_sizers.record_oversized_call(filter, rows.len());
             self.stats.passed_on_retry += u64::from(individual.iter().all(RowResult::is_verdict));
         }
@@ -163,8 +162,8 @@ impl<'a> CallSequence<'a> {
     }
 
     /// Evaluates rows one at a time. A row that fails on a used instance is retried on a fresh one, because
-    /// state from earlier rows may be the cause. A missed deadline is not retried, which would double the
-    /// wait. The first row of the batch is always evaluated.
+    /// earlier rows may be the cause: they leave state, and use up the time for lazy initialization. The first row
+    /// of the batch is always evaluated.
     ///
     /// Returns whether all calls succeeded. If so, the original call was merely too large, and after
     /// `MAX_CALL_DURATION` the remaining rows are left to smaller batched calls.
@@ -179,8 +178,8 @@ impl<'a> CallSequence<'a> {
             if !self.results.is_empty() && (is_out_of_time || self.rewritten_bytes >= MAX_REWRITTEN_BYTES) {
                 break;
             }
-            self.caller.begin_call(self.filter);
             let result = loop {
+                self.caller.begin_call(self.filter);
                 let is_fresh = used.is_none();
                 let mut instance = used.take().map_or_else(|| instantiate(self.filter), Ok)?;
                 match self.call(&mut *instance, &[*row], &mut verdicts) {
@@ -189,7 +188,7 @@ impl<'a> CallSequence<'a> {
                         success_time += self.budget.lap();
                         break RowResult::from_verdict(verdicts[0], take_last_warning);
                     }
-                    Err(cause) if is_fresh || cause.kind == CallFailureKind::Deadline => {
+                    Err(cause) if is_fresh => {
                         all_succeeded = false;
                         let took = self.budget.lap();
                         self.budget.failed_time += took;

@@ -5,7 +5,7 @@ use weir_model::{Extension, ExtensionStatus, timestamp};
 use weir_types::{Field, Form, Key, Kind};
 
 use crate::candidate::Candidate;
-use crate::entry::Entry;
+use crate::entry::{Entry, EntryState};
 use crate::info::{ExtensionInfo, Substitute};
 use crate::records::{Registration, RollbackRecord, VersionRecord};
 use crate::state::State;
@@ -41,7 +41,16 @@ pub(crate) fn info_of(state: &State, entry: &Entry) -> ExtensionInfo {
     });
     let (status, sentence) = match target_error {
         Some(error) => (ExtensionStatus::Waiting, format!("{}: {error}", ExtensionStatus::Waiting.words())),
-        None => (entry.state().status(), entry.state().to_string()),
+        None => {
+            let is_per_binding = || state.usage_of(&key.class).is_some_and(|usage| !usage.needs_class_config);
+            let shown = match entry.state() {
+                EntryState::Unconfigured(rejection) if key.scope.group().is_none() && is_per_binding() => {
+                    EntryState::PerBinding(rejection)
+                }
+                other => other,
+            };
+            (shown.status(), shown.to_string())
+        }
     };
     let is_required = || outline(state, entry, entry.sha256(), None).is_some_and(|uses| uses.is_required);
     let rollback = entry

@@ -75,8 +75,14 @@ impl InstanceLog {
         }
     }
 
+    /// Logs a line of the `log` import, after what the guest has printed before it.
     pub(super) fn line(&mut self, level: u8, text: &str) {
         self.begin();
+        self.end_partial_lines();
+        self.push(level, text);
+    }
+
+    fn push(&mut self, level: u8, text: &str) {
         // Skip the note at the end of a Rust panic: it refers to environment variables, which a guest does
         // not have.
         if level >= 4 && level != REASON_LEVEL && !text.starts_with("note: ") {
@@ -95,19 +101,23 @@ impl InstanceLog {
         for chunk in bytes.split_inclusive(|byte| *byte == b'\n') {
             partial.extend_from_slice(&chunk[..chunk.len().min(MAX_LINE_BYTES)]);
             if chunk.ends_with(b"\n") || partial.len() >= MAX_LINE_BYTES {
-                self.line(level, String::from_utf8_lossy(&partial).trim_end());
+                self.push(level, String::from_utf8_lossy(&partial).trim_end());
                 partial.clear();
             }
         }
         self.partial[stream as usize] = partial;
     }
 
-    fn end_of_call(&mut self) {
+    fn end_partial_lines(&mut self) {
         for stream in [Stream::Output, Stream::Error] {
             if !self.partial[stream as usize].is_empty() {
                 self.write(stream, b"\n");
             }
         }
+    }
+
+    fn end_of_call(&mut self) {
+        self.end_partial_lines();
         self.used = false;
     }
 }

@@ -133,14 +133,18 @@ mod full {
         assert!(!team.path("filters/bulk-orders/dist/bulk-orders.so").exists());
         deploy("bulk-orders", "my.BulkOrders");
         publish(&[("US-8", 48)]);
-        let log = wait::until("the log to show the loop", || {
-            let log = succeeded(&weir.command(&["extension", "logs", "my.BulkOrders"]));
-            if log.contains("deadline") && log.contains("bulk_orders::full_pallets") {
-                Ok(log)
-            } else {
-                Err(log)
-            }
-        });
+        let log_with = |text: &str| {
+            wait::until("the log to show the loop", || {
+                let log = succeeded(&weir.command(&["extension", "logs", "my.BulkOrders"]));
+                if log.contains("(deadline)") && log.contains(text) { Ok(log) } else { Err(log) }
+            })
+        };
+        // The function is inlined, and the log says what to do about that.
+        log_with("weir build --debug");
+        team.run("weir build --debug filters/bulk-orders");
+        deploy("bulk-orders", "my.BulkOrders");
+        publish(&[("US-8", 48)]);
+        let log = log_with("bulk_orders::full_pallets");
         assert!(!log.contains("US-8"), "{log}");
     }
 

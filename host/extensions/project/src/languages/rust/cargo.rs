@@ -17,13 +17,6 @@ use crate::{Build, Error, files};
 /// The SDK catches the panics of a native library. A component always aborts.
 const PROFILE: [&str; 2] = ["--release", "--config=profile.release.panic='unwind'"];
 
-/// Nothing is inlined in the workspace's members. Other crates stay optimized, so that deadlines are still met.
-const DEBUG_PROFILE: [&str; 3] = [
-    "--config=profile.release.opt-level=0",
-    "--config=profile.release.lto=false",
-    "--config=profile.release.package.'*'.opt-level=3",
-];
-
 /// Tells backup programs to skip a directory. Cargo writes it only if it creates the directory itself.
 const CACHE_TAG: &[u8] = b"Signature: 8a477f597d28d172789f06886806bc55\n";
 
@@ -82,9 +75,9 @@ impl Metadata {
         if !output.status.success() {
             let cause = String::from_utf8_lossy(&output.stderr);
             return Err(Error::Invalid(format!(
-                "Cargo cannot load {}:\n{}",
+                "Cargo cannot load {}: {}",
                 dir.display(),
-                cause.trim_end()
+                Vec::from_iter(cause.split_whitespace()).join(" ")
             )));
         }
         serde_json::from_slice(&output.stdout)
@@ -125,7 +118,11 @@ pub(super) fn compile(build: &Build<'_>, form: Form) -> Result<PathBuf, Error> {
     cargo.args(["build", "--lib", "--message-format=json-render-diagnostics", "--target", form.target()]);
     cargo.args(PROFILE).arg("--manifest-path").arg(&manifest);
     if build.is_debug {
-        cargo.args(DEBUG_PROFILE);
+        build.step("This is a debug build, which is slow; build again without --debug before you deploy");
+        // Other crates stay optimized, so that deadlines are still met.
+        let unoptimized =
+            |member: &Member| format!("--config=profile.release.package.{}.opt-level=0", member.name);
+        cargo.arg("--config=profile.release.lto=false").args(metadata.packages.iter().map(unoptimized));
     }
     let reports = build.output_or_advice(&mut cargo, |diagnostics| advice::find(diagnostics, form))?;
     // The other lines report build scripts and the end of the build.

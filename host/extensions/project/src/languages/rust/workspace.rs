@@ -103,6 +103,22 @@ impl Workspace {
         self.try_add_member(dir).or_else(|error| files::write(&path, &original).and(Err(error)))
     }
 
+    /// Excludes a project in another language if a pattern of `members` may match its canonical directory. Cargo would
+    /// otherwise fail for lack of its manifest.
+    pub(crate) fn keep_out(mut self, dir: &Path) -> Result<(), Error> {
+        let members = self.setting(&["members"]).and_then(Item::as_array).into_iter().flatten();
+        let prefixes = Vec::from_iter(
+            members.filter_map(|member| Some(member.as_str()?.split_once(['*', '?', '['])?.0)),
+        );
+        let may_match =
+            |prefix: &str| dir.to_string_lossy().starts_with(&*self.root.join(prefix).to_string_lossy());
+        if prefixes.into_iter().any(may_match) {
+            self.append("exclude", &dir.strip_prefix(&self.root).unwrap_or(dir).to_string_lossy())?;
+            self.write()?;
+        }
+        Ok(())
+    }
+
     fn try_add_member(&mut self, dir: &Path) -> Result<(), Error> {
         // As members, the SDK's crates would be part of the team's tests and lints.
         if self.has_own_sdk() && !self.lists("exclude", &self.root.join(SDK_DIR)) {
@@ -146,13 +162,17 @@ impl Workspace {
 
     /// Writes the manifest, and checks that Cargo can load the workspace.
     fn save(&self) -> Result<Metadata, Error> {
+        self.write()?;
+        Metadata::load(&self.root)
+    }
+
+    fn write(&self) -> Result<(), Error> {
         let path = self.root.join(MANIFEST);
         let mut text = self.manifest.to_string();
         if files::read(&path)?.ends_with(b"\r\n") {
             text = text.replace("\r\n", "\n").replace('\n', "\r\n");
         }
-        files::write(&path, text.as_bytes())?;
-        Metadata::load(&self.root)
+        files::write(&path, text.as_bytes())
     }
 }
 

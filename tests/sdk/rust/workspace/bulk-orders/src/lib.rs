@@ -5,8 +5,7 @@ use weir_plugin_api::{Error, Field, Fields, Message, MessageFilter, Verdict, exp
 
 const PALLET: u64 = 48;
 
-/// Counts in a loop, which the test makes endless. A backtrace shows only functions that are not inlined.
-#[inline(never)]
+/// Counts in a loop, which the test makes endless.
 fn full_pallets(quantity: u64) -> u64 {
     let (mut left, mut pallets) = (quantity, 0);
     while left >= PALLET {

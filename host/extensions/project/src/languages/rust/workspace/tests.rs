@@ -31,6 +31,17 @@ fn text(root: &TempDir, file: &str) -> String {
 }
 
 #[test]
+fn project_in_another_language_leaves_the_workspace_loadable() {
+    let root = workspace("[workspace]\nresolver = '3'\nmembers = ['crates/*']\n");
+    for dir in ["crates/script", "tools/script"] {
+        let manifest = Manifest::new("script", Language::named("python").unwrap(), Kind::Filter).unwrap();
+        assert_eq!(create(&root.path().join(dir), &manifest).unwrap(), None);
+    }
+    assert!(text(&root, MANIFEST).ends_with("exclude = [\"crates/script\"]\n"));
+    assert_eq!(Metadata::load(root.path()).unwrap().packages.len(), 1);
+}
+
+#[test]
 fn projects_join_the_workspace_and_its_manifest_keeps_its_layout() {
     for (before, after) in [
         ("members = ['crates/*'] # all\n", "members = ['crates/*'] # all\nexclude = [\".weir\"]\n"),
