@@ -198,7 +198,11 @@ impl Admin {
         // Redirects keep the method and body, as Pulsar's 307 requires. Proxy settings are ignored, so that a
         // web proxy never sees admin requests or the token. Plain HTTP needs no root certificates, of which
         // there are hundreds.
-        let http = reqwest::Client::builder().timeout(TIMEOUT).no_proxy().tls_built_in_root_certs(false);
+        let http = reqwest::Client::builder()
+            .user_agent(concat!("weir/", env!("CARGO_PKG_VERSION")))
+            .timeout(TIMEOUT)
+            .no_proxy()
+            .tls_built_in_root_certs(false);
         let http = match base.scheme() {
             "http" => http,
             "https" => http.use_preconfigured_tls(security.tls_config()).https_only(true),

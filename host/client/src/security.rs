@@ -12,6 +12,8 @@ use rustls::{AlertDescription, CertificateError, ClientConfig, RootCertStore};
 
 /// What a client trusts and presents. The default trusts the system's authorities and has no credentials.
 ///
+/// PEM text and token files may be UTF-8, or UTF-16 with a byte order mark.
+///
 /// The URL decides whether TLS is used. With TLS, the server's certificate and host name are always verified.
 ///
 /// ```no_run
@@ -72,7 +74,8 @@ impl Security {
     /// Fails if either is malformed, or they do not belong together.
     pub fn certificate(self, chain: impl AsRef<[u8]>, key: impl AsRef<[u8]>) -> Result<Self, SecurityError> {
         let chain = certificates(chain.as_ref())?;
-        let key = PrivateKeyDer::from_pem_slice(key.as_ref()).map_err(|_may_quote| SecurityError::Key)?;
+        let key = PrivateKeyDer::from_pem_slice(&pem_text(key.as_ref()))
+            .map_err(|_may_quote| SecurityError::Key)?;
         match CertifiedKey::from_der(chain, key, &provider()) {
             Ok(certificate) => Ok(Self { certificate: Some(certificate.into()), ..self }),
             Err(rustls::Error::InconsistentKeys(_)) => Err(SecurityError::KeyMismatch),
@@ -98,8 +101,8 @@ impl Security {
     #[must_use]
     pub fn token_file(self, path: impl Into<PathBuf>) -> Self {
         let path = path.into();
-        self.token_supplier(move || match std::fs::read_to_string(&path) {
-            Ok(text) => Ok(text.trim_start_matches('\u{feff}').trim().to_owned()),
+        self.token_supplier(move || match weir_text::read(&path) {
+            Ok(text) => Ok(text.trim().to_owned()),
             Err(error) => Err(io::Error::new(error.kind(), format!("{}: {error}", path.display()))),
         })
     }
@@ -138,8 +141,13 @@ fn provider() -> CryptoProvider {
     rustls::crypto::ring::default_provider()
 }
 
+/// Input that the decoder refuses is left to the PEM parser, which skips comments in any encoding.
+fn pem_text(pem: &[u8]) -> Vec<u8> {
+    weir_text::decode(pem).map_or_else(|_not_text| pem.to_vec(), |text| text.into_owned().into_bytes())
+}
+
 fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, SecurityError> {
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
+    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem_text(pem)).collect();
     found.ok().filter(|found| !found.is_empty()).ok_or(SecurityError::Certificate)
 }
 

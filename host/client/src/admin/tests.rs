@@ -58,7 +58,18 @@ async fn register_sends_the_component_and_the_token() {
     assert_eq!((registered.crc32.as_str(), registered.replaced), ("00000007", true));
     assert_eq!(line, "PUT /weir/v1/extensions/demo.Late HTTP/1.1");
     assert!(headers.contains("authorization: bearer secret"), "{headers}");
+    assert!(headers.contains("user-agent: weir/"), "{headers}");
     assert_eq!(body, "wasm");
+}
+
+#[tokio::test]
+async fn token_file_may_be_saved_by_powershell() {
+    let file = std::env::temp_dir().join(format!("weir-client-token-{}", std::process::id()));
+    let bytes = Vec::from_iter("\u{feff}secret\r\n".encode_utf16().flat_map(u16::to_le_bytes));
+    std::fs::write(&file, bytes).unwrap();
+    let token = Security::default().token_file(&file).token.unwrap().get().await;
+    std::fs::remove_file(file).unwrap();
+    assert_eq!(token.unwrap(), "secret");
 }
 
 #[tokio::test]

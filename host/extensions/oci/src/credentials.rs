@@ -1,7 +1,7 @@
 //! Credentials for a registry, from the `auths` of Docker's `config.json`. Credential helpers are not run.
 
 use std::path::{Path, PathBuf};
-use std::{env, fs, io};
+use std::{env, io};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -25,10 +25,11 @@ pub fn docker_config_path() -> Option<PathBuf> {
 }
 
 impl Credentials {
-    /// Returns the credentials for `registry`, a host with an optional port. A missing file has none.
+    /// Returns the credentials for `registry`, a host with an optional port. A missing or empty file has none.
     pub(crate) fn read(path: &Path, registry: &str) -> Result<Option<Self>, OciError> {
-        let found = match fs::read(path) {
-            Ok(config) => Self::find(&config, registry),
+        let found = match weir_text::read(path) {
+            Ok(config) if config.trim().is_empty() => Ok(None),
+            Ok(config) => Self::find(config.as_bytes(), registry),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error.to_string()),
         };

@@ -4,12 +4,13 @@
 //! evidence that `pull` collects travels with the upload.
 //!
 //! Reading order, bottom-up: `manifest`, `keys` and `signature` for verification; `reference`, `credentials`,
-//! `challenge` and `repository` for access to a registry; then `pull` and `push`.
+//! `challenge`, `link` and `repository` for access to a registry; then `pull` and `push`.
 
 mod challenge;
 mod credentials;
 mod error;
 mod keys;
+mod link;
 mod manifest;
 mod pull;
 mod push;

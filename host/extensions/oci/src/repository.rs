@@ -6,13 +6,14 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use reqwest::header::{ACCEPT, CONTENT_LENGTH, CONTENT_TYPE, LOCATION, WWW_AUTHENTICATE};
+use reqwest::header::{ACCEPT, CONTENT_LENGTH, CONTENT_TYPE, LINK, LOCATION, RETRY_AFTER, WWW_AUTHENTICATE};
 use reqwest::{Client, Method, RequestBuilder, Response, StatusCode, Url, redirect};
 use serde_json::Value;
 
 use crate::challenge::Challenge;
 use crate::credentials::Credentials;
 use crate::error::OciError;
+use crate::link;
 use crate::manifest::{Descriptor, Digest, MANIFEST_TYPE, Manifest};
 use crate::reference::{Reference, Target};
 
@@ -25,6 +26,15 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(600);
 
 const MAX_REDIRECTS: usize = 5;
+
+/// Number of times that a request is repeated after a 429 or 503.
+const MAX_RETRIES: u32 = 3;
+
+/// Delay before the first retry, unless the registry names one. It doubles with each retry.
+const FIRST_RETRY_DELAY: Duration = Duration::from_millis(500);
+
+/// The longest `Retry-After` that is waited for.
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// Maximum size of a manifest, a token or an error. Registries accept manifests of this size.
 const MAX_DOCUMENT_BYTES: u64 = 4 << 20;
@@ -42,6 +52,12 @@ pub(crate) struct Repository<'a> {
     actions: &'static str,
     docker_config: Option<&'a Path>,
     authorization: Option<Authorization>,
+}
+
+/// A part of the list of manifests that refer to another.
+pub(crate) struct ReferrersPage {
+    pub referrers: Vec<Descriptor>,
+    pub next: Option<Url>,
 }
 
 enum Authorization {
@@ -101,8 +117,8 @@ impl<'a> Repository<'a> {
         Ok(Some((bytes, manifest)))
     }
 
-    /// Returns the manifests that refer to `subject`. Without the referrers API, they are in an index with a tag.
-    pub(crate) async fn referrers(&mut self, subject: &Digest) -> Result<Vec<Descriptor>, OciError> {
+    /// Returns the first page of referrers. Without the referrers API, they are all in an index with a tag.
+    pub(crate) async fn referrers(&mut self, subject: &Digest) -> Result<ReferrersPage, OciError> {
         let unsupported = [
             StatusCode::NOT_FOUND,
             StatusCode::BAD_REQUEST,
@@ -110,16 +126,18 @@ impl<'a> Repository<'a> {
             StatusCode::NOT_ACCEPTABLE,
         ];
         let request = self.request(Method::GET, &format!("referrers/{subject}"));
-        let index = match self.send_unless(request, &unsupported).await? {
-            Some(response) => {
-                let bytes = read(response, "the list of referrers", MAX_DOCUMENT_BYTES).await?;
-                Manifest::parse(&bytes).map_err(OciError::Invalid)?
-            }
-            None => {
-                self.manifest(&Target::Tag(format!("sha256-{}", subject.hex()))).await?.unwrap_or_default().1
-            }
-        };
-        Ok(index.manifests.unwrap_or_default())
+        if let Some(response) = self.send_unless(request, &unsupported).await? {
+            return read_referrers(response).await;
+        }
+        let tag = Target::Tag(format!("sha256-{}", subject.hex()));
+        let (_, index) = self.manifest(&tag).await?.unwrap_or_default();
+        Ok(ReferrersPage { referrers: index.manifests.unwrap_or_default(), next: None })
+    }
+
+    /// Returns the page that an earlier one has named as the next.
+    pub(crate) async fn more_referrers(&mut self, next: Url) -> Result<ReferrersPage, OciError> {
+        check_scheme(&next, is_loopback(&self.base))?;
+        read_referrers(self.send(self.http.get(next)).await?).await
     }
 
     /// Returns a blob of at most `limit` bytes.
@@ -217,7 +235,7 @@ impl<'a> Repository<'a> {
             Some(Authorization::Bearer(token)) => copy().bearer_auth(token),
             None => copy(),
         };
-        Ok(request.send().await?)
+        send_with_retries(request).await
     }
 
     async fn token(
@@ -246,7 +264,7 @@ impl<'a> Repository<'a> {
             }
             None => self.http.get(url).query(&parameters),
         };
-        let response = self.check_status(request.send().await?).await?;
+        let response = self.check_status(send_with_retries(request).await?).await?;
         let body = read(response, "the token", MAX_DOCUMENT_BYTES).await?;
         let json: Value = serde_json::from_slice(&body).unwrap_or_default();
         let token =
@@ -259,6 +277,7 @@ impl<'a> Repository<'a> {
         if status.is_success() {
             return Ok(response);
         }
+        let wait = retry_after(&response).filter(|_| is_busy(status));
         // The status is reported even if the body has no explanation.
         let body = read(response, "the error", MAX_DOCUMENT_BYTES).await.unwrap_or_default();
         let json: Value = serde_json::from_slice(&body).unwrap_or_default();
@@ -272,8 +291,47 @@ impl<'a> Repository<'a> {
                  are not supported)"
             );
         }
+        if let Some(wait) = wait {
+            detail += &format!("; try again in {} s", wait.as_secs());
+        }
         Err(OciError::Status { status, detail })
     }
+}
+
+/// Sends a request, and again while the server is briefly busy. Returns the last response.
+async fn send_with_retries(request: RequestBuilder) -> Result<Response, OciError> {
+    for retry in 0..MAX_RETRIES {
+        // A request with an invalid header has no copy, and fails below.
+        let Some(copy) = request.try_clone() else { break };
+        let response = copy.send().await?;
+        let delay = retry_after(&response).unwrap_or(FIRST_RETRY_DELAY * (1 << retry));
+        if !is_busy(response.status()) || delay > MAX_RETRY_DELAY {
+            return Ok(response);
+        }
+        drop(response);
+        tokio::time::sleep(delay).await;
+    }
+    Ok(request.send().await?)
+}
+
+fn is_busy(status: StatusCode) -> bool {
+    matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE)
+}
+
+/// Returns `Retry-After` if it is a number of seconds.
+fn retry_after(response: &Response) -> Option<Duration> {
+    response.headers().get(RETRY_AFTER)?.to_str().ok()?.parse().ok().map(Duration::from_secs)
+}
+
+async fn read_referrers(response: Response) -> Result<ReferrersPage, OciError> {
+    let next =
+        response.headers().get_all(LINK).iter().find_map(|header| link::next_page(header.to_str().ok()?));
+    let next = next.map(|target| response.url().join(target)).transpose().map_err(|error| {
+        OciError::Invalid(format!("the next page of referrers has an invalid URL: {error}"))
+    })?;
+    let bytes = read(response, "the list of referrers", MAX_DOCUMENT_BYTES).await?;
+    let index = Manifest::parse(&bytes).map_err(OciError::Invalid)?;
+    Ok(ReferrersPage { referrers: index.manifests.unwrap_or_default(), next })
 }
 
 fn is_loopback(url: &Url) -> bool {

@@ -23,7 +23,7 @@ pub(crate) const MAX_SIGNATURES: usize = 32;
 const IN_TOTO_TYPE: &str = "application/vnd.in-toto+json";
 
 /// The predicate of `cosign sign`. Other statements, such as scan results, do not approve their subject.
-const SIGN_PREDICATE: &str = "https://sigstore.dev/cosign/sign/v1";
+pub(crate) const SIGN_PREDICATE: &str = "https://sigstore.dev/cosign/sign/v1";
 
 const SIMPLE_SIGNING_TYPE: &str = "cosign container image signature";
 

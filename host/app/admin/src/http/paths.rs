@@ -6,8 +6,8 @@
 //! - They form-encode a subscription name twice in topic paths and once in namespace paths.
 //!
 //! A name that was percent-encoded only once is still resolved if nothing exists under Pulsar's
-//! interpretation. For mutating requests this fallback applies only without a `User-Agent` header, which is
-//! how weir's own client calls. Otherwise a deletion retried by a Pulsar client could match a different name.
+//! interpretation. For mutating requests this fallback applies only without a `User-Agent` header.
+//! Otherwise a deletion retried by a Pulsar client could match a different name.
 //!
 //! Source: Pulsar `BaseResource.addParts`, `TopicsImpl` and `PersistentTopics`.
 

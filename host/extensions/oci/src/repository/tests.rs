@@ -1,6 +1,8 @@
 //! Tests of what the real registry of the integration tests does not do: the referrers API, redirects and faults.
 
 use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use axum::Router;
 use axum::http::{HeaderMap, Uri};
@@ -13,6 +15,7 @@ use tokio::net::TcpListener;
 use super::*;
 use crate::manifest::WASM_LAYER_TYPE;
 use crate::pull::pull;
+use crate::signature::SIGN_PREDICATE;
 
 const COMPONENT: &[u8] = b"\0asm\x0d\0\x01\0";
 
@@ -46,28 +49,92 @@ fn image(target: &str, media_type: &str, layer: &[u8]) -> Content {
     ])
 }
 
-#[tokio::test]
-async fn signatures_are_found_through_the_referrers_api_and_attestations_are_left_out() {
+/// Adds a bundle about the image `latest`. Returns its envelope, and its entry in a list without and with its predicate.
+fn add_bundle(content: &mut Content, predicate: &str) -> (Value, [Value; 2]) {
     const BUNDLE: &str = "application/vnd.dev.sigstore.bundle.v0.3+json";
-    let mut content = image("latest", WASM_LAYER_TYPE, COMPONENT);
     let subject = Digest::of(&content["manifests/latest"]);
-    let (mut referrers, mut envelopes) = (Vec::new(), Vec::new());
-    for predicate in ["https://sigstore.dev/cosign/sign/v1", "https://example.com/scan"] {
-        let statement =
-            json!({ "subject": [{ "digest": { "sha256": subject.hex() } }], "predicateType": predicate });
-        let envelope = json!({ "dsseEnvelope": {
-            "payload": STANDARD.encode(statement.to_string()),
-            "payloadType": "application/vnd.in-toto+json",
-            "signatures": [{ "sig": "AA==" }],
-        } });
-        content.extend(image("bundle", BUNDLE, envelope.to_string().as_bytes()));
-        let referrer = Descriptor::of(MANIFEST_TYPE, &content["manifests/bundle"]);
-        referrers.push(Descriptor { artifact_type: Some(BUNDLE.to_owned()), ..referrer });
-        envelopes.push(envelope);
+    let statement =
+        json!({ "subject": [{ "digest": { "sha256": subject.hex() } }], "predicateType": predicate });
+    let envelope = json!({ "dsseEnvelope": {
+        "payload": STANDARD.encode(statement.to_string()),
+        "payloadType": "application/vnd.in-toto+json",
+        "signatures": [{ "sig": "AA==" }],
+    } });
+    content.extend(image("bundle", BUNDLE, envelope.to_string().as_bytes()));
+    let referrer = Descriptor::of(MANIFEST_TYPE, &content["manifests/bundle"]);
+    let bare = json!(Descriptor { artifact_type: Some(BUNDLE.to_owned()), ..referrer });
+    let mut annotated = bare.clone();
+    annotated["annotations"] = json!({ "dev.sigstore.bundle.predicateType": predicate });
+    (envelope, [bare, annotated])
+}
+
+#[tokio::test]
+async fn signatures_are_found_among_attestations_and_on_later_pages() {
+    let mut content = image("latest", WASM_LAYER_TYPE, COMPONENT);
+    let (envelope, [bare, signature]) = add_bundle(&mut content, SIGN_PREDICATE);
+    let (_, [bare_scan, scan]) = add_bundle(&mut content, "https://example.com/scan");
+    let behind = |first: &Value, count: usize, other: &Value| {
+        vec![[vec![first.clone()], vec![other.clone(); count]].concat()]
+    };
+    let on_page =
+        |number: usize| [vec![vec![scan.clone()]; number - 1], vec![vec![signature.clone()]]].concat();
+    for (pages, found, limit) in [
+        (behind(&signature, 2000, &scan), 1, None),
+        (behind(&bare, 20, &bare_scan), 1, None),
+        (on_page(100), 1, None),
+        (on_page(101), 0, Some("100 pages of referrers")),
+        (behind(&signature, 15, &signature), 16, None),
+        (behind(&signature, 16, &signature), 16, Some("16 signatures of each format")),
+        (
+            [vec![vec![signature.clone(); 16]], behind(&bare_scan, 984, &bare_scan)].concat(),
+            16,
+            Some("1000 referrers that may be signatures"),
+        ),
+    ] {
+        let content = content.clone();
+        let registry = Router::new().fallback(async move |uri: Uri| {
+            if !uri.path().contains("/referrers/") {
+                return respond(&content, &uri);
+            }
+            let page = uri.query().map_or(0, |query| query.parse::<usize>().unwrap());
+            let link = (page + 1 < pages.len()).then(|| [(LINK, format!("<?{}>; rel=\"next\"", page + 1))]);
+            (link, json!({ "manifests": pages[page] }).to_string()).into_response()
+        });
+        let reference = Reference::parse(&format!("oci://{}/a", serve(registry).await)).unwrap();
+        let pulled = pull(&reference, None, 100).await.unwrap();
+        let signatures = pulled
+            .signature
+            .map(|evidence| serde_json::from_str::<Value>(&evidence).unwrap()["signatures"].take());
+        assert_eq!(signatures, (found > 0).then(|| json!(vec![&envelope; found])), "{limit:?}");
+        assert_eq!(pulled.reached_limits.first().map(String::as_str), limit);
     }
-    content.insert(format!("referrers/{subject}"), json!({ "manifests": referrers }).to_string().into());
-    let evidence = pull_from(content, "", 100).await.unwrap().signature.unwrap();
-    assert_eq!(serde_json::from_str::<Value>(&evidence).unwrap()["signatures"], json!([envelopes[0]]));
+}
+
+#[tokio::test]
+async fn busy_registry_is_retried_briefly() {
+    for (status, wait, failures, requests, expected) in [
+        (429, "0", 3, 4, None),
+        (503, "0", 1, 2, None),
+        (503, "0", 4, 4, Some("503 Service Unavailable")),
+        (429, "3600", 1, 1, Some("429 Too Many Requests; try again in 3600 s")),
+        (500, "0", 1, 1, Some("500 Internal Server Error")),
+    ] {
+        let (content, count) = (image("latest", WASM_LAYER_TYPE, COMPONENT), Arc::new(AtomicUsize::new(0)));
+        let seen = Arc::clone(&count);
+        let registry = Router::new().fallback(async move |uri: Uri| {
+            match uri.path().ends_with("/latest") && seen.fetch_add(1, Ordering::Relaxed) < failures {
+                true => (StatusCode::from_u16(status).unwrap(), [(RETRY_AFTER, wait)]).into_response(),
+                false => respond(&content, &uri),
+            }
+        });
+        let reference = Reference::parse(&format!("oci://{}/a", serve(registry).await)).unwrap();
+        match (pull(&reference, None, 100).await, expected) {
+            (Ok(pulled), None) => assert_eq!(pulled.component, COMPONENT),
+            (Err(error), Some(expected)) => assert!(error.to_string().contains(expected), "{error}"),
+            (result, _) => panic!("expected {expected:?}, got {result:?}"),
+        }
+        assert_eq!(count.load(Ordering::Relaxed), requests, "{status}");
+    }
 }
 
 #[tokio::test]
