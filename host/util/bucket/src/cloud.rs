@@ -4,6 +4,8 @@
 //! `object_store` cannot list incomplete multipart uploads; see `incomplete_uploads`.
 
 mod bucket;
+#[cfg(test)]
+mod credential_tests;
 mod incomplete_uploads;
 mod options;
 mod requests;

@@ -1,6 +1,8 @@
 //! Cloud provider environment variables: which ones each object store uses, and how a credentials file
 //! overrides the environment.
 
+mod google;
+
 use std::io::Read as _;
 
 use object_store::ClientConfigKey;
@@ -30,6 +32,12 @@ const NO_PROFILES: &str = "profiles are not supported; set AWS_ACCESS_KEY_ID and
      instance role";
 const NO_CONNECTION_STRINGS: &str =
     "connection strings are not supported; set AZURE_STORAGE_ACCOUNT_NAME and AZURE_STORAGE_ACCOUNT_KEY";
+
+/// The service that issues the tokens of a managed identity in Azure's App Service and Container Apps.
+pub(super) const IDENTITY_ENDPOINT: &str = "IDENTITY_ENDPOINT";
+
+/// The secret that this service requires.
+pub(super) const IDENTITY_HEADER: &str = "IDENTITY_HEADER";
 
 /// Variables that name a file that `object_store` reads itself, as plain UTF-8.
 const FILE_VARIABLES: [&str; 6] = [
@@ -65,6 +73,9 @@ impl OffloadAddress {
         // Secrets that are copied from files often have a trailing newline.
         let trimmed = |(name, value): Variable| (name, value.trim_end_matches(['\r', '\n']).to_owned());
         let mut variables: Vec<Variable> = environment.into_iter().map(trimmed).collect();
+        // The platform sets it, so an operator's AZURE_MSI_ENDPOINT takes precedence.
+        variables.sort_by_key(|(name, _)| name != IDENTITY_ENDPOINT);
+        let home = variables.iter().find(|(name, _)| name == "HOME").map(|(_, home)| home.clone());
         let file = file.unwrap_or_default();
         for role in [VariableRole::Credentials, VariableRole::Endpoint, VariableRole::Region] {
             if file.iter().any(|(name, value)| self.role(name) == Some(role) && !value.is_empty()) {
@@ -77,6 +88,9 @@ impl OffloadAddress {
         }
         variables.retain(|(name, value)| self.role(name).is_some() && !value.is_empty());
         self.check_supported(&variables)?;
+        if matches!(self.kind, AddressKind::Google { .. }) {
+            google::load_credentials(&mut variables, home.as_deref())?;
+        }
         variables.iter().try_for_each(|variable| self.check_value(variable))?;
         Ok(variables)
     }
@@ -92,6 +106,7 @@ impl OffloadAddress {
             (AddressKind::Azure { .. }, "AZURE_STORAGE_CONNECTION_STRING") => {
                 VariableRole::Unsupported(NO_CONNECTION_STRINGS)
             }
+            (AddressKind::Azure { .. }, IDENTITY_ENDPOINT | IDENTITY_HEADER) => VariableRole::Credentials,
             (AddressKind::S3 { .. }, _) if name.starts_with("AWS_") => match key.parse().ok()? {
                 S3::AccessKeyId
                 | S3::SecretAccessKey
@@ -145,6 +160,15 @@ impl OffloadAddress {
                 "the file has no {missing}; its credentials are not mixed with the environment's"
             ));
         }
+        let is_set = |name: &str| last(name).is_some_and(|value| !value.is_empty());
+        if matches!(self.kind, AddressKind::Azure { .. })
+            && is_set(IDENTITY_HEADER)
+            && !is_set(IDENTITY_ENDPOINT)
+        {
+            return Err(format!(
+                "the file has no {IDENTITY_ENDPOINT}; its credentials are not mixed with the environment's"
+            ));
+        }
         // A bare line of base64 parses as a name without a value, and must not be logged.
         let set = file.iter().filter(|(_, value)| !value.trim_matches('=').is_empty());
         let (known, unknown): (Vec<&str>, Vec<&str>) =
@@ -173,7 +197,10 @@ impl OffloadAddress {
 
     fn has_credentials(&self, variables: &[Variable]) -> bool {
         variables.iter().any(|(name, value)| {
-            self.role(name) == Some(VariableRole::Credentials) && !value.is_empty() && !is_session_token(name)
+            // The platform sets a managed identity's variables, so they do not show what the operator intends.
+            let is_sufficient =
+                !is_session_token(name) && ![IDENTITY_ENDPOINT, IDENTITY_HEADER].contains(&name.as_str());
+            self.role(name) == Some(VariableRole::Credentials) && !value.is_empty() && is_sufficient
         })
     }
 
@@ -224,6 +251,7 @@ pub(super) mod tests {
     use super::*;
 
     const KEYS: &str = "AWS_ACCESS_KEY_ID=env AWS_SECRET_ACCESS_KEY=env";
+    const IDENTITY: &str = "IDENTITY_ENDPOINT=e IDENTITY_HEADER=h";
 
     /// Parses space-separated `NAME=value` assignments.
     pub(crate) fn variables(assignments: &str) -> Vec<Variable> {
@@ -266,6 +294,16 @@ pub(super) mod tests {
                 Some("GOOGLE_APPLICATION_CREDENTIALS=file"),
                 "GOOGLE_APPLICATION_CREDENTIALS=file",
             ),
+            ("azure://c", IDENTITY, None, IDENTITY),
+            ("azure://c", "AZURE_STORAGE_ACCOUNT_KEY=env", Some(IDENTITY), IDENTITY),
+            ("azure://c", IDENTITY, Some("IDENTITY_ENDPOINT=file"), "IDENTITY_ENDPOINT=file"),
+            (
+                "azure://c",
+                "AZURE_MSI_ENDPOINT=own IDENTITY_ENDPOINT=e",
+                None,
+                "IDENTITY_ENDPOINT=e AZURE_MSI_ENDPOINT=own",
+            ),
+            ("s3://b", IDENTITY, None, ""),
             ("objects", "AWS_PROFILE=p", None, ""),
         ] {
             assert_eq!(merge(to, environment, file), Ok(variables(expected)), "{environment} and {file:?}");
@@ -294,6 +332,13 @@ pub(super) mod tests {
             ("s3://b", "AWS_ACCESS_KEY_ID=a\nb", None, "AWS_ACCESS_KEY_ID contains a line break"),
             ("s3://b", "AWS_ACCESS_KEY_ID=ＩＤ", None, "AWS_ACCESS_KEY_ID contains a non-ASCII character"),
             ("azure://c", "AZURE_STORAGE_CONNECTION_STRING=s", None, "connection strings are not supported"),
+            (
+                "azure://c",
+                &format!("{IDENTITY} AZURE_STORAGE_CONNECTION_STRING=s"),
+                None,
+                "connection strings",
+            ),
+            ("azure://c", IDENTITY, Some("IDENTITY_HEADER=file"), "the file has no IDENTITY_ENDPOINT"),
             ("gs://b", &with_bom, None, "has a byte order mark"),
         ] {
             let error = merge(to, environment, file).unwrap_err();

@@ -8,7 +8,7 @@ use reqwest::header::HeaderValue;
 use reqwest::{Certificate, Client, NoProxy, Proxy, Url};
 
 use crate::address::OffloadAddress;
-use crate::variables::{Variable, VariableRole};
+use crate::variables::{IDENTITY_ENDPOINT, IDENTITY_HEADER, Variable, VariableRole};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -29,6 +29,8 @@ pub(super) struct HttpOptions {
     proxy: Option<Proxy>,
     proxy_excludes: Option<NoProxy>,
     user_agent: Option<HeaderValue>,
+    /// The secret of Azure's identity endpoint.
+    pub(super) identity_header: Option<HeaderValue>,
 }
 
 impl HttpOptions {
@@ -36,11 +38,13 @@ impl HttpOptions {
     pub(super) fn from_variables(address: &OffloadAddress, variables: &[Variable]) -> Result<Self, String> {
         let mut options = Self::default();
         for (name, value) in variables {
-            if let Some(VariableRole::Client(key)) = address.role(name) {
-                options
-                    .set(key, value.trim())
-                    .map_err(|reason| format!("{name} cannot be used: {reason}"))?;
-            }
+            let applied = match (address.role(name), name.as_str()) {
+                (Some(VariableRole::Client(key)), _) => options.set(key, value.trim()),
+                (Some(_), IDENTITY_ENDPOINT) => http_url(value).map(drop),
+                (Some(_), IDENTITY_HEADER) => options.set_identity_header(value),
+                _ => Ok(()),
+            };
+            applied.map_err(|reason| format!("{name} cannot be used: {reason}"))?;
         }
         // offload.endpoint comes last and overrides the other endpoint variables.
         let mut endpoints =
@@ -52,6 +56,12 @@ impl HttpOptions {
             }
         }
         Ok(options)
+    }
+
+    fn set_identity_header(&mut self, value: &str) -> Result<(), String> {
+        let header = HeaderValue::from_str(value).map_err(|error| error.to_string())?;
+        self.identity_header.insert(header).set_sensitive(true);
+        Ok(())
     }
 
     fn set(&mut self, key: Key, value: &str) -> Result<(), String> {
@@ -96,6 +106,7 @@ impl HttpOptions {
 
     pub(super) fn client(&self) -> reqwest::Result<Client> {
         let mut client = Client::builder()
+            .user_agent(concat!("weir/", env!("CARGO_PKG_VERSION")))
             .https_only(self.https_only)
             .connect_timeout(self.connect_timeout.unwrap_or(CONNECT_TIMEOUT))
             .danger_accept_invalid_certs(self.allow_invalid_certificates)

@@ -47,6 +47,11 @@ pub(super) fn retry_config() -> RetryConfig {
     }
 }
 
+/// The header that only a request for the token of an Azure managed identity has.
+const AZURE_TOKEN_REQUEST_HEADER: &str = "metadata";
+
+const AZURE_SECRET_HEADER: &str = "x-identity-header";
+
 #[derive(Clone)]
 pub(super) struct HttpTransport {
     client: reqwest::Client,
@@ -96,6 +101,13 @@ impl HttpTransport {
             parts.uri.to_string().parse().map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
         let mut request = reqwest::Request::new(parts.method, address);
         *request.headers_mut() = parts.headers;
+        // `object_store` takes this secret from the environment, even if the endpoint is from the credentials file.
+        if request.headers().contains_key(AZURE_TOKEN_REQUEST_HEADER) {
+            request.headers_mut().remove(AZURE_SECRET_HEADER);
+            if let Some(secret) = &self.options.identity_header {
+                request.headers_mut().insert(AZURE_SECRET_HEADER, secret.clone());
+            }
+        }
         let send_time = Duration::from_secs(body.content_length() as u64 / MIN_BYTES_PER_SECOND);
         *request.timeout_mut() = Some(self.options.timeout.unwrap_or(IDLE_TIMEOUT + send_time));
         let body = ThrottledBody {
