@@ -9,6 +9,9 @@ use crate::column_name;
 /// Maximum number of lines above the header, apart from blank ones.
 const MAX_TITLE_LINES: usize = 20;
 
+/// Number of lines in which a header is looked for, so that an error can name one that is too far down.
+const SEARCHED_LINES: usize = 200;
+
 /// Maximum length of the header, and of a line above it.
 const MAX_HEADER_BYTES: usize = 64 << 10;
 
@@ -76,7 +79,7 @@ impl<'a> Header<'a> {
                 .rev()
                 .map(move |delimiter| (*delimiter, split(text, dialect, *delimiter)))
         };
-        let (mut above, mut line) = (Vec::new(), 0);
+        let (mut above, mut line, mut long_line) = (Vec::new(), 0, None);
         while !rows.is_empty() {
             let text = first_line(rows, dialect);
             rows = &rows[text.len()..];
@@ -84,7 +87,11 @@ impl<'a> Header<'a> {
             if trim(text).bytes().all(|byte| dialect.delimiters().contains(&byte)) {
                 continue;
             }
-            if above.len() > MAX_TITLE_LINES || text.len() > MAX_HEADER_BYTES {
+            if above.len() >= SEARCHED_LINES {
+                break;
+            }
+            if text.len() > MAX_HEADER_BYTES {
+                long_line = Some(line);
                 break;
             }
             let with_key = readings(text).filter(|(_, names)| names.iter().any(|name| name == key));
@@ -93,22 +100,44 @@ impl<'a> Header<'a> {
                 continue;
             };
             let header = Self { text, line, dialect, delimiter, names, rows };
-            let Some((row, _)) = above.iter().find(|(_, title)| !header.could_follow(title, key)) else {
-                return Ok(header);
-            };
-            let reason = format!(
-                "it could be a row, but the header is in line {line}; remove it, or move the header to the top"
-            );
-            return Err(ParseError::at(*row, reason));
+            let row = above.iter().find(|(_, title)| !header.could_follow(title, key));
+            match (row, above.len()) {
+                (None, ..=MAX_TITLE_LINES) => return Ok(header),
+                (None, titles) => {
+                    let reason = format!(
+                        "the header has {titles} lines above it, but the limit is {MAX_TITLE_LINES}; remove them"
+                    );
+                    return Err(ParseError::at(line, reason));
+                }
+                (Some((row, _)), ..=MAX_TITLE_LINES) => {
+                    let reason = format!(
+                        "it could be a row, but the header is in line {line}; remove it, or move the header to the top"
+                    );
+                    return Err(ParseError::at(*row, reason));
+                }
+                // Below so many rows, the key column's name is more likely a cell.
+                (Some(_), _) => break,
+            }
         }
+        let limit = match long_line {
+            _ if above.len() > MAX_TITLE_LINES => {
+                format!("; at most {MAX_TITLE_LINES} lines may be above it")
+            }
+            Some(line) => {
+                format!("; line {line} is longer than {} KiB, the limit for a header", MAX_HEADER_BYTES >> 10)
+            }
+            None => String::new(),
+        };
         let Some((line, text)) = above.first() else {
-            return Err(ParseError::whole(format!("the file has no header with the key column {key:?}")));
+            return Err(ParseError::whole(format!(
+                "the file has no header with the key column {key:?}{limit}"
+            )));
         };
         let names = readings(text).map(|(_, names)| names).max_by_key(Vec::len);
         let names = format!("{:?}", names.unwrap_or_default());
         let reason = format!(
-            "expected a header with the key column {key:?}, separated by {}, but found {names:.MAX_SUGGESTED_CHARS$}; for a \
-             file without a header, pass --columns",
+            "expected a header with the key column {key:?}, separated by {}, but found {names:.MAX_SUGGESTED_CHARS$}{limit}; \
+             for a file without a header, pass --columns",
             dialect.describe_delimiters()
         );
         Err(ParseError::at(*line, reason))
@@ -186,5 +215,32 @@ impl<'a> Header<'a> {
             }
         }
         Ok(indexes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn error_names_the_limit_that_hides_the_header() {
+        let find = |above: &str| {
+            let text = format!("{above}id,name\n1,Lee\n");
+            Header::find(&text, Dialect::Tolerant, "id")
+                .map(|header| header.line)
+                .map_err(|error| error.to_string())
+        };
+        let (title, long) = ("Report of today\n", "x".repeat(MAX_HEADER_BYTES) + ",");
+        assert_eq!(find(&title.repeat(20)), Ok(21));
+        for (above, expected) in [
+            (title.repeat(21), "line 22: the header has 21 lines above it, but the limit is 20"),
+            (title.repeat(SEARCHED_LINES), "at most 20 lines may be above it"),
+            ("key,a\n".to_owned() + &"1,x\n".repeat(30), r#"but found ["key", "a"]"#),
+            (format!("{title}{long}"), "line 2 is longer than 64 KiB"),
+            (long, "line 1 is longer than 64 KiB"),
+        ] {
+            let error = find(&above).unwrap_err();
+            assert!(error.contains(expected), "{error}");
+        }
     }
 }
