@@ -42,6 +42,8 @@ impl Issuer {
                 let lines = BufReader::new(&stream).lines().map_while(Result::ok);
                 let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
                 let body = match head.first().and_then(|line| line.split(' ').nth(1)) {
+                    // Firewalls in front of issuers drop such requests.
+                    _ if !head.iter().any(|line| line.to_lowercase().starts_with("user-agent: ")) => continue,
                     Some("/.well-known/openid-configuration") => {
                         json!({ "issuer": url, "jwks_uri": format!("{url}/keys"), "authorization_endpoint": format!("{url}/authorize"), "token_endpoint": format!("{url}/token") })
                     }

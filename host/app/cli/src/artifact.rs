@@ -77,9 +77,15 @@ pub(super) async fn fetch(source: &Path, bundle: Option<&Path>, format: Format) 
     let pulled = weir_oci::pull(&reference, docker_config_path().as_deref(), MAX_ARTIFACT_SIZE.0).await;
     let pulled = pulled.with_context(|| format!("cannot pull {reference}"))?;
     if format == Format::Table {
-        let signed =
-            if pulled.signature.is_some() { "with its signatures" } else { "which has no signature" };
+        let signed = match (&pulled.signature, pulled.reached_limits.is_empty()) {
+            (Some(_), _) => "with its signatures",
+            (None, true) => "which has no signature",
+            (None, false) => "without a signature",
+        };
         output::note(&format!("pulled {}, {signed}", pulled.pinned));
+    }
+    for limit in pulled.reached_limits.iter().filter(|_| signature.is_none()) {
+        output::note(&format!("warning: a signature may have been missed, because weir reads only {limit}"));
     }
     Ok(Component { bytes: pulled.component, signature: signature.or(pulled.signature) })
 }
@@ -106,10 +112,8 @@ pub(super) async fn push(file: &Path, reference: &str, format: Format) -> anyhow
 
 /// Reads the file of `--signature`. Only a JSON object is sent, so that a private key is not uploaded by mistake.
 fn read_bundle(file: &Path) -> anyhow::Result<String> {
-    let mut text = String::new();
-    File::open(file)
-        .and_then(|opened| opened.take(MAX_SIGNATURE_BYTES + 1).read_to_string(&mut text))
-        .with_context(|| format!("cannot read {} (--signature)", file.display()))?;
+    let text =
+        weir_text::read(file).with_context(|| format!("cannot read {} (--signature)", file.display()))?;
     if text.len() as u64 > MAX_SIGNATURE_BYTES
         || !serde_json::from_str::<Value>(&text).is_ok_and(|json| json.is_object())
     {

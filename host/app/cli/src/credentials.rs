@@ -70,14 +70,16 @@ impl Credentials {
     fn read_files(&self) -> anyhow::Result<Security> {
         let mut security = self.with_token()?;
         if let Some(file) = read("--tls-ca-file", self.tls_ca_file.as_ref(), CA_VARIABLE)? {
-            security = security.authorities(pem(&file)).map_err(|error| file.error(error))?;
+            security = security.authorities(pem_text(&file)?).map_err(|error| file.error(error))?;
         }
         let chain = read("--tls-cert-file", self.tls_cert_file.as_ref(), CERT_VARIABLE)?;
         match (chain, read("--tls-key-file", self.tls_key_file.as_ref(), KEY_VARIABLE)?) {
             (None, None) => Ok(security),
-            (Some(chain), Some(key)) => security.certificate(pem(&chain), pem(&key)).map_err(|error| {
-                if error == SecurityError::Certificate { chain } else { key }.error(error).into()
-            }),
+            (Some(chain), Some(key)) => {
+                security.certificate(pem_text(&chain)?, pem_text(&key)?).map_err(|error| {
+                    if error == SecurityError::Certificate { chain } else { key }.error(error).into()
+                })
+            }
             _ => bail!("a client certificate needs both --tls-cert-file and --tls-key-file"),
         }
     }
@@ -127,13 +129,9 @@ pub(super) fn required_file(name: &'static str, path: &Path) -> Result<KeyFile, 
     KeyFile::read(name, path)?.ok_or_else(empty)
 }
 
-/// A file that is not text has no PEM section.
-fn pem(file: &KeyFile) -> String {
-    pem_text(file).unwrap_or_default()
-}
-
 /// Checks the contents, so that a key or another wrong file is not sent to a server.
 fn token_in(file: &KeyFile) -> Result<String, FileError> {
+    weir_text::Encoding::detect(&file.bytes).map_err(|error| file.error(error))?;
     let text = file.text().unwrap_or_default();
     match text.trim() {
         token if !token.is_empty() && token.bytes().all(|b| b == b' ' || b.is_ascii_graphic()) => {

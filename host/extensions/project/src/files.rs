@@ -1,5 +1,6 @@
 //! File operations whose errors name the file.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -14,6 +15,11 @@ pub(crate) type Tree = BTreeMap<PathBuf, Vec<u8>>;
 
 pub(crate) fn read(path: &Path) -> Result<Vec<u8>, Error> {
     fs::read(path).map_err(Error::io("read", path))
+}
+
+/// Decodes a file of another tool, for a search of ASCII words. The tool may accept more encodings than weir does.
+pub(crate) fn searchable(bytes: &[u8]) -> Cow<'_, str> {
+    weir_text::decode(bytes).unwrap_or_else(|_other_encoding| String::from_utf8_lossy(bytes))
 }
 
 pub(crate) fn has_content(path: &Path, content: &[u8]) -> bool {

@@ -33,7 +33,10 @@ pub(crate) fn read_bundle(artifact: &Path) -> Result<Option<String>, RegisterErr
     let path = bundle_path(artifact);
     let unusable = |reason: &str| RegisterError::BadSignature(format!("{} {reason}", path.display()));
     match read_artifact(&path, MAX_SIGNATURE_BYTES) {
-        Ok(bytes) => String::from_utf8(bytes).map(Some).map_err(|_position| unusable("is not text")),
+        Ok(bytes) => match weir_text::decode(&bytes) {
+            Ok(text) => Ok(Some(text.into_owned())),
+            Err(error) => Err(unusable(&format!("is not text: {error}"))),
+        },
         Err(RegisterError::Read(error)) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(RegisterError::Read(error)) => {
             Err(RegisterError::Read(io::Error::new(error.kind(), format!("{}: {error}", path.display()))))

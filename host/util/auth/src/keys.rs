@@ -41,7 +41,7 @@ impl SigningKey {
     /// # Errors
     /// Fails unless it is an unencrypted RSA, P-256 or P-384 key in PKCS #8.
     pub fn private(file: &KeyFile) -> Result<Self, FileError> {
-        let pem = from_pem::<PrivatePkcs8KeyDer<'_>>(file);
+        let pem = from_pem::<PrivatePkcs8KeyDer<'_>>(file)?;
         let der = pem.as_ref().map_or(&file.bytes[..], PrivatePkcs8KeyDer::secret_pkcs8_der);
         let is_on = |curve| EcdsaKeyPair::from_pkcs8(curve, der, &SystemRandom::new()).is_ok();
         let (algorithm, key) = match () {
@@ -104,13 +104,13 @@ fn checked_secret(file: &KeyFile) -> Result<&[u8], FileError> {
 /// Also recognises public keys of types that weir does not support.
 fn is_public(file: &KeyFile) -> bool {
     let has_label = |text: String| text.contains("PUBLIC KEY-----") || text.contains("CERTIFICATE-----");
-    pem_text(file).is_some_and(has_label)
+    pem_text(file).is_ok_and(has_label)
         || SubjectPublicKeyInfoRef::from_der(&file.bytes).is_ok()
         || x509_cert::Certificate::from_der(&file.bytes).is_ok()
 }
 
 pub(crate) fn public(file: &KeyFile) -> Result<DecodingKey, FileError> {
-    let pem = from_pem::<SubjectPublicKeyInfoDer<'_>>(file);
+    let pem = from_pem::<SubjectPublicKeyInfoDer<'_>>(file)?;
     let key =
         SubjectPublicKeyInfoRef::from_der(pem.as_deref().unwrap_or(&file.bytes)).ok().and_then(|info| {
             let (bytes, curve) = (info.subject_public_key.as_bytes()?, info.algorithm.parameters_oid().ok());
@@ -125,6 +125,6 @@ pub(crate) fn public(file: &KeyFile) -> Result<DecodingKey, FileError> {
     key.ok_or_else(|| file.error("expected an RSA, P-256 or P-384 public key, in DER or PEM"))
 }
 
-fn from_pem<T: PemObject>(file: &KeyFile) -> Option<T> {
-    T::from_pem_slice(pem_text(file)?.as_bytes()).ok()
+fn from_pem<T: PemObject>(file: &KeyFile) -> Result<Option<T>, FileError> {
+    Ok(T::from_pem_slice(pem_text(file)?.as_bytes()).ok())
 }

@@ -77,7 +77,10 @@ pub(crate) struct Issuer {
 
 /// Returns a client that also trusts the authorities in a file.
 fn client(key: &'static str, ca_file: &Path) -> Result<Client, FileError> {
-    let mut builder = Client::builder().timeout(TIMEOUT).redirect(reqwest::redirect::Policy::none());
+    let mut builder = Client::builder()
+        .user_agent(concat!("weir/", env!("CARGO_PKG_VERSION")))
+        .timeout(TIMEOUT)
+        .redirect(reqwest::redirect::Policy::none());
     if let Some(file) = KeyFile::read(key, ca_file)? {
         for der in weir_net::tls::certificates(&file)? {
             builder =
@@ -248,7 +251,8 @@ impl Issuer {
         let mut request = self.http.get(checked);
         if let Some(file) = &self.token_file {
             // Kubernetes rotates it.
-            let token = tokio::fs::read_to_string(file).await;
+            let token =
+                tokio::fs::read(file).await.and_then(|bytes| Ok(weir_text::decode(&bytes)?.into_owned()));
             request =
                 request.bearer_auth(token.map_err(|error| format!("{}: {error}", file.display()))?.trim());
         }

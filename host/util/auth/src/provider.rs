@@ -1,5 +1,7 @@
 //! Connects `jsonwebtoken` to ring, so that weir has one cryptography library.
 
+use std::ops::RangeInclusive;
+
 use jsonwebtoken::crypto::{CryptoProvider, JwtSigner, JwtVerifier, KeyUtils};
 use jsonwebtoken::errors::{ErrorKind, Result};
 use jsonwebtoken::signature::{self, Signer, Verifier};
@@ -9,6 +11,11 @@ use ring::rand::SystemRandom;
 use ring::signature::{
     self as ring_signature, EcdsaKeyPair, RsaKeyPair, RsaPublicKeyComponents, UnparsedPublicKey,
 };
+use x509_cert::der::Decode as _;
+use x509_cert::der::asn1::UintRef;
+
+/// The sizes of RSA keys that ring verifies with. It reports any other as a wrong signature.
+const RSA_BITS: RangeInclusive<usize> = 2048..=8192;
 
 static PROVIDER: CryptoProvider = CryptoProvider {
     signer_factory: signer,
@@ -29,10 +36,36 @@ fn signer(algorithm: &Algorithm, key: &EncodingKey) -> Result<Box<dyn JwtSigner>
 
 fn verifier(algorithm: &Algorithm, key: &DecodingKey) -> Result<Box<dyn JwtVerifier>> {
     // Otherwise a token could have a public key used as its secret.
-    match key.family() == algorithm.family() {
-        true => Ok(Box::new(WithAlgorithm(*algorithm, key.clone()))),
-        false => Err(ErrorKind::InvalidAlgorithm.into()),
+    if key.family() != algorithm.family() || is_on_other_curve(*algorithm, key) {
+        return Err(ErrorKind::InvalidAlgorithm.into());
     }
+    if let Some(bits) = rsa_bits(key).filter(|bits| !RSA_BITS.contains(bits)) {
+        let reason =
+            format!("the RSA key has {bits} bits, expected {} to {}", RSA_BITS.start(), RSA_BITS.end());
+        return Err(ErrorKind::InvalidRsaKey(reason).into());
+    }
+    Ok(Box::new(WithAlgorithm(*algorithm, key.clone())))
+}
+
+/// An uncompressed point is a tag and two coordinates.
+fn is_on_other_curve(algorithm: Algorithm, key: &DecodingKey) -> bool {
+    match (algorithm, key.kind()) {
+        (Algorithm::ES256, DecodingKeyKind::SecretOrDer(point)) => point.len() != 1 + 2 * 32,
+        (Algorithm::ES384, DecodingKeyKind::SecretOrDer(point)) => point.len() != 1 + 2 * 48,
+        _ => false,
+    }
+}
+
+/// Returns the size of an RSA key, rounded up to whole bytes as ring does.
+fn rsa_bits(key: &DecodingKey) -> Option<usize> {
+    let modulus = match key.kind() {
+        DecodingKeyKind::RsaModulusExponent { n, .. } => n.strip_prefix(&[0]).unwrap_or(n),
+        DecodingKeyKind::SecretOrDer(der) if key.family() == AlgorithmFamily::Rsa => {
+            Vec::<UintRef<'_>>::from_der(der).ok()?.first()?.as_bytes()
+        }
+        DecodingKeyKind::SecretOrDer(_) => return None,
+    };
+    Some(8 * modulus.len())
 }
 
 fn hmac_key(algorithm: Algorithm, secret: &[u8]) -> hmac::Key {

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use jsonwebtoken::errors::ErrorKind;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use jsonwebtoken::errors::{Error, ErrorKind};
 use jsonwebtoken::{Algorithm, DecodingKey, Header};
 use serde_json::{Map, Value, json};
 
@@ -12,6 +14,11 @@ use crate::keys::SigningKey;
 use crate::{Config, provider};
 
 type Claims = Map<String, Value>;
+
+const MISMATCH: &str = "the token's signature does not match the key";
+
+/// Registered signature algorithms that weir does not verify. Source: IANA's JOSE registry.
+const UNSUPPORTED_ALGORITHMS: [&str; 5] = ["EdDSA", "Ed25519", "Ed448", "ES512", "ES256K"];
 
 /// Creates a token for `role`, as `pulsar tokens create` does.
 ///
@@ -95,6 +102,11 @@ impl<'a> Unverified<'a> {
         if text.ends_with('.') {
             return Err(AuthError::invalid("the token is not signed"));
         }
+        if let Some(name) = unsupported_algorithm(text) {
+            return Err(AuthError::invalid(format!(
+                "the token is signed with {name}, which is not supported; sign it with HMAC, RSA, ES256 or ES384"
+            )));
+        }
         // The parser's errors can quote the token.
         let token = jsonwebtoken::dangerous::insecure_decode::<Claims>(text).map_err(|_may_quote| {
             AuthError::invalid("the token is not a JWT that is signed with HMAC, RSA, P-256 or P-384")
@@ -115,14 +127,18 @@ impl<'a> Unverified<'a> {
         provider::install();
         // `jsonwebtoken::decode` fails if `sub` is an array, which Pulsar allows.
         let (message, signature) = self.text.rsplit_once('.').unwrap_or_default();
-        match jsonwebtoken::crypto::verify(signature, message.as_bytes(), key, self.algorithm) {
-            Ok(true) => {}
-            Err(error) if matches!(error.kind(), ErrorKind::InvalidAlgorithm) => {
-                let reason =
-                    format!("the token is signed with {:?}, which does not fit the key", self.algorithm);
-                return Err(AuthError::invalid(reason));
-            }
-            _ => return Err(AuthError::invalid("the token's signature does not match the key")),
+        let verified = jsonwebtoken::crypto::verify(signature, message.as_bytes(), key, self.algorithm);
+        if !matches!(verified, Ok(true)) {
+            return Err(AuthError::invalid(match verified.as_ref().map_err(Error::kind) {
+                Err(ErrorKind::InvalidAlgorithm) => {
+                    format!("the token is signed with {:?}, which does not fit the key", self.algorithm)
+                }
+                Err(ErrorKind::InvalidRsaKey(reason)) => reason.clone(),
+                Err(ErrorKind::Base64(_)) => {
+                    format!("{MISMATCH}, because it is not base64url; copy the token exactly")
+                }
+                _ => MISMATCH.to_owned(),
+            }));
         }
         self.check_claims(rules).map_err(AuthError::unacceptable)?;
         self.subject(rules)
@@ -178,6 +194,13 @@ impl<'a> Unverified<'a> {
             seconds.and_then(|it| SystemTime::UNIX_EPOCH.checked_add(Duration::try_from_secs_f64(it).ok()?));
         Ok((checked_role(role).map_err(AuthError::unacceptable)?, expires))
     }
+}
+
+/// Returns only a known name, so that an error quotes nothing from the token.
+fn unsupported_algorithm(token: &str) -> Option<&'static str> {
+    let header = URL_SAFE_NO_PAD.decode(token.split_once('.')?.0).ok()?;
+    let header: Value = serde_json::from_slice(&header).ok()?;
+    UNSUPPORTED_ALGORITHMS.into_iter().find(|name| header["alg"] == *name)
 }
 
 /// Follows a path with dots. A claim's own name may have dots too, as a URL does.

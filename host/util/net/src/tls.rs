@@ -193,13 +193,13 @@ fn provider() -> Arc<rustls::crypto::CryptoProvider> {
 /// Fails if there is none, or one is malformed.
 pub fn certificates(file: &KeyFile) -> Result<Vec<CertificateDer<'static>>, FileError> {
     let expected = || file.error("expected a PEM certificate (\"-----BEGIN CERTIFICATE-----\")");
-    let text = pem_text(file).ok_or_else(expected)?;
+    let text = pem_text(file)?;
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
     found.ok().filter(|found| !found.is_empty()).ok_or_else(expected)
 }
 
 fn private_key(file: &KeyFile) -> Result<PrivateKeyDer<'static>, FileError> {
-    let text = pem_text(file).unwrap_or_default();
+    let text = pem_text(file)?;
     // The parser's errors can quote the file.
     PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|_may_quote: pem::Error| {
         file.error(match text.contains("ENCRYPTED") {
@@ -209,17 +209,20 @@ fn private_key(file: &KeyFile) -> Result<PrivateKeyDer<'static>, FileError> {
     })
 }
 
-/// Returns the text of a file without the indentation that pasting adds, or `None` if it is not text.
-pub fn pem_text(file: &KeyFile) -> Option<String> {
-    Some(
-        file.text()
-            .ok()?
-            .split(['\r', '\n'])
-            .map(str::trim)
-            .filter(|line| !line.is_empty())
-            .collect::<Vec<_>>()
-            .join("\n"),
-    )
+/// Returns the text of a file without the indentation that pasting adds. A binary file, such as DER, has none.
+///
+/// # Errors
+/// Fails if the file is PEM in an encoding that is not supported.
+pub fn pem_text(file: &KeyFile) -> Result<String, FileError> {
+    // UTF-16 and UTF-32 pad each ASCII character with zeros.
+    let is_pem = || String::from_utf8_lossy(&file.bytes).replace('\0', "").contains("-----BEGIN ");
+    match file.text() {
+        Ok(text) => {
+            Ok(Vec::from_iter(text.lines().map(str::trim).filter(|line| !line.is_empty())).join("\n"))
+        }
+        Err(error) if is_pem() => Err(error),
+        Err(_binary) => Ok(String::new()),
+    }
 }
 
 fn authorities(file: &KeyFile) -> Result<RootCertStore, FileError> {

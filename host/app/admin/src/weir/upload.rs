@@ -75,7 +75,7 @@ fn take_signature(body: &mut Bytes, len: u64) -> ApiResult<String> {
             body.len()
         )));
     };
-    String::from_utf8(body.split_to(len).into()).map_err(|error| {
+    weir_text::decode(&body.split_to(len)).map(String::from).map_err(|error| {
         ApiError::bad_request(format!(
             "the signature declared by X-Weir-Signature-Bytes is not text: {error}"
         ))

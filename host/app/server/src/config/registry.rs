@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use weir_filter::HashKey;
 use weir_host::unstable::Settings;
-use weir_net::FileError;
+use weir_net::tls::pem_text;
+use weir_net::{FileError, KeyFile};
 use weir_oci::TrustedKeys;
 use weir_registry::{ClassOptions, SignatureVerifier, TrialRule};
 
@@ -54,13 +55,15 @@ impl SignatureVerifier for CosignVerifier {
 
 /// Reads `plugins.trusted-keys`. Returns `None` if signatures are not required.
 fn verifier(paths: &[PathBuf]) -> Result<Option<Arc<dyn SignatureVerifier>>, FileError> {
+    const KEY: &str = "plugins.trusted-keys";
     if paths.is_empty() {
         return Ok(None);
     }
     let mut keys = TrustedKeys::default();
     for path in paths {
-        let added = fs::read(path).map_err(|error| error.to_string()).and_then(|pem| keys.add_pem(&pem));
-        added.map_err(|reason| FileError { key: "plugins.trusted-keys", path: path.clone(), reason })?;
+        let empty = || FileError { key: KEY, path: path.clone(), reason: "the path is empty".to_owned() };
+        let file = KeyFile::read(KEY, path)?.ok_or_else(empty)?;
+        keys.add_pem(pem_text(&file)?.as_bytes()).map_err(|reason| file.error(reason))?;
     }
     Ok(Some(Arc::new(CosignVerifier(keys))))
 }

@@ -96,8 +96,11 @@ fn download(url: &str) -> Result<Vec<u8>, String> {
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.map_err(|error| error.to_string())?.block_on(async {
-        let client =
-            reqwest::Client::builder().connect_timeout(STALL_TIMEOUT).read_timeout(STALL_TIMEOUT).build();
+        let client = reqwest::Client::builder()
+            .user_agent(concat!("weir/", env!("CARGO_PKG_VERSION")))
+            .connect_timeout(STALL_TIMEOUT)
+            .read_timeout(STALL_TIMEOUT)
+            .build();
         let response = client.map_err(describe)?.get(url).send().await;
         let (mut response, mut jar) =
             (response.and_then(reqwest::Response::error_for_status).map_err(describe)?, Vec::new());

@@ -46,7 +46,7 @@ fn component(build: &Build<'_>) -> Result<PathBuf, Error> {
     let runtime = class_path(&["compile", "-DincludeScope=runtime"])?;
     let pom = files::read(&build.dir.join("pom.xml"))?;
     // No scope of Maven's has both kinds of dependencies, and another run takes seconds.
-    if ["provided", "<parent", "import"].iter().any(|word| String::from_utf8_lossy(&pom).contains(word)) {
+    if ["provided", "<parent", "import"].iter().any(|word| files::searchable(&pom).contains(word)) {
         let provided = class_path(&["-DincludeScope=provided", WITHOUT_THE_BROKER])?;
         files::write(&dependencies, &[runtime, provided].join(&b':'))?;
     }

@@ -112,7 +112,7 @@ fn install_requirements(build: &Build<'_>, environment: &Path) -> Result<PathBuf
     files::remove(&packages)?;
     files::create_dir(&packages)?;
     let is_requirement = |line: &str| line.trim_start().starts_with(|first| first != '#');
-    if String::from_utf8_lossy(&requirements).lines().any(is_requirement) {
+    if files::searchable(&requirements).lines().any(is_requirement) {
         build.step("Installing requirements.txt (only packages with pure Python wheels can be used)");
         let mut pip = pip_install(build, environment);
         pip.args(["--platform=any", "--no-compile", "--python-version", GUEST_PYTHON]);

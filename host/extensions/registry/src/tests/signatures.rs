@@ -133,7 +133,7 @@ fn file_loads_once_it_and_its_bundle_agree_in_either_order() {
         ("f.so.sigstore.json", bundle("2"), Some("1"), ""),
         ("f.so", library("2"), Some("2"), ""),
         ("f.so", library("3"), Some("2"), "no valid signature"),
-        ("f.so.sigstore.json", bundle("3"), Some("3"), ""),
+        ("f.so.sigstore.json", [&b"\xef\xbb\xbf"[..], &bundle("3")].concat(), Some("3"), ""),
     ] {
         std::fs::rename(fixture.write("new", &bytes), fixture.plugins().join(name)).unwrap();
         watcher.rescan();

@@ -85,7 +85,7 @@ impl OwnIdentity {
     /// Returns the token, if there is one. The file is read each time, so that it can be rotated.
     pub(crate) async fn token(&self) -> Result<Option<String>, RequestError> {
         let Some(file) = &self.token_file else { return Ok(None) };
-        match tokio::fs::read_to_string(file).await {
+        match tokio::fs::read(file).await.and_then(|bytes| Ok(weir_text::decode(&bytes)?.into_owned())) {
             Ok(token) => Ok(Some(token.trim().to_owned())),
             Err(error) => {
                 Err(unavailable(format!("cannot read gateway.pulsar-token-file {}: {error}", file.display())))

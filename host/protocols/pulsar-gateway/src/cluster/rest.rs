@@ -285,7 +285,10 @@ impl Rest {
             return Ok(client.clone());
         }
         // Redirects are followed here, so that the allow list applies. A web proxy must not see the token.
-        let mut builder = Client::builder().redirect(reqwest::redirect::Policy::none()).no_proxy();
+        let mut builder = Client::builder()
+            .user_agent(concat!("weir/", env!("CARGO_PKG_VERSION")))
+            .redirect(reqwest::redirect::Policy::none())
+            .no_proxy();
         // The URL keeps its host, because the certificate is verified against that.
         if let Some((host, address)) = &key.1 {
             builder = builder.resolve(host, *address);

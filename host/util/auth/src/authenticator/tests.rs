@@ -217,10 +217,52 @@ fn key_pairs_are_read_in_der_and_pem() {
         let authenticator =
             open(Config { token_public_key: files.write("public", public), ..files.config() });
         let own = SigningKey::private(&files.key(private)).unwrap();
-        for (key, expected) in [(&own, Ok("a")), (&stranger, Err("does not match the key"))] {
+        let refusal = if own.algorithm == stranger.algorithm {
+            "does not match the key"
+        } else {
+            "does not fit the key"
+        };
+        for (key, expected) in [(&own, Ok("a")), (&stranger, Err(refusal))] {
             check(with_token(&authenticator, &create_token(key, "a", None, None).unwrap()), expected, index);
         }
         check(with_token(&authenticator, &sign(&json!({ "sub": "b" }))), Ok("b"), "the secret key beside it");
+    }
+}
+
+#[test]
+fn refusal_names_what_prevents_the_check_of_a_signature() {
+    let (files, claims) = (Files::new(), json!({ "sub": "a" }));
+    let authenticator = open(files.config());
+    for name in ["EdDSA", "Ed448", "ES512", "ES256K"] {
+        let expected = format!("is signed with {name}, which is not supported");
+        check(with_token(&authenticator, &forge(name, &claims, SECRET)), Err(&expected), name);
+    }
+    check(with_token(&authenticator, &(sign(&claims) + "%")), Err("it is not base64url"), "a shell's prompt");
+
+    let (config, token) = (Config::default(), forge("RS256", &claims, SECRET));
+    let der = [&b"\x30\x81\x87\x02\x81\x81\0"[..], &[0xff; 128], b"\x02\x01\x03"].concat();
+    let of_issuer = |bytes: usize| {
+        DecodingKey::from_rsa_components(&URL_SAFE_NO_PAD.encode(vec![0xff; bytes]), "AQAB").unwrap()
+    };
+    for (key, expected) in [
+        (DecodingKey::from_rsa_der(&der), "the RSA key has 1024 bits, expected 2048 to 8192"),
+        (of_issuer(128), "the RSA key has 1024 bits, expected 2048 to 8192"),
+        (of_issuer(256), "the token's signature does not match the key"),
+    ] {
+        let error = Unverified::parse(&token).unwrap().verify(&key, &Rules::for_keys(&config)).unwrap_err();
+        assert_eq!(error.to_string(), expected);
+    }
+}
+
+#[test]
+fn pem_in_an_unsupported_encoding_is_not_called_a_wrong_key() {
+    let (files, pem) = (Files::new(), KeyPair::generate().unwrap().public_key_pem());
+    for (bytes, expected) in [
+        (Vec::from_iter(pem.encode_utf16().flat_map(u16::to_le_bytes)), "UTF-16 without a byte order mark"),
+        ([b"# gr\xfc\xdfe\n", pem.as_bytes()].concat(), "line 1 is not valid UTF-8"),
+    ] {
+        let error = keys::public(&files.key(bytes)).err().unwrap();
+        assert!(error.reason.contains(expected), "{error}");
     }
 }
 

@@ -51,7 +51,7 @@ fn own_wrapper(dir: &Path) -> Option<OsString> {
 
 /// Returns `build.rustc-wrapper` from a directory such as `.cargo`. Cargo reports a file that is not valid.
 fn configured_wrapper(dir: &Path) -> Option<OsString> {
-    let text = ["config", "config.toml"].iter().find_map(|name| fs::read_to_string(dir.join(name)).ok())?;
+    let text = ["config", "config.toml"].iter().find_map(|name| weir_text::read(&dir.join(name)).ok())?;
     let config: Table = text.parse().ok()?;
     let program = config.get("build")?.get("rustc-wrapper")?.as_str()?;
     Some(resolve(program.into(), dir.parent()?))
