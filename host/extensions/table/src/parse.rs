@@ -10,6 +10,7 @@ mod text;
 
 use self::dialect::{Dialect, Format};
 use self::doubt::{Doubt, Doubts};
+use self::packed::max_stored_bytes;
 pub use self::packed::{PACKED_FORMAT, is_packed, max_file_bytes};
 use crate::column_name;
 use crate::key::is_digits;
@@ -33,7 +34,7 @@ pub struct FileOptions<'a> {
     pub encoding: Option<&'a str>,
     /// The columns of a file without a header.
     pub columns: Option<&'a [String]>,
-    /// The limit on the size of a compressed file's content.
+    /// The limit on the size of a compressed file's content. The stored rows may be twice as large.
     pub max_bytes: u64,
 }
 
@@ -88,9 +89,9 @@ impl Table {
         let mut doubts = Doubts::default();
         let bytes = text::unpack(file, options.max_bytes)?;
         let text = text::decode(&bytes, options, &mut doubts)?;
-        let read = |text: &str, format| -> Result<Rows, ParseError> {
+        let read_once = |text: &str, format, measured| -> Result<Rows, ParseError> {
             let mut rows = Rows {
-                builder: Builder::for_text(text),
+                builder: Builder::for_text(text, measured, max_stored_bytes(options.max_bytes)),
                 columns: columns.clone(),
                 doubts: doubts.clone(),
                 leading_zero: None,
@@ -104,6 +105,12 @@ impl Table {
                 (Format::Delimited(dialect), names) => delimited::read(text, dialect, names, &mut rows)?,
             }
             Ok(rows)
+        };
+        let read = |text: &str, format| {
+            let rows = read_once(text, format, None)?;
+            let Some(measured) = rows.builder.required_bytes() else { return Ok(rows) };
+            drop(rows);
+            read_once(text, format, Some(measured))
         };
         let rows = match format {
             Some(format) => read(&text, format),
@@ -179,6 +186,12 @@ fn add_row(rows: &mut Rows, cells: &[Cell<'_>], line: usize) -> Result<(), Parse
             line,
             format!("the row has the same key as line {earlier}, but other values; keep one of them"),
         ),
-        Refused::TooLarge => ParseError::at(line, "a table cannot be larger than 4 GiB"),
+        Refused::TooLarge(limit) => ParseError::at(
+            line,
+            format!(
+                "the stored rows would exceed {limit} bytes, twice the limit on a file; a missing or null cell takes five \
+                 bytes, so export fewer columns"
+            ),
+        ),
     })
 }

@@ -74,7 +74,8 @@ impl KeyIndex {
 pub(crate) enum Refused {
     /// The row in this line has the same key and other values.
     Conflict(u32),
-    TooLarge,
+    /// The rows would exceed this many bytes.
+    TooLarge(usize),
 }
 
 /// A table whose rows are still being added.
@@ -83,27 +84,55 @@ pub(crate) struct Builder {
     keys: KeyIndex,
     /// The offset and the line of each row.
     lines: Vec<(u32, u32)>,
+    /// The limit on the size of the rows.
+    max_bytes: usize,
+    /// The row that is being added.
+    row: Vec<u8>,
+    /// The size of the rows that have only been measured, because the buffer is full.
+    unstored_bytes: usize,
 }
 
 impl Builder {
-    /// Reserves memory for the rows of a file.
-    pub(crate) fn for_text(text: &str) -> Self {
+    /// Reserves memory for the rows of a file, or the [size](Self::required_bytes) that an earlier pass has measured.
+    pub(crate) fn for_text(text: &str, measured: Option<usize>, max_bytes: u64) -> Self {
         // Blank lines must not reserve more than the file's own size.
         let lines = text.bytes().filter(|byte| *byte == b'\n').count().min(text.len() / 8);
-        Self::with_capacity(text.len() + lines, lines)
+        // Pages cost nothing until they are written.
+        Self::with_capacity(measured.unwrap_or(2 * text.len()), lines, max_bytes)
     }
 
-    pub(crate) fn with_capacity(bytes: usize, rows: usize) -> Self {
-        Self { rows: Vec::with_capacity(bytes), keys: KeyIndex::with_capacity(rows), lines: Vec::new() }
+    /// Returns the size of all rows, if they did not fit. They must then be added to a new builder. Sparse rows can be
+    /// forty times as large as their file, and are thus refused without being stored.
+    pub(crate) fn required_bytes(&self) -> Option<usize> {
+        (self.unstored_bytes > 0).then_some(self.rows.len() + self.unstored_bytes)
+    }
+
+    pub(crate) fn with_capacity(bytes: usize, rows: usize, max_bytes: u64) -> Self {
+        Self {
+            rows: Vec::with_capacity(bytes),
+            keys: KeyIndex::with_capacity(rows),
+            lines: Vec::new(),
+            max_bytes: max_bytes.min(u32::MAX.into()) as usize,
+            row: Vec::new(),
+            unstored_bytes: 0,
+        }
     }
 
     /// Adds a row, whose first cell is the key. A repeated row counts once.
     pub(crate) fn add(&mut self, cells: &[Cell<'_>], line: usize) -> Result<(), Refused> {
         let start = self.rows.len();
-        let (Ok(offset), Ok(line)) = (u32::try_from(start), u32::try_from(line)) else {
-            return Err(Refused::TooLarge);
-        };
-        row::encode(cells, &mut self.rows);
+        self.row.clear();
+        row::encode(cells, &mut self.row);
+        let end = start + self.unstored_bytes + self.row.len();
+        if end > self.max_bytes {
+            return Err(Refused::TooLarge(self.max_bytes));
+        }
+        if end > self.rows.capacity() {
+            self.unstored_bytes += self.row.len();
+            return Ok(());
+        }
+        self.rows.extend_from_slice(&self.row);
+        let (offset, line) = (start as u32, u32::try_from(line).unwrap_or(u32::MAX));
         let Some(earlier) = self.keys.insert(&self.rows, offset) else {
             self.lines.push((offset, line));
             return Ok(());
@@ -116,6 +145,7 @@ impl Builder {
     }
 
     pub(crate) fn finish(self, columns: Vec<String>) -> Table {
+        assert_eq!(self.unstored_bytes, 0, "every row must have been stored");
         let Self { mut rows, mut keys, .. } = self;
         let (end, KeyIndex { offsets, hasher }) = (rows.len(), &mut keys);
         offsets.shrink_to_fit(|offset| hasher.hash_one(key_at(&rows, *offset)));

@@ -22,6 +22,33 @@ fn parse(text: &str) -> Table {
 }
 
 #[test]
+fn sparse_rows_are_refused_at_the_first_line_beyond_the_limit() {
+    let members = String::from_iter((0..250).map(|n| format!(r#","f{n}":1"#)));
+    let rows = String::from_iter((1..5000).map(|id| format!("{{\"id\":{id},\"f249\":1}}\n")));
+    let error = read(format!("{{\"id\":0{members}}}\n{rows}").as_bytes(), "id").unwrap_err().to_string();
+    let fewer = String::from_iter(rows.split_inclusive('\n').take(1000));
+    let table = parse(&format!("{{\"id\":0{members}}}\n{fewer}"));
+    assert_eq!((table.len(), table.get("1000").unwrap().cell(250).text()), (1001, Some("1")));
+    // A row has about 1,254 bytes.
+    assert!(error.starts_with("line 1674: the stored rows would exceed 2097152 bytes"), "{error}");
+}
+
+#[test]
+fn json_beyond_the_limits_is_refused_with_its_cause() {
+    let members = String::from_iter((0..1000).map(|n| format!(r#","f{n}":1"#)));
+    for (file, expected) in [
+        (format!(r#"{{"id":1{members}}}"#), "at most 256 columns"),
+        (format!(r#"{{"id":1,"a":{}{}}}"#, "[".repeat(128), "]".repeat(128)), "invalid JSON"),
+        (r#"{"id":1,"a":[{"b":1e999}]}"#.to_owned(), "invalid JSON"),
+        ("[{\"id\":1},\n2,\n3]".to_owned(), "line 2: each item of the array must be an object"),
+        ("[{\"id\":1},\n2,\n3".to_owned(), "line 3: invalid JSON"),
+    ] {
+        let error = read(file.as_bytes(), "id").unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
 fn cells_are_text() {
     let table = parse(PLAIN);
     assert_eq!(table.get("007").unwrap().to_json(), r#"{"id":"007","name":"Bond, James","tier":"gold"}"#);

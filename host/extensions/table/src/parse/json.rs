@@ -2,10 +2,10 @@
 
 use std::borrow::Cow;
 
-use serde::de::{Deserializer as _, MapAccess, Visitor};
+use serde::de::{Deserialize, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
-use super::{ParseError, Rows, add_column, add_row, trim};
+use super::{MAX_COLUMNS, ParseError, Rows, add_column, add_row, trim};
 use crate::column_name;
 use crate::row::Cell;
 
@@ -20,8 +20,74 @@ impl<'de> Visitor<'de> for Members {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-        std::iter::from_fn(|| map.next_entry().transpose()).collect()
+        // One member too many is enough for the row to be refused.
+        let members = std::iter::from_fn(|| map.next_entry().transpose()).take(MAX_COLUMNS + 1);
+        let members = members.collect::<Result<_, _>>()?;
+        while map.next_entry::<IgnoredAny, IgnoredAny>()?.is_some() {}
+        Ok(members)
     }
+}
+
+/// Passes each item of an array to a function, until that fails.
+struct Items<F>(F);
+
+impl<'de, F: FnMut(&'de str) -> Result<(), ParseError>> Visitor<'de> for Items<F> {
+    type Value = Result<(), ParseError>;
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("an array")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(mut self, mut items: A) -> Result<Self::Value, A::Error> {
+        let mut result = Ok(());
+        while let Some(item) = items.next_element::<&RawValue>()? {
+            result = result.and_then(|()| self.0(item.get()));
+        }
+        Ok(result)
+    }
+}
+
+/// A value that is checked as a `serde_json::Value` would be, but not kept. That can take 16 times the text's memory,
+/// and `IgnoredAny` checks neither depth nor numbers.
+struct Checked;
+
+impl<'de> Deserialize<'de> for Checked {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(Self)
+    }
+}
+
+macro_rules! accept {
+    ($($method:ident($($value:ty)?)),*) => {
+        $(fn $method<E>(self $(, _: $value)?) -> Result<Self, E> {
+            Ok(Self)
+        })*
+    };
+}
+
+impl<'de> Visitor<'de> for Checked {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("a value")
+    }
+
+    accept!(visit_unit(), visit_bool(bool), visit_i64(i64), visit_u64(u64), visit_f64(f64), visit_str(&str));
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Self, A::Error> {
+        while items.next_element::<Self>()?.is_some() {}
+        Ok(Self)
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Self, A::Error> {
+        while members.next_entry::<Self, Self>()?.is_some() {}
+        Ok(Self)
+    }
+}
+
+/// Checks that a cell is within the limits of the parsers with which readers parse it again.
+pub(super) fn check(json: &str) -> serde_json::Result<()> {
+    serde_json::from_str(json).map(|Checked| ())
 }
 
 /// A header can start with a bracket too, as in `[id],[name]`.
@@ -41,22 +107,23 @@ pub(super) fn read(text: &str, rows: &mut Rows) -> Result<(), ParseError> {
 }
 
 fn read_array(text: &str, rows: &mut Rows) -> Result<(), ParseError> {
-    let items: Vec<&RawValue> = serde_json::from_str(text).map_err(|error| {
-        let hint =
-            weir_text::json::hint(text, &error).unwrap_or("the file must be one whole array of objects");
-        ParseError::at(error.line(), format!("invalid JSON at column {}; {hint}", error.column()))
-    })?;
     let (mut line, mut counted) = (1, 0);
-    for item in items.into_iter().map(RawValue::get) {
+    let add_item = |item: &str| {
         let start = item.as_ptr().addr() - text.as_ptr().addr();
         line += text[counted..start].matches('\n').count();
         counted = start;
         if !item.starts_with('{') {
             return Err(ParseError::at(line, "each item of the array must be an object"));
         }
-        add_object(item, line, rows)?;
-    }
-    Ok(())
+        add_object(item, line, rows)
+    };
+    let mut parser = serde_json::Deserializer::from_str(text);
+    let added = parser.deserialize_seq(Items(add_item)).and_then(|added| parser.end().map(|()| added));
+    added.map_err(|error| {
+        let hint =
+            weir_text::json::hint(text, &error).unwrap_or("the file must be one whole array of objects");
+        ParseError::at(error.line(), format!("invalid JSON at column {}; {hint}", error.column()))
+    })?
 }
 
 fn add_object(object: &str, line: usize, rows: &mut Rows) -> Result<(), ParseError> {
@@ -99,10 +166,7 @@ fn values<'a>(line: &'a str, columns: &mut Vec<String>) -> Result<Vec<Value<'a>>
                     columns[0]
                 ));
             }
-            // Readers parse the value again, so it must be within the parser's limits.
-            _ => serde_json::from_str::<serde_json::Value>(json)
-                .map(|_| (weir_text::json::compact(json).into(), true))
-                .map_err(invalid)?,
+            _ => check(json).map(|()| (weir_text::json::compact(json).into(), true)).map_err(invalid)?,
         };
         if values[index].replace(value).is_some() {
             return Err(format!("the row has {:?} twice; letter case does not matter", columns[index]));

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 
-use super::{FileOptions, ParseError, add_column, text};
+use super::{FileOptions, ParseError, add_column, json, text};
 use crate::column_name;
 use crate::row::Cell;
 use crate::table::{Builder, Table};
@@ -24,9 +24,14 @@ pub fn is_packed(format: Option<&str>) -> bool {
     format.is_some_and(|name| name.eq_ignore_ascii_case(PACKED_FORMAT))
 }
 
-/// Returns the limit on a file of a format, given `plugins.max-artifact-size`. A stored table may be twice that large.
+/// Returns the limit on a file of a format, given `plugins.max-artifact-size`.
 pub fn max_file_bytes(format: Option<&str>, limit: u64) -> u64 {
-    if is_packed(format) { limit.saturating_mul(2) } else { limit }
+    if is_packed(format) { max_stored_bytes(limit) } else { limit }
+}
+
+/// Returns the limit on a stored table, given `plugins.max-artifact-size`.
+pub(super) fn max_stored_bytes(limit: u64) -> u64 {
+    limit.saturating_mul(2)
 }
 
 impl Table {
@@ -58,7 +63,8 @@ pub(super) fn read(file: &[u8], options: FileOptions<'_>) -> Result<Table, Parse
     if columns[0] != column_name(options.key) {
         return Err(ParseError::whole(format!("its key column is {:?}, not {:?}", columns[0], options.key)));
     }
-    let mut builder = Builder::with_capacity(bytes.len(), stored.len());
+    // A row is never longer than it was stored, so all of them fit.
+    let mut builder = Builder::with_capacity(bytes.len(), stored.len(), max_bytes);
     for row in stored.rows() {
         let cells = Vec::from_iter(row.cells().map(|(_, cell)| cell));
         if !matches!(cells[0], Cell::Text(key) if !key.is_empty()) || !cells.iter().all(is_valid) {
@@ -72,9 +78,8 @@ pub(super) fn read(file: &[u8], options: FileOptions<'_>) -> Result<Table, Parse
 fn is_valid(cell: &Cell<'_>) -> bool {
     match *cell {
         Cell::Text(_) | Cell::NULL => true,
-        Cell::Json(json) => {
-            !json.contains('\n')
-                && serde_json::from_str::<serde_json::Value>(json).is_ok_and(|value| !value.is_string())
+        Cell::Json(value) => {
+            !value.contains('\n') && !value.trim_ascii_start().starts_with('"') && json::check(value).is_ok()
         }
     }
 }
