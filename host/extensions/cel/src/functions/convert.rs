@@ -3,7 +3,7 @@
 #![expect(clippy::needless_pass_by_value, reason = "the library's signature")]
 
 use cel::ExecutionError;
-use cel::common::types::Kind;
+use cel::common::types::{CelString, Kind};
 use cel::common::value::{CowVal, Val};
 use weir_schema::decode::NANOS_PER_SECOND;
 
@@ -31,7 +31,10 @@ pub(super) fn number<'b, 'v>(name: &str, operand: &(dyn Val + 'v)) -> CallResult
 
 pub(super) fn string<'b, 'v>(args: Args<'b, 'v>) -> CallResult<'b, 'v> {
     let operand = &*args[0];
-    let text = library("string", exact_integer(operand).as_deref().unwrap_or(value::as_text(operand)))?;
+    let text = match all_digits(operand) {
+        Some(digits) => Box::new(CelString::from(digits)),
+        None => library("string", exact_integer(operand).as_deref().unwrap_or(value::as_text(operand)))?,
+    };
     budget::charge_value(&*text)?;
     Ok(CowVal::Owned(match Moment::of(operand).filter(|_| time::is_native(operand)) {
         // Released versions gave the milliseconds, which an expression may compare with a property.
@@ -78,6 +81,16 @@ pub(super) fn calendar<'b, 'v>(args: Args<'b, 'v>) -> CallResult<'b, 'v> {
             Err(refused(format!("a calendar function needs a time, found {}", operand.get_type().name())))
         }
     }
+}
+
+/// Returns an integer or decimal of the message as text, if its double has lost digits of it.
+pub(super) fn all_digits(operand: &dyn Val) -> Option<String> {
+    let Note::Exact(digits, origin @ (Origin::Decimal | Origin::Message)) = value::note(operand)? else {
+        return None;
+    };
+    // Any other long fraction is probably a double that was printed in full.
+    let text = digits.to_plain().filter(|text| *origin == Origin::Decimal || !text.contains('.'))?;
+    (text != value::double(operand)?.to_string()).then_some(text)
 }
 
 /// Returns the integer that a double has rounded.

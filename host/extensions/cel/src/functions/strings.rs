@@ -7,8 +7,10 @@ use cel::common::types::CelList;
 use cel::common::value::{CowVal, Val};
 use cel::{ExecutionError, IdedExpr, Value};
 
+use super::convert::all_digits;
 use super::{Args, CONTEXT, CallResult, wrong_types};
 use crate::budget::{self, BYTES_PER_STEP};
+use crate::failure::refused;
 use crate::pattern::Pattern;
 use crate::value::{self, boolean};
 
@@ -48,6 +50,12 @@ pub(super) fn metered_method<'b, 'v>(mut args: Args<'b, 'v>) -> CallResult<'b, '
         _ => text(0).len().saturating_mul(4 + text(1).len() / 4) / BYTES_PER_STEP,
     };
     budget::charge(steps)?;
+    if name == "format" && (text(0).contains("%s") || text(0).contains("%d")) {
+        let items = args[args.len() - 1].downcast_ref::<CelList>();
+        if items.is_some_and(|items| items.iter().any(|item| all_digits(&**item).is_some())) {
+            return Err(refused("format would round a long number; convert it with string(...) first"));
+        }
+    }
     let result = call_method(name, args.into_iter().map(CowVal::into_owned))?;
     budget::charge_value(&*result)?;
     Ok(CowVal::Owned(result))

@@ -7,8 +7,7 @@ use std::collections::HashMap;
 use cel::ExecutionError;
 use cel::common::types::{CelBytes, CelMap, CelMapKey, CelOptional, CelString};
 use cel::common::value::{CowVal, Val};
-use serde_json::Value as Json;
-use weir_schema::decode::{BYTES_PER_STEP, Value};
+use weir_schema::decode::{BYTES_PER_STEP, Budget, Format, RawMessage, Selection, Value};
 use weir_table::{Cell, Key, Row, scope};
 
 use super::{Args, CallResult};
@@ -114,26 +113,20 @@ fn to_map(row: Row<'_>, only: &str) -> Result<Box<dyn Val>, ExecutionError> {
         budget::charge(2 + if cell == Cell::Text(text) { text.len() / BYTES_PER_STEP } else { text.len() })?;
         let value = match cell {
             Cell::Text(text) => noted(Box::new(CelString::from(text.to_owned())), Note::Cell),
-            Cell::Json(json) => to_cel(from_json(
-                serde_json::from_str(json).map_err(|_quotes_it| refused("a cell is not JSON"))?,
-            )),
+            Cell::Json(json) => to_cel(from_json(json).ok_or_else(|| refused("a cell is not JSON"))?),
         };
         entries.insert(CelMapKey::from(column.to_owned()), value);
     }
     Ok(Box::new(CelMap::from(entries)))
 }
 
-fn from_json(json: Json) -> Value<'static> {
-    match json {
-        Json::Null => Value::Null,
-        Json::Bool(flag) => Value::Bool(flag),
-        Json::Number(number) => (number.as_i64().map(Value::Int))
-            .or(number.as_u64().map(Value::UInt))
-            .unwrap_or(Value::Double(number.as_f64().unwrap_or(f64::NAN))),
-        Json::String(text) => Value::Text(text.into()),
-        Json::Array(items) => Value::List(items.into_iter().map(from_json).collect()),
-        Json::Object(members) => Value::Map(
-            members.into_iter().map(|(name, value)| (Value::Text(name.into()), from_json(value))).collect(),
-        ),
+/// Decodes a cell as a part of a payload, so that long numbers keep their digits. The caller has paid for it.
+fn from_json(json: &str) -> Option<Value<'static>> {
+    // A whole payload can have a second reading as text.
+    let list = format!("[{json}]");
+    let message = RawMessage { payload: Some(list.as_bytes()), ..RawMessage::default() };
+    match Format::schemaless().payload(&message, &Selection::Whole, &mut Budget::default()) {
+        Ok(Value::List(mut items)) => items.pop().map(Value::into_owned),
+        _ => None,
     }
 }

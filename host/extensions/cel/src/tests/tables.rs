@@ -7,12 +7,13 @@ use super::{ORDER, assert_fails, compile, on_json};
 fn with_tables(expression: &str) -> Result<bool, String> {
     let files = [
         ("plans", "ID,Tier,seats\n1,gold,150\n007,Secret,\neu,x,2\n"),
+        ("long", r#"{"id":99999999999999999999,"next":[-12345678901234567891]}"#),
         ("typed", "{\"id\":8,\"limit\":9.5,\"tags\":[\"x\"],\"note\":null}"),
     ];
     let parse = |(name, file): (_, &str)| {
         (
             TableName::new(name).unwrap(),
-            Arc::new(Table::parse(file.as_bytes(), FileOptions::new("id", 0)).unwrap().table),
+            Arc::new(Table::parse(file.as_bytes(), FileOptions::new("id", 1000)).unwrap().table),
         )
     };
     scope::reading(Arc::new(files.map(parse).into()), || on_json(expression, ORDER))
@@ -33,6 +34,25 @@ fn strings_and_integers_find_their_rows() {
     ] {
         assert_eq!(with_tables(expression), Ok(true), "{expression}");
     }
+}
+
+#[test]
+fn long_numbers_keep_their_digits_as_text() {
+    for digits in
+        ["18446744073709551616", "99999999999999999999", "-9223372036854775809", "100000000000000000000"]
+    {
+        let payload = format!(r#"{{"id": {digits}}}"#);
+        assert_eq!(
+            on_json(&format!("string(payload.id) == '{digits}'"), payload.as_bytes()),
+            Ok(true),
+            "{digits}"
+        );
+    }
+    let payload = br#"{"id": 99999999999999999999, "ratio": 0.100000000000000005551}"#;
+    assert_eq!(on_json("string(payload.ratio) == '0.1'", payload), Ok(true));
+    assert_fails(on_json("'%s'.format([payload.id]) != ''", payload), "would round");
+    let cell = "string(table('long')['99999999999999999999'].next[0]) == '-12345678901234567891'";
+    assert_eq!(with_tables(cell), Ok(true));
 }
 
 #[test]
