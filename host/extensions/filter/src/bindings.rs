@@ -507,21 +507,29 @@ impl BindingMap {
         known_topics: impl IntoIterator<Item = TopicName>,
     ) -> Result<(), BindingError> {
         let (Some(pattern), None) = (&entry.pattern, &entry.binding.required) else { return Ok(()) };
-        let others: Vec<&TopicPattern> = self
-            .patterns(entry.binding.subscription.as_deref())
-            .filter(|other| other.binding.target != entry.binding.target)
-            // A shared binding must not prevent a startup.
-            .filter(|other| entry.binding.origin == Origin::Rest || other.binding.origin == Origin::File)
-            .filter_map(|other| other.pattern.as_ref())
-            .collect();
+        let subscription = entry.binding.subscription.as_deref();
+        let is_rival = |other: &&Arc<Entry>| {
+            other.binding.target != entry.binding.target
+                // A shared binding must not prevent a startup.
+                && (entry.binding.origin == Origin::Rest || other.binding.origin == Origin::File)
+        };
         let conflict = |other: &TopicPattern, topic: &str| BindingError::Conflict {
             pattern: pattern.text.clone(),
             other: other.text.clone(),
             topic: topic.to_owned(),
         };
-        if let Some(other) = others.iter().find(|other| other.is_same(pattern)) {
+        let alike =
+            pattern.spellings().filter_map(|text| self.all.get(&key(&Target::Pattern(text), subscription)));
+        let mut alike = alike.filter(is_rival).filter_map(|other| other.pattern.as_ref());
+        if let Some(other) = alike.find(|other| other.is_same(pattern)) {
             return Err(conflict(other, "the same topics"));
         }
+        let mut known_topics = known_topics.into_iter().peekable();
+        if known_topics.peek().is_none() {
+            return Ok(());
+        }
+        let others: Vec<&TopicPattern> =
+            self.patterns(subscription).filter(is_rival).filter_map(|other| other.pattern.as_ref()).collect();
         if others.is_empty() {
             return Ok(());
         }

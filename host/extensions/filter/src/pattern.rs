@@ -89,6 +89,13 @@ impl TopicPattern {
         self.starts.as_ref().is_none_or(|starts| starts.iter().any(agrees))
     }
 
+    /// Returns the texts of all patterns that can have this one's expression.
+    pub(crate) fn spellings(&self) -> impl Iterator<Item = String> {
+        ["", "persistent://", "non-persistent://", "^persistent://", "^non-persistent://"]
+            .into_iter()
+            .map(|domain| format!("{domain}{}", self.expression))
+    }
+
     /// Returns whether both patterns have the same expression and overlapping domains.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         let disjoint = matches!((self.domain, other.domain), (Some(a), Some(b)) if a != b);

@@ -3,6 +3,7 @@
 //! Each key either has a check here or accepts any value, which a test enforces. Upper bounds reject only
 //! implausible values, such as a backoff of a thousand years or a million threads.
 
+use std::collections::HashMap;
 use std::fmt::Display;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::RangeInclusive;
@@ -558,7 +559,8 @@ fn bindings(config: &Config, findings: &mut Findings) {
         None
     });
     let table = Bindings::new(Registry::with_builtins(builtins(key)));
-    let mut seen = Vec::new();
+    let mut check = table.checker();
+    let mut seen = HashMap::new();
     for (i, entry) in config.bindings.iter().enumerate() {
         let key = format!("bindings[{i}]");
         for FilterRef { class, config } in &entry.filters {
@@ -572,7 +574,7 @@ fn bindings(config: &Config, findings: &mut Findings) {
             }
         };
         let names = binding.id();
-        if let Some((first, _)) = seen.iter().find(|(_, known)| *known == names) {
+        if let Some(first) = seen.get(&names) {
             let kind = match binding.target {
                 _ if binding.required.is_some() => "name",
                 Target::Topic(_) => "topic and subscription",
@@ -583,8 +585,8 @@ fn bindings(config: &Config, findings: &mut Findings) {
             findings.add(&key, reason);
             continue;
         }
-        seen.push((i, names));
-        if let Err(error) = table.put(binding, []) {
+        seen.insert(names, i);
+        if let Err(error) = check(binding) {
             findings.add(&key, format!("is invalid: {error}"));
         }
     }

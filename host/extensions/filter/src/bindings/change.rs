@@ -73,6 +73,17 @@ impl Bindings {
         }
         Ok(before)
     }
+
+    /// Returns a function that checks each binding as [`put`](Self::put) would after those that have passed before it.
+    /// It changes nothing, and copies the table only once. Blocks.
+    pub fn checker(&self) -> impl FnMut(Binding) -> Result<(), BindingError> {
+        let mut table = BindingMap::clone(&self.table.load());
+        move |binding| {
+            let entry = self.validate(binding)?;
+            table.check_conflicts(&entry, [])?;
+            table.insert(Arc::new(entry))
+        }
+    }
 }
 
 impl BindingMap {
