@@ -62,8 +62,8 @@ impl Limits {
     /// The default limits.
     pub const DEFAULT: Self = Self {
         deadline: Duration::from_millis(50),
-        initialization: Self::CREATION_TIMEOUT,
         memory: 64 << 20,
+        initialization: Self::CREATION_TIMEOUT,
         grants: Grants::NONE,
         temporary_errors: false,
     };

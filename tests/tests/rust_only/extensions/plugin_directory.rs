@@ -5,7 +5,6 @@ use std::io::Write as _;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use serde_json::json;
 use weir_tests::artifacts::{self, Form};
 use weir_tests::pulsar::{Connection, Fields, entry, frame_with, kind};
 use weir_tests::wait;
@@ -295,8 +294,6 @@ fn extension_awaiting_config_is_not_logged_as_error() {
         listed.contains("weir extension configure demo.Needy"),
         "the listing should give the remedy: {listed}"
     );
-    weir.bind("t", "s", "demo.Needy", &json!({ "minutes": 5 }), "withhold");
-    assert_eq!(weir.extension("demo.Needy").unwrap()["state"], "in-force, configured by each binding");
 }
 
 #[test]

@@ -86,6 +86,11 @@ fn unconfigured_class_serves_bindings_with_their_own_configuration() {
     assert_ne!(one.id(), look_up(Some(&minutes(2))).unwrap().id());
     let error = look_up(Some(&minutes(-1))).err().unwrap();
     assert!(error.to_string().contains("at /minutes: -1 is less"), "{error}");
+
+    let usage = ClassUsage { kind: Kind::Filter, configs: vec![minutes(1)], needs_class_config: false };
+    fixture.extensions.set_usage(move |_| Some(usage.clone()));
+    let state = fixture.extensions.info(&class("demo.F")).unwrap().summary.state;
+    assert_eq!(state, "in-force, configured by each binding");
 }
 
 #[test]
