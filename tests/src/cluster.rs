@@ -262,7 +262,7 @@ impl Cluster {
         self.run(FILTER_SERVER, "filtersrv.FiltersrvStartup", &config);
     }
 
-    /// Starts RocketMQ's proxy with this name server, and returns its gRPC address.
+    /// Starts RocketMQ's proxy with this name server, and returns its gRPC address. The next port is for remoting clients.
     ///
     /// # Panics
     /// Panics if it fails to start.
@@ -270,6 +270,7 @@ impl Cluster {
         let address = free();
         let config = json!({
             "rocketMQClusterName": "real", "namesrvAddr": name_server, "localServeAddr": "127.0.0.1",
+            "remotingAccessAddr": "127.0.0.1",
             "grpcServerPort": address.port(), "remotingListenPort": address.port() + 1,
         });
         self.run(PROXY, "proxy.ProxyStartup", &config.to_string());

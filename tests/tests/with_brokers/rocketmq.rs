@@ -7,4 +7,5 @@ mod differential;
 mod embedded;
 pub(crate) mod gateway;
 mod group_bindings;
+mod proxied;
 mod requests;

@@ -20,6 +20,7 @@
 //! | `ports` | The listening sockets |
 //! | `broker_proxies` | Broker discovery and the proxy address of each broker |
 //! | `retry` | Messages that a filter reschedules or fails on |
+//! | `proxied_groups` | What kind of consumers a group has behind RocketMQ's proxy |
 //! | `broker_session` | weir's own connection to a broker: filter server registration and retry processing |
 //! | `sample` | What the admin API reads: recent messages, backlogs and waiting retries |
 //! | `unclassified` | The warning about requests that weir does not know |
@@ -32,6 +33,7 @@ mod connector;
 mod deployment;
 mod name_servers;
 mod ports;
+mod proxied_groups;
 mod relay;
 mod retry;
 mod sample;
@@ -69,6 +71,7 @@ pub use check::Check;
 pub use connector::Connector;
 use deployment::Deployment;
 pub use ports::Listeners;
+use proxied_groups::ProxiedGroups;
 pub use retry::waiting::WaitingRetries;
 pub use sample::Sampler;
 use shared_registrations::SharedRegistrations;
@@ -167,6 +170,7 @@ pub struct Gateway {
     schedule: retry::waiting::Schedule,
     /// The locks that clients have requested through this instance.
     locks: Locks,
+    proxied_groups: ProxiedGroups,
     unclassified: Unclassified,
     shared: Option<SharedRegistrations>,
     unloaded_registrations: Problem,
@@ -206,6 +210,7 @@ impl Gateway {
                 has_stray_retries: AtomicBool::new(false),
                 schedule: retry::waiting::Schedule::default(),
                 locks: Locks::default(),
+                proxied_groups: ProxiedGroups::default(),
                 unclassified: Unclassified::default(),
                 oversized_permits: Arc::new(Semaphore::new(frames::MAX_CONCURRENT_OVERSIZED)),
                 registration_permits: Arc::new(Semaphore::new(class_filter::MAX_CONCURRENT_REGISTRATIONS)),
@@ -225,6 +230,7 @@ impl Gateway {
                 () = stop.cancelled() => {}
                 () = gateway.discover_brokers() => {}
                 () = gateway.keep_posting_retries() => {}
+                () = gateway.keep_posting_orderly_groups() => {}
                 () = gateway.poll_shared_registrations() => {}
             }
             gateway.tasks.close();

@@ -27,7 +27,7 @@ pub(crate) const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(35);
 pub(crate) const MAX_NAME_BYTES: usize = 255;
 
 /// Time within which an orderly consumer renews its locks.
-const LOCK_RENEWAL_TIMEOUT: Duration = Duration::from_secs(25);
+pub(crate) const LOCK_RENEWAL_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// Time after which a client is asked again.
 const INQUIRY_INTERVAL: Duration = Duration::from_secs(10);

@@ -24,7 +24,7 @@ const SET_REQUEST_MODE: i64 = 401;
 
 /// Expects these numbers for each group, in any order.
 #[track_caller]
-fn expect(consumer: &Script, groups: &[(&str, &[u32])]) {
+pub(super) fn expect(consumer: &Script, groups: &[(&str, &[u32])]) {
     let of_group = |(group, numbers): &(&str, &[u32])| {
         Vec::from_iter(bodies(numbers.iter().copied()).iter().map(|body| format!("{group}\t{body}")))
     };
@@ -45,7 +45,7 @@ pub(super) fn create_topic(broker: &mut Remoting, name: &str, attributes: &str) 
     assert_eq!(created.code, 0, "{created:?}");
 }
 
-fn driver(file: &str) -> String {
+pub(super) fn driver(file: &str) -> String {
     workspace().join("tests/java").join(file).display().to_string()
 }
 

@@ -337,10 +337,14 @@ impl Relay {
         let Target::Broker(proxy) = &self.target else {
             return (!request.is_one_way()).then_some(Intercepted::NameServer);
         };
-        match RequestCode::of(request.code)? {
+        let code = RequestCode::of(request.code)?;
+        if let Some(group) = request.fields.get("consumerGroup") {
+            self.record_if_proxied(group, code);
+        }
+        match code {
             RequestCode::RegisterMessageFilterClass => Some(Intercepted::Register),
             _ if is_pull_by_class(request) => Some(Intercepted::Pull(Arc::clone(proxy))),
-            code @ (RequestCode::LockBatchMq | RequestCode::UnlockBatchMq) => {
+            RequestCode::LockBatchMq | RequestCode::UnlockBatchMq => {
                 self.record_locks(code, request);
                 None
             }

@@ -1,4 +1,5 @@
 //! What is known about the consumer that has sent a pull: from its heartbeats, uploads and locks, or else by asking it.
+//! Behind RocketMQ's proxy, only its [requests](crate::gateway::proxied_groups) tell.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,6 +19,7 @@ use weir_wire::rocketmq::{Frame, RequestCode};
 use super::Relay;
 use crate::class_filter::remaining_grace_period;
 use crate::gateway::broker_proxies::BrokerProxy;
+use crate::gateway::proxied_groups::Kind;
 use crate::group_filters::NoGroupFilter;
 use crate::inquiry::{HEARTBEAT_TIMEOUT, Inquiry, MAX_NAME_BYTES};
 
@@ -39,6 +41,10 @@ impl Question {
         (latest.0, receiver)
     }
 
+    fn is_unanswered(&self) -> bool {
+        self.0.lock().1.is_some()
+    }
+
     pub(super) fn answer(&self, response: Frame) {
         let (id, sender) = &mut *self.0.lock();
         if let Some(sender) = sender.take_if(|_| *id == response.opaque) {
@@ -48,8 +54,12 @@ impl Question {
 }
 
 impl Relay {
-    async fn inquire(&self, topic: &str, group: &str) -> Inquiry {
+    async fn inquire(&self, topic: &str, group: &str, may_be_proxied: bool) -> Inquiry {
         let exchange = async {
+            // RocketMQ's proxy never answers, and the queue would wait for each question.
+            if may_be_proxied && (!self.heartbeats.is_new() || self.question.is_unanswered()) {
+                return None;
+            }
             let client_id = self.heartbeats.client_id();
             let header =
                 GetConsumerRunningInfo { consumer_group: group.to_owned(), client_id, jstack_enable: None };
@@ -74,7 +84,7 @@ impl Relay {
             Some((class, since)) => (Some(class), since),
             None if filters.has_registration(topic, group) => (None, Instant::now()),
             None => {
-                let inquiry = self.inquire(topic, group).await;
+                let inquiry = self.inquire(topic, group, false).await;
                 let first_asked = inquiry.first_asked;
                 match inquiry.class(topic, group)? {
                     // A client uploads its filter after its next heartbeat.
@@ -87,9 +97,17 @@ impl Relay {
         Ok((filters.chain_for_pull(topic, group, class.as_ref(), grace_period)?, class))
     }
 
+    /// Notes a group's request, if it may come from RocketMQ's proxy.
+    pub(super) fn record_if_proxied(&self, group: &str, code: RequestCode) {
+        if self.heartbeats.are_absent() {
+            self.gateway.proxied_groups.record(group, code, Instant::now());
+        }
+    }
+
     /// Notes a request that locks or unlocks queues. Only the broker decides who holds them.
     pub(super) fn record_locks(&self, code: RequestCode, request: &Frame) {
         let Ok(mut locks) = from_body::<LockRequest>(&request.body) else { return };
+        self.record_if_proxied(&locks.consumer_group, code);
         locks.client_id.clear();
         let group_bytes = locks.consumer_group.len();
         locks.mq_set.retain(|it| group_bytes.max(it.topic.len()).max(it.broker_name.len()) <= MAX_NAME_BYTES);
@@ -119,7 +137,18 @@ impl Relay {
             Some((_, MessageModel::Clustering)) if would_have_lock => return RetryMode::RetryTopic,
             kind => kind.map(|(_, model)| model),
         };
-        let inquiry = self.inquire(topic, group).await;
+        // A filter server gets no heartbeats either, but its clients answer, and their locks go to the broker.
+        let may_be_proxied = self.heartbeats.are_absent() && !pull.has(PullMessage::CLASS_FILTER);
+        let inquiry = self.inquire(topic, group, may_be_proxied).await;
+        let is_proxied = may_be_proxied && inquiry.description.is_none();
+        if is_proxied {
+            match self.gateway.proxied_kind(pull).await {
+                Kind::Orderly => return RetryMode::InOrder,
+                Kind::Concurrent => return RetryMode::RetryTopic,
+                Kind::Pending => return RetryMode::Unknown,
+                Kind::Unidentified => {}
+            }
+        }
         let has_retries = match (&inquiry.description, model) {
             (Some(description), _) if description.is_orderly => return RetryMode::InOrder,
             (_, Some(model)) => model == MessageModel::Clustering,
@@ -130,6 +159,9 @@ impl Relay {
                 None => return RetryMode::Unknown,
             },
         };
+        if is_proxied && !has_retries {
+            self.gateway.proxied_groups.warn(topic, group);
+        }
         if has_retries { RetryMode::RetryTopic } else { RetryMode::Never }
     }
 }

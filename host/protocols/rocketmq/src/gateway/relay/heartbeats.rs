@@ -98,11 +98,16 @@ impl Heartbeats {
 
     /// Returns whether a heartbeat that reports this subscription may still come. RocketMQ's proxy sends none.
     pub(super) fn is_awaited(&self, topic: &str, group: &str) -> bool {
-        self.get(topic, group).is_none() && (self.is_new() || self.subscriptions.lock().is_some())
+        self.get(topic, group).is_none() && (self.is_new() || !self.are_absent())
+    }
+
+    /// Returns whether the connection has had no heartbeat or upload.
+    pub(super) fn are_absent(&self) -> bool {
+        self.subscriptions.lock().is_none()
     }
 
     /// Returns whether the connection is too new to have had a heartbeat.
-    fn is_new(&self) -> bool {
+    pub(super) fn is_new(&self) -> bool {
         self.connected_at.elapsed() < HEARTBEAT_TIMEOUT
     }
 
