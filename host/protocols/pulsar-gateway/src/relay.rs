@@ -3,6 +3,7 @@
 mod commands;
 mod consuming;
 mod runs;
+mod scalable;
 mod subscribe;
 mod watch;
 
@@ -23,7 +24,7 @@ use weir_wire::pulsar::command::{
     Command, CommandAck, CommandCloseConsumer, CommandCloseProducer, CommandError, CommandLookupTopic,
     CommandSend, CommandSuccess, CommandTopicMigrated, LookupType, ResourceType,
 };
-use weir_wire::pulsar::frame::{Header, refuse_scalable};
+use weir_wire::pulsar::frame::Header;
 use weir_wire::pulsar::{Frame, Limits, NO_REQUEST, ServerError};
 
 use self::commands::{Handling, handling};
@@ -49,9 +50,6 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// The request id of the gateway's own requests on a client's connection. Their responses are dropped.
 const OWN_REQUEST: u64 = NO_REQUEST - 1;
-
-const NO_SCALABLE_TOPICS: &str = "the weir gateway refuses scalable topics, because its filters and its lister do not \
-    cover them; use a persistent:// topic and the classic client API";
 
 /// The result of a job.
 #[derive(Default)]
@@ -122,7 +120,7 @@ fn encode(command: impl Into<Command>) -> Bytes {
 fn route_by_type(gateway: &Gateway, number: i32) -> Route {
     match handling(number) {
         Some(Handling::Relay) => Route::Relay,
-        Some(Handling::Decode | Handling::Refuse) => Route::Decode,
+        Some(Handling::Decode | Handling::Screen) => Route::Decode,
         None => {
             gateway.bypasses.record_unclassified(number);
             Route::Relay
@@ -195,19 +193,13 @@ impl Relay {
                     return Err(ConnectionError::Violation("received a request before CONNECTED".into()));
                 }
                 Some((Frame::Simple(command), bytes)) => self.client_command(command, &bytes),
-                Some((Frame::Unknown(number), bytes)) if handling(number) == Some(Handling::Refuse) => {
-                    self.refuse_scalable(number, &bytes)?;
+                Some((Frame::Unknown(number), bytes)) if handling(number) == Some(Handling::Screen) => {
+                    self.scalable_request(number, &bytes)?;
                 }
                 Some((_, bytes)) => self.to_broker.forward(&bytes),
                 None => return Ok(()),
             }
         }
-    }
-
-    fn refuse_scalable(&mut self, number: i32, request: &[u8]) -> Result<(), ConnectionError> {
-        let invalid = || ConnectionError::Violation(format!("command type {number} is not a valid request"));
-        self.to_client.forward(&refuse_scalable(request, NO_SCALABLE_TOPICS).ok_or_else(invalid)?);
-        Ok(())
     }
 
     fn client_command(&mut self, command: Command, bytes: &[u8]) {
@@ -317,9 +309,9 @@ impl Relay {
                 info!(client = self.client.version, role = self.client.role.as_deref(), "connected");
                 let max_message_size = connected.max_message_size.and_then(|size| usize::try_from(size).ok());
                 self.client_limits = Some(max_message_size.map_or_else(Limits::default, Limits::server));
-                // Scalable topics would pass unfiltered. Re-encoding also clears the flags that weir does not know.
+                // Discovery would lead clients to the brokers. Re-encoding also clears the flags that weir does not know.
                 if let Some(flags) = &mut connected.feature_flags {
-                    (flags.supports_scalable_topics, flags.supports_tc_metadata_discovery) = (None, None);
+                    flags.supports_tc_metadata_discovery = None;
                     // The gateway answers repeated watch requests itself, even if the broker is too old for that.
                     let watches =
                         Some(flags.supports_topic_watchers() && self.gateway.listing.offers_watches());

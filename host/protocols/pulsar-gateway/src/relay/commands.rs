@@ -2,7 +2,7 @@
 //!
 //! `tests/python/gateway_version_cases.py` compares the table with `BaseCommand.Type` of the newest Pulsar.
 
-use Handling::{Decode, Refuse, Relay};
+use Handling::{Decode, Relay, Screen};
 use Reach::{Messages, Neither, Topics};
 
 /// What a client can get through a command.
@@ -21,9 +21,9 @@ pub(super) enum Handling {
     Relay,
     /// The gateway reads it, and may change, answer or drop it.
     Decode,
-    /// It belongs to scalable topics, which neither bindings nor the lister cover. A request gets an error, and
-    /// anything from the broker is dropped.
-    Refuse,
+    /// It belongs to scalable topics, which neither bindings nor the lister cover. Only the layout of an ordinary
+    /// topic passes. Any other request gets an error, and anything else from the broker is dropped.
+    Screen,
 }
 
 const COMMANDS: &[(usize, &str, Reach, Handling)] = &[
@@ -85,14 +85,14 @@ const COMMANDS: &[(usize, &str, Reach, Handling)] = &[
     (66, "WATCH_TOPIC_UPDATE", Topics, Decode),
     (67, "WATCH_TOPIC_LIST_CLOSE", Neither, Decode),
     (68, "TOPIC_MIGRATED", Messages, Decode),
-    (70, "SCALABLE_TOPIC_LOOKUP", Messages, Refuse),
-    (71, "SCALABLE_TOPIC_UPDATE", Messages, Refuse),
+    (70, "SCALABLE_TOPIC_LOOKUP", Messages, Screen),
+    (71, "SCALABLE_TOPIC_UPDATE", Messages, Screen),
     (72, "SCALABLE_TOPIC_CLOSE", Neither, Relay),
-    (73, "SCALABLE_TOPIC_SUBSCRIBE", Messages, Refuse),
-    (74, "SCALABLE_TOPIC_SUBSCRIBE_RESPONSE", Messages, Refuse),
-    (75, "SCALABLE_TOPIC_ASSIGNMENT_UPDATE", Messages, Refuse),
-    (76, "WATCH_SCALABLE_TOPICS", Topics, Refuse),
-    (77, "WATCH_SCALABLE_TOPICS_UPDATE", Topics, Refuse),
+    (73, "SCALABLE_TOPIC_SUBSCRIBE", Messages, Screen),
+    (74, "SCALABLE_TOPIC_SUBSCRIBE_RESPONSE", Messages, Screen),
+    (75, "SCALABLE_TOPIC_ASSIGNMENT_UPDATE", Messages, Screen),
+    (76, "WATCH_SCALABLE_TOPICS", Topics, Screen),
+    (77, "WATCH_SCALABLE_TOPICS_UPDATE", Topics, Screen),
     (78, "WATCH_SCALABLE_TOPICS_CLOSE", Neither, Relay),
     (79, "WATCH_TC_ASSIGNMENTS", Neither, Relay),
     (80, "WATCH_TC_ASSIGNMENTS_UPDATE", Neither, Relay),

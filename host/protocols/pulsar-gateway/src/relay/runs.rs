@@ -67,7 +67,9 @@ impl Relay {
                     self.message(command, &entry, &bytes);
                 }
                 (Some((Frame::Simple(command), bytes)), _) => self.broker_command(command, &bytes),
-                (Some((Frame::Unknown(number), _)), _) if handling(number) == Some(Handling::Refuse) => {}
+                (Some((Frame::Unknown(number), bytes)), _) if handling(number) == Some(Handling::Screen) => {
+                    self.scalable_response(&bytes);
+                }
                 (Some((_, bytes)), _) => self.to_client.forward(&bytes),
                 (None, Some(id)) => {
                     if self.receive_run(id, inbound)? == 0 {

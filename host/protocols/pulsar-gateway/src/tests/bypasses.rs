@@ -5,12 +5,25 @@ use weir_wire::pulsar::Frame;
 use weir_wire::pulsar::command::{
     CommandConnect, CommandLookupTopic, CommandLookupTopicResponse, LookupType,
 };
+use weir_wire::pulsar::frame::{Layout, layout_in};
 
 use super::script::{BY_KEY, Connection, Script, TOPIC, connect, found, receive, soon, target};
 
 /// Returns a command whose body has only the id 7. `number` is from 16 to 127.
 fn frame(number: u8) -> Vec<u8> {
-    vec![0, 0, 0, 11, 0, 0, 0, 7, 8, number, number << 3 | 0x82, number >> 4, 2, 8, 7]
+    frame_with(number, &[])
+}
+
+/// Like [`frame`], with further fields of at most 100 bytes.
+fn frame_with(number: u8, fields: &[u8]) -> Vec<u8> {
+    let more = fields.len() as u8;
+    let head =
+        [0, 0, 0, 11 + more, 0, 0, 0, 7 + more, 8, number, number << 3 | 0x82, number >> 4, 2 + more, 8, 7];
+    [&head[..], fields].concat()
+}
+
+fn field(tag: u8, value: &[u8]) -> Vec<u8> {
+    [&[tag << 3 | 2, value.len() as u8][..], value].concat()
 }
 
 #[tokio::test]
@@ -33,12 +46,36 @@ async fn unclassified_commands_pass_with_one_warning() {
 async fn scalable_topics_reach_neither_peer() {
     let script = Script::new().await;
     let mut connection = script.connect().await;
-    for (request, response) in [(70, 71), (73, 74), (76, 77)] {
-        connection.client.write(&frame(request)).await;
-        assert_eq!(connection.client.frame().await, Some(Frame::Unknown(response.into())));
+    for (request, topic, response) in
+        [(70, "topic://a/b/c", 71), (70, "segment://a/b/c/0", 71), (73, TOPIC, 74), (76, "a/b", 77)]
+    {
+        connection.client.write(&frame_with(request, &field(2, topic.as_bytes()))).await;
+        assert_eq!(connection.client.frame().await, Some(Frame::Unknown(response)));
+        connection.assert_quiet().await;
+    }
+    for response in [74, 75, 77] {
         connection.broker.write(&frame(response)).await;
         connection.assert_quiet().await;
     }
+}
+
+#[tokio::test]
+async fn layout_passes_only_while_its_topic_is_ordinary() {
+    let script = Script::new().await;
+    let mut connection = script.connect().await;
+    connection.client.write(&frame_with(70, &field(2, TOPIC.as_bytes()))).await;
+    assert_eq!(connection.broker.frame().await, Some(Frame::Unknown(70)));
+
+    let partition = field(2, &field(11, TOPIC.as_bytes()));
+    let ordinary = frame_with(71, &field(2, &partition));
+    connection.broker.write(&ordinary).await;
+    assert_eq!(connection.client.raw_frame().await, ordinary);
+
+    let migrated = [partition, field(2, &[8, 1]), field(4, b"pulsar://broker")].concat();
+    connection.broker.write(&frame_with(71, &field(2, &migrated))).await;
+    let refusal = connection.client.raw_frame().await;
+    assert_eq!(layout_in(&refusal), Some(Layout::Absent));
+    assert!(String::from_utf8_lossy(&refusal).contains("refuses scalable topics"));
 }
 
 async fn look_up(script: &Script, connection: &mut Connection, topic: &str) -> CommandLookupTopicResponse {

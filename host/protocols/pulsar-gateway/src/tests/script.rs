@@ -113,6 +113,15 @@ impl Peer {
         }
     }
 
+    /// Returns the bytes of the next frame. No part of it may have been read.
+    pub(super) async fn raw_frame(&mut self) -> Vec<u8> {
+        assert!(self.buffer.is_empty());
+        let length = soon(self.socket.read_u32()).await.unwrap();
+        let mut rest = vec![0; length as usize];
+        soon(self.socket.read_exact(&mut rest)).await.unwrap();
+        [&length.to_be_bytes()[..], &rest].concat()
+    }
+
     /// Like [`frame`](Self::frame), without the gateway's permits and polls, whose timing is its own choice.
     async fn significant_frame(&mut self) -> Option<Frame> {
         loop {

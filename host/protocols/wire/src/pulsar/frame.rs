@@ -13,7 +13,7 @@ mod usual_message;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-pub use self::scalable::refuse_scalable;
+pub use self::scalable::{Layout, layout_in, refuse_scalable, topic_of_layout_request};
 use super::command::{Command, CommandAck, CommandMessage, name_of};
 use super::protobuf_reader::{Field, FieldError, Value, fields, put_bytes_key, varint_len};
 use super::{DEFAULT_MAX_MESSAGE_SIZE, FRAME_PADDING};
