@@ -10,7 +10,7 @@ import uuid
 
 import pulsar
 from differential.clients import Driver
-from servers import TIMEOUT_SECONDS, WORKSPACE, Cluster, StepError, Weir, until
+from servers import TIMEOUT_SECONDS, WORKSPACE, Cluster, Server, StepError, Weir, until
 
 CASES = []
 KEEP = 'properties.keep == "yes"'
@@ -339,6 +339,25 @@ def rewritten_batches_keep_the_brokers_time(fixture):
     assert (found := stamps(fixture.gateway, "s", len(accepted))) == expected, found
 
 
+@case("features")
+def trimmed_batches_keep_the_brokers_index(fixture: Fixture) -> None:
+    def stamps(server: Server, count: int) -> dict[int, dict[str, str]]:
+        reader = uuid.uuid4().hex
+        fixture.java.request("connect", reader, url=server.url)
+        fixture.java.request("read", reader, client=reader, topic=f"persistent://{topic}")
+        return {
+            fixture.receive_in_java(reader): fixture.java.request("stamp", reader, payload=reader) for _ in range(count)
+        }
+
+    topic = fixture.topic()
+    fixture.gateway.bind(KEEP, topic=topic)
+    accepted = fixture.publish(topic, "-++- +--- +-+- +--+".replace(" ", ""), batch=4)
+    direct = stamps(fixture.cluster, 16)
+    assert all("null" not in stamp.values() for stamp in direct.values()), direct
+    found = stamps(fixture.gateway, len(accepted))
+    assert found == {number: direct[number] for number in accepted}, found
+
+
 @case()
 def stored_filter_applies_on_every_instance(fixture):
     topic = fixture.topic()
@@ -356,18 +375,50 @@ def run_java(fixture, *arguments):
     return subprocess.check_output(command, text=True, timeout=2 * TIMEOUT_SECONDS).splitlines()
 
 
-@case(line="5.0")
-def scalable_topics_are_refused(fixture):
-    def outcomes(*arguments):
-        return [
-            line.removeprefix("outcome: ") for line in run_java(fixture, *arguments) if line.startswith("outcome: ")
-        ]
+def outcomes(fixture: Fixture, *arguments: str) -> list[str]:
+    return [line.removeprefix("outcome: ") for line in run_java(fixture, *arguments) if line.startswith("outcome: ")]
 
+
+def use_v5(fixture: Fixture, server: Server, count: int, *steps: tuple[str, str]) -> list[str]:
+    """Returns the outcome of each step of `Scalable.java`."""
+    return outcomes(fixture, "Scalable", server.url, str(count), *(word for step in steps for word in step))
+
+
+@case(line="5.0")
+def v5_client_gets_the_accepted_messages(fixture: Fixture) -> None:
+    plain, partitioned, required = (fixture.topic() for _ in range(3))
+    fixture.cluster.call_topic("PUT", partitioned, "partitions", 2)
+    fixture.gateway.bind(KEEP, topic=plain)
+    fixture.gateway.bind(KEEP, topic=partitioned)
+    fixture.gateway.bind(KEEP, topic=required, required="v5")
+    steps = ["produce", "queue", "checkpoint", "classic"]
+    all_steps = [(step, f"persistent://{topic}") for topic in (plain, partitioned, required) for step in steps]
+    found = use_v5(fixture, fixture.gateway, 3, *all_steps)
+    assert found == ["sent", *["[0, 3, 6]"] * 3] * 3, found
+    fixture.await_empty_backlog(plain)
+
+
+@case(line="5.0")
+def scalable_topics_are_refused(fixture: Fixture) -> None:
+    ordinary, migrated, absent = (fixture.topic() for _ in range(3))
     topic = f"topic://{fixture.topic()}"
-    direct, relayed = outcomes("Scalable", topic, fixture.cluster.url, fixture.gateway.url)
-    assert direct == "subscribed" and "scalable" in relayed.lower(), (direct, relayed)
-    # A client may ignore that the gateway does not offer them.
-    direct, relayed = (outcomes("RawCommands", server.url, topic) for server in (fixture.cluster, fixture.gateway))
+    direct = use_v5(
+        fixture, fixture.cluster, 0, ("queue", topic), ("produce", migrated), ("stream", f"persistent://{ordinary}")
+    )
+    assert direct[:2] == ["[]", "sent"] and "subscribe failed" in direct[2], direct
+    fixture.cluster.call("POST", f"/admin/v2/scalable/{migrated}/migrate")
+
+    steps = [(step, topic) for step in ("produce", "queue", "checkpoint", "stream", "group")]
+    steps += [("queue", f"topic://{absent}"), ("queue", f"persistent://{migrated}"), ("namespace", "public/default")]
+    steps += [("stream", f"persistent://{ordinary}")]
+    refused = use_v5(fixture, fixture.gateway, 0, *steps)
+    assert len(refused) == len(steps) and all("weir gateway refuses scalable" in one for one in refused), refused
+    assert f"topic://{absent}" not in fixture.cluster.call("GET", "/admin/v2/scalable/public/default")
+
+    direct = outcomes(fixture, "RawCommands", fixture.cluster.url, topic)
+    segment = f"{topic.replace('topic:', 'segment:')}/0000-ffff-0"
+    *relayed, subscribed = outcomes(fixture, "RawCommands", fixture.gateway.url, topic, segment)
+    assert subscribed == "4 InvalidTopicName", subscribed
     assert direct == ["1 served", "2 served", "3 served"], direct
     refusal = "NotAllowedError the weir gateway refuses scalable topics"
     assert [line.split(",")[0] for line in relayed] == [f"{number} {refusal}" for number in (1, 2, 3)], relayed

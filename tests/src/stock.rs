@@ -9,20 +9,21 @@
 //! | Verb | Fields | Action |
 //! | --- | --- | --- |
 //! | `connect` | `url`, `transactional` | opens another client, which `client` selects in `produce`, `consume`, `read` and `begin` (not Rust) |
-//! | `produce` | `topic`, `name`, `batch`, `compression`, `access` (Java enum name), `chunked`, `schema`, `encrypted` (Java only), `transactional` | opens a producer |
+//! | `produce` | `topic`, `name`, `batch`, `batch-bytes` (Java only), `compression`, `access` (Java enum name), `chunked`, `schema`, `encrypted` (Java only), `transactional` | opens a producer |
 //! | `turn` | `within` (ms) | waits for a producer that is waiting for exclusive access (Java only) |
-//! | `send` | `payload`, `key`, `delay` (ms), `sequence` (ID), `transaction`, properties | sends asynchronously |
+//! | `send` | `payload`, `key`, `delay` (ms), `sequence` (ID), `copies` (how often to send the payload; Java only), `transaction`, properties | sends asynchronously |
 //! | `flush` | | waits until all sent messages are acknowledged |
 //! | `consume` | `topic` or `pattern` (with `mode`: Java enum name, Java only), `subscription`, `type`, `name`, `batch-index` (`yes` or `no`; the client's default if absent), `receipts`, `ungrouped` (acknowledgements are sent at once; Java and Go), `group` (the time for which they are grouped, ms; Java and Go), `delay` (of negative acknowledgements, ms), `encrypted` (Java only), `dead-letters` (a topic; with `redeliveries` and `retry-topic`), `retries`, `patience` (acknowledgement timeout, ms), `filter` (the subscription property `weir.filter`; Java and Go), `hashes` (such as `0-9`), `queue` (receiver queue size; not Rust), `transactional`, properties | subscribes from the earliest position |
-//! | `read`, `more` | `topic`, `compacted` (Java only), properties (Go only) | opens a reader; checks whether it has a message available |
+//! | `read`, `more` | `topic`, `compacted` and `after` (a received payload; both Java only), properties (Go only) | opens a reader; checks whether it has a message available |
 //! | `receive` | `within` (ms), `keep` (a name that later commands give as `payload`; not Rust) | returns the next message of a consumer or reader |
 //! | `acknowledge`, `acknowledge-up-to`, `refuse` | `payload`, `transaction` (`acknowledge`; in Java also `acknowledge-up-to`) | acknowledges a received message individually, cumulatively or negatively |
 //! | `redeliver` | | asks for all unacknowledged messages again (Java and Python) |
 //! | `later` | `payload`, `delay` (ms) | reschedules a message through a retry letter topic |
 //! | `identify` | `payload` | returns the `id` of a received message as `ledger:entry:partition:index` (not Rust) |
+//! | `measure` | `payload` | returns the `size` of the batch in a received message's id (Java only) |
 //! | `stamp` | `payload` | returns the broker's `time` and `index` of a received message, or `null` (Java only) |
 //! | `last` | | returns the `id` of the last message that a consumer can receive (Java only) |
-//! | `seek` | `payload` | seeks to a received message (not Rust) |
+//! | `seek` | `payload` | seeks to a received message (not Rust; a reader only in Java) |
 //! | `begin`, `commit`, `abort` | | controls the transaction named by `as`, on a separate client that also opens `transactional` producers and consumers |
 //! | `rewind`, `close` | | seeks to the beginning; closes a client, producer, consumer or reader |
 //!

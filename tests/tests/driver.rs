@@ -96,6 +96,42 @@ impl Driver {
         self.run(&format!("more\tas={reader}"))["more"].parse().unwrap()
     }
 
+    /// Checks that a Java reader finds the end of each batch as Spark's connector does: at the last index of the size
+    /// in a message's id. `bind` sets a CEL expression for the topic.
+    #[track_caller]
+    pub(super) fn check_ends_of_batches(&mut self, topic: &str, bind: impl Fn(&str)) {
+        bind("properties.keep == 'true'");
+        self.subscribe(topic, "durable", "");
+        let message = |letter: char| format!("{letter}\t.keep={}", letter.is_uppercase());
+        self.publish(topic, "\tbatch=4", &Vec::from_iter("aBCdEfghIjkLMnOp".chars().map(message)));
+        let all = [("B", 1, 3), ("C", 2, 3), ("E", 0, 1), ("I", 0, 4), ("L", 3, 4), ("M", 0, 3), ("O", 2, 3)];
+        self.run(&format!("read\tas=reader\ttopic={topic}"));
+        self.expect_to_end("reader", &all);
+        self.run(&format!("read\tas=later\ttopic={topic}\tafter=B"));
+        self.expect_to_end("later", &all[1..]);
+
+        self.expect("durable", &["B"]);
+        assert_eq!(self.run("measure\tpayload=B")["size"], "4", "{}", self.name);
+
+        // The size in an id does not keep a seek from messages that are accepted later.
+        bind("true");
+        self.run("seek\tas=reader\tpayload=C");
+        self.expect("reader", &["d", "E"]);
+    }
+
+    /// Expects these payloads, batch indexes and batch sizes, and then no more.
+    #[track_caller]
+    fn expect_to_end(&mut self, reader: &str, messages: &[(&str, usize, usize)]) {
+        for (payload, index, size) in messages {
+            assert!(self.has_more(reader), "{}: before {payload}", self.name);
+            self.expect(reader, &[payload]);
+            let found =
+                (self.id(payload).1, self.run(&format!("measure\tpayload={payload}"))["size"].clone());
+            assert_eq!(found, (*index, size.to_string()), "{}: {payload}", self.name);
+        }
+        assert!(!self.has_more(reader), "{}", self.name);
+    }
+
     /// Returns the position (`ledger:entry`) and the batch index of a received message.
     #[track_caller]
     pub(super) fn id(&mut self, payload: &str) -> (String, usize) {

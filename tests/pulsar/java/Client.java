@@ -37,6 +37,7 @@ import org.apache.pulsar.client.api.SubscriptionInitialPosition;
 import org.apache.pulsar.client.api.SubscriptionType;
 import org.apache.pulsar.client.api.TypedMessageBuilder;
 import org.apache.pulsar.client.api.transaction.Transaction;
+import org.apache.pulsar.client.impl.BatchMessageIdImpl;
 import org.bouncycastle.openssl.jcajce.JcaPEMWriter;
 
 /** The stock Java client, told what to do by lines: `tests/src/stock.rs` says which. */
@@ -138,6 +139,9 @@ public class Client {
                 if (given.containsKey("sequence")) {
                     message.sequenceId(Long.parseLong(given.get("sequence")));
                 }
+                for (int copies = Integer.parseInt(given.getOrDefault("copies", "1")); copies > 1; copies--) {
+                    SENT.add(PRODUCERS.get(name).sendAsync(given.get("payload").getBytes(StandardCharsets.UTF_8)));
+                }
                 SENT.add(message.sendAsync());
                 return "ok";
             case "flush":
@@ -153,7 +157,10 @@ public class Client {
                 return "ok";
             case "read":
                 READERS.put(name, clientFor(given).newReader().topic(given.get("topic"))
-                    .readCompacted(given.containsKey("compacted")).startMessageId(MessageId.earliest).create());
+                    .readCompacted(given.containsKey("compacted"))
+                    .startMessageId(given.containsKey("after")
+                        ? RECEIVED.get(given.get("after")).getMessageId() : MessageId.earliest)
+                    .create());
                 return "ok";
             case "more":
                 return "ok\tmore=" + READERS.get(name).hasMessageAvailable();
@@ -189,6 +196,9 @@ public class Client {
                 return "ok";
             case "identify":
                 return "ok\tid=" + RECEIVED.get(given.get("payload")).getMessageId();
+            case "measure":
+                MessageId id = RECEIVED.get(given.get("payload")).getMessageId();
+                return "ok\tsize=" + ((BatchMessageIdImpl) id).getBatchSize();
             case "stamp":
                 Message<byte[]> stamped = RECEIVED.get(given.get("payload"));
                 return "ok\ttime=" + stamped.getBrokerPublishTime().orElse(null)
@@ -196,7 +206,12 @@ public class Client {
             case "last":
                 return "ok\tid=" + consumer.getLastMessageId();
             case "seek":
-                consumer.seek(RECEIVED.get(given.get("payload")).getMessageId());
+                MessageId target = RECEIVED.get(given.get("payload")).getMessageId();
+                if (consumer == null) {
+                    READERS.get(name).seek(target);
+                } else {
+                    consumer.seek(target);
+                }
                 return "ok";
             case "begin":
                 given.put("transactional", "yes");
@@ -268,6 +283,9 @@ public class Client {
         if (batch > 1) {
             // Batches are as large as the test says: it flushes, the clock does not.
             producer.batchingMaxMessages(batch).batchingMaxPublishDelay(1, TimeUnit.MINUTES);
+        }
+        if (given.containsKey("batch-bytes")) {
+            producer.batchingMaxBytes(Integer.parseInt(given.get("batch-bytes")));
         }
         if (given.containsKey("transactional")) {
             // Old clients send in a transaction only without a send timeout.

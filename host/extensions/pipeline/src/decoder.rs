@@ -126,11 +126,11 @@ pub trait DecodedMessages: Send + Sync {
     }
 
     /// Like [`retain`](Self::retain), but replaces each removed message with an empty slot, so that the
-    /// others keep their indexes. Appends `padding` further empty slots.
+    /// others keep their indexes. Adds or removes empty slots at the end, so that the batch has `slots`.
     ///
     /// # Errors
     /// See [`retain`](Self::retain).
-    fn mask(&self, retain: &[bool], padding: usize) -> Result<Bytes, DecodeError>;
+    fn mask(&self, retain: &[bool], slots: usize) -> Result<Bytes, DecodeError>;
 
     /// Returns the entry with the changes to each message, and with an empty slot in place of a message that has `None`.
     /// Nothing of such a message remains.

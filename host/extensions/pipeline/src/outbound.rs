@@ -11,6 +11,7 @@ use weir_types::position::detached;
 
 use crate::decoder::{DecodeError, DecodedMessages, EntryDecoder};
 use crate::indexes::Indexes;
+use crate::selection::count;
 use crate::task::EntryTask;
 
 /// The form in which a consumer receives a batch from which a filter has removed messages.
@@ -37,6 +38,9 @@ pub struct BatchForms {
     /// Whether the masked batch ends with an empty slot. Clients that never acknowledge empty slots then
     /// include that slot in every `ack_set`, which proves that they use the producer's numbering.
     pub padded: bool,
+    /// Whether the masked batch ends with its last accepted message, unless it is padded. A reader can then tell by
+    /// the batch size that it has reached the end of the entry.
+    pub trimmed: bool,
 }
 
 /// An entry that is ready to be sent.
@@ -133,8 +137,13 @@ impl OutboundEntry {
     ) -> Result<Self, DecodeError> {
         let (messages, forms) = (task.messages, task.forms);
         let keep = accepted.flags(decoded.len());
-        let padding = u32::from(forms.padded && keep.last() == Some(&true));
-        let mask = || decoded.mask(&keep, padding as usize).map(|bytes| (bytes, messages + padding));
+        let hidden_at_end = keep.iter().rev().take_while(|keep| !**keep).count();
+        let padding = u32::from(forms.padded && hidden_at_end == 0);
+        let removed = if forms.trimmed && !forms.padded { hidden_at_end } else { 0 };
+        let mask = || {
+            let bytes = decoded.mask(&keep, keep.len() + padding as usize - removed)?;
+            Ok((bytes, (messages + padding).saturating_sub(count(removed))))
+        };
         let masked = forms.masked.then(mask).transpose()?;
         let rewrite = || match &accepted {
             Indexes::Only(only) if task.unbatches && only.len() == 1 => decoded.unbatch(only[0] as usize),
@@ -162,7 +171,7 @@ impl OutboundEntry {
         let mask = |bytes: Bytes| {
             let batch = decoder.decode(&bytes)?;
             let indexes = (0..).take(batch.len()).filter_map(|slot| sent.stored_index(slot));
-            batch.mask(&indexes.map(|index| self.accepted.contains(index)).collect::<Vec<_>>(), 0)
+            batch.mask(&indexes.map(|index| self.accepted.contains(index)).collect::<Vec<_>>(), batch.len())
         };
         let batch = if self.only_for_consumer.is_some() { batch.and_then(mask) } else { batch };
         self.repeated = batch.ok().map(|bytes| Box::new((bytes, sent.clone())));

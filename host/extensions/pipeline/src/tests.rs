@@ -80,9 +80,9 @@ impl DecodedMessages for TestEntry {
         Ok(retained.map(|(text, _)| text.as_str()).collect::<Vec<_>>().join(",").into())
     }
 
-    fn mask(&self, retain: &[bool], padding: usize) -> Result<Bytes, DecodeError> {
+    fn mask(&self, retain: &[bool], size: usize) -> Result<Bytes, DecodeError> {
         let slots = self.0.iter().zip(retain).map(|(text, retain)| if *retain { text.as_str() } else { "" });
-        Ok(slots.chain(std::iter::repeat_n("", padding)).collect::<Vec<_>>().join(",").into())
+        Ok(slots.chain(std::iter::repeat("")).take(size).collect::<Vec<_>>().join(",").into())
     }
 }
 
@@ -188,7 +188,7 @@ fn tasks(entries: &[&str]) -> Vec<EntryTask<usize>> {
         let (bytes, messages) =
             (Bytes::copy_from_slice(entry.as_bytes()), entry.split(',').count().try_into().unwrap());
         EntryTask {
-            forms: BatchForms { masked: true, rewritten: true, padded: false },
+            forms: BatchForms { masked: true, rewritten: true, ..BatchForms::default() },
             ..EntryTask::new(tag, bytes, messages, TaskAction::Evaluate(Indexes::All))
         }
     };
@@ -220,6 +220,22 @@ fn each_entry_gets_its_outcomes_and_all_are_counted() {
     assert_eq!(run.summaries(), ["a []", "- []", "a,b []", "a [0, 2]"]);
     let FilterStats { processed, accepted, rejected, rescheduled, withheld_attempts, .. } = run.batch.stats;
     assert_eq!([processed, accepted, rejected, rescheduled, withheld_attempts], [8, 4, 2, 1, 1]);
+}
+
+#[test]
+fn trimmed_batch_ends_with_its_last_accepted_message() {
+    for (entry, padded, bytes, permits) in [
+        ("no,a,no,b,no,later", false, ",a,,b", 4),
+        ("a,no", false, "a", 1),
+        ("no,a", false, ",a", 2),
+        ("a,no", true, "a,", 2),
+    ] {
+        let mut tasks = tasks(&[entry]);
+        tasks[0].forms = BatchForms { trimmed: true, padded, ..tasks[0].forms };
+        let outbound = run(Some(OnFailure::Withhold), tasks).batch.evaluated.remove(0).outbound.unwrap();
+        let sent = outbound.render(to(PartialBatches::Masked { counts_empty_slots: true })).unwrap();
+        assert_eq!((Bytes::clone(&sent.bytes), sent.permits), (Bytes::from(bytes), permits), "{entry}");
+    }
 }
 
 #[test]

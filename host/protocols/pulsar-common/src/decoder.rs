@@ -196,8 +196,8 @@ impl DecodedMessages for DecodedEntry {
         self.deliverable(self.entry.unbatch(index))
     }
 
-    fn mask(&self, keep: &[bool], padding: usize) -> Result<Bytes, DecodeError> {
-        self.deliverable(self.entry.mask(keep, padding))
+    fn mask(&self, keep: &[bool], slots: usize) -> Result<Bytes, DecodeError> {
+        self.deliverable(self.entry.mask_to(keep, slots))
     }
 
     fn rewrite(&self, rewrites: &[Option<&Rewrite>]) -> Result<Bytes, DecodeError> {

@@ -47,6 +47,13 @@ fn reader_finds_the_end_before_a_rejected_tail() {
 }
 
 #[test]
+fn reader_can_tell_where_a_batch_ends() {
+    let gateway = Gateway::start("batch-end", LATE, &[]);
+    let ([mut java], topic) = (gateway.clients([JAVA]), gateway.topic("t"));
+    java.check_ends_of_batches(&topic, |expression| gateway.bind_expression(&topic, expression, "withhold"));
+}
+
+#[test]
 fn failed_search_for_the_end_is_reported_and_hides_nothing() {
     let gateway = Gateway::start("unknown-tail", LATE, &[]);
     let ([mut go], topic) = (gateway.clients([Client::Go]), gateway.topic("t"));

@@ -2,8 +2,10 @@
 
 use serde_json::{Value, json};
 use weir_tests::python::{self, Script};
+use weir_tests::stock::Client;
 use weir_tests::weir::{Home, Weir};
 
+use crate::driver::Driver;
 use crate::rust_only::embedded::readers::TOPIC;
 
 /// A reader driver and the IDs of the messages that it published.
@@ -115,6 +117,15 @@ fn check_reader(batch: usize, inclusive: bool) {
     let _ = driver.command(&json!({ "traffic": false }));
     // The subscriptions that were retained across seeks are deleted with the readers.
     assert_eq!(weir.stats("public/default/read")["subscriptions"], json!({}));
+}
+
+#[test]
+fn reader_can_tell_where_a_batch_ends() {
+    let weir = Home::new().start();
+    Driver::start(Client::Java("4.2.4"), &weir.service_url()).check_ends_of_batches(TOPIC, |expression| {
+        let filter = json!({ "class": "weir.Cel", "config": { "expression": expression } });
+        let _ = weir.put("/weir/v1/bindings", &json!({ "topic": TOPIC, "filters": [filter] })).ok();
+    });
 }
 
 #[test]

@@ -36,6 +36,7 @@ pub(crate) struct ConsumerState {
     /// The highest id that the consumer has acknowledged cumulatively.
     pub acked_up_to: Option<Position>,
     pub has_late_warning: bool,
+    pub is_reader: bool,
     /// See [`ConsumerOptions::never_acks_masked`].
     pub never_acks_masked: bool,
     pub last_flow: Option<SystemTime>,
@@ -88,6 +89,7 @@ impl ConsumerState {
             acks_by_index: options.acks_by_index,
             acked_up_to: None,
             has_late_warning: false,
+            is_reader: options.is_reader,
             never_acks_masked: options.never_acks_masked,
             last_flow: None,
             identity: Arc::new(ConsumerIdentity {

@@ -82,6 +82,8 @@ pub struct ConsumerOptions {
     pub index_acked_batches: PartialBatches,
     /// Whether its client acknowledges by index unless the application turns that off.
     pub acks_by_index: bool,
+    /// Whether this is a reader. Its masked batches end with their last accepted message.
+    pub is_reader: bool,
     /// Whether this is a reader whose client never acknowledges masked batches. Such batches are completed
     /// some time after they are sent.
     pub never_acks_masked: bool,

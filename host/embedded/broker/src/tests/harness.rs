@@ -243,11 +243,11 @@ impl DecodedMessages for TestEntry {
         Ok(batch(&texts))
     }
 
-    fn mask(&self, keep: &[bool], padding: usize) -> Result<Bytes, DecodeError> {
+    fn mask(&self, keep: &[bool], size: usize) -> Result<Bytes, DecodeError> {
         assert_eq!((keep.len(), self.kind), (self.payloads.len(), b'B'));
         let slots = self.payloads.iter().zip(keep);
         let slots = slots.map(|(text, keep)| if *keep { std::str::from_utf8(text).unwrap() } else { "" });
-        Ok(batch(&slots.chain(std::iter::repeat_n("", padding)).collect::<Vec<_>>()))
+        Ok(batch(&slots.chain(std::iter::repeat("")).take(size).collect::<Vec<_>>()))
     }
 }
 
@@ -581,6 +581,7 @@ pub(super) fn options(kind: SubscriptionType) -> ConsumerOptions {
         partial_batches: PartialBatches::Rewritten,
         index_acked_batches: PartialBatches::Rewritten,
         acks_by_index: false,
+        is_reader: false,
         never_acks_masked: false,
         origin: ClientOrigin::default(),
         budget: DeliveryBudget::new(usize::MAX, usize::MAX, 1 << 20).connection(),

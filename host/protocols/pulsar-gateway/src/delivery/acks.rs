@@ -321,8 +321,12 @@ impl Acks {
         let Some(batch) = self.batches.get_mut(&position) else {
             return (id.ack_set.is_empty() || self.is_stored(position)).then_some(id);
         };
-        let slots = match id.ack_set[..] {
-            [] => batch.accepted.clone(),
+        let slots = match (&id.ack_set[..], id.batch_size.and_then(|size| u32::try_from(size).ok())) {
+            ([], _) => batch.accepted.clone(),
+            // A trimmed batch has the first of the stored slots.
+            (_, Some(size)) if self.forms.trims() && size < batch.messages => {
+                Indexes::Only((0..size.min(MAX_ACK_SET_BITS)).collect())
+            }
             _ => numberings.of(&id, true, batch.messages)?,
         };
         let mut unacked = batch.unacked_by(&id, &slots);

@@ -47,6 +47,8 @@ pub(crate) struct FormChooser {
     pub(crate) client: BatchSupport,
     /// Whether the subscription is Shared or Key_Shared, and so has no cumulative acknowledgements.
     pub(crate) shares_subscription: bool,
+    /// Whether the consumer is a reader.
+    pub(crate) is_reader: bool,
     /// The size up to which a batch can gain a slot without nearing the client's limit.
     max_padded_bytes: usize,
     /// `None` if the subscription is not durable, and has no record.
@@ -154,6 +156,11 @@ impl FormChooser {
         }
     }
 
+    /// Returns whether the consumer's masked batches are [trimmed](Form::Trimmed).
+    pub(crate) fn trims(&self) -> bool {
+        self.is_reader && self.client.masking == Masking::Always
+    }
+
     /// Returns whether the consumer gets masked batches, now and after a reconnect.
     pub(crate) fn stays_masked(&self) -> bool {
         self.usual() == Form::Masked && (self.client.masking == Masking::Always || self.marks.is_some())
@@ -185,6 +192,9 @@ impl FormChooser {
 
     /// Returns the form of a batch that the client may already hold in these numberings.
     pub(crate) fn choose(&self, entry: &Received, held: &Numberings) -> Form {
+        if self.trims() {
+            return Form::Trimmed;
+        }
         if self.keeps_rewritten() && held.is_rewritten_here() {
             return self.rewritten();
         }

@@ -310,6 +310,9 @@ impl Consumer {
         }
         let mut acks =
             Acks::new(FormChooser::new(batches, !is_single, max_padded_bytes, marks), self.earlier);
+        acks.forms.is_reader = !request.durable()
+            && request.sub_type() == SubType::Exclusive
+            && request.start_message_id.is_some();
         acks.may_meet_older_release = may_meet_older_release;
         // Only durable subscriptions of persistent topics have a limit of unacknowledged messages.
         if !self.admission.has_record {

@@ -60,8 +60,8 @@ impl Relay {
         }
         let is_go = matches!(self.kind, ClientKind::Go(_));
         if let Some((filtered, id)) = self.filtered(seek.consumer_id).zip(seek.message_id.as_mut()) {
-            // The ack set would be in the numbering of a rewritten batch.
-            if filtered.acks.forms.usual().is_rewritten() {
+            // The ack set would be in the numbering of a rewritten batch, or skip the end of a trimmed one.
+            if filtered.acks.forms.usual().is_rewritten() || filtered.acks.forms.trims() {
                 id.ack_set.clear();
             }
             // No client's seek shows reliably whether its id is in a batch, or how that was numbered.

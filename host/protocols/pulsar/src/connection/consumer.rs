@@ -184,6 +184,7 @@ impl Connection<'_> {
             partial_batches,
             index_acked_batches,
             acks_by_index,
+            is_reader,
             never_acks_masked: is_reader && matches!(self.kind, ClientKind::Cpp(_) | ClientKind::Go(_)),
             origin: self.origin.clone(),
             budget: self.share.clone(),

@@ -189,7 +189,9 @@ impl ConsumerSet {
     pub(super) fn forms_needed(&self, kept: KeptIndexes) -> BatchForms {
         let is_rewritten = |consumer: &ConsumerState| consumer.form(kept) == PartialBatches::Rewritten;
         let masked = !self.by_id.values().all(is_rewritten);
-        BatchForms { masked, rewritten: !masked || self.by_id.values().any(is_rewritten), padded: false }
+        let rewritten = !masked || self.by_id.values().any(is_rewritten);
+        let trimmed = self.by_id.values().any(|consumer| consumer.is_reader);
+        BatchForms { masked, rewritten, padded: false, trimmed }
     }
 
     /// Returns the key hash ranges to which a reader has limited its subscription.

@@ -147,6 +147,22 @@ fn stored_batch_returns_if_only_a_dropped_acknowledgement_has_named_its_last_mes
 }
 
 #[test]
+fn trimmed_batch_is_acknowledged_in_the_stored_numbering() {
+    let reader = || {
+        let mut acks = consumer(Masking::Always, true);
+        acks.forms.is_reader = true;
+        assert_eq!(acks.form(&delivery(MASKED, &[], &[]).entry), Form::Trimmed);
+        assert_eq!(deliver(&mut acks, Layout::Masked { slots: 4 }, &[1, 3], &[]), [0b1010]);
+        acks
+    };
+    assert_eq!(sent(&mut reader(), ack(0b1101)), [(5, vec![0b1000], false)]);
+    // Each transactional acknowledgement names the rejected messages at most once, or they would conflict.
+    let mut acks = reader();
+    assert_eq!(sent(&mut acks, in_transaction(0b1101, 4)), [(5, vec![0b00_1000], true)]);
+    assert_eq!(sent(&mut acks, in_transaction(0b0111, 4)), [(5, vec![0b11_0111], true)]);
+}
+
+#[test]
 fn masked_batch_returns_unless_its_own_acknowledgements_complete_it() {
     let whole_entry = || individual(1, vec![whole(AT)]);
     for (late, is_completed) in [(ack(0b10), false), (ack(0b10), true), (whole_entry(), false)] {

@@ -10,6 +10,8 @@ use super::held::Received;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Form {
     Masked,
+    /// Masked, and without the empty slots at the end, so that a reader can tell where the entry ends.
+    Trimmed,
     /// Masked, with an empty slot at the end. The client never acknowledges that slot, so each of its ack sets is
     /// too long for a rewritten batch.
     Padded {
@@ -51,6 +53,7 @@ impl Form {
             masked: !self.is_rewritten(),
             rewritten: self.is_rewritten(),
             padded: matches!(self, Self::Padded { .. }),
+            trimmed: self == Self::Trimmed,
         };
         task.pads_whole_batch = self == Self::Padded { even_if_whole: true };
         task.unbatches = self == Self::Rewritten { unbatches: true };

@@ -77,20 +77,31 @@ impl OpenEntry {
         Ok(with_broker_metadata(&self.entry.stored, self.with_records(&remaining, keep)?, shift))
     }
 
-    /// Returns the entry with an empty slot in place of each message for which `keep` is false, and `padding`
-    /// more empty slots at the end. The remaining messages keep their indexes. Send it with an `ack_set` of
-    /// those messages, because some clients would otherwise deliver the empty slots.
+    /// Returns the entry with an empty slot in place of each message for which `keep` is false. Empty slots are
+    /// added or removed at the end, so that it has `slots` of them. The remaining messages keep their indexes. Send it
+    /// with an `ack_set` of those messages, because some clients would otherwise deliver the empty slots.
+    ///
+    /// # Errors
+    /// As for [`keep`](Self::keep), and when a remaining message would have no slot.
+    pub fn mask_to(&self, keep: &[bool], slots: usize) -> Result<Bytes, EntryError> {
+        if self.keeps_all(keep)? && slots == keep.len() {
+            return Ok(self.entry.stored.clone());
+        }
+        if keep.iter().skip(slots).any(|keep| *keep) {
+            return Err(EntryError::NotDivisible("a remaining message would have no slot"));
+        }
+        let records = self.records().zip(keep).map(|(record, keep)| if *keep { record } else { &EMPTY_SLOT });
+        let records: Vec<&[u8]> = records.chain(std::iter::repeat(&EMPTY_SLOT[..])).take(slots).collect();
+        let masked = self.with_records(&records, &vec![true; keep.len()])?;
+        Ok(with_broker_metadata(&self.entry.stored, masked, Some(slots as i64 - keep.len() as i64)))
+    }
+
+    /// Like [`mask_to`](Self::mask_to), with all slots of the batch and `padding` more.
     ///
     /// # Errors
     /// As for [`keep`](Self::keep).
     pub fn mask(&self, keep: &[bool], padding: usize) -> Result<Bytes, EntryError> {
-        if self.keeps_all(keep)? && padding == 0 {
-            return Ok(self.entry.stored.clone());
-        }
-        let slots = self.records().zip(keep).map(|(record, keep)| if *keep { record } else { &EMPTY_SLOT });
-        let slots: Vec<&[u8]> = slots.chain(std::iter::repeat_n(&EMPTY_SLOT[..], padding)).collect();
-        let masked = self.with_records(&slots, &vec![true; keep.len()])?;
-        Ok(with_broker_metadata(&self.entry.stored, masked, Some(padding as i64)))
+        self.mask_to(keep, keep.len() + padding)
     }
 
     /// Returns one message of the batch as an unbatched entry, with its original compression and a checksum.

@@ -242,6 +242,8 @@ fn broker_metadata_is_skipped() {
     for (rebuilt, expected) in [
         (three.keep(&[true, true, false]), &[1 << 3, 1, 2 << 3, 42][..]),
         (three.keep(&[true, false, true]), &[1 << 3, 1]),
+        (three.mask_to(&[false, true, false], 2), &[1 << 3, 1, 2 << 3, 42]),
+        (three.mask_to(&[true, false, false], 1), &[1 << 3, 1, 2 << 3, 41]),
         (three.unbatch(0), &[1 << 3, 1, 2 << 3, 41]),
     ] {
         assert_eq!(&broker_metadata(&rebuilt.unwrap())[6..], expected);
@@ -635,6 +637,11 @@ fn masked_batch_keeps_indexes_and_drops_hidden_content() {
         let empty = || (true, None, Bytes::new());
         assert_eq!(slots, [empty(), (false, Some("shown"), Bytes::from("shown")), empty(), empty()]);
         assert_eq!((masked.entry().sequence_id(), masked.entry().last_sequence_id()), (5, 7));
+
+        let trimmed = open(&open(&stored).mask_to(&[false, true, false], 2).unwrap());
+        assert_eq!(payloads(&trimmed), ["", "shown"]);
+        assert_eq!(trimmed.entry().messages(), 2);
+        assert!(open(&stored).mask_to(&[false, true, false], 1).is_err());
     }
 }
 
