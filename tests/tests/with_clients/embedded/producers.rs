@@ -47,6 +47,22 @@ fn waiting_producer_gets_exclusive_access_and_is_fenced() {
     assert_eq!(weir.stats("public/default/t")["msgInCounter"], json!(2));
 }
 
+#[test]
+fn refusal_of_a_batch_ends_only_that_send() {
+    const TOO_MANY: u32 = 100_001;
+    let weir = Home::new().start();
+    let mut client = JAVA.start(&weir.service_url());
+    request(&mut client, &format!("produce\tas=p\ttopic={TOPIC}\tbatch={TOO_MANY}\tbatch-bytes=4000000"));
+    request(&mut client, &format!("send\tas=p\tpayload=a\tcopies={TOO_MANY}"));
+    let error = client.request("flush\tas=p").unwrap_err();
+    assert!(
+        matches!(&error, DriverError::Error(message) if message.contains("100001 messages")),
+        "{error:?}"
+    );
+    send(&mut client, "p", "b").unwrap();
+    assert_eq!(weir.stats("public/default/t")["msgInCounter"], json!(1));
+}
+
 /// Sends these sequence numbers with a fixed producer name. Some may have been sent before.
 fn send_numbers(weir: &Weir, options: &str, numbers: std::ops::Range<u64>) {
     let mut client = JAVA.start(&weir.service_url());

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use weir_broker::{BrokerError, Published};
-use weir_pulsar_common::{ConnectionError, RequestError, frames};
+use weir_pulsar_common::{ClientKind, ConnectionError, RequestError, frames};
 use weir_types::Position;
 use weir_wire::pulsar::command::{CommandSend, CommandSendError, CommandSendReceipt, MessageIdData};
 use weir_wire::pulsar::entry::{Entry, EntryError, verify_checksum};
@@ -37,9 +37,10 @@ impl Connection<'_> {
             }
             return Err(ConnectionError::Violation(format!("SEND for unknown producer {id}")));
         };
+        let ids = SendIds::new(send, self.kind);
         let messages = match validate(send, &entry, self.service.limits.max_message_size.bytes()) {
             Ok(messages) => messages,
-            Err(error) => return Ok(self.receipts.push_ready(SendIds::from(send).error(error)).await?),
+            Err(error) => return Ok(self.receipts.push_ready(ids.error(error)).await?),
         };
         let size = entry.len();
         let limit = self.service.limits.pending_publish.bytes();
@@ -54,7 +55,7 @@ impl Connection<'_> {
         // The publish order is the call order, regardless of the order in which the futures are polled.
         let published = producer.publish_reserved(reservation, entry, messages);
         // Clone the service rather than its metrics, which would clone sixteen counters per message.
-        let (service, ids) = (Arc::clone(self.service), SendIds::from(send));
+        let service = Arc::clone(self.service);
         let receipt = async move {
             let published = published.await;
             drop(permit);
@@ -143,29 +144,36 @@ struct SendIds {
     producer_id: u64,
     sequence_id: u64,
     highest_sequence_id: Option<u64>,
-}
-
-impl From<&CommandSend> for SendIds {
-    fn from(send: &CommandSend) -> Self {
-        let CommandSend { producer_id, sequence_id, highest_sequence_id, .. } = *send;
-        Self { producer_id, sequence_id, highest_sequence_id }
-    }
+    /// The sequence ID by which the client finds the SEND that an error is for.
+    id_in_error: u64,
 }
 
 impl SendIds {
+    /// The Java client ignores an error unless it has the batch's highest sequence ID. Others expect the lowest.
+    ///
+    /// Source: Pulsar `ProducerImpl.recoverNotAllowedError`.
+    fn new(send: &CommandSend, client: ClientKind) -> Self {
+        let CommandSend { producer_id, sequence_id, highest_sequence_id, .. } = *send;
+        let id_in_error = match client {
+            ClientKind::Java(_) => sequence_id.max(send.highest_sequence_id()),
+            _ => sequence_id,
+        };
+        Self { producer_id, sequence_id, highest_sequence_id, id_in_error }
+    }
+
     /// Encodes the receipt. Without a position it has the ID −1:−1, which tells the client that the message
     /// was a duplicate.
     fn receipt(self, position: Option<Position>) -> OutboundFrame {
         let Position { ledger, entry } = position.unwrap_or(Position { ledger: u64::MAX, entry: u64::MAX });
         let message_id = Some(MessageIdData { ledger_id: ledger, entry_id: entry, ..Default::default() });
-        let Self { producer_id, sequence_id, highest_sequence_id } = self;
+        let Self { producer_id, sequence_id, highest_sequence_id, .. } = self;
         frames::simple(CommandSendReceipt { producer_id, sequence_id, message_id, highest_sequence_id })
     }
 
     fn error(self, error: RequestError) -> OutboundFrame {
         frames::simple(CommandSendError {
             producer_id: self.producer_id,
-            sequence_id: self.sequence_id,
+            sequence_id: self.id_in_error,
             error: error.code as i32,
             message: error.text,
         })
