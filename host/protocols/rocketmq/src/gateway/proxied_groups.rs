@@ -1,4 +1,4 @@
-//! What kind of consumers a group has behind RocketMQ's proxy, judged by their requests.
+//! What kind of consumers a group has behind RocketMQ's proxy, as their requests show.
 //!
 //! The proxy keeps its clients' heartbeats, and answers no [inquiry](crate::inquiry). It sends each request on any of
 //! several connections, which may lead to different instances. So the evidence is kept by group, and each instance posts
@@ -112,7 +112,7 @@ impl ProxiedGroups {
         }
     }
 
-    /// Judges by the requests that this instance has seen.
+    /// Decides by the requests that this instance has seen.
     fn kind(&self, pull: &PullMessage, now: Instant) -> Kind {
         let groups = self.groups.lock();
         let Some(evidence) = groups.get(&pull.consumer_group) else { return Kind::Unidentified };
