@@ -30,6 +30,9 @@ const SHARING_DELAY: Duration = Duration::from_secs(5);
 /// Time for which a request counts as evidence.
 const EVIDENCE_LIFETIME: Duration = Duration::from_secs(120);
 
+/// A group without a pull for this long is no longer running. The post of its lock outlasts that.
+const MAX_PULL_INTERVAL: Duration = Duration::from_secs(30);
+
 /// Time for which the status shows a consumer that got no retry.
 const WARNING_LIFETIME: Duration = Duration::from_secs(3600);
 
@@ -58,6 +61,7 @@ struct Evidence {
     last_request: Instant,
     /// When an orderly consumer would have shown a lock.
     complete_at: Instant,
+    last_pull: Option<Instant>,
     last_lock: Option<Instant>,
     /// A broadcasting consumer keeps its offsets to itself.
     last_offset_request: Option<Instant>,
@@ -87,27 +91,46 @@ struct Posted {
 
 impl ProxiedGroups {
     pub(super) fn record(&self, group: &str, code: RequestCode, now: Instant) {
+        use RequestCode::{
+            LitePullMessage, LockBatchMq, PullMessage, QueryConsumerOffset, UpdateConsumerOffset,
+        };
+        // Monitoring tools name a group too, while none of its consumers runs.
+        if !matches!(
+            code,
+            PullMessage | LitePullMessage | LockBatchMq | QueryConsumerOffset | UpdateConsumerOffset
+        ) {
+            return;
+        }
         let mut groups = self.groups.lock();
         if !groups.contains_key(group) && groups.len() < MAX_PROXIED_GROUPS && group.len() <= MAX_NAME_BYTES {
             let complete_at = now + LOCK_RENEWAL_TIMEOUT;
-            let evidence =
-                Evidence { last_request: now, complete_at, last_lock: None, last_offset_request: None };
+            let evidence = Evidence {
+                last_request: now,
+                complete_at,
+                last_pull: None,
+                last_lock: None,
+                last_offset_request: None,
+            };
             groups.insert(group.to_owned(), evidence);
         }
         let Some(evidence) = groups.get_mut(group) else { return };
         evidence.last_request = now;
         match code {
             // Not every renewal is worth a write to the shared state.
-            RequestCode::LockBatchMq if !is_recent(evidence.last_lock, now + EVIDENCE_LIFETIME / 2) => {
+            LockBatchMq if !is_recent(evidence.last_lock, now + EVIDENCE_LIFETIME / 2) => {
                 evidence.last_lock = Some(now);
                 self.is_unposted.store(true, Ordering::Relaxed);
             }
-            RequestCode::QueryConsumerOffset => {
-                // An orderly consumer locks a queue before it asks where to start.
-                evidence.complete_at = evidence.complete_at.min(now + SHARING_DELAY);
+            QueryConsumerOffset => {
+                // An orderly consumer locks a queue before it asks where to start, possibly at another instance.
+                let is_starting = evidence.last_pull.is_none_or(|at| now >= at + MAX_PULL_INTERVAL);
+                let shared_at = now + SHARING_DELAY;
+                evidence.complete_at =
+                    if is_starting { shared_at } else { evidence.complete_at.min(shared_at) };
                 evidence.last_offset_request = Some(now);
             }
-            RequestCode::UpdateConsumerOffset => evidence.last_offset_request = Some(now),
+            UpdateConsumerOffset => evidence.last_offset_request = Some(now),
+            PullMessage | LitePullMessage => evidence.last_pull = Some(now),
             _ => {}
         }
     }
@@ -226,6 +249,15 @@ mod tests {
             ("orderly after a restart", vec![(PULL, 0), (Lock, 20)], &committing, 25, Kind::Orderly),
             ("concurrent after a restart", vec![(PULL, 0), (Update, 5)], &push, 25, Kind::Concurrent),
             ("back after a pause", vec![(Query, 0), (PULL, 200)], &committing, 201, Kind::Pending),
+            (
+                "monitored",
+                vec![(RequestCode::GetConsumeStats, 0), (PULL, 60)],
+                &committing,
+                61,
+                Kind::Pending,
+            ),
+            ("restarted", vec![(Query, 0), (PULL, 10), (Query, 100)], &committing, 104, Kind::Pending),
+            ("rebalanced", vec![(Query, 0), (PULL, 90), (Query, 100)], &committing, 101, Kind::Concurrent),
             ("broadcasting", vec![(PULL, 0)], &push, 25, Kind::Unidentified),
             ("now broadcasting", vec![(Update, 0), (PULL, 100)], &push, 120, Kind::Unidentified),
             ("pull consumer", vec![(Query, 0), (Update, 5)], &polling, 25, Kind::Unidentified),
