@@ -81,7 +81,7 @@ EXPORT("weir:extension/meta@1.0.0#describe") const list *weir_export_describe(vo
 EXPORT("weir:extension/meta@1.0.0#configure") const call_result *weir_export_configure(char *json, size_t length);
 EXPORT("weir:extension/filter@1.0.0#judge") const call_result *weir_export_judge(batch_header *batch, size_t length);
 
-void weir_write_log(weir_level level, char *text) {
+void weir_write_log(uint32_t level, char *text) {
     weir_repair_utf8(text);
     weir_host_log(level, text, strlen(text));
 }

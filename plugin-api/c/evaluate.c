@@ -60,7 +60,9 @@ weir_verdict weir_fail_at(weir_message *message, const char *location, const cha
         va_start(arguments, format);
         vsnprintf(reason, sizeof reason, format, arguments);
         va_end(arguments);
-        weir_log(WEIR_REASON, "%s (%s)", reason, location);
+        char line[WEIR_MAX_LINE_BYTES];
+        snprintf(line, sizeof line, "%s (%s)", reason, location);
+        weir_write_log(WEIR_REASON, line);
         message->failed = true;
     }
     return (weir_verdict){WEIR_FAILED, 0};

@@ -75,9 +75,9 @@ bool weir_row_look_up(weir_row *row, const char *table, weir_text key, const cha
     return true;
 }
 
-void weir_write_log(weir_level level, char *text) {
+void weir_write_log(uint32_t level, char *text) {
     static const char *const LEVELS[] = {"trace", "debug", "info", "warn", "error"};
-    weir_level shown = level == WEIR_REASON ? WEIR_WARN : level;
+    uint32_t shown = level == WEIR_REASON ? WEIR_WARN : level;
     fprintf(stderr, "%s: %s\n", LEVELS[shown < WEIR_ERROR ? shown : WEIR_ERROR], text);
 }
 

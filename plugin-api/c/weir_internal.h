@@ -11,7 +11,7 @@
 enum { WEIR_MAX_FIELDS = 256, WEIR_MAX_LINE_BYTES = 4096 };
 
 /// The level of a warning that says why a message has failed.
-#define WEIR_REASON ((weir_level)131)
+enum { WEIR_REASON = 131 };
 
 /// The values of one message: a row of a batch in component.c, or samples in native.c.
 typedef struct weir_row weir_row;
@@ -25,8 +25,8 @@ bool weir_row_fetch_payload(weir_row *row, weir_bytes *result);
 /// Gets a cell, or without a column a row, which is valid until the message has been evaluated. If that fails,
 /// `result` is the reason.
 bool weir_row_look_up(weir_row *row, const char *table, weir_text key, const char *column, weir_text *result);
-/// May modify the text.
-void weir_write_log(weir_level level, char *text);
+/// The level is a `weir_level` or `WEIR_REASON`. May modify the text.
+void weir_write_log(uint32_t level, char *text);
 
 // evaluate.c
 
