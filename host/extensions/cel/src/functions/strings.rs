@@ -3,7 +3,7 @@
 #![expect(clippy::needless_pass_by_value, reason = "the library's signature")]
 
 use cel::common::ast::{CallExpr, Expr};
-use cel::common::types::CelList;
+use cel::common::types::{CelList, CelMap};
 use cel::common::value::{CowVal, Val};
 use cel::{ExecutionError, IdedExpr, Value};
 
@@ -50,15 +50,30 @@ pub(super) fn metered_method<'b, 'v>(mut args: Args<'b, 'v>) -> CallResult<'b, '
         _ => text(0).len().saturating_mul(4 + text(1).len() / 4) / BYTES_PER_STEP,
     };
     budget::charge(steps)?;
-    if name == "format" && (text(0).contains("%s") || text(0).contains("%d")) {
-        let items = args[args.len() - 1].downcast_ref::<CelList>();
-        if items.is_some_and(|items| items.iter().any(|item| all_digits(&**item).is_some())) {
-            return Err(refused("format would round a long number; convert it with string(...) first"));
-        }
+    if name == "format" && would_round(text(0), &*args[args.len() - 1]) {
+        return Err(refused("format would round a long number; convert it with string(...) first"));
     }
     let result = call_method(name, args.into_iter().map(CowVal::into_owned))?;
     budget::charge_value(&*result)?;
     Ok(CowVal::Owned(result))
+}
+
+/// Returns whether `format` would print a long number with fewer digits, without being asked for a precision.
+fn would_round(pattern: &str, arguments: &dyn Val) -> bool {
+    let Some(arguments) = arguments.downcast_ref::<CelList>() else { return false };
+    let pattern = pattern.replace("%%", "");
+    let verbs = pattern.split('%').skip(1).map(|clause| clause.chars().find(char::is_ascii_alphabetic));
+    verbs
+        .zip(arguments.iter())
+        .any(|(verb, argument)| matches!(verb, Some('s' | 'd')) && has_long_number(&**argument))
+}
+
+fn has_long_number(value: &dyn Val) -> bool {
+    match (value.downcast_ref::<CelList>(), value.downcast_ref::<CelMap>()) {
+        (Some(list), _) => list.iter().any(|item| has_long_number(&**item)),
+        (_, Some(map)) => map.values().any(|item| has_long_number(&**item)),
+        _ => all_digits(value).is_some(),
+    }
 }
 
 /// Calls a method of the library on the first operand. The library offers that only through an expression.

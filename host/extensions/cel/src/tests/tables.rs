@@ -50,7 +50,10 @@ fn long_numbers_keep_their_digits_as_text() {
     }
     let payload = br#"{"id": 99999999999999999999, "ratio": 0.100000000000000005551}"#;
     assert_eq!(on_json("string(payload.ratio) == '0.1'", payload), Ok(true));
-    assert_fails(on_json("'%s'.format([payload.id]) != ''", payload), "would round");
+    for argument in ["payload.id", "[payload.id]", "payload"] {
+        assert_fails(on_json(&format!("'%%%s'.format([{argument}]) != ''"), payload), "would round");
+    }
+    assert_eq!(on_json("'%s %.1f'.format(['a', payload.id]) != ''", payload), Ok(true));
     let cell = "string(table('long')['99999999999999999999'].next[0]) == '-12345678901234567891'";
     assert_eq!(with_tables(cell), Ok(true));
 }
