@@ -118,7 +118,14 @@ impl Search<'_> {
                 self.reached_limits.insert(format!("{MAX_REFERRER_PAGES} pages of referrers"));
                 break;
             }
-            page = self.repository.more_referrers(next).await?;
+            page = match self.repository.more_referrers(next).await {
+                Ok(page) => page,
+                Err(error) if !candidates.is_empty() => {
+                    self.reached_limits.insert(format!("the referrers before page {}: {error}", number + 1));
+                    break;
+                }
+                Err(error) => return Err(error),
+            };
         }
         Ok(candidates)
     }
