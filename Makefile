@@ -1,7 +1,8 @@
 # The main targets are `make run` and `make test`. Most of the others are their prerequisites.
 #
 # Everything is built or installed under target/. The only other changes to the machine are the wasm32-wasip2
-# target of the Rust toolchain and, for tests that run as root, Chromium if it is missing.
+# target of the Rust toolchain and, for tests that run as root, Chromium if it is missing. `full-arm64` adds its own
+# Rust target and, as root, a cross compiler and QEMU.
 
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
@@ -63,7 +64,7 @@ dist: release samples ## write the archive, the Debian package and checksums to 
 image: release samples ## write the OCI image to target/dist; needs buildah
 	packaging/image $(TARGET)/release/weir plugins $(TARGET)/dist
 
-PUBLIC_CRATES := plugin-api plugin-derive client model threshold units wire
+PUBLIC_CRATES := plugin-api plugin-derive client model text threshold units wire
 
 .PHONY: crates
 crates: ## package and verify the plugin API, the client and their dependencies in target/package
@@ -76,6 +77,10 @@ include tests/tiers.mk
 .PHONY: full-embed
 full-embed: guests ## build and run the README's embedding example as an outside project, from the last commit
 	tests/embed $(TARGET)
+
+.PHONY: full-arm64
+full-arm64: guests python ## cross-compile for arm64, and run a component and a native library under QEMU
+	tests/arm64 $(TARGET) $(TARGET)/python/bin/python -B tests/python/emulated.py $(TARGET)/guests
 
 .PHONY: full-models
 full-models: guests ## run the subscription model tests with many new cases (CASES=400 [SEED=…])

@@ -102,7 +102,7 @@ compile-rest: clippy
 try-install:
 	-$(MAKE) --keep-going $(installs_tools)
 
-FULL_PARTS := doc full-repetitions full-models full-pulsar-versions full-rocketmq full-embed full-chart
+FULL_PARTS := doc full-repetitions full-models full-pulsar-versions full-rocketmq full-embed full-chart full-arm64
 
 .PHONY: test-full
 test-full: ## run `make test-all`, then rustdoc and every full-* target
