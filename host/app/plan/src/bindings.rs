@@ -1,65 +1,15 @@
-//! A binding that someone asks for, and its checks.
+//! The checks of a binding that someone asks for.
 
-use schemars::JsonSchema;
-use serde::Deserialize;
-use serde::de::IgnoredAny;
-use weir_filter::{Binding, FilterRef, OnFailure, Origin, RequiredName, Target};
+use weir_filter::{Binding, Target};
 use weir_model::BindingDetails;
 use weir_registry::Registry;
-use weir_types::{ClassName, Form, TopicName};
+use weir_types::{ClassName, Form};
 
 use crate::context::Requester;
-use crate::error::{PlanError, PlanResult};
+use crate::error::PlanResult;
 use crate::ownership::{check_ownership, check_quota, owner_of, tenant_of};
 use crate::schemas::check_schemas;
 use crate::table_uses::check_own_tables;
-
-/// A binding in a request or a manifest.
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case")]
-pub struct BindingRequest {
-    topic: Option<TopicName>,
-    pattern: Option<String>,
-    /// RocketMQ `topic@group`.
-    group: Option<String>,
-    subscription: Option<String>,
-    #[schemars(with = "Vec<weir_model::Filter>")]
-    filters: Vec<FilterRef>,
-    #[serde(default)]
-    on_failure: OnFailure,
-    /// Whether the binding of a RocketMQ group also applies after a consumer's own expression or class.
-    #[serde(default)]
-    all_consumers: bool,
-    /// The name of a required binding: `NAME` for a superuser's, or `NAME@TENANT`.
-    required: Option<RequiredName>,
-    /// The roles to which a required binding does not apply.
-    #[serde(default)]
-    except_roles: Vec<String>,
-    /// Ignored, so that a listed binding can be sent back.
-    #[serde(default, rename = "origin")]
-    #[schemars(with = "Option<String>")]
-    _origin: IgnoredAny,
-    /// Ignored, so that a listed binding can be sent back.
-    #[serde(default, rename = "revision")]
-    #[schemars(with = "Option<String>")]
-    _revision: IgnoredAny,
-}
-
-impl BindingRequest {
-    /// Checks that it has one target.
-    pub fn into_binding(self) -> PlanResult<Binding> {
-        Ok(Binding {
-            target: target(self.topic, self.pattern, self.group)?,
-            subscription: self.subscription,
-            filters: self.filters,
-            on_failure: self.on_failure,
-            all_consumers: self.all_consumers,
-            required: self.required,
-            except_roles: self.except_roles,
-            origin: Origin::Rest,
-        })
-    }
-}
 
 /// Returns a binding in the form of the API.
 pub fn details(binding: &Binding) -> BindingDetails {
@@ -105,19 +55,4 @@ pub fn overridden(requester: &Requester, table: &weir_filter::Bindings, binding:
         other.filters.iter_mut().for_each(|filter| filter.config = None);
     }
     found
-}
-
-/// Returns the one of these that a request has given.
-pub fn target(
-    topic: Option<TopicName>,
-    pattern: Option<String>,
-    group: Option<String>,
-) -> PlanResult<Target> {
-    match (topic, pattern, group) {
-        (Some(topic), None, None) => Ok(Target::Topic(topic)),
-        (None, Some(pattern), None) => Ok(Target::Pattern(pattern)),
-        (None, None, Some(group)) => Ok(Target::Group(group)),
-        (None, None, None) => Err(PlanError::malformed("one of topic, pattern or group is required")),
-        _ => Err(PlanError::malformed("only one of topic, pattern and group may be specified")),
-    }
 }

@@ -24,11 +24,11 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize, Serializer};
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use weir_auth::admin_token::TokenSource;
 use weir_broker::{BrokerOptions, Retention};
-use weir_filter::{Binding, DEFAULT_SHADOW_CPU_PPM, FilterRef, OnFailure, Origin, RequiredName, Target};
+use weir_filter::{Binding, BindingEntry, BindingError, DEFAULT_SHADOW_CPU_PPM};
 use weir_net::Limits;
 use weir_registry::WatchOptions;
 use weir_rocketmq::config::RocketmqConfig;
@@ -36,7 +36,7 @@ use weir_runtime::Grant;
 use weir_schema::Compatibility;
 use weir_store::object::Compression;
 use weir_store::{ReadPriority, RolloverPolicy};
-use weir_types::{ClassName, TopicName};
+use weir_types::ClassName;
 pub(crate) use weir_units::{ByteSize, Percentage};
 
 pub use document::{KeyLines, parse_toml};
@@ -403,46 +403,6 @@ pub(crate) struct Extension {
     pub(crate) config: Option<Value>,
 }
 
-/// A `[[bindings]]` entry.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case")]
-pub(crate) struct BindingEntry {
-    /// A single topic. Exactly one of `topic`, `pattern` and `group` must be set.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) topic: Option<TopicName>,
-    /// All topics whose name matches this regular expression.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) pattern: Option<String>,
-    /// A RocketMQ topic and consumer group, as `topic@group`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) group: Option<String>,
-    /// Subscription name. If omitted, the binding applies to all subscriptions of the topic.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) subscription: Option<String>,
-    /// Filters, in evaluation order.
-    #[serde(serialize_with = "serialize_filters")]
-    pub(crate) filters: Vec<FilterRef>,
-    /// Policy for a message that a filter fails on.
-    #[serde(default)]
-    pub(crate) on_failure: OnFailure,
-    /// Whether the binding of a RocketMQ group also applies after a consumer's own expression or class.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) all_consumers: bool,
-    /// The name of a required binding, which applies to every subscription in addition to all other bindings.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) required: Option<RequiredName>,
-    /// The roles to which a required binding does not apply.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) except_roles: Vec<String>,
-}
-
-/// Writes a filter without a configuration as its bare class name, such as `"demo.LateFlights"`.
-fn serialize_filters<S: Serializer>(filters: &[FilterRef], serializer: S) -> Result<S::Ok, S::Error> {
-    let entry =
-        |filter: &FilterRef| if filter.config.is_some() { json!(filter) } else { json!(filter.class) };
-    serializer.collect_seq(filters.iter().map(entry))
-}
-
 impl Listen {
     pub(crate) fn trusted_proxies(&self) -> weir_net::TrustedProxies {
         weir_net::TrustedProxies::parse(&self.proxy_protocol_from)
@@ -621,35 +581,20 @@ impl Config {
     /// Fails if a binding does not set exactly one of topic, pattern and group.
     pub(crate) fn bindings(&self) -> Result<Vec<Binding>, String> {
         let convert = |(i, entry): (usize, &BindingEntry)| {
-            entry.binding().map_err(|reason| format!("bindings[{i}] {reason}"))
+            binding_of(entry).map_err(|reason| format!("bindings[{i}] {reason}"))
         };
         self.bindings.iter().enumerate().map(convert).collect()
     }
 }
 
-impl BindingEntry {
-    fn binding(&self) -> Result<Binding, String> {
-        let target = match (&self.topic, &self.pattern, &self.group) {
-            (Some(topic), None, None) => Target::Topic(topic.clone()),
-            (None, Some(pattern), None) => Target::Pattern(pattern.clone()),
-            (None, None, Some(group)) => Target::Group(group.clone()),
-            (None, None, None) => {
-                return Err("has no topic, pattern or group; expected exactly one".to_owned());
-            }
-            _ => return Err("has more than one of topic, pattern and group; expected exactly one".to_owned()),
-        };
-        if self.filters.is_empty() {
-            return Err("has no filters; expected filters = [\"class name\"]".to_owned());
+/// Converts an entry. The error is phrased to follow its key in a sentence.
+fn binding_of(entry: &BindingEntry) -> Result<Binding, &'static str> {
+    match entry.clone().into_binding() {
+        Err(BindingError::NoTarget) => Err("has no topic, pattern or group; expected exactly one"),
+        Err(_several) => Err("has more than one of topic, pattern and group; expected exactly one"),
+        Ok(binding) if binding.filters.is_empty() => {
+            Err("has no filters; expected filters = [\"class name\"]")
         }
-        Ok(Binding {
-            target,
-            subscription: self.subscription.clone(),
-            filters: self.filters.clone(),
-            on_failure: self.on_failure,
-            all_consumers: self.all_consumers,
-            required: self.required.clone(),
-            except_roles: self.except_roles.clone(),
-            origin: Origin::File,
-        })
+        Ok(binding) => Ok(binding),
     }
 }

@@ -1,6 +1,8 @@
 //! Bindings: each maps a topic or pattern, and a subscription, to an ordered list of filters and a failure
 //! policy.
 
+mod forms;
+
 use std::fmt;
 
 use schemars::JsonSchema;
@@ -11,6 +13,7 @@ use serde_json::Value;
 use weir_registry::{Registry, Unavailable, check_config_limits};
 use weir_types::{ClassName, Kind, TopicName};
 
+pub use self::forms::{Binding, BindingEntry, BindingRequest};
 use crate::required::RequiredName;
 
 /// Maximum number of filters in one binding.
@@ -86,38 +89,6 @@ pub enum Origin {
     Rest,
 }
 
-/// A rule that applies filters to the messages of some topics and subscriptions.
-///
-/// This is the validated and stored form, so it is separate from [`weir_model::Binding`]. The REST API returns
-/// it as it is, and its JSON must stay readable as that type.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-#[schemars(inline, with = "weir_model::BindingDetails")]
-pub struct Binding {
-    /// The covered topics, serialized as a `topic`, `pattern` or `group` field.
-    #[serde(flatten)]
-    pub target: Target,
-    /// The covered subscription, or `None` for all subscriptions.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub subscription: Option<String>,
-    /// The filters, in evaluation order. Never empty.
-    pub filters: Vec<FilterRef>,
-    /// The policy for messages on which a filter fails.
-    #[serde(default)]
-    pub on_failure: OnFailure,
-    /// Whether the binding of a RocketMQ group also applies after a consumer's own expression or class.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub all_consumers: bool,
-    /// The name of a required binding, which applies in addition to all others.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub required: Option<RequiredName>,
-    /// The roles to which a required binding does not apply.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub except_roles: Vec<String>,
-    /// Where the binding was defined.
-    pub origin: Origin,
-}
-
 /// What identifies a binding. A new one replaces the one with the same id.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum BindingId {
@@ -142,6 +113,10 @@ impl fmt::Display for BindingId {
 #[non_exhaustive]
 #[expect(missing_docs, reason = "the messages describe the variants and their fields")]
 pub enum BindingError {
+    #[error("one of topic, pattern or group is required")]
+    NoTarget,
+    #[error("only one of topic, pattern and group may be specified")]
+    SeveralTargets,
     #[error("a binding needs at least one filter")]
     NoFilter,
     /// The message is copied from Pulsar.
@@ -309,6 +284,26 @@ fn check_rocketmq_name(kind: &str, name: &str, max_bytes: usize) -> Result<(), S
         Some(bad) => Err(format!(
             "the RocketMQ {kind} name {name:?} contains {bad:?}; letters, digits and % | _ - are allowed"
         )),
+    }
+}
+
+impl Target {
+    /// Returns the one of these that a request or a file gives.
+    ///
+    /// # Errors
+    /// Fails with [`BindingError::NoTarget`] or [`BindingError::SeveralTargets`].
+    pub fn one_of(
+        topic: Option<TopicName>,
+        pattern: Option<String>,
+        group: Option<String>,
+    ) -> Result<Self, BindingError> {
+        match (topic, pattern, group) {
+            (Some(topic), None, None) => Ok(Self::Topic(topic)),
+            (None, Some(pattern), None) => Ok(Self::Pattern(pattern)),
+            (None, None, Some(group)) => Ok(Self::Group(group)),
+            (None, None, None) => Err(BindingError::NoTarget),
+            _ => Err(BindingError::SeveralTargets),
+        }
     }
 }
 

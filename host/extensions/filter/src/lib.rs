@@ -51,7 +51,8 @@ mod evaluate;
 pub mod workers;
 
 pub use binding::{
-    Binding, BindingError, BindingId, FilterRef, MAX_PATTERN_BYTES, OnFailure, Origin, Target,
+    Binding, BindingEntry, BindingError, BindingId, BindingRequest, FilterRef, MAX_PATTERN_BYTES, OnFailure,
+    Origin, Target,
 };
 pub use bindings::activity::ChainActivity;
 pub use bindings::change::{Change, revision};

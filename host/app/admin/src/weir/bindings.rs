@@ -5,10 +5,10 @@ use axum::http::StatusCode;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use weir_commit::Proposal;
-use weir_filter::{Binding, BindingId, Change, RequiredName, Target, owner_of, revision};
+use weir_filter::{Binding, BindingId, BindingRequest, Change, RequiredName, Target, owner_of, revision};
 use weir_model::{BindingChange, BindingDetails};
 use weir_plan::audit;
-use weir_plan::bindings::{BindingRequest, details, overridden, target};
+use weir_plan::bindings::{details, overridden};
 use weir_types::TopicName;
 
 use super::commit::in_turn;
@@ -56,7 +56,9 @@ impl BindingSelector {
     pub(crate) async fn removal(self, access: &Access) -> ApiResult<Change> {
         let id = match self.required {
             Some(name) => BindingId::Required(name),
-            None => BindingId::Ordinary(target(self.topic, self.pattern, self.group)?, self.subscription),
+            None => {
+                BindingId::Ordinary(Target::one_of(self.topic, self.pattern, self.group)?, self.subscription)
+            }
         };
         require_owner(access, &id).await?;
         Ok(Change { expected: self.expect, ..Change::remove(id) })

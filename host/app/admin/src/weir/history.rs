@@ -3,9 +3,9 @@
 use axum::Json;
 use axum::http::StatusCode;
 use weir_auth::Revisions;
-use weir_filter::{Binding, BindingId, Bindings, Change, FilterRef, Target, revision};
+use weir_filter::{Binding, BindingId, BindingRequest, Bindings, Change, FilterRef, Target, revision};
 use weir_model::{BindingDetails, BindingRevision, RestoredBinding};
-use weir_plan::bindings::{BindingRequest, details};
+use weir_plan::bindings::details;
 use weir_plan::recovery::{Subject, Undone};
 use weir_text::ShellCommand;
 use weir_types::ClassName;

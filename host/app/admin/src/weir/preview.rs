@@ -3,9 +3,8 @@
 use axum::Json;
 use schemars::JsonSchema;
 use serde::Deserialize;
-use weir_filter::Change;
+use weir_filter::{BindingRequest, Change};
 use weir_model::{BindingDryRun, ChangePreview};
-use weir_plan::bindings::BindingRequest;
 use weir_plan::preview::{self, PreviewParams};
 
 use crate::http::access::Access;

@@ -6,14 +6,13 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use weir_commit::ChosenLister;
-use weir_filter::Binding;
+use weir_filter::{Binding, BindingRequest};
 use weir_registry::Upload;
 use weir_types::ClassName;
 
 use super::options::Options;
 use super::problems::Problems;
 use super::table_item::{TableItem, WantedTable};
-use crate::bindings::BindingRequest;
 use crate::context::Requester;
 use crate::error::{PlanError, PlanResult};
 
@@ -81,7 +80,7 @@ impl Document {
             item.read(&mut files, &mut room, requester, options)
         });
         let bindings = read_list("bindings", self.bindings, &mut problems, |item: BindingRequest| {
-            item.into_binding().map_err(|error| error.reason)
+            item.into_binding().map_err(|error| error.to_string())
         });
         let lister = self.lister.map(parse).transpose();
         if let Err(reason) = &lister {

@@ -14,13 +14,13 @@ use http::Uri;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
 use weir_bucket::OffloadAddress;
-use weir_filter::{Bindings, FilterRef};
+use weir_filter::{Bindings, FilterRef, Target};
 use weir_host::unstable::builtins;
 use weir_net::FileError;
 use weir_pulsar_gateway::{AdminUrl, AllowedBroker, ServiceUrl};
 use weir_registry::{MAX_CONFIG_BYTES, Registry};
 
-use super::{ByteSize, Config, Limits, Listen, ObjectStoreKeys, Offload, Target, hash_key};
+use super::{ByteSize, Config, Limits, Listen, ObjectStoreKeys, Offload, binding_of, hash_key};
 
 /// Maximum of any duration key: one year. Longer waits have no practical use, and instants several centuries
 /// away overflow.
@@ -566,10 +566,10 @@ fn bindings(config: &Config, findings: &mut Findings) {
         for FilterRef { class, config } in &entry.filters {
             findings.config(&format!("{key}.filters.\"{class}\".config"), config.as_ref());
         }
-        let binding = match entry.binding() {
+        let binding = match binding_of(entry) {
             Ok(binding) => binding,
             Err(reason) => {
-                findings.add(&key, reason);
+                findings.add(&key, reason.to_owned());
                 continue;
             }
         };
