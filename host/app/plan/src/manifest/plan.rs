@@ -100,9 +100,10 @@ pub(super) fn change(
     let mut differ = Differ::new(instance, options, problems);
     let tables = differ.tables(wanted.tables);
     for table in &tables {
-        planner
-            .records
-            .extend(table.make(planner.proposal).map_err(|reason| differ.problems.add(&table.item, reason)));
+        match table.make(planner.proposal) {
+            Ok(record) => planner.records.push(record),
+            Err(reason) => differ.problems.add(&table.item, reason),
+        }
     }
     differ.classes(wanted.classes, managed.classes, &mut |plan, change, item| {
         planner.class(plan, change, item)

@@ -57,7 +57,10 @@ impl Differ<'_> {
                 true => self.table(wanted, &item),
                 false => Err(format!("{} is listed twice", wanted.name)),
             };
-            changes.extend(change.map_err(|reason| self.problems.add(&item, reason)).ok().flatten());
+            match change {
+                Ok(change) => changes.extend(change),
+                Err(reason) => self.problems.add(&item, reason),
+            }
         }
         let managed = export(self.instance, self.options)
             .into_iter()
