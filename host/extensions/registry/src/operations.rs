@@ -1,6 +1,12 @@
 //! The operations of the registry. An operation edits a `draft`, and only a `transaction` writes. What is not stored,
 //! such as a built-in or the last error, is swapped in directly.
 //!
+//! These writes need no transaction, because they change no registration:
+//!
+//! - `files` and `relocate` save the record of the plugin files, as a transaction also does.
+//! - `adopt` downloads artifacts from the shared state, and `lookup::loading` the rows of tables.
+//! - The `Committer` of `weir-commit` stores the digest of the configuration file, and a local copy of the shared bindings.
+//!
 //! An operation loads, configures and checks without a lock. If the state has changed by the time its draft is committed,
 //! it runs again. A request is committed by an implementation of [`ClassRequests`](crate::ClassRequests), and a change that
 //! weir makes by itself by `automatic`. With shared state, `adopt` loads the changes of other instances.
