@@ -12,10 +12,10 @@ use weir_types::message::ColumnMapping;
 use weir_types::{Cell, Field, Messages};
 
 use crate::functions::CONTEXT;
+use crate::moment::Moment;
 use crate::payload::{Decoded, Found};
-use crate::plan::{Evaluated, Inputs};
-use crate::program::{Access, Input, Program, Source, input_index};
-use crate::time::Moment;
+use crate::plan::{Evaluated, Inputs, input_index};
+use crate::program::{Access, Input, Program, Source};
 use crate::value::{boolean, is_unset};
 use crate::{budget, failure};
 
@@ -67,7 +67,7 @@ fn run(program: &Program, message: Message<'_>) -> Result<bool, String> {
             .map(|matches| *matches.inner())
             .ok_or_else(|| format!("expected the result to be a bool, found {}", value.get_type().name())),
         Err(ExecutionError::UndeclaredReference(variable)) => Err(inputs.why_missing(&variable)),
-        Err(error) => Err(failure::describe(&error, program)),
+        Err(error) => Err(failure::describe(&error, &program.selected_names)),
     }
 }
 

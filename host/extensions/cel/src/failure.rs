@@ -1,9 +1,9 @@
 //! Descriptions of evaluation errors. The library's messages quote values, which must not reach the log, so these
 //! name only types and parts of the expression.
 
-use cel::ExecutionError;
+use std::collections::BTreeSet;
 
-use crate::program::Program;
+use cel::ExecutionError;
 
 /// The function name that marks an error as one of weir's own.
 const OWN: &str = "@";
@@ -14,9 +14,10 @@ pub(crate) fn refused(reason: impl Into<String>) -> ExecutionError {
     ExecutionError::FunctionError { function: OWN.to_owned(), message: reason.into() }
 }
 
-pub(crate) fn describe(error: &ExecutionError, program: &Program) -> String {
+/// Describes an error. A missing key is named only if it is one of the expression's `selected_names`.
+pub(crate) fn describe(error: &ExecutionError, selected_names: &BTreeSet<String>) -> String {
     match error {
-        ExecutionError::NoSuchKey(name) if program.selected_names.contains(name.as_str()) => {
+        ExecutionError::NoSuchKey(name) if selected_names.contains(name.as_str()) => {
             missing(&format!("the field `{name}`"))
         }
         ExecutionError::NoSuchKey(_) => "a map lacks the computed key; test for it with `in`, but `k in m && …` rejects such messages permanently".to_owned(),

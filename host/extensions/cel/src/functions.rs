@@ -15,7 +15,6 @@ use cel::common::value::{CowVal, Val};
 use cel::{Context, Env, ExecutionError};
 
 pub(crate) use self::convert::{to_duration, to_timestamp};
-pub(crate) use self::lookup::{field, has_fields};
 pub(crate) use self::strings::call_method;
 use crate::budget;
 

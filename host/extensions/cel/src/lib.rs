@@ -8,12 +8,13 @@
 //! | Module | Purpose |
 //! | --- | --- |
 //! | `budget` | The steps that one message may cost |
-//! | `value`, `time` | What a value means beyond its CEL type: a unit, exact digits, a second reading |
-//! | `functions`, `pattern` | The operations that the rewritten tree calls, which are metered and respect that meaning |
+//! | `failure` | Errors that do not quote the message |
+//! | `moment`, `value`, `time` | What a value means beyond its CEL type: a unit, exact digits, a second reading |
 //! | `payload` | The decoded parts of a payload, as CEL values |
+//! | `functions`, `pattern` | The operations that the rewritten tree calls, which are metered and respect that meaning |
 //! | `plan`, `program` | A compiled expression and its inputs |
 //! | `check`, `rewrite`, `compile` | Turn text into a program |
-//! | `evaluate`, `failure` | Run a program on one message, and describe why it failed |
+//! | `evaluate` | Runs a program on one message |
 //! | `explain`, `lint` | Find the condition that is false, and mistakes that a schema reveals |
 //! | `reach` | Finds the parts of the payload on which the result depends |
 //! | `filter` | Runs a program on a batch |
@@ -27,6 +28,7 @@ mod failure;
 mod filter;
 mod functions;
 mod lint;
+mod moment;
 mod pattern;
 mod payload;
 mod plan;

@@ -8,9 +8,9 @@ use cel::common::types::{
 use cel::common::value::Val;
 use weir_schema::decode::{NANOS_PER_SECOND, Selection, Time, Value, Written};
 
-use crate::functions::{field, has_fields};
-use crate::time::{LIKELY_SECONDS, Moment};
-use crate::value::{self, Digits, Note, Origin, noted};
+use crate::moment::Moment;
+use crate::time::LIKELY_SECONDS;
+use crate::value::{self, Digits, Note, Origin, field, has_fields, noted};
 
 /// The selected parts of a value.
 pub(crate) enum Decoded<'a> {

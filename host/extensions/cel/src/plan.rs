@@ -10,7 +10,6 @@ use cel::common::value::{CowVal, Val};
 use cel::{ExecutionError, IdedExpr};
 
 use crate::functions;
-use crate::program::input_index;
 use crate::value::boolean;
 
 #[derive(Debug)]
@@ -99,4 +98,14 @@ impl Plan {
             }
         })
     }
+}
+
+/// Returns the variable of the tree that stands for an input.
+pub(crate) fn input_variable(index: usize) -> Expr {
+    Expr::Ident(format!("@{index}"))
+}
+
+/// Returns the index of the input that a variable of the tree stands for.
+pub(crate) fn input_index(variable: &str) -> Option<usize> {
+    variable.strip_prefix('@')?.parse().ok()
 }

@@ -9,7 +9,7 @@ use weir_table::scope::Declarations;
 use weir_types::Field;
 
 use crate::check::VARIABLES;
-use crate::plan::Plan;
+use crate::plan::{Plan, input_variable};
 
 #[derive(Debug, Default)]
 pub(crate) struct Program {
@@ -108,13 +108,8 @@ impl Program {
 
     fn add(&mut self, input: Input) -> Expr {
         self.inputs.push(input);
-        Expr::Ident(format!("@{}", self.inputs.len() - 1))
+        input_variable(self.inputs.len() - 1)
     }
-}
-
-/// Returns the index of the input that a variable of the tree stands for.
-pub(crate) fn input_index(variable: &str) -> Option<usize> {
-    variable.strip_prefix('@')?.parse().ok()
 }
 
 /// Returns `root.name`, or `root["other name"]`.

@@ -9,10 +9,11 @@ use std::ops::Range;
 use cel::ExecutionError;
 use cel::common::types::{CelDouble, CelDuration, CelInt, CelList, CelTimestamp, Kind};
 use cel::common::value::Val;
-use chrono::{DateTime, NaiveDate, NaiveTime, TimeDelta, Utc};
+use chrono::{DateTime, TimeDelta};
 use weir_schema::decode::{NANOS_PER_MILLI, NANOS_PER_SECOND, Time};
 
 use crate::failure::refused;
+use crate::moment::{Moment, Role};
 use crate::value::{self, Note, noted};
 
 /// The seconds of CEL's timestamps: the years 1 to 9999.
@@ -21,60 +22,19 @@ const TIMESTAMP_SECONDS: Range<i64> = -62_135_596_800..253_402_300_800;
 /// As seconds these are the years 1973 to 5138, and as milliseconds the first three years from 1970.
 pub(crate) const LIKELY_SECONDS: Range<f64> = 1e8..1e11;
 
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Moment {
-    /// Since the Unix epoch, or the length.
-    pub(crate) nanos: i128,
-    /// The unit of plain numbers, in nanoseconds.
-    pub(crate) unit: i64,
-    pub(crate) role: Role,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Role {
-    Instant,
-    Span,
-    /// As for `publish_time - payload.n`.
-    Either,
-}
-
 /// Returns whether a value is one of CEL's timestamps or durations.
 #[inline]
 pub(crate) fn is_native(value: &dyn Val) -> bool {
     matches!(value::kind(value), Kind::Timestamp | Kind::Duration)
 }
 
-impl From<Time> for Moment {
-    fn from(time: Time) -> Self {
-        Self { role: if time.is_span { Role::Span } else { Role::Instant }, ..Self::instant(time.nanos) }
-    }
-}
-
 impl Moment {
-    pub(crate) fn from_millis(millis: i64) -> Self {
-        Self::instant(i128::from(millis) * i128::from(NANOS_PER_MILLI))
-    }
-
-    pub(crate) fn instant(nanos: i128) -> Self {
-        Self { nanos, unit: NANOS_PER_MILLI, role: Role::Instant }
-    }
-
-    fn at(time: DateTime<Utc>) -> Self {
-        Self::instant(nanos(time.timestamp(), time.timestamp_subsec_nanos().into()))
-    }
-
     /// Returns the time that a value is.
     #[inline]
     pub(crate) fn of(value: &dyn Val) -> Option<Self> {
         match value::kind(value) {
             Kind::Timestamp => Some(Self::at(value.downcast_ref::<CelTimestamp>()?.inner().to_utc())),
-            Kind::Duration => {
-                let span = value.downcast_ref::<CelDuration>()?;
-                Some(Self {
-                    role: Role::Span,
-                    ..Self::instant(nanos(span.num_seconds(), span.subsec_nanos().into()))
-                })
-            }
+            Kind::Duration => Some(Self::span(*value.downcast_ref::<CelDuration>()?.inner())),
             _ => match value::note(value)? {
                 Note::Time(moment) => Some(*moment),
                 _ => None,
@@ -89,19 +49,6 @@ impl Moment {
         }
         let items = value.downcast_ref::<CelList>()?.inner().iter();
         Time::from_parts(items.map(|item| value::integer(&**item)?.try_into().ok())).map(Self::from)
-    }
-
-    /// Parses a date such as `2025-06-01`, as its start in UTC.
-    pub(crate) fn parse_date(text: &str) -> Option<Self> {
-        Some(Self::at(NaiveDate::parse_from_str(text, "%Y-%m-%d").ok()?.and_time(NaiveTime::MIN).and_utc()))
-    }
-
-    /// Parses CEL's notation of a duration, and also days and longer units.
-    pub(crate) fn parse_span(text: &str) -> Option<Self> {
-        let length =
-            humantime::parse_duration(text.strip_prefix(['-', '+']).unwrap_or(text)).ok()?.as_nanos();
-        let sign = if text.starts_with('-') { -1 } else { 1 };
-        Some(Self { role: Role::Span, ..Self::instant(sign * i128::try_from(length).ok()?) })
     }
 
     /// Returns the nanoseconds of a plain number in this time's unit.
@@ -161,11 +108,6 @@ impl Moment {
             )),
         }
     }
-
-    /// Returns whether a plain double that meets this time would be taken as milliseconds since 1970.
-    pub(crate) fn expects_millis(self) -> bool {
-        self.role == Role::Instant && self.unit == NANOS_PER_MILLI
-    }
 }
 
 /// The error for a double that is more likely to be seconds, as Java's and Python's are, than milliseconds.
@@ -173,8 +115,4 @@ pub(crate) fn unknown_unit() -> ExecutionError {
     refused(
         "a number with a fraction meets a time, and its unit is unknown; if it is seconds, write timestamp(number)",
     )
-}
-
-fn nanos(seconds: i64, nanos: i64) -> i128 {
-    i128::from(seconds) * i128::from(NANOS_PER_SECOND) + i128::from(nanos)
 }

@@ -12,10 +12,12 @@ use cel::common::traits::{
     Adder, Comparer, Container, Divider, Indexer, Iterable, Modder, Multiplier, Negator, Sizer, Subtractor,
     Zeroer,
 };
-use cel::common::types::{CelBool, CelDouble, CelInt, CelNull, CelString, CelUInt, DYN_TYPE, Kind, Type};
+use cel::common::types::{
+    CelBool, CelDouble, CelInt, CelMap, CelMapKey, CelNull, CelString, CelUInt, DYN_TYPE, Kind, Type,
+};
 use cel::common::value::{Builtin, BuiltinRef, CowVal, StaticVal, Val};
 
-use crate::time::Moment;
+use crate::moment::Moment;
 
 #[derive(Clone, Debug)]
 pub(crate) enum Note {
@@ -186,6 +188,17 @@ pub(crate) fn boolean<'b, 'v>(value: bool) -> CowVal<'b, 'v> {
 
 pub(crate) fn is_null(value: &dyn Val) -> bool {
     value.downcast_ref::<CelNull>().is_some()
+}
+
+/// Returns a field of a value, or `None` if the value is not a map or lacks the field.
+pub(crate) fn field<'a>(value: &'a (dyn Val + 'a), name: &'a str) -> Option<&'a (dyn Val + 'a)> {
+    let get = |map: &'a (dyn Val + 'a)| map.downcast_ref::<CelMap>()?.inner().get(&CelMapKey::from(name));
+    get(value).or_else(|| get(any_alternative(value)?)).map(|field| &**field)
+}
+
+/// Returns whether it makes sense to ask a value for a field. A null in a message has none, and is no error.
+pub(crate) fn has_fields(value: &dyn Val) -> bool {
+    kind(value) == Kind::Map || (is_null(value) && is_unset(value))
 }
 
 /// A decimal number of any length: `0.DIGITS` times ten to the power of `exponent`.

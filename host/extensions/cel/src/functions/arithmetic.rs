@@ -13,7 +13,8 @@ use weir_schema::decode::NANOS_PER_MILLI;
 use super::{Args, CallResult, library, wrong_types};
 use crate::budget;
 use crate::failure::refused;
-use crate::time::{self, LIKELY_SECONDS, Moment, Role};
+use crate::moment::{Moment, Role};
+use crate::time::{self, LIKELY_SECONDS};
 use crate::value::{self, Note, Origin, kind, noted, readings};
 
 type Computed<'v> = Result<Box<dyn Val + 'v>, ExecutionError>;

@@ -13,7 +13,8 @@ use cel::common::value::{CowVal, Val};
 use super::{Args, CallResult, wrong_types};
 use crate::budget::{self, BYTES_PER_STEP};
 use crate::failure::refused;
-use crate::time::{self, LIKELY_SECONDS, Moment, Role};
+use crate::moment::{Moment, Role};
+use crate::time::{self, LIKELY_SECONDS};
 use crate::value::{self, Digits, Note, Origin, any_alternative, boolean, class, kind, note, readings};
 
 #[derive(Clone, Copy, PartialEq, Eq)]

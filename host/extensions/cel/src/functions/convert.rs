@@ -10,7 +10,8 @@ use weir_schema::decode::NANOS_PER_SECOND;
 use super::{Args, CallResult, library, wrong_types};
 use crate::budget;
 use crate::failure::refused;
-use crate::time::{self, Moment, Role};
+use crate::moment::{Moment, Role};
+use crate::time;
 use crate::value::{self, Note, Origin, alternative, kind, noted};
 
 /// `int`, `uint` or `double`. A time stays one.

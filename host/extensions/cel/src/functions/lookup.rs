@@ -5,27 +5,16 @@
 use std::sync::Arc;
 
 use cel::ExecutionError;
-use cel::common::types::{CelList, CelMap, CelMapKey, CelOptional, Kind};
+use cel::common::types::{CelList, CelOptional, Kind};
 use cel::common::value::{CowVal, Val};
 
 use super::compare::equal;
 use super::{Args, CallResult, wrong_types};
 use crate::budget;
 use crate::failure::refused;
-use crate::value::{self, alternative, any_alternative, boolean, is_null, is_unset, kind};
+use crate::value::{self, alternative, any_alternative, boolean, has_fields, is_null, is_unset, kind};
 
 type Found<'b, 'v> = Result<Option<&'b (dyn Val + 'v)>, ExecutionError>;
-
-/// Returns a field of a value, or `None` if the value is not a map or lacks the field.
-pub(crate) fn field<'a>(value: &'a (dyn Val + 'a), name: &'a str) -> Option<&'a (dyn Val + 'a)> {
-    let get = |map: &'a (dyn Val + 'a)| map.downcast_ref::<CelMap>()?.inner().get(&CelMapKey::from(name));
-    get(value).or_else(|| get(any_alternative(value)?)).map(|field| &**field)
-}
-
-/// Returns whether it makes sense to ask a value for a field. A null in a message has none, and is no error.
-pub(crate) fn has_fields(value: &dyn Val) -> bool {
-    kind(value) == Kind::Map || (is_null(value) && is_unset(value))
-}
 
 pub(super) fn has<'b, 'v>(args: Args<'b, 'v>) -> CallResult<'b, 'v> {
     match unwrap(&*args[0]).0 {

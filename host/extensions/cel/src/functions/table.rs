@@ -13,8 +13,8 @@ use weir_table::{Cell, Key, Row, scope};
 use super::{Args, CallResult};
 use crate::budget;
 use crate::failure::refused;
+use crate::moment::{Moment, Role};
 use crate::payload::to_cel;
-use crate::time::{Moment, Role};
 use crate::value::{self, Note, Origin, alternative, boolean, noted};
 
 /// Whole doubles below this, which is 2 to the power of 24, have not been rounded, even if they were written as floats.

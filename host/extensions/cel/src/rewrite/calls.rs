@@ -84,7 +84,7 @@ impl Rewriter {
             operands[0].expr = call(functions::TEXT, [take(&mut operands[0].expr)]);
         }
         let literal = operands.last().and_then(string_literal).map(|text| CelString::from(text.to_owned()));
-        let invalid = |error| Invalid::from(failure::describe(&error, &self.program));
+        let invalid = |error| Invalid::from(failure::describe(&error, &self.program.selected_names));
         let mut operands = operands.into_iter().map(|operand| operand.expr);
         let library = |target: Option<Expr>, args: &mut dyn Iterator<Item = Expr>| {
             let (target, args) = (target.map(|target| Box::new(node(target))), args.map(node).collect());

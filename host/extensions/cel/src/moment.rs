@@ -1,0 +1,67 @@
+//! A point in time or a length of time, with its unit. [`time`](crate::time) converts it from and to CEL values.
+
+use chrono::{DateTime, NaiveDate, NaiveTime, TimeDelta, Utc};
+use weir_schema::decode::{NANOS_PER_MILLI, NANOS_PER_SECOND, Time};
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Moment {
+    /// Since the Unix epoch, or the length.
+    pub(crate) nanos: i128,
+    /// The unit of plain numbers, in nanoseconds.
+    pub(crate) unit: i64,
+    pub(crate) role: Role,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    Instant,
+    Span,
+    /// As for `publish_time - payload.n`.
+    Either,
+}
+
+impl From<Time> for Moment {
+    fn from(time: Time) -> Self {
+        Self { role: if time.is_span { Role::Span } else { Role::Instant }, ..Self::instant(time.nanos) }
+    }
+}
+
+impl Moment {
+    pub(crate) fn from_millis(millis: i64) -> Self {
+        Self::instant(i128::from(millis) * i128::from(NANOS_PER_MILLI))
+    }
+
+    pub(crate) fn instant(nanos: i128) -> Self {
+        Self { nanos, unit: NANOS_PER_MILLI, role: Role::Instant }
+    }
+
+    pub(crate) fn at(time: DateTime<Utc>) -> Self {
+        Self::instant(nanos(time.timestamp(), time.timestamp_subsec_nanos().into()))
+    }
+
+    pub(crate) fn span(length: TimeDelta) -> Self {
+        Self { role: Role::Span, ..Self::instant(nanos(length.num_seconds(), length.subsec_nanos().into())) }
+    }
+
+    /// Parses a date such as `2025-06-01`, as its start in UTC.
+    pub(crate) fn parse_date(text: &str) -> Option<Self> {
+        Some(Self::at(NaiveDate::parse_from_str(text, "%Y-%m-%d").ok()?.and_time(NaiveTime::MIN).and_utc()))
+    }
+
+    /// Parses CEL's notation of a duration, and also days and longer units.
+    pub(crate) fn parse_span(text: &str) -> Option<Self> {
+        let length =
+            humantime::parse_duration(text.strip_prefix(['-', '+']).unwrap_or(text)).ok()?.as_nanos();
+        let sign = if text.starts_with('-') { -1 } else { 1 };
+        Some(Self { role: Role::Span, ..Self::instant(sign * i128::try_from(length).ok()?) })
+    }
+
+    /// Returns whether a plain double that meets this time would be taken as milliseconds since 1970.
+    pub(crate) fn expects_millis(self) -> bool {
+        self.role == Role::Instant && self.unit == NANOS_PER_MILLI
+    }
+}
+
+fn nanos(seconds: i64, nanos: i64) -> i128 {
+    i128::from(seconds) * i128::from(NANOS_PER_SECOND) + i128::from(nanos)
+}
