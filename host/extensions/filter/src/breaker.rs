@@ -61,7 +61,7 @@ pub(crate) struct SharedBreaker {
 
 /// What a filter's latest results show, in order of significance for its chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Evidence {
+pub(crate) enum RecentResults {
     /// No message has reached this version.
     None,
     /// The last batch produced a verdict.
@@ -98,15 +98,15 @@ impl SharedBreaker {
         self.failures(filter)?.remaining_backoff(filter, now)
     }
 
-    pub(crate) fn evidence(&self, filter: u64) -> Evidence {
+    pub(crate) fn recent_results(&self, filter: u64) -> RecentResults {
         match self.failures(filter) {
-            None => Evidence::Verdict,
-            Some(breaker) if breaker.filter != filter => Evidence::None,
+            None => RecentResults::Verdict,
+            Some(breaker) if breaker.filter != filter => RecentResults::None,
             Some(breaker) => match (breaker.failures_since_verdict, breaker.is_suspect()) {
-                (0, true) => Evidence::None,
-                (0, false) => Evidence::Verdict,
-                (_, false) => Evidence::FewFailures,
-                (_, true) => Evidence::Suspect,
+                (0, true) => RecentResults::None,
+                (0, false) => RecentResults::Verdict,
+                (_, false) => RecentResults::FewFailures,
+                (_, true) => RecentResults::Suspect,
             },
         }
     }

@@ -268,7 +268,9 @@ impl Worker {
     }
 
     /// Returns a filter's result for each row of the batch, and keeps the verdicts for its shadow candidate.
-    /// If the time slice ends first, the batch ends there too. `manner` and the flag are as for [`evaluate_with_fallback`].
+    /// If the time slice ends first, the batch ends there too.
+    ///
+    /// The flag says whether the last good version has a result that must not be used; see [`evaluate_with_fallback`].
     fn run_filter(
         &mut self,
         callable: &CallableFilter,

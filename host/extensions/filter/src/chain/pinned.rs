@@ -17,7 +17,7 @@ use super::{
     CallableFilter, Chain, ChainCounts, ChainRevision, FilterVersion, MAX_HUNG_CALLS, ResolvedFilters,
 };
 use crate::binding::OnFailure;
-use crate::breaker::{Evidence, SharedBreaker};
+use crate::breaker::{RecentResults, SharedBreaker};
 use crate::required::copies::SOURCE_PROPERTY;
 
 /// A chain with its filter versions pinned for one batch. The message view is built for the fields that these
@@ -351,8 +351,8 @@ impl Pinned {
     /// filter that has failed gave one at most a few failures ago. If not, a
     /// [probe](crate::Worker::evaluate_probe) can still show that the filters work.
     pub fn gives_verdicts(&self) -> bool {
-        let evidence = self.breakers().map(|(filter, breaker)| breaker.evidence(filter.id())).max();
-        matches!(evidence, Some(Evidence::Verdict | Evidence::FewFailures))
+        let worst = self.breakers().map(|(filter, breaker)| breaker.recent_results(filter.id())).max();
+        matches!(worst, Some(RecentResults::Verdict | RecentResults::FewFailures))
     }
 
     /// Records an entry that cannot be decoded. After a run of them, as when producers begin to encrypt, the

@@ -13,7 +13,7 @@ use weir_types::Messages;
 use super::Worker;
 use super::batch::Batch;
 use crate::binding::OnFailure;
-use crate::breaker::{Evidence, SharedBreaker};
+use crate::breaker::{RecentResults, SharedBreaker};
 use crate::call::RowResult;
 use crate::chain::{CallableFilter, Chain, Evaluation, Failure, Paused, Pinned, Step};
 use crate::retry::is_final;
@@ -74,7 +74,7 @@ impl Worker {
     pub fn evaluate_probe(&mut self, chain: &Pinned, messages: &Messages<'_>) -> bool {
         chain.log_context().enter();
         let is_failing = |(filter, breaker): (&Arc<ConfiguredExtension>, &SharedBreaker)| {
-            breaker.evidence(filter.id()) >= Evidence::FewFailures
+            breaker.recent_results(filter.id()) >= RecentResults::FewFailures
         };
         let mut remaining = chain.breakers().filter(|it| is_failing(*it)).count();
         let takes_first = remaining == 0;
