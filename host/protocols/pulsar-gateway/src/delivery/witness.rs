@@ -56,14 +56,25 @@ pub(crate) async fn find(
 ) -> Result<Box<Found>, SearchError> {
     let search = async {
         let Evaluator { gateway, subscription, reads_compacted, .. } = &*evaluator;
-        let (topic, name) = (&subscription.topic, &subscription.name);
-        let (mut reader, mut held) = (None, held.into_iter());
-        if held.as_slice().is_empty() {
-            let connected =
-                Reader::connect(&gateway.cluster, &credentials, topic, name, *reads_compacted).await?;
-            reader.insert(connected).start(start, None).await.map_err(SearchError::NoReader)?;
+        let mut reader = None;
+        if held.is_empty() {
+            let mut connected = Reader::connect(
+                &gateway.cluster,
+                &credentials,
+                &subscription.topic,
+                &subscription.name,
+                *reads_compacted,
+            )
+            .await?;
+            connected.start(start, None).await.map_err(SearchError::NoReader)?;
+            reader = Some(connected);
         }
-        let (mut witness, mut incomplete, mut next, mut deadline) = (None, HashMap::new(), start, None);
+        let mut held = held.into_iter();
+        let mut witness = None;
+        // The chunks read so far of each message whose last chunk is still to come.
+        let mut incomplete = HashMap::new();
+        let mut next = start;
+        let mut deadline = None;
         while next <= last && deadline.is_none_or(|deadline| Instant::now() < deadline) {
             let entry = match (&mut reader, held.next()) {
                 (Some(reader), _) => reader.next().await?,

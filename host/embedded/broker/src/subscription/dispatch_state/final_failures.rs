@@ -51,14 +51,16 @@ impl DispatchState {
             matches!(&result.action, TaskAction::Evaluate(all) if all.count(result.messages) as usize > undecided)
         };
         let evidence = &mut self.evidence;
-        (evidence.pauses, evidence.gives_verdicts) =
-            (chain.on_failure() == OnFailure::Pause, chain.gives_verdicts());
+        evidence.pauses = chain.on_failure() == OnFailure::Pause;
+        evidence.gives_verdicts = chain.gives_verdicts();
         let last = results.iter().rfind(has_verdict).filter(|_| evidence.gives_verdicts);
         let latest =
             evidence.latest_verdict.max(probe.verdict_at).max(last.map(|result| result.tag.part.position));
         evidence.latest_verdict = latest;
         evidence.tried_up_to = evidence.tried_up_to.max(probe.failed_up_to);
-        if evidence.first_awaiting.take_if(|first| Some(*first) <= latest).is_some() {
+        let has_witness = evidence.first_awaiting.is_some_and(|first| Some(first) <= latest);
+        if has_witness {
+            evidence.first_awaiting = None;
             self.retry_awaiting(usize::MAX, now);
         }
     }

@@ -60,7 +60,8 @@ pub(crate) struct Progress {
     pub(crate) shareable_age: Duration,
     /// Whether another instance fetches them. `None` until the log has been read.
     pub(crate) is_supplied: Option<bool>,
-    /// Whether it should, but does not.
+    /// Whether more than [`MAX_OWN_TOPICS`] topics are unknown, and no other instance has supplied any for
+    /// [`MAX_SUPPLY_GAP`].
     pub(crate) is_neglected: bool,
 }
 
