@@ -53,7 +53,10 @@ pub(crate) const NAMESPACES: [&str; 5] = ["base64", "cel", "math", "optional", "
 
 /// The usage and the result of each function. A `?` marks an optional argument. A function belongs here only if its
 /// time and memory are linear in its arguments, or if `rewrite` replaces it.
-const FUNCTIONS: [(&str, StaticType); 67] = [
+///
+/// The word before a dot is one of [`NAMESPACES`], or the receiver of a method: `text` and `time` are converted
+/// before the call, and `list` and `value` are not. A constant `zone` is checked when the expression is compiled.
+const FUNCTIONS: &[(&str, StaticType)] = &[
     ("bool(value)", Bool),
     ("bytes(value)", Unknown),
     ("double(value)", Number),
@@ -217,13 +220,13 @@ pub(crate) fn function(call: &CallExpr) -> Result<StaticType, String> {
         let signature = Signature::of(usage);
         let arities =
             signature.parameters.iter().filter(|it| !it.ends_with('?')).count()..=signature.parameters.len();
-        (signature.name, signature.is_method) == (name, call.target.is_some())
+        (signature.name, signature.receiver.is_some()) == (name, call.target.is_some())
             && arities.contains(&call.args.len())
     };
-    if let Some((_, result)) = FUNCTIONS.into_iter().find(|(usage, _)| fits(usage)) {
+    if let Some(&(_, result)) = FUNCTIONS.iter().find(|&&(usage, _)| fits(usage)) {
         return Ok(result);
     }
-    let usages = || FUNCTIONS.into_iter().map(|(usage, _)| usage).chain(MACROS);
+    let usages = || FUNCTIONS.iter().map(|(usage, _)| *usage).chain(MACROS);
     if let Some(usage) = usages().find(|usage| Signature::of(usage).name == name) {
         return Err(format!("wrong arguments for `{name}`; write {usage}"));
     }
@@ -234,17 +237,20 @@ pub(crate) fn function(call: &CallExpr) -> Result<StaticType, String> {
 
 struct Signature {
     name: &'static str,
-    is_method: bool,
+    /// `None` unless the function is a method.
+    receiver: Option<&'static str>,
     parameters: Vec<&'static str>,
 }
 
 impl Signature {
     fn of(usage: &'static str) -> Self {
         let (callee, parameters) = usage.trim_end_matches(')').split_once('(').unwrap_or((usage, ""));
-        let method =
-            callee.split_once('.').filter(|(prefix, _)| !NAMESPACES.contains(prefix)).map(|(_, name)| name);
+        let (receiver, name) = match callee.split_once('.') {
+            Some((prefix, name)) if !NAMESPACES.contains(&prefix) => (Some(prefix), name),
+            _ => (None, callee),
+        };
         let parameters = parameters.split(", ").filter(|parameter| !parameter.is_empty()).collect();
-        Self { name: method.unwrap_or(callee), is_method: method.is_some(), parameters }
+        Self { name, receiver, parameters }
     }
 }
 
@@ -258,6 +264,48 @@ pub(crate) fn unknown_variable(name: &str) -> String {
 
 /// Returns whether a function is a method of strings only.
 pub(crate) fn takes_text(name: &str) -> bool {
-    let prefix = format!("text.{name}(");
-    name != "size" && FUNCTIONS.iter().any(|(usage, _)| usage.starts_with(&prefix))
+    name != "size" && signatures(name).any(|signature| signature.receiver == Some("text"))
+}
+
+/// Returns whether a function is a method of times.
+pub(crate) fn takes_time(name: &str) -> bool {
+    signatures(name).any(|signature| signature.receiver == Some("time"))
+}
+
+/// Returns whether a function's only parameter is a time zone.
+pub(crate) fn takes_zone(name: &str) -> bool {
+    signatures(name).any(|signature| signature.parameters == ["zone?"])
+}
+
+fn signatures(name: &str) -> impl Iterator<Item = Signature> {
+    FUNCTIONS.iter().map(|(usage, _)| Signature::of(usage)).filter(move |signature| signature.name == name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::functions::replacement;
+
+    #[test]
+    fn name_alone_gives_a_function_no_meaning() {
+        assert!(takes_time("getHours") && takes_zone("getHours"));
+        for name in ["get", "getOrDefault", "getHour"] {
+            assert!(!takes_time(name) && !takes_zone(name), "{name}");
+        }
+        assert_eq!(replacement("size"), Some("@size"));
+        for helper in ["calendar", "has", "loop", "meter", "method", "text"] {
+            assert_eq!(replacement(helper), None, "{helper}");
+        }
+    }
+
+    #[test]
+    fn every_prefix_is_a_namespace_or_a_known_receiver() {
+        for (usage, _) in FUNCTIONS {
+            let receiver = Signature::of(usage).receiver;
+            assert!(
+                matches!(receiver, None | Some("text" | "time" | "list" | "value")),
+                "{usage}: add the prefix to NAMESPACES, or name the receiver `value`"
+            );
+        }
+    }
 }

@@ -46,8 +46,11 @@ pub(crate) const OPTIONAL_TABLE_ROW: &str = "@table.row?";
 type Args<'b, 'v> = Vec<CowVal<'b, 'v>>;
 type CallResult<'b, 'v> = Result<CowVal<'b, 'v>, ExecutionError>;
 
-/// Names and numbers of arguments. A name such as `@_+_` or `@int` replaces the library's operator or function.
-const OWN: [(&str, &[usize], Function); 35] = [
+/// A name, the possible numbers of arguments, and the implementation.
+type Definition = (&'static str, &'static [usize], Function);
+
+/// The functions that only the rewriting inserts.
+const HELPERS: &[Definition] = &[
     (METER, &[1], meter),
     (LOOP, &[2], begin_loop),
     (HAS, &[2], lookup::has),
@@ -60,6 +63,11 @@ const OWN: [(&str, &[usize], Function); 35] = [
     (TABLE_HAS, &[2], table::has),
     (TABLE_ROW, &[3], table::row::<false>),
     (OPTIONAL_TABLE_ROW, &[3], table::row::<true>),
+];
+
+/// The operators and functions that weir implements itself, each named `@` and its name in an expression. The receiver
+/// of a method is its first argument.
+const REPLACEMENTS: &[Definition] = &[
     ("@@in", &[2], lookup::member),
     ("@size", &[1], lookup::size),
     ("@_==_", &[2], compare::equals::<true>),
@@ -90,7 +98,7 @@ static ENV: LazyLock<Arc<Env>> = LazyLock::new(|| {
     for extension in [cel::extensions::strings, cel::extensions::math, cel::extensions::encoders] {
         env.add_extension(extension).expect("function names are unique");
     }
-    for (name, arities, function) in OWN {
+    for &(name, arities, function) in HELPERS.iter().chain(REPLACEMENTS) {
         for &arity in arities {
             let parameters = (0..arity).map(|_| DYN_TYPE).collect();
             env.add_overload(name, &format!("{name}/{arity}"), parameters, function)
@@ -106,12 +114,12 @@ pub(crate) static CONTEXT: LazyLock<Context<'static, 'static>> =
 
 /// Returns the function with one of these names.
 pub(crate) fn own(name: &str) -> Option<Function> {
-    OWN.into_iter().find(|(own, ..)| *own == name).map(|(.., function)| function)
+    HELPERS.iter().chain(REPLACEMENTS).find(|(own, ..)| *own == name).map(|(.., function)| *function)
 }
 
 /// Returns the function that replaces an operator or a function of the library, if there is one.
 pub(crate) fn replacement(name: &str) -> Option<&'static str> {
-    OWN.into_iter().map(|(own, ..)| own).find(|own| own[1..] == *name)
+    REPLACEMENTS.iter().map(|(own, ..)| *own).find(|own| own[1..] == *name)
 }
 
 fn meter<'b, 'v>(mut args: Args<'b, 'v>) -> CallResult<'b, 'v> {

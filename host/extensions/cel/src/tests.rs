@@ -112,6 +112,33 @@ fn expressions_read_json_and_metadata() {
 }
 
 #[test]
+fn every_calendar_function_converts_its_time_and_checks_its_zone() {
+    for (name, expected) in [
+        ("getDate", 1),
+        ("getDayOfMonth", 0),
+        ("getDayOfWeek", 3),
+        ("getDayOfYear", 0),
+        ("getFullYear", 2025),
+        ("getHours", 0),
+        ("getMilliseconds", 0),
+        ("getMinutes", 0),
+        ("getMonth", 0),
+        ("getSeconds", 0),
+    ] {
+        for call in [
+            format!("publish_time.{name}()"),
+            format!("'2025-01-01T00:00:00Z'.{name}()"),
+            format!("(publish_time - duration('1h')).{name}('+01:00')"),
+        ] {
+            assert_eq!(on_json(&format!("{call} == {expected}"), ORDER), Ok(true), "{call}");
+        }
+        assert_fails(on_json(&format!("payload.price.{name}() == 0"), ORDER), "needs a time");
+        let error = compile(&format!("publish_time.{name}('Nowhere') == 0")).err().expect(name).to_string();
+        assert!(error.contains("the time zone"), "{name}: {error}");
+    }
+}
+
+#[test]
 fn only_used_fields_are_declared_and_decoded() {
     let filter = compile("has(properties.a) && properties['a'] == key").unwrap();
     assert_eq!(filter.fields(), [Field::Property("a".into()), Field::Key]);

@@ -46,8 +46,9 @@ pub(super) fn metered_method<'b, 'v>(mut args: Args<'b, 'v>) -> CallResult<'b, '
             items.saturating_mul(text(1).len()) / BYTES_PER_STEP
         }
         "format" => budget::charge_value(&*args[args.len() - 1])? * FORMAT_STEPS,
-        // `indexOf` and `lastIndexOf` compare at every position, with four bytes for a character.
-        _ => text(0).len().saturating_mul(4 + text(1).len() / 4) / BYTES_PER_STEP,
+        // These compare at every position, with four bytes for a character.
+        "indexOf" | "lastIndexOf" => text(0).len().saturating_mul(4 + text(1).len() / 4) / BYTES_PER_STEP,
+        _ => return Err(refused(format!("the cost of {name}(...) is not defined"))),
     };
     budget::charge(steps)?;
     if name == "format" && would_round(text(0), &*args[args.len() - 1]) {

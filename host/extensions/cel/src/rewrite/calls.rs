@@ -83,13 +83,18 @@ impl Rewriter {
         if types.first() == Some(&StaticType::Unknown) && check::takes_text(name) {
             operands[0].expr = call(functions::TEXT, [take(&mut operands[0].expr)]);
         }
+        if check::takes_time(name) {
+            operands[0].expr = call(functions::CALENDAR, [take(&mut operands[0].expr)]);
+        }
         let literal = operands.last().and_then(string_literal).map(|text| CelString::from(text.to_owned()));
         let invalid = |error| Invalid::from(failure::describe(&error, &self.program.selected_names));
+        if let Some(zone) = &literal
+            && check::takes_zone(name)
+        {
+            let epoch = functions::to_timestamp(&CelInt::from(0)).map_err(invalid)?;
+            functions::call_method(name, [epoch, Box::new(zone.clone())]).map_err(invalid)?;
+        }
         let mut operands = operands.into_iter().map(|operand| operand.expr);
-        let library = |target: Option<Expr>, args: &mut dyn Iterator<Item = Expr>| {
-            let (target, args) = (target.map(|target| Box::new(node(target))), args.map(node).collect());
-            Expr::Call(CallExpr { func_name: name.to_owned(), target, args })
-        };
         let rewritten = match (name, literal) {
             ("matches", None) => return Err("`matches` needs a string literal".into()),
             ("matches", Some(pattern)) => {
@@ -106,17 +111,12 @@ impl Rewriter {
             ("format" | "indexOf" | "join" | "lastIndexOf" | "replace" | "split", _) => {
                 call(functions::METHOD, [string(name.to_owned())].into_iter().chain(operands))
             }
-            (_, zone) if name.starts_with("get") => {
-                if let Some(zone) = zone.filter(|_| types.len() == 2) {
-                    let epoch = functions::to_timestamp(&CelInt::from(0)).map_err(invalid)?;
-                    functions::call_method(name, [epoch, Box::new(zone)]).map_err(invalid)?;
-                }
-                library(Some(call(functions::CALENDAR, operands.next())), &mut operands)
-            }
             _ => match functions::replacement(name) {
                 Some(own) => call(own, operands),
                 None => {
-                    let call = library(is_method.then(|| operands.next()).flatten(), &mut operands);
+                    let target = if is_method { operands.next().map(node).map(Box::new) } else { None };
+                    let args = operands.map(node).collect();
+                    let call = Expr::Call(CallExpr { func_name: name.to_owned(), target, args });
                     if matches!(static_type, StaticType::Bool | StaticType::Number) {
                         call
                     } else {
