@@ -24,6 +24,9 @@ pub mod table_uses;
 pub mod tables;
 mod topics;
 
+#[cfg(test)]
+mod tests;
+
 pub use cluster::{Cluster, Groups};
 pub use context::{Instance, Requester};
 pub use error::{ErrorKind, PlanError, PlanResult};

@@ -20,6 +20,9 @@ mod requests;
 mod shared;
 mod stored;
 
+#[cfg(test)]
+mod tests;
+
 pub use committer::{Committer, FollowError, Generation};
 pub use proposal::Proposal;
 pub use requests::Recorded;

@@ -1,0 +1,39 @@
+//! The checks of a single binding.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use weir_schema::{Schema, SchemaKind};
+
+use super::{Site, assert_refused, redact, required, with};
+use crate::ErrorKind::{Forbidden, Invalid, Malformed};
+
+#[test]
+fn binding_that_cannot_hold_is_refused() {
+    let site = Site::new();
+    let fields = json!([{ "name": "email", "type": "string" }, { "name": "age", "type": "int" }]);
+    let data = json!({ "type": "record", "name": "R", "fields": fields }).to_string().into_bytes();
+    let schema = Schema { kind: SchemaKind::Avro, data, properties: BTreeMap::new() };
+    *site.cluster.schema.lock() = Some(Arc::new(schema));
+    let replace = |path| required(redact(json!({ "path": path, "action": "replace", "value": "x" })));
+    let valid = || replace("email");
+    let without_target = || with(valid(), "topic", Value::Null);
+    for (request, kind, fragment) in [
+        (without_target(), Malformed, "is required"),
+        (with(valid(), "pattern", "acme/.*"), Malformed, "only one of"),
+        (with(valid(), "subscription", "s"), Malformed, "covers every subscription"),
+        (with(without_target(), "group", "T@G"), Malformed, "RocketMQ"),
+        (with(valid(), "on-failure", "deliver"), Malformed, "never delivers"),
+        (with(valid(), "required", Value::Null), Malformed, "required binding"),
+        (with(valid(), "required", "pii@other"), Forbidden, "other/"),
+        (replace("emial"), Invalid, "no field emial"),
+        (replace("age"), Invalid, "the field's type"),
+        (required(redact(json!({ "path": "email", "action": "remove" }))), Invalid, "null or absent"),
+        (replace("email...x"), Invalid, "invalid path"),
+    ] {
+        assert_refused(site.try_bind(&request), kind, fragment);
+    }
+    assert_eq!(site.instance().bindings.list(), []);
+    site.bind(&valid());
+}

@@ -1,0 +1,309 @@
+//! The rules of `docs/reference/preview.md`.
+
+use serde_json::{Value, json};
+use weir_filter::Change;
+use weir_model::{BindingDryRun, ChangePreview, SubscriptionChange, VerdictCounts};
+
+use super::{Site, TOPIC, assert_mentions, assert_refused, binding, bound, cel, mask, required, with};
+use crate::ErrorKind::{Conflict, Invalid, NotFound, Unavailable};
+use crate::PlanResult;
+use crate::manifest::Options;
+use crate::preview::{self, PreviewParams};
+
+const OF_SHOP: &str = "payload.email.endsWith('@shop')";
+const IN_EU: &str = "properties.region == 'eu'";
+
+/// Fails on the third order.
+const LARGE: &str = "payload.amount > 1";
+
+fn sql(expression: &str) -> Value {
+    json!({ "class": "weir.Sql92", "config": { "expression": expression } })
+}
+
+fn exempting(binding: Value, role: &str) -> Value {
+    with(binding, "except-roles", vec![role])
+}
+
+fn with_preview() -> Options {
+    serde_json::from_value(json!({ "preview": true })).unwrap()
+}
+
+#[track_caller]
+fn row<'a>(preview: &'a ChangePreview, subscription: &str) -> &'a SubscriptionChange {
+    let found = preview.subscriptions.iter().find(|row| row.subscription.as_deref() == Some(subscription));
+    found.unwrap_or_else(|| panic!("{subscription} is not in {preview:#?}"))
+}
+
+impl Site {
+    /// Starts with three orders and the subscription `s`.
+    fn with_orders(bindings: &[Value]) -> Self {
+        let site = Self::with_bindings(&Vec::from_iter(bindings.iter().map(binding)));
+        let mut topic = site.cluster.topic(TOPIC);
+        topic.publish("order-1", "eu", &json!({ "email": "ann@shop", "amount": 1 }));
+        topic.publish("order-2", "us", &json!({ "email": "bob@shop", "amount": 2 }));
+        topic.publish("order-3", "eu", &json!({ "email": "eve@else" }));
+        topic.subscription("s");
+        drop(topic);
+        site
+    }
+
+    fn preview_changes(&self, changes: Vec<Change>) -> ChangePreview {
+        let params = PreviewParams { count: None, timeout: None };
+        self.runtime.block_on(preview::of_bindings(&self.requester, changes, params)).unwrap()
+    }
+
+    fn preview(&self, request: &Value) -> ChangePreview {
+        self.preview_changes(vec![Change::set(binding(request))])
+    }
+
+    fn dry_run(&self, request: &Value, count: Option<usize>) -> PlanResult<BindingDryRun> {
+        let params = PreviewParams { count, timeout: None };
+        self.runtime.block_on(preview::dry_run(&self.requester, binding(request), params))
+    }
+}
+
+#[test]
+fn likely_mistake_gets_a_warning() {
+    let pii = || mask("email", 2);
+    for (present, planned, warning) in [
+        (None, bound(cel(IN_EU)), None),
+        (None, bound(cel("false")), Some("rejects all")),
+        (Some(bound(cel(IN_EU))), bound(cel("false")), Some("accepted any more")),
+        (None, bound(cel(LARGE)), Some("newly fail on 1 ")),
+        (Some(bound(cel(LARGE))), with(bound(cel(LARGE)), "on-failure", "discard"), Some("be discarded")),
+        (None, bound(json!("demo.Missing")), Some("would pause")),
+        (None, with(bound(cel("true")), "topic", "acme/shop/none"), Some("does not exist")),
+        (None, bound(sql("regoin = 'eu'")), Some("property \"regoin\"")),
+        (None, bound(sql("amount > 1")), Some("payload.amount")),
+        // Transforms
+        (None, pii(), None),
+        (None, mask("emial", 2), Some("changes none")),
+        (None, mask("emial", 2), Some("matches none")),
+        (Some(bound(cel(IN_EU))), pii(), None),
+        (Some(bound(cel(OF_SHOP))), pii(), Some("newly reject 2 ")),
+        (Some(bound(cel("payload.email != 'ann@shop'"))), pii(), Some("newly accept 1 ")),
+        (Some(bound(cel(OF_SHOP))), pii(), Some("hashes or masks")),
+        (Some(pii()), bound(cel("payload.email != 'x'")), Some("hashes or masks")),
+        (Some(pii()), bound(cel("has(payload.email)")), None),
+    ] {
+        let site = Site::with_orders(present.as_slice());
+        let before = site.instance().bindings.list();
+        let preview = site.preview(&planned);
+        assert_mentions(&preview.warnings, warning);
+        assert_mentions(&preview.unexamined, None);
+        assert_eq!(site.instance().bindings.list(), before);
+    }
+}
+
+#[test]
+fn messages_that_would_show_more_are_counted_without_their_values() {
+    let pii = |shown, role| exempting(mask("email", shown), role);
+    for (present, planned, revealed) in [
+        (pii(2, "billing"), Some(pii(1, "billing")), 0),
+        (pii(2, "billing"), Some(pii(3, "billing")), 3),
+        (pii(2, "billing"), Some(pii(2, "analyst")), 3),
+        (pii(2, "billing"), None, 3),
+        (required(cel(IN_EU)), Some(required(cel("true"))), 1),
+        (required(cel(LARGE)), Some(required(cel("true"))), 2),
+    ] {
+        let site = Site::with_orders(std::slice::from_ref(&present));
+        let change = match &planned {
+            Some(planned) => Change::set(binding(planned)),
+            None => Change::remove(binding(&present).id()),
+        };
+        let preview = site.preview_changes(vec![change]);
+        let most = preview.subscriptions.iter().map(|row| row.revealed.messages).max();
+        assert_eq!(most, Some(revealed), "{present} to {planned:?}");
+        assert_mentions(&preview.warnings, (revealed > 0).then_some("hidden now"));
+        assert!(!json!(preview).to_string().contains("@shop"));
+    }
+}
+
+#[test]
+fn key_that_shows_a_hidden_value_gets_a_warning() {
+    for (key, warning) in [("order-4", None), ("eu/joe@example.com", Some("the key of 1 "))] {
+        let site = Site::with_orders(&[]);
+        site.cluster.topic(TOPIC).publish(key, "eu", &json!({ "email": "joe@example.com" }));
+        assert_mentions(&site.preview(&mask("email", 2)).warnings, warning);
+    }
+}
+
+#[test]
+fn each_subscription_is_compared_with_its_whole_chain() {
+    let of = |name, expression| with(bound(cel(expression)), "subscription", name);
+    let site = Site::with_orders(&[of("bound", OF_SHOP), of("missing", OF_SHOP)]);
+    site.cluster.topic(TOPIC).subscription("bound");
+    site.cluster.topic(TOPIC).subscription("stated").filter = Some("cel:payload.email == 'ann@shop'");
+    let preview = site.preview(&mask("email", 2));
+    for (name, exists, lost) in [
+        ("s", true, &[][..]),
+        ("bound", true, &["5:1:-1", "5:0:-1"]),
+        ("stated", true, &["5:0:-1"]),
+        ("missing", false, &["5:1:-1", "5:0:-1"]),
+    ] {
+        let row = row(&preview, name);
+        assert_eq!((row.exists, row.no_longer_accepted), (exists, lost.len() as u64), "{name}");
+        assert_eq!(row.newly_rejected.ids, lost, "{name}");
+    }
+    assert_eq!(preview.subscriptions.iter().filter(|row| row.subscription.is_none()).count(), 1);
+
+    // A filter is still affected by the transform if its binding changes in another way.
+    let both = [mask("email", 2), with(of("bound", OF_SHOP), "on-failure", "pause")];
+    let preview = site.preview_changes(both.iter().map(|request| Change::set(binding(request))).collect());
+    let start = format!("subscription bound of {TOPIC}");
+    assert!(preview.warnings.iter().any(|text| text.contains(&start) && text.contains("newly reject 2 ")));
+}
+
+#[test]
+fn changed_class_is_previewed_on_the_consumer_filters_that_name_it() {
+    let site = Site::with_orders(&[]);
+    let manifest = |tags| json!({ "extensions": [{ "class": "weir.Tag", "config": { "expression": tags, "property": "region" } }] });
+    site.apply(&Options::default(), &manifest("eu || us")).unwrap();
+    site.cluster.topic(TOPIC).subscription("stated").filter = Some("weir.Tag");
+    let preview = site.draft(&with_preview(), &manifest("eu")).unwrap().plan.preview.unwrap();
+    assert_eq!(preview.subscriptions.len(), 1);
+    assert_eq!(row(&preview, "stated").newly_rejected.ids, ["5:1:-1"]);
+}
+
+#[test]
+fn override_and_missing_retention_are_reported_but_no_objection() {
+    let site = Site::with_orders(&[json!({ "pattern": "acme/shop/.*", "filters": [cel("true")] })]);
+    let preview = site.preview(&bound(cel(IN_EU)));
+    assert_mentions(&preview.overrides, Some("acme/shop/.*"));
+    assert_mentions(&preview.advice, Some("set-retention acme/shop"));
+    assert_eq!(preview.objections().count(), 0);
+}
+
+#[test]
+fn consumers_that_a_new_exemption_divides_would_be_refused() {
+    for (assigned_role, refused) in
+        [(None, [true, true]), (Some("analyst"), [false, true]), (Some("billing"), [true, false])]
+    {
+        let site = Site::with_orders(&[]);
+        let consumers = [("one", Some("analyst")), ("two", Some("billing"))];
+        site.cluster.topic(TOPIC).subscription("s").consumers = consumers.into();
+        site.cluster.topic(TOPIC).subscription("s").assigned_role = assigned_role;
+        let warnings = site.preview(&exempting(required(cel("true")), "billing")).warnings.concat();
+        let found = consumers.map(|(name, _)| warnings.contains(&format!("{name:?} would be refused")));
+        assert_eq!(found, refused, "{assigned_role:?}: {warnings}");
+    }
+}
+
+#[test]
+fn counts_cannot_confirm_a_guess_at_a_value_that_is_hidden_from_the_caller() {
+    let mut site = Site::with_orders(&[exempting(mask("email", 2), "billing")]);
+    site.cluster.topic(TOPIC).subscription("s").assigned_role = Some("billing");
+    let guess = with(bound(cel("payload.email == 'ann@shop'")), "subscription", "s");
+    assert_eq!(row(&site.preview(&guess), "s").after.accepted, 1);
+    site.act_as_tenant();
+    let preview = site.preview(&guess);
+    assert_eq!(row(&preview, "s").after.accepted, 0);
+    assert_mentions(&preview.unexamined, Some("gets originals"));
+}
+
+#[test]
+fn what_cannot_be_examined_is_named() {
+    const VOLATILE: &str = "non-persistent://acme/shop/orders";
+    fn connect(site: &Site, roles: &[Option<&'static str>]) {
+        let consumers = ["one", "two"].into_iter().zip(roles.iter().copied());
+        site.cluster.topic(TOPIC).subscription("s").consumers = consumers.collect();
+    }
+    let by_role = || bound(cel("role == 'billing'"));
+    let exempt = || exempting(mask("email", 2), "billing");
+    type Case = (fn(&Site), Value, Option<&'static str>);
+    let cases: [Case; 9] = [
+        (|site| connect(site, &[Some("billing")]), by_role(), None),
+        (|site| connect(site, &[]), by_role(), Some("there are 0")),
+        (|site| connect(site, &[Some("billing"); 2]), by_role(), Some("there are 2")),
+        (|site| connect(site, &[Some("billing"); 2]), exempt(), None),
+        (|site| connect(site, &[Some("billing"), None]), exempt(), Some("connected elsewhere")),
+        (|site| *site.cluster.is_down.lock() = true, bound(cel("true")), Some("the cluster is down")),
+        (
+            |site| site.cluster.topic(TOPIC).entries.push("junk".into()),
+            bound(cel("true")),
+            Some("be decoded"),
+        ),
+        (
+            |site| site.cluster.topic(VOLATILE).subscription("s").is_shared = true,
+            with(bound(cel("true")), "topic", VOLATILE),
+            Some("non-persistent topic"),
+        ),
+        (
+            |site| {
+                site.bind(&mask("email", 1));
+                site.cluster.topic(TOPIC).entries.clear();
+            },
+            mask("email", 9),
+            Some("hide less"),
+        ),
+    ];
+    for (prepare, planned, gap) in cases {
+        let site = Site::with_orders(&[]);
+        prepare(&site);
+        assert_mentions(&site.preview(&planned).unexamined, gap);
+    }
+}
+
+#[test]
+fn lifting_a_required_binding_gets_a_warning_even_without_messages() {
+    let site = Site::with_orders(&[mask("email", 2)]);
+    site.cluster.topic(TOPIC).entries.clear();
+    let removal = Change::remove(binding(&mask("email", 2)).id());
+    assert_mentions(&site.preview_changes(vec![removal]).warnings, Some("no longer apply"));
+}
+
+#[test]
+fn preview_of_too_many_topics_names_what_it_leaves_out_and_stays_small() {
+    let bindings = Vec::from_iter((0..1200).map(|n| with(bound(cel("true")), "topic", format!("t{n}"))));
+    let plan = Site::new().draft(&with_preview(), &json!({ "bindings": bindings })).unwrap().plan;
+    let preview = plan.preview.unwrap();
+    // Five of the 200 are named.
+    assert_mentions(&preview.unexamined, Some("and 195 more: a preview stops after 1000 topics"));
+    assert!(json!(preview).to_string().len() < 20_000);
+    assert_eq!(plan.verdicts.len(), 1200);
+}
+
+#[test]
+fn dry_run_counts_the_verdicts_of_each_filter_on_the_newest_messages() {
+    let site = Site::new();
+    for region in ["eu", "us"] {
+        site.cluster.topic(&format!("{TOPIC}-partition-1")).publish("k", region, &json!({}));
+    }
+    for amount in 0..10 {
+        let mut partition = site.cluster.topic(&format!("{TOPIC}-partition-0"));
+        partition.publish("k", ["us", "eu"][amount % 2], &json!({ "amount": amount }));
+    }
+    let large = || cel("payload.amount > 7");
+    let chain = |first, second| with(bound(Value::Null), "filters", vec![first, second]);
+    let lenient = with(chain(large(), cel(IN_EU)), "on-failure", "deliver");
+    // The accepted, rejected and failed messages of the binding, and then of each filter.
+    for (request, count, expected) in [
+        (bound(large()), None, &[[2, 8, 2], [2, 8, 2]][..]),
+        (bound(large()), Some(3), &[[2, 1, 0], [2, 1, 0]]),
+        (json!({ "pattern": "acme/shop/ord.*", "filters": [large()] }), None, &[[2, 8, 2], [2, 8, 2]]),
+        (chain(sql("region = 'eu'"), large()), None, &[[1, 10, 1], [6, 6, 0], [1, 4, 1]]),
+        (lenient, None, &[[1, 10, 1], [2, 8, 2], [2, 2, 0]]),
+    ] {
+        let result = site.dry_run(&request, count).unwrap().binding;
+        let all = [result.counts].into_iter().chain(result.filters.iter().map(|filter| filter.counts));
+        let counts = all.map(|VerdictCounts { accepted, rejected, failed, .. }| [accepted, rejected, failed]);
+        assert_eq!(Vec::from_iter(counts), expected, "{request}");
+    }
+}
+
+#[test]
+fn dry_run_that_can_evaluate_no_message_is_refused() {
+    let site = Site::with_orders(&[]);
+    let of_topic = |topic| with(bound(cel("true")), "topic", topic);
+    for (request, kind, fragment) in [
+        (bound(json!("demo.None")), Invalid, "demo.None"),
+        (bound(cel("payload.>")), Invalid, "weir.Cel"),
+        (of_topic("acme/shop/none"), NotFound, "acme/shop/none"),
+        (of_topic("acme/shop/__change_events"), Conflict, "system topic"),
+        (of_topic("non-persistent://acme/shop/t"), Conflict, "stores no messages"),
+    ] {
+        assert_refused(site.dry_run(&request, None), kind, fragment);
+    }
+    *site.cluster.is_down.lock() = true;
+    assert_refused(site.dry_run(&of_topic(TOPIC), None), Unavailable, "the cluster is down");
+}
