@@ -1,6 +1,8 @@
 //! Value parsers for names and numbers. An invalid value is a usage error, reported without contacting the
 //! server.
 
+use std::time::Duration;
+
 use weir_types::{ClassName, NamespaceName, TopicName};
 
 pub(super) fn class(text: &str) -> Result<String, String> {
@@ -18,6 +20,11 @@ pub(super) fn max_age(text: &str) -> Result<u64, String> {
     }
     let seconds = weir_units::duration::parse(text).map_err(|error| error.to_string())?.as_secs();
     if seconds == 0 { Err("expected at least 1s, or none".to_owned()) } else { Ok(seconds) }
+}
+
+/// Formats seconds so that [`max_age`] accepts them.
+pub(super) fn format_max_age(seconds: u64) -> String {
+    humantime::format_duration(Duration::from_secs(seconds)).to_string()
 }
 
 /// Validates a short or fully qualified topic name and returns it unchanged.

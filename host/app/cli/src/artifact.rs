@@ -8,6 +8,8 @@ use std::path::Path;
 use anyhow::{Context as _, anyhow, bail};
 use serde_json::{Value, json};
 use tempfile::{NamedTempFile, TempDir};
+use weir_client::Admin;
+use weir_client::admin::model::{Registered, build_label};
 use weir_oci::{Reference, docker_config_path};
 use weir_registry::{Inspection, MAX_SIGNATURE_BYTES, Options, Registry};
 use weir_runtime::Limits;
@@ -15,7 +17,8 @@ use weir_server::config::MAX_ARTIFACT_SIZE;
 use weir_text::ShellCommand;
 use weir_units::ByteSize;
 
-use super::{Format, arguments, output};
+use super::arguments;
+use super::output::{self, Format};
 
 /// A component to upload.
 pub(super) struct Component {
@@ -103,7 +106,7 @@ pub(super) async fn push(file: &Path, reference: &str, format: Format) -> anyhow
             &json!({ "class": class, "version": version, "sha256": sha256, "image": image }),
         );
     }
-    let version = weir_model::build_label(&version, &sha256);
+    let version = build_label(&version, &sha256);
     output::line(&format!("pushed version {version} of {class} to {reference}"));
     let sign = ShellCommand::new("cosign sign").flags("--key cosign.key").arg(image);
     output::line(&format!("to sign it: {sign}"));
@@ -165,6 +168,17 @@ fn read_up_to(limit: ByteSize, file: &Path) -> anyhow::Result<Vec<u8>> {
         bail!("{display_path} changed while it was read; is it being written?");
     }
     Ok(bytes)
+}
+
+/// Names the build that was registered. The response has only its digest, so this asks for its version.
+pub(super) async fn describe_build(admin: &Admin, Registered { class, sha256, .. }: &Registered) -> String {
+    // The registration has succeeded, so a failure here must not fail the command.
+    let active = json!(admin.extension(class).await.ok());
+    let build = [&active, &active["candidate"]].into_iter().find(|build| build["sha256"] == *sha256);
+    match build.and_then(|build| build["version"].as_str()) {
+        Some(version) => format!("version {}", build_label(version, sha256)),
+        None => format!("sha256 {sha256}"),
+    }
 }
 
 #[cfg(test)]

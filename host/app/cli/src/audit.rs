@@ -5,8 +5,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use clap::Args;
 use weir_client::AuditOptions;
 
-use super::output::{self, Table, or_dash};
-use super::{Format, GlobalOptions};
+use super::global_options::GlobalOptions;
+use super::output::{self, Format, Table, or_dash};
 
 /// Hex digits of a digest that the table shows.
 const SHOWN_DIGITS: usize = 12;

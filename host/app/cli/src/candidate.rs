@@ -12,10 +12,11 @@ use weir_client::admin::ReplayOptions;
 use weir_client::admin::model::{Cost, Diff, Difference, Extension, build_label};
 use weir_text::ShellCommand;
 
+use super::arguments;
+use super::artifact::{self, describe_build};
 use super::config_argument::read_config;
-use super::extension::register::describe_build;
-use super::output::{self, Table};
-use super::{Format, GlobalOptions, arguments, artifact};
+use super::global_options::GlobalOptions;
+use super::output::{self, Format, Table};
 
 /// Arguments of `weir extension replay`.
 #[derive(Debug, Args)]

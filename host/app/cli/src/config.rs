@@ -11,7 +11,9 @@ use weir_server::serve::object_store::check_credentials_file;
 use weir_server::serve::security::Security;
 use weir_server::serve::validate_classes::{DryRunReport, dry_run_startup};
 
-use super::{Format, GlobalOptions, env_var, output};
+use super::environment::env_var;
+use super::global_options::GlobalOptions;
+use super::output::{self, Format};
 use weir_auth::admin_token::Token;
 
 #[derive(Debug, Subcommand)]

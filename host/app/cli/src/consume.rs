@@ -14,7 +14,9 @@ use weir_client::{
 };
 use weir_types::TopicName;
 
-use super::{Format, GlobalOptions, arguments, key_value, output};
+use super::global_options::GlobalOptions;
+use super::output::{self, Format};
+use super::{arguments, key_value};
 
 /// Maximum number of available messages that are acknowledged together.
 const ACK_BATCH_SIZE: u64 = 256;

@@ -10,7 +10,7 @@ use weir_client::{Security, SecurityError};
 use weir_net::tls::pem_text;
 use weir_net::{FileError, KeyFile};
 
-use super::{env_var, option_or_env};
+use super::environment::{env_var, option_or_env};
 
 // `WEIR_TLS_…` would set the server's own `[tls]` keys.
 const CA_VARIABLE: &str = "WEIR_CLIENT_TLS_CA_FILE";

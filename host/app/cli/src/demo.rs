@@ -19,7 +19,8 @@ use weir_client::{Admin, Client, ClientOptions};
 use weir_server::config::{self, Config, KeyOrigins, Sources};
 use weir_server::serve::{self, Ready};
 
-use super::{Format, GlobalOptions, output};
+use super::global_options::GlobalOptions;
+use super::output::{self, Format};
 
 /// Time allowed for work in progress to end before the directory is removed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);

@@ -1,6 +1,6 @@
 //! `weir extension`: commands that manage extensions.
 
-pub(super) mod register;
+mod register;
 mod show;
 
 use std::path::PathBuf;
@@ -13,9 +13,10 @@ use weir_text::ShellCommand;
 
 use super::candidate::Replay;
 use super::config_argument::read_config;
-use super::output::{self, Table, confirm, or_dash};
+use super::global_options::GlobalOptions;
+use super::output::{self, Format, Table, confirm, or_dash};
 use super::recovery::Recover;
-use super::{Format, GlobalOptions, arguments, artifact, candidate};
+use super::{arguments, artifact, candidate};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Extension {

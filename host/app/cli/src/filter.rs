@@ -15,12 +15,13 @@ use weir_text::{ShellCommand, nearest};
 
 pub(super) use self::describe::{describe_audience, describe_filters, describe_scope, unbind_hint};
 use self::describe::{describe_id, print, selectors, with_selectors};
+use super::arguments;
 use super::config_argument::read_config;
+use super::global_options::GlobalOptions;
 use super::output::{self, Table, confirm};
 use super::preview::{self, warn};
 use super::recovery::Recover;
 use super::trace::Trace;
-use super::{GlobalOptions, arguments};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Filter {

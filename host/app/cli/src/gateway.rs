@@ -11,8 +11,10 @@ use weir_client::admin::model::GatewayInit;
 use weir_server::serve::shared_state;
 
 use super::config::ConfigArgs;
+use super::environment::env_var;
+use super::global_options::GlobalOptions;
+use super::output;
 use super::serve::ServerArgs;
-use super::{GlobalOptions, output};
 
 /// Subcommands of `weir gateway`.
 #[derive(Debug, Subcommand)]
@@ -60,7 +62,7 @@ impl Gateway {
                 sources.file = file.or(sources.file);
                 check::run(sources, global.output).await
             }
-            Self::Init(_) if super::env_var("WEIR_SKIP_INIT").is_some_and(|value| value == "true") => {
+            Self::Init(_) if env_var("WEIR_SKIP_INIT").is_some_and(|value| value == "true") => {
                 output::confirm(global.output, "left the store as it is, because WEIR_SKIP_INIT is set")
             }
             Self::Init(args) => output::result(global.output, &init(&args, global).await?, |outcome| {

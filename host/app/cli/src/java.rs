@@ -6,7 +6,8 @@ use clap::Subcommand;
 use serde_json::json;
 use weir_project::java::{Compiler, repository};
 
-use super::{GlobalOptions, output};
+use super::global_options::GlobalOptions;
+use super::output;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Java {

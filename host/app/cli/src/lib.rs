@@ -13,9 +13,11 @@ mod config_argument;
 mod consume;
 mod credentials;
 mod demo;
+mod environment;
 mod extension;
 mod filter;
 mod gateway;
+mod global_options;
 mod help;
 mod java;
 mod key_value;
@@ -39,19 +41,19 @@ mod rocketmq;
 mod serve;
 mod subscription;
 mod table;
+mod table_file;
 mod token;
 mod topic;
 mod trace;
 mod try_extension;
 
-use std::ffi::OsString;
-use std::io::IsTerminal as _;
 use std::process::ExitCode;
 
 use anyhow::anyhow;
-use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum};
-use weir_client::{Admin, Client, ClientOptions};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use weir_server::config::misspelled_cli_variable;
+
+use self::global_options::GlobalOptions;
 
 /// A plugin host for message brokers: extensions decide which topics a client can see and which messages a
 /// subscription receives.
@@ -68,36 +70,6 @@ struct Cli {
     global: GlobalOptions,
     #[command(subcommand)]
     command: Command,
-}
-
-/// Options accepted by every command.
-#[derive(Clone, Debug, Args)]
-#[command(next_help_heading = "Global options")]
-struct GlobalOptions {
-    /// Output format.
-    #[arg(short = 'o', long = "output", global = true, value_enum, default_value_t = Format::Table)]
-    output: Format,
-    /// Admin URL of the weir server [env: WEIR_URL] [default: http://127.0.0.1:8080]
-    #[arg(long, global = true, value_name = "URL")]
-    url: Option<String>,
-    /// Pulsar service URL of the weir server [env: WEIR_SERVICE_URL] [default: pulsar://127.0.0.1:6650]
-    #[arg(long, global = true, value_name = "URL")]
-    service_url: Option<String>,
-    #[command(flatten)]
-    credentials: credentials::Credentials,
-}
-
-/// URLs of a server that uses the default listen addresses.
-const DEFAULT_URL: &str = "http://127.0.0.1:8080";
-const DEFAULT_SERVICE_URL: &str = "pulsar://127.0.0.1:6650";
-
-/// Output format.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Format {
-    /// Human-readable text.
-    Table,
-    /// Machine-readable JSON.
-    Json,
 }
 
 #[derive(Debug, Subcommand)]
@@ -281,50 +253,6 @@ fn on_runtime<T>(command: impl Future<Output = anyhow::Result<T>>) -> anyhow::Re
     // A thread still blocked on standard input must not keep the process alive.
     runtime.shutdown_background();
     result
-}
-
-impl GlobalOptions {
-    /// Returns the environment variables of the options that were not given.
-    fn fallback_variables(&self) -> Vec<&'static str> {
-        [("WEIR_URL", self.url.is_some()), ("WEIR_SERVICE_URL", self.service_url.is_some())]
-            .into_iter()
-            .chain(self.credentials.variables())
-            .filter(|(_, is_given)| !is_given)
-            .map(|(name, _)| name)
-            .collect()
-    }
-
-    fn admin(&self) -> anyhow::Result<Admin> {
-        self.admin_showing_progress(std::io::stderr().is_terminal())
-    }
-
-    fn admin_showing_progress(&self, is_shown: bool) -> anyhow::Result<Admin> {
-        let url = option_or_env(self.url.as_ref(), "WEIR_URL")?.unwrap_or_else(|| DEFAULT_URL.to_owned());
-        let admin = Admin::with_security(&url, self.credentials.load()?)?;
-        let admin = admin.on_progress(progress::handler(is_shown && self.output == Format::Table));
-        Ok(admin.on_warning(|warning| output::note(&format!("warning: {warning}"))))
-    }
-
-    async fn client(&self) -> anyhow::Result<Client> {
-        let url = option_or_env(self.service_url.as_ref(), "WEIR_SERVICE_URL")?;
-        let url = url.unwrap_or_else(|| DEFAULT_SERVICE_URL.to_owned());
-        Ok(Client::connect_with(&url, ClientOptions::default(), self.credentials.load_for_pulsar()?).await?)
-    }
-}
-
-/// Returns the option's value, falling back to the environment variable `name` if it is not empty.
-fn option_or_env(option: Option<&String>, name: &str) -> anyhow::Result<Option<String>> {
-    if let Some(option) = option {
-        return Ok(Some(option.clone()));
-    }
-    let text = |value: OsString| value.into_string().map_err(|_value| anyhow!("{name} is not valid UTF-8"));
-    env_var(name).map(text).transpose()
-}
-
-/// Returns an environment variable unless it is empty. Variables are not read through clap, which would show
-/// an option set by a variable as part of the command's required usage.
-fn env_var(name: &str) -> Option<OsString> {
-    std::env::var_os(name).filter(|value| !value.is_empty())
 }
 
 #[cfg(test)]

@@ -5,7 +5,8 @@ use weir_client::admin::ListingQuery;
 use weir_client::admin::model::{ActiveLister, ListingPreview};
 
 use super::config_argument::read_config;
-use super::{GlobalOptions, arguments, key_value, output};
+use super::global_options::GlobalOptions;
+use super::{arguments, key_value, output};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Listing {

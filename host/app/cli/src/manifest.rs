@@ -14,8 +14,9 @@ use weir_client::admin::ManifestOptions;
 use weir_client::admin::model::{BindingDetails, Plan, PlannedChange, STRICT_REFUSAL, VerdictChange};
 
 use super::filter::describe_filters;
+use super::global_options::GlobalOptions;
 use super::output::{self, pluralize};
-use super::{GlobalOptions, arguments, preview};
+use super::{arguments, preview};
 
 const NO_PREVIEW: &str = "--strict needs a preview, which this server is too old to give; upgrade it";
 

@@ -5,9 +5,10 @@ use weir_client::admin::model::{
     Decision, ExplainedDiagnosis, Explanation, MessageDiagnosis, TableRead, build_label,
 };
 
+use super::arguments;
+use super::global_options::GlobalOptions;
 use super::message_search::{Conditions, Peek};
 use super::output::{self, Table};
-use super::{GlobalOptions, arguments};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Message {

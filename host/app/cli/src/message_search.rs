@@ -4,8 +4,9 @@ use clap::Args;
 use weir_client::admin::MessageQuery;
 use weir_client::admin::model::{DecodedMessage, DecodedMessages};
 
+use super::global_options::GlobalOptions;
 use super::output::{self, Table, or_dash, pluralize};
-use super::{GlobalOptions, arguments, key_value};
+use super::{arguments, key_value};
 
 /// Number of characters at which a cell of the table is cut.
 const MAX_CELL_CHARS: usize = 80;

@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 use weir_client::admin::{Planned, Progress};
 use weir_client::{Admin, OffloadStatus, Plan};
 
-use super::{Format, GlobalOptions, output};
+use super::global_options::GlobalOptions;
+use super::output::{self, Format};
 
 /// Polling interval for a running offload.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -9,8 +9,8 @@ use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
 use weir_store::object::{ObjectMetadata, VerifiedObject, verify};
 
-use super::output::Table;
-use super::{Format, GlobalOptions, output};
+use super::global_options::GlobalOptions;
+use super::output::{self, Format, Table};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Object {

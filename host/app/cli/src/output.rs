@@ -17,7 +17,14 @@ use weir_server::config::ConfigError;
 use weir_text::{ShellCommand, escape, escape_json};
 use weir_units::MAX_TIMESTAMP_MILLIS;
 
-use super::Format;
+/// Output format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(super) enum Format {
+    /// Human-readable text.
+    Table,
+    /// Machine-readable JSON.
+    Json,
+}
 
 /// Writes to standard output without escaping. If the reader has closed the pipe (`weir … | head`), the
 /// process exits quietly.

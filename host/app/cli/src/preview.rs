@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use http::StatusCode;
 use weir_client::Admin;
-use weir_client::admin::model::{BindingDetails, ChangePreview, SubscriptionChange};
+use weir_client::admin::model::{BindingDetails, ChangePreview, LookupCounts, SubscriptionChange};
 
 use super::output::{self, pluralize};
-use super::table::describe_lookups;
 
 /// Time for which a change waits for its preview, unless it depends on the result.
 pub(super) const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -141,4 +140,8 @@ pub(super) fn describe_counts(
         ),
     };
     format!("{name}: {counts}{}", note.map(|note| format!(" ({note})")).unwrap_or_default())
+}
+
+pub(super) fn describe_lookups(counts: LookupCounts) -> String {
+    format!("{}, {}", pluralize(counts.hits, "hit", "hits"), pluralize(counts.misses, "miss", "misses"))
 }

@@ -15,7 +15,9 @@ use serde::de::IgnoredAny;
 use tokio::sync::mpsc;
 use weir_client::{OutgoingMessage, Producer, ProducerOptions, Receipt};
 
-use super::{Format, GlobalOptions, arguments, key_value, output};
+use super::global_options::GlobalOptions;
+use super::output::{self, Format};
+use super::{arguments, key_value};
 use json_line::{Content, parse_message};
 
 #[derive(Debug, Args)]

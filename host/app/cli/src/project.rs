@@ -10,7 +10,9 @@ use serde_json::json;
 use weir_project::{BuildOptions, Kind, Language, Manifest};
 use weir_text::ShellCommand;
 
-use super::{GlobalOptions, env_var, output};
+use super::environment::env_var;
+use super::global_options::GlobalOptions;
+use super::output;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  weir new urgent --lang python")]

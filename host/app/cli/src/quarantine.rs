@@ -4,8 +4,9 @@ use clap::{ArgGroup, Args, Subcommand};
 use weir_client::QuarantineTarget;
 use weir_client::admin::model::{MessageView, QuarantineChanged, Quarantined, QuarantinedMessage};
 
+use super::arguments;
+use super::global_options::GlobalOptions;
 use super::output::{self, Table, or_dash};
-use super::{GlobalOptions, arguments};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Quarantine {

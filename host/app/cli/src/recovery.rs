@@ -9,8 +9,9 @@ use weir_client::admin::model::{OffsetReset, Recovery, Rewind, Rollback};
 use weir_client::{Admin, AdminError};
 use weir_text::ShellCommand;
 
-use super::output::{self, Unfinished};
-use super::{Format, GlobalOptions, preview};
+use super::global_options::GlobalOptions;
+use super::output::{self, Format, Unfinished};
+use super::preview;
 
 const REPEATS: &str =
     "Rejected messages stay acknowledged until a rewind. Accepted messages since then will arrive again.";

@@ -2,8 +2,8 @@
 
 use clap::Subcommand;
 
-use super::output::{self, Table};
-use super::{Format, GlobalOptions};
+use super::global_options::GlobalOptions;
+use super::output::{self, Format, Table};
 
 /// Subcommands of `weir rocketmq`.
 #[derive(Debug, Subcommand)]

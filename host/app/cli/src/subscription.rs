@@ -3,8 +3,9 @@
 use clap::{Args, Subcommand};
 use weir_client::admin::model::{Notice, SubscriptionDetails, SubscriptionSummary, timestamp};
 
+use super::global_options::GlobalOptions;
 use super::output::{self, Table, confirm, or_dash};
-use super::{GlobalOptions, arguments, audit};
+use super::{arguments, audit};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Subscription {

@@ -1,24 +1,24 @@
 //! `weir table`: lookup tables.
 
-use std::fs::File;
-use std::io::{self, Read};
-use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::path::PathBuf;
 
-use anyhow::{Context as _, bail};
+use anyhow::bail;
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use http::{Method, StatusCode};
 use serde_json::Value;
 use weir_client::admin::ManifestOptions;
 use weir_client::admin::model::{
-    LookupCounts, Manifest, ManifestTable, TableDetails, TableList, TableOptions, TableVersion, build_label,
+    Manifest, ManifestTable, TableDetails, TableList, TableOptions, TableVersion, build_label,
 };
 use weir_client::{Admin, AdminError};
 
+use super::arguments::{self, format_max_age};
+use super::global_options::GlobalOptions;
 use super::output::{self, Unfinished, pluralize};
+use super::preview::{self, describe_lookups};
 use super::recovery::Recover;
-use super::{GlobalOptions, arguments, manifest, preview};
+use super::{manifest, table_file};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Table {
@@ -146,7 +146,7 @@ impl Table {
 
 impl Put {
     async fn run(self, admin: &Admin, global: &GlobalOptions) -> anyhow::Result<()> {
-        let file = read_file(
+        let file = table_file::read(
             &self.file,
             weir_table::max_file_bytes(self.format.as_deref(), admin.tables().await?.max_size),
         )?;
@@ -190,38 +190,9 @@ impl Put {
     }
 }
 
-/// Reads a table's file, or standard input for `-`. Stops as soon as that is known to exceed `limit`.
-pub(super) fn read_file(path: &Path, limit: u64) -> anyhow::Result<Bytes> {
-    let is_stdin = path == Path::new("-");
-    let name = if is_stdin { "standard input".to_owned() } else { path.display().to_string() };
-    let read = || -> io::Result<Option<Vec<u8>>> {
-        if !is_stdin && path.metadata()?.len() > limit {
-            return Ok(None);
-        }
-        let input: Box<dyn Read> = if is_stdin { Box::new(io::stdin()) } else { Box::new(File::open(path)?) };
-        let mut bytes = Vec::new();
-        Ok((input.take(limit.saturating_add(1)).read_to_end(&mut bytes)? as u64 <= limit).then_some(bytes))
-    };
-    match read().with_context(|| format!("cannot read {name}"))? {
-        Some(bytes) => Ok(bytes.into()),
-        None => bail!(
-            "{name} is larger than {}, the limit for a table (plugins.max-artifact-size)",
-            output::format_size(limit)
-        ),
-    }
-}
-
 /// Returns the short name of a version.
 pub(super) fn version_label(sha256: &str) -> String {
     build_label("", sha256)
-}
-
-pub(super) fn format_max_age(seconds: u64) -> String {
-    humantime::format_duration(Duration::from_secs(seconds)).to_string()
-}
-
-pub(super) fn describe_lookups(counts: LookupCounts) -> String {
-    format!("{}, {}", pluralize(counts.hits, "hit", "hits"), pluralize(counts.misses, "miss", "misses"))
 }
 
 fn describe_change(outcome: &str, TableDetails { name, active, .. }: &TableDetails) -> String {

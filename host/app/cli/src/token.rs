@@ -12,7 +12,8 @@ use serde_json::json;
 use weir_auth::keys::{self, SigningKey};
 
 use super::credentials::required_file;
-use super::{Format, GlobalOptions, output};
+use super::global_options::GlobalOptions;
+use super::output::{self, Format};
 
 const DEFAULT_SECRET_KEY: &str = "secret.key";
 

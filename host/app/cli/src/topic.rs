@@ -8,8 +8,9 @@ use serde_json::Value;
 use weir_client::{Admin, Client, TopicsMode};
 use weir_types::TopicName;
 
-use super::output::{self, Table, confirm};
-use super::{Format, GlobalOptions, arguments, filter, key_value, offload};
+use super::global_options::GlobalOptions;
+use super::output::{self, Format, Table, confirm};
+use super::{arguments, filter, key_value, offload};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Topic {

@@ -4,8 +4,10 @@ use clap::Args;
 use weir_client::TraceOptions;
 use weir_client::admin::model::{Decision, TraceLine, TraceRecord, build_label};
 
+use super::arguments;
+use super::global_options::GlobalOptions;
 use super::output;
-use super::{Format, GlobalOptions, arguments};
+use super::output::Format;
 
 /// Arguments of `weir filter trace`.
 #[derive(Debug, Args)]

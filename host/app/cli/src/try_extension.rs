@@ -37,8 +37,9 @@ use weir_units::{ByteSize, duration};
 
 use self::formats::PayloadOptions;
 use self::tables::TableFile;
+use super::arguments;
 use super::config_argument::read_config;
-use super::{GlobalOptions, arguments};
+use super::global_options::GlobalOptions;
 
 /// Components of at least this size run unoptimized code unless `--optimize` is given. Cranelift takes seconds
 /// for each megabyte.

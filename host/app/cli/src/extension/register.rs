@@ -9,13 +9,15 @@ use http::StatusCode;
 use serde_json::Value;
 use weir_client::Admin;
 use weir_client::admin::UploadOptions;
-use weir_client::admin::model::{Registered, build_label};
+use weir_client::admin::model::Registered;
 use weir_registry::RegisterError;
 use weir_text::ShellCommand;
 
-use crate::artifact::{self, Component};
+use crate::arguments;
+use crate::artifact::{self, Component, describe_build};
 use crate::config_argument::read_config;
-use crate::{Format, GlobalOptions, arguments, output};
+use crate::global_options::GlobalOptions;
+use crate::output::{self, Format};
 
 #[derive(Debug, Args)]
 pub(crate) struct Register {
@@ -138,16 +140,5 @@ impl Register {
             true => admin.register_candidate_with_signature(&class, bytes, signature, config).await?,
             false => admin.register_with_signature(&class, bytes, signature, config, self.force).await?,
         })
-    }
-}
-
-/// Names the build that was registered. The response has only its digest, so this asks for its version.
-pub(crate) async fn describe_build(admin: &Admin, Registered { class, sha256, .. }: &Registered) -> String {
-    // The registration has succeeded, so a failure here must not fail the command.
-    let active = serde_json::json!(admin.extension(class).await.ok());
-    let build = [&active, &active["candidate"]].into_iter().find(|build| build["sha256"] == *sha256);
-    match build.and_then(|build| build["version"].as_str()) {
-        Some(version) => format!("version {}", build_label(version, sha256)),
-        None => format!("sha256 {sha256}"),
     }
 }

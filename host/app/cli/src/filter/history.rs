@@ -3,7 +3,7 @@
 use weir_client::admin::model::{BindingDetails, BindingRevision};
 
 use super::describe::{describe_filters, describe_id};
-use crate::GlobalOptions;
+use crate::global_options::GlobalOptions;
 use crate::output::{self, Table, format_time, or_dash};
 use crate::recovery::Recover;
 

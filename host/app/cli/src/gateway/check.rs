@@ -8,7 +8,7 @@ use weir_server::serve::check::{self, CONFIGURATION};
 use weir_server::serve::validate_classes::TemporaryHost;
 
 use crate::config::validate_files;
-use crate::{Format, output};
+use crate::output::{self, Format};
 
 const CHECK_AGAIN: &str = "correct it, and run the check again";
 

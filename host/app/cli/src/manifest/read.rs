@@ -16,7 +16,8 @@ use weir_oci::Reference;
 use weir_server::config::{ConfigError, ConfigIssue, KeyLines, parse_toml};
 
 use super::table_files::{self, TableFile};
-use crate::{Format, arguments, artifact, output};
+use crate::output::{self, Format};
+use crate::{arguments, artifact};
 
 const EXTENSION_KEYS: &[&str] = &["class", "artifact", "signature", "config", "config-json"];
 const BINDING_KEYS: &[&str] = &[
@@ -263,7 +264,7 @@ impl Files {
         let (server, mut files) = (admin.tables().await?, Vec::new());
         for (i, (table, path)) in self.manifest.tables.iter_mut().zip(&self.table_files).enumerate() {
             let Some(path) = path else { continue };
-            match crate::table::read_file(
+            match crate::table_file::read(
                 path,
                 weir_table::max_file_bytes(table.format.as_deref(), server.max_size),
             ) {

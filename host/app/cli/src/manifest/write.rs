@@ -117,7 +117,7 @@ fn to_toml(manifest: &Manifest) -> String {
             has_file.then(|| text("file", &table_path(manifest, item))),
             format.as_ref().map(|format| text("format", format)),
             key.as_ref().map(|key| text("key", key)),
-            max_age.map(|seconds| text("max-age", &crate::table::format_max_age(seconds))),
+            max_age.map(|seconds| text("max-age", &arguments::format_max_age(seconds))),
         ];
         tables.push(table("[[tables]]", pairs));
     }

@@ -18,7 +18,7 @@ use super::sample::{Expected, Origin, Sample, VerdictName};
 use super::transform::Content;
 use super::{LocalExtension, divert_stdout};
 use crate::message::explanation_lines;
-use crate::{Format, output};
+use crate::output::{self, Format};
 
 /// A call to native code counts as hung once it has exceeded its deadline by this much.
 const HANG_TIMEOUT: Duration = Duration::from_secs(10);
@@ -141,7 +141,7 @@ impl<'a> MessageResult<'a> {
         let after = outcome.rewrite.map(|rewrite| Content::new(sample, &rewrite));
         let is_met = |expected: &Expected| match expected {
             Expected::Verdict(expected) => *expected == verdict,
-            Expected::Output(expected) => after.as_ref().is_some_and(|after| expected.matches(after)),
+            Expected::Output(expected) => after.as_ref().is_some_and(|after| after.matches(expected)),
         };
         let is_repeatable = batch_verdict.is_none() && !outcome.has_other_batch_output;
         Self {

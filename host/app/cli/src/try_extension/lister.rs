@@ -15,8 +15,8 @@ use weir_types::{Kind, ListRequest, Mode, NamespaceName, TopicName};
 use super::report::{self, Failure};
 use super::sample::Origin;
 use super::{InputLine, LocalExtension, divert_stdout};
+use crate::output::{self, Format};
 use crate::produce::json_line;
-use crate::{Format, output};
 
 const LINE_FORMATS: &str = r#"a lister takes {"topic": "…", "properties": {…}} or {"list": {"properties": {…}}, "expect": […]} on each line"#;
 

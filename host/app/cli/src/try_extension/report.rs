@@ -9,7 +9,7 @@ use weir_types::{Backtrace, CallFailure, CallFailureKind};
 
 use super::LocalExtension;
 use super::sample::Origin;
-use crate::{Format, output};
+use crate::output::{self, Format};
 
 /// Number of mismatches that the final error names.
 const MAX_NAMED_MISMATCHES: usize = 10;

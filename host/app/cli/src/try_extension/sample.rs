@@ -21,7 +21,6 @@ use weir_types::{Field, Messages, Rewrite, TopicName};
 
 use super::InputLine;
 use super::formats::{schema_of, settings_of};
-use super::transform::ExpectedOutput;
 use crate::output;
 use crate::produce::json_line::{Content, parse_message};
 
@@ -69,6 +68,16 @@ impl std::fmt::Display for Expected {
             Self::Output(output) => json!(output).fmt(f),
         }
     }
+}
+
+/// The result that a line expects from a transform. What it leaves out is not compared.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ExpectedOutput {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) payload: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) properties: Option<BTreeMap<String, String>>,
 }
 
 /// Where a sample comes from.

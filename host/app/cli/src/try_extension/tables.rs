@@ -35,7 +35,7 @@ impl FromStr for TableFile {
 
 impl TableFile {
     pub(super) fn load(&self, host: &Parts) -> anyhow::Result<()> {
-        let file = crate::table::read_file(&self.file, MAX_ARTIFACT_SIZE.0)?;
+        let file = crate::table_file::read(&self.file, MAX_ARTIFACT_SIZE.0)?;
         put(host, &self.name, &file, &self.key).with_context(|| self.file.display().to_string())
     }
 }

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use serde_json::Value;
 use weir_types::Rewrite;
 
 use super::report;
-use super::sample::Sample;
+use super::sample::{ExpectedOutput, Sample};
 use crate::output;
 
 /// Number of characters shown of a message.
@@ -52,6 +52,15 @@ impl Content {
         self.decoded_payload.as_ref().unwrap_or(text)
     }
 
+    pub(super) fn matches(&self, expected: &ExpectedOutput) -> bool {
+        let is_payload = |payload: &Value| {
+            payload == self.text()
+                || serde_json::from_str::<Value>(self.text()).is_ok_and(|parsed| parsed == *payload)
+        };
+        expected.payload.as_ref().is_none_or(is_payload)
+            && expected.properties.as_ref().is_none_or(|properties| *properties == self.properties)
+    }
+
     pub(super) fn print_after(&self, before: &Self) {
         for (label, content) in [("before", before), (" after", self)] {
             let properties: String =
@@ -61,26 +70,5 @@ impl Content {
         if before.decoded_payload.is_some() && self.decoded_payload.is_none() {
             report::print_detail("warning", "the new payload is not valid under the message's schema");
         }
-    }
-}
-
-/// The result that a line expects from a transform. What it leaves out is not compared.
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct ExpectedOutput {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    payload: Option<Value>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    properties: Option<BTreeMap<String, String>>,
-}
-
-impl ExpectedOutput {
-    pub(super) fn matches(&self, output: &Content) -> bool {
-        let is_payload = |expected: &Value| {
-            expected == output.text()
-                || serde_json::from_str::<Value>(output.text()).is_ok_and(|it| it == *expected)
-        };
-        self.payload.as_ref().is_none_or(is_payload)
-            && self.properties.as_ref().is_none_or(|it| *it == output.properties)
     }
 }
