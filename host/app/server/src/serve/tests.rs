@@ -1,5 +1,9 @@
 use std::fs;
 
+use weir_auth::admin_token::Token;
+
+use super::server::{Progress, Server};
+use super::startup_dirs::StartupDir;
 use super::*;
 
 /// Opens a server under `home`, as startup does when the admin address is not loopback.
