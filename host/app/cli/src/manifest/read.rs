@@ -12,6 +12,7 @@ use weir_client::admin::model::{
     Binding, BindingDetails, Filter, Manifest, ManifestExtension, ManifestLister, ManifestTable,
 };
 use weir_client::{Admin, AdminError};
+use weir_filter::BindingEntry;
 use weir_oci::Reference;
 use weir_server::config::{ConfigError, ConfigIssue, KeyLines, parse_toml};
 
@@ -20,17 +21,6 @@ use crate::output::{self, Format};
 use crate::{arguments, artifact};
 
 const EXTENSION_KEYS: &[&str] = &["class", "artifact", "signature", "config", "config-json"];
-const BINDING_KEYS: &[&str] = &[
-    "topic",
-    "pattern",
-    "group",
-    "subscription",
-    "filters",
-    "on-failure",
-    "all-consumers",
-    "required",
-    "except-roles",
-];
 const TABLE_KEYS: &[&str] = &["name", "file", "key", "max-age", "format", "encoding", "columns"];
 const CLASS_KEYS: &[&str] = &["class", "config", "config-json"];
 
@@ -199,7 +189,9 @@ impl Files {
                 Ok(format!("tables[{}]", tables.len() - 1))
             }
             "bindings" => {
-                bindings.push(Item::new(key, value, BINDING_KEYS)?.binding()?);
+                let keys = BindingEntry::keys();
+                let keys = Vec::from_iter(keys.iter().map(String::as_str));
+                bindings.push(Item::new(key, value, &keys)?.binding()?);
                 Ok(format!("bindings[{}]", bindings.len() - 1))
             }
             _ => match self.places.get("lister") {

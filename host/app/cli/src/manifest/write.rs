@@ -179,10 +179,40 @@ filters = [{{ {pair} }}]"
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use serde_json::json;
+    use weir_filter::{Binding, BindingEntry, BindingRequest, Origin};
 
     use super::super::read::tests::parse;
     use super::*;
+
+    #[test]
+    fn every_field_of_a_binding_survives_a_request_an_export_and_the_configuration_file() {
+        let mut keys = BTreeSet::new();
+        for mut sent in [
+            json!({ "topic": "persistent://a/b/t", "subscription": "s" }),
+            json!({ "pattern": "a/.*", "required": "pii", "except-roles": ["billing"] }),
+            json!({ "group": "T@G", "all-consumers": true }),
+        ] {
+            sent["filters"] = json!([{ "class": "a.B", "config": { "n": 1 } }]);
+            sent["on-failure"] = json!("pause");
+            keys.extend(sent.as_object().unwrap().keys().cloned());
+            let mut listed = sent.clone();
+            listed["origin"] = json!("file");
+            listed["revision"] = json!("0123456789abcdef");
+            let stored = serde_json::from_value::<BindingRequest>(listed).unwrap().into_binding().unwrap();
+            assert_eq!(stored.origin, Origin::Rest);
+
+            let text = to_toml(&serde_json::from_value(json!({ "bindings": [stored] })).unwrap());
+            assert_eq!(json!(parse(&text).unwrap().bindings), json!([sent]), "{text}");
+            let entry: BindingEntry =
+                text.parse::<toml::Table>().unwrap()["bindings"][0].clone().try_into().unwrap();
+            assert_eq!(json!(entry), sent);
+            assert_eq!(entry.into_binding(), Ok(Binding { origin: Origin::File, ..stored }));
+        }
+        assert_eq!(keys, BTreeSet::from_iter(BindingEntry::keys()), "add each field to a case");
+    }
 
     #[test]
     fn any_configuration_reads_back_after_conversion_to_crlf() {
