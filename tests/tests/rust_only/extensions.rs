@@ -15,7 +15,6 @@ pub(crate) mod projects;
 pub(crate) mod races;
 mod recovery;
 pub(crate) mod reload;
-pub(crate) mod required_bindings;
 mod same_outcomes;
 pub(crate) mod shadow;
 pub(crate) mod shared_state;

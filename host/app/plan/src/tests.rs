@@ -156,7 +156,7 @@ fn assert_refused(result: PlanResult<impl Debug>, kind: ErrorKind, fragment: &st
 fn assert_mentions(texts: &[String], fragment: Option<&str>) {
     match fragment {
         Some(fragment) => {
-            assert!(texts.iter().any(|text| text.contains(fragment)), "{fragment:?}: {texts:#?}")
+            assert!(texts.iter().any(|text| text.contains(fragment)), "{fragment:?}: {texts:#?}");
         }
         None => assert!(texts.is_empty(), "{texts:#?}"),
     }

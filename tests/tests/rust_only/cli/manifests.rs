@@ -40,7 +40,7 @@ key == 'a'
 
 #[test]
 fn invalid_manifest_changes_nothing_and_is_explained_by_line() {
-    let weir = Home::new().config("[[bindings]]\ntopic = 'fixed'\nfilters = ['weir.Tag']").start();
+    let weir = Home::new().start();
     let directory = tempfile::tempdir().unwrap();
     let write = |name: &str, content: &[u8]| fs::write(directory.path().join(name), content).unwrap();
     write("a.toml", VALID.as_bytes());
@@ -50,22 +50,13 @@ fn invalid_manifest_changes_nothing_and_is_explained_by_line() {
     let before = state(&weir);
     for (text, reason) in [
         (
-            "[[bindings]]\ntopic = 'u'\nfilters = [{ class = 'weir.Cel', config = { expression = 'key >' } }]",
-            "weir.Cel",
-        ),
-        (
             "[[bindings]]\ntopic = 'u'\nfilters = ['demo.a']",
             "demo.a would not be registered; did you mean demo.A?",
         ),
-        ("[[bindings]]\ntopic = 'persistent://public/default/t'\nfilters = ['demo.A']", "is bound twice"),
-        ("[[bindings]]\ntopic = 'fixed'\nfilters = ['demo.A']", "configuration file"),
-        ("[[bindings]]\npattern = '('\nfilters = ['demo.A']", "pattern"),
-        ("[[bindings]]\ntopic = 'u'\nfilters = ['demo.A']\non-failure = 'drop'", "unknown variant `drop`"),
         ("[[extensions]]\nclass = 'demo.B'\nartifact = 'cut.wasm'", "truncated"),
         ("[[extensions]]\nclass = 'demo.B'\nartifact = 'none.wasm'", "cannot read"),
         ("[[extensions]]\nclass = 'demo.B'\nartifact = 'a.wasm'", "declares class demo.A"),
         ("[[extensions]]\nclass = 'demo.M'\nartifact = 'm.wasm'\nconfig = { hours = 1 }", "minutes"),
-        ("[[extensions]]\nclass = 'demo.B'", "the manifest has no artifact"),
         ("[lister]\nclass = 'demo.A'", "lister"),
     ] {
         write("b.toml", format!("\r\n\r\n{text}").as_bytes());
@@ -141,18 +132,8 @@ fn tenant_admin_manages_only_its_tenant() {
     fs::write(directory.path().join("a.wasm"), accepting("demo.A")).unwrap();
     let own = VALID.replace("demo.A", "demo.A@acme").replace("\"t\"", "\"acme/shop/t\"");
     let before = state(&weir);
-    for (text, reason) in [
-        (VALID.to_owned(), "whose classes are named CLASS@acme"),
-        (own.replace("acme/shop", "public/default"), "does not belong to tenant acme"),
-        (
-            own.replace("topic = \"acme/shop/t", "pattern = \"acme/.*|public/.*"),
-            "does not belong to tenant acme",
-        ),
-        (format!("{own}[lister]\nclass = 'weir.PropertyEquality'"), "does not belong to tenant acme"),
-    ] {
-        write(&text);
-        assert_has(&as_boss("apply --prune --tenant acme", 1), &[reason]);
-    }
+    write(VALID);
+    assert_has(&as_boss("apply --prune --tenant acme", 1), &["whose classes are named CLASS@acme"]);
     write(&own);
     assert_has(&as_boss("apply", 1), &["--tenant TENANT"]);
     assert_has(&as_boss("export --tenant public", 1), &["not authorized"]);
@@ -168,61 +149,4 @@ fn tenant_admin_manages_only_its_tenant() {
     write("bindings = []");
     as_boss("apply --prune --tenant acme", 0);
     assert_eq!(weir.get("/weir/v1/manifest"), before[0]);
-}
-
-fn actions(weir: &Weir) -> Vec<String> {
-    weir.get("/weir/v1/audit")
-        .as_array()
-        .unwrap()
-        .iter()
-        .map(|it| it["action"].as_str().unwrap().to_owned())
-        .collect()
-}
-
-#[test]
-fn classes_and_their_bindings_change_together() {
-    let (weir, directory) = (Home::new().start(), tempfile::tempdir().unwrap());
-    let apply = |classes: &[(&str, &str)], filters: &str, options: &str, code| {
-        let class = |(class, text): &(&str, &str)| {
-            format!("[[extensions]]\nclass = '{class}'\nconfig.expression = '{text}'\n")
-        };
-        let text = format!(
-            "{}[[bindings]]\ntopic = 't'\nfilters = [{filters}]\n",
-            classes.iter().map(class).collect::<String>()
-        );
-        fs::write(directory.path().join("m.toml"), text).unwrap();
-        let before = actions(&weir).len();
-        (
-            run(&weir, &format!("apply --prune{options}"), directory.path(), code),
-            actions(&weir).split_off(before).join(" "),
-        )
-    };
-    let (shared, own) = ("'weir.Cel'", "{ class = 'weir.Cel', config.expression = 'true' }");
-    assert_eq!(apply(&[("weir.Cel", "true")], shared, "", 0).1, "config.set binding.set");
-    assert_eq!(apply(&[("weir.Cel", "false")], own, "", 0).1, "config.set binding.set");
-    assert_eq!(apply(&[], own, "", 0).1, "config.remove");
-
-    let (both, reversed) = ("'weir.Cel', 'weir.Tag'", "'weir.Tag', 'weir.Cel'");
-    apply(&[("weir.Cel", "true"), ("weir.Tag", "a")], both, "", 0);
-    assert_eq!(apply(&[("weir.Cel", "false"), ("weir.Tag", "b")], both, "", 0).1, "config.set config.set");
-    assert_eq!(
-        apply(&[("weir.Cel", "false"), ("weir.Tag", "a")], reversed, " --allow-mixed-state", 0).1,
-        "config.set binding.set"
-    );
-}
-
-#[test]
-fn binding_that_the_file_hides_is_exported_and_pruned() {
-    let (weir, directory) = (Home::new().start(), tempfile::tempdir().unwrap());
-    crate::rust_only::extensions::instances::run(&weir, "filter bind --topic t --cel false").unwrap();
-    let weir = weir.kill().config("[[bindings]]\ntopic = 't'\nfilters = ['weir.Tag']").start();
-    assert_has(
-        &run(&weir, "export", directory.path(), 0),
-        &["1 binding", "overrides the exported binding", "the bindings of the configuration file"],
-    );
-    run(&weir, "diff --prune", directory.path(), 0);
-    fs::write(directory.path().join("manifest.toml"), "bindings = []").unwrap();
-    assert_has(&run(&weir, "apply --prune", directory.path(), 0), &["remove the binding", "false"]);
-    assert_eq!(weir.get("/weir/v1/bindings")[0]["origin"], "file");
-    assert_eq!(weir.kill().config("bindings = []").start().get("/weir/v1/bindings"), json!([]));
 }

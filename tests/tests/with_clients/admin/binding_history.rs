@@ -68,11 +68,6 @@ pub(crate) fn check_recovery(site: &Site) {
 }
 
 #[test]
-fn embedded_rollback_prints_the_command_that_recovers_messages() {
-    check_recovery(&Site::embedded());
-}
-
-#[test]
 fn promoting_a_stopped_candidate_warns() {
     let weir = Home::new().start();
     let _ = weir.register("demo.A", &accepting("demo.A")).ok();
@@ -88,4 +83,11 @@ fn promoting_a_stopped_candidate_warns() {
     });
     let printed = run(&weir, "extension promote demo.A").unwrap();
     assert!(printed.contains("warning: shadow mode had stopped it"), "{printed}");
+}
+
+mod full {
+    #[test]
+    fn embedded_rollback_prints_the_command_that_recovers_messages() {
+        super::check_recovery(&super::Site::embedded());
+    }
 }

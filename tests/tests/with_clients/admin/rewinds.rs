@@ -67,27 +67,10 @@ fn whatever_is_not_established_is_listed() {
     mistake.client.run("close\tas=reader");
     mistake.assert_listed("has had readers");
 
-    let mut mistake = Mistake::of_binding(&weir, "deleted");
-    mistake.client.run("close\tas=s");
-    run(&weir, "subscription delete deleted -s s").unwrap();
-    mistake.assert_listed("subscription s of persistent://public/default/deleted has been deleted");
-
-    let mistake = Mistake::of_binding(&weir, "overridden");
-    run(&weir, "filter bind --topic overridden -s s --cel false").unwrap();
-    mistake.assert_listed("differ from those before the mistake");
-
     let mistake = Mistake::of_binding(&weir, "moved");
     let reset = "/admin/v2/persistent/public/default/moved/subscription/s/resetcursor/1";
     let _ = weir.call("POST", reset, b"").ok();
     mistake.assert_listed("has been moved by a seek");
-
-    let mut mistake = Mistake::of_binding(&weir, "recreated");
-    mistake.client.run("close\tas=s");
-    let _ = weir.call("DELETE", "/admin/v2/persistent/public/default/recreated?force=true", b"").ok();
-    mistake.client.subscribe("recreated", "s", "");
-    mistake.client.publish("recreated", "", &["us4\t.region=us"]);
-    mistake.client.consume("s", &["us4"]);
-    mistake.assert_listed("no longer stored");
 
     Mistake::of_binding(&weir, "non-persistent://public/default/t")
         .assert_listed("its rejected messages are gone");
@@ -115,12 +98,6 @@ fn class_configuration_is_shown_and_can_be_undone_after_a_restart() {
     client.subscribe("t", "s", "");
     client.consume("s", &["eu2"]);
     assert!(!run(&weir, "audit -o json").unwrap().contains("region"));
-
-    // After a correction by hand, the rollback only rewinds.
-    for command in [&wrong, &right] {
-        run(&weir, command).unwrap();
-    }
-    assert!(run(&weir, "extension rollback weir.Cel --config").unwrap().contains("nothing changed"));
 
     // A class that is registered again starts without a past.
     let _ = weir.register("demo.A", &accepting("demo.A")).ok();

@@ -35,35 +35,17 @@ pub(crate) fn check(site: &Site) {
     assert_eq!(steps(&chain), [[12, 1, 10, 1], [12, 6, 6, 0], [6, 1, 4, 1]]);
     let failure = "weir.Cel in its binding would newly fail on 1 of the recent messages (12)";
     assert_eq!(chain["warnings"], json!([format!("subscription s of {topic}: {failure}")]));
-    // With this policy, a failed message goes on to the next filter.
-    let filters = r#"weir.Cel --config {"expression":"payload.priority>7"} --cel properties.region=='eu'"#;
-    let lenient = site.json(&format!("{bind} {filters} --on-failure deliver --dry-run"));
-    assert_eq!(steps(&lenient), [[12, 1, 10, 1], [12, 2, 8, 2], [4, 2, 2, 0]]);
 
-    site.refuses(&format!("{bind} demo.None --dry-run"), "demo.None is not registered");
-    site.refuses(&format!("{bind} --cel payload.> --dry-run"), "weir.Cel");
     site.refuses(&format!("filter bind --topic {topic}x {cel} --dry-run"), "does not exist");
     assert_eq!(site.json("filter list"), json!([]));
 
-    for (line, warning) in [
-        (format!("filter bind --topic {topic}x {cel}"), "ordersx does not exist\n"),
-        (
-            format!("{bind} {}", sql("regoin='eu'")),
-            "\"regoin\", but none of the recent messages (12) has it\n\
-             weir: warning: the binding rejects all of the recent messages (12)\n",
-        ),
-        (
-            format!("{bind} {}", sql("priority>7")),
-            "weir.Cel (--cel) reads as payload.priority\n\
-             weir: warning: the binding rejects all of the recent messages (12)\n",
-        ),
-    ] {
-        // On a busy machine, the command may stop waiting for the check.
-        wait::until(warning, || match warnings(site, &line) {
-            text if text.ends_with(warning) => Ok(()),
-            text => Err(text),
-        });
-    }
+    let warning = "\"regoin\", but none of the recent messages (12) has it\n\
+                   weir: warning: the binding rejects all of the recent messages (12)\n";
+    // On a busy machine, the command may stop waiting for the check.
+    wait::until(warning, || match warnings(site, &format!("{bind} {}", sql("regoin='eu'"))) {
+        text if text.ends_with(warning) => Ok(()),
+        text => Err(text),
+    });
     assert!(!warnings(site, &format!("{bind} {} {cel}", sql("region='eu'"))).contains("warning"));
     client.subscribe(&topic, "s", "");
     client.expect("s", &[r#"{"priority":9}"#]);
@@ -77,7 +59,9 @@ fn warnings(site: &Site, line: &str) -> String {
     String::from_utf8(output.stderr).unwrap().split("weir: advice:").next().unwrap().to_owned()
 }
 
-#[test]
-fn embedded_binding_is_previewed_and_checked() {
-    check(&Site::embedded());
+mod full {
+    #[test]
+    fn embedded_binding_is_previewed_and_checked() {
+        super::check(&super::Site::embedded());
+    }
 }

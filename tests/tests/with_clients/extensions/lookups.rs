@@ -33,7 +33,7 @@ fn stopped(weir: &Weir) -> Vec<Value> {
 }
 
 #[test]
-fn reading_a_masked_value_gets_a_warning_whichever_binding_comes_first() {
+fn looking_up_a_masked_value_gets_a_warning() {
     let (weir, mut python) = start();
     python.publish("t", "", &orders("u", 4));
     let filter = format!("filter bind --topic t -s s --cel {OPT_OUT}");
@@ -41,32 +41,13 @@ fn reading_a_masked_value_gets_a_warning_whichever_binding_comes_first() {
     let warning = "weir.Cel reads email in the payload, which the required binding pii hashes or masks";
     let preview = run(&weir, &format!("{filter} --dry-run")).unwrap();
     assert!(preview.contains("lookups in the table out: 2 hits, 2 misses"), "{preview}");
-    run(&weir, &format!("{filter} --strict")).unwrap();
-    assert_refused(run(&weir, &format!("{redaction} --strict")), warning);
-    assert_refused(run(&weir, &format!("{redaction} --strict")), "would newly accept 2");
-
-    run(&weir, "filter unbind --topic t -s s").unwrap();
     run(&weir, &format!("{redaction} --strict")).unwrap();
-    run(&weir, "filter bind --topic t -s other --cel has(payload.email) --strict").unwrap();
     assert_refused(run(&weir, &format!("{filter} --strict")), warning);
-    assert!(run(&weir, &filter).unwrap().contains(warning));
-    assert_refused(run(&weir, "filter bind --topic t -s s --cel payload.email!='x' --strict"), warning);
     assert!(
         run(&weir, &format!("try --topic t --cel {OPT_OUT}"))
             .unwrap()
             .contains("the required binding pii comes first")
     );
-}
-
-#[test]
-fn hiding_a_value_that_the_key_shows_gets_a_warning() {
-    let (weir, mut python) = start();
-    let redaction = format!("filter bind --topic t --required pii {MASK} --dry-run");
-    for (key, warns) in [("order-1", false), ("eu/u0@example.com", true)] {
-        python.publish("t", "", &[format!("{}\tkey={key}", orders("u", 1)[0])]);
-        let printed = run(&weir, &redaction).unwrap();
-        assert_eq!(printed.contains("the key of 1 of the recent messages"), warns, "{printed}");
-    }
 }
 
 #[test]

@@ -8,6 +8,7 @@ pub(crate) mod preview;
 pub(crate) mod roles;
 mod routes;
 pub(crate) mod schemas;
+pub(crate) mod shop;
 mod wire;
 
 use std::path::PathBuf;
@@ -20,8 +21,8 @@ use weir_tests::stock::Client;
 use weir_tests::wait;
 use weir_tests::weir::Home;
 
+use self::shop::{BILLING, Shop, TENANT_ADMIN, token};
 use crate::driver::Driver;
-use crate::rust_only::extensions::required_bindings::{BILLING, Shop, TENANT_ADMIN, token};
 
 /// Text that only exempt roles may see.
 const MARKER: &str = "MARKER";

@@ -254,13 +254,14 @@ fn lifting_a_required_binding_gets_a_warning_even_without_messages() {
 
 #[test]
 fn preview_of_too_many_topics_names_what_it_leaves_out_and_stays_small() {
-    let bindings = Vec::from_iter((0..1200).map(|n| with(bound(cel("true")), "topic", format!("t{n}"))));
+    let tag = json!({ "class": "weir.Tag", "config": { "expression": "a" } });
+    let bindings = Vec::from_iter((0..1010).map(|n| json!({ "topic": format!("t{n}"), "filters": [tag] })));
     let plan = Site::new().draft(&with_preview(), &json!({ "bindings": bindings })).unwrap().plan;
     let preview = plan.preview.unwrap();
-    // Five of the 200 are named.
-    assert_mentions(&preview.unexamined, Some("and 195 more: a preview stops after 1000 topics"));
+    // Five of the ten are named.
+    assert_mentions(&preview.unexamined, Some("and 5 more: a preview stops after 1000 topics"));
     assert!(json!(preview).to_string().len() < 20_000);
-    assert_eq!(plan.verdicts.len(), 1200);
+    assert_eq!(plan.verdicts.len(), 1010);
 }
 
 #[test]

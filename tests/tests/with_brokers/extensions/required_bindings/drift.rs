@@ -31,7 +31,7 @@ fn any_gateway_reports_a_filter_and_a_rule_that_stop_matching() {
     let _ = other
         .put(
             "/weir/v1/bindings",
-            &json!({ "required": "pii", "topic": topic, "filters": [crate::rust_only::extensions::required_bindings::redact(&rules)] }),
+            &json!({ "required": "pii", "topic": topic, "filters": [crate::with_clients::extensions::required_bindings::shop::redact(&rules)] }),
         )
         .ok();
     let mut client = Driver::start(Client::Python, &serving.service_url());

@@ -5,8 +5,8 @@ use weir_tests::artifacts::{self, Form};
 use weir_tests::stock::Client;
 use weir_tests::wait;
 
+use super::shop::{ANALYST, BILLING, Shop};
 use super::{MARKER, Mode};
-use crate::rust_only::extensions::required_bindings::{ANALYST, BILLING, Shop};
 use crate::with_clients::extensions::shadow::command;
 
 pub(crate) fn check(mode: Mode) {

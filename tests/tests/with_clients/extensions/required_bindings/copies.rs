@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 use weir_tests::artifacts::{self, Form};
 use weir_tests::stock::Client;
 
+use super::shop::{ANALYST, BILLING, Shop, TENANT_ADMIN, redact};
 use super::{MARKER, MASK, Mode};
-use crate::rust_only::extensions::required_bindings::{ANALYST, BILLING, Shop, TENANT_ADMIN, redact};
 use crate::with_clients::extensions::shadow::command;
 
 pub(crate) fn check(mode: Mode) {

@@ -5,10 +5,15 @@ use weir_tests::artifacts::{self, Form, salted};
 use weir_tests::stock::Client;
 use weir_tests::wait;
 
+use super::shop::{ANALYST, BILLING, Shop, TENANT_ADMIN, redact};
 use super::{MASK, Mode};
-use crate::rust_only::extensions::required_bindings::management::{BINDINGS, replace};
-use crate::rust_only::extensions::required_bindings::{ANALYST, BILLING, Shop, TENANT_ADMIN, redact};
 use crate::with_clients::extensions::shadow::command;
+
+const BINDINGS: &str = "/weir/v1/bindings";
+
+fn replace(path: &str, value: &str) -> Value {
+    redact(&json!([{ "path": path, "action": "replace", "value": value }]))
+}
 
 #[test]
 fn tenant_admin_adds_to_a_superusers_binding_but_cannot_lift_it() {

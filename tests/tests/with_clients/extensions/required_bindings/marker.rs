@@ -7,10 +7,10 @@ use weir_tests::stock::Client;
 use weir_tests::wait;
 
 use super::routes::Walk;
+use super::shop::{ANALYST, BILLING, Shop, redact};
 use super::wire::Recorder;
 use super::{MARKER, MASK, Mode};
 use crate::driver::Driver;
-use crate::rust_only::extensions::required_bindings::{ANALYST, BILLING, Shop, redact};
 
 /// Messages of [`publish_dirty`] that cannot be transformed.
 const FAILURES: usize = 8;

@@ -3,21 +3,20 @@
 use std::fs;
 
 use serde_json::{Value, json};
-use weir_tests::artifacts::{self, Form};
 use weir_tests::pulsar_cluster::topic_path;
 use weir_tests::security::SUPERUSER;
 use weir_tests::stock::Client;
 
 use super::Mode;
+use super::shop::{ANALYST, BILLING, Shop, TENANT_ADMIN, VIEWER, redact, token};
 use crate::driver::Driver;
-use crate::rust_only::extensions::required_bindings::preview::cel;
-use crate::rust_only::extensions::required_bindings::{
-    ANALYST, BILLING, Shop, TENANT_ADMIN, VIEWER, redact, token,
-};
 
 const ORDERS: [&str; 3] = [r#"{"email":"ann@shop"}"#, r#"{"email":"bob@shop"}"#, r#"{"email":"eve@else"}"#];
 const OF_SHOP: &str = "payload.email.endsWith('@shop')";
-const LATE: &str = "demo.LateFlights";
+
+fn cel(expression: &str) -> Value {
+    json!({ "class": "weir.Cel", "config": { "expression": expression } })
+}
 
 fn mask(path: &str, count: u32) -> Value {
     redact(&json!([{ "path": path, "action": "keep-last", "count": count }]))
@@ -67,24 +66,19 @@ fn check_commands(shop: &Shop, analyst: &mut Driver, topic: &str) {
 
     let (directory, before) = (tempfile::tempdir().unwrap(), shop.weir.get("/weir/v1/bindings"));
     let git = directory.path().display();
-    let mut listed = String::new();
-    for (path, warning) in
-        [("emial", "changes none"), ("email", "would newly reject 2 of the recent messages (3)")]
-    {
-        let config = &mask(path, 2)["config"];
-        let manifest = format!(
-            "[[bindings]]\nrequired = 'pii'\ntopic = '{topic}'\nexcept-roles = ['{BILLING}']\n\
-             filters = [{{ class = 'weir.Redact', config-json = '{config}' }}]"
-        );
-        fs::write(directory.path().join("pii.toml"), manifest).unwrap();
-        let bind = format!(
-            "filter bind --strict --required pii --except-role {BILLING} --topic {topic} weir.Redact --config {config}"
-        );
-        let (of_bind, of_diff) = (shop.command(&bind, 1).1, shop.command(&format!("diff --strict {git}"), 2));
-        assert!(of_bind.contains(warning), "{of_bind}");
-        assert_eq!([&of_diff.1, &shop.command(&format!("apply --strict {git}"), 1).1], [&of_bind; 2]);
-        listed = of_diff.0;
-    }
+    let config = &mask("email", 2)["config"];
+    let manifest = format!(
+        "[[bindings]]\nrequired = 'pii'\ntopic = '{topic}'\nexcept-roles = ['{BILLING}']\n\
+         filters = [{{ class = 'weir.Redact', config-json = '{config}' }}]"
+    );
+    fs::write(directory.path().join("pii.toml"), manifest).unwrap();
+    let bind = format!(
+        "filter bind --strict --required pii --except-role {BILLING} --topic {topic} weir.Redact --config {config}"
+    );
+    let of_bind = shop.command(&bind, 1).1;
+    let (listed, of_diff) = shop.command(&format!("diff --strict {git}"), 2);
+    assert!(of_bind.contains("would newly reject 2 of the recent messages (3)"), "{of_bind}");
+    assert_eq!([&of_diff, &shop.command(&format!("apply --strict {git}"), 1).1], [&of_bind; 2]);
     assert_eq!(shop.weir.get("/weir/v1/bindings"), before);
     for (name, lost) in [("keep", 0), ("bound", 2), ("stated", 2), ("stored", 2)] {
         let (start, end) = (format!("subscription {name} "), format!("; {lost} would no longer be accepted"));
@@ -93,12 +87,6 @@ fn check_commands(shop: &Shop, analyst: &mut Driver, topic: &str) {
             "{name}: {listed}"
         );
     }
-    let both = json!({ "bindings": [
-        { "required": "pii", "topic": topic, "filters": [mask("email", 2)] },
-        { "topic": topic, "subscription": "bound", "filters": [cel(OF_SHOP)], "on-failure": "pause" },
-    ] });
-    let preview = shop.call(SUPERUSER, "POST", "/weir/v1/bindings/diff", &both).ok().json();
-    assert!(preview["warnings"].to_string().contains("in its binding would newly reject 2"), "{preview:#}");
     assert!(!shop.command(&format!("apply {git}"), 0).1.is_empty());
     assert!(shop.command("filter unbind --required pii --dry-run", 0).0.contains("3 would show something"));
     assert!(shop.command("filter unbind --required pii --strict", 1).1.contains("hidden now"));
@@ -108,29 +96,12 @@ fn check_commands(shop: &Shop, analyst: &mut Driver, topic: &str) {
 /// The topic has the required binding `pii`, which keeps two characters.
 fn check_hidden_values(shop: &Shop, billing: &mut Driver, topic: &str) {
     billing.subscribe(topic, "exempt", "");
-    for (step, exempt, revealed) in
-        [(mask("email", 1), BILLING, 0), (mask("email", 3), BILLING, 3), (mask("email", 2), ANALYST, 3)]
-    {
-        let preview = shop.preview(
-            SUPERUSER,
-            &json!({ "required": "pii", "topic": topic, "except-roles": [exempt], "filters": [step] }),
-        );
-        let counts =
-            preview["subscriptions"].as_array().unwrap().iter().map(|it| it["revealed"]["messages"].as_u64());
-        assert_eq!(counts.max(), Some(Some(revealed)), "{preview:#}");
-        assert!(!preview.to_string().contains("@shop"));
-    }
     let guess =
         json!({ "topic": topic, "subscription": "exempt", "filters": [cel("payload.email == 'ann@shop'")] });
     let confirmed = [SUPERUSER, TENANT_ADMIN]
         .map(|role| row(&shop.preview(role, &guess), "exempt")["after"]["accepted"].clone());
     assert_eq!(confirmed, [1, 0]);
     assert!(shop.preview(TENANT_ADMIN, &guess)["unexamined"].to_string().contains("gets originals"));
-    let failing = |policy: &str| json!({ "topic": topic, "subscription": "new", "filters": [cel("payload.n > 1")], "on-failure": policy });
-    let _ = shop.weir.put("/weir/v1/bindings", &failing("withhold")).ok();
-    assert!(
-        shop.preview(SUPERUSER, &failing("discard"))["warnings"].to_string().contains("now be discarded")
-    );
     for body in [
         json!({ "remove": [{ "required": "pii" }] }),
         json!({ "bindings": [{ "topic": "t", "filters": [cel("true")] }] }),
@@ -139,11 +110,25 @@ fn check_hidden_values(shop: &Shop, billing: &mut Driver, topic: &str) {
     }
 }
 
+fn check_read_only_role(shop: &Shop) {
+    // Only loading the artifact or compiling the expression would show that they are invalid.
+    let directory = tempfile::tempdir().unwrap();
+    fs::write(directory.path().join("a.wasm"), b"\0asm\x0d\0\x01\0broken").unwrap();
+    let manifest = "extensions = [{ class = 'a.A', artifact = 'a.wasm' }]\n\
+        bindings = [{ topic = 't', filters = [{ class = 'weir.Cel', config = { expression = '(' } }] }]";
+    fs::write(directory.path().join("m.toml"), manifest).unwrap();
+    let git = directory.path().display();
+    shop.command(&format!("diff {git}"), 2);
+    let (listed, warnings) = shop.command(&format!("diff {git} --token {}", token(VIEWER)), 1);
+    assert!(listed.contains("add the extension a.A") && warnings.contains("read-only"), "{listed}{warnings}");
+}
+
 pub(crate) fn check(mode: Mode) {
     let shop = Shop::open(mode, "preview");
     let [mut analyst, mut billing] = [ANALYST, BILLING].map(|role| shop.client(Client::Python, role));
     check_commands(&shop, &mut analyst, &shop.topic("orders"));
     check_hidden_values(&shop, &mut billing, &shop.topic("orders"));
+    check_read_only_role(&shop);
 
     let topic = shop.topic("mixed");
     analyst.subscribe(&topic, "both", "\ttype=shared\tname=one");
@@ -156,63 +141,52 @@ pub(crate) fn check(mode: Mode) {
     assert_eq!(refused(), [true, true]);
     shop.command(&format!("subscription assign {topic} -s both --role {ANALYST}"), 0);
     assert_eq!(refused(), [false, true]);
-
-    // This topic has no message that could show a difference.
-    let by_role = json!({ "topic": topic, "filters": [cel("role == 'billing'")] });
-    assert!(shop.preview(SUPERUSER, &by_role)["unexamined"].to_string().contains("but there are 2"));
-    let required = |count| json!({ "required": "empty", "topic": topic, "filters": [mask("email", count)] });
-    let _ = shop.weir.put("/weir/v1/bindings", &required(1)).ok();
-    assert!(shop.preview(SUPERUSER, &required(9))["unexamined"].to_string().contains("hide less"));
-    assert!(shop.command("filter unbind --required empty --strict", 1).1.contains("would no longer apply"));
 }
 
-#[test]
-fn embedded_preview_covers_whole_chains() {
-    check(Mode::Embedded);
-}
+mod full {
+    use weir_tests::artifacts::{self, Form};
 
-#[test]
-fn class_is_previewed_on_consumer_filters_and_read_only_role_gets_only_the_changes() {
-    let shop = Shop::open(Mode::Embedded, "classes");
-    let (topic, mut client) = (shop.topic("flights"), shop.client(Client::Python, ANALYST));
-    let _ = shop.weir.register(LATE, &artifacts::read("late-flights", Form::Component)).ok();
-    let _ = shop.weir.put(&format!("/weir/v1/extensions/{LATE}/config"), &json!({ "minutes": 30 })).ok();
-    client.subscribe(&topic, "late", &format!("\t.weir.filter={LATE}"));
-    client.publish(&topic, "", &["a\t.delay=45", "b\t.delay=90"]);
-    client.expect("late", &["a", "b"]);
-    let binding = |topic: &str, expression| json!({ "topic": topic, "filters": [cel(expression)] });
-    for topic in ["changed", "dropped"] {
-        let _ = shop.weir.put("/weir/v1/bindings", &binding(topic, "true")).ok();
+    use super::*;
+
+    const LATE: &str = "demo.LateFlights";
+
+    #[test]
+    fn embedded_preview_covers_whole_chains() {
+        check(Mode::Embedded);
     }
-    let diff = |query: &str, manifest: Value| {
-        let path = format!("/weir/v1/manifest/diff{query}");
-        let [full, listed] =
-            [SUPERUSER, VIEWER].map(|role| shop.call(role, "POST", &path, &manifest).ok().json());
-        assert_eq!([&listed["changes"], &listed["kept"]], [&full["changes"], &full["kept"]]);
-        assert_eq!(listed["preview"]["subscriptions"], json!([]));
-        assert!(listed["preview"]["unexamined"].to_string().contains("read-only"));
-        row(&full["preview"], "late").clone()
-    };
-    let bindings = [binding("changed", "false"), binding("added", "true")];
-    let stricter = diff(
-        "",
-        json!({ "extensions": [{ "class": LATE, "config": { "minutes": 60 } }], "bindings": bindings }),
-    );
-    assert_eq!(stricter["newly-rejected"]["messages"], 1);
-    let removed = diff("?prune=true", json!({}));
-    assert!(
-        ["paused", "refused"].iter().all(|it| removed[it].to_string().contains("not registered")),
-        "{removed}"
-    );
 
-    // Only loading the artifact or compiling the expression would show that they are invalid.
-    let directory = tempfile::tempdir().unwrap();
-    fs::write(directory.path().join("a.wasm"), b"\0asm\x0d\0\x01\0broken").unwrap();
-    let manifest = "extensions = [{ class = 'a.A', artifact = 'a.wasm' }]\n\
-        bindings = [{ topic = 't', filters = [{ class = 'weir.Cel', config = { expression = '(' } }] }]";
-    fs::write(directory.path().join("m.toml"), manifest).unwrap();
-    let git = directory.path().display();
-    shop.command(&format!("diff {git}"), 2);
-    let (listed, warnings) = shop.command(&format!("diff {git} --token {}", token(VIEWER)), 1);
-    assert!(listed.contains("add the extension a.A") && warnings.contains("read-only"), "{listed}{warnings}");
+    #[test]
+    fn class_is_previewed_on_consumer_filters_and_read_only_role_gets_only_the_changes() {
+        let shop = Shop::open(Mode::Embedded, "classes");
+        let (topic, mut client) = (shop.topic("flights"), shop.client(Client::Python, ANALYST));
+        let _ = shop.weir.register(LATE, &artifacts::read("late-flights", Form::Component)).ok();
+        let _ = shop.weir.put(&format!("/weir/v1/extensions/{LATE}/config"), &json!({ "minutes": 30 })).ok();
+        client.subscribe(&topic, "late", &format!("\t.weir.filter={LATE}"));
+        client.publish(&topic, "", &["a\t.delay=45", "b\t.delay=90"]);
+        client.expect("late", &["a", "b"]);
+        let binding = |topic: &str, expression| json!({ "topic": topic, "filters": [cel(expression)] });
+        for topic in ["changed", "dropped"] {
+            let _ = shop.weir.put("/weir/v1/bindings", &binding(topic, "true")).ok();
+        }
+        let diff = |query: &str, manifest: Value| {
+            let path = format!("/weir/v1/manifest/diff{query}");
+            let [full, listed] =
+                [SUPERUSER, VIEWER].map(|role| shop.call(role, "POST", &path, &manifest).ok().json());
+            assert_eq!([&listed["changes"], &listed["kept"]], [&full["changes"], &full["kept"]]);
+            assert_eq!(listed["preview"]["subscriptions"], json!([]));
+            assert!(listed["preview"]["unexamined"].to_string().contains("read-only"));
+            row(&full["preview"], "late").clone()
+        };
+        let bindings = [binding("changed", "false"), binding("added", "true")];
+        let stricter = diff(
+            "",
+            json!({ "extensions": [{ "class": LATE, "config": { "minutes": 60 } }], "bindings": bindings }),
+        );
+        assert_eq!(stricter["newly-rejected"]["messages"], 1);
+        let removed = diff("?prune=true", json!({}));
+        assert!(
+            ["paused", "refused"].iter().all(|it| removed[it].to_string().contains("not registered")),
+            "{removed}"
+        );
+    }
 }

@@ -5,8 +5,8 @@ use weir_tests::pulsar_cluster::topic_path;
 use weir_tests::stock::{Client, DriverError};
 
 use super::Mode;
+use super::shop::{ANALYST, BILLING, Shop, TENANT_ADMIN, redact};
 use crate::driver::Driver;
-use crate::rust_only::extensions::required_bindings::{ANALYST, BILLING, Shop, TENANT_ADMIN, redact};
 use crate::with_clients::extensions::shadow::command;
 
 const JAVA: Client = Client::Java("4.2.4");

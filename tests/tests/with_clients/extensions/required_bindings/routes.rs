@@ -13,8 +13,8 @@ use weir_tests::security::SUPERUSER;
 use weir_tests::weir::Home;
 use weir_tests::workspace;
 
+use super::shop::{ANALYST, Shop, TENANT_ADMIN, VIEWER, token};
 use super::{MARKER, MASK};
-use crate::rust_only::extensions::required_bindings::{ANALYST, Shop, TENANT_ADMIN, VIEWER, token};
 
 const TRACE: &str = "/weir/v1/filter/trace";
 

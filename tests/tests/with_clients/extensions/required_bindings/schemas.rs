@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 use weir_tests::stock::Client;
 
+use super::shop::{ANALYST, Shop, redact};
 use super::{MARKER, Mode};
-use crate::rust_only::extensions::required_bindings::{ANALYST, Shop, redact};
 
 fn optional(names: &[&str]) -> Value {
     names.iter().map(|name| json!({ "name": name, "type": ["null", "string"], "default": null })).collect()

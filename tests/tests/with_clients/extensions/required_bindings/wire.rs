@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use weir_tests::pulsar::{Connection, Fields, Message, kind};
 
-use crate::rust_only::extensions::required_bindings::{Shop, token};
+use super::shop::{Shop, token};
 
 pub(super) struct Recorder {
     connection: Connection,

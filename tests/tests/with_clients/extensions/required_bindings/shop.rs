@@ -1,7 +1,4 @@
-//! Required bindings and transforms, with authentication.
-
-pub(crate) mod management;
-pub(crate) mod preview;
+//! The server with authentication on which required bindings and transforms are tested.
 
 use serde_json::{Value, json};
 use weir_tests::pulsar_cluster::{TOKEN_KEY, sign};
