@@ -415,7 +415,7 @@ full-pulsar-versions: $(PULSAR:%=pulsar-%) guests pulsar-clients build ## test t
 WRITE := WEIR_TESTS_WRITE=1 $(TIERS) --
 
 .PHONY: docs
-docs: guests python build ## regenerate the reference pages for commands, configuration keys, metrics and permissions
+docs: guests python build ## regenerate the reference pages for commands, configuration keys, error codes, metrics and permissions
 	WEIR_TESTS_WRITE=1 $(TIERS) --lib -- reference_is_current
 
 .PHONY: screenshot

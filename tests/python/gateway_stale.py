@@ -8,7 +8,7 @@ import time
 
 import fastavro
 import servers
-from pulsar import InitialPosition
+from pulsar import InitialPosition, MessageId
 from pulsar.schema import AvroSchema
 
 ORDER = {"region": "eu", "email": "hidden@example.com"}
@@ -77,6 +77,9 @@ def replaced_schema(cluster, gateway, topic, producer_name):
     except servers.StepError as error:
         release = error
     assert "would be read with the new one" in str(release), release
+    letters = cluster.client.create_reader(f"{topic}-s-WEIR-DLQ", MessageId.earliest)
+    assert letters.read_next(60_000).properties()["WEIR_DOUBTFUL_SCHEMA"] == "true"
+    letters.close()
     return consumer.close()
 
 

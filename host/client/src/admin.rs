@@ -17,6 +17,7 @@ mod preview;
 mod progress;
 mod pulsar;
 mod quarantine;
+mod refusal;
 mod required;
 mod rollback;
 mod subscriptions;
@@ -42,6 +43,7 @@ use reqwest::{Method, Response, StatusCode, Url};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use weir_model::{ErrorCode, Problem, released};
 
 use crate::security::{Security, TokenSource, certificate_refusal};
 
@@ -97,6 +99,23 @@ pub enum AdminError {
         /// The reason from the response body, or the status text if the body is empty.
         reason: String,
     },
+    /// Takes the place of [`Refused`](Self::Refused) after [`Admin::with_error_codes`].
+    #[error("{reason} ({method} {path}: {})", status.as_u16())]
+    #[non_exhaustive]
+    Coded {
+        /// The request method.
+        method: Method,
+        /// The request path.
+        path: String,
+        /// The response status.
+        status: StatusCode,
+        /// The reason from the response body, or the status text if the body is empty.
+        reason: String,
+        /// The kind of the error. If the server sends none, it is derived from the status and the reason.
+        code: ErrorCode,
+        /// The parts of the reason, if a manifest is invalid or a strict change has warnings.
+        problems: Vec<Problem>,
+    },
     /// The response is malformed, too large or incomplete.
     #[error("{method} {path}: unexpected response: {reason}")]
     Answer {
@@ -128,13 +147,26 @@ impl AdminError {
 
     /// Returns whether the change is stored despite the error, because only an instance's confirmation is missing.
     pub fn is_stored(&self) -> bool {
-        matches!(self, Self::Refused { status: StatusCode::GATEWAY_TIMEOUT, reason, .. } if reason.contains(model::UNCONFIRMED_TABLE))
+        let code = match self {
+            Self::Refused { status, reason, .. } => Some(released::error_code(status.as_u16(), reason)),
+            other => other.code(),
+        };
+        code == Some(ErrorCode::Unconfirmed)
+    }
+
+    /// Returns the code if the server rejected the request, and the client was made
+    /// [`with_error_codes`](Admin::with_error_codes).
+    pub fn code(&self) -> Option<ErrorCode> {
+        match self {
+            Self::Coded { code, .. } => Some(*code),
+            _ => None,
+        }
     }
 
     /// Returns the HTTP status if the server rejected the request, and `None` for any other error.
     pub fn status(&self) -> Option<StatusCode> {
         match self {
-            Self::Refused { status, .. } => Some(*status),
+            Self::Refused { status, .. } | Self::Coded { status, .. } => Some(*status),
             Self::Url { .. }
             | Self::Certificate(_)
             | Self::Token(_)
@@ -155,6 +187,7 @@ pub struct Admin {
     http: reqwest::Client,
     on_warning: Option<WarningHandler>,
     on_progress: Option<progress::ProgressHandler>,
+    wants_codes: bool,
 }
 
 impl std::fmt::Debug for Admin {
@@ -214,7 +247,14 @@ impl Admin {
             _ => return Err(invalid("only HTTP and HTTPS are supported".to_owned())),
         };
         let http = http.build().map_err(|error| invalid(error.to_string()))?;
-        Ok(Self { base, token: security.token, http, on_warning: None, on_progress: None })
+        Ok(Self {
+            base,
+            token: security.token,
+            http,
+            on_warning: None,
+            on_progress: None,
+            wants_codes: false,
+        })
     }
 
     /// Sets a function that receives the warning of a change that is stored, but may not be in effect on all instances.
@@ -279,7 +319,7 @@ impl Admin {
         {
             handler(&String::from_utf8_lossy(warning.as_bytes()));
         }
-        let status = response.status();
+        let (status, code) = (response.status(), refusal::code_in_header(&response));
         let body = read(response).await.map_err(|error| AdminError::transport(&method, &path, error))?;
         let Some(body) = body else {
             let reason = format!("the body exceeds {MAX_RESPONSE_BYTES} bytes");
@@ -288,7 +328,7 @@ impl Admin {
         if status.is_success() {
             return Ok(body);
         }
-        Err(AdminError::Refused { reason: reason(status, &body), method, path, status })
+        Err(self.refusal(method, path, status, code, &body))
     }
 
     /// Sends a request and returns the response without checking its status or reading its body.
@@ -329,25 +369,6 @@ async fn read(mut response: Response) -> Result<Option<Vec<u8>>, reqwest::Error>
         body.extend_from_slice(&chunk);
     }
     Ok(Some(body))
-}
-
-/// Extracts the `reason` from an error response, falling back to the body or the status text.
-fn reason(status: StatusCode, body: &[u8]) -> String {
-    /// Truncates long bodies such as stack traces.
-    const MAX_CHARS: usize = 1000;
-    let json: Option<Value> = serde_json::from_slice(body).ok();
-    let text = match json.as_ref().and_then(|json| json.get("reason")).and_then(Value::as_str) {
-        Some(reason) => reason.to_owned(),
-        None => String::from_utf8_lossy(body).trim().to_owned(),
-    };
-    match text.char_indices().nth(MAX_CHARS) {
-        _ if text.is_empty() => status.canonical_reason().unwrap_or("refused").to_owned(),
-        // The page comes from a proxy or from an unrelated server.
-        _ if text.starts_with('<') => format!("{status}, with an HTML page instead of an error message"),
-        _ if text.starts_with(weir_model::STRICT_REFUSAL) => text,
-        Some((end, _)) => format!("{}…", &text[..end]),
-        None => text,
-    }
 }
 
 /// Returns whether `address` is a host and port without a scheme, such as `localhost:8080` or `[::1]:8080`.

@@ -447,7 +447,7 @@ where
                 read => read.map_err(|error| connection_lost(&error))?,
             };
             if read == 0 {
-                return Err(Error::Closed("closed by the server during the handshake".to_owned()));
+                return Err(Error::closed_in_handshake());
             }
         };
         match frame {

@@ -130,6 +130,20 @@ pub enum Error {
     },
 }
 
+/// [`Error::Closed`] is released, and has no room for a kind.
+const CLOSED_IN_HANDSHAKE: &str = "closed by the server during the handshake";
+
+impl Error {
+    pub(crate) fn closed_in_handshake() -> Self {
+        Self::Closed(CLOSED_IN_HANDSHAKE.to_owned())
+    }
+
+    /// Returns whether the server closed the connection without answering `CONNECT`, as a TLS port does for a plain client.
+    pub fn is_closed_in_handshake(&self) -> bool {
+        matches!(self, Self::Closed(reason) if reason == CLOSED_IN_HANDSHAKE)
+    }
+}
+
 /// Describes a request for users who do not know the protocol's command names.
 fn describe<'r>(request: &&'r str) -> &'r str {
     match *request {

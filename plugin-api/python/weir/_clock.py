@@ -30,7 +30,8 @@ def _denied(*_args: object, **_kwargs: object) -> NoReturn:
     caller = sys._getframe(1).f_globals.get("__name__", "the extension")
     _unavailable.fail(
         f'{caller} read the clock; to let the component read the time, add `grants = ["clock"]` under '
-        """[extensions."CLASS"] in the server's configuration file, and reload it with SIGHUP"""
+        """[extensions."CLASS"] in the server's configuration file, and reload it with SIGHUP; """
+        "for weir try, pass --grant clock"
     )
 
 

@@ -262,6 +262,7 @@ interface Subscription {
   role: string | null;
   attention: Attention[];
   paused: string | null;
+  "paused-code": string | null;
   quarantined: number | null;
   chain: Chain | null;
 }
@@ -271,6 +272,7 @@ interface Group {
   group: string;
   backlog: number | null;
   paused: string | null;
+  "paused-code": string | null;
   chain: Chain | null;
 }
 

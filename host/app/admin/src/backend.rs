@@ -12,6 +12,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use weir_broker::usage::BrokerUsage;
 use weir_broker::{Broker, BrokerMetrics, Measured, Retention};
+use weir_filter::PauseStatus;
 use weir_inspect::{BacklogAnalysis, Diagnosis, Inspector, ToolError};
 use weir_listing::{AcceptedQuery, ListResponse, Listing};
 use weir_model::GatewayReport;
@@ -153,7 +154,7 @@ pub(crate) struct TopicActivity {
 /// What needs attention on a subscription.
 #[derive(Default, PartialEq)]
 pub(crate) struct Findings {
-    pub(crate) paused: Option<String>,
+    pub(crate) paused: Option<PauseStatus>,
     pub(crate) warning: Option<String>,
     pub(crate) quarantined: u64,
     pub(crate) skipped: u64,

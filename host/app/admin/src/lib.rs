@@ -4,8 +4,8 @@
 //! weir's own routes, in `weir`, work over the `backend` trait, which has all that differs between the modes. Those
 //! of Pulsar's API, in `pulsar`, take the broker from `pulsar::embedded`.
 //!
-//! Each group of routes has its own file. As in Pulsar, every error body is `{"reason": "…"}`. `http::errors`
-//! maps errors to status codes, and `http::permissions` says who may call each route.
+//! Each group of routes has its own file. As in Pulsar, every error body has a `reason`. `http::errors`
+//! maps errors to statuses and codes, and `http::permissions` says who may call each route.
 
 mod backend;
 mod blocking;
@@ -188,8 +188,16 @@ impl Admin {
 
     /// Applies what other instances have just changed.
     async fn refresh(&self) -> errors::ApiResult<()> {
+        self.refresh_or(ApiError::internal).await
+    }
+
+    /// Like [`refresh`](Self::refresh), with the error that `explain` makes of the state's.
+    pub(crate) async fn refresh_or(
+        &self,
+        explain: impl FnOnce(std::io::Error) -> ApiError,
+    ) -> errors::ApiResult<()> {
         let Some(state) = self.shared_state.clone() else { return Ok(()) };
-        blocking::blocking(self, move |_| state.refresh()).await?.map_err(ApiError::internal)
+        blocking::blocking(self, move |_| state.refresh()).await?.map_err(explain)
     }
 }
 
@@ -260,6 +268,7 @@ pub async fn serve(
         LimitedListener::new(listeners, limits.admin_connections, limits.admin_idle, start.blocks_others());
     let service = Router::new()
         .fallback(startup_gate::handle)
+        .layer(middleware::from_fn(errors::add_codes))
         .layer(middleware::from_fn(log))
         .layer(middleware::from_fn(http::progress::track))
         .layer(middleware::from_fn(drain_body::drain_unread_body))

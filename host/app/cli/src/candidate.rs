@@ -9,6 +9,7 @@ use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::Value;
 use weir_client::admin::ReplayOptions;
+use weir_client::admin::model::released;
 use weir_client::admin::model::{Cost, Diff, Difference, Extension, build_label};
 use weir_text::ShellCommand;
 
@@ -74,7 +75,7 @@ pub(super) async fn promote(global: &GlobalOptions, class: &str, force: bool) ->
     // If this fails, so does the promotion, or there is nothing to warn about.
     let state = admin.candidate_diff(class).await.map(|diff| diff.state).unwrap_or_default();
     let registered = admin.promote_candidate(class, force).await?;
-    if let Some(reason) = state.strip_prefix("stopped: ") {
+    if let Some(reason) = released::candidate_stop(&state) {
         let rollback = ShellCommand::new("weir extension rollback").arg(class);
         output::note(&format!(
             "warning: shadow mode had stopped it, because {reason}; {rollback} undoes the promotion"

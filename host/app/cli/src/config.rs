@@ -121,7 +121,7 @@ fn check(file: &Path, settings: Vec<String>, file_only: bool, format: Format) ->
     }
     config::truncation::check_not_empty(&origins)?;
     let display_path = file.display().to_string();
-    let warnings = config.exposure_warnings();
+    let warnings = Vec::from_iter(config.exposure_warnings().iter().map(ToString::to_string));
     match format {
         Format::Json => {
             let extensions = dry_run.as_ref().map(|dry_run| {
@@ -164,7 +164,7 @@ pub(super) fn validate_files(
     for (key, address_key, checked) in secrets {
         let already_reported = issues.iter().any(|issue| issue.key == key || issue.key == address_key);
         if let (Err(error), false) = (checked, already_reported) {
-            let reason = format!("cannot be used: {}", output::format_error(&error));
+            let reason = format!("cannot be used: {}", crate::failure::format_error(&error));
             issues.push(origins.issue(key.to_owned(), reason));
         }
     }

@@ -257,7 +257,10 @@ async fn list(global: &GlobalOptions) -> anyhow::Result<()> {
     for extension in &extensions {
         // Skip errors about inactive files, which are printed below.
         let is_about_file = |file: &model::RefusedFile| {
-            extension.last_error.as_ref() == Some(&format!("{}: {}", file.path, file.reason))
+            extension
+                .last_error
+                .as_ref()
+                .is_some_and(|error| error.contains(&file.path) && error.contains(&file.reason))
         };
         if let Some(last_error) = last_error_text(extension).filter(|_| !rejected.iter().any(is_about_file)) {
             output::paragraph(&format!("{}: last error: {last_error}", extension.class));

@@ -7,6 +7,7 @@ use std::slice::from_ref;
 
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use serde_json::json;
+use weir_client::admin::model::ErrorCode;
 use weir_client::admin::model::{
     Binding, BindingChange, BindingDetails, BindingPreview, Extension, Filter as FilterSpec, PreviewFailure,
     VerdictCounts,
@@ -17,6 +18,7 @@ pub(super) use self::describe::{describe_audience, describe_filters, describe_sc
 use self::describe::{describe_id, print, selectors, with_selectors};
 use super::arguments;
 use super::config_argument::read_config;
+use super::failure::Coded;
 use super::global_options::GlobalOptions;
 use super::output::{self, Table, confirm};
 use super::preview::{self, warn};
@@ -194,7 +196,10 @@ impl Unbind {
         let preview = preview::of_bindings(&admin, &[], from_ref(&binding), self.strict).await?;
         if self.strict && preview.objections().next().is_some() {
             preview::note(&preview);
-            anyhow::bail!("the binding was not removed, because of --strict");
+            anyhow::bail!(Coded(
+                ErrorCode::StrictRefusal,
+                "the binding was not removed, because of --strict".to_owned()
+            ));
         }
         match &binding.required {
             Some(name) => admin.remove_required_binding(name).await?,
@@ -262,7 +267,10 @@ impl Bind {
             missing.iter().for_each(|class| {
                 warn(&[format!("{class} is not registered{}", suggestion(class, &registered))]);
             });
-            anyhow::bail!("the binding was not set, because of --strict");
+            anyhow::bail!(Coded(
+                ErrorCode::StrictRefusal,
+                "the binding was not set, because of --strict".to_owned()
+            ));
         }
         let change = match admin.change_binding(&details, None).await {
             // An older server does not report the change.

@@ -15,6 +15,7 @@ mod credentials;
 mod demo;
 mod environment;
 mod extension;
+mod failure;
 mod filter;
 mod gateway;
 mod global_options;
@@ -162,8 +163,8 @@ pub fn main(version: &'static str) -> ExitCode {
     let Cli { global, command } = match parsed {
         Ok(cli) => cli,
         // Usage errors exit with code 2, and help requests with 0.
-        Err(error) if error.use_stderr() && requests_json() => return output::usage_error(&error),
-        Err(error) => output::escape_arguments(error).exit(),
+        Err(error) if error.use_stderr() && requests_json() => return failure::print_usage_error(&error),
+        Err(error) => failure::escape_arguments(error).exit(),
     };
     let is_client_command = !matches!(
         command,
@@ -223,7 +224,7 @@ pub fn main(version: &'static str) -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            output::error(&error, global.output);
+            failure::print(&error, global.output);
             failure
         }
     }

@@ -11,8 +11,9 @@ use http::StatusCode;
 use serde_json::Value;
 use weir_client::AdminError;
 use weir_client::admin::ManifestOptions;
-use weir_client::admin::model::{BindingDetails, Plan, PlannedChange, STRICT_REFUSAL, VerdictChange};
+use weir_client::admin::model::{BindingDetails, ErrorCode, Plan, PlannedChange, VerdictChange};
 
+use super::failure::Coded;
 use super::filter::describe_filters;
 use super::global_options::GlobalOptions;
 use super::output::{self, pluralize};
@@ -77,7 +78,7 @@ impl Export {
     pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
         let (admin, Location { directory, tenant }) = (global.admin_showing_progress(true)?, self.location);
         let mut manifest = match admin.export_manifest(tenant.as_deref(), self.running).await {
-            Err(error) if lacks_parameter(&error, "all") => {
+            Err(error) if lacks_parameter(&error) => {
                 let mut manifest = match self.running {
                     true => admin.running_manifest(tenant.as_deref()).await?,
                     false => admin.manifest(tenant.as_deref()).await?,
@@ -131,21 +132,22 @@ impl Apply {
                 (previewing.preview, previewing.strict) = (true, self.strict);
                 previewing.preview_timeout = (!self.strict).then_some(preview::CHECK_TIMEOUT);
                 match admin.apply_manifest(&files.manifest, &artifacts, &previewing).await {
-                    Err(error) if lacks_parameter(&error, "preview") && self.strict => {
-                        anyhow::bail!("{NO_PREVIEW}")
+                    Err(error) if lacks_parameter(&error) && self.strict => {
+                        anyhow::bail!(Coded(ErrorCode::Unsupported, NO_PREVIEW.to_owned()))
                     }
-                    Err(error) if lacks_parameter(&error, "preview") => {
+                    Err(error) if lacks_parameter(&error) => {
                         admin.apply_manifest(&files.manifest, &artifacts, &options).await
                     }
                     sent => sent,
                 }
             }
         };
-        if let Err(AdminError::Refused { reason, .. }) = &sent
-            && let Some(warnings) = reason.strip_prefix(STRICT_REFUSAL)
-        {
-            preview::warn(&Vec::from_iter(warnings.trim().lines().map(str::to_owned)));
-            anyhow::bail!("nothing was applied, because of --strict");
+        if let Err(AdminError::Coded { code: ErrorCode::StrictRefusal, problems, .. }) = &sent {
+            preview::warn(problems.iter().map(|problem| &problem.reason));
+            anyhow::bail!(Coded(
+                ErrorCode::StrictRefusal,
+                "nothing was applied, because of --strict".to_owned()
+            ));
         }
         sent.map_err(|error| files.locate(error))
     }
@@ -158,9 +160,12 @@ impl Diff {
         let plan = self.apply.send(global, Some(self.count)).await?;
         print_diff(global, &plan)?;
         match &plan.preview {
-            None if is_strict => anyhow::bail!("{NO_PREVIEW}"),
+            None if is_strict => anyhow::bail!(Coded(ErrorCode::Unsupported, NO_PREVIEW.to_owned())),
             Some(preview) if is_strict && preview.objections().next().is_some() => {
-                anyhow::bail!("the preview has warnings, which --strict does not allow")
+                anyhow::bail!(Coded(
+                    ErrorCode::StrictRefusal,
+                    "the preview has warnings, which --strict does not allow".to_owned()
+                ))
             }
             _ => Ok(!plan.changes.is_empty()),
         }
@@ -179,8 +184,8 @@ pub(super) fn print_diff(global: &GlobalOptions, plan: &Plan) -> anyhow::Result<
 }
 
 /// Returns whether an older server has refused a parameter.
-fn lacks_parameter(error: &AdminError, name: &str) -> bool {
-    matches!(error, AdminError::Refused { status: StatusCode::BAD_REQUEST, reason, .. } if reason.starts_with("unknown") && reason.contains(name))
+fn lacks_parameter(error: &AdminError) -> bool {
+    matches!(error, AdminError::Coded { status: StatusCode::BAD_REQUEST, code: ErrorCode::Unsupported, .. })
 }
 
 fn warn(plan: &Plan) {

@@ -9,8 +9,9 @@ use weir_client::admin::model::{OffsetReset, Recovery, Rewind, Rollback};
 use weir_client::{Admin, AdminError};
 use weir_text::ShellCommand;
 
+use super::failure::Unfinished;
 use super::global_options::GlobalOptions;
-use super::output::{self, Format, Unfinished};
+use super::output::{self, Format};
 use super::preview;
 
 const REPEATS: &str =
@@ -138,7 +139,7 @@ async fn attempt(admin: &Admin, recovery: &Recovery, rewind: &Rewind, may_run: b
     };
     match result {
         Ok(()) => Outcome::Done,
-        Err(AdminError::Refused { status: StatusCode::PRECONDITION_FAILED, reason, .. }) => {
+        Err(AdminError::Coded { status: StatusCode::PRECONDITION_FAILED, reason, .. }) => {
             Outcome::Unverified(reason)
         }
         Err(error) => Outcome::Failed(error.to_string()),

@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use anyhow::bail;
 use bytes::Bytes;
 use clap::{Args, Subcommand};
-use http::{Method, StatusCode};
 use serde_json::Value;
 use weir_client::admin::ManifestOptions;
 use weir_client::admin::model::{
@@ -14,8 +13,9 @@ use weir_client::admin::model::{
 use weir_client::{Admin, AdminError};
 
 use super::arguments::{self, format_max_age};
+use super::failure::{Coded, Unconfirmed, Unfinished};
 use super::global_options::GlobalOptions;
-use super::output::{self, Unfinished, pluralize};
+use super::output::{self, pluralize};
 use super::preview::{self, describe_lookups};
 use super::recovery::Recover;
 use super::{manifest, table_file};
@@ -125,14 +125,7 @@ impl Table {
                 )?;
                 recover.run(global, &rollback).await?;
                 match &rollback.recovery.unconfirmed {
-                    // Scripts know this by the same status as for a put.
-                    Some(reason) => Err(AdminError::Refused {
-                        method: Method::POST,
-                        path: format!("/weir/v1/tables/{}/rollback", table.name),
-                        status: StatusCode::GATEWAY_TIMEOUT,
-                        reason: Unfinished(reason.clone()).to_string(),
-                    }
-                    .into()),
+                    Some(reason) => Err(Unconfirmed(Unfinished(reason.clone())).into()),
                     None => Ok(()),
                 }
             }
@@ -180,8 +173,10 @@ impl Put {
         table.columns = self.columns;
         wanted.tables.push(table);
         let mut plan = match admin.diff_manifest(&wanted, &[file], &options).await {
-            Err(AdminError::Refused { reason, .. }) if reason.starts_with("tables[0]: ") => {
-                bail!("{}", reason.trim_start_matches("tables[0]: "))
+            // The user has written no manifest, so its items need no names.
+            Err(AdminError::Coded { code, problems, .. }) if !problems.is_empty() => {
+                let reasons = Vec::from_iter(problems.into_iter().map(|problem| problem.reason));
+                bail!(Coded(code, reasons.join("; ")))
             }
             result => result?,
         };

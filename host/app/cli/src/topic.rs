@@ -212,7 +212,7 @@ async fn remaining_binding_notes(admin: &Admin, topic: &str) -> Vec<String> {
         // A server other than weir has no bindings.
         Err(error) if error.status().is_some_and(|status| status.as_u16() == 404) => Vec::new(),
         Err(error) => {
-            let reason = output::format_error(&error.into());
+            let reason = crate::failure::format_error(&error.into());
             return vec![format!(
                 "cannot check for remaining bindings of the topic (see weir filter list): {reason}"
             )];

@@ -4,7 +4,9 @@ use weir_broker::BrokerError;
 use weir_filter::BindingError;
 use weir_inspect::ToolError;
 use weir_listing::ListError;
+use weir_model::{ErrorCode, Problem};
 use weir_pulsar_gateway::AdminListError;
+use weir_registry::Unavailable;
 
 /// What a caller can conclude from an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,6 +42,10 @@ pub struct PlanError {
     pub kind: ErrorKind,
     /// The text for the caller.
     pub reason: String,
+    /// Its code, if that says more than its kind.
+    pub code: Option<ErrorCode>,
+    /// The parts of the reason, if it lists several.
+    pub problems: Vec<Problem>,
 }
 
 /// The result of planning.
@@ -47,7 +53,28 @@ pub type PlanResult<T> = Result<T, PlanError>;
 
 impl PlanError {
     pub(crate) fn new(kind: ErrorKind, reason: impl Into<String>) -> Self {
-        Self { kind, reason: reason.into() }
+        Self { kind, reason: reason.into(), code: None, problems: Vec::new() }
+    }
+
+    fn with_code(self, code: Option<ErrorCode>) -> Self {
+        Self { code, ..self }
+    }
+
+    /// Returns the error for an invalid manifest. Its reason has a line for each problem.
+    pub(crate) fn of_problems(problems: Vec<Problem>) -> Self {
+        let reason = lines(&problems);
+        Self { problems, ..Self::invalid(reason) }
+    }
+
+    /// Returns the refusal of a strict change. Released clients recognize it by the first line of its reason.
+    pub(crate) fn strict_refusal(warnings: Vec<Problem>) -> Self {
+        let reason = format!("{}\n{}", weir_model::STRICT_REFUSAL, lines(&warnings));
+        Self {
+            kind: ErrorKind::Precondition,
+            reason,
+            code: Some(ErrorCode::StrictRefusal),
+            problems: warnings,
+        }
     }
 
     pub(crate) fn malformed(reason: impl Into<String>) -> Self {
@@ -71,6 +98,10 @@ impl PlanError {
     }
 }
 
+fn lines(problems: &[Problem]) -> String {
+    Vec::from_iter(problems.iter().map(Problem::to_string)).join("\n")
+}
+
 /// Planning only reads, so it meets few of the embedded broker's errors.
 impl From<BrokerError> for PlanError {
     fn from(error: BrokerError) -> Self {
@@ -81,7 +112,9 @@ impl From<BrokerError> for PlanError {
             BrokerError::Closing(_) => ErrorKind::Unavailable,
             _ => ErrorKind::Internal,
         };
-        Self::new(kind, error.to_string())
+        let lacks_namespace =
+            matches!(error, BrokerError::NamespaceNotFound(_) | BrokerError::TenantNotFound(_));
+        Self::new(kind, error.to_string()).with_code(lacks_namespace.then_some(ErrorCode::MissingNamespace))
     }
 }
 
@@ -100,7 +133,12 @@ impl From<ToolError> for PlanError {
             ToolError::Aborted(_) | ToolError::Cluster(_) => ErrorKind::Unavailable,
             ToolError::Embedded(_) => return BrokerError::from(error).into(),
         };
-        Self::new(kind, error.to_string())
+        let code = match &error {
+            ToolError::MessageNotFound(_) | ToolError::NotQuarantined(_) => Some(ErrorCode::MissingMessage),
+            ToolError::InvalidName(_) => Some(ErrorCode::Invalid),
+            _ => None,
+        };
+        Self::new(kind, error.to_string()).with_code(code)
     }
 }
 
@@ -113,7 +151,8 @@ impl From<BindingError> for PlanError {
             BindingError::Store(_) => ErrorKind::Internal,
             _ => ErrorKind::Malformed,
         };
-        Self::new(kind, error.to_string())
+        let lacks_class = matches!(error, BindingError::Filter(Unavailable::Missing { .. }));
+        Self::new(kind, error.to_string()).with_code(lacks_class.then_some(ErrorCode::MissingClass))
     }
 }
 
@@ -139,7 +178,9 @@ impl From<ListError> for PlanError {
 impl From<AdminListError> for PlanError {
     fn from(error: AdminListError) -> Self {
         match error {
-            AdminListError::NoNamespace => Self::not_found(error.to_string()),
+            AdminListError::NoNamespace => {
+                Self::not_found(error.to_string()).with_code(Some(ErrorCode::MissingNamespace))
+            }
             AdminListError::Cluster(reason) => Self::new(ErrorKind::Unavailable, reason),
             AdminListError::Listing(error) => error.into(),
         }

@@ -47,7 +47,10 @@ pub fn parse(
     let Parsed { table, warnings } =
         Table::parse(file, options).map_err(|error| format!("the file is not a valid table: {error}"))?;
     let new = NewTable::new(table, format!("a request from {}", requester.address));
-    Ok((new.matched_to(&requester.instance.extensions, name), warnings))
+    Ok((
+        new.matched_to(&requester.instance.extensions, name),
+        warnings.iter().map(ToString::to_string).collect(),
+    ))
 }
 
 /// Refuses a file that is too large.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use reqwest::{Method, Response};
 use serde::de::DeserializeOwned;
 
-use super::{Admin, AdminError, Call, MAX_RESPONSE_BYTES, read, reason};
+use super::{Admin, AdminError, Call, MAX_RESPONSE_BYTES, read};
 
 /// Maximum time without data from the server, which sends a blank keep-alive line every 15 seconds.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -51,8 +51,7 @@ impl Admin {
         let body = tokio::time::timeout(IDLE_TIMEOUT, read(response)).await;
         let body = body.map_err(|_elapsed| idle_error(&method, &path, IDLE_TIMEOUT))?;
         let body = body.map_err(|error| AdminError::transport(&method, &path, error))?;
-        let reason = reason(status, &body.unwrap_or_default());
-        Err(AdminError::Refused { reason, method, path, status })
+        Err(self.refusal(method, path, status, None, &body.unwrap_or_default()))
     }
 }
 

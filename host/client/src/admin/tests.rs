@@ -281,3 +281,26 @@ async fn silent_stream_reports_the_timeout_that_elapsed() {
     let error = lines.err().unwrap().to_string();
     assert!(error.ends_with("the server sent nothing for 1 s"), "{error}");
 }
+
+#[tokio::test]
+async fn codes_are_exposed_only_on_request() {
+    use model::ErrorCode::{MissingClass, NeedsForce, NotFound, Other};
+    for (body, reason, expected) in [
+        (r#"{"reason":"gone","code":"needs-force"}"#, "gone", NeedsForce),
+        (r#"{"reason":"gone","code":"of-a-later-release"}"#, "gone", Other),
+        (r#"{"reason":"a.B is not registered"}"#, "a.B is not registered", MissingClass),
+        (r#"{"reason":"from a proxy","code":404}"#, "from a proxy", NotFound),
+    ] {
+        let (server, admin) = MockServer::start().await;
+        let (result, _) = join!(admin.get(&["a"], &[]), server.response("404 Not Found", body));
+        let plain = result.unwrap_err();
+        assert!(matches!(&plain, AdminError::Refused { reason: found, .. } if found == reason), "{plain:?}");
+
+        let (server, admin) = MockServer::start().await;
+        let admin = admin.with_error_codes();
+        let (result, _) = join!(admin.get(&["a"], &[]), server.response("404 Not Found", body));
+        let coded = result.unwrap_err();
+        assert_eq!(coded.code(), Some(expected), "{body}");
+        assert_eq!((coded.to_string(), coded.status()), (plain.to_string(), plain.status()));
+    }
+}

@@ -9,6 +9,8 @@ use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::Serialize;
+use weir_filter::PauseStatus;
+use weir_model::ErrorCode;
 use weir_pipeline::FilterStats;
 
 /// Statistics of a non-partitioned topic or of one partition.
@@ -265,10 +267,18 @@ fn sum(one: Option<u64>, other: Option<u64>) -> Option<u64> {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PausedStats {
+    /// The kind of the cause.
+    pub code: ErrorCode,
     /// A description of the cause. It names the class if a filter is responsible.
     pub reason: String,
     /// Start of the pause, in milliseconds since the Unix epoch.
     pub since: u64,
+}
+
+impl PausedStats {
+    pub(crate) fn new(PauseStatus { code, reason }: PauseStatus, since: u64) -> Self {
+        Self { code, reason, since }
+    }
 }
 
 /// Statistics of a connected consumer.

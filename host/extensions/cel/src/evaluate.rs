@@ -8,6 +8,7 @@ use cel::common::value::CowVal;
 use cel::context::VariableResolver;
 use cel::{ExecutionError, IdedExpr};
 use weir_schema::decode::{Budget, Format, RawMessage, Selection, Undecodable, Value};
+use weir_text::{Reason, reason};
 use weir_types::message::ColumnMapping;
 use weir_types::{Cell, Field, Messages};
 
@@ -49,13 +50,13 @@ impl<'a> Message<'a> {
 }
 
 /// Returns whether a message matches, or the reason why it cannot be evaluated.
-pub(crate) fn evaluate(program: &Program, message: Message<'_>) -> Result<bool, String> {
+pub(crate) fn evaluate(program: &Program, message: Message<'_>) -> Result<bool, Reason> {
     // Evaluation does not modify the program, so it stays usable after a panic.
     let result = catch_unwind(AssertUnwindSafe(|| run(program, message)));
-    result.unwrap_or_else(|_| Err("the CEL evaluator panicked".to_owned()))
+    result.unwrap_or_else(|_| Err("the CEL evaluator panicked".into()))
 }
 
-fn run(program: &Program, message: Message<'_>) -> Result<bool, String> {
+fn run(program: &Program, message: Message<'_>) -> Result<bool, Reason> {
     budget::reset();
     let inputs = MessageInputs { program, message, parts: Default::default() };
     let result = program.plan.evaluate(&inputs);
@@ -65,9 +66,9 @@ fn run(program: &Program, message: Message<'_>) -> Result<bool, String> {
         Ok(value) => value
             .downcast_ref::<CelBool>()
             .map(|matches| *matches.inner())
-            .ok_or_else(|| format!("expected the result to be a bool, found {}", value.get_type().name())),
+            .ok_or_else(|| reason!("expected the result to be a bool, found {}", value.get_type().name())),
         Err(ExecutionError::UndeclaredReference(variable)) => Err(inputs.why_missing(&variable)),
-        Err(error) => Err(failure::describe(&error, &program.selected_names)),
+        Err(error) => Err(failure::describe(&error, &program.selected_names).into()),
     }
 }
 
@@ -165,21 +166,21 @@ impl<'a> MessageInputs<'a> {
         Ok(decoded.find(selection, path))
     }
 
-    fn why_missing(&self, variable: &str) -> String {
+    fn why_missing(&self, variable: &str) -> Reason {
         let Some(Input::Read { source, .. }) =
             input_index(variable).and_then(|index| self.program.inputs.get(index))
         else {
-            return format!("`{variable}` does not support the types of its operands");
+            return reason!("`{variable}` does not support the types of its operands");
         };
         let name = self.program.name_of(source);
         let parent = match (source, (!matches!(source, Source::Field(_))).then(|| self.find(source))) {
-            (_, Some(Err(undecodable))) => return undecodable.to_string(),
+            (_, Some(Err(Undecodable(reason)))) => return reason.clone(),
             (Source::Payload(path), Some(Ok(Found::NoObject(depth)))) => {
                 Source::Payload(path[..depth].to_vec())
             }
             (Source::Key(path), Some(Ok(Found::NoObject(depth)))) => Source::Key(path[..depth].to_vec()),
-            _ => return failure::missing(&name),
+            _ => return failure::missing(&name).into(),
         };
-        format!("{name} is missing, because {} is not an object", self.program.name_of(&parent))
+        reason!("{name} is missing, because {} is not an object", self.program.name_of(&parent))
     }
 }

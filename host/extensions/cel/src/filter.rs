@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use weir_model::Explanation;
 use weir_schema::decode::{Format, PayloadRead};
+use weir_text::Reason;
 use weir_types::clock::Stopwatch;
 use weir_types::message::ColumnMapping;
 use weir_types::{
@@ -27,7 +28,7 @@ pub struct CelFilter {
     /// Created on first use.
     explainer: Option<Explainer>,
     mapping: Option<ColumnMapping>,
-    report: fn(&str),
+    report: fn(&Reason),
 }
 
 impl CelFilter {
@@ -36,7 +37,7 @@ impl CelFilter {
     ///
     /// # Errors
     /// Fails if the expression is invalid or exceeds a limit.
-    pub fn new(expression: &str, report: fn(&str)) -> Result<Self, CelError> {
+    pub fn new(expression: &str, report: fn(&Reason)) -> Result<Self, CelError> {
         let program = compile(expression)?;
         Ok(Self { expression: expression.to_owned(), program, explainer: None, mapping: None, report })
     }

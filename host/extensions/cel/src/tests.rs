@@ -22,7 +22,7 @@ const ORDER: &[u8] =
     "items": [{"n": 1, "gift": null}, {"n": 2.5, "gift": true}], "twice": {"a": 1}, "twice": {"b": 2}}"#;
 
 fn compile(expression: &str) -> Result<CelFilter, CelError> {
-    CelFilter::new(expression, |reason| REASONS.with_borrow_mut(|reasons| reasons.push(reason.to_owned())))
+    CelFilter::new(expression, |reason| REASONS.with_borrow_mut(|reasons| reasons.push(reason.to_string())))
 }
 
 fn format(kind: &str, definition: &Value) -> Format {

@@ -11,6 +11,7 @@ use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 use weir_registry::{Registry, Unavailable, check_config_limits};
+use weir_text::Remedy;
 use weir_types::{ClassName, Kind, TopicName};
 
 pub use self::forms::{Binding, BindingEntry, BindingRequest};
@@ -102,7 +103,7 @@ impl fmt::Display for BindingId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Ordinary(target, _) => target.fmt(f),
-            Self::Required(name) => write!(f, "the required binding {name}"),
+            Self::Required(name) => Remedy::RequiredBinding(name.to_string()).fmt(f),
         }
     }
 }

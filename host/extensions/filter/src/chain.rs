@@ -34,7 +34,7 @@ use crate::shadow::{ShadowHandle, Shadows};
 pub(crate) use live::LiveChains;
 pub use live::{ChainCounts, TenantActivity, add_counts};
 pub use masked::MaskedRead;
-pub use outcome::{Evaluation, Failure, Outcome, PauseReason, Paused};
+pub use outcome::{Evaluation, Failure, Outcome, PauseReason, PauseStatus, Paused};
 pub use pinned::Pinned;
 pub(crate) use pinned::{FilterHealth, Step};
 pub use revision::ChainRevision;
@@ -484,7 +484,7 @@ impl Chain {
             revisions: self.step_revisions(&classes),
             reads,
             own_reads,
-            hidden_reads: possible.into_iter().map(|read| read.text).collect(),
+            hidden_reads: possible.into_iter().map(|read| read.text.to_string()).collect(),
             all_components,
             transforms: transforms || self.covers_copies(),
             filters,

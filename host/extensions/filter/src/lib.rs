@@ -62,8 +62,8 @@ pub use bindings::{Bindings, DEFAULT_SHADOW_CPU_PPM, usage_in};
 pub use builtins::{builtins, builtins_with};
 pub use chain::trends::{StepReport, Stop};
 pub use chain::{
-    Chain, ChainRevision, Evaluation, Failure, FilterVersion, MaskedRead, Outcome, PauseReason, Paused,
-    Pinned,
+    Chain, ChainRevision, Evaluation, Failure, FilterVersion, MaskedRead, Outcome, PauseReason, PauseStatus,
+    Paused, Pinned,
 };
 pub use evaluate::{StepVerdict, Worker};
 pub use pattern::{literal, pattern_covers};

@@ -11,6 +11,7 @@ use serde_json::Value;
 use weir_registry::Builtin;
 use weir_runtime::log_failure;
 use weir_schema::decode::{Format, FormatSpec, Hasher, Mark, Redactor, Undecodable};
+use weir_text::Reason;
 use weir_types::message::ColumnMapping;
 use weir_types::{
     CallFailure, CallFailureKind, ClassName, Field, MessagePart, MessageTransform, Messages, Rewrite,
@@ -32,7 +33,7 @@ pub(crate) fn class() -> ClassName {
 
 /// Returns the class. Without a key, it refuses the action `hash`.
 pub(crate) fn builtin(key: Option<HashKey>) -> Builtin {
-    let error = |reason: String| CallFailure::new(CallFailureKind::Error, reason);
+    let error = |reason: Reason| CallFailure::new(CallFailureKind::Error, reason);
     let new = move |config: &Value| Redact::new(config, key.clone()).map_err(error);
     let for_reads = new.clone();
     let reads = move |config: &Value| {
@@ -40,7 +41,7 @@ pub(crate) fn builtin(key: Option<HashKey>) -> Builtin {
         let planned = Redactor::new(&rules.payload, Format::schemaless());
         planned
             .map(|_| fields)
-            .map_err(|_complex| error("too many paths have .. in them; write some in full".to_owned()))
+            .map_err(|_complex| error("too many paths have .. in them; write some in full".into()))
     };
     Builtin::transform(class(), move |config| Ok(Box::new(new(config)?)))
         .with_reads(reads)
@@ -61,7 +62,7 @@ struct Redact {
 }
 
 impl Redact {
-    fn new(config: &Value, key: Option<HashKey>) -> Result<Self, String> {
+    fn new(config: &Value, key: Option<HashKey>) -> Result<Self, Reason> {
         let (rules, mut fields) = (Rules::new(config, key.is_some())?, vec![Field::Topic]);
         match rules.needs_all_properties() {
             true => fields.push(Field::Properties),
@@ -178,7 +179,7 @@ impl MessageTransform for Redact {
         messages: &Messages<'_>,
         rows: &[u32],
     ) -> Result<Vec<Option<Rewrite>>, CallFailure> {
-        let report = |reason: Undecodable| log_failure(CLASS, env!("CARGO_PKG_VERSION"), &reason.to_string());
+        let report = |Undecodable(reason)| log_failure(CLASS, env!("CARGO_PKG_VERSION"), &reason);
         let transform = |row: &u32| {
             let result = self.rewrite(messages, *row).map_err(report).ok();
             self.count(matches!(result, Some((_, true))));

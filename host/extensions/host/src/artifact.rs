@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde_json::Value;
 use weir_registry::{ExtensionInfo, Upload};
 
-use crate::remedies;
+use crate::error::describe;
 
 /// The source of a version or rollback, in logs and records.
 pub(crate) const CALLER: &str = "the embedding program";
@@ -115,7 +115,7 @@ pub struct Extension {
 }
 
 impl Extension {
-    pub(crate) fn new(ExtensionInfo { summary, config, .. }: ExtensionInfo) -> Self {
+    pub(crate) fn new(ExtensionInfo { summary, config, last_error, .. }: ExtensionInfo) -> Self {
         Self {
             class: summary.class,
             kinds: summary.kinds,
@@ -123,7 +123,7 @@ impl Extension {
             crc32: u32::from_str_radix(&summary.crc32, 16).ok(),
             sha256: Some(summary.sha256).filter(|digest| !digest.is_empty()),
             config,
-            last_error: summary.last_error.map(remedies::for_library),
+            last_error: last_error.map(|reason| describe(&reason)),
         }
     }
 }

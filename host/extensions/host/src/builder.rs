@@ -12,6 +12,7 @@ use serde_json::Value;
 use weir_filter::HashKey;
 use weir_registry::{ClassOptions, ConfigCheck, Options, TrialRule, WatchOptions};
 use weir_runtime::{Grant, Grants, Limits};
+use weir_text::reason;
 use weir_types::ClassName;
 
 use crate::child;
@@ -111,7 +112,7 @@ impl Builder {
         let host = loaded.finish();
         for (class, _) in classes.iter().filter(|(_, options)| options.config.is_some()) {
             if let ConfigCheck::Invalid(reason) = host.parts.registry.check_config(class, None, None) {
-                return Err(Error::refused(format!("the configuration of {class} is invalid: {reason}")));
+                return Err(Error::refused(reason!("the configuration of {class} is invalid: {reason}")));
             }
         }
         let expected = classes.into_iter().map(|(class, _)| class).collect();

@@ -15,10 +15,9 @@ use weir_filter::{Binding, BindingId, Change, Evaluation, FilterRef, Pinned, Req
 use weir_schema::decode::{ByteOrder, Format, FormatSpec, PayloadSettings, check_descriptor_set};
 use weir_types::{Kind, Rewrite, TopicName};
 
-use crate::error::Error;
+use crate::error::{Error, describe};
 use crate::host::{Host, class_name};
 use crate::message::Message;
-use crate::remedies;
 use crate::stack::on_own_stack;
 
 /// Number of messages that are laid out for the extensions at a time.
@@ -278,7 +277,7 @@ impl Outcome {
             Reschedule(delay) => Self::Reschedule(delay),
             Deliver(failure) | Withhold(failure) | Discard(failure) => Self::Fail {
                 class: failure.class().to_string(),
-                reason: remedies::for_library(failure.to_string()),
+                reason: describe(&failure),
                 is_final: failure.is_final(),
             },
         }

@@ -6,9 +6,8 @@ use std::{fmt, io};
 use weir_filter::Paused;
 use weir_listing::ListError;
 use weir_registry::{ConfigError, RegisterError, RemoveError, RollbackError, Unavailable};
+use weir_text::{Reason, Remedy, TableOption, reason};
 use weir_types::ClassName;
-
-use crate::remedies;
 
 /// The reason why a call failed. Its text includes the cause, and may change between releases.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -50,7 +49,7 @@ impl Error {
     }
 
     pub(crate) fn new(kind: ErrorKind, message: impl fmt::Display) -> Self {
-        Self { kind, message: remedies::for_library(message.to_string()) }
+        Self { kind, message: describe(&message) }
     }
 
     pub(crate) fn invalid(reason: impl fmt::Display) -> Self {
@@ -74,7 +73,7 @@ impl Error {
         match error {
             RegisterError::Store(_) => Self::new(ErrorKind::Io, error),
             RegisterError::ConfigSetByFile(class) => Self::fixed_config(&class),
-            RegisterError::BindingConfigRejected(class, config, reason) => Self::refused(format!(
+            RegisterError::BindingConfigRejected(class, config, reason) => Self::refused(reason!(
                 "{class}: this version rejects the configuration of a chain, {config}: {reason}"
             )),
             RegisterError::RolledBack { class, version, reason, .. } => Self::refused(format!(
@@ -126,6 +125,28 @@ impl Error {
              Artifact::config or Host::configure instead"
         ))
     }
+}
+
+/// Returns the text of an internal error, in which each remedy names a method of this library.
+pub(crate) fn describe(error: &dyn fmt::Display) -> String {
+    Reason::of(error).worded(|remedy| match remedy {
+        Remedy::SetHashKey => "set it with Builder::hash_key".to_owned(),
+        Remedy::GrantClock => "call Builder::grant_clock".to_owned(),
+        Remedy::DescribeProtobuf => "call Chain::protobuf".to_owned(),
+        Remedy::SetByteOrder => "call Chain::big_endian or Chain::little_endian".to_owned(),
+        Remedy::ForceRegistration => "register it with Artifact::force".to_owned(),
+        Remedy::RemoveClass => "call Host::remove".to_owned(),
+        Remedy::RollBack(_) => "call Host::rollback".to_owned(),
+        Remedy::CreateTable(_) => "create it with Host::put_table".to_owned(),
+        Remedy::RenewTable(_) => "call Host::put_table".to_owned(),
+        Remedy::PassTableOption(TableOption::Columns) => "call TableFile::columns".to_owned(),
+        Remedy::PassTableOption(option) => format!("call TableFile::{} with", option.name()),
+        Remedy::TableOption(option) => format!("TableFile::{}", option.name()),
+        Remedy::ArtifactSizeLimit => "the limit on the size of a file".to_owned(),
+        // A chain keeps its transforms in a binding that the program never sees.
+        Remedy::RequiredBinding(_) => "an earlier step".to_owned(),
+        Remedy::ServerNote(_) => String::new(),
+    })
 }
 
 impl From<io::Error> for Error {

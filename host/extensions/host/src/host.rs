@@ -11,10 +11,9 @@ use weir_types::{ClassName, Kind};
 use crate::artifact::{Artifact, CALLER, Counters, Extension, Registration};
 use crate::builder::{Builder, DirectoryLock};
 use crate::chain::{Chain, Step};
-use crate::error::{Error, ErrorKind};
+use crate::error::{Error, ErrorKind, describe};
 use crate::lister::Lister;
 use crate::opening::Parts;
-use crate::remedies;
 use crate::stack::on_own_stack;
 
 /// A set of classes, each with an active version and a configuration.
@@ -136,7 +135,7 @@ impl Host {
             .registry
             .rejected_files()
             .into_iter()
-            .map(|file| (file.path, remedies::for_library(file.reason)))
+            .map(|file| (file.path, describe(&file.reason)))
             .collect()
     }
 
@@ -179,8 +178,9 @@ impl Host {
     fn missing(&self, class: &ClassName) -> Error {
         let files = self.parts.registry.rejected_files().into_iter();
         let files = files.filter(|file| file.class.as_ref().is_none_or(|declared| declared == class));
-        let hints: String =
-            files.map(|file| format!("; {} is not active: {}", file.path.display(), file.reason)).collect();
+        let hints: String = files
+            .map(|file| format!("; {} is not active: {}", file.path.display(), describe(&file.reason)))
+            .collect();
         Error::new(ErrorKind::NotFound, format!("{class} is not registered{hints}"))
     }
 }

@@ -17,7 +17,6 @@ mod host;
 mod lister;
 mod message;
 mod opening;
-mod remedies;
 mod stack;
 mod tables;
 #[cfg(test)]

@@ -7,9 +7,8 @@ use weir_registry::{Draft, NewTable, Options, TableError};
 use weir_table::{FileOptions, Parsed, Table, TableName};
 
 use crate::artifact::CALLER;
-use crate::error::{Error, ErrorKind};
+use crate::error::{Error, ErrorKind, describe};
 use crate::host::Host;
-use crate::remedies;
 use crate::stack::on_own_stack;
 
 /// The rows for [`Host::put_table`]: delimited text or JSON, which may be compressed with gzip.
@@ -72,8 +71,7 @@ impl TableFile {
                 options.max_bytes
             )));
         }
-        Table::parse(&self.bytes, options)
-            .map_err(|error| Error::invalid(remedies::for_table(error.to_string())))
+        Table::parse(&self.bytes, options).map_err(Error::invalid)
     }
 }
 
@@ -97,7 +95,7 @@ impl Host {
         let mut new = NewTable::new(table, CALLER.to_owned());
         new.force = file.force;
         self.change_table(name, |draft, name| draft.put_table(name, &new))?;
-        Ok(warnings.into_iter().map(remedies::for_table).collect())
+        Ok(warnings.iter().map(|warning| describe(warning)).collect())
     }
 
     /// Activates the previous version of a table.
@@ -140,7 +138,7 @@ impl Host {
             {
                 Ok(Ok(())) => Ok(()),
                 Ok(Err(error @ TableError::Missing(_))) => Err(Error::new(ErrorKind::NotFound, error)),
-                Ok(Err(error)) => Err(Error::refused(remedies::for_table(error.to_string()))),
+                Ok(Err(error)) => Err(Error::refused(error)),
                 Err(error) => Err(Error::new(ErrorKind::Io, error)),
             }
         })

@@ -21,11 +21,11 @@ pub fn quarantine_row(
     let (kind, class, identity, reason) = match cause {
         WithholdCause::FilterFailed(failure) => match &**failure {
             Failure::Failed { class, identity, cause } => {
-                (cause.kind.as_str(), Some(class), Some(identity), cause.reason.clone())
+                (cause.kind.as_str(), Some(class), Some(identity), cause.reason.to_string())
             }
             _ => ("", None, None, failure.to_string()),
         },
-        WithholdCause::Unreadable(reason) => (KIND_UNREADABLE, None, None, reason.to_string()),
+        WithholdCause::Unreadable { reason, .. } => (KIND_UNREADABLE, None, None, reason.to_string()),
         WithholdCause::Rescheduled(filter) => {
             let reason = "the filter rescheduled the message again".to_owned();
             (KIND_RESCHEDULED, Some(&filter.class), filter.identity.as_ref(), reason)

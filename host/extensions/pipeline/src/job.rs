@@ -479,7 +479,9 @@ impl<'a, H: Hooks> Job<'a, H> {
             if self.purpose != EvaluationPurpose::DryRun {
                 chain.record_unreadable();
             }
-            self.batch.evaluated.push(task.wait(&WaitReason::Withhold(WithholdCause::Unreadable(reason))));
+            let cause =
+                WithholdCause::Unreadable { reason, has_doubtful_schema: task.schema_doubt.is_some() };
+            self.batch.evaluated.push(task.wait(&WaitReason::Withhold(cause)));
         }
     }
 }

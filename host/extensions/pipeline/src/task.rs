@@ -97,7 +97,12 @@ pub enum WithholdCause {
     /// A filter failed on the message when it was evaluated alone.
     FilterFailed(Arc<Failure>),
     /// The entry cannot be decoded or rewritten.
-    Unreadable(Arc<str>),
+    Unreadable {
+        /// Why not.
+        reason: Arc<str>,
+        /// Whether the schema that its version names may not be its own.
+        has_doubtful_schema: bool,
+    },
     /// This filter rescheduled the message repeatedly.
     Rescheduled(FilterVersion),
     /// The filter was not called, for example because other messages of the batch used up the time.
@@ -208,7 +213,7 @@ impl WithholdCause {
     pub fn is_final(&self) -> bool {
         match self {
             Self::FilterFailed(failure) => failure.is_final(),
-            Self::Unreadable(_) => true,
+            Self::Unreadable { .. } => true,
             Self::Rescheduled(_) | Self::NotEvaluated => false,
         }
     }

@@ -10,6 +10,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::SystemTime;
 
 use serde_json::Value;
+use weir_model::released::STOPPED_CANDIDATE;
+use weir_text::Reason;
 use weir_types::ClassName;
 
 use crate::configured::ConfiguredExtension;
@@ -26,7 +28,7 @@ pub struct Candidate {
     class: ClassName,
     pub(crate) stored: StoredCandidate,
     /// The loaded version, or the reason why it failed to load at startup.
-    opened: Result<Arc<Version>, String>,
+    opened: Result<Arc<Version>, Reason>,
     /// The configuration used if a binding has none: the candidate's own, or else the class configuration.
     config: Option<Arc<Value>>,
     since: SystemTime,
@@ -37,7 +39,7 @@ impl Candidate {
     pub(crate) fn new(
         class: ClassName,
         stored: StoredCandidate,
-        opened: Result<Arc<Version>, String>,
+        opened: Result<Arc<Version>, Reason>,
         class_config: Option<&Arc<Value>>,
     ) -> Arc<Self> {
         let config = stored.config.clone().map(Arc::new).or_else(|| class_config.cloned());
@@ -93,7 +95,7 @@ impl Candidate {
     /// # Errors
     /// Returns a message if the candidate failed to load or rejects the configuration.
     pub fn configured(&self, config: Option<&Value>) -> Result<Arc<ConfiguredExtension>, String> {
-        let version = self.opened.as_ref().map_err(Clone::clone)?;
+        let version = self.opened.as_ref().map_err(Reason::to_string)?;
         let configured = version.configured_or_empty(config.or(self.config.as_deref()));
         configured.map_err(|rejection| format!("the candidate rejects its configuration: {rejection}"))
     }
@@ -107,14 +109,14 @@ impl Candidate {
     /// Returns the reason why the candidate was stopped or failed to load.
     pub fn stopped(&self) -> Option<&str> {
         let not_loaded = self.opened.as_ref().err();
-        self.stopped.get().or(not_loaded).map(String::as_str)
+        self.stopped.get().map(String::as_str).or(not_loaded.map(Reason::as_str))
     }
 
     /// Returns `judging` if the candidate is running, or else its state and the reason.
     pub fn state(&self) -> String {
         match (&self.opened, self.stopped.get()) {
             (Err(reason), _) => format!("not loaded: {reason}"),
-            (Ok(_), Some(reason)) => format!("stopped: {reason}"),
+            (Ok(_), Some(reason)) => format!("{STOPPED_CANDIDATE}{reason}"),
             (Ok(_), None) => "judging".to_owned(),
         }
     }

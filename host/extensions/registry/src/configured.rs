@@ -10,6 +10,7 @@ use weir_runtime::{Limits, LoadedArtifact, log_about_version, log_failure, take_
 use weir_schema::decode::{Format, PayloadRead};
 use weir_table::TableName;
 use weir_table::scope::{self, Declarations, Tables};
+use weir_text::Reason;
 use weir_types::clock::Stopwatch;
 use weir_types::message::Decoding;
 use weir_types::{
@@ -376,7 +377,7 @@ impl ConfiguredExtension {
                 (created, _) => created?,
             };
         let (class, identity) = (self.class().clone(), Arc::clone(self.identity()));
-        let report = move |reason: &str| log_failure(class.as_str(), &identity.version, reason);
+        let report = move |reason: &Reason| log_failure(class.as_str(), &identity.version, reason);
         Ok(CountedInstance::new(self, Decoding::around(instance, &self.fields, report)))
     }
 
@@ -392,7 +393,7 @@ impl ConfiguredExtension {
 
     /// Writes a warning about its output to the extension's log.
     pub fn warn(&self, text: &str) {
-        log_failure(self.class().as_str(), &self.identity().version, text);
+        log_failure(self.class().as_str(), &self.identity().version, &text.into());
     }
 
     /// Records the most recent failure for status queries. Call at most once per batch.

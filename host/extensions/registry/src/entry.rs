@@ -6,7 +6,7 @@ use std::time::SystemTime;
 
 use serde_json::Value;
 use weir_model::ExtensionStatus;
-use weir_text::ShellCommand;
+use weir_text::{Reason, ShellCommand, reason};
 use weir_types::{ClassName, Form, Kind};
 
 use crate::candidate::Candidate;
@@ -23,7 +23,7 @@ use crate::version::Version;
 pub(crate) struct Entry {
     pub registration: Registration,
     /// The loaded version, or the reason why it failed to load at startup.
-    pub opened: Result<Arc<Version>, String>,
+    pub opened: Result<Arc<Version>, Reason>,
     /// The version with the class configuration applied, or the rejection of that configuration.
     pub default: ConfigResult,
     pub config: Option<Arc<Value>>,
@@ -35,7 +35,7 @@ pub(crate) struct Entry {
 /// The last rejection of an artifact or configuration.
 #[derive(Clone)]
 pub(crate) struct LastError {
-    pub reason: String,
+    pub reason: Reason,
     pub at: SystemTime,
     /// The rejected file, if any. The error is cleared when that file is fixed or deleted.
     pub file: Option<PathBuf>,
@@ -61,7 +61,7 @@ impl Entry {
     /// Creates an entry without a trial or candidate, and applies the class configuration to its version.
     pub(crate) fn new(
         registration: Registration,
-        opened: Result<Arc<Version>, String>,
+        opened: Result<Arc<Version>, Reason>,
         config: Option<Arc<Value>>,
     ) -> Self {
         let default = match &opened {
@@ -94,7 +94,7 @@ impl Entry {
             }
             None => self.default.clone(),
         };
-        configured.map_err(|rejection| self.rejected(format!("it rejects its configuration: {rejection}")))
+        configured.map_err(|rejection| self.rejected(reason!("it rejects its configuration: {rejection}")))
     }
 
     pub(crate) fn check_available(&self, kind: Kind, config: Option<&Value>) -> Result<(), Unavailable> {
@@ -103,7 +103,7 @@ impl Entry {
             Some(config) => version.check_cached(config),
             None => self.default.as_ref().map(drop).map_err(Clone::clone),
         };
-        cached.map_err(|rejection| self.rejected(format!("it rejects its configuration: {rejection}")))
+        cached.map_err(|rejection| self.rejected(reason!("it rejects its configuration: {rejection}")))
     }
 
     /// Returns the loaded version if it implements `kind` and a configuration is available.
@@ -116,7 +116,7 @@ impl Entry {
         if let (None, EntryState::Unconfigured(rejection) | EntryState::PerBinding(rejection)) =
             (config, self.state())
         {
-            return Err(self.rejected(format!("it requires a configuration: {rejection}")));
+            return Err(self.rejected(reason!("it requires a configuration: {rejection}")));
         }
         Ok(version)
     }
@@ -137,8 +137,8 @@ impl Entry {
         self.crash().is_some() || rejection.is_some_and(|rejection| rejection.is_temporary)
     }
 
-    fn rejected(&self, reason: String) -> Unavailable {
-        Unavailable::Rejected { class: self.class().clone(), reason }
+    fn rejected(&self, reason: impl Into<Reason>) -> Unavailable {
+        Unavailable::Rejected { class: self.class().clone(), reason: reason.into() }
     }
 
     /// Returns the candidate to keep when the version with this digest is activated. Returns `None` if that

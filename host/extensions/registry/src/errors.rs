@@ -3,7 +3,8 @@
 use std::io;
 use std::path::PathBuf;
 
-use weir_runtime::OpenError;
+use weir_runtime::{NotAnArtifact, OpenError};
+use weir_text::{Reason, Remedy};
 use weir_types::{ClassName, Kind};
 
 use crate::options::{MAX_CANDIDATES, MAX_GROUP_BYTES, MAX_GROUPS};
@@ -13,7 +14,7 @@ use crate::options::{MAX_CANDIDATES, MAX_GROUP_BYTES, MAX_GROUPS};
 #[non_exhaustive]
 pub enum RegisterError {
     /// The artifact exceeds the size limit.
-    #[error("the artifact has {size} bytes; the limit is {limit} (plugins.max-artifact-size)")]
+    #[error("the artifact has {size} bytes; the limit is {limit}{note}", note = Remedy::ServerNote("plugins.max-artifact-size"))]
     TooLarge {
         /// The announced or measured size, in bytes.
         size: u64,
@@ -22,7 +23,7 @@ pub enum RegisterError {
     },
     /// The bytes are truncated, or are neither a WebAssembly component nor a shared library.
     #[error("not an extension: {0}")]
-    NotAnArtifact(String),
+    NotAnArtifact(NotAnArtifact),
     /// A native library was uploaded. That is not allowed, because it would run with weir's permissions.
     #[error(
         "the artifact is a native library, which can be loaded only from the plugin directory; \
@@ -40,7 +41,7 @@ pub enum RegisterError {
     BadSignature(String),
     /// The artifact cannot be loaded or violates the contract.
     #[error("{0}")]
-    Rejected(String),
+    Rejected(Reason),
     /// A native library crashed or exited the child process that loaded or configured it.
     #[error("{0}")]
     Crashed(String),
@@ -84,7 +85,8 @@ pub enum RegisterError {
     /// The artifact declares a name with a tenant.
     #[error(
         "the artifact declares class {0}, but a declared name cannot contain @; declare {base}, and name the tenant \
-         when you upload it (weir extension register FILE --tenant TENANT)",
+         when you upload it{note}",
+        note = Remedy::ServerNote("weir extension register FILE --tenant TENANT"),
         base = .0.base()
     )]
     DeclaresTenant(ClassName),
@@ -172,7 +174,7 @@ pub enum RegisterError {
         /// The reason for the rollback.
         reason: String,
         /// The remedy to show to the user.
-        remedy: &'static str,
+        remedy: Reason,
     },
     /// The class has no active version to compare a candidate with.
     #[error(
@@ -220,6 +222,10 @@ impl From<OpenError> for RegisterError {
 }
 
 impl RegisterError {
+    pub(crate) fn rejected(reason: String) -> Self {
+        Self::Rejected(reason.into())
+    }
+
     /// Returns whether a retry with the same bytes may succeed, because the cause may be a lack of time,
     /// memory or disk space.
     pub(crate) fn may_be_transient(&self) -> bool {
@@ -244,8 +250,7 @@ impl RegisterError {
 
     /// Returns whether the artifact is truncated or still being written.
     pub(crate) fn is_truncated(&self) -> bool {
-        self.is_being_written()
-            || matches!(self, Self::NotAnArtifact(message) if message.starts_with(weir_runtime::TRUNCATED_PREFIX))
+        self.is_being_written() || matches!(self, Self::NotAnArtifact(NotAnArtifact::Truncated(_)))
     }
 }
 
@@ -255,7 +260,7 @@ impl RegisterError {
 pub struct ConfigRejection {
     /// JSON pointer to the invalid value. Empty for the whole configuration.
     pub(crate) path: String,
-    pub(crate) reason: String,
+    pub(crate) reason: Reason,
     /// Whether the call into the extension failed instead of returning an error.
     pub(crate) call_failed: bool,
     /// Whether that failure was the crash of a native library.
@@ -268,10 +273,10 @@ pub struct ConfigRejection {
 
 impl ConfigRejection {
     /// Creates a rejection of the whole configuration.
-    pub(crate) fn whole(reason: String) -> Self {
+    pub(crate) fn whole(reason: impl Into<Reason>) -> Self {
         Self {
             path: String::new(),
-            reason,
+            reason: reason.into(),
             call_failed: false,
             crashed: false,
             may_pass: false,
@@ -311,7 +316,7 @@ pub enum RollbackError {
     /// No previous version is retained.
     #[error(
         "cannot roll back {class}: no version before {version} is retained; rolled-back versions are \
-             not eligible (see plugins.keep-versions)"
+             not eligible{note}", note = Remedy::ServerNote("see plugins.keep-versions")
     )]
     NoPreviousVersion {
         /// The class.
@@ -330,7 +335,7 @@ pub enum RollbackError {
         /// The version that the previous artifact declares.
         version: String,
         /// The reason why it is unusable.
-        reason: String,
+        reason: Reason,
     },
     /// The rollback could not be persisted.
     #[error("cannot persist the rollback: {0}")]
@@ -401,7 +406,7 @@ pub enum Unavailable {
         /// The requested class.
         class: ClassName,
         /// The cause.
-        reason: String,
+        reason: Reason,
     },
     /// A native library's constructor has failed temporarily.
     #[error("{class} cannot create an instance at the moment: {reason}")]
@@ -409,7 +414,7 @@ pub enum Unavailable {
         /// The requested class.
         class: ClassName,
         /// The cause.
-        reason: String,
+        reason: Reason,
     },
 }
 

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use weir_model::Registered;
-use weir_runtime::{ConfigureError, Description, Limits, LoadedArtifact, OpenError};
+use weir_runtime::{ConfigureError, Description, Limits, LoadedArtifact, NotAnArtifact, OpenError};
 use weir_types::{
     CallFailure, CallFailureKind, ClassName, Field, Form, Kind, MessageFilter, Messages, TopicLister, Verdict,
 };
@@ -142,11 +142,11 @@ impl FakeOpener {
         std::thread::yield_now();
         let line = bytes[4..].split(|b| *b == b'\n').next().unwrap();
         let declared = serde_json::from_slice::<Declaration>(line)
-            .map_err(|error| OpenError::Rejected(error.to_string()));
+            .map_err(|error| OpenError::Rejected(error.to_string().into()));
         self.opened.lock().1 -= 1;
         let Declaration { class, version, kinds, schema, configure, open } = declared?;
         if let Some(reason) = open {
-            return Err(OpenError::Rejected(reason));
+            return Err(OpenError::Rejected(reason.into()));
         }
         let mut blocked = self.gate.class.lock();
         if blocked.0.as_ref() == Some(&class) {
@@ -156,7 +156,7 @@ impl FakeOpener {
         }
         drop(blocked);
         let schema = if schema.is_null() { json!({ "type": "object" }) } else { schema };
-        let class = ClassName::new(&class).map_err(OpenError::Rejected)?;
+        let class = ClassName::new(&class).map_err(|reason| OpenError::Rejected(reason.into()))?;
         let description = Description { class, kinds, version, contract: "1.0".into(), schema };
         let configure_fails = Arc::clone(&self.configure_fails);
         Ok(Arc::new(FakeArtifact { description, configure, limits, configure_fails }))
@@ -164,12 +164,17 @@ impl FakeOpener {
 }
 
 impl Opener for FakeOpener {
-    fn sniff(&self, bytes: &[u8]) -> Result<Form, String> {
+    fn sniff(&self, bytes: &[u8]) -> Result<Form, NotAnArtifact> {
         match bytes {
-            [0, b'a', b's', b'm', ..] if bytes.ends_with(b"}") => Err("the file is truncated".into()),
+            [0, b'a', b's', b'm', ..] if bytes.ends_with(b"}") => {
+                Err(NotAnArtifact::Truncated("it ends early".into()))
+            }
             [0, b'a', b's', b'm', ..] => Ok(Form::Component),
             [0x7f, b'E', b'L', b'F', ..] => Ok(Form::Native),
-            _ => Err(format!("the first bytes are {:02x?}", &bytes[..bytes.len().min(4)])),
+            _ => Err(NotAnArtifact::Other(format!(
+                "the first bytes are {:02x?}",
+                &bytes[..bytes.len().min(4)]
+            ))),
         }
     }
 

@@ -8,6 +8,7 @@ use serde::Serialize;
 use serde_json::{Map, Value, json};
 use weir_model::{Extension, ExtensionStatus, RefusedFile, timestamp};
 use weir_runtime::Grant;
+use weir_text::Reason;
 use weir_types::{ClassName, Form, Key, Kind, millis};
 
 use crate::reference::Reference;
@@ -23,6 +24,9 @@ pub struct ExtensionInfo {
     /// The class, artifact and state.
     #[serde(flatten)]
     pub summary: Extension,
+    /// The last error of the summary, with its remedies.
+    #[serde(skip)]
+    pub last_error: Option<Reason>,
     /// Whether it can be called.
     pub status: ExtensionStatus,
     /// For a reference, the installed extension that evaluates the messages.
@@ -179,7 +183,8 @@ pub struct RejectedFile {
     /// The class that the file declares, if that could be read.
     pub class: Option<ClassName>,
     /// The reason why the file is inactive.
-    pub reason: String,
+    #[schemars(with = "String")]
+    pub reason: Reason,
     /// When the file became inactive.
     #[schemars(with = "u64")]
     pub since: SystemTime,
@@ -188,7 +193,7 @@ pub struct RejectedFile {
 impl From<RejectedFile> for RefusedFile {
     fn from(RejectedFile { path, class, reason, since }: RejectedFile) -> Self {
         let other = Map::from_iter([("class".to_owned(), json!(class))]);
-        Self { path: path.display().to_string(), reason, since: timestamp(since), other }
+        Self { path: path.display().to_string(), reason: reason.to_string(), since: timestamp(since), other }
     }
 }
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustix::fs::OFlags;
+use weir_text::{Reason, reason};
 use weir_types::{ClassName, Form, Key, Scope};
 
 use crate::checksums::{Checksums, digest_of};
@@ -36,7 +37,7 @@ impl ArtifactLoader {
     }
 
     /// Loads a stored version from disk.
-    pub(crate) fn reopen(&self, key: &Key, record: &VersionRecord) -> Result<Version, String> {
+    pub(crate) fn reopen(&self, key: &Key, record: &VersionRecord) -> Result<Version, Reason> {
         self.reopen_under(&self.options, key, record)
     }
 
@@ -46,23 +47,23 @@ impl ArtifactLoader {
         options: &Options,
         key: &Key,
         record: &VersionRecord,
-    ) -> Result<Version, String> {
+    ) -> Result<Version, Reason> {
         let (class, VersionRecord { checksums, form, origin, signature, .. }) = (&key.class, record);
         let sha256 = &checksums.sha256;
         let bytes = self.store.artifact(sha256);
         let bytes = bytes.map_err(|error| format!("cannot read the stored artifact {sha256}: {error}"))?;
         if Checksums::of(&bytes) != *checksums {
-            return Err(format!("the stored artifact {sha256} is corrupt: its digest does not match"));
+            return Err(reason!("the stored artifact {sha256} is corrupt: its digest does not match"));
         }
         self.check_signature(&bytes, *form, signature.as_deref(), origin, &key.scope)
-            .map_err(|error| error.to_string())?;
+            .map_err(|error| Reason::of(&error))?;
         let version = self
             .open_under(options, &bytes, sha256, *form, origin, Some(class))
-            .map_err(|error| error.to_string())?;
+            .map_err(|error| Reason::of(&error))?;
         if version.class() == class {
             Ok(version)
         } else {
-            Err(format!("the stored artifact now declares class {}", version.class()))
+            Err(reason!("the stored artifact now declares class {}", version.class()))
         }
     }
 
@@ -168,9 +169,9 @@ impl ArtifactLoader {
             Form::Reference => {
                 let text = std::str::from_utf8(bytes)
                     .map_err(|error| format!("the reference is not valid UTF-8: {error}"));
-                let reference = text.and_then(Reference::parse).map_err(RegisterError::Rejected)?;
+                let reference = text.and_then(Reference::parse).map_err(RegisterError::rejected)?;
                 let class = expected.expect("a reference is always registered with a class name").clone();
-                return Version::of_reference(class, reference, sha256).map_err(RegisterError::Rejected);
+                return Version::of_reference(class, reference, sha256).map_err(RegisterError::rejected);
             }
             Form::Component => {
                 let tenant = expected.and_then(ClassName::tenant);
@@ -202,7 +203,7 @@ impl ArtifactLoader {
                 (loaded, class)
             }
         };
-        let version = Version::new(loaded, sha256, advisory_limits).map_err(RegisterError::Rejected)?;
+        let version = Version::new(loaded, sha256, advisory_limits).map_err(RegisterError::rejected)?;
         Ok(version.registered_as(class))
     }
 

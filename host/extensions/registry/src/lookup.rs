@@ -19,7 +19,7 @@ use std::time::SystemTime;
 use weir_model::{TableDetails, timestamp};
 use weir_table::scope::Lookups;
 use weir_table::{Table, TableName};
-use weir_text::ShellCommand;
+use weir_text::{Reason, Remedy, reason};
 
 use self::record::{SharedTables, TableRecord};
 use crate::Registry;
@@ -41,7 +41,7 @@ pub(crate) struct TableChange {
 
 impl TableEntry {
     /// Returns the rows, or why no extension may read them now.
-    fn usable(&self, now: SystemTime) -> Result<&Arc<Table>, String> {
+    fn usable(&self, now: SystemTime) -> Result<&Arc<Table>, Reason> {
         let TableRecord { name, renewed_at, .. } = &self.record;
         if let Some(max_age) =
             self.record.max_age().filter(|_| self.record.expires_at() <= Some(timestamp(now)))
@@ -49,13 +49,13 @@ impl TableEntry {
             let renewed = humantime::format_rfc3339_seconds(
                 SystemTime::UNIX_EPOCH + std::time::Duration::from_millis(*renewed_at),
             );
-            return Err(format!(
-                "the table {name} was last put at {renewed}, and its maximum age is {}; run `{}`",
+            return Err(reason!(
+                "the table {name} was last put at {renewed}, and its maximum age is {}; {}",
                 humantime::format_duration(max_age),
-                ShellCommand::new("weir table put").arg(name).arg("FILE")
+                Remedy::RenewTable(name.to_string())
             ));
         }
-        self.loaded.as_ref().map_err(|reason| format!("this instance lacks the table {name}: {reason}"))
+        self.loaded.as_ref().map_err(|reason| reason!("this instance lacks the table {name}: {reason}"))
     }
 
     fn details(&self, lookups: &Lookups) -> TableDetails {
@@ -63,7 +63,7 @@ impl TableEntry {
         (details.name, details.active) = (record.name.to_string(), record.active.details.clone());
         details.previous = record.previous.iter().map(|version| version.details.clone()).collect();
         (details.renewed_at, details.max_age) = (record.renewed_at, record.max_age);
-        details.problem = self.usable(SystemTime::now()).err();
+        details.problem = self.usable(SystemTime::now()).err().map(|reason| reason.to_string());
         details.lookups = lookups.get(&record.name).copied().unwrap_or_default();
         details.memory = self.loaded.as_ref().map_or(0, |table| table.memory() as u64);
         details

@@ -4,13 +4,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use weir_runtime::{Description, Limits, LoadedArtifact, Loader, LoaderMetrics, OpenError, Sibling};
+use weir_runtime::{
+    Description, Limits, LoadedArtifact, Loader, LoaderMetrics, NotAnArtifact, OpenError, Sibling,
+};
 use weir_types::Form;
 
 /// Opens artifacts. [`Loader`] implements it; the trait lets tests exercise the registry without a compiler.
 pub(crate) trait Opener: Send + Sync {
     /// Detects the artifact form, or reports what else the bytes are.
-    fn sniff(&self, bytes: &[u8]) -> Result<Form, String>;
+    fn sniff(&self, bytes: &[u8]) -> Result<Form, NotAnArtifact>;
 
     /// `tenant` is the owner of the class, if any.
     fn component(
@@ -52,7 +54,7 @@ pub(crate) trait Opener: Send + Sync {
 }
 
 impl Opener for Loader {
-    fn sniff(&self, bytes: &[u8]) -> Result<Form, String> {
+    fn sniff(&self, bytes: &[u8]) -> Result<Form, NotAnArtifact> {
         weir_runtime::sniff(bytes)
     }
 

@@ -205,7 +205,7 @@ impl PluginFiles {
                 (reason, active.since)
             }
         };
-        Some(RejectedFile { path: path.to_owned(), class: Some(class.clone()), reason, since })
+        Some(RejectedFile { path: path.to_owned(), class: Some(class.clone()), reason: reason.into(), since })
     }
 
     pub(crate) fn record_loaded(&mut self, path: &Path, record: FileRecord) {
@@ -236,7 +236,7 @@ impl PluginFiles {
         for (path, record) in self.stored.loaded.iter_mut().filter(|(_, record)| **record == *artifact) {
             let sha256 = Some(std::mem::take(&mut record.sha256));
             let class = Some(record.class.clone());
-            let file = RejectedFile { path: path.clone(), class, reason: reason.to_owned(), since };
+            let file = RejectedFile { path: path.clone(), class, reason: reason.into(), since };
             let rejection =
                 FileRejection { file, sha256, is_blocked: true, mismatch: None, is_truncated: false };
             self.rejected.insert(path.clone(), rejection);

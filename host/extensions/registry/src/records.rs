@@ -287,11 +287,8 @@ impl VersionRecord {
 }
 
 impl RollbackRecord {
-    /// The start of the reason for a manual rollback, in every release.
-    pub(crate) const MANUAL: &str = "manually rolled back";
-
     pub(crate) fn is_manual(&self) -> bool {
-        self.reason.starts_with(Self::MANUAL)
+        weir_model::released::is_manual_rollback(&self.reason)
     }
 
     /// Returns whether this artifact was rolled back with the same configuration, limits and weir version.

@@ -151,7 +151,7 @@ pub trait ClassRequests {
     fn put_candidate(&self, source: Source) -> Result<Registered, RegisterError> {
         let Source::Upload { class, .. } = source.clone() else {
             let reason = "a candidate must be uploaded; files in the plugin directory are activated directly";
-            return Err(RegisterError::Rejected(reason.to_owned()));
+            return Err(RegisterError::Rejected(reason.into()));
         };
         let state = &self.registry().state;
         let result = register::prepare_upload(state, source).and_then(|(_, incoming)| {

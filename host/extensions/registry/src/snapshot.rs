@@ -99,7 +99,7 @@ impl Snapshot {
         let Some(entry) = self.classes.get(key) else { return Ok(()) };
         let step = CheckedStep { classes: &self.classes, entry, config, chain };
         match entry.registration.revocation().or_else(|| entry.crash()).or_else(|| step.pause_reason(place)) {
-            Some(reason) => Err(Unavailable::Rejected { class: class.clone(), reason }),
+            Some(reason) => Err(Unavailable::Rejected { class: class.clone(), reason: reason.into() }),
             None => Ok(()),
         }
     }

@@ -11,6 +11,7 @@ use arc_swap::{ArcSwap, Guard};
 use parking_lot::{Mutex, MutexGuard, ReentrantMutex, ReentrantMutexGuard, RwLock};
 use serde_json::Value;
 use tracing::error;
+use weir_text::Reason;
 use weir_types::{ClassName, Key, Kind, Scope};
 
 use crate::Registry;
@@ -171,7 +172,7 @@ impl State {
     pub(crate) fn loader(&self) -> Result<&ArtifactLoader, RegisterError> {
         self.loader
             .as_ref()
-            .ok_or_else(|| RegisterError::Rejected("this registry holds only built-in extensions".to_owned()))
+            .ok_or_else(|| RegisterError::Rejected("this registry holds only built-in extensions".into()))
     }
 
     pub(crate) fn set_usage(&self, usage: Box<UsageFn>) {
@@ -230,7 +231,7 @@ impl State {
     }
 
     /// Loads a stored version from disk and adds its counters to the totals.
-    pub(crate) fn reopen(&self, key: &Key, record: &VersionRecord) -> Result<Arc<Version>, String> {
+    pub(crate) fn reopen(&self, key: &Key, record: &VersionRecord) -> Result<Arc<Version>, Reason> {
         let loader = self.loader.as_ref().expect("a registry with stored registrations has a loader");
         let version = loader.reopen(key, record)?;
         self.enroll(key, &version);
@@ -265,7 +266,7 @@ impl Writer<'_> {
 
     /// Records a rejection as the last error of the entry for `key`, if there is one. `file` is the rejected
     /// file, if any.
-    pub(crate) fn record_error(&self, key: &Key, reason: String, file: Option<PathBuf>) {
+    pub(crate) fn record_error(&self, key: &Key, reason: Reason, file: Option<PathBuf>) {
         if let Some(entry) = self.state.classes.get(key) {
             self.set_last_error(&entry, Some(LastError { reason, at: SystemTime::now(), file }));
         }

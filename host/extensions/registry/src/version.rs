@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 use weir_runtime::{ConfigureError, Description, Limits, LoadedArtifact};
+use weir_text::reason;
 use weir_types::{CallFailureKind, ClassName, Kind};
 
 use crate::config_cache::{ConfigCache, ConfigResult};
@@ -114,7 +115,7 @@ impl Version {
                 kind => kind == CallFailureKind::Temporary,
             };
             if is_temporary {
-                let reason = format!("its constructor has failed, and is tried again: {}", failure.reason);
+                let reason = reason!("its constructor has failed, and is tried again: {}", failure.reason);
                 return ConfigRejection {
                     call_failed: true,
                     may_pass: true,
@@ -128,7 +129,7 @@ impl Version {
                     ..ConfigRejection::whole(failure.reason)
                 };
             }
-            let reason = format!("the extension failed while applying its configuration: {failure}");
+            let reason = reason!("the extension failed while applying its configuration: {failure}");
             ConfigRejection { call_failed: true, crashed, ..ConfigRejection::whole(reason) }
         })?;
         Ok(Arc::new(ConfiguredExtension::new(self.code.clone(), text, fields.into(), tables)))

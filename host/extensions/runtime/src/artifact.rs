@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use serde_json::Value;
+use weir_text::Reason;
 use weir_types::{CallFailure, ClassName, Field, Kind, MessageFilter, MessageTransform, TopicLister};
 
 pub(crate) mod calls;
@@ -13,7 +14,7 @@ pub(crate) mod rewrites;
 mod sniff;
 
 pub(crate) use describe::parse_fields;
-pub use sniff::{TRUNCATED_PREFIX, sniff};
+pub use sniff::{NotAnArtifact, sniff};
 
 /// Metadata that an artifact declares.
 #[derive(Clone, Debug)]
@@ -131,7 +132,13 @@ pub enum OpenError {
     Crashed(String),
     /// Any other cause.
     #[error("{0}")]
-    Rejected(String),
+    Rejected(Reason),
+}
+
+impl From<NotAnArtifact> for OpenError {
+    fn from(error: NotAnArtifact) -> Self {
+        Self::Rejected(Reason::of(&error))
+    }
 }
 
 /// An extension did not accept a configuration.

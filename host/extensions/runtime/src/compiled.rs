@@ -162,7 +162,7 @@ enum CompileError {
 
 impl From<CompileError> for OpenError {
     fn from(error: CompileError) -> Self {
-        Self::Rejected(error.to_string())
+        Self::Rejected(error.to_string().into())
     }
 }
 

@@ -12,6 +12,7 @@ use wasmtime::component::{
     Component, ComponentExportIndex, ComponentNamedList, Instance, Lift, Lower, TypedFunc,
 };
 use wasmtime::{Config, Engine, Store, Strategy};
+use weir_text::{Reason, reason};
 use weir_types::{CallFailure, Field, Kind, MessageFilter, MessageTransform, TopicLister};
 
 use crate::artifact::calls::invalid_response;
@@ -152,7 +153,7 @@ impl LoadedComponent {
         limits: Limits,
         tenant: Option<&str>,
         sha256: &str,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, Reason> {
         let mut settings = InstanceSettings::new(runtime, limits, tenant);
         let linked = LinkedComponent::new(component, tier, &limits)?;
         let description = linked.describe(&settings)?;
@@ -166,7 +167,7 @@ impl LoadedComponent {
             (Kind::Transform, apply, imports::TRANSFORM),
         ] {
             if description.kinds.contains(&kind) && export.is_none() {
-                return Err(format!(
+                return Err(reason!(
                     "{} declares itself a {kind} but does not export {name}",
                     description.class
                 ));

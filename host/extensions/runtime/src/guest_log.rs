@@ -21,7 +21,7 @@ pub use buffer::{LogLagged, LogMetrics, last_lines, lines_after, log_metrics};
 pub use capture::{CapturedLine, LogCapture};
 pub use context::LogContext;
 pub use reasons::{take_failure_reasons, take_last_warning};
-use weir_text::ShellCommand;
+use weir_text::{Reason, ShellCommand};
 
 /// Maximum length of a logged message, in bytes. Longer text is truncated.
 pub(crate) const MAX_LINE_BYTES: usize = 4 << 10;
@@ -112,7 +112,11 @@ fn with_flag<T>(flag: &'static LocalKey<Cell<bool>>, work: impl FnOnce() -> T) -
 /// Control characters are escaped, because a line feed would let an extension forge weir's own log lines.
 pub(crate) fn log(source: &LogSource, level: u8, text: &str) {
     reasons::retain(level, text);
-    let level = if level == REASON_LEVEL { WARN } else { level };
+    write(source, if level == REASON_LEVEL { WARN } else { level }, text);
+}
+
+/// Writes a line to this thread's capture, if it has one, and otherwise to the logs.
+fn write(source: &LogSource, level: u8, text: &str) {
     match capture::CAPTURE.get() {
         Some(capture) => capture.push(level, text),
         None => append(source, level, text),
@@ -143,8 +147,9 @@ fn append(source: &LogSource, level: u8, text: &str) {
 }
 
 /// Logs why a message failed in weir's own code for a filter, as an SDK does for an extension's code.
-pub fn log_failure(class: &str, version: &str, reason: &str) {
-    log(&LogSource::new(class, version), REASON_LEVEL, reason);
+pub fn log_failure(class: &str, version: &str, reason: &Reason) {
+    reasons::retain_own(reason);
+    write(&LogSource::new(class, version), WARN, reason);
 }
 
 /// Logs a warning of weir's about one build of an extension, such as a failure that it could not report itself.

@@ -28,8 +28,7 @@ pub mod testing;
 mod tests;
 
 pub use artifact::{
-    CompilerInfo, ComponentCost, ConfigureError, Description, LoadedArtifact, OpenError, TRUNCATED_PREFIX,
-    sniff,
+    CompilerInfo, ComponentCost, ConfigureError, Description, LoadedArtifact, NotAnArtifact, OpenError, sniff,
 };
 pub use child::run_child_task;
 pub use guest_log::{

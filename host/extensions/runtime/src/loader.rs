@@ -146,7 +146,7 @@ impl Loader {
         sha256: &str,
         limits: Limits,
     ) -> Result<(LoadedComponent, Tier), OpenError> {
-        if sniff(bytes).map_err(OpenError::Rejected)? != Form::Component {
+        if sniff(bytes)? != Form::Component {
             let reason = "found a native library; only WebAssembly components are accepted here";
             return Err(OpenError::Rejected(reason.into()));
         }
@@ -171,7 +171,7 @@ impl Loader {
         from: &Path,
         siblings: &[Sibling],
     ) -> Result<Arc<dyn LoadedArtifact>, OpenError> {
-        if sniff(bytes).map_err(OpenError::Rejected)? != Form::Native {
+        if sniff(bytes)? != Form::Native {
             return Err(OpenError::Rejected("found a WebAssembly component, not a native library".into()));
         }
         Ok(self.libraries.extension(bytes, sha256, from, siblings)?)

@@ -200,7 +200,7 @@ impl<T> Drop for Instance<T> {
 /// Returns a temporary failure. Without a reason, the library has logged one.
 fn temporary_failure(reason: &str) -> CallFailure {
     let logged = reason.is_empty().then(take_last_warning).flatten();
-    CallFailure::new(CallFailureKind::Temporary, logged.unwrap_or_else(|| truncate_reason(reason)))
+    CallFailure::new(CallFailureKind::Temporary, logged.unwrap_or_else(|| truncate_reason(reason).into()))
 }
 
 fn to_call_failure(failure: Failure) -> CallFailure {

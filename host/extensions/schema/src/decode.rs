@@ -29,6 +29,8 @@ mod shape;
 mod tests;
 mod value;
 
+use weir_text::Reason;
+
 pub use avro::layout::has_moved_fields;
 pub use budget::{BYTES_PER_STEP, Budget, MAX_STEPS};
 pub use format::{
@@ -46,12 +48,12 @@ const MAX_DEPTH: usize = 128;
 /// The reason why a message cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct Undecodable(Box<str>);
+pub struct Undecodable(pub Reason);
 
-impl<T: Into<String>> From<T> for Undecodable {
+impl<T: Into<Reason>> From<T> for Undecodable {
     #[cold]
     fn from(reason: T) -> Self {
-        Self(reason.into().into())
+        Self(reason.into())
     }
 }
 

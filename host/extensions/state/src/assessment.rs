@@ -57,7 +57,7 @@ pub(crate) fn lacking_a_table(bindings: &Bindings, lacking: &[String]) -> Vec<(F
             "this instance cannot load the table {table}; check plugins.max-artifact-size and the free space of storage.data, \
              or put the table again"
         );
-        Some((Failure { binding, error: Unavailable::Rejected { class, reason } }, table))
+        Some((Failure { binding, error: Unavailable::Rejected { class, reason: reason.into() } }, table))
     };
     if lacking.is_empty() { Vec::new() } else { bindings.list().into_iter().filter_map(check).collect() }
 }
@@ -179,7 +179,10 @@ impl Assessor {
             extensions.check_available(class, kind, config)?;
         } else {
             weir_tasks::contain("the check of a binding", || extensions.configured(class, kind, config))
-                .map_err(|panic| Unavailable::Rejected { class: class.clone(), reason: panic.to_string() })??;
+                .map_err(|panic| Unavailable::Rejected {
+                class: class.clone(),
+                reason: panic.to_string().into(),
+            })??;
         }
         // Another version may have answered.
         if step == current() {

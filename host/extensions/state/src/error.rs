@@ -88,8 +88,22 @@ impl StateError {
     }
 }
 
+/// A [`StateError`] inside an [`io::Error`].
+#[derive(Debug, thiserror::Error)]
+#[error("shared state (gateway.state): {0}")]
+struct Reported(StateError);
+
 impl From<StateError> for io::Error {
     fn from(error: StateError) -> Self {
-        Self::other(format!("shared state (gateway.state): {error}"))
+        Self::other(Reported(error))
     }
+}
+
+/// Returns whether an error of this crate reports lost or damaged generations. It then advises an export itself.
+pub fn reports_loss(error: &io::Error) -> bool {
+    use StateError::{Behind, Corrupt, Emptied, Replaced, Uninitialized};
+    matches!(
+        error.get_ref().and_then(|inner| inner.downcast_ref()),
+        Some(Reported(Corrupt { .. } | Replaced { .. } | Emptied { .. } | Behind { .. } | Uninitialized))
+    )
 }

@@ -65,6 +65,7 @@ mod tables;
 mod tests;
 
 pub use assessment::{Failure, describe_failures};
+pub use error::reports_loss;
 pub use facts::{Mark, Record};
 pub use handle::SharedState;
 pub use init::init;

@@ -8,6 +8,8 @@ mod json;
 mod packed;
 mod text;
 
+use weir_text::{Reason, Remedy, TableOption, reason};
+
 use self::dialect::{Dialect, Format};
 use self::doubt::{Doubt, Doubts};
 use self::packed::max_stored_bytes;
@@ -22,6 +24,13 @@ pub const MAX_COLUMNS: usize = 256;
 
 /// Maximum length of a column's name.
 const MAX_COLUMN_BYTES: usize = 128;
+
+/// The options, as errors and warnings name them.
+const COLUMNS: Remedy = Remedy::TableOption(TableOption::Columns);
+const ENCODING: Remedy = Remedy::TableOption(TableOption::Encoding);
+const FORMAT: Remedy = Remedy::TableOption(TableOption::Format);
+const PASS_COLUMNS: Remedy = Remedy::PassTableOption(TableOption::Columns);
+const PASS_FORMAT: Remedy = Remedy::PassTableOption(TableOption::Format);
 
 /// How to read a file.
 #[derive(Clone, Copy, Debug)]
@@ -51,7 +60,7 @@ pub struct Parsed {
     /// The rows.
     pub table: Table,
     /// Why they may not be those that were exported, or a lookup may miss them.
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Reason>,
 }
 
 /// Why a file is not a table.
@@ -60,15 +69,15 @@ pub struct Parsed {
 pub struct ParseError {
     /// Counted from 1.
     line: Option<usize>,
-    reason: String,
+    reason: Reason,
 }
 
 impl ParseError {
-    fn whole(reason: impl Into<String>) -> Self {
+    fn whole(reason: impl Into<Reason>) -> Self {
         Self { line: None, reason: reason.into() }
     }
 
-    fn at(line: usize, reason: impl Into<String>) -> Self {
+    fn at(line: usize, reason: impl Into<Reason>) -> Self {
         Self { line: Some(line), reason: reason.into() }
     }
 }
@@ -98,7 +107,7 @@ impl Table {
             };
             match (format, options.columns) {
                 (Format::Json, Some(_)) => {
-                    return Err(ParseError::whole("JSON names its columns, so leave out --columns"));
+                    return Err(ParseError::whole(reason!("JSON names its columns, so leave out {COLUMNS}")));
                 }
                 (_, None) if trim(text).is_empty() => {}
                 (Format::Json, None) => json::read(text, &mut rows)?,
@@ -122,7 +131,7 @@ impl Table {
         };
         let mut rows = match rows {
             Err(error) if doubts.has(Doubt::CarriageReturn) => {
-                let reason = format!("{}. Note that {}", error.reason, Doubt::CarriageReturn);
+                let reason = reason!("{}. Note that {}", error.reason, Doubt::CarriageReturn);
                 return Err(ParseError { reason, ..error });
             }
             rows => rows?,

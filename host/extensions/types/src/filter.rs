@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use weir_model::Explanation;
 use weir_schema::decode::{Format, PayloadRead};
+use weir_text::{Reason, reason};
 
 use crate::message::Messages;
 use crate::{MessagePart, Rewrite, RuleMatches, TopicSchemas};
@@ -113,7 +114,7 @@ pub struct CallFailure {
     /// The kind of failure.
     pub kind: CallFailureKind,
     /// A one-line message for the operator.
-    pub reason: String,
+    pub reason: Reason,
     /// Where a component was when it trapped or was interrupted.
     pub backtrace: Option<Arc<Backtrace>>,
 }
@@ -144,14 +145,14 @@ impl std::fmt::Display for Backtrace {
 
 impl CallFailure {
     /// Creates a failure.
-    pub fn new(kind: CallFailureKind, reason: impl Into<String>) -> Self {
+    pub fn new(kind: CallFailureKind, reason: impl Into<Reason>) -> Self {
         Self { kind, reason: reason.into(), backtrace: None }
     }
 
     /// Returns the failure of a later call to the instance that failed with this one.
     #[cold]
     pub fn repeated(&self) -> Self {
-        Self::new(self.kind, format!("this instance failed earlier and must be discarded: {}", self.reason))
+        Self::new(self.kind, reason!("this instance failed earlier and must be discarded: {}", self.reason))
     }
 }
 

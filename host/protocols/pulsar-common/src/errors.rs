@@ -35,6 +35,8 @@ pub struct RequestError {
     pub code: ServerError,
     /// The message for the client.
     pub text: String,
+    /// The status with which the cluster's admin API has refused a request, if that is the cause.
+    pub http_status: Option<u16>,
 }
 
 impl RequestError {
@@ -44,7 +46,7 @@ impl RequestError {
         if text.len() > MAX_TEXT_BYTES {
             text = format!("{}…", &text[..text.floor_char_boundary(MAX_TEXT_BYTES)]);
         }
-        Self { code, text }
+        Self { code, text, http_status: None }
     }
 
     /// Returns the error for any transactional request.

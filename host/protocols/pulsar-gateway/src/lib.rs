@@ -41,6 +41,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{Instrument as _, info_span};
 use weir_auth::Authenticator;
+use weir_filter::PauseStatus;
 use weir_filter::consumer_filter::{Allowed, ConsumerFilters};
 use weir_filter::{Bindings, RetryPolicy, Workers};
 use weir_inspect::{Inspector, RemoteEvaluator};
@@ -261,9 +262,14 @@ impl Gateway {
     }
 
     /// Returns the subscriptions of a topic or partition that are paused on this instance, with the reasons.
-    pub fn pauses(&self, topic: &TopicName) -> Vec<(String, String)> {
+    pub fn pauses(&self, topic: &TopicName) -> Vec<(String, PauseStatus)> {
         let own = self.subscriptions.of(topic).into_iter();
-        own.filter_map(|it| Some((it.name.to_string(), it.status().summary.paused?))).collect()
+        own.filter_map(|it| Some((it.name.to_string(), it.pause()?))).collect()
+    }
+
+    /// Returns why a subscription of a topic or partition is paused on this instance.
+    pub fn pause(&self, topic: &TopicName, subscription: &str) -> Option<PauseStatus> {
+        self.subscriptions.get(topic, subscription)?.pause()
     }
 
     /// Returns the topics on which this instance has filtered a subscription.

@@ -58,7 +58,7 @@ pub(crate) fn required(command: &Command) -> Result<Vec<Permission>, NameError> 
 }
 
 /// Returns an error in the response type that the client expects for a command that needs a permission.
-pub(crate) fn refusal(command: &Command, RequestError { code, text }: RequestError) -> Command {
+pub(crate) fn refusal(command: &Command, RequestError { code, text, .. }: RequestError) -> Command {
     let (error, message) = (Some(code as i32), Some(text.clone()));
     let request_id = match command {
         Command::LookupTopic(request) => {

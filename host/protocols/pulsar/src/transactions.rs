@@ -15,7 +15,7 @@ pub(super) const COORDINATOR_TOPIC: &str = "persistent://pulsar/system/transacti
 
 /// Returns the error response for a transaction command, or `None` for any other command.
 pub(super) fn error_response(command: &Command) -> Option<Command> {
-    let RequestError { code, text } = RequestError::transactions();
+    let RequestError { code, text, .. } = RequestError::transactions();
     let (error, message) = (Some(code as i32), Some(text));
     macro_rules! reject {
         ($request:ident, $response:ident) => {

@@ -82,12 +82,9 @@ pub struct Extension {
 impl Extension {
     /// Returns the status, or `None` if it is newer than this crate. Older servers send only `state`.
     pub fn status(&self) -> Option<ExtensionStatus> {
-        use ExtensionStatus::{Active, Misconfigured, NotLoaded, Unconfigured, Waiting};
         match self.other.get("status") {
             Some(status) => ExtensionStatus::deserialize(status).ok(),
-            None => [Active, Unconfigured, Misconfigured, NotLoaded, Waiting]
-                .into_iter()
-                .find(|status| self.state.starts_with(status.words())),
+            None => crate::released::extension_status(&self.state),
         }
     }
 

@@ -10,6 +10,7 @@ mod binding;
 mod candidate;
 mod decoded;
 mod diagnosis;
+mod error;
 mod extension;
 mod gateway;
 mod history;
@@ -24,6 +25,8 @@ mod quarantine;
 #[doc(hidden)]
 pub mod recording;
 mod recovery;
+#[doc(hidden)]
+pub mod released;
 mod rocketmq;
 mod subscription;
 mod table;
@@ -37,6 +40,7 @@ pub use decoded::{
     DecodedMessage, DecodedMessages, ExplainedDiagnosis, Explanation, PayloadSettings, SchemaWithProperties,
 };
 pub use diagnosis::{Decision, FilterVerdict, MessageDiagnosis, Reevaluation, TraceLine, TraceRecord};
+pub use error::{ERROR_CODE_HEADER, ErrorCode, Problem, Refusal};
 pub use extension::{
     Extension, ExtensionStatus, LogEntry, LogLine, MissingClass, RefusedFile, Registered, RolledBack,
     build_label,
@@ -53,15 +57,14 @@ pub use manifest::{
 pub use message::{MessageSchema, StoredMessage, StoredMessages};
 pub use preview::{
     BindingDryRun, BindingPreview, ChangePreview, FilterPreview, MessageSample, PreviewFailure,
-    STRICT_REFUSAL, SubscriptionChange, VerdictCounts,
+    SubscriptionChange, VerdictCounts,
 };
 pub use progress::{PROGRESS_HEADER, RequestProgress};
 pub use quarantine::{
     MessageView, QuarantineChanged, QuarantinePage, QuarantineReleased, Quarantined, QuarantinedMessage,
 };
-pub use recovery::{
-    OffsetReset, Recovery, RestoredBinding, RestoredTable, Rewind, Rollback, UNCONFIRMED_TABLE,
-};
+pub use recovery::{OffsetReset, Recovery, RestoredBinding, RestoredTable, Rewind, Rollback};
+pub use released::{STRICT_REFUSAL, UNCONFIRMED_TABLE};
 pub use rocketmq::{RocketmqGroup, RocketmqQueue, RocketmqTopic};
 pub use subscription::{Notice, SubscriptionDetails, SubscriptionSummary};
 pub use table::{

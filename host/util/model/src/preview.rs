@@ -6,9 +6,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::LookupCounts;
 
-/// The first line of the reason for which a strict apply is refused. Each further line is a warning.
-pub const STRICT_REFUSAL: &str = "nothing was applied, because the preview has warnings:";
-
 /// What a change of classes and bindings would do.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]

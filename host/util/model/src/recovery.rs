@@ -4,9 +4,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::{BindingDetails, TableDetails};
 
-/// The words by which an error says that a table is stored, but that some instance has not confirmed it.
-pub const UNCONFIRMED_TABLE: &str = "but do not publish messages that depend on it yet";
-
 /// The result of a rollback.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(rename = "RollbackOf{T}"))]

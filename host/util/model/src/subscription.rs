@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::ErrorCode;
+
 /// A subscription, over all partitions of its topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
@@ -36,6 +38,9 @@ pub struct SubscriptionDetails {
     /// The summary.
     #[serde(flatten)]
     pub summary: SubscriptionSummary,
+    /// The kind of the pause, if delivery is paused and the server sends codes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub paused_code: Option<ErrorCode>,
     /// The role that it serves, if one is recorded. It is empty for clients without a role.
     pub role: Option<String>,
     /// What needs attention, on any instance.
@@ -52,6 +57,9 @@ pub struct Notice {
     pub kind: String,
     /// What has happened.
     pub reason: String,
+    /// The kind of the pause, if this is one and its instance sends codes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub code: Option<ErrorCode>,
     /// The Pulsar topic, without a partition.
     pub topic: Option<String>,
     /// Its subscription.

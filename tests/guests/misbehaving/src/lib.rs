@@ -64,7 +64,7 @@ impl MessageFilter for Misbehaving {
             "accept" => Ok(Verdict::Accept),
             "reject" => Ok(Verdict::Reject),
             "reschedule" => Ok(Verdict::Reschedule(ms)),
-            "error" => Err(Error::new("told to return an error")),
+            "error" => Err(Error::new(message.property("text").unwrap_or("told to return an error"))),
             "panic" => panic!("told to panic"),
             "panic-with-a-value" => std::panic::panic_any(PanicsInDrop),
             "loop" => endless_loop(),

@@ -1,5 +1,6 @@
-//! All admin API errors have one format: JSON with a `reason`.
+//! All admin API errors have one format: JSON with a `reason`, and a code for programs.
 
+use serde_json::{Value, json};
 use weir_tests::weir::Home;
 
 const TOPICS: &str = "/admin/v2/persistent/public/default";
@@ -42,6 +43,12 @@ fn every_error_is_json_with_a_reason() {
         let response = weir.call(method, path, body);
         assert_eq!(response.status, status, "{method} {path}: {response}");
         assert!(!response.reason().is_empty(), "{method} {path} gives no reason: {response}");
+        // Pulsar's Go client fails to parse a body whose `code` is no number.
+        assert_eq!(
+            response.json()["code"].is_string(),
+            path.starts_with("/weir/"),
+            "{method} {path}: {response}"
+        );
         if status == 413 {
             assert!(response.reason().contains("2KiB (limits.admin-body)"), "{response}");
         }
@@ -73,4 +80,49 @@ fn every_error_is_json_with_a_reason() {
     let response = weir.try_call("PUT", "/weir/v1/extensions/demo.None", &headers, b"").unwrap();
     assert_eq!(response.status, 400, "{response}");
     assert!(response.reason().starts_with("the X-Weir-Config header is not"), "{response}");
+}
+
+#[test]
+fn commands_report_a_code_and_choose_their_hint_by_it() {
+    let weir = Home::new().start();
+    let write = |name: &str, text: &str| {
+        let path = weir.home().directory().join(name);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(&path, text).unwrap();
+        path.display().to_string()
+    };
+    let (rows, no_rows) = (write("rows.csv", "id\na\n"), write("none.csv", "id\n"));
+    for line in ["topic create t".to_owned(), format!("table put out {rows} --key id")] {
+        assert!(weir.command(&Vec::from_iter(line.split(' '))).status.success(), "{line}");
+    }
+    for (line, code, hint) in [
+        ("extension show demo.None", "missing-class", "weir extension list"),
+        ("table show none", "missing-table", "weir table list"),
+        (&format!("table put out {no_rows}"), "needs-force", ""),
+        (&format!("table put other {rows} --key none --dry-run"), "invalid", ""),
+        ("filter unbind --topic t", "not-found", "weir filter list"),
+        ("filter bind --topic t --cel 1+", "invalid", ""),
+        // These use Pulsar's routes, whose code is in a header.
+        ("topic create none/such/t", "missing-namespace", "public/default exists"),
+        ("topic stats none", "not-found", "weir topic list"),
+        ("topic create t", "conflict", ""),
+        ("topic frobnicate", "invalid", ""),
+        // An error of the binary protocol keeps Pulsar's name.
+        ("consume none/such/t -s s", "TopicNotFound", "public/default exists"),
+    ] {
+        let output = weir.command(&Vec::from_iter(["-o", "json"].into_iter().chain(line.split(' '))));
+        let error: Value =
+            serde_json::from_slice(&output.stderr).unwrap_or_else(|_| panic!("{line}: {output:?}"));
+        assert_eq!(error["code"], code, "{line}: {error}");
+        let given = error["hint"].as_str().unwrap_or_default();
+        assert!(given.contains(hint) && given.is_empty() == hint.is_empty(), "{line}: {error}");
+    }
+
+    let manifest = json!({ "bindings": [{ "topic": "t", "filters": ["weir.Cel"] }, { "filters": [] }] });
+    let refusal = weir.call("POST", "/weir/v1/manifest/diff", manifest.to_string().as_bytes()).json();
+    assert_eq!(
+        (&refusal["code"], &refusal["problems"][0]["item"]),
+        (&json!("invalid"), &json!("bindings[1]")),
+        "{refusal}"
+    );
 }

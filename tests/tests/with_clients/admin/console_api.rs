@@ -87,6 +87,8 @@ pub(crate) fn check_views(
         each(&get("overview")["attention"], "kind")
     });
     assert_eq!(each(&get("overview")["attention"], "topic"), json!([topic, null, topic]));
+    assert_eq!(each(&get("overview")["attention"], "code"), json!(["missing-class", null, null]));
+    assert_eq!(each(&get(&format!("subscriptions?topic={topic}")), "paused-code"), json!(["missing-class"]));
 }
 
 #[test]

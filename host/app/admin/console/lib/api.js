@@ -12,10 +12,12 @@ export const events = new EventTarget();
 
 export class ApiError extends Error {
   /** @param {number} status
-   * @param {string} reason */
-  constructor(status, reason) {
+   * @param {string} reason
+   * @param {string} [code] The kind of the error, unless a proxy has answered. */
+  constructor(status, reason, code) {
     super(reason);
     this.status = status;
+    this.code = code;
   }
 }
 
@@ -51,7 +53,8 @@ async function request(path, query, options) {
   if (response.status === 401) events.dispatchEvent(new Event("unauthorized"));
   // A proxy's error page is not JSON.
   const body = await response.json().catch(() => null);
-  throw new ApiError(response.status, body?.reason ?? `The request failed with status ${response.status}.`);
+  const reason = body?.reason ?? `The request failed with status ${response.status}.`;
+  throw new ApiError(response.status, reason, body?.code);
 }
 
 /** @param {string} method

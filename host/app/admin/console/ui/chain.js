@@ -7,7 +7,7 @@ import { href, targetOf } from "../lib/links.js";
 import { isViewer } from "../lib/session.js";
 import { attentionText } from "./attention.js";
 import { drawing, legend } from "./charts.js";
-import { badge, card, link, notice, padded } from "./content.js";
+import { badge, card, link, notice, remedy, padded } from "./content.js";
 
 export const GROUP_RULE =
   "A group's binding applies only to consumers that subscribe with a class filter which weir does not have. Tag and SQL92 subscriptions bypass it.";
@@ -120,7 +120,7 @@ export function describeTarget({ topic, pattern, group, subscription, required }
  * @param {string} title
  * @param {Subscription | Group} consumer
  * @param {{ target: Target, badges?: Child, links: Child, attention?: Attention[] }} parts */
-export function chainCard(session, title, { backlog, paused, chain }, parts) {
+export function chainCard(session, title, { backlog, paused, "paused-code": pausedCode, chain }, parts) {
   const { target, badges, links, attention = [] } = parts;
   const binding = chain?.binding;
   const isShared = binding && !binding.group && (binding.pattern || !binding.subscription);
@@ -139,7 +139,7 @@ export function chainCard(session, title, { backlog, paused, chain }, parts) {
     ],
     (paused || chain || attention.length > 0) &&
       padded(
-        paused && notice("warn", paused),
+        paused && notice("warn", paused, remedy(pausedCode)),
         attention.map((item) => item.kind !== "paused" && notice("warn", attentionText(item))),
         binding?.group && !chain?.messages && notice("plain", GROUP_RULE),
         chain && chainDiagram(chain, chain.steps),

@@ -1,5 +1,6 @@
 // The building blocks of a page.
 
+import { ApiError } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { reasonOf } from "../lib/format.js";
 import { icon } from "./icons.js";
@@ -123,8 +124,22 @@ export const notice = (tone, ...content) =>
     h("div", "", content),
   );
 
+/** What the user can do in the console, for each code of an error or a pause. A reason names only commands.
+ * @type {Record<string, string>} */
+const REMEDIES = {
+  "needs-force": "To do it anyway, select the checkbox in this dialog.",
+  "needs-permission": "Sign in with another role, or ask the tenant's admin for a grant.",
+  "needs-superuser": "Sign in as a superuser.",
+  "missing-class": "The Extensions page lists the classes, and takes uploads.",
+  "failing-filter": "The filter's page has its log, and can roll it back.",
+};
+
+/** @param {string | null | undefined} code */
+export const remedy = (code) => code && REMEDIES[code] && h("div", "muted", REMEDIES[code]);
+
 /** @param {unknown} error */
-export const failure = (error) => notice("bad", reasonOf(error));
+export const failure = (error) =>
+  notice("bad", reasonOf(error), error instanceof ApiError && remedy(error.code));
 
 export const draftNotice = () =>
   notice("plain", "This is your unsaved input from before you signed in again.");

@@ -6,6 +6,7 @@ use futures_util::future::BoxFuture;
 use serde_json::{Value, json};
 use weir_broker::usage::BrokerUsage;
 use weir_broker::{Broker, BrokerMetrics, Measured};
+use weir_filter::PauseStatus;
 use weir_inspect::{
     BacklogAnalysis, Diagnosis, Inspector, NoRetention, Positions, Replay, Start, SubscriptionRoles,
     ToolError,
@@ -61,11 +62,11 @@ impl Cluster for GatewayBackend {
     fn stats<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<Value, ToolError>> {
         Box::pin(async move {
             let mut stats = self.0.stats(topic).await?;
-            for (name, reason) in self.0.pauses(topic) {
+            for (name, PauseStatus { code, reason }) in self.0.pauses(topic) {
                 let subscription =
                     stats.get_mut("subscriptions").and_then(|all| all.get_mut(name)?.as_object_mut());
                 if let Some(subscription) = subscription {
-                    subscription.insert("paused".to_owned(), json!({ "reason": reason }));
+                    subscription.insert("paused".to_owned(), json!({ "code": code, "reason": reason }));
                 }
             }
             Ok(stats)
@@ -219,11 +220,11 @@ impl Backend for GatewayBackend {
 
     fn visit_subscriptions(&self, visit: &mut dyn FnMut(&TopicName, &str, Findings)) {
         for served in self.0.status().subscriptions {
-            let GatewaySubscription { topic, subscription, paused, quarantined, .. } = served.summary;
+            let GatewaySubscription { topic, subscription, quarantined, .. } = served.summary;
+            let Ok(topic) = TopicName::new(&topic) else { continue };
+            let paused = self.0.pause(&topic, &subscription);
             let findings = Findings { paused, quarantined, warning: served.warning, skipped: served.skipped };
-            if let Ok(topic) = TopicName::new(&topic) {
-                visit(&topic, &subscription, findings);
-            }
+            visit(&topic, &subscription, findings);
         }
     }
 

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use axum::Json;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use weir_filter::PauseReason;
+use weir_model::ErrorCode;
 use weir_types::Scope;
 
 use super::chain::ChainView;
@@ -49,6 +51,9 @@ struct GroupRow {
     backlog: Option<u64>,
     /// The reason why the chain cannot evaluate messages.
     paused: Option<String>,
+    /// The kind of that reason.
+    #[serde(rename = "paused-code")]
+    paused_code: Option<ErrorCode>,
     chain: Option<ChainView>,
 }
 
@@ -60,22 +65,23 @@ async fn list(
     let page = Page::new(search, offset, limit)?;
     let is_pause = |item: &Attention| item.kind == AttentionKind::Paused && item.group.is_some();
     let pauses = attention::find(&access, is_pause).await?.1;
-    let pauses =
-        BTreeMap::from_iter(pauses.iter().filter_map(|it| Some((it.group.clone()?, it.reason_on(&admin)))));
+    let pauses = BTreeMap::from_iter(
+        pauses.iter().filter_map(|it| Some((it.group.clone()?, (it.reason_on(&admin), it.code)))),
+    );
     blocking(&admin, move |_| {
         let (total, found) = page.select(backlogs(&access.admin).into_iter(), |(name, _)| name);
         let row = |(name, backlog): (String, _)| {
             let (topic, group) = name.split_once('@')?;
             let activity = access.admin.bindings.group_activity(topic, group);
+            let own =
+                activity.as_ref().and_then(|activity| activity.paused.as_ref()).map(PauseReason::status);
+            let pause = own.map(|own| (own.reason, Some(own.code))).or_else(|| pauses.get(&name).cloned());
             Some(GroupRow {
                 topic: topic.to_owned(),
                 group: group.to_owned(),
                 backlog,
-                paused: activity
-                    .as_ref()
-                    .and_then(|it| it.paused.as_ref())
-                    .map(ToString::to_string)
-                    .or_else(|| pauses.get(&name).cloned()),
+                paused_code: pause.as_ref().and_then(|(_, code)| *code),
+                paused: pause.map(|(reason, _)| reason),
                 chain: activity
                     .map(|activity| ChainView::of_group(&access, &Scope::of_group(topic, group), activity)),
             })

@@ -21,5 +21,5 @@ async fn schema(access: Access, class: ClassName) -> ApiResult<Json<Value>> {
     let schema = access.admin.extensions.schema(&class);
     schema
         .map(Json)
-        .ok_or_else(|| ApiError::not_found(format!("{class} is not registered or cannot be loaded")))
+        .ok_or_else(|| ApiError::missing_class(format!("{class} is not registered or cannot be loaded")))
 }

@@ -8,6 +8,7 @@ use axum::http::request::Parts;
 use tracing::info;
 use weir_auth::{Announcer, Caller};
 use weir_model::AuditRecord;
+use weir_model::ErrorCode;
 use weir_plan::Requester;
 use weir_types::TopicName;
 use weir_types::access::Permission;
@@ -67,7 +68,11 @@ impl Access {
             return Ok(());
         }
         info!(role = self.caller.name(), peer = %self.peer, needs = ?permission, "not authorized");
-        Err(ApiError::new(StatusCode::FORBIDDEN, permission.refusal(self.caller.name())))
+        let code = match permission {
+            Permission::Superuser => ErrorCode::NeedsSuperuser,
+            _ => ErrorCode::NeedsPermission,
+        };
+        Err(ApiError::new(StatusCode::FORBIDDEN, permission.refusal(self.caller.name())).with_code(code))
     }
 
     /// Requires an admin of `tenant`, or a superuser for what belongs to no tenant.

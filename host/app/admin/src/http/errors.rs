@@ -3,16 +3,17 @@
 use std::fmt::Display;
 
 use axum::Json;
-use axum::body::to_bytes;
+use axum::body::{Body, to_bytes};
+use axum::extract::Request;
 use axum::http::{StatusCode, header};
+use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use schemars::JsonSchema;
-use serde::Serialize;
 use weir_auth::{AuthError, RateLimited};
 use weir_broker::BrokerError;
 use weir_filter::BindingError;
 use weir_inspect::ToolError;
 use weir_listing::ListError;
+use weir_model::{ERROR_CODE_HEADER, ErrorCode, Problem, Refusal};
 use weir_plan::{ErrorKind, PlanError};
 use weir_pulsar_gateway::AdminListError;
 use weir_registry::{ActivateError, ConfigError, RegisterError, RemoveError, RollbackError};
@@ -24,7 +25,9 @@ use weir_types::NameError;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ApiError {
     pub(crate) status: StatusCode,
+    pub(crate) code: ErrorCode,
     pub(crate) reason: String,
+    pub(crate) problems: Vec<Problem>,
     /// The value of `Retry-After`, in seconds.
     pub(crate) retry_after: Option<u64>,
 }
@@ -33,7 +36,26 @@ pub(crate) type ApiResult<T> = Result<T, ApiError>;
 
 impl ApiError {
     pub(crate) fn new(status: StatusCode, reason: impl Into<String>) -> Self {
-        Self { status, reason: reason.into(), retry_after: None }
+        let code = ErrorCode::of_status(status.as_u16());
+        Self { status, code, reason: reason.into(), problems: Vec::new(), retry_after: None }
+    }
+
+    /// Replaces the code that follows from the status.
+    pub(crate) fn with_code(self, code: impl Into<Option<ErrorCode>>) -> Self {
+        Self { code: code.into().unwrap_or(self.code), ..self }
+    }
+
+    /// Refuses a malformed argument with the status that Pulsar uses for it.
+    pub(crate) fn invalid_for_pulsar(reason: impl Into<String>) -> Self {
+        Self::new(StatusCode::PRECONDITION_FAILED, reason).with_code(ErrorCode::Invalid)
+    }
+
+    pub(crate) fn missing_class(reason: impl Into<String>) -> Self {
+        Self::not_found(reason).with_code(ErrorCode::MissingClass)
+    }
+
+    pub(crate) fn missing_namespace(reason: impl Into<String>) -> Self {
+        Self::not_found(reason).with_code(ErrorCode::MissingNamespace)
     }
 
     pub(crate) fn bad_request(reason: impl Into<String>) -> Self {
@@ -82,16 +104,16 @@ pub(crate) fn check_limit(limit: Option<usize>, default: usize, max: usize) -> A
     }
 }
 
-/// The body of an error response.
-#[derive(Serialize, JsonSchema)]
-pub(crate) struct Refusal {
-    /// What went wrong.
-    pub(crate) reason: String,
-}
-
+/// Produces the body of Pulsar's routes, which has only the reason. [`add_codes`] completes it for weir's own.
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
-        let mut response = (self.status, Json(Refusal { reason: self.reason })).into_response();
+        let mut refusal = Refusal::default();
+        refusal.reason = self.reason;
+        let code = [(ERROR_CODE_HEADER, self.code.to_string())];
+        let mut response = (self.status, code, Json(&refusal)).into_response();
+        refusal.code = Some(self.code);
+        refusal.problems = self.problems;
+        response.extensions_mut().insert(refusal);
         if self.status == StatusCode::UNAUTHORIZED {
             let challenge = header::HeaderValue::from_static("Bearer realm=\"weir\"");
             response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
@@ -101,6 +123,17 @@ impl IntoResponse for ApiError {
         }
         response
     }
+}
+
+/// Middleware that adds the code and the problems to the body of an error of weir's own routes.
+pub(crate) async fn add_codes(request: Request, next: Next) -> Response {
+    let is_own_route = request.uri().path().starts_with("/weir/");
+    let mut response = next.run(request).await;
+    if is_own_route && let Some(refusal) = response.extensions_mut().remove::<Refusal>() {
+        response.headers_mut().remove(header::CONTENT_LENGTH);
+        *response.body_mut() = Body::from(serde_json::json!(refusal).to_string());
+    }
+    response
 }
 
 impl From<RateLimited> for ApiError {
@@ -174,12 +207,22 @@ impl From<BrokerError> for ApiError {
             }
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         };
-        Self::new(status, error.to_string())
+        let code = match &error {
+            BrokerError::NamespaceNotFound(_) | BrokerError::TenantNotFound(_) => {
+                Some(ErrorCode::MissingNamespace)
+            }
+            BrokerError::MessageNotFound(_) | BrokerError::NotQuarantined(_) => {
+                Some(ErrorCode::MissingMessage)
+            }
+            BrokerError::InvalidName(_) => Some(ErrorCode::Invalid),
+            _ => None,
+        };
+        Self::new(status, error.to_string()).with_code(code)
     }
 }
 
 impl From<PlanError> for ApiError {
-    fn from(PlanError { kind, reason }: PlanError) -> Self {
+    fn from(PlanError { kind, reason, code, problems }: PlanError) -> Self {
         let status = match kind {
             ErrorKind::Forbidden => StatusCode::FORBIDDEN,
             ErrorKind::TimedOut => StatusCode::GATEWAY_TIMEOUT,
@@ -193,7 +236,7 @@ impl From<PlanError> for ApiError {
             ErrorKind::Internal => StatusCode::INTERNAL_SERVER_ERROR,
             ErrorKind::Busy => StatusCode::TOO_MANY_REQUESTS,
         };
-        Self::new(status, reason)
+        Self { problems, ..Self::new(status, reason).with_code(code) }
     }
 }
 
@@ -251,14 +294,21 @@ impl From<RegisterError> for ApiError {
             RegisterError::Store(_) => StatusCode::INTERNAL_SERVER_ERROR,
             _ => StatusCode::UNPROCESSABLE_ENTITY,
         };
-        Self::new(status, error.to_string())
+        let code = match &error {
+            RegisterError::NoActiveVersion(_) => Some(ErrorCode::MissingClass),
+            RegisterError::RolledBack { .. } | RegisterError::BindingConfigRejected(..) => {
+                Some(ErrorCode::NeedsForce)
+            }
+            _ => None,
+        };
+        Self::new(status, error.to_string()).with_code(code)
     }
 }
 
 impl From<ConfigError> for ApiError {
     fn from(error: ConfigError) -> Self {
         let status = match &error {
-            ConfigError::Missing { .. } => StatusCode::NOT_FOUND,
+            ConfigError::Missing(_) => return Self::missing_class(error.to_string()),
             ConfigError::SetByFile { .. } => StatusCode::CONFLICT,
             ConfigError::Store(_) => StatusCode::INTERNAL_SERVER_ERROR,
             _ => StatusCode::UNPROCESSABLE_ENTITY,
@@ -270,7 +320,7 @@ impl From<ConfigError> for ApiError {
 impl From<RollbackError> for ApiError {
     fn from(error: RollbackError) -> Self {
         let status = match &error {
-            RollbackError::Missing { .. } => StatusCode::NOT_FOUND,
+            RollbackError::Missing(_) => return Self::missing_class(error.to_string()),
             RollbackError::Rejected { .. } => StatusCode::UNPROCESSABLE_ENTITY,
             RollbackError::Store(_) => StatusCode::INTERNAL_SERVER_ERROR,
             _ => StatusCode::CONFLICT,
@@ -282,7 +332,7 @@ impl From<RollbackError> for ApiError {
 impl From<ActivateError> for ApiError {
     fn from(error: ActivateError) -> Self {
         let status = match &error {
-            ActivateError::Missing(_) => StatusCode::NOT_FOUND,
+            ActivateError::Missing(_) => return Self::missing_class(error.to_string()),
             ActivateError::NotFailed(_) => StatusCode::CONFLICT,
             ActivateError::Store(_) => StatusCode::INTERNAL_SERVER_ERROR,
         };
@@ -297,16 +347,44 @@ impl From<RemoveError> for ApiError {
             RemoveError::Store(_) => StatusCode::INTERNAL_SERVER_ERROR,
             _ => StatusCode::CONFLICT,
         };
-        Self::new(status, error.to_string())
+        let code = match &error {
+            RemoveError::Missing(_) => Some(ErrorCode::MissingClass),
+            RemoveError::InUse { .. } => Some(ErrorCode::NeedsForce),
+            _ => None,
+        };
+        Self::new(status, error.to_string()).with_code(code)
     }
 }
 
 impl From<NameError> for ApiError {
     fn from(error: NameError) -> Self {
-        Self::new(name_status(&error), error.to_string())
+        Self::new(name_status(&error), error.to_string()).with_code(ErrorCode::Invalid)
     }
 }
 
 fn name_status(error: &NameError) -> StatusCode {
     if error.is_too_long { StatusCode::BAD_REQUEST } else { StatusCode::PRECONDITION_FAILED }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fmt::Write as _;
+
+    use super::*;
+
+    #[test]
+    fn error_code_reference_is_current() {
+        let mut page = "# Error codes\n\n<!-- Generated by `make docs`. -->\n\n\
+            Errors and pauses have [one of these codes](admin-api.md#errors).\n\n| Code | Meaning |\n| --- | --- |\n"
+            .to_owned();
+        for code in schemars::schema_for!(ErrorCode).as_value()["oneOf"].as_array().unwrap() {
+            let [name, meaning] = ["const", "description"].map(|key| code[key].as_str().unwrap());
+            writeln!(page, "| `{name}` | {} |", meaning.trim_end_matches('.')).unwrap();
+        }
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/reference/error-codes.md");
+        if std::env::var_os("WEIR_TESTS_WRITE").is_some() {
+            std::fs::write(path, &page).unwrap();
+        }
+        assert!(std::fs::read_to_string(path).is_ok_and(|stored| stored == page), "run `make docs`");
+    }
 }

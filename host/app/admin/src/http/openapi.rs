@@ -5,7 +5,8 @@ use schemars::transform::RecursiveTransform;
 use schemars::{Schema, SchemaGenerator};
 use serde_json::{Value, json};
 
-use super::errors::Refusal;
+use weir_model::Refusal;
+
 use super::paths::needs_no_credentials;
 use super::signature::{Body, Content, Operation, Parameter, Signature, request_generator};
 

@@ -13,6 +13,7 @@ use axum::response::Response;
 use super::errors::{ApiError, ApiResult};
 use super::signature::Operation;
 use super::{paths, properties};
+use weir_model::ErrorCode;
 use weir_text::nearest;
 
 /// Every parameter that affects at least one operation. Add new parameters here.
@@ -130,14 +131,14 @@ fn check(operations: &[Operation], request: &Request) -> ApiResult<()> {
             let suggestion = nearest(name, KNOWN_PARAMS)
                 .map(|suggestion| format!("; did you mean {suggestion}?"))
                 .unwrap_or_default();
-            return Err(ApiError::bad_request(format!("unknown query parameter {name:?}{suggestion}")));
+            return Err(unknown_parameter(format!("unknown query parameter {name:?}{suggestion}")));
         }
         if let Some(operation) =
             weir_operation.filter(|operation| operation.query_names().all(|it| it != name))
         {
             let known = operation.query_names().collect::<Vec<_>>().join(", ");
             let known = if known.is_empty() { "none" } else { &known };
-            return Err(ApiError::bad_request(format!(
+            return Err(unknown_parameter(format!(
                 "unknown field `{name}` in the query; supported parameters: {known}"
             )));
         }
@@ -151,6 +152,10 @@ fn check(operations: &[Operation], request: &Request) -> ApiResult<()> {
         }
     }
     Ok(())
+}
+
+fn unknown_parameter(reason: String) -> ApiError {
+    ApiError::bad_request(reason).with_code(ErrorCode::Unsupported)
 }
 
 fn matched_operation<'c>(operations: &'c [Operation], request: &Request) -> Option<&'c Operation> {

@@ -15,7 +15,7 @@ use crate::http::errors::{ApiError, ApiResult};
 
 pub(crate) fn require_namespace(admin: &Admin, namespace: &NamespaceName) -> ApiResult<()> {
     match admin.backend().lacks_namespace(namespace) {
-        true => Err(ApiError::not_found("Namespace does not exist")),
+        true => Err(ApiError::missing_namespace("Namespace does not exist")),
         false => Ok(()),
     }
 }

@@ -208,7 +208,7 @@ async fn examine(
         Some("earliest") => false,
         Some(other) => {
             let reason = format!("initialPosition is {other:?}, expected earliest or latest");
-            return Err(ApiError::new(StatusCode::PRECONDITION_FAILED, reason));
+            return Err(ApiError::invalid_for_pulsar(reason));
         }
     };
     let topic = admin.broker.topic(&name, false).await?;

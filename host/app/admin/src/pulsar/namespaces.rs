@@ -68,7 +68,7 @@ struct TenantInfo {
 
 async fn tenant(admin: Embedded, path: PathNames) -> ApiResult<Json<TenantInfo>> {
     if !admin.broker.tenants().contains(&path.tenant) {
-        return Err(ApiError::not_found("Tenant does not exist"));
+        return Err(ApiError::missing_namespace("Tenant does not exist"));
     }
     let grants = admin.broker.grants(&GrantScope::Tenant(path.tenant));
     Ok(Json(TenantInfo {
@@ -94,7 +94,7 @@ async fn update_tenant(
 ) -> ApiResult<StatusCode> {
     let admins = read_tenant(&admin, &body)?;
     if !admin.broker.tenants().contains(&path.tenant) {
-        return Err(ApiError::not_found("Tenant does not exist"));
+        return Err(ApiError::missing_namespace("Tenant does not exist"));
     }
     set_admins(&admin, path.tenant, admins).await
 }
@@ -121,7 +121,7 @@ fn read_tenant(admin: &Embedded, body: &[u8]) -> ApiResult<BTreeSet<String>> {
         return Ok(BTreeSet::new());
     }
     let TenantInfo { allowed_clusters, admin_roles } = from_json(body, TENANT_BODY)?;
-    let reject = |reason| Err(ApiError::new(StatusCode::PRECONDITION_FAILED, reason));
+    let reject = |reason| Err(ApiError::invalid_for_pulsar(reason));
     if allowed_clusters.is_empty() {
         return reject("Clusters cannot be empty or blank");
     }

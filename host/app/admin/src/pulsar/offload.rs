@@ -309,7 +309,7 @@ impl OffloadPolicies {
     }
 
     pub(crate) fn read(self, admin: &Embedded) -> ApiResult<OffloadPolicy> {
-        let reject = |reason: String| ApiError::new(StatusCode::PRECONDITION_FAILED, reason);
+        let reject = ApiError::invalid_for_pulsar;
         if let Some(driver) = &self.managed_ledger_offload_driver
             && !DRIVERS.iter().any(|known| known.eq_ignore_ascii_case(driver))
         {

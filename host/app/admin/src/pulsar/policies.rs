@@ -136,7 +136,7 @@ async fn remove_ttl(admin: Embedded, scope: PolicyScope) -> ApiResult<StatusCode
 pub(crate) fn check_ttl(seconds: i64) -> ApiResult<u32> {
     // Pulsar also limits the TTL to 31 bits.
     let seconds = i32::try_from(seconds).ok().and_then(|seconds| u32::try_from(seconds).ok());
-    seconds.ok_or_else(|| ApiError::new(StatusCode::PRECONDITION_FAILED, "Invalid value for message TTL"))
+    seconds.ok_or_else(|| ApiError::invalid_for_pulsar("Invalid value for message TTL"))
 }
 
 impl<T: JsonSchema> Describe for OptionalJson<T> {

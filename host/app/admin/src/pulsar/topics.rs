@@ -8,6 +8,7 @@ use axum::{Extension, Json};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use weir_broker::{BrokerError, TopicInfo};
+use weir_model::ErrorCode;
 use weir_pulsar::check_listener_name;
 use weir_types::access::GrantScope;
 use weir_types::{Domain, NamespaceName, TopicName};
@@ -151,7 +152,9 @@ async fn update_partitions(
 
 fn number_of_partitions(partitions: i64, status: StatusCode) -> ApiResult<u32> {
     let number = u32::try_from(partitions).ok().filter(|number| *number > 0);
-    number.ok_or_else(|| ApiError::new(status, "Number of partitions should be more than 0"))
+    number.ok_or_else(|| {
+        ApiError::new(status, "Number of partitions should be more than 0").with_code(ErrorCode::Invalid)
+    })
 }
 
 #[derive(Deserialize, JsonSchema)]

@@ -8,8 +8,8 @@ use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use weir_filter::chain::TenantActivity;
-use weir_filter::{Applicant, BindingId, ConsumerRefusal, StepReport, Stop, Target};
-use weir_model::timestamp;
+use weir_filter::{Applicant, BindingId, ConsumerRefusal, PauseStatus, StepReport, Stop, Target};
+use weir_model::{ErrorCode, timestamp};
 use weir_text::ShellCommand;
 use weir_types::TopicName;
 
@@ -49,6 +49,8 @@ pub(crate) enum AttentionKind {
 pub(crate) struct Attention {
     pub(crate) kind: AttentionKind,
     pub(crate) reason: String,
+    /// The kind of a pause. An instance of an earlier release reports none.
+    pub(crate) code: Option<ErrorCode>,
     pub(crate) topic: Option<String>,
     pub(crate) subscription: Option<String>,
     /// A RocketMQ `TOPIC@GROUP`.
@@ -92,11 +94,12 @@ impl Attention {
         }
     }
 
-    /// Adds the remedy to a pause for a missing class. That error is also the answer to many requests, which need none.
-    fn advise_on_missing_class(&mut self) {
-        if self.kind == AttentionKind::Paused && self.reason.ends_with(" is not registered") {
-            self.reason.push_str("; register it, add its file to the plugin directory, or remove the filter");
+    fn of_pause(PauseStatus { code, mut reason }: PauseStatus) -> Self {
+        // That error is also the answer to many requests, which need no remedy.
+        if code == ErrorCode::MissingClass {
+            reason.push_str("; register it, add its file to the plugin directory, or remove the filter");
         }
+        Self { code: Some(code), ..Self::new(AttentionKind::Paused, reason) }
     }
 
     /// Returns the tenant whose admins may see it.
@@ -141,7 +144,6 @@ impl Scan {
         items.extend(paused_groups(admin).chain(refused_files(admin)).chain(unusable_tables(admin)));
         items.extend(admin.bindings.step_reports().iter().flat_map(stops));
         items.extend(admin.bindings.refusals().recent().into_iter().map(refusal));
-        items.iter_mut().for_each(Attention::advise_on_missing_class);
         items.sort_by_key(|item| item.kind);
         let instance = own_name(admin);
         items.iter_mut().for_each(|item| item.instance.clone_from(&instance));
@@ -227,22 +229,33 @@ pub(crate) async fn find(
         let is_own =
             access.caller.is_superuser || item.required.as_ref().is_some_and(|name| name.contains('@'));
         item.rule.take_if(|_| !(access.sees_configs && is_own));
-        if let Some(rule) = &item.rule {
-            item.reason = item.reason.replacen(A_RULE, &format!("the rule for {rule}"), 1);
+        if let (Some(rule), Some(messages)) = (&item.rule, item.count) {
+            item.reason = unmatched_rule(Some(rule), item.required.as_deref(), messages);
         }
     }
     items.sort_by_key(|item| item.kind);
     Ok((scan, items))
 }
 
-/// Stands for a rule in a reason, unless the caller may know its path.
-const A_RULE: &str = "a rule";
+/// Describes a rule that has stopped matching. It names the rule only for a caller who may know its path.
+fn unmatched_rule(rule: Option<&str>, required: Option<&str>, messages: u64) -> String {
+    let subject = rule.map_or_else(|| "a rule".to_owned(), |rule| format!("the rule for {rule}"));
+    format!(
+        "{subject}{} used to match, and has found nothing in the last {messages} messages; if its field has been renamed, \
+         that is now delivered, or hidden by an allow list. Correct the rule, and rewind if consumers need the field",
+        place_in(required)
+    )
+}
+
+fn place_in(required: Option<&str>) -> String {
+    required.map(|name| format!(" in the required binding {name}")).unwrap_or_default()
+}
 
 /// Returns the items for a filter that has stopped accepting, and for rules and lookups that have stopped matching.
 fn stops(step: &StepReport) -> Vec<Attention> {
     let required =
         if let Some(BindingId::Required(name)) = &step.binding { Some(name.to_string()) } else { None };
-    let place = required.as_ref().map(|name| format!(" in the required binding {name}")).unwrap_or_default();
+    let place = place_in(required.as_deref());
     let item = |kind, reason, Stop { messages, since }| {
         let item = Attention::of_target(kind, reason, &step.target, &step.subscription);
         let (class, command) = (Some(step.class.to_string()), rewind_command(step, since));
@@ -264,12 +277,11 @@ fn stops(step: &StepReport) -> Vec<Attention> {
         item(AttentionKind::RejectsAll, reason, stop)
     });
     let rules = step.matches.rules.iter().zip(&step.rule_stops).filter_map(|(rule, stop)| {
-        let reason = format!(
-            "{A_RULE}{place} used to match, and has found nothing in the last {} messages; if its field has been renamed, \
-             that is now delivered, or hidden by an allow list. Correct the rule, and rewind if consumers need the field",
-            stop.as_ref()?.messages
-        );
-        Some(Attention { rule: Some(rule.text.clone()), ..item(AttentionKind::RuleUnmatched, reason, (*stop)?) })
+        let reason = unmatched_rule(None, required.as_deref(), stop.as_ref()?.messages);
+        Some(Attention {
+            rule: Some(rule.text.clone()),
+            ..item(AttentionKind::RuleUnmatched, reason, (*stop)?)
+        })
     });
     let lookups = step.table_stops.iter().filter_map(|(table, stop)| {
         let stop = (*stop)?;
@@ -329,7 +341,11 @@ fn subscriptions(admin: &Admin) -> Vec<Attention> {
     let mut items = Vec::new();
     for ((topic, subscription), Findings { paused, warning, quarantined, skipped }) in found {
         let item = |kind, reason| Attention::of_subscription(kind, reason, &topic, &subscription);
-        items.extend(paused.map(|reason| item(AttentionKind::Paused, reason)));
+        items.extend(paused.map(|pause| Attention {
+            topic: Some(topic.to_string()),
+            subscription: Some(subscription.clone()),
+            ..Attention::of_pause(pause)
+        }));
         items.extend(warning.map(|reason| item(AttentionKind::Warning, reason)));
         let counts = [
             (AttentionKind::Quarantine, quarantined, state),
@@ -346,8 +362,8 @@ fn subscriptions(admin: &Admin) -> Vec<Attention> {
 fn paused_groups(admin: &Admin) -> impl Iterator<Item = Attention> {
     admin.bindings.filtered_groups().into_iter().filter_map(|name| {
         let (topic, group) = name.split_once('@')?;
-        let reason = admin.bindings.group_activity(topic, group)?.paused?.to_string();
-        Some(Attention { group: Some(name), ..Attention::new(AttentionKind::Paused, reason) })
+        let pause = admin.bindings.group_activity(topic, group)?.paused?.status();
+        Some(Attention { group: Some(name), ..Attention::of_pause(pause) })
     })
 }
 
@@ -355,7 +371,7 @@ fn refused_files(admin: &Admin) -> impl Iterator<Item = Attention> {
     admin.extensions.rejected_files().into_iter().map(|file| Attention {
         path: Some(file.path.display().to_string()),
         at: Some(timestamp(file.since)),
-        ..Attention::new(AttentionKind::RefusedFile, file.reason)
+        ..Attention::new(AttentionKind::RefusedFile, file.reason.to_string())
     })
 }
 

@@ -184,7 +184,7 @@ async fn show(
             }
             _ => String::new(),
         };
-        return Err(ApiError::not_found(format!("{class} is not registered{detail}")));
+        return Err(ApiError::missing_class(format!("{class} is not registered{detail}")));
     };
     let mut view = view(&access, info);
     if let ExtensionView::Full { info, previous_config } = &mut view

@@ -59,7 +59,7 @@ async fn logs(
     // Lines remain available after a class is removed or its file is rejected.
     let mut recent = last_lines(&class, lines.max(1));
     if recent.is_empty() && admin.extensions.info(&class).is_none() {
-        return Err(ApiError::not_found(format!("{class} is not registered and has no log lines")));
+        return Err(ApiError::missing_class(format!("{class} is not registered and has no log lines")));
     }
     let last_line_number = recent.last().map_or(0, |entry| entry.line.number);
     if lines == 0 {

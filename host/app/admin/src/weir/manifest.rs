@@ -49,12 +49,13 @@ async fn admit(options: &Options, access: &Access) -> ApiResult<()> {
     if options.running {
         return Ok(());
     }
-    access.admin.refresh().await.map_err(|mut error| {
-        if !error.reason.contains("--running") {
-            error.reason.push_str("; `weir export --running DIR` saves the state that this instance runs");
-        }
-        error
-    })
+    let explain = |error| match weir_state::reports_loss(&error) {
+        true => ApiError::internal(error),
+        false => ApiError::internal(format!(
+            "{error}; `weir export --running DIR` saves the state that this instance runs"
+        )),
+    };
+    access.admin.refresh_or(explain).await
 }
 
 async fn export(

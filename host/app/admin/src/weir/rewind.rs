@@ -9,6 +9,7 @@ use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use weir_inspect::ToolError;
+use weir_model::ErrorCode;
 use weir_model::timestamp;
 use weir_plan::Instance;
 use weir_plan::recovery::{RewindCheck, describe_missing, publish_time, record_rewind};
@@ -156,7 +157,8 @@ async fn check(
             } else {
                 ""
             };
-            return Err(ApiError::not_found(format!("topic {partition} stores no message {id}{advice}")));
+            return Err(ApiError::not_found(format!("topic {partition} stores no message {id}{advice}"))
+                .with_code(ErrorCode::MissingMessage));
         }
         if protected.is_some_and(|first| (first, 0) < (position, index.unwrap_or(0))) {
             Err(skips())

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use weir_filter::consumer_filter::{Allowed, PROPERTY};
 use weir_inspect::ToolError;
+use weir_model::ErrorCode;
 use weir_model::SubscriptionSummary;
 use weir_types::{Domain, TopicName};
 
@@ -67,6 +68,9 @@ struct AssignParams {
 struct SubscriptionRow {
     #[serde(flatten)]
     summary: SubscriptionSummary,
+    /// The kind of the pause.
+    #[serde(rename = "paused-code")]
+    paused_code: Option<ErrorCode>,
     /// Messages in quarantine. Null on a gateway.
     quarantined: Option<u64>,
     chain: Option<ChainView>,
@@ -124,8 +128,9 @@ async fn list(
     };
     for item in attention::find(&access, is_listed).await?.1 {
         let Some(row) = item.subscription.as_ref().and_then(|name| all.get_mut(name)) else { continue };
-        if item.kind == AttentionKind::Paused && topic.partition().is_none() {
-            row.summary.paused.get_or_insert_with(|| item.reason_on(admin));
+        if item.kind == AttentionKind::Paused && topic.partition().is_none() && row.summary.paused.is_none() {
+            row.summary.paused = Some(item.reason_on(admin));
+            row.paused_code = item.code;
         }
         row.attention.push(item);
     }
@@ -170,7 +175,7 @@ async fn summaries(admin: &Admin, partitions: &[TopicName]) -> ApiResult<BTreeMa
             stats => stats?,
         };
         for (name, stats) in stats["subscriptions"].as_object().into_iter().flatten() {
-            let SubscriptionRow { summary, quarantined, connected, .. } =
+            let SubscriptionRow { summary, paused_code, quarantined, connected, .. } =
                 all.entry(name.clone()).or_default();
             let consumers = stats["consumers"]
                 .as_array()
@@ -197,6 +202,7 @@ async fn summaries(admin: &Admin, partitions: &[TopicName]) -> ApiResult<BTreeMa
             }
             if let Some(reason) = stats["paused"]["reason"].as_str() {
                 summary.paused = Some(reason.to_owned());
+                *paused_code = ErrorCode::deserialize(&stats["paused"]["code"]).ok();
             }
         }
     }

@@ -13,7 +13,9 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use weir_commit::Proposal;
-use weir_model::{RestoredTable, TableChange, TableDetails, TableList, TableOptions, UNCONFIRMED_TABLE};
+use weir_model::{
+    ErrorCode, RestoredTable, TableChange, TableDetails, TableList, TableOptions, UNCONFIRMED_TABLE,
+};
 use weir_plan::recovery::{Subject, Undone};
 use weir_plan::tables::{FileSettings, check_size, parse, record, tenant_of};
 use weir_plan::{audit, table_uses};
@@ -59,8 +61,9 @@ pub(crate) fn routes() -> Api {
 impl From<TableError> for ApiError {
     fn from(error: TableError) -> Self {
         match error {
-            TableError::Missing(_) => Self::not_found(error.to_string()),
-            TableError::NeedsForce(_) | TableError::Refused(_) => Self::conflict(error.to_string()),
+            TableError::Missing(_) => Self::not_found(error.to_string()).with_code(ErrorCode::MissingTable),
+            TableError::NeedsForce(_) => Self::conflict(error.to_string()).with_code(ErrorCode::NeedsForce),
+            TableError::Refused(_) => Self::conflict(error.to_string()),
         }
     }
 }
@@ -229,7 +232,7 @@ pub(crate) async fn confirm(access: &Access, names: &[TableName], done: &str) ->
         let limit = deadline.saturating_duration_since(Instant::now()).max(Duration::from_secs(1));
         state.confirm_table(name.as_str(), limit).await.map_err(|reason| {
             let reason = format!("the table {name} {done}, {UNCONFIRMED_TABLE}: {reason}");
-            ApiError::new(StatusCode::GATEWAY_TIMEOUT, reason)
+            ApiError::new(StatusCode::GATEWAY_TIMEOUT, reason).with_code(ErrorCode::Unconfirmed)
         })?;
     }
     Ok(())

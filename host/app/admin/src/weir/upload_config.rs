@@ -5,7 +5,7 @@ use axum::http::{HeaderMap, StatusCode};
 use serde_json::Value;
 
 use crate::http::errors::{ApiError, ApiResult};
-use crate::http::extractors::from_json;
+use crate::http::extractors::parse_json;
 
 /// Maximum length of `X-Weir-Config` in bytes. Servers and proxies limit the total size of request headers
 /// and reject larger ones without explanation, and a configuration can exceed that limit.
@@ -86,6 +86,6 @@ impl UploadConfig {
 }
 
 fn read(json: &[u8], origin: &str) -> ApiResult<Value> {
-    from_json(json, "a JSON configuration")
-        .map_err(|error| ApiError::bad_request(error.reason.replacen("the body", origin, 1)))
+    parse_json(json)
+        .map_err(|error| ApiError::bad_request(format!("{origin} is not a JSON configuration: {error}")))
 }

@@ -8,6 +8,7 @@ use anyhow::{Context as _, bail};
 use bytes::Bytes;
 use serde_json::Value as Json;
 use toml::{Table, Value};
+use weir_client::admin::model;
 use weir_client::admin::model::{
     Binding, BindingDetails, Filter, Manifest, ManifestExtension, ManifestLister, ManifestTable,
 };
@@ -17,7 +18,7 @@ use weir_oci::Reference;
 use weir_server::config::{ConfigError, ConfigIssue, KeyLines, parse_toml};
 
 use super::table_files::{self, TableFile};
-use crate::output::{self, Format};
+use crate::output::Format;
 use crate::{arguments, artifact};
 
 const EXTENSION_KEYS: &[&str] = &["class", "artifact", "signature", "config", "config-json"];
@@ -235,7 +236,7 @@ impl Files {
                     }
                 }
                 Err(error) => {
-                    let reason = format!("is invalid: {}", output::format_error(&error));
+                    let reason = format!("is invalid: {}", crate::failure::format_error(&error));
                     self.issues
                         .push(ConfigIssue { reason, ..self.places[&format!("extensions[{i}]")].clone() });
                 }
@@ -262,7 +263,7 @@ impl Files {
             ) {
                 Ok(bytes) => files.push(TableFile { table, path, bytes }),
                 Err(error) => {
-                    let reason = format!("is invalid: {}", output::format_error(&error));
+                    let reason = format!("is invalid: {}", crate::failure::format_error(&error));
                     self.issues.push(ConfigIssue { reason, ..self.places[&format!("tables[{i}]")].clone() });
                 }
             }
@@ -275,23 +276,28 @@ impl Files {
 
     /// Replaces the names of items in the server's refusal with their files and lines.
     pub(super) fn locate(&self, error: AdminError) -> anyhow::Error {
-        let AdminError::Refused { reason, status, .. } = &error else { return error.into() };
-        if *status != http::StatusCode::UNPROCESSABLE_ENTITY {
+        let AdminError::Coded { reason, problems, status: http::StatusCode::UNPROCESSABLE_ENTITY, .. } =
+            &error
+        else {
             return error.into();
-        }
-        let issue = |line: &str| match line
-            .split_once(": ")
-            .and_then(|(name, reason)| Some((self.places.get(name)?, reason)))
-        {
-            Some((place, reason)) => ConfigIssue { reason: format!("is invalid: {reason}"), ..place.clone() },
-            None => ConfigIssue {
-                origin: "the manifest".to_owned(),
-                line: None,
-                key: String::new(),
-                reason: format!("cannot be applied: {line}"),
-            },
         };
-        ConfigError::Invalid(reason.lines().map(issue).collect()).into()
+        let issue =
+            |problem: &model::Problem| match problem.item.as_ref().and_then(|item| self.places.get(item)) {
+                Some(place) => {
+                    ConfigIssue { reason: format!("is invalid: {}", problem.reason), ..place.clone() }
+                }
+                None => ConfigIssue {
+                    origin: "the manifest".to_owned(),
+                    line: None,
+                    key: String::new(),
+                    reason: format!("cannot be applied: {problem}"),
+                },
+            };
+        let issues = match problems.is_empty() {
+            true => vec![issue(&model::Problem::new(None, reason))],
+            false => problems.iter().map(issue).collect(),
+        };
+        ConfigError::Invalid(issues).into()
     }
 }
 

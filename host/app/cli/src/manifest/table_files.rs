@@ -31,7 +31,7 @@ pub(super) async fn download(
     room: &mut u64,
 ) -> anyhow::Result<Vec<u8>> {
     let packed = match admin.packed_table(&table.name).await {
-        Err(error) if super::lacks_parameter(&error, "format") => admin.table_rows(&table.name).await?,
+        Err(error) if super::lacks_parameter(&error) => admin.table_rows(&table.name).await?,
         result => result?,
     };
     // An older server has only JSON Lines.

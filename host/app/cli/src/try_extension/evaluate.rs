@@ -130,7 +130,7 @@ impl Evaluator {
                     let reason = take_last_warning();
                     CallFailure::new(
                         CallFailureKind::Error,
-                        reason.as_deref().unwrap_or("the filter logged no reason"),
+                        reason.unwrap_or_else(|| "the filter logged no reason".into()),
                     )
                 });
                 (verdicts[0], failure, Some(duration))

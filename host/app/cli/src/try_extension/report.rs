@@ -5,6 +5,7 @@ use anyhow::bail;
 use serde::Serialize;
 use weir_model::build_label;
 use weir_runtime::{CapturedLine, LogCapture};
+use weir_text::{Reason, Remedy};
 use weir_types::{Backtrace, CallFailure, CallFailureKind};
 
 use super::LocalExtension;
@@ -17,7 +18,7 @@ const MAX_NAMED_MISMATCHES: usize = 10;
 #[derive(Serialize)]
 pub(super) struct Failure {
     kind: &'static str,
-    reason: String,
+    reason: Reason,
     /// Innermost first. Empty if the component has no function names.
     #[serde(skip_serializing_if = "Option::is_none")]
     backtrace: Option<Vec<String>>,
@@ -56,7 +57,7 @@ pub(super) fn print_details(logs: &[CapturedLine], failure: Option<&Failure>) {
         if *kind == CallFailureKind::Deadline.as_str() && backtrace.is_some() {
             print_detail("hint", Backtrace::INLINING_HINT);
         }
-        if reason.contains(r#"grants = ["clock"]"#) {
+        if reason.remedies().any(|remedy| *remedy == Remedy::GrantClock) {
             print_detail(
                 "hint",
                 r#"weir try takes this grant as --grant clock, and weir build as grants = ["clock"] under [samples] in the project's weir.toml"#,

@@ -10,6 +10,7 @@ use weir_host::unstable::Parts;
 use weir_registry::{ConfiguredExtension, NewTable, Reader};
 use weir_server::config::MAX_ARTIFACT_SIZE;
 use weir_table::{FileOptions, Table, TableName};
+use weir_text::{Reason, Remedy};
 use weir_types::Kind;
 
 use super::LocalExtension;
@@ -44,14 +45,15 @@ fn put(host: &Parts, name: &TableName, file: &[u8], key: &str) -> anyhow::Result
     if host.registry.table(name.as_str()).is_some() {
         bail!("the table {name} is given twice");
     }
-    let explain = |text: String| match text.contains(" --") {
+    let is_option = |remedy: &Remedy| matches!(remedy, Remedy::TableOption(_) | Remedy::PassTableOption(_));
+    let explain = |text: Reason| match text.remedies().any(is_option) {
         true => {
             format!("{text}. Only `weir table put` has these options: put the table, and try with --topic")
         }
-        false => text,
+        false => text.to_string(),
     };
     let parsed = Table::parse(file, FileOptions::new(key, MAX_ARTIFACT_SIZE.0))
-        .map_err(|error| anyhow::Error::msg(explain(error.to_string())))?;
+        .map_err(|error| anyhow::Error::msg(explain(Reason::of(&error))))?;
     for warning in parsed.warnings.into_iter().map(explain) {
         crate::output::note(&format!("warning: the table {name}, {warning}"));
     }

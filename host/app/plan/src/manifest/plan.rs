@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use weir_auth::Announcer;
 use weir_commit::{ChosenLister, Proposal};
 use weir_filter::{Binding, BindingError, BindingId, Change, Origin};
+use weir_model::Problem;
 use weir_model::{AuditRecord, Plan};
 use weir_registry::Registry;
 use weir_types::ClassName;
@@ -16,7 +17,7 @@ use super::problems::Problems;
 use super::wanted::Wanted;
 use crate::bindings::check_tenant_quota;
 use crate::context::{Instance, Requester};
-use crate::error::{ErrorKind, PlanError, PlanResult};
+use crate::error::{PlanError, PlanResult};
 use crate::ownership::{check_ownership, check_use, owner_of};
 use crate::schemas::check_schemas;
 use crate::{audit, lister, preview, table_uses};
@@ -37,10 +38,9 @@ impl Drafted {
             return Ok(());
         }
         let report = preview::run(requester, self.proposal.bindings().draft(None), options.extent()?).await?;
-        let objections = Vec::from_iter(report.preview.objections().map(|text| text.replace('\n', " ")));
+        let objections = Vec::from_iter(report.preview.objections().map(|text| Problem::new(None, text)));
         if options.strict && !objections.is_empty() {
-            let reason = format!("{}\n{}", weir_model::STRICT_REFUSAL, objections.join("\n"));
-            return Err(PlanError::new(ErrorKind::Precondition, reason));
+            return Err(PlanError::strict_refusal(objections));
         }
         self.plan.verdicts = report.verdicts.into_values().collect();
         self.plan.preview = Some(report.preview);

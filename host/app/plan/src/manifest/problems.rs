@@ -2,19 +2,21 @@
 
 use std::fmt::Display;
 
+use weir_model::Problem;
+
 use crate::error::{PlanError, PlanResult};
 
 /// Maximum number of problems in one response.
 const MAX_PROBLEMS: usize = 20;
 
-/// What is wrong with a manifest. Each line starts with the item that it is about.
+/// What is wrong with a manifest.
 #[derive(Default)]
-pub(super) struct Problems(Vec<String>);
+pub(super) struct Problems(Vec<Problem>);
 
 impl Problems {
     pub(super) fn add(&mut self, item: &str, reason: impl Display) {
         if !self.is_full() {
-            self.0.push(format!("{item}: {reason}").replace('\n', " "));
+            self.0.push(Problem::new(Some(item), &reason.to_string()));
         }
     }
 
@@ -23,6 +25,6 @@ impl Problems {
     }
 
     pub(super) fn check(&self) -> PlanResult<()> {
-        if self.0.is_empty() { Ok(()) } else { Err(PlanError::invalid(self.0.join("\n"))) }
+        if self.0.is_empty() { Ok(()) } else { Err(PlanError::of_problems(self.0.clone())) }
     }
 }

@@ -30,6 +30,18 @@ fn is_set(path: &Path) -> bool {
     !path.as_os_str().is_empty()
 }
 
+/// A listener that is open to other hosts without authentication or TLS.
+pub struct ExposureWarning {
+    pub(crate) problem: String,
+    pub(crate) remedy: String,
+}
+
+impl std::fmt::Display for ExposureWarning {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}; {}", self.problem, self.remedy)
+    }
+}
+
 impl Config {
     /// Returns whether the listeners verify client certificates.
     pub(crate) fn accepts_certificates(&self) -> bool {
@@ -51,19 +63,17 @@ impl Config {
 
     /// Returns a warning for each listener that other hosts can use without authentication or send secrets to
     /// without TLS.
-    pub fn exposure_warnings(&self) -> Vec<String> {
+    pub fn exposure_warnings(&self) -> Vec<ExposureWarning> {
         let listen = &self.listen;
         let is_open = |address: &str| {
             address.to_socket_addrs().is_ok_and(|mut all| all.any(|it| !it.ip().is_loopback()))
         };
         let set_a_key = "set auth.token-secret-key, auth.token-public-key or auth.oidc-issuers";
         let pulsar = match self.is_pulsar_gateway() {
-            true => format!("it relies on the cluster to refuse clients; {set_a_key}"),
-            false => format!("anyone who reaches it can publish and consume; {set_a_key}"),
+            true => "it relies on the cluster to refuse clients",
+            false => "anyone who reaches it can publish and consume",
         };
-        let admin = format!(
-            "anyone who reaches it can read messages and, without a gateway, delete topics; {set_a_key}"
-        );
+        let admin = "anyone who reaches it can read messages and, without a gateway, delete topics";
         let mut warnings = Vec::new();
         for (key, address, consequence) in [
             ("listen.pulsar", &listen.pulsar, &pulsar),
@@ -72,14 +82,19 @@ impl Config {
             ("listen.admin-tls", &listen.admin_tls, &admin),
         ] {
             if is_open(address) && !self.authenticates() {
-                warnings.push(format!(
-                    "{key} ({address}) is open to the network without authentication: {consequence}"
-                ));
+                warnings.push(ExposureWarning {
+                    problem: format!(
+                        "{key} ({address}) is open to the network without authentication: {consequence}"
+                    ),
+                    remedy: set_a_key.to_owned(),
+                });
             } else if is_open(address) && !key.ends_with("-tls") {
-                warnings.push(format!(
-                    "{key} ({address}) is open to the network without TLS, so tokens travel in clear text; use \
-                     {key}-tls and leave {key} empty"
-                ));
+                warnings.push(ExposureWarning {
+                    problem: format!(
+                        "{key} ({address}) is open to the network without TLS, so tokens travel in clear text"
+                    ),
+                    remedy: format!("use {key}-tls and leave {key} empty"),
+                });
             }
         }
         let is_embedded =
@@ -93,10 +108,8 @@ impl Config {
             ),
         ] {
             if is_used && is_open(address) && !is_set(&self.auth.rocketmq_accounts_file) {
-                warnings.push(format!(
-                    "{key} ({address}) is open to the network without authentication: weir checks no RocketMQ \
-                     signatures; set auth.rocketmq-accounts-file"
-                ));
+                warnings.push(ExposureWarning { problem: format!("{key} ({address}) is open to the network without authentication: weir checks no RocketMQ \
+                     signatures"), remedy: "set auth.rocketmq-accounts-file".to_owned() });
             }
         }
         warnings

@@ -203,8 +203,7 @@ fn check_state(config: &Config) -> (Findings, Option<Overview>) {
 /// Warns of choices that suit a trial, but not production.
 fn check_choices(config: &Config, bindings: &[Binding], findings: &mut Findings) {
     for warning in config.exposure_warnings() {
-        let (message, remedy) = warning.rsplit_once("; ").unwrap_or((&warning, "see docs/security.md"));
-        findings.add(Warning, PRODUCTION, message, remedy);
+        findings.add(Warning, PRODUCTION, warning.problem, warning.remedy);
     }
     let (gateway, auth) = (&config.gateway, &config.auth);
     let has_state = !gateway.state.is_empty();

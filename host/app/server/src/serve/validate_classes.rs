@@ -80,7 +80,7 @@ impl ClassReport {
         };
         match extensions.check_config(&listing.class, Some(Kind::Lister), listing.config.as_ref()) {
             ConfigCheck::Valid => {}
-            ConfigCheck::Invalid(reason) => unusable("", reason),
+            ConfigCheck::Invalid(reason) => unusable("", reason.to_string()),
             // The shared state may still provide the lister.
             ConfigCheck::Unknown(reason)
                 if coverage == Coverage::Complete && config.gateway.state.is_empty() =>
@@ -227,7 +227,8 @@ fn take_unchecked_libraries(
         .into_iter()
         .partition(|file| file.path.extension().is_some_and(|extension| extension == "so"));
     *rejected = others;
-    let from_plugin_dir = libraries.into_iter().map(|file| (file.path.display().to_string(), file.reason));
+    let from_plugin_dir =
+        libraries.into_iter().map(|file| (file.path.display().to_string(), file.reason.to_string()));
     let unloaded = known.iter().filter(|e| e.summary.form == Form::Native.as_str() && e.code.is_empty());
     let registered = unloaded.map(|e| (e.summary.class.clone(), e.summary.state.clone()));
     let mount = temp_dir.parent().unwrap_or(temp_dir).display();
@@ -298,7 +299,7 @@ mod tests {
         let file = |path: &str| RejectedFile {
             path: path.into(),
             class: None,
-            reason: "the system cannot load it".to_owned(),
+            reason: "the system cannot load it".into(),
             since: SystemTime::now(),
         };
         let mut rejected = vec![file("plugins/late.so"), file("plugins/page.wasm")];

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use weir_filter::PauseStatus;
 use weir_types::TopicName;
 
 use super::{Broker, BrokerInner};
@@ -65,7 +66,7 @@ impl Broker {
     /// number of quarantined messages, and a warning if it may have skipped some. Does no disk I/O.
     pub fn visit_subscriptions(
         &self,
-        mut visit: impl FnMut(&TopicName, &str, Option<String>, u64, Option<&str>),
+        mut visit: impl FnMut(&TopicName, &str, Option<PauseStatus>, u64, Option<&str>),
     ) {
         for topic in self.loaded() {
             topic.visit_subscriptions(|name, paused, count, warning| {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use parking_lot::MutexGuard;
 use tokio::time::Instant;
+use weir_filter::PauseStatus;
 use weir_filter::{Chain, OnFailure};
 
 use super::Subscription;
@@ -66,26 +67,28 @@ impl Subscription {
     }
 
     /// Returns the reason why delivery is paused, if it is, and the number of quarantined messages.
-    pub(crate) fn health(&self) -> (Option<String>, u64) {
+    pub(crate) fn health(&self) -> (Option<PauseStatus>, u64) {
         let state = self.lock_refreshed_state();
         let mut totals = BrokerMetrics::default();
         state.add_metrics_to(&mut totals);
         // The full statistics cost much more than the totals.
         let paused = if totals.paused_subscriptions > 0 { state.stats().0.paused } else { None };
-        (paused.map(|paused| paused.reason), totals.quarantined_messages)
+        (
+            paused.map(|paused| PauseStatus { code: paused.code, reason: paused.reason }),
+            totals.quarantined_messages,
+        )
     }
 
     /// Locks the dispatch state after updating its pause status from the chain. Calls no extension.
     pub(super) fn lock_refreshed_state(&self) -> MutexGuard<'_, DispatchState> {
         self.close_outdated(&mut self.state.lock());
         let chain = self.chain();
-        let status = chain.as_ref().and_then(|chain| chain.pause_reason());
-        let reason = status.map(|reason| reason.to_string());
+        let status = chain.as_ref().and_then(|chain| chain.pause_reason()).map(|reason| reason.status());
         let mut state = self.state.lock();
         if chain.is_none_or(|chain| chain.on_failure() != OnFailure::Pause) {
             state.end_idle_halt();
         }
-        if state.pause.update_chain_status(reason, Instant::now()) {
+        if state.pause.update_chain_status(status, Instant::now()) {
             self.wake.notify_one();
         }
         state

@@ -1,6 +1,7 @@
 //! Diagnosis and dry-run evaluation of stored messages for operators. Nothing is delivered, acknowledged or
 //! counted.
 
+use weir_filter::PauseStatus;
 use weir_filter::Worker;
 use weir_inspect::{BacklogAnalysis, Reevaluation};
 use weir_pipeline::{EvaluationPurpose, Indexes};
@@ -13,7 +14,10 @@ use crate::subscription::task::dry_run_task;
 
 impl Topic {
     /// Calls `visit` with each subscription's name, pause reason, number of quarantined messages and warning of a seek.
-    pub(crate) fn visit_subscriptions(&self, mut visit: impl FnMut(&str, Option<String>, u64, Option<&str>)) {
+    pub(crate) fn visit_subscriptions(
+        &self,
+        mut visit: impl FnMut(&str, Option<PauseStatus>, u64, Option<&str>),
+    ) {
         for subscription in self.all_subscriptions() {
             let (paused, quarantined) = subscription.health();
             let warning = subscription.state.lock().seek_warning();

@@ -9,7 +9,7 @@ use std::time::Duration;
 use weir_registry::{BatchStats, ConfiguredExtension, Unavailable};
 use weir_runtime::{LogContext, take_failure_reasons, take_last_warning, with_confidential_log};
 use weir_tasks::panic_text;
-use weir_text::ShellCommand;
+use weir_text::{ShellCommand, reason};
 use weir_types::{CallFailure, CallFailureKind, MessageFilter, Messages, Verdict, yield_cpu};
 
 use super::FilterCaller;
@@ -99,7 +99,7 @@ impl<'a> CallSequence<'a> {
                 && *kind != CallFailureKind::Deadline
             {
                 let logs = ShellCommand::new("weir extension logs").arg(self.filter.class());
-                *reason = format!("a required binding hides the reason; see {logs}");
+                *reason = reason!("a required binding hides the reason; see {logs}");
             }
         }
     }
@@ -148,7 +148,7 @@ impl<'a> CallSequence<'a> {
         drop(instance);
         tracing::debug!(
             class = %filter.class(), about = LogContext::current().as_deref(), kind = %cause.kind, rows = rows.len(),
-            reason = (!self.may_quote_hidden()).then_some(&cause.reason),
+            reason = (!self.may_quote_hidden()).then_some(cause.reason.as_str()),
             "call failed; evaluating its messages individually"
         );
         let before = self.results.len();
@@ -242,7 +242,7 @@ fn instantiate(filter: &Arc<ConfiguredExtension>) -> Result<Box<dyn MessageFilte
     created.map_err(|cause| match (cause.kind, filter.class().clone()) {
         (CallFailureKind::Temporary, class) => Unavailable::Temporary { class, reason: cause.reason },
         (_, class) => {
-            Unavailable::Rejected { class, reason: format!("failed to create an instance: {cause}") }
+            Unavailable::Rejected { class, reason: reason!("failed to create an instance: {cause}") }
         }
     })
 }

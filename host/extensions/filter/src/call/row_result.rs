@@ -1,5 +1,6 @@
 //! One filter's result for one message.
 
+use weir_text::{Reason, reason};
 use weir_types::{CallFailure, CallFailureKind, Delay, Rewrite, Verdict};
 
 pub(crate) enum RowResult {
@@ -15,19 +16,19 @@ pub(crate) enum RowResult {
 
 impl RowResult {
     /// Returns the same error for each row, for a filter that cannot be called at all.
-    pub(crate) fn fail_all(rows: &[u32], reason: String) -> Vec<Self> {
+    pub(crate) fn fail_all(rows: &[u32], reason: impl Into<Reason>) -> Vec<Self> {
         let cause = CallFailure::new(CallFailureKind::Error, reason);
         rows.iter().map(|_| Self::Failed(cause.clone())).collect()
     }
 
-    pub(super) fn from_verdict(verdict: Verdict, guest_message: impl FnOnce() -> Option<String>) -> Self {
+    pub(super) fn from_verdict(verdict: Verdict, guest_message: impl FnOnce() -> Option<Reason>) -> Self {
         match verdict {
             Verdict::Accept => Self::Accept,
             Verdict::Reject => Self::Reject,
             Verdict::Reschedule(delay) => Self::Reschedule(delay),
             Verdict::Failed => {
-                let detail = guest_message().map_or_else(String::new, |message| format!(": {message}"));
-                let reason = format!("the filter returned an error for this message{detail}");
+                let detail = guest_message().map_or_else(Reason::default, |message| reason!(": {message}"));
+                let reason = reason!("the filter returned an error for this message{detail}");
                 Self::Failed(CallFailure::new(CallFailureKind::Error, reason))
             }
         }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use weir_registry::ConfiguredExtension;
 use weir_schema::decode::{PayloadRead, ReadExtent};
+use weir_text::{Reason, Remedy, reason};
 use weir_types::{ClassName, Field, MessageFilter, MessagePart};
 
 use crate::required::RequiredName;
@@ -13,7 +14,7 @@ const PATH_REMEDY: &str = "change the filter, or allow that path and drop any ru
 
 /// A filter that may read what an allow list hides.
 pub(super) struct HiddenRead {
-    pub(super) text: String,
+    pub(super) text: Reason,
     /// Whether that is known, because the filter is built in.
     pub(super) is_certain: bool,
 }
@@ -42,8 +43,9 @@ fn check(
     name: &RequiredName,
 ) -> Option<HiddenRead> {
     let describe = |class: &ClassName, part: String, remedy: &str| HiddenRead {
-        text: format!(
-            "{class} {part} the allow list of the required binding {name} hides, so it could reject every message; {remedy}"
+        text: reason!(
+            "{class} {part} the allow list of {} hides, so it could reject every message; {remedy}",
+            Remedy::RequiredBinding(name.to_string())
         ),
         is_certain: filter.is_built_in(),
     };

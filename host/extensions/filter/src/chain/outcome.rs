@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use weir_model::ErrorCode;
 use weir_registry::{ConfiguredExtension, Unavailable, VersionIdentity};
-use weir_text::ShellCommand;
+use weir_text::{Reason, Remedy};
 use weir_types::{CallFailure, ClassName, TopicName};
 
 use super::UNAVAILABLE_RETRY_DELAY;
@@ -116,8 +117,8 @@ pub enum PauseReason {
     CircuitOpen { class: ClassName, cause: CallFailure },
     #[error(
         "{class} (version {version}) hangs in a call that cannot be interrupted; activate another \
-             version (replace its file, or run {}), or unbind it",
-        ShellCommand::new("weir extension rollback").arg(.class)
+             version (replace its file, or {}), or unbind it",
+        Remedy::RollBack(.class.to_string())
     )]
     Hung { class: ClassName, version: String },
     /// The pinned filter was failing and has since been replaced or unbound. Evaluation is retried
@@ -134,7 +135,7 @@ pub enum PauseReason {
     Required { reason: String },
     /// A built-in filter reads what an earlier allow list hides.
     #[error("{reason}")]
-    ReadsHidden { reason: String },
+    ReadsHidden { reason: Reason },
     /// The subscription's stored `weir.filter` cannot be used.
     #[error("{reason}")]
     BadConsumerFilter { reason: String },
@@ -159,6 +160,27 @@ pub enum PauseReason {
     NotMoved { message: String, cause: String },
 }
 
+/// A pause as operators and their programs see it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PauseStatus {
+    /// Its kind.
+    pub code: ErrorCode,
+    /// Its description.
+    pub reason: String,
+}
+
+impl PauseStatus {
+    /// Returns the status for a failure of weir, its store or the cluster.
+    pub fn unavailable(reason: String) -> Self {
+        Self { code: ErrorCode::Unavailable, reason }
+    }
+
+    /// Returns the status for messages that hold up later ones.
+    pub fn waiting(reason: String) -> Self {
+        Self { code: ErrorCode::WaitingMessage, reason }
+    }
+}
+
 impl Paused {
     /// Returns a pause for something that may be available again soon.
     pub fn unavailable(reason: impl Into<PauseReason>) -> Self {
@@ -176,6 +198,33 @@ impl Paused {
 }
 
 impl PauseReason {
+    /// Returns its code and its description.
+    pub fn status(&self) -> PauseStatus {
+        PauseStatus { code: self.code(), reason: self.to_string() }
+    }
+
+    fn code(&self) -> ErrorCode {
+        let needs_table = |remedy: &Remedy| matches!(remedy, Remedy::CreateTable(_) | Remedy::RenewTable(_));
+        match self {
+            Self::Unavailable(Unavailable::Missing { .. }) => ErrorCode::MissingClass,
+            Self::Unavailable(Unavailable::Rejected { reason, .. }) if reason.remedies().any(needs_table) => {
+                ErrorCode::MissingTable
+            }
+            Self::Unavailable(Unavailable::Rejected { .. } | Unavailable::WrongKind { .. })
+            | Self::Ambiguous { .. }
+            | Self::Required { .. }
+            | Self::ReadsHidden { .. }
+            | Self::BadConsumerFilter { .. } => ErrorCode::UnusableChain,
+            Self::CircuitOpen { .. } | Self::Hung { .. } => ErrorCode::FailingFilter,
+            Self::Stopped { .. } | Self::Temporary { .. } | Self::Orderly { .. } => ErrorCode::WaitingMessage,
+            Self::Unavailable(Unavailable::Temporary { .. })
+            | Self::Replaced { .. }
+            | Self::Outdated
+            | Self::NoSchema { .. }
+            | Self::NotMoved { .. } => ErrorCode::Unavailable,
+        }
+    }
+
     pub(super) fn hung(filter: &ConfiguredExtension) -> Self {
         Self::Hung { class: filter.class().clone(), version: filter.identity().to_string() }
     }

@@ -5,6 +5,7 @@
 //! A temporary failure has an outside cause, so it neither counts against the trial nor falls back.
 
 use weir_registry::Unavailable;
+use weir_text::Reason;
 use weir_types::{CallFailure, CallFailureKind, Messages};
 
 use crate::call::{FilterCaller, RowResult};
@@ -44,7 +45,7 @@ pub(super) fn evaluate_with_fallback(
         Err(unavailable @ Unavailable::Temporary { .. }) => return Err(unavailable),
         Err(unavailable) => {
             // No message is at fault, so none may be skipped or discarded.
-            let cause = CallFailure::new(CallFailureKind::Temporary, unavailable.to_string());
+            let cause = CallFailure::new(CallFailureKind::Temporary, Reason::of(&unavailable));
             (Vec::from_iter(rows.iter().map(|_| RowResult::Failed(cause.clone()))), Some(unavailable))
         }
     };

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use weir_schema::decode::{Action, Redaction, equals_ignoring_case};
+use weir_text::{Reason, Remedy, reason};
 use weir_types::RuleName;
 
 /// Maximum number of rules, of allowed paths, and of allowed properties.
@@ -82,21 +83,19 @@ pub(super) fn schema() -> Value {
 }
 
 impl Rule {
-    fn action(&self, has_key: bool) -> Result<Action, &'static str> {
+    fn action(&self, has_key: bool) -> Result<Action, Reason> {
         match (self.action.as_str(), &self.value, self.count) {
             ("remove", Value::Null, None) => Ok(Action::Remove),
             ("hash", Value::Null, None) if has_key => Ok(Action::Hash),
-            ("hash", Value::Null, None) => {
-                Err("hash needs a key; set plugins.hash-key-file, or for weir try, --hash-key-file")
-            }
+            ("hash", Value::Null, None) => Err(reason!("hash needs a key; {}", Remedy::SetHashKey)),
             ("keep-last", Value::Null, Some(count)) => Ok(Action::KeepLast(count as usize)),
-            ("keep-last", _, None) => Err("keep-last needs a count"),
-            ("replace", Value::Null, _) => Err("replace needs a value"),
+            ("keep-last", _, None) => Err("keep-last needs a count".into()),
+            ("replace", Value::Null, _) => Err("replace needs a value".into()),
             ("replace", value, None) if self.property.is_some() && !value.is_string() => {
-                Err("the value for a property must be a string")
+                Err("the value for a property must be a string".into())
             }
             ("replace", value, None) => Ok(Action::Replace(value.clone())),
-            _ => Err("only replace has a value, and only keep-last a count"),
+            _ => Err("only replace has a value, and only keep-last a count".into()),
         }
     }
 }
@@ -125,17 +124,17 @@ pub(super) struct Rules {
 }
 
 impl Rules {
-    pub(super) fn new(config: &Value, has_key: bool) -> Result<Self, String> {
+    pub(super) fn new(config: &Value, has_key: bool) -> Result<Self, Reason> {
         let Config { fields, allow, allow_properties, ignore_case } =
             Config::deserialize(config).map_err(|error| error.to_string())?;
         if fields.is_empty() && allow.is_none() && allow_properties.is_none() {
-            return Err("it hides nothing; set allow, allow-properties, or a rule in fields".to_owned());
+            return Err("it hides nothing; set allow, allow-properties, or a rule in fields".into());
         }
         let mut rules =
             Self { allowed_properties: allow_properties.map(|it| (it, ignore_case)), ..Self::default() };
         for (index, rule) in fields.iter().enumerate() {
             let added = rules.add(rule, has_key, rule.ignore_case.unwrap_or(ignore_case));
-            added.map_err(|reason| format!("at /fields/{index}: {reason}"))?;
+            added.map_err(|reason| reason!("at /fields/{index}: {reason}"))?;
         }
         if let Some(paths) = &allow {
             let added = rules.payload.allow_only(paths, ignore_case);
@@ -151,19 +150,19 @@ impl Rules {
         Ok(Self { names: names.collect(), ..rules })
     }
 
-    fn add(&mut self, rule: &Rule, has_key: bool, ignores_case: bool) -> Result<(), String> {
+    fn add(&mut self, rule: &Rule, has_key: bool, ignores_case: bool) -> Result<(), Reason> {
         let action = rule.action(has_key)?;
         match (&rule.path, &rule.property) {
-            (Some(path), None) => self.payload.add(path, action, ignores_case),
+            (Some(path), None) => Ok(self.payload.add(path, action, ignores_case)?),
             (None, Some(name)) => {
                 let new = PropertyRule { name: Arc::clone(name), action, ignores_case };
                 if self.properties.iter().any(|other| other.selects(name) || new.selects(&other.name)) {
-                    return Err(format!("the property {name:?} is listed twice"));
+                    return Err(reason!("the property {name:?} is listed twice"));
                 }
                 self.properties.push(new);
                 Ok(())
             }
-            _ => Err("expected either a path or a property".to_owned()),
+            _ => Err("expected either a path or a property".into()),
         }
     }
 

@@ -79,7 +79,7 @@ impl Comparison {
     }
 
     fn record_failure(&mut self, cause: &CallFailure) -> String {
-        let mut reason = cause.reason.clone();
+        let mut reason = cause.reason.to_string();
         reason.truncate(reason.floor_char_boundary(MAX_REASON_BYTES));
         let (messages, last) = self.failures.entry(cause.kind).or_default();
         *messages += 1;

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use roaring::RoaringBitmap;
+use weir_text::Remedy;
 use weir_types::clock::Stopwatch;
 use weir_types::{Mode, TopicName, TopicSet, Topics};
 
@@ -27,7 +28,7 @@ pub(crate) struct View {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("matching the pattern against the topics exceeded {} ms (listing.pattern-timeout)", .0.as_millis())]
+#[error("matching the pattern against the topics exceeded {} ms{}", .0.as_millis(), Remedy::ServerNote("listing.pattern-timeout"))]
 pub(crate) struct PatternTimeout(Duration);
 
 /// Enforces the pattern timeout by checking the clock periodically.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use weir_registry::Unavailable;
+use weir_text::Remedy;
 use weir_types::{CallFailure, ClassName};
 
 /// Reason that a listing failed. A partial list is never returned, because clients unsubscribe from missing
@@ -30,21 +31,21 @@ pub enum ListError {
              it connected; list the topics of the namespace first"
     )]
     UnlistedWatch { pattern: String },
-    #[error("too many listings in flight; the limit is {limit} (listing.max-in-flight)")]
+    #[error("too many listings in flight; the limit is {limit}{note}", note = Remedy::ServerNote("listing.max-in-flight"))]
     TooManyListings { limit: usize },
-    #[error("the request has {count} properties; the limit is {limit} (listing.max-properties)")]
+    #[error("the request has {count} properties; the limit is {limit}{note}", note = Remedy::ServerNote("listing.max-properties"))]
     TooManyProperties { count: usize, limit: usize },
-    #[error("property {key:?} has {length} bytes; the limit is {limit} (listing.max-property-length)")]
+    #[error("property {key:?} has {length} bytes; the limit is {limit}{note}", note = Remedy::ServerNote("listing.max-property-length"))]
     PropertyTooLong { key: String, length: usize, limit: usize },
     /// `count` is a lower bound.
-    #[error("the list has {count} topics; the limit is {limit} (listing.max-topics)")]
+    #[error("the list has {count} topics; the limit is {limit}{note}", note = Remedy::ServerNote("listing.max-topics"))]
     TooManyTopics { count: usize, limit: usize },
-    #[error("the list needs {bytes} bytes; the limit for all lists together is {limit} ({key})")]
+    #[error("the list needs {bytes} bytes; the limit for all lists together is {limit}{}", Remedy::ServerNote(.key))]
     ResponseTooLarge { bytes: usize, limit: usize, key: &'static str },
-    #[error("too many listings are waiting for memory; the limit is {limit} (listing.memory-queue)")]
+    #[error("too many listings are waiting for memory; the limit is {limit}{note}", note = Remedy::ServerNote("listing.memory-queue"))]
     TooManyWaiting { limit: usize },
     #[error("no memory became available for the list within {} s; the limit for all lists together is \
-         {limit} bytes ({key})", .waited.as_secs_f32())]
+         {limit} bytes{}", .waited.as_secs_f32(), Remedy::ServerNote(.key))]
     MemoryTimeout { waited: Duration, limit: usize, key: &'static str },
     /// The caller must repeat the listing with an index that has properties.
     #[error("the listing needs the properties of topics")]

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::task::{JoinError, JoinHandle};
 use weir_registry::{BatchStats, ConfiguredExtension, Place, Reader, Registry, Unavailable};
+use weir_text::{Reason, Remedy, reason};
 use weir_types::clock::{Monitor, MonitorTarget};
 use weir_types::{CallFailure, CallFailureKind, ClassName, Key, Kind, ListRequest, TopicLister, Topics};
 
@@ -188,7 +189,7 @@ impl Lister {
         };
         let failure = match &error {
             ListError::Failed { cause, .. } => cause.clone(),
-            other => CallFailure::new(CallFailureKind::Error, other.to_string()),
+            other => CallFailure::new(CallFailureKind::Error, Reason::of(&other)),
         };
         trial.count(0, 1, Some(&failure));
         if trial.may_fall_back() { Ok(fallback) } else { Err(error) }
@@ -235,7 +236,7 @@ impl Lister {
         } else {
             return Ok(());
         };
-        Err(Unavailable::Rejected { class: lister.class().clone(), reason }.into())
+        Err(Unavailable::Rejected { class: lister.class().clone(), reason: reason.into() }.into())
     }
 
     async fn call_with_timeout(
@@ -290,9 +291,10 @@ impl Lister {
             lister.end_hung_call();
             drop(hung_permit);
         });
-        let reason = format!(
-            "the call did not return within {} s (listing.call-timeout)",
-            self.call_timeout.as_secs_f32()
+        let reason = reason!(
+            "the call did not return within {} s{note}",
+            self.call_timeout.as_secs_f32(),
+            note = Remedy::ServerNote("listing.call-timeout")
         );
         ListError::Failed { class, cause: CallFailure::new(CallFailureKind::Deadline, reason) }
     }
@@ -309,7 +311,7 @@ impl Lister {
             Some(instance) => instance,
             None => lister.lister().map_err(|failure| Unavailable::Rejected {
                 class: lister.class().clone(),
-                reason: format!("failed to create an instance: {failure}"),
+                reason: reason!("failed to create an instance: {failure}"),
             })?,
         };
         let view = index.view(&request.namespace, request.mode);

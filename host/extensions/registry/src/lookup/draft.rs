@@ -5,6 +5,7 @@ use std::time::SystemTime;
 
 use weir_model::{TableVersion, timestamp};
 use weir_table::{Table, TableName};
+use weir_text::{Reason, Remedy, TableOption, reason};
 
 use super::record::{SharedTables, StoredVersion, TableRecord};
 use super::{TableChange, TableEntry};
@@ -37,11 +38,11 @@ pub enum TableError {
     #[error("the table {0} does not exist")]
     Missing(TableName),
     /// The rows look like a failed export.
-    #[error("{0}; check the export, or put it with --force. The table is unchanged")]
+    #[error("{0}; check the export, or put it with {force}. The table is unchanged", force = Remedy::TableOption(TableOption::Force))]
     NeedsForce(String),
     /// A limit has been reached, or there is no version to return to.
     #[error("{0}")]
-    Refused(String),
+    Refused(Reason),
 }
 
 impl NewTable {
@@ -188,7 +189,7 @@ impl Draft {
         if let Some(wanted) = to {
             let versions = Vec::from_iter(record.versions().map(|version| ("", &*version.details.sha256)));
             let index = find_version(&versions, wanted).map_err(|reason| {
-                TableError::Refused(format!(
+                TableError::Refused(reason!(
                     "cannot roll back the table {name} to version {wanted}: {reason}"
                 ))
             })?;
@@ -196,13 +197,14 @@ impl Draft {
             record.previous.drain(..skipped);
         }
         if record.previous.is_empty() {
-            return Err(TableError::Refused(format!(
-                "the table {name} has no previous version (see plugins.keep-versions)"
+            return Err(TableError::Refused(reason!(
+                "the table {name} has no previous version{}",
+                Remedy::ServerNote("see plugins.keep-versions")
             )));
         }
         (record.active, record.renewed_at) = (record.previous.remove(0), timestamp(SystemTime::now()));
         let rows = self.live.state.load_table(&record.active).map_err(|reason| {
-            TableError::Refused(format!("this instance lacks the previous version of {name}: {reason}"))
+            TableError::Refused(reason!("this instance lacks the previous version of {name}: {reason}"))
         })?;
         self.stage_table(name, Some(TableEntry { record, loaded: Ok(rows) }));
         Ok(true)
@@ -224,18 +226,19 @@ impl Draft {
         let total = size + own.iter().map(|it| it.record.active.details.size).sum::<u64>();
         Err(TableError::Refused(match name.tenant() {
             _ if is_new && all.len() >= MAX_TABLES => {
-                format!("the limit of {MAX_TABLES} tables has been reached; remove one")
+                reason!("the limit of {MAX_TABLES} tables has been reached; remove one")
             }
             Some(tenant) if own.len() >= count && (is_new || count == 0) => {
-                format!("tenant {tenant} may have at most {count} tables (plugins.max-tenant-extensions)")
+                reason!("tenant {tenant} may have at most {count} tables (plugins.max-tenant-extensions)")
             }
-            Some(tenant) if total > bytes => format!(
+            Some(tenant) if total > bytes => reason!(
                 "the tables of tenant {tenant} would have {total} bytes together; the limit is {bytes} (plugins.max-artifact-size)"
             ),
             // Rows with many missing members are larger than their file.
             None if size > bytes.saturating_mul(2) => {
-                format!(
-                    "the table would have {size} bytes, which is more than twice plugins.max-artifact-size"
+                reason!(
+                    "the table would have {size} bytes, which is more than twice {}",
+                    Remedy::ArtifactSizeLimit
                 )
             }
             _ => return Ok(()),
@@ -295,6 +298,6 @@ impl Draft {
 fn new_id() -> Result<String, TableError> {
     let mut id = [0; 16];
     getrandom::fill(&mut id)
-        .map_err(|error| TableError::Refused(format!("cannot get random bytes: {error}")))?;
+        .map_err(|error| TableError::Refused(reason!("cannot get random bytes: {error}")))?;
     Ok(format!("{:032x}", u128::from_le_bytes(id)))
 }

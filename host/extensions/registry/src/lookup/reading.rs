@@ -6,7 +6,7 @@ use std::time::{Duration, Instant, SystemTime};
 use weir_model::timestamp;
 use weir_table::scope::Tables;
 use weir_table::{Table, TableName};
-use weir_text::ShellCommand;
+use weir_text::{Remedy, reason};
 use weir_types::ClassName;
 
 use super::{TableEntries, TableEntry};
@@ -46,7 +46,7 @@ impl Reader {
             ),
             _ => return Ok(()),
         };
-        Err(Unavailable::Rejected { class: class.clone(), reason })
+        Err(Unavailable::Rejected { class: class.clone(), reason: reason.into() })
     }
 }
 
@@ -70,13 +70,12 @@ pub(crate) fn declared<'a>(
         reader.check(configured.class(), name)?;
         let rejected = |reason| Unavailable::Rejected { class: configured.class().clone(), reason };
         let entry = all.get(name).ok_or_else(|| {
-            let put = ShellCommand::new("weir table put").arg(name).arg("FILE").option("--key", "COLUMN");
-            rejected(format!("the table {name} does not exist; create it with `{put}`"))
+            rejected(reason!("the table {name} does not exist; {}", Remedy::CreateTable(name.to_string())))
         })?;
         // An empty file has no header.
         let active = &entry.record.active.details;
         match columns.iter().find(|column| active.rows > 0 && !active.columns.contains(column)) {
-            Some(column) => Err(rejected(format!("the table {name} has no column {column:?}"))),
+            Some(column) => Err(rejected(reason!("the table {name} has no column {column:?}"))),
             None => Ok(&**entry),
         }
     })

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use serde_json::Value;
 use tracing::warn;
 use weir_model::Registered;
+use weir_text::Reason;
 use weir_types::{Form, Key, Kind};
 
 use super::checks::{
@@ -94,7 +95,7 @@ fn check(
     }
     let default = match check_all_configs(state, key, version, config) {
         Err(RegisterError::BindingConfigRejected(_, _, rejection)) if incoming.force => {
-            warn!(class = %key, reason = rejection.reason, "extension is activated by force but rejects the configuration of a binding");
+            warn!(class = %key, reason = &*rejection.reason, "extension is activated by force but rejects the configuration of a binding");
             check_class_config(version, config)?
         }
         checked => checked?,
@@ -105,7 +106,7 @@ fn check(
             default.clone().map_err(|rejection| RegisterError::ConfigRejected(class.clone(), rejection))?;
         configured
             .check_reader(&Reader::Consumer)
-            .map_err(|error| RegisterError::Rejected(error.to_string()))?;
+            .map_err(|error| RegisterError::Rejected(Reason::of(&error)))?;
     }
     check_not_rolled_back(state, class, incoming, config)?;
     let writer = state.lock();

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use serde_json::Value;
+use weir_text::Reason;
 use weir_types::Key;
 
 use super::change::{Cause, Change};
@@ -189,7 +190,7 @@ impl Adoption<'_> {
         entry
     }
 
-    fn open(&self, key: &Key, old: Option<&Entry>, record: &VersionRecord) -> Result<Arc<Version>, String> {
+    fn open(&self, key: &Key, old: Option<&Entry>, record: &VersionRecord) -> Result<Arc<Version>, Reason> {
         let sha256 = &record.checksums.sha256;
         // A version that failed for its signature is loaded as soon as it has another.
         let signature = digest_of(record.signature.as_deref().unwrap_or_default().as_bytes());
@@ -205,10 +206,10 @@ impl Adoption<'_> {
         }
         let failure = self.sharing.load_failures.lock().get(&name).map(|(_, reason)| reason.clone());
         if let Some(reason) = self.unavailable.get(sha256).cloned().or(failure) {
-            return Err(reason);
+            return Err(reason.into());
         }
         let version = self.state.reopen(key, record).inspect_err(|reason| {
-            self.sharing.load_failures.lock().insert(name.clone(), (Instant::now(), reason.clone()));
+            self.sharing.load_failures.lock().insert(name.clone(), (Instant::now(), reason.to_string()));
         })?;
         self.loaded.borrow_mut().insert(name, Arc::clone(&version));
         Ok(version)

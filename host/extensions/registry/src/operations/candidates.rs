@@ -52,7 +52,7 @@ pub(crate) fn promote(
     if Checksums::of(&bytes) != record.checksums {
         let reason =
             format!("the candidate's stored artifact {sha256} is corrupt: its digest does not match");
-        return Err(RegisterError::Rejected(reason));
+        return Err(RegisterError::Rejected(reason.into()));
     }
     let config = config.clone().map(Arc::new);
     if config.is_some() && state.set_by_file(class) {

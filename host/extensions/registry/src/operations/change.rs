@@ -95,7 +95,9 @@ impl Change {
         }
         let sha256 = &checksums.sha256;
         match (opened, self.rollback()) {
-            (Err(reason), _) => warn!(class = %new.key, sha256, %origin, reason, "extension is inactive"),
+            (Err(reason), _) => {
+                warn!(class = %new.key, sha256, %origin, reason = reason.as_str(), "extension is inactive");
+            }
             (Ok(_), Some(from)) => warn!(
                 class = %new.key, version, sha256, from = from.version, from_sha256 = from.checksums.sha256,
                 reason = from.reason, "extension rolled back to its previous version{source}"

@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use serde_json::Value;
 use weir_model::Registered;
 use weir_table::TableName;
+use weir_text::{Reason, Remedy, reason};
 use weir_types::{ClassName, Key, Kind, Scope};
 
 use crate::checksums::Checksums;
@@ -137,7 +138,7 @@ pub(crate) fn check_new_tables(
     declared(&state.classes.load().lookup, new, &reader).try_for_each(|entry| entry.map(drop)).map_err(
         |error| match error {
             Unavailable::Rejected { reason, .. } => ConfigRejection::whole(reason),
-            other => ConfigRejection::whole(other.to_string()),
+            other => ConfigRejection::whole(Reason::of(&other)),
         },
     )
 }
@@ -156,7 +157,7 @@ fn check_default(
 ) -> Result<ConfigResult, RegisterError> {
     let class = version.class();
     match default {
-        Err(rejection) if rejection.crashed => Err(RegisterError::Crashed(rejection.reason)),
+        Err(rejection) if rejection.crashed => Err(RegisterError::Crashed(rejection.reason.to_string())),
         Err(rejection) if rejection.call_failed => Err(RegisterError::Rejected(rejection.reason)),
         // Rejecting `{}` is not an error if the class has no configuration, because bindings may supply
         // their own.
@@ -230,18 +231,18 @@ pub(crate) fn check_reference(state: &State, version: &Version) -> Result<(), Re
     let found = target.and_then(|target| target.configured(Kind::Filter, config.as_ref()));
     found
         .and_then(|filter| filter.check_reader(&Reader::Consumer))
-        .map_err(|error| RegisterError::Rejected(error.to_string()))
+        .map_err(|error| RegisterError::Rejected(Reason::of(&error)))
 }
 
 /// Returns the remedy to show when a rolled-back artifact is registered again.
-fn how_to_force(incoming: &IncomingArtifact) -> &'static str {
+fn how_to_force(incoming: &IncomingArtifact) -> Reason {
     match &incoming.origin {
-        _ if incoming.scope != Scope::Installed => "the group must register a different version",
+        _ if incoming.scope != Scope::Installed => "the group must register a different version".into(),
         Origin::File(path) if path.extension().is_some_and(|extension| extension == "so") => {
-            "to force it, run weir extension remove and copy the file in again"
+            reason!("to force it, {} and copy the file in again", Remedy::RemoveClass)
         }
         _ => {
-            "to force it, run weir extension register FILE --force or weir apply --force, or PUT with ?force=true"
+            reason!("to force it, {}", Remedy::ForceRegistration)
         }
     }
 }

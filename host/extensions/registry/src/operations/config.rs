@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use serde_json::Value;
+use weir_text::{Reason, reason};
 use weir_types::{ClassName, Key};
 
 use super::checks::check_new_tables;
@@ -43,7 +44,7 @@ pub(super) fn roll_back_config(
     draft: &mut Draft,
     failed: &Entry,
     previous: Option<Arc<Value>>,
-    reason: String,
+    reason: Reason,
 ) -> Result<(), ConfigError> {
     let mut entry = configured(state, draft, failed.class(), previous)?;
     entry.registration.substitution = substitution(state, failed, failed.sha256(), entry.config.as_deref());
@@ -69,7 +70,7 @@ fn configured(
     let old =
         draft.entry(&Key::installed(class.clone())).ok_or_else(|| ConfigError::Missing(class.clone()))?;
     let version = old.opened.as_ref().map_err(|reason| {
-        let reason = format!("the extension is not loaded: {reason}");
+        let reason = reason!("the extension is not loaded: {reason}");
         reject_config(state, class, ConfigRejection::whole(reason))
     })?;
     version.end_backoffs();
@@ -84,6 +85,6 @@ fn configured(
 
 fn reject_config(state: &State, class: &ClassName, rejection: ConfigRejection) -> ConfigError {
     let error = ConfigError::Rejected(class.clone(), rejection);
-    state.lock().record_error(&Key::installed(class.clone()), error.to_string(), None);
+    state.lock().record_error(&Key::installed(class.clone()), Reason::of(&error), None);
     error
 }

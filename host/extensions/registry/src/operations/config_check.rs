@@ -2,6 +2,7 @@
 //! check.
 
 use serde_json::Value;
+use weir_text::{Reason, reason};
 use weir_types::{ClassName, Kind};
 
 use crate::errors::format_kinds;
@@ -16,7 +17,7 @@ pub enum ConfigCheck {
     /// The class has the required kind and accepts the configuration.
     Valid,
     /// The configuration file must be corrected, for the given reason.
-    Invalid(String),
+    Invalid(Reason),
     /// The result depends on something outside the configuration file: the class is not registered, failed to
     /// load, failed when called, or has no valid configuration set through the REST API.
     Unknown(String),
@@ -31,7 +32,7 @@ pub(crate) fn check_config(
     let of_class = state.loader.as_ref().and_then(|loader| loader.options.config_of(class));
     let in_file = config.or(of_class.as_ref());
     if let Some(Err(reason)) = in_file.map(check_config_limits) {
-        return ConfigCheck::Invalid(format!("{class} rejects this configuration: {reason}"));
+        return ConfigCheck::Invalid(reason!("{class} rejects this configuration: {reason}"));
     }
     let Some(entry) = state.classes.installed(class) else { return check_unregistered(state, class, kind) };
     let version = match &entry.opened {
@@ -40,7 +41,7 @@ pub(crate) fn check_config(
     };
     if let Some(expected) = kind.filter(|kind| !version.implements(*kind)) {
         let found = format_kinds(&version.description().kinds);
-        return ConfigCheck::Invalid(format!("{class} is a {found}; expected a {expected}"));
+        return ConfigCheck::Invalid(reason!("{class} is a {found}; expected a {expected}"));
     }
     let rejection = match config {
         Some(config) => version.configured(config).err(),
@@ -52,7 +53,7 @@ pub(crate) fn check_config(
         // The class is not used yet, and a future binding may supply a configuration.
         Some(_) if config.is_none() && entry.config.is_none() && kind.is_none() => ConfigCheck::Valid,
         Some(rejection) if by_file && !rejection.call_failed => {
-            ConfigCheck::Invalid(format!("{class} rejects this configuration: {rejection}"))
+            ConfigCheck::Invalid(reason!("{class} rejects this configuration: {rejection}"))
         }
         Some(rejection) if config.is_none() && entry.config.is_none() => {
             ConfigCheck::Unknown(format!("{class} requires a configuration but has none: {rejection}"))
@@ -80,5 +81,5 @@ fn check_unregistered(state: &State, class: &ClassName, kind: Option<Kind>) -> C
         ));
     };
     let message = format!("{class} is not registered: {} was rejected: {}", file.path.display(), file.reason);
-    if is_invalid(*mismatch) { ConfigCheck::Invalid(message) } else { ConfigCheck::Unknown(message) }
+    if is_invalid(*mismatch) { ConfigCheck::Invalid(message.into()) } else { ConfigCheck::Unknown(message) }
 }

@@ -69,7 +69,7 @@ fn fail_config(state: &State, trial: &RunningTrial, end: &TrialOutcome) -> Resul
     let failure = trial.describe_failure(end, "the previous configuration");
     let reason = format!("the configuration was rolled back: {failure}");
     let failed = change_on_trial(state, trial, Cause::FailedTrial, |draft, entry| {
-        roll_back_config(state, draft, entry, trial.last_good.config.clone(), reason.clone())
+        roll_back_config(state, draft, entry, trial.last_good.config.clone(), reason.clone().into())
             .map_err(|error| error.to_string())
     })?;
     if failed.is_some() {

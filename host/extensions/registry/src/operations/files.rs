@@ -6,6 +6,7 @@ use std::time::SystemTime;
 
 use tracing::{debug, info, warn};
 use weir_model::Registered;
+use weir_text::{Reason, reason};
 use weir_types::{ClassName, Key, Scope};
 
 use super::automatic::{self, keep_up};
@@ -62,7 +63,7 @@ fn reject_file(
     path: &Path,
     RegisterFailure { class, sha256, error }: RegisterFailure,
 ) -> RegisterError {
-    let reason = error.to_string();
+    let reason = Reason::of(&error);
     let is_blocked = is_blocked(&error);
     let is_truncated = error.is_truncated();
     // Assume that the file still holds the class that it provided before.
@@ -85,7 +86,7 @@ fn reject_file(
         // The file may have been rejected earlier under a different class.
         writer.clear_file_rejection(path);
         if let Some(key) = key.filter(|_| !is_rolled_back) {
-            writer.record_error(&key, format!("{}: {reason}", path.display()), Some(path.to_owned()));
+            writer.record_error(&key, reason!("{}: {reason}", path.display()), Some(path.to_owned()));
         }
     }
     let since = rejected_since.unwrap_or_else(SystemTime::now);
@@ -125,13 +126,12 @@ fn load_file(
 ) -> Result<(ClassName, Registered), RegisterFailure> {
     let without_class = |error| RegisterFailure { class: None, sha256: None, error };
     if path.to_str().is_none() {
-        return Err(without_class(RegisterError::Rejected("the path is not valid UTF-8".to_owned())));
+        return Err(without_class(RegisterError::Rejected("the path is not valid UTF-8".into())));
     }
     if is_java(path) {
-        return Err(without_class(RegisterError::NotAnArtifact(
-            "weir runs Java only as a WebAssembly component; put the source into a project from `weir new NAME --lang \
+        return Err(without_class(RegisterError::NotAnArtifact(weir_runtime::NotAnArtifact::Other(            "weir runs Java only as a WebAssembly component; put the source into a project from `weir new NAME --lang \
              java`, run `weir build NAME`, and copy NAME/dist/NAME.wasm here"
-                .to_owned(),
+                .to_owned()),
         )));
     }
     let bytes = read_artifact(path, loader.options.max_artifact_size).map_err(without_class)?;
@@ -345,7 +345,7 @@ pub(crate) fn rejected_files(state: &State) -> Vec<RejectedFile> {
         let reason =
             "a native library needs this file, and weir holds its earlier content; a restart is needed"
                 .to_owned();
-        RejectedFile { path, class: None, reason, since }
+        RejectedFile { path, class: None, reason: reason.into(), since }
     }));
     files.sort_by(|a, b| a.path.cmp(&b.path));
     files

@@ -83,7 +83,7 @@ pub(crate) fn class_of(
     let description = loader.opener.describe(tenant, bytes, &sha256, loader.options.widest_limits(tenant))?;
     let class = registered_name(&description.class, None)?;
     match tenant {
-        Some(tenant) => ClassName::new(&format!("{class}@{tenant}")).map_err(RegisterError::Rejected),
+        Some(tenant) => ClassName::new(&format!("{class}@{tenant}")).map_err(RegisterError::rejected),
         None => Ok(class),
     }
 }

@@ -45,14 +45,14 @@ impl Draft {
                     check_class_config(&version, config)?,
                 )
             }
-            (None, None) => return Err(RegisterError::Rejected(format!("{class} is not registered"))),
+            (None, None) => return Err(RegisterError::Rejected(format!("{class} is not registered").into())),
         };
         if let Some(rejection) =
             entry.default.as_ref().err().filter(|_| self.base.classes.is_referred_to(class))
         {
-            return Err(RegisterError::Rejected(format!(
-                "a RocketMQ group needs its configuration: {rejection}"
-            )));
+            return Err(RegisterError::Rejected(
+                format!("a RocketMQ group needs its configuration: {rejection}").into(),
+            ));
         }
         if confirms {
             entry.registration.substitution = None;

@@ -56,7 +56,7 @@ pub(crate) fn with_shared_rollbacks(state: &State, mut entry: Entry) -> Entry {
     entry.registration.rolled_back = records;
     entry.registration.substitution = substitution;
     match entry.registration.revocation() {
-        Some(reason) => Entry::new(entry.registration, Err(reason), entry.config),
+        Some(reason) => Entry::new(entry.registration, Err(reason.into()), entry.config),
         None => entry,
     }
 }

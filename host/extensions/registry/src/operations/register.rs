@@ -10,6 +10,7 @@ use std::thread;
 
 use tracing::{debug, warn};
 use weir_model::Registered;
+use weir_text::Reason;
 use weir_types::{ClassName, Form, Key, Scope};
 
 use super::activation::{activate, keep_active};
@@ -47,7 +48,7 @@ pub(crate) fn report_upload(state: &State, key: &Key, result: &Result<Registered
         }
         Err(error) => {
             warn!(class = %key, %error, "upload rejected{}", still_active_suffix(state, Some(key)));
-            writer.record_error(key, error.to_string(), None);
+            writer.record_error(key, Reason::of(&error), None);
         }
     }
 }
@@ -69,7 +70,7 @@ pub(crate) fn prepare_upload(
             (group, class, bytes, None, None, None, None, false, from)
         }
         Source::File(_) => {
-            return Err(RegisterError::Rejected("expected an upload, but the source is a file".to_owned()));
+            return Err(RegisterError::Rejected("expected an upload, but the source is a file".into()));
         }
     };
     let checksums = loader.verify_upload(&bytes, crc32, sha256.as_deref())?;

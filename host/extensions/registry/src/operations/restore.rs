@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 use tracing::{error, info, warn};
+use weir_text::Reason;
 use weir_types::Key;
 
 use super::automatic::keep_up;
@@ -17,7 +18,7 @@ use crate::trial_policy::trial_kind;
 use crate::version::Version;
 
 /// Returns a stored version, loading it if necessary.
-type Open<'a> = &'a dyn Fn(&VersionRecord) -> Result<Arc<Version>, String>;
+type Open<'a> = &'a dyn Fn(&VersionRecord) -> Result<Arc<Version>, Reason>;
 
 /// Restores a registration that was active when weir last ran.
 pub(crate) fn restore(state: &State, registration: Registration) {
@@ -58,7 +59,8 @@ pub(super) fn load_entry(
     config: Option<Arc<Value>>,
     open: Open<'_>,
 ) -> Entry {
-    let opened = registration.revocation().map_or_else(|| open(&registration.active), Err);
+    let opened =
+        registration.revocation().map_or_else(|| open(&registration.active), |reason| Err(reason.into()));
     let mut entry = Entry::new(registration, opened, config);
     if let Ok(version) = &entry.opened {
         let registration = &entry.registration;
@@ -102,7 +104,7 @@ fn restore_version_trial(
     let sha256 = registration.last_good.clone()?;
     let record = registration.previous.iter().find(|record| record.checksums.sha256 == sha256)?;
     let version = open(record).inspect_err(|reason| {
-        warn!(class = %key, version = record.version, sha256 = record.checksums.sha256, reason, "cannot load the last good version for the trial");
+        warn!(class = %key, version = record.version, sha256 = record.checksums.sha256, reason = reason.as_str(), "cannot load the last good version for the trial");
     });
     let config = match &record.deactivation {
         Some(deactivation) => deactivation.config.clone().map(Arc::new),
@@ -128,7 +130,7 @@ fn restore_config_trial(
         return None;
     }
     let configured = version.configured_or_empty(before.as_deref()).inspect_err(|rejection| {
-        warn!(%class, reason = rejection.reason, "the extension no longer accepts its previous configuration");
+        warn!(%class, reason = &*rejection.reason, "the extension no longer accepts its previous configuration");
     });
     let last_good = LastGood {
         sha256: registration.active.checksums.sha256.clone(),

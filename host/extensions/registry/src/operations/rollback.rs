@@ -9,6 +9,8 @@ use std::time::SystemTime;
 
 use serde_json::Value;
 use weir_model::RolledBack;
+use weir_model::released::MANUAL_ROLLBACK;
+use weir_text::Reason;
 use weir_types::{ClassName, Key};
 
 use super::checks::{check_all_configs, check_class_config};
@@ -62,9 +64,12 @@ pub(crate) fn rollback(
         let Registration { active, previous, .. } = &mut entry.registration;
         let versions =
             once(&*active).chain(&*previous).map(|record| (&*record.version, &*record.checksums.sha256));
-        let index = find_version(&Vec::from_iter(versions), wanted).map_err(|reason| {
-            RollbackError::Rejected { class: class.clone(), version: wanted.to_owned(), reason }
-        })?;
+        let index =
+            find_version(&Vec::from_iter(versions), wanted).map_err(|reason| RollbackError::Rejected {
+                class: class.clone(),
+                version: wanted.to_owned(),
+                reason: reason.into(),
+            })?;
         let Some(skipped) = index.checked_sub(1) else { return Ok(unchanged(class, active)) };
         // A further rollback must not go forward to one of them.
         previous.drain(..skipped);
@@ -76,7 +81,7 @@ pub(crate) fn rollback(
     let version = state.reopen(&entry.registration.key, record).map_err(|reason| {
         RollbackError::Rejected { class: class.clone(), version: record.label(), reason }
     })?;
-    let reason = format!("{} to version {} ({by})", RollbackRecord::MANUAL, record.label());
+    let reason = format!("{MANUAL_ROLLBACK} to version {} ({by})", record.label());
     let cause = if force { RollbackCause::Forced } else { RollbackCause::Manual };
     roll_back_to(state, draft, &entry, record, &version, cause, &reason)
 }
@@ -224,7 +229,7 @@ fn rollback_config(
     let rejected = || RollbackError::Rejected {
         class: class.clone(),
         version: record.label(),
-        reason: error.to_string(),
+        reason: Reason::of(&error),
     };
     let may_restore =
         matches!(error, RegisterError::ConfigRejected(..)) && key.is_installed() && !state.set_by_file(class);

@@ -27,7 +27,7 @@ impl Registry {
     /// otherwise for [`unbuilt`](Self::unbuilt).
     pub fn record_unbuilt(&self, key: &Key, reason: String) {
         if self.state.classes.get(key).is_some() {
-            return self.state.lock().record_error(key, reason, None);
+            return self.state.lock().record_error(key, reason.into(), None);
         }
         let mut unbuilt = self.state.unbuilt.lock();
         if unbuilt.len() >= MAX_GROUPS {

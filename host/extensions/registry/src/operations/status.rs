@@ -83,6 +83,7 @@ pub(crate) fn info_of(state: &State, entry: &Entry) -> ExtensionInfo {
         }),
         notes: entry.opened.as_ref().map(|version| version.code.loaded.notes()).unwrap_or_default(),
         counts,
+        last_error: entry.last_error.as_ref().map(|last| last.reason.clone()),
     }
 }
 
@@ -99,7 +100,7 @@ fn summary_of(entry: &Entry, state: String) -> Extension {
         source: active.origin.to_string(),
         state,
         since: timestamp(active.since),
-        last_error: entry.last_error.as_ref().map(|last| last.reason.clone()),
+        last_error: entry.last_error.as_ref().map(|last| last.reason.to_string()),
         last_error_at: entry.last_error.as_ref().map(|last| timestamp(last.at)),
         other: Map::new(),
     }

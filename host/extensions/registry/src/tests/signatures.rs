@@ -138,7 +138,7 @@ fn file_loads_once_it_and_its_bundle_agree_in_either_order() {
         std::fs::rename(fixture.write("new", &bytes), fixture.plugins().join(name)).unwrap();
         watcher.rescan();
         let reason: String =
-            fixture.extensions.rejected_files().into_iter().map(|file| file.reason).collect();
+            fixture.extensions.rejected_files().into_iter().map(|file| file.reason.to_string()).collect();
         assert!(reason.contains(rejection) && reason.is_empty() == rejection.is_empty(), "{reason}");
         assert_eq!(fixture.active_version("demo.F").as_deref(), active);
     }

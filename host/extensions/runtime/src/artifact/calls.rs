@@ -1,6 +1,7 @@
 //! Checks, limits and failures that calls to components and to native libraries have in common.
 
 use weir_table::{Row, scope};
+use weir_text::Reason;
 use weir_types::{
     CallFailure, CallFailureKind, Field, Kind, ListRequest, NamespaceName, TopicName, TopicSet, Topics,
 };
@@ -16,7 +17,7 @@ pub(crate) fn returned_error(reason: &str) -> CallFailure {
     CallFailure::new(CallFailureKind::Error, truncate_reason(reason))
 }
 
-pub(crate) fn invalid_response(reason: impl Into<String>) -> CallFailure {
+pub(crate) fn invalid_response(reason: impl Into<Reason>) -> CallFailure {
     CallFailure::new(CallFailureKind::InvalidResponse, reason)
 }
 

@@ -3,20 +3,30 @@
 
 use weir_types::Form;
 
+use self::NotAnArtifact::{Other, Truncated};
+
 #[cfg(test)]
 mod tests;
 
-/// Prefix of every error message about a truncated artifact.
-pub const TRUNCATED_PREFIX: &str = "the file is truncated";
+/// Why a file is not an artifact.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NotAnArtifact {
+    /// It may still be being written.
+    #[error("the file is truncated: {0}")]
+    Truncated(String),
+    /// It is another kind of file.
+    #[error("{0}")]
+    Other(String),
+}
 
 /// Detects the artifact form of `bytes`.
 ///
 /// # Errors
 /// Fails if the bytes are truncated, or are neither a component nor a library for this machine. The error
 /// names the detected file type.
-pub fn sniff(bytes: &[u8]) -> Result<Form, String> {
+pub fn sniff(bytes: &[u8]) -> Result<Form, NotAnArtifact> {
     let found: String = match bytes {
-        [] => return Err("the file is empty".into()),
+        [] => return Err(Other("the file is empty".into())),
         [0, b'a', b's', b'm', rest @ ..] => return wasm(bytes.len(), rest),
         [0x7f, b'E', b'L', b'F', ..] => return elf(bytes),
         [b'M', b'Z', ..] => "found a Windows program".into(),
@@ -29,30 +39,30 @@ pub fn sniff(bytes: &[u8]) -> Result<Form, String> {
             None => format!("the first bytes are {:02x?}", &bytes[..bytes.len().min(4)]),
         },
     };
-    Err(format!("{found}; expected a WebAssembly component or an ELF library"))
+    Err(Other(format!("{found}; expected a WebAssembly component or an ELF library")))
 }
 
 /// Checks a WebAssembly file. `rest` follows the magic number: version and layer, then the sections.
-fn wasm(len: usize, rest: &[u8]) -> Result<Form, String> {
+fn wasm(len: usize, rest: &[u8]) -> Result<Form, NotAnArtifact> {
     match rest {
         // Layer 1, version 0d of the component model's binary format.
         [0x0d, 0, 1, 0, sections @ ..] => match missing_bytes(sections) {
             None => Ok(Form::Component),
-            Some(missing) => Err(format!(
-                "{TRUNCATED_PREFIX}: it ends at byte {len}, but its last section ends at byte {}",
+            Some(missing) => Err(Truncated(format!(
+                "it ends at byte {len}, but its last section ends at byte {}",
                 len as u64 + missing
-            )),
+            ))),
         },
-        [1, 0, 0, 0, ..] => {
-            Err("found a core WebAssembly module; expected a component: build it with the SDK, or wrap \
+        [1, 0, 0, 0, ..] => Err(Other(
+            "found a core WebAssembly module; expected a component: build it with the SDK, or wrap \
                  it with `wasm-tools component new`"
-                .into())
-        }
-        [a, b, c, d, ..] => Err(format!(
+                .into(),
+        )),
+        [a, b, c, d, ..] => Err(Other(format!(
             "found WebAssembly version {a:02x} {b:02x} {c:02x} {d:02x}; expected a component (0d 00 \
                  01 00)"
-        )),
-        _ => Err(format!("{TRUNCATED_PREFIX}: the WebAssembly header ends at byte {len}")),
+        ))),
+        _ => Err(Truncated(format!("the WebAssembly header ends at byte {len}"))),
     }
 }
 
@@ -103,21 +113,25 @@ const ELF_HEADER_BYTES: u64 = 64;
 
 /// Checks an ELF file for defects that the dynamic loader would crash on or misreport. A truncated library is
 /// mapped without error and raises SIGBUS when the missing part is accessed.
-fn elf(bytes: &[u8]) -> Result<Form, String> {
+fn elf(bytes: &[u8]) -> Result<Form, NotAnArtifact> {
     let len = bytes.len();
     let u16_at = |at: usize| Some(u16::from_le_bytes(bytes.get(at..at + 2)?.try_into().ok()?));
     let u64_at = |at: usize| Some(u64::from_le_bytes(bytes.get(at..at + 8)?.try_into().ok()?));
-    let truncated = || format!("{TRUNCATED_PREFIX}: the ELF header ends at byte {len}");
+    let truncated = || Truncated(format!("the ELF header ends at byte {len}"));
     let (Some(kind), Some(machine)) = (u16_at(16), u16_at(18)) else { return Err(truncated()) };
     if bytes[4] != 2 || bytes[5] != 1 || machine != MACHINE {
         let name = |machine: u16| {
             let known = MACHINES.iter().find(|(number, _)| *number == machine);
             known.map_or_else(|| format!("machine {machine}"), |(_, name)| (*name).to_owned())
         };
-        return Err(format!("found an ELF file for {}; expected one for {}", name(machine), name(MACHINE)));
+        return Err(Other(format!(
+            "found an ELF file for {}; expected one for {}",
+            name(machine),
+            name(MACHINE)
+        )));
     }
     if kind != 3 {
-        return Err("the ELF file is not a shared library; build it as a cdylib".into());
+        return Err(Other("the ELF file is not a shared library; build it as a cdylib".into()));
     }
     let (Some(sections), Some(size), Some(count)) = (u64_at(40), u16_at(58), u16_at(60)) else {
         return Err(truncated());
@@ -125,7 +139,7 @@ fn elf(bytes: &[u8]) -> Result<Form, String> {
     // Linkers put the section headers last, so a file that contains them is complete.
     let end = sections.saturating_add(u64::from(size) * u64::from(count)).max(ELF_HEADER_BYTES);
     if end > len as u64 {
-        return Err(format!("{TRUNCATED_PREFIX}: it ends at byte {len}, but its headers end at byte {end}"));
+        return Err(Truncated(format!("it ends at byte {len}, but its headers end at byte {end}")));
     }
     Ok(Form::Native)
 }

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use tracing::warn;
 use wasmtime::Store;
 use wasmtime::component::{Component, InstancePre};
+use weir_text::{Reason, reason};
 use weir_types::{CallFailure, CallFailureKind, Field};
 
 use super::deadline::Ticker;
@@ -86,7 +87,7 @@ impl ComponentCode {
     /// Fails if the new code does not describe itself like the previous code.
     pub(crate) fn replace(&self, component: &Component) -> Result<(), String> {
         let linked = LinkedComponent::new(component, Tier::Cranelift, &self.settings.limits)?;
-        let class = linked.describe(&self.settings)?.class;
+        let class = linked.describe(&self.settings).map_err(|reason| reason.to_string())?.class;
         if class.as_str() != self.settings.log_source.declared_class() {
             return Err(format!("the recompiled component declares a different class, {class}"));
         }
@@ -124,7 +125,8 @@ impl ComponentCode {
                 failure.reason = format!(
                     "creating an instance took longer than {timeout:?}; do less at startup, or set \
                      extensions.CLASS.deadline above that"
-                );
+                )
+                .into();
             }
             failure
         })?;
@@ -182,19 +184,19 @@ impl LinkedComponent {
         Ok(Guest { store, instance, first_failure: None })
     }
 
-    pub(super) fn describe(&self, settings: &InstanceSettings) -> Result<Description, String> {
+    pub(super) fn describe(&self, settings: &InstanceSettings) -> Result<Description, Reason> {
         let failure = |CallFailure { kind, reason, .. }| match kind {
             CallFailureKind::Deadline => {
-                format!("describe did not return within {} s", DESCRIBE_TIMEOUT.as_secs())
+                reason!("describe did not return within {} s", DESCRIBE_TIMEOUT.as_secs())
             }
-            kind => format!("describe failed ({kind}): {reason}"),
+            kind => reason!("describe failed ({kind}): {reason}"),
         };
         let mut guest = self.instantiate(settings).map_err(|CallFailure { kind, reason, .. }| {
-            format!("cannot instantiate the component ({kind}): {reason}")
+            reason!("cannot instantiate the component ({kind}): {reason}")
         })?;
         let describe =
             guest.function::<(), (String,)>(&self.exports.describe, "describe").map_err(failure)?;
         let (json,) = guest.call(&describe, (), DESCRIBE_TIMEOUT).map_err(failure)?;
-        Description::parse(&json)
+        Ok(Description::parse(&json)?)
     }
 }

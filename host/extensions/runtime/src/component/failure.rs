@@ -3,9 +3,11 @@
 use std::sync::Arc;
 
 use wasmtime::{Trap, WasmBacktrace};
+use weir_text::{Reason, Remedy, reason};
 use weir_types::{CallFailure, CallFailureKind};
 
 use super::instance_state::InstanceState;
+use super::limits::TooManySets;
 use super::{backtrace, imports, limits};
 use crate::guest_log::truncate_reason;
 
@@ -16,28 +18,30 @@ pub(super) fn classify(error: &wasmtime::Error, state: &mut InstanceState) -> Ca
     if let Some(last_error) = state.log.last_error.take()
         && kind != CallFailureKind::Deadline
     {
-        reason = format!("{reason}; last error logged: {last_error}");
+        reason = reason!("{reason}; last error logged: {last_error}");
     }
     let backtrace = error.downcast_ref::<WasmBacktrace>().map(|trace| Arc::new(backtrace::shorten(trace)));
     CallFailure { kind, reason, backtrace }
 }
 
-fn cause(error: &wasmtime::Error, denial: Option<String>) -> (CallFailureKind, String) {
+fn cause(error: &wasmtime::Error, denial: Option<Reason>) -> (CallFailureKind, Reason) {
     if let Some(denial) = denial {
         return (CallFailureKind::Memory, denial);
     }
     match error.downcast_ref::<Trap>() {
-        Some(Trap::Interrupt) => {
-            (CallFailureKind::Deadline, "the call exceeded its deadline (extensions.CLASS.deadline)".into())
-        }
+        Some(Trap::Interrupt) => (
+            CallFailureKind::Deadline,
+            reason!("the call exceeded its deadline{}", Remedy::ServerNote("extensions.CLASS.deadline")),
+        ),
         Some(Trap::UnreachableCodeReached) => {
             (CallFailureKind::Trap, "the component panicked or aborted".into())
         }
         // Rust and C keep their stack in linear memory, and it overflows past the lower bound.
         Some(trap @ Trap::MemoryOutOfBounds) => {
-            (CallFailureKind::Trap, format!("{trap}; this may be a stack overflow from deep recursion"))
+            (CallFailureKind::Trap, reason!("{trap}; this may be a stack overflow from deep recursion"))
         }
-        Some(trap) => (CallFailureKind::Trap, trap.to_string()),
+        Some(trap) => (CallFailureKind::Trap, Reason::of(trap)),
+        None if error.is::<TooManySets>() => (CallFailureKind::Memory, without_backtrace(error).into()),
         None => {
             let reason = imports::with_clock_hint(truncate_reason(&without_backtrace(error)));
             (if limits::is_limit(&reason) { CallFailureKind::Memory } else { CallFailureKind::Trap }, reason)

@@ -12,6 +12,8 @@ use wasmtime::component::{
     Component, ComponentType, InstancePre, Linker, LinkerInstance, Lower, Resource, ResourceType,
 };
 
+use weir_text::{Reason, Remedy, reason};
+
 use super::deadline::CHECK_INTERVAL_BYTES;
 use super::instance_state::{Context, InstanceState, Stream};
 use super::limits::MAX_HOST_CALL_BYTES;
@@ -320,18 +322,18 @@ pub(super) fn describe_trapping(component: &Component, grants: Grants) -> Option
 
 /// Explains the error of a component that called an unavailable clock function. Those that sleep are named
 /// `subscribe-…`.
-pub(super) fn with_clock_hint(reason: String) -> String {
+pub(super) fn with_clock_hint(reason: String) -> Reason {
     match reason.contains("wasi:clocks/") {
         true if reason.contains("subscribe-") => {
-            format!("{reason}; components cannot sleep, regardless of their grants")
+            reason!("{reason}; components cannot sleep, regardless of their grants")
         }
         true => {
-            "the extension or one of its libraries read the clock; to let the component read the time, add \
-                 `grants = [\"clock\"]` under [extensions.\"CLASS\"] in the server's configuration file, and \
-                 reload it with SIGHUP"
-                .to_owned()
+            reason!(
+                "the extension or one of its libraries read the clock; to let the component read the time, {}",
+                Remedy::GrantClock
+            )
         }
-        false => reason,
+        false => reason.into(),
     }
 }
 

@@ -9,7 +9,7 @@ use wasmtime::{Store, StoreContextMut, bail};
 use weir_types::{NamespaceName, TopicSet, Topics};
 
 use super::deadline::TimeBudget;
-use super::limits::{Limiter, MAX_HANDLES, TOO_MANY_SETS};
+use super::limits::{Limiter, MAX_HANDLES, TooManySets};
 use crate::guest_log::{self, LogSource, MAX_LINE_BYTES, REASON_LEVEL, one_line};
 
 pub(super) type Context<'a> = StoreContextMut<'a, InstanceState>;
@@ -168,7 +168,7 @@ impl InstanceState {
         let (call_id, bytes) = (self.sets.call_id, bytes_of(&topics));
         let limit = self.limiter.limit();
         if self.sets.bytes + bytes > limit {
-            bail!("{TOO_MANY_SETS} more than {limit} bytes");
+            return Err(TooManySets { limit }.into());
         }
         self.sets.bytes += bytes;
         Ok(self.table.push(GuestSet { topics, call_id, bytes })?)

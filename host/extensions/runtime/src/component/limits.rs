@@ -6,6 +6,8 @@ use std::sync::atomic::Ordering;
 use wasmtime::ResourceLimiter;
 use wasmtime::component::Component;
 
+use weir_text::{Reason, Remedy, reason};
+
 use super::shared_memory::MemoryAccount;
 use crate::artifact::ComponentCost;
 use crate::limits::Limits;
@@ -29,8 +31,12 @@ pub(super) const MAX_HANDLES: usize = 10_000;
 /// names. Also bounds a response, which has one byte per message plus delays.
 pub(super) const MAX_HOST_CALL_BYTES: usize = 16 << 20;
 
-/// Prefix of the error for a lister whose topic sets use more host memory than its own memory limit.
-pub(super) const TOO_MANY_SETS: &str = "the lister's topic sets use";
+/// A lister's topic sets use more host memory than its own memory limit.
+#[derive(Debug, thiserror::Error)]
+#[error("the lister's topic sets use more than {limit} bytes")]
+pub(super) struct TooManySets {
+    pub(super) limit: usize,
+}
 
 const PAGE_BYTES: u64 = 64 << 10;
 
@@ -53,7 +59,7 @@ pub(super) struct Limiter {
 enum Denial {
     Instance,
     /// A limit that components share, with its message.
-    Shared(Arc<str>),
+    Shared(Reason),
 }
 
 /// Usage never decreases, because wasmtime also reports failed growths that it never asked the limiter about.
@@ -76,13 +82,14 @@ impl Limiter {
 
     /// Returns why a growth request was denied in the call that just ended, if one was. The guest may have
     /// recovered; if the call failed, this is the cause.
-    pub(super) fn denial(&self) -> Option<String> {
+    pub(super) fn denial(&self) -> Option<Reason> {
         Some(match self.denied.as_ref().or(self.denied_in_last_call.as_ref())? {
-            Denial::Instance => format!(
-                "the component exceeded its memory limit of {} bytes (extensions.CLASS.memory)",
-                self.limit()
+            Denial::Instance => reason!(
+                "the component exceeded its memory limit of {} bytes{}",
+                self.limit(),
+                Remedy::ServerNote("extensions.CLASS.memory")
             ),
-            Denial::Shared(reason) => (**reason).to_owned(),
+            Denial::Shared(reason) => reason.clone(),
         })
     }
 
@@ -192,7 +199,6 @@ pub(super) fn is_limit(reason: &str) -> bool {
         "resource limit exceeded",
         "exceeds memory limits",
         "exceeds table limits",
-        TOO_MANY_SETS,
     ]
     .iter()
     .any(|word| reason.contains(word))

@@ -9,6 +9,8 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
+use weir_text::{Reason, Remedy, reason};
+
 use crate::limits::SharedLimits;
 
 /// The total is divided by this to get the part that tenants cannot use, which remains for installed classes.
@@ -28,7 +30,7 @@ struct Pool {
     limit: usize,
     used: AtomicUsize,
     /// The reason for a refusal.
-    refusal: Arc<str>,
+    refusal: Reason,
     /// The instances that are charged to it, oldest first.
     instances: Mutex<Vec<Weak<dyn Evict>>>,
 }
@@ -74,8 +76,9 @@ impl SharedMemory {
 }
 
 impl Pool {
-    fn new(limit: usize, users: &str, key: &str) -> Arc<Self> {
-        let refusal = format!("{users} exceeded their memory limit of {limit} bytes ({key})").into();
+    fn new(limit: usize, users: &str, key: &'static str) -> Arc<Self> {
+        let refusal =
+            reason!("{users} exceeded their memory limit of {limit} bytes{}", Remedy::ServerNote(key));
         Arc::new(Self { limit, used: AtomicUsize::new(0), refusal, instances: Mutex::default() })
     }
 
@@ -117,10 +120,10 @@ impl MemoryAccount {
     ///
     /// # Errors
     /// Returns a message that names the limit which the bytes would exceed.
-    pub(super) fn charge(&self, bytes: usize) -> Result<(), Arc<str>> {
+    pub(super) fn charge(&self, bytes: usize) -> Result<(), Reason> {
         let Some(full) = self.0.iter().position(|pool| !pool.charge(bytes)) else { return Ok(()) };
         self.0[..full].iter().for_each(|pool| pool.release(bytes));
-        Err(Arc::clone(&self.0[full].refusal))
+        Err(self.0[full].refusal.clone())
     }
 
     pub(super) fn release(&self, bytes: usize) {

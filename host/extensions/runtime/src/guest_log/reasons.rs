@@ -6,6 +6,8 @@
 use std::cell::RefCell;
 use std::collections::VecDeque;
 
+use weir_text::Reason;
+
 use super::{REASON_LEVEL, WARN, one_line};
 
 /// Maximum length of a reason, in bytes.
@@ -28,34 +30,48 @@ struct Warnings {
 #[derive(Default)]
 struct Lines {
     count: usize,
-    latest: VecDeque<String>,
+    latest: VecDeque<Reason>,
 }
 
 impl Lines {
-    fn push(&mut self, text: &str) {
+    fn push(&mut self, reason: Reason) {
         self.count += 1;
         if self.latest.len() == MAX_WARNINGS {
             self.latest.pop_front();
         }
-        self.latest.push_back(one_line(&text[..text.floor_char_boundary(MAX_WARNING_BYTES)]));
+        self.latest.push_back(reason);
     }
 }
 
 /// Retains a warning or error, even if the rate limit drops it.
 pub(super) fn retain(level: u8, text: &str) {
     if level >= WARN {
-        WARNINGS.with_borrow_mut(|warnings| {
-            warnings.all.push(text);
-            if level == REASON_LEVEL {
-                warnings.marked.push(text);
-            }
-        });
+        push(level, shorten(text).into());
     }
+}
+
+/// Retains a reason that weir itself gives for a failure. It keeps its remedies unless it has to be shortened.
+pub(super) fn retain_own(reason: &Reason) {
+    let line = shorten(reason);
+    push(REASON_LEVEL, if *reason == line { reason.clone() } else { line.into() });
+}
+
+fn shorten(text: &str) -> String {
+    one_line(&text[..text.floor_char_boundary(MAX_WARNING_BYTES)])
+}
+
+fn push(level: u8, reason: Reason) {
+    WARNINGS.with_borrow_mut(|warnings| {
+        if level == REASON_LEVEL {
+            warnings.marked.push(reason.clone());
+        }
+        warnings.all.push(reason);
+    });
 }
 
 /// Takes the last reason, or else the last warning, that an extension has logged on this thread since the previous
 /// call. It is one line of at most 512 bytes.
-pub fn take_last_warning() -> Option<String> {
+pub fn take_last_warning() -> Option<Reason> {
     let Warnings { mut all, mut marked } = WARNINGS.take();
     marked.latest.pop_back().or_else(|| all.latest.pop_back())
 }
@@ -63,7 +79,7 @@ pub fn take_last_warning() -> Option<String> {
 /// Like [`take_last_warning`], after a call that failed on `failures` messages. Returns the reasons for the last
 /// of those messages, in order. An SDK without marks logs a reason for each failure, or a traceback and a reason.
 /// With any other number of warnings, only the last reason is known.
-pub fn take_failure_reasons(failures: usize) -> VecDeque<String> {
+pub fn take_failure_reasons(failures: usize) -> VecDeque<Reason> {
     let Warnings { mut all, marked } = WARNINGS.take();
     if marked.count == failures {
         marked.latest

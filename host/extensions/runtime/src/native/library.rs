@@ -36,7 +36,7 @@ impl From<LibraryRejection> for OpenError {
         if let Some(report) = rejection.report {
             debug!(report, "the types of a native library do not match the host's");
         }
-        Self::Rejected(rejection.message)
+        Self::Rejected(rejection.message.into())
     }
 }
 

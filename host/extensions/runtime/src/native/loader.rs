@@ -11,6 +11,8 @@ use abi_stable::library::LibHeader;
 use parking_lot::Mutex;
 use tracing::{debug, error, info};
 
+use weir_text::{Remedy, reason};
+
 use super::LoadedLibrary;
 use super::crash::{Suspect, read_note};
 use super::dependencies::Dependencies;
@@ -113,7 +115,8 @@ impl LibraryLoader {
         };
         let library = Library::from_header(header)?;
         let contract = library.version.clone();
-        let mut extension = LoadedLibrary::open(library, sha256, suspect).map_err(OpenError::Rejected)?;
+        let mut extension = LoadedLibrary::open(library, sha256, suspect)
+            .map_err(|reason| OpenError::Rejected(reason.into()))?;
         extension.config_probe = Some(ConfigProbe {
             command: self.child.clone(),
             directory: self.directory.clone(),
@@ -139,10 +142,9 @@ impl LibraryLoader {
         siblings: &[Sibling],
     ) -> Result<MappedLibrary, OpenError> {
         let unusable = |error: io::Error| {
-            OpenError::Rejected(format!(
-                "cannot use {} for a copy of the library: {error}",
-                self.directory.display()
-            ))
+            OpenError::Rejected(
+                format!("cannot use {} for a copy of the library: {error}", self.directory.display()).into(),
+            )
         };
         // The note is beside the directory, which an operator may delete as a cache.
         let note = self.directory.with_file_name(format!("crash-{sha256}"));
@@ -162,12 +164,13 @@ impl LibraryLoader {
         let needed = Dependencies::of(&copy, &mapped, &places(from, bytes, siblings));
         // The system maps one library at a time anyway.
         let mut held = self.dependencies.lock();
-        held.conflict(&needed).map_or(Ok(()), |reason| Err(OpenError::Rejected(reason)))?;
+        held.conflict(&needed).map_or(Ok(()), |reason| Err(OpenError::Rejected(reason.into())))?;
         if self.count() >= self.limit {
-            return Err(OpenError::Rejected(format!(
-                "{} native libraries are loaded, which is the limit (plugins.max-native-libraries); \
-                     libraries cannot be unloaded, so restart weir to load others",
-                self.limit
+            return Err(OpenError::Rejected(reason!(
+                "{} native libraries are loaded, which is the limit{}; libraries cannot be unloaded, so restart weir to \
+                 load others",
+                self.limit,
+                Remedy::ServerNote("plugins.max-native-libraries")
             )));
         }
         let header = header(copy.library()).inspect_err(|_| {

@@ -149,7 +149,9 @@ pub(super) fn probe_in_child(
 ) -> Result<Vec<PathBuf>, OpenError> {
     let finished =
         run(command, ChildTask::Library, path.as_os_str().as_bytes(), timeout).map_err(|error| {
-            OpenError::Rejected(format!("cannot run the child process that probes the library: {error}"))
+            OpenError::Rejected(
+                format!("cannot run the child process that probes the library: {error}").into(),
+            )
         })?;
     match finished.reply(ChildTask::Library) {
         Some(files @ ([] | [0, ..])) => {
@@ -212,22 +214,25 @@ fn describe_exit(
     };
     match (finished.cause, signal_of(finished.status), finished.status.code()) {
         (ExitCause::TimedOut | ExitCause::Starved, ..) => {
-            OpenError::Rejected(format!("{action} did not finish within {timeout:?}: {hint}{stderr}"))
+            OpenError::Rejected(format!("{action} did not finish within {timeout:?}: {hint}{stderr}").into())
         }
         (ExitCause::Cancelled, ..) => {
-            OpenError::Rejected(format!("{action} was cancelled because weir is shutting down"))
+            OpenError::Rejected(format!("{action} was cancelled because weir is shutting down").into())
         }
         (ExitCause::Exited, Some(signal), _) if finished.status.signal() == Some(Signal::KILL.as_raw()) => {
-            OpenError::Rejected(format!(
-                "the child process was killed {when}, with {signal}; the system may be out of \
+            OpenError::Rejected(
+                format!(
+                    "the child process was killed {when}, with {signal}; the system may be out of \
                      memory{stderr}"
-            ))
+                )
+                .into(),
+            )
         }
         (ExitCause::Exited, Some(signal), _) => {
             OpenError::Crashed(format!("the library crashed {when}, with {signal}{ONLY_CHILD}{stderr}"))
         }
         (ExitCause::Exited, None, Some(code)) if code == i32::from(EXIT_REJECTED) && !stderr.is_empty() => {
-            OpenError::Rejected(format!("the child process could not load the library{stderr}"))
+            OpenError::Rejected(format!("the child process could not load the library{stderr}").into())
         }
         (ExitCause::Exited, None, code) => OpenError::Crashed(format!(
             "the library exited the process {when}, with exit code {}{ONLY_CHILD}{stderr}",

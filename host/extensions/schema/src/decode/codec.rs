@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use weir_text::{Reason, Remedy, reason};
+
 use super::format::is_json_container;
 use super::hints::Definition;
 use super::protobuf::descriptors::{self, Types};
@@ -27,7 +29,7 @@ pub(super) enum Codec {
     Protobuf(Types),
     Primitive(SchemaKind, Option<ByteOrder>),
     /// Every message fails, for this reason.
-    Unusable(String),
+    Unusable(Reason),
 }
 
 impl Codec {
@@ -39,9 +41,9 @@ impl Codec {
                 descriptors::root(set, name).and_then(|root| Types::new(root, None)).map(Self::Protobuf)
             }
             (SchemaKind::Protobuf, None) => {
-                let reason = "the schema type PROTOBUF has no field numbers; set descriptor-set and message-type for \
-                              this topic in [[payloads]] of the configuration file";
-                return Self::Unusable(reason.to_owned());
+                let reason =
+                    reason!("the schema type PROTOBUF has no field numbers; {}", Remedy::DescribeProtobuf);
+                return Self::Unusable(reason);
             }
             (SchemaKind::None, None) => Ok(Self::Json(None, None)),
             // Old clients register a JSON Schema instead of an Avro definition.
@@ -58,12 +60,12 @@ impl Codec {
             }),
             (SchemaKind::ProtobufNative, _) => native_types(writer, reader).map(Self::Protobuf),
             (kind @ (SchemaKind::KeyValue | SchemaKind::AutoConsume | SchemaKind::External), _) => {
-                return Self::Unusable(format!("the schema type {kind} is not supported here"));
+                return Self::Unusable(reason!("the schema type {kind} is not supported here"));
             }
             (kind, _) => Ok(Self::Primitive(kind, settings.byte_order)),
         };
         codec.unwrap_or_else(|reason| {
-            Self::Unusable(format!("its {} schema is invalid: {reason:.200}", writer.kind))
+            Self::Unusable(reason!("its {} schema is invalid: {reason:.200}", writer.kind))
         })
     }
 
@@ -88,9 +90,9 @@ impl Codec {
             }
             Self::Protobuf(types) => ("Protobuf", protobuf::decode(types, data, selection, budget)),
             Self::Primitive(kind, order) => (kind.name(), primitive::decode(*kind, *order, data)),
-            Self::Unusable(reason) => return Err(format!("cannot decode the {part}: {reason}").into()),
+            Self::Unusable(reason) => return Err(reason!("cannot decode the {part}: {reason}").into()),
         };
-        decoded.map_err(|error| format!("cannot decode the {part} as {name}: {error}").into())
+        decoded.map_err(|error| reason!("cannot decode the {part} as {name}: {error}").into())
     }
 
     pub(super) fn shapes(&self) -> Option<Shapes> {

@@ -126,7 +126,7 @@ impl Format {
         let (mut value, key) = match (writer.kind == SchemaKind::KeyValue).then(|| key_value::split(writer)) {
             None => (Codec::new(writer, reader, settings), None),
             Some(Err(invalid)) => {
-                let unusable = || Codec::Unusable(invalid.to_string());
+                let unusable = || Codec::Unusable(invalid.to_string().into());
                 (unusable(), Some((unusable(), false)))
             }
             Some(Ok((key, value))) => {

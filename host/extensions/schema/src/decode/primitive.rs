@@ -4,6 +4,8 @@
 
 use std::borrow::Cow;
 
+use weir_text::{Remedy, reason};
+
 use super::value::NANOS_PER_DAY;
 use super::{ByteOrder, Decoded, NANOS_PER_MILLI, NANOS_PER_SECOND, Value, utf8};
 use crate::SchemaKind;
@@ -47,10 +49,12 @@ fn exactly<const N: usize>(data: &[u8]) -> Decoded<[u8; N]> {
 
 fn big_endian<const N: usize>(data: &[u8], order: Option<ByteOrder>) -> Decoded<[u8; N]> {
     let mut bytes = exactly(data)?;
-    let order = order.ok_or(
-        "Java writes it big-endian and Go little-endian, under the same schema; set byte-order for this topic in \
-         [[payloads]] of the configuration file",
-    )?;
+    let order = order.ok_or_else(|| {
+        reason!(
+            "Java writes it big-endian and Go little-endian, under the same schema; {}",
+            Remedy::SetByteOrder
+        )
+    })?;
     if order == ByteOrder::Little {
         bytes.reverse();
     }

@@ -2,14 +2,14 @@
 
 use csv::StringRecord;
 
+use weir_text::{Reason, reason};
+
 use super::dialect::Dialect;
 use super::doubt::{Doubt, Doubts};
 use super::header::{Header, is_quoted_in, quoted};
-use super::{ParseError, Rows, add_row, trim};
+use super::{COLUMNS, PASS_FORMAT, ParseError, Rows, add_row, trim};
 use crate::key::is_digits;
 use crate::row::Cell;
-
-const UNQUOTED_HINT: &str = ". If the export does not quote, pass --format mysql, postgres, tsv or pipes";
 
 /// A row, as it has been split.
 struct Record<'a> {
@@ -48,14 +48,14 @@ impl Record<'_> {
         Ok(())
     }
 
-    fn check_length(&self) -> Result<(), String> {
+    fn check_length(&self) -> Result<(), Reason> {
         let Self { header, indexes, cells, text, .. } = self;
         if header.names.len() == 1
             && header.dialect.is_guess()
             && cells[0].contains([',', ';', '\t'])
             && !text.contains(&quoted(&cells[0]))
         {
-            return Err(format!(
+            return Err(reason!(
                 "the row has a delimiter, but {} has one column; quote the key",
                 header.describe()
             ));
@@ -75,10 +75,10 @@ impl Record<'_> {
             _ => return Ok(()),
         };
         let noun = if found == 1 { "cell" } else { "cells" };
-        Err(format!("the row has {found} {noun}, but {} has {expected}; {remedy}", header.describe()))
+        Err(reason!("the row has {found} {noun}, but {} has {expected}; {remedy}", header.describe()))
     }
 
-    fn check(&self) -> Result<(), String> {
+    fn check(&self) -> Result<(), Reason> {
         self.check_quotes()?;
         // The ruled line of a formatted report has one cell.
         if self.cells.len() == 1 && self.text.contains("-+-") {
@@ -93,7 +93,7 @@ impl Record<'_> {
                     .iter()
                     .any(|cell| (cell.len() - cell.trim_end_matches('\\').len()) % 2 == 1) =>
             {
-                Err("a cell ends with a single backslash; export it with mysql -B".to_owned())
+                Err("a cell ends with a single backslash; export it with mysql -B".into())
             }
             dialect => Ok(check_key(self.key(), dialect)?),
         }
@@ -175,7 +175,7 @@ pub(super) fn read(
         }
     };
     let indexes = header.columns(&mut rows.columns).map_err(|reason| match header.line {
-        0 => ParseError::whole(format!("--columns: {reason}")),
+        0 => ParseError::whole(reason!("{COLUMNS}: {reason}")),
         line => ParseError::at(line, reason),
     })?;
     read_rows(&header, &indexes, rows)
@@ -222,7 +222,15 @@ fn read_rows(header: &Header<'_>, indexes: &[usize], rows: &mut Rows) -> Result<
         record.check().map_err(|reason| {
             let may_help = record.may_be_unquoted()
                 && (text.contains('"') || (indexes.len() == 1 && text.contains([',', ';'])));
-            ParseError::at(line, reason + if may_help { UNQUOTED_HINT } else { "" })
+            match may_help {
+                true => ParseError::at(
+                    line,
+                    reason!(
+                        "{reason}. If the export does not quote, {PASS_FORMAT} mysql, postgres, tsv or pipes"
+                    ),
+                ),
+                false => ParseError::at(line, reason),
+            }
         })?;
         if dialect.is_guess() {
             record.doubt(&mut rows.doubts);
@@ -244,7 +252,9 @@ fn read_rows(header: &Header<'_>, indexes: &[usize], rows: &mut Rows) -> Result<
         // pandas makes floats of integers beside a NULL, which rounds long ones.
         Some(line) if with_fraction == count && dialect.is_guess() => Err(ParseError::at(
             line,
-            "every key ends with .0, so integers have probably become floats; export integers, or pass --format csv",
+            reason!(
+                "every key ends with .0, so integers have probably become floats; export integers, or {PASS_FORMAT} csv"
+            ),
         )),
         _ => Ok(()),
     }

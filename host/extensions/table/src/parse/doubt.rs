@@ -2,37 +2,40 @@
 
 use std::collections::BTreeMap;
 
+use weir_text::{Reason, reason};
+
+use super::{COLUMNS, ENCODING, FORMAT, PASS_FORMAT};
 use crate::key::{Meaning, is_digits, is_integer};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub(super) enum Doubt {
     #[error(
         "a cell starts with a quote, which was read as in CSV and can join several rows. If the export does not quote, \
-         pass --format mysql, postgres, tsv or pipes, and otherwise --format csv"
+         {PASS_FORMAT} mysql, postgres, tsv or pipes, and otherwise {FORMAT} csv"
     )]
     Quote,
     #[error(
-        "a cell has a backslash or is NULL, and was read as it stands. For the output of mysql -B, pass --format mysql; \
-         for that of COPY, --format postgres; and otherwise --format tsv or csv"
+        "a cell has a backslash or is NULL, and was read as it stands. For the output of mysql -B, {PASS_FORMAT} mysql; \
+         for that of COPY, {FORMAT} postgres; and otherwise {FORMAT} tsv or csv"
     )]
     Escape,
     #[error(
-        "the spaces around a cell were removed. If they belong to the value, name the format, as in --format csv"
+        "the spaces around a cell were removed. If they belong to the value, name the format, as in {FORMAT} csv"
     )]
     Trimmed,
     #[error(
-        "a carriage return was read as the end of a line. If it belongs to a cell, name the format, as in --format csv or --format mysql"
+        "a carriage return was read as the end of a line. If it belongs to a cell, name the format, as in {FORMAT} csv or {FORMAT} mysql"
     )]
     CarriageReturn,
     #[error(
-        "the row may have another delimiter, or one in its last cell. Name the format, as in --format csv or --format pipes"
+        "the row may have another delimiter, or one in its last cell. Name the format, as in {FORMAT} csv or {FORMAT} pipes"
     )]
     Delimiter,
-    #[error("the row count of psql was read as a key. To skip it, pass --format pipes")]
+    #[error("the row count of psql was read as a key. To skip it, {PASS_FORMAT} pipes")]
     RowCount,
-    #[error("the name of the column was read as a key. If the file has a header, leave out --columns")]
+    #[error("the name of the column was read as a key. If the file has a header, leave out {COLUMNS}")]
     Header,
-    #[error("the file is also valid UTF-8. If that is its encoding, leave out --encoding")]
+    #[error("the file is also valid UTF-8. If that is its encoding, leave out {ENCODING}")]
     Utf8,
     #[error(
         "the key starts or ends with a space, so a value without that misses it. If that is padding, trim it in the export"
@@ -54,7 +57,7 @@ pub(super) enum Doubt {
     )]
     ZeroFill,
     #[error(
-        "a cell is in quotes, which were read as part of its value. If the export quotes, pass --format csv"
+        "a cell is in quotes, which were read as part of its value. If the export quotes, {PASS_FORMAT} csv"
     )]
     KeptQuote,
     #[error(
@@ -104,7 +107,7 @@ impl Doubts {
         self.0.contains_key(&doubt)
     }
 
-    pub(super) fn into_warnings(self) -> Vec<String> {
-        self.0.into_iter().map(|(doubt, line)| format!("line {line}: {doubt}")).collect()
+    pub(super) fn into_warnings(self) -> Vec<Reason> {
+        self.0.into_iter().map(|(doubt, line)| reason!("line {line}: {doubt}")).collect()
     }
 }

@@ -2,8 +2,10 @@
 
 use csv::StringRecord;
 
+use weir_text::{Reason, reason};
+
 use super::dialect::Dialect;
-use super::{ParseError, add_column, trim};
+use super::{COLUMNS, PASS_COLUMNS, ParseError, add_column, trim};
 use crate::column_name;
 
 /// Maximum number of lines above the header, apart from blank ones.
@@ -135,9 +137,9 @@ impl<'a> Header<'a> {
         };
         let names = readings(text).map(|(_, names)| names).max_by_key(Vec::len);
         let names = format!("{:?}", names.unwrap_or_default());
-        let reason = format!(
+        let reason = reason!(
             "expected a header with the key column {key:?}, separated by {}, but found {names:.MAX_SUGGESTED_CHARS$}{limit}; \
-             for a file without a header, pass --columns",
+             for a file without a header, {PASS_COLUMNS}",
             dialect.describe_delimiters()
         );
         Err(ParseError::at(*line, reason))
@@ -152,7 +154,7 @@ impl<'a> Header<'a> {
     ) -> Result<(Self, bool), ParseError> {
         let names = Vec::from_iter(names.iter().map(|name| column_name(name)));
         if !names.iter().any(|name| name == key) {
-            return Err(ParseError::whole(format!("--columns lacks the key column {key:?}")));
+            return Err(ParseError::whole(reason!("{COLUMNS} lacks the key column {key:?}")));
         }
         let fitting = |delimiter: &u8| {
             let sample = dialect.reader(rows, *delimiter).into_records().take(SAMPLE_ROWS);
@@ -175,8 +177,8 @@ impl<'a> Header<'a> {
     }
 
     /// Names it in an error.
-    pub(super) fn describe(&self) -> String {
-        if self.line == 0 { "--columns".to_owned() } else { format!("the header in line {}", self.line) }
+    pub(super) fn describe(&self) -> Reason {
+        if self.line == 0 { reason!("{COLUMNS}") } else { reason!("the header in line {}", self.line) }
     }
 
     /// Returns whether a record has the names of the columns. `key` is the index of the key column.

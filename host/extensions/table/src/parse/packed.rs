@@ -9,7 +9,9 @@ use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 
-use super::{FileOptions, ParseError, add_column, json, text};
+use weir_text::reason;
+
+use super::{COLUMNS, ENCODING, FORMAT, FileOptions, ParseError, add_column, json, text};
 use crate::column_name;
 use crate::row::Cell;
 use crate::table::{Builder, Table};
@@ -46,9 +48,10 @@ impl Table {
 /// Builds the table again, because anyone may have written the file.
 pub(super) fn read(file: &[u8], options: FileOptions<'_>) -> Result<Table, ParseError> {
     if options.columns.is_some() || options.encoding.is_some() {
-        return Err(ParseError::whole("--format weir takes neither --columns nor --encoding"));
+        return Err(ParseError::whole(reason!("{FORMAT} weir takes neither {COLUMNS} nor {ENCODING}")));
     }
-    let damaged = || ParseError::whole("it is damaged, or weir export has not written it; check --format");
+    let damaged =
+        || ParseError::whole(reason!("it is damaged, or weir export has not written it; check {FORMAT}"));
     let max_bytes = max_file_bytes(options.format, options.max_bytes).saturating_add(MAGIC.len() as u64);
     let bytes = Bytes::from(text::unpack(file, max_bytes)?.into_owned());
     let content = bytes.starts_with(MAGIC).then(|| bytes.slice(MAGIC.len()..));

@@ -6,14 +6,15 @@ use std::io::Read as _;
 use encoding_rs::{Encoding, UTF_8};
 use flate2::read::MultiGzDecoder;
 
+use weir_text::{Remedy, reason};
+
 use super::doubt::{Doubt, Doubts};
-use super::{FileOptions, ParseError};
+use super::{ENCODING, FileOptions, PASS_FORMAT, ParseError};
 
 const GZIP: &[u8] = b"\x1f\x8b";
 
 /// The start of files that are often mistaken for CSV, with the remedy.
-const OTHER_FORMATS: [(&[u8], &str); 8] = [
-    (super::packed::MAGIC, "weir export has written it; pass --format weir"),
+const OTHER_FORMATS: [(&[u8], &str); 7] = [
     (b"PK\x03\x04", "it is a spreadsheet or a ZIP archive; save it as CSV"),
     (b"\xd0\xcf\x11\xe0", "it is an Excel workbook; save it as CSV"),
     (GZIP, "it is compressed twice; decompress it"),
@@ -30,8 +31,9 @@ pub(super) fn unpack(file: &[u8], max_bytes: u64) -> Result<Cow<'_, [u8]>, Parse
     let mut bytes = Vec::new();
     match MultiGzDecoder::new(file).take(max_bytes.saturating_add(1)).read_to_end(&mut bytes) {
         Err(error) => Err(ParseError::whole(format!("its gzip data is incomplete or damaged: {error}"))),
-        Ok(size) if size as u64 > max_bytes => Err(ParseError::whole(format!(
-            "it has more than {max_bytes} bytes when it is decompressed (plugins.max-artifact-size)"
+        Ok(size) if size as u64 > max_bytes => Err(ParseError::whole(reason!(
+            "it has more than {max_bytes} bytes when it is decompressed{}",
+            Remedy::ServerNote("plugins.max-artifact-size")
         ))),
         Ok(_) => Ok(bytes.into()),
     }
@@ -43,6 +45,9 @@ pub(super) fn decode<'a>(
     options: FileOptions<'_>,
     doubts: &mut Doubts,
 ) -> Result<Cow<'a, str>, ParseError> {
+    if bytes.starts_with(super::packed::MAGIC) {
+        return Err(ParseError::whole(reason!("weir export has written it; {PASS_FORMAT} weir")));
+    }
     if let Some((_, reason)) = OTHER_FORMATS.iter().find(|(start, _)| bytes.starts_with(start)) {
         return Err(ParseError::whole(*reason));
     }
@@ -50,7 +55,7 @@ pub(super) fn decode<'a>(
         Some(label) => decode_as(label, bytes, doubts)?,
         None => weir_text::Encoding::detect(bytes).and_then(|encoding| encoding.decode(bytes, 1)).map_err(
             |error| {
-                ParseError::whole(format!("{error}, or name its encoding, as in --encoding windows-1252"))
+                ParseError::whole(reason!("{error}, or name its encoding, as in {ENCODING} windows-1252"))
             },
         )?,
     };
@@ -97,7 +102,7 @@ fn decode_as<'a>(label: &str, bytes: &'a [u8], doubts: &mut Doubts) -> Result<Co
     let (text, used, is_malformed) = named.decode(bytes);
     if is_malformed {
         let line = line_at(&text, text.find(char::REPLACEMENT_CHARACTER).unwrap_or(0));
-        return Err(ParseError::at(line, format!("it is not valid {}; correct --encoding", used.name())));
+        return Err(ParseError::at(line, reason!("it is not valid {}; correct {ENCODING}", used.name())));
     }
     if used != UTF_8
         && let Ok(as_utf8) = str::from_utf8(bytes)

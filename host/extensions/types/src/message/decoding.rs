@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use weir_plugin_api::native::Slot;
 use weir_schema::decode::{Budget, Selection, Undecodable};
+use weir_text::Reason;
 
 use super::{Column, ColumnMapping, Field, Messages};
 use crate::clock::Stopwatch;
@@ -22,7 +23,7 @@ pub struct Decoding {
     filter: Box<dyn MessageFilter>,
     fields: Arc<[Field]>,
     mapping: Option<ColumnMapping>,
-    report: Box<dyn Fn(&str) + Send>,
+    report: Box<dyn Fn(&Reason) + Send>,
 }
 
 /// A row, and the JSON of its payload and its key. What is not read is empty.
@@ -45,7 +46,7 @@ impl Decoding {
     pub fn around(
         filter: Box<dyn MessageFilter>,
         fields: &Arc<[Field]>,
-        report: impl Fn(&str) + Send + 'static,
+        report: impl Fn(&Reason) + Send + 'static,
     ) -> Box<dyn MessageFilter> {
         if !DECODED.iter().any(|field| fields.contains(field)) {
             return filter;
@@ -82,8 +83,8 @@ impl Decoding {
                 self.call(messages, &std::mem::take(&mut pending), verdicts)?;
                 (stopwatch, bytes) = (Stopwatch::start(false), 0);
             }
-            if let Err(reason) = failure {
-                (self.report)(&reason.to_string());
+            if let Err(Undecodable(reason)) = failure {
+                (self.report)(&reason);
                 verdicts.push(Verdict::Failed);
             }
         }

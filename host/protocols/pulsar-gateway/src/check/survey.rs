@@ -68,7 +68,9 @@ impl Survey {
 
     /// Checks that the admin URL is that of a Pulsar admin API. Every role may list the clusters.
     pub(crate) async fn admin_api(&self) -> Result<(), Setback> {
-        let cause = match self.rest.get_path::<Vec<String>>("clusters", None).await {
+        let response = self.rest.get_path::<Vec<String>>("clusters", None).await;
+        let is_unauthorized = response.as_ref().is_err_and(|error| error.http_status == Some(401));
+        let cause = match response {
             Ok(Some(_)) => return Ok(()),
             Err(error) if error.code == ServerError::AuthorizationError => {
                 return Err(Setback::Refused(error));
@@ -79,7 +81,7 @@ impl Survey {
             Ok(None) | Err(_) => format!("{} has no admin/v2/clusters", self.admin_url().unwrap_or_default()),
         };
         let cause = format!("cannot use the cluster's admin API (gateway.pulsar-admin-url): {cause}");
-        Err(if cause.contains("401 Unauthorized") || cause.contains("gateway.pulsar-token-file") {
+        Err(if is_unauthorized || self.cluster.identity.token().await.is_err() {
             Setback::Mistake(Fault { cause, remedy: CHECK_CREDENTIALS })
         } else if cause.contains("invalid peer certificate") {
             let remedy =

@@ -101,7 +101,7 @@ impl Rest {
 
     /// Returns whether a request has found no route. That is an outage, unless some versions of Pulsar lack the route.
     pub(crate) fn is_unknown_route(error: &RequestError) -> bool {
-        error.text.ends_with(UNKNOWN_ROUTE)
+        error.http_status == Some(StatusCode::NOT_FOUND.as_u16())
     }
 
     /// Creates a non-partitioned topic, or the resource at these path segments below it, unless it exists.
@@ -192,10 +192,11 @@ impl Rest {
             status
         };
         let body = read_body(response).await.map_err(|cause| failed(&cause))?;
+        let http_status = Some(status.as_u16());
         match status {
             StatusCode::NOT_FOUND => match serde_json::from_slice::<Value>(&body) {
                 Ok(Value::Object(error)) if error.keys().eq(["reason"]) => Ok(None),
-                _ => Err(failed(&UNKNOWN_ROUTE)),
+                _ => Err(RequestError { http_status, ..failed(&UNKNOWN_ROUTE) }),
             },
             StatusCode::NO_CONTENT => serde_json::from_str("{}").map(Some).map_err(|error| failed(&error)),
             // Pulsar answers thus for a policy that is not set.
@@ -206,7 +207,7 @@ impl Rest {
             _ => {
                 let body = String::from_utf8_lossy(&body[..body.len().min(300)]);
                 let code = error_code(status, &body, is_renewable);
-                Err(RequestError { code, ..failed(&format_args!("{status} {body}")) })
+                Err(RequestError { code, http_status, ..failed(&format_args!("{status} {body}")) })
             }
         }
     }

@@ -18,6 +18,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use weir_inspect::quarantine_row;
 use weir_model::timestamp;
+use weir_pipeline::WithholdCause;
 use weir_pulsar_common::RequestError;
 use weir_types::{Domain, NameError, Position, TopicName};
 use weir_wire::pulsar::MessageMetadata;
@@ -55,8 +56,10 @@ pub(crate) mod property {
     pub(crate) const SCHEMA_VERSION: &str = "WEIR_SCHEMA_VERSION";
     /// Present if the payload is a whole entry that was damaged. Such a letter cannot be released.
     pub(crate) const DAMAGED: &str = "WEIR_DAMAGED";
+    /// Present if the schema version may have been replaced since. Such a letter cannot be released either.
+    pub(crate) const DOUBTFUL_SCHEMA: &str = "WEIR_DOUBTFUL_SCHEMA";
 
-    pub(crate) const ALL: [&str; 12] = [
+    pub(crate) const ALL: [&str; 13] = [
         TOPIC,
         SUBSCRIPTION,
         MESSAGE_ID,
@@ -69,6 +72,7 @@ pub(crate) mod property {
         SINCE,
         SCHEMA_VERSION,
         DAMAGED,
+        DOUBTFUL_SCHEMA,
     ];
 
     /// The prefix for a message's own property that has one of these names.
@@ -188,7 +192,7 @@ fn entries(topic: &TopicName, subscription: &str, letters: &DeadLetters) -> Vec<
         let all = std::iter::once(entry).chain(chunks).zip(messages.values().take(1).cycle());
         all.map(|(entry, waiting)| (entry, None, waiting, parts_of(&entry.bytes))).collect()
     });
-    let build = |(entry, index, waiting, (mut metadata, payload)): (&Received, _, _, EntryParts)| {
+    let build = |(entry, index, waiting, (mut metadata, payload)): (&Received, _, &Waiting, EntryParts)| {
         let schema = metadata
             .schema_version
             .take()
@@ -198,6 +202,9 @@ fn entries(topic: &TopicName, subscription: &str, letters: &DeadLetters) -> Vec<
         // Only an intact batch is split.
         if index.is_none() && entry.is_damaged() {
             added.push(KeyValue::new(property::DAMAGED, "true"));
+        }
+        if matches!(waiting.cause, WithholdCause::Unreadable { has_doubtful_schema: true, .. }) {
+            added.push(KeyValue::new(property::DOUBTFUL_SCHEMA, "true"));
         }
         for own in metadata.properties.iter_mut().filter(|own| is_reserved(&own.key)) {
             own.key.insert_str(0, property::ORIGINAL);

@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use weir_filter::{
-    Chain, OnFailure, Panicked, PauseReason, Paused, Pinned, SubscriptionSchedule, TopicSchedule, Worker,
+    Chain, OnFailure, Panicked, PauseReason, PauseStatus, Paused, Pinned, SubscriptionSchedule,
+    TopicSchedule, Worker,
 };
 use weir_inspect::RemoteTag;
 use weir_pipeline::{
@@ -65,14 +66,14 @@ pub(crate) struct Evaluator {
 
 impl Pause {
     fn because(reason: String) -> Self {
-        Self { reason, delay: RETRY_DELAY, is_failing: false }
+        Self { status: PauseStatus::unavailable(reason), delay: RETRY_DELAY, is_failing: false }
     }
 }
 
 impl From<Paused> for Pause {
     fn from(paused: Paused) -> Self {
         let is_failing = matches!(paused.reason, PauseReason::CircuitOpen { .. });
-        Self { reason: paused.reason.to_string(), delay: paused.retry_after, is_failing }
+        Self { status: paused.reason.status(), delay: paused.retry_after, is_failing }
     }
 }
 

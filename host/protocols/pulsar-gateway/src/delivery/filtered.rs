@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinSet;
 use tracing::{info, warn};
+use weir_filter::PauseStatus;
 use weir_filter::{Chain, ChainRevision, SubscriptionSchedule};
 use weir_pipeline::EntryDecoder as _;
 use weir_pulsar_common::{ClientKind, Masking};
@@ -594,13 +595,13 @@ impl Filtered {
         }
         let risk = self.acks.forms.risk(self.acks.holds_rewritten());
         let status = ConsumerStatus {
-            paused: self.queue.pause_reason(),
+            paused: self.queue.pause_status(),
             withheld: self.queue.waiting_messages(),
             warning: advice::join(self.tail_warning.clone().into_iter().chain(risk.map(str::to_owned))),
         };
         if status != self.status {
             let subscription = &self.evaluator.subscription;
-            if let (None, Some(reason)) = (&self.status.paused, &status.paused) {
+            if let (None, Some(PauseStatus { reason, .. })) = (&self.status.paused, &status.paused) {
                 info!(topic = %subscription.topic, subscription = &*subscription.name, reason, "delivery paused");
             }
             if let (None, Some(warning)) = (&self.status.warning, &status.warning) {

@@ -22,6 +22,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
+use weir_filter::PauseStatus;
 use weir_filter::{ChainRevision, RetryPolicy};
 use weir_inspect::RemoteTag;
 use weir_pipeline::{
@@ -104,7 +105,7 @@ pub(crate) struct Evaluated {
 
 /// The reason why the filters cannot be called.
 pub(crate) struct Pause {
-    pub(crate) reason: String,
+    pub(crate) status: PauseStatus,
     /// The delay before trying again.
     pub(crate) delay: Duration,
     /// Whether a filter has failed on all recent messages.

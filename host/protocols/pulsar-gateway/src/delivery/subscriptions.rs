@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use parking_lot::Mutex;
 use tracing::warn;
 use weir_filter::Chain;
+use weir_filter::PauseStatus;
 use weir_filter::consumer_filter::ConsumerFilter;
 use weir_inspect::RemoteEvaluator;
 use weir_model::{GatewaySubscription, GatewaySubscriptionDetails};
@@ -43,7 +44,7 @@ pub(crate) struct Subscription {
 /// The part of a consumer's state that operators can see.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ConsumerStatus {
-    pub(crate) paused: Option<String>,
+    pub(crate) paused: Option<PauseStatus>,
     pub(crate) withheld: usize,
     /// Shown beside the subscription's own warning.
     pub(crate) warning: Option<String>,
@@ -151,7 +152,13 @@ impl Subscription {
         }
     }
 
+    /// Returns why a consumer receives nothing.
+    pub(crate) fn pause(&self) -> Option<PauseStatus> {
+        self.consumers.lock().values().find_map(|status| status.paused.clone())
+    }
+
     pub(crate) fn status(&self) -> GatewaySubscriptionDetails {
+        let paused = self.pause().map(|pause| pause.reason);
         let (stats, consumers) = (self.stats.lock().clone(), self.consumers.lock());
         let summary = GatewaySubscription {
             topic: self.topic.to_string(),
@@ -161,7 +168,7 @@ impl Subscription {
             rejected: stats.rejected + stats.failed_discarded,
             quarantined: stats.quarantined,
             withheld: consumers.values().map(|status| status.withheld as u64).sum(),
-            paused: consumers.values().find_map(|status| status.paused.clone()),
+            paused,
             last_failure: stats.last_failure,
         };
         let of_consumer = consumers.values().find_map(|status| status.warning.clone());

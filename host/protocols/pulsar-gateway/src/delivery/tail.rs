@@ -164,7 +164,7 @@ impl Search {
             let work = Work { purpose: EvaluationPurpose::DryRun, ..work };
             let mut evaluated = self.evaluator.search(&self.chain, work).await;
             if let Some(pause) = evaluated.pause {
-                return Err(unavailable(pause.reason));
+                return Err(unavailable(pause.status.reason));
             }
             evaluated.traits.iter_mut().for_each(|traits| traits.is_per_attempt = false);
             found.has_verdicts |=

@@ -100,7 +100,7 @@ pub(crate) async fn find(
             let work =
                 Work { purpose: EvaluationPurpose::DryRun, tasks: Vec::new(), probe: Some(candidate.task()) };
             match evaluator.search(&chain, work).await {
-                Evaluated { pause: Some(pause), .. } => return Err(unavailable(pause.reason).into()),
+                Evaluated { pause: Some(pause), .. } => return Err(unavailable(pause.status.reason).into()),
                 Evaluated { probe_has_verdict: true, .. } => witness = Some(candidate),
                 _ => {}
             }

@@ -32,6 +32,8 @@ async fn missing_class_pauses_until_the_binding_is_corrected() {
     connection.deliver(0, &["no"]).await;
     connection.deliver(1, &["yes"]).await;
     assert!(script.pause_reason().await.contains("test.Missing"));
+    let pauses = script.gateway.pauses(&script.gateway.filtered_topics()[0]);
+    assert_eq!(pauses[0].1.code, weir_model::ErrorCode::MissingClass);
     connection.assert_quiet().await;
     script.bind(BY_KEY, OnFailure::Withhold);
     assert_eq!(connection.client.keys().await, ["yes"]);

@@ -365,7 +365,7 @@ impl Script {
         soon(async {
             loop {
                 match self.gateway.pauses(&topic).pop() {
-                    Some((_, reason)) => break reason,
+                    Some((_, pause)) => break pause.reason,
                     None => tokio::time::sleep(Duration::from_millis(1)).await,
                 }
             }

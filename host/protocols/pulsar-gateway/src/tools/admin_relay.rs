@@ -40,7 +40,7 @@ pub struct Relayed<'a> {
 pub struct RelayError(pub StatusCode, pub String);
 
 impl From<RequestError> for RelayError {
-    fn from(RequestError { code, text }: RequestError) -> Self {
+    fn from(RequestError { code, text, .. }: RequestError) -> Self {
         let is_refused = code == ServerError::AuthenticationError;
         Self(if is_refused { StatusCode::UNAUTHORIZED } else { StatusCode::BAD_GATEWAY }, text)
     }

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use weir_inspect::{Start, ToolError};
 use weir_model::Quarantined;
+use weir_model::released;
 use weir_pipeline::{EntryDecoder as _, MessageHash};
 use weir_types::{Domain, Position, StoredEntry, TopicName};
 use weir_wire::pulsar::entry::{self, Entry};
@@ -56,6 +57,12 @@ impl Letter {
     /// Returns whether its message was damaged when it was quarantined, or the letter has been damaged since.
     pub(crate) fn is_damaged(&self) -> bool {
         self.properties.contains_key(property::DAMAGED) || entry::is_damaged(&self.entry.bytes)
+    }
+
+    /// Returns whether the schema that its version names may not be the one that it was written with.
+    pub(crate) fn has_doubtful_schema(&self) -> bool {
+        self.properties.contains_key(property::DOUBTFUL_SCHEMA)
+            || released::has_doubtful_schema(&self.record.reason)
     }
 
     /// Returns whether the letter has the message, or any message of the entry if no index is given.
@@ -202,6 +209,28 @@ mod tests {
         assert_eq!(parse_origin("5:3:2:7"), Some((position, Some(7))));
         for text in ["", "5", "5:x:-1", "5:3:-1:x", "5:3:-1:0:0"] {
             assert_eq!(parse_origin(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn doubtful_schema_is_known_by_a_property_or_by_the_reason_of_release_26afaa38() {
+        let released = "entry cannot be read: its schema version has been deleted and used again, and it may have the \
+            earlier definition; restart the producers that were connected at the deletion, with another name if theirs \
+            ends like app-1-2";
+        for (reason, property, expected) in [
+            (released, "WEIR_SINCE", true),
+            ("any words", "WEIR_DOUBTFUL_SCHEMA", true),
+            ("entry cannot be read: it is encrypted", "WEIR_SINCE", false),
+        ] {
+            let position = Position { ledger: 5, entry: 3 };
+            let letter = Letter {
+                entry: StoredEntry { position, messages: 1, bytes: bytes::Bytes::new() },
+                origin: (position, None),
+                is_first: true,
+                record: Quarantined { reason: reason.to_owned(), ..Quarantined::default() },
+                properties: BTreeMap::from([(property.to_owned(), "true".to_owned())]),
+            };
+            assert_eq!(letter.has_doubtful_schema(), expected, "{reason}");
         }
     }
 

@@ -162,9 +162,10 @@ fn rejected_upload_keeps_active_version() {
 fn only_permanent_errors_are_never_retried() {
     let now = Instant::now();
     let (second, error) = (Duration::from_secs(1), |error| GroupError::Register(error));
-    let no_artifact = error(RegisterError::NotAnArtifact("it is a page".to_owned()));
+    let no_artifact =
+        error(RegisterError::NotAnArtifact(weir_runtime::NotAnArtifact::Other("it is a page".to_owned())));
     assert_eq!(RetryRule::for_error(&no_artifact, second, now), RetryRule::Never);
-    let too_large = error(RegisterError::Rejected("compiling it took longer than 120 s".to_owned()));
+    let too_large = error(RegisterError::Rejected("compiling it took longer than 120 s".into()));
     for (took, backoff) in [(1, 60), (30, 300), (120, 600)] {
         let retry = RetryRule::for_error(&too_large, took * second, now);
         assert!(

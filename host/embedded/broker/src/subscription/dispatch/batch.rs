@@ -282,10 +282,10 @@ fn apply_batch(
 
 fn pause(subscription: &Subscription, paused: &Paused) {
     let until = Instant::now() + paused.retry_after;
-    let reason = paused.reason.to_string();
-    tracing::debug!(topic = %subscription.topic.name, subscription = subscription.name, reason, "delivery paused");
+    let status = paused.reason.status();
+    tracing::debug!(topic = %subscription.topic.name, subscription = subscription.name, reason = status.reason, "delivery paused");
     let mut state = subscription.state.lock();
-    state.pause.pause(reason, until);
+    state.pause.pause(status, until);
     if matches!(paused.reason, PauseReason::CircuitOpen { .. }) {
         state.pause.prefer_new_entries();
     }

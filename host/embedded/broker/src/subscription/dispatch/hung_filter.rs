@@ -48,13 +48,13 @@ pub(super) async fn wait_for_job(
     dispatcher.suspend();
     let filter = hung.filter();
     while must_wait_for(subscription, filter.id()).await {
-        let reason = chain.record_hang(filter).to_string();
+        let status = chain.record_hang(filter).status();
         {
             let mut state = subscription.state.lock();
             let (now, last) = (Instant::now(), *subscription.topic.last.borrow());
             // Keep dispatching the entries that have already been evaluated.
             state.next_action(now, last);
-            state.pause.pause_since(reason, hung.since(), now + PAUSE_POLL_INTERVAL);
+            state.pause.pause_since(status, hung.since(), now + PAUSE_POLL_INTERVAL);
         }
         tokio::select! {
             outcome = job.wait() => {

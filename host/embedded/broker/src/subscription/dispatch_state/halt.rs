@@ -47,7 +47,7 @@ impl DispatchState {
         let part = results[at].tag.part;
         let cause = match cause {
             WithholdCause::FilterFailed(failure) => failure.to_string(),
-            WithholdCause::Unreadable(reason) => reason.to_string(),
+            WithholdCause::Unreadable { reason, .. } => reason.to_string(),
             WithholdCause::Rescheduled(_) | WithholdCause::NotEvaluated => {
                 "it was not evaluated in time".into()
             }

@@ -4,6 +4,9 @@ use std::time::SystemTime;
 
 use tokio::time::Instant;
 
+use weir_filter::PauseStatus;
+use weir_model::ErrorCode;
+
 use crate::clock;
 use crate::clock::millis;
 use crate::stats::PausedStats;
@@ -27,23 +30,23 @@ struct DeliveryPause {
 
 impl PauseState {
     /// Pauses delivery until `until` because the chain cannot be called.
-    pub(crate) fn pause(&mut self, reason: String, until: Instant) {
-        self.set_pause(reason, None, until, true);
+    pub(crate) fn pause(&mut self, status: PauseStatus, until: Instant) {
+        self.set_pause(status, None, until, true);
     }
 
     /// Like [`pause`](Self::pause), with an explicit start time.
-    pub(crate) fn pause_since(&mut self, reason: String, since: SystemTime, until: Instant) {
-        self.set_pause(reason, Some(since), until, true);
+    pub(crate) fn pause_since(&mut self, status: PauseStatus, since: SystemTime, until: Instant) {
+        self.set_pause(status, Some(since), until, true);
     }
 
     /// Pauses delivery until `until` because of a failure within weir.
     pub(crate) fn pause_after_error(&mut self, reason: String, until: Instant) {
-        self.set_pause(reason, None, until, false);
+        self.set_pause(PauseStatus::unavailable(reason), None, until, false);
     }
 
     /// Records that the subscription has stopped permanently.
     pub(crate) fn fail(&mut self, reason: String) {
-        self.failure = Some(PausedStats { reason, since: clock::now() });
+        self.failure = Some(PausedStats { code: ErrorCode::Other, reason, since: clock::now() });
     }
 
     /// Returns the reason that was given to [`fail`](Self::fail).
@@ -53,25 +56,25 @@ impl PauseState {
 
     fn set_pause(
         &mut self,
-        reason: String,
+        status: PauseStatus,
         since: Option<SystemTime>,
         until: Instant,
         caused_by_chain: bool,
     ) {
         let since = match (since, &self.paused) {
-            (None, Some(DeliveryPause { stats, .. })) if stats.reason == reason => stats.since,
+            (None, Some(DeliveryPause { stats, .. })) if stats.reason == status.reason => stats.since,
             (since, _) => millis(since.unwrap_or_else(SystemTime::now)),
         };
-        self.paused = Some(DeliveryPause { stats: PausedStats { reason, since }, until, caused_by_chain });
+        self.paused = Some(DeliveryPause { stats: PausedStats::new(status, since), until, caused_by_chain });
     }
 
     /// Updates the pause from the chain's status, without a delivery attempt. Returns whether the status has
     /// changed, in which case the dispatcher should retry immediately.
-    pub(crate) fn update_chain_status(&mut self, reason: Option<String>, now: Instant) -> bool {
-        match (reason, &self.paused) {
-            (Some(reason), Some(DeliveryPause { stats, .. })) if stats.reason == reason => false,
-            (Some(reason), _) => {
-                self.pause(reason, now);
+    pub(crate) fn update_chain_status(&mut self, status: Option<PauseStatus>, now: Instant) -> bool {
+        match (status, &self.paused) {
+            (Some(status), Some(DeliveryPause { stats, .. })) if stats.reason == status.reason => false,
+            (Some(status), _) => {
+                self.pause(status, now);
                 true
             }
             (None, Some(DeliveryPause { caused_by_chain: true, .. })) => {
@@ -109,7 +112,7 @@ impl PauseState {
     pub(super) fn set_read_block(&mut self, reason: Option<String>) {
         self.read_block = reason.map(|reason| match self.read_block.take() {
             Some(existing) if existing.reason == reason => existing,
-            _ => PausedStats { reason, since: clock::now() },
+            _ => PausedStats::new(PauseStatus::waiting(reason), clock::now()),
         });
     }
 

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use weir_filter::PauseStatus;
 use weir_filter::retry::{Disposition, Evidence, FinalFailureRule, LatestVerdict};
 use weir_inspect::RemoteTag;
 use weir_pipeline::{EntryTask, FollowingChunks, Indexes, TaskAction};
@@ -173,10 +174,14 @@ impl Queue {
     }
 
     /// Returns the reason why the consumer does not receive some or all of its messages.
-    pub(crate) fn pause_reason(&self) -> Option<String> {
-        if let Some(pause) = &self.pause {
-            return Some(pause.reason.clone());
+    pub(crate) fn pause_status(&self) -> Option<PauseStatus> {
+        match &self.pause {
+            Some(pause) => Some(pause.status.clone()),
+            None => self.wait_reason().map(PauseStatus::waiting),
         }
+    }
+
+    fn wait_reason(&self) -> Option<String> {
         let publish_error = self.failures.publish_error.as_ref();
         let mut lasting = self.waiting.iter().map(|id| &self.held[id]).filter(|held| self.is_lasting(held));
         let is_mixed =

@@ -105,7 +105,7 @@ impl Stage {
 
 impl Waiting {
     pub(super) fn has_failed(&self) -> bool {
-        matches!(self.cause, WithholdCause::FilterFailed(_) | WithholdCause::Unreadable(_))
+        matches!(self.cause, WithholdCause::FilterFailed(_) | WithholdCause::Unreadable { .. })
     }
 }
 
@@ -231,7 +231,7 @@ impl Held {
         let Position { ledger, entry } = self.entry.position();
         let cause = match cause {
             WithholdCause::FilterFailed(failure) => failure.to_string(),
-            WithholdCause::Unreadable(reason) => reason.to_string(),
+            WithholdCause::Unreadable { reason, .. } => reason.to_string(),
             WithholdCause::Rescheduled(filter) => format!("{} rescheduled it", filter.class),
             WithholdCause::NotEvaluated => "it could not be evaluated in time".to_owned(),
         };

@@ -225,11 +225,15 @@ fn paused_consumer_discards_what_exceeds_its_memory_and_then_reconnects() {
     let (mut queue, now) = (Queue::new(rules, 1000), Instant::now());
     receive(&mut queue, [0], now);
     queue.work(now).unwrap();
-    let pause = Pause { reason: "no such filter".to_owned(), delay: Duration::ZERO, is_failing: false };
+    let pause = Pause {
+        status: PauseStatus::unavailable("no such filter".to_owned()),
+        delay: Duration::ZERO,
+        is_failing: false,
+    };
     queue.evaluated(Evaluated { pause: Some(pause), ..Evaluated::default() }, now);
     receive(&mut queue, 1..100, now);
     assert!(queue.bytes() < 2500 && !queue.must_reconnect());
-    assert_eq!(queue.pause_reason().as_deref(), Some("no such filter"));
+    assert_eq!(queue.pause_status().unwrap().reason, "no such filter");
 
     evaluate(&mut queue, now);
     let (entries, output) = (delivered(&mut queue), queue.output(now));
@@ -252,7 +256,11 @@ fn non_persistent_consumer_asks_for_all_that_the_client_can_take_and_stays_withi
             if !is_paused {
                 evaluate(&mut queue, now);
             } else if queue.work(now).is_some() {
-                let pause = Pause { reason: String::new(), delay: Duration::ZERO, is_failing: false };
+                let pause = Pause {
+                    status: PauseStatus::unavailable(String::new()),
+                    delay: Duration::ZERO,
+                    is_failing: false,
+                };
                 queue.evaluated(Evaluated { pause: Some(pause), ..Evaluated::default() }, now);
             }
         }
@@ -271,7 +279,7 @@ fn minute_of_an_incomplete_message_runs_only_while_the_broker_has_permits() {
     receive_chunk(&mut queue, 0, Fate::Accept, now);
     queue.set_shortage(Shortage::Total);
     assert_eq!([0, 5].map(|at| queue.output(minutes(at)).permits), [0, 0]);
-    assert!(queue.pause_reason().unwrap().contains("limits.total-pending-deliveries"));
+    assert!(queue.pause_status().unwrap().reason.contains("limits.total-pending-deliveries"));
     queue.set_shortage(Shortage::Connection);
     assert!(queue.output(minutes(5)).permits > 0 && queue.needs_chunks());
     queue.output(minutes(6));

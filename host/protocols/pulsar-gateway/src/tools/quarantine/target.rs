@@ -15,7 +15,6 @@ use weir_wire::pulsar::command::{Command, CommandGetSchema, Schema};
 use super::release::Destination;
 use crate::Gateway;
 use crate::cluster::credentials::Credentials;
-use crate::cluster::schema_reuse::REPLACED_SCHEMA;
 use crate::cluster::side_connection::{SideConnection, unexpected};
 use crate::cluster::side_producer::{EntryParts, SideProducer};
 use crate::cluster::until;
@@ -94,7 +93,7 @@ impl<'a> Target<'a> {
     }
 
     async fn try_send(&mut self, letter: &Letter, entries: Vec<EntryParts>) -> Result<(), RequestError> {
-        if letter.record.reason.contains(REPLACED_SCHEMA) {
+        if letter.has_doubtful_schema() {
             return Err(RequestError::not_allowed(
                 "a message may have a schema that has been deleted, and would be read with the new one; read it from \
                  the dead-letter topic with its own definition, publish it again, and then drop it",

@@ -1,0 +1,68 @@
+//! Error responses.
+
+use reqwest::{Method, Response, StatusCode};
+use serde::Deserialize as _;
+use serde_json::Value;
+use weir_model::{ERROR_CODE_HEADER, ErrorCode, Refusal, released};
+
+use super::{Admin, AdminError};
+
+/// Length at which a reason is truncated, because it may be a stack trace.
+const MAX_REASON_CHARS: usize = 1000;
+
+impl Admin {
+    /// Makes a request that the server rejects fail with [`AdminError::Coded`], which has an [`ErrorCode`], in place of
+    /// [`AdminError::Refused`].
+    #[must_use]
+    pub fn with_error_codes(self) -> Self {
+        Self { wants_codes: true, ..self }
+    }
+
+    /// Returns the error for a response. `in_header` is the code from its header, which Pulsar's routes use.
+    pub(super) fn refusal(
+        &self,
+        method: Method,
+        path: String,
+        status: StatusCode,
+        in_header: Option<ErrorCode>,
+        body: &[u8],
+    ) -> AdminError {
+        let Refusal { reason: text, code, problems, .. } = parse(body);
+        let (code, problems) = match code.or(in_header) {
+            Some(code) => (code, problems),
+            None => {
+                (released::error_code(status.as_u16(), &text), released::problems(status.as_u16(), &text))
+            }
+        };
+        let reason = match text.char_indices().nth(MAX_REASON_CHARS) {
+            _ if text.is_empty() => status.canonical_reason().unwrap_or("refused").to_owned(),
+            // The page comes from a proxy or from an unrelated server.
+            _ if text.starts_with('<') => format!("{status}, with an HTML page instead of an error message"),
+            // A caller that has not asked for codes reads the warnings from the reason.
+            Some((end, _)) if code != ErrorCode::StrictRefusal => format!("{}…", &text[..end]),
+            _ => text,
+        };
+        match self.wants_codes {
+            true => AdminError::Coded { method, path, status, reason, code, problems },
+            false => AdminError::Refused { method, path, status, reason },
+        }
+    }
+}
+
+pub(super) fn code_in_header(response: &Response) -> Option<ErrorCode> {
+    let name = response.headers().get(ERROR_CODE_HEADER)?.to_str().ok()?;
+    ErrorCode::deserialize(Value::from(name)).ok()
+}
+
+/// Reads what it can from a body. That of a proxy may be plain text, or have a `code` of another kind.
+fn parse(body: &[u8]) -> Refusal {
+    let json: Value = serde_json::from_slice(body).unwrap_or_default();
+    Refusal::deserialize(&json).unwrap_or_else(|_foreign| {
+        let mut refusal = Refusal::default();
+        refusal.reason = match json["reason"].as_str() {
+            Some(reason) => reason.to_owned(),
+            None => String::from_utf8_lossy(body).trim().to_owned(),
+        };
+        refusal
+    })
+}
