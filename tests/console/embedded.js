@@ -239,8 +239,8 @@ await step("a backtrace in the log has a line for each frame", async () => {
   );
   await open("extension", { class: "demo.Misbehaving", tab: "logs" });
   const text = (hasText) => row(hasText).locator("code").first().innerText();
-  assert.match(await text("told to panic backtrace"), /\ntold to panic\nbacktrace: /);
-  assert.match(await text("recurse"), /\nbacktrace: .*recurse.*\n {2}<- /);
+  assert.match(await text("told to panic; backtrace"), /\ntold to panic; backtrace: /);
+  assert.match(await text("recurse"), /backtrace: .*recurse.*\n {2}<- /);
   await look("backtrace");
 });
 
@@ -278,7 +278,10 @@ await step("open the class that a group has uploaded", async () => {
   const source = join(setup.plugins, "../odd.base64");
   writeFileSync(source, readFileSync(guestPath("odd"), "base64"));
   const consumer = rocketmq("consume", "Orders", "audit", "CLASS", "demo.Swap", `source=${source}`, "quick");
-  assert.match((await consumer.line()) + (await consumer.line()), /body-1/);
+  // After "ready", the consumer's threads print the messages in any order.
+  let lines = "";
+  for (let count = 0; count < 4; count++) lines += await consumer.line();
+  assert.deepEqual(lines.match(/body-\d/g).sort(), ["body-1", "body-3", "body-5"]);
   await follow("demo.Swap", region("Orders@audit"));
   await see(crcOf("odd"), fact("CRC"));
   await follow("Show group");
