@@ -31,7 +31,8 @@ def _denied(*_args: object, **_kwargs: object) -> NoReturn:
     _unavailable.fail(
         f'{caller} read the clock; to let the component read the time, add `grants = ["clock"]` under '
         """[extensions."CLASS"] in the server's configuration file, and reload it with SIGHUP; """
-        "for weir try, pass --grant clock"
+        "weir try has --grant clock, weir build has `grants` under [samples], "
+        "and weir-host has Builder::grant_clock"
     )
 
 

@@ -12,8 +12,10 @@ use weir_client::{
     Client, Consumer, ConsumerOptions, DiscoveryOptions, InitialPosition, PatternConsumer, PatternOptions,
     ReceivedMessage, SubType, TopicEvent, TopicListener, TopicsMode,
 };
+use weir_model::ErrorCode;
 use weir_types::TopicName;
 
+use super::failure::Coded;
 use super::global_options::GlobalOptions;
 use super::output::{self, Format};
 use super::{arguments, key_value};
@@ -169,7 +171,8 @@ impl Consume {
                         consumer.close().await?;
                         let Some(number) = self.number else { return Ok(()) };
                         let (received, timeout) = (number - remaining, output::format_duration(timeout));
-                        anyhow::bail!("received {received} of {number} messages, then none for {timeout} (--timeout)");
+                        let reason = format!("received {received} of {number} messages, then none for {timeout} (--timeout)");
+                        anyhow::bail!(Coded(ErrorCode::TimedOut, reason));
                     }
                 },
                 () = tokio::time::sleep(check_delay), if !pause_reported => {

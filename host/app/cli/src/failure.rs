@@ -11,6 +11,7 @@ use http::StatusCode;
 use serde_json::{Value, json};
 use weir_client::AdminError;
 use weir_client::admin::model::ErrorCode;
+use weir_registry::{RegisterError, Unavailable};
 use weir_server::config::ConfigError;
 use weir_text::{escape, escape_json};
 
@@ -141,8 +142,19 @@ fn code_of(cause: &(dyn std::error::Error + 'static)) -> Option<ErrorCode> {
         Some(weir_client::Error::Certificate(_) | weir_client::Error::Token(_)) => {
             Some(ErrorCode::Unauthenticated)
         }
-        _ => cause.is::<ConfigError>().then_some(ErrorCode::Invalid),
+        _ => local_code_of(cause),
     }
+}
+
+/// Returns the code for a file or an extension that the command line has examined itself.
+fn local_code_of(cause: &(dyn std::error::Error + 'static)) -> Option<ErrorCode> {
+    if let Some(error) = cause.downcast_ref::<std::io::Error>() {
+        return (error.kind() == std::io::ErrorKind::NotFound).then_some(ErrorCode::NotFound);
+    }
+    if let Some(error) = cause.downcast_ref::<Unavailable>() {
+        return error.missing_part().or(Some(ErrorCode::Invalid));
+    }
+    (cause.is::<ConfigError>() || cause.is::<RegisterError>()).then_some(ErrorCode::Invalid)
 }
 
 /// Formats an error and its causes as one message.

@@ -254,11 +254,12 @@ impl Bind {
                 admin.binding_details().await?.iter().find(|old| selectors(old) == selectors(&details))
             && !replaced.filters.iter().any(|filter| is_missing(filter.class()))
         {
-            anyhow::bail!(
+            let reason = format!(
                 "{first} is not registered and would replace {}; see weir extension list for \
                  the registered classes, or use --force to bind it anyway",
                 replaced.filters.iter().map(FilterSpec::class).collect::<Vec<_>>().join(", ")
             );
+            anyhow::bail!(Coded(ErrorCode::NeedsForce, reason));
         }
         // Afterwards, the messages that it rejects may be gone.
         let preview = preview::of_bindings(&admin, from_ref(&details), &[], self.strict).await?;

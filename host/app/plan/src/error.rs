@@ -125,7 +125,9 @@ impl From<ToolError> for PlanError {
             | ToolError::SubscriptionNotFound(_)
             | ToolError::MessageNotFound(_)
             | ToolError::NotQuarantined(_) => ErrorKind::NotFound,
-            ToolError::ConsumerBusy(_) | ToolError::NotAllowed(_) => ErrorKind::Conflict,
+            ToolError::ConsumerBusy(_) | ToolError::NotAllowed(_) | ToolError::NeedsForce(_) => {
+                ErrorKind::Conflict
+            }
             ToolError::Invalid(_) | ToolError::TooMany(_) => ErrorKind::Invalid,
             ToolError::InvalidName(error) if error.is_too_long => ErrorKind::Malformed,
             ToolError::InvalidName(_) => ErrorKind::Precondition,
@@ -135,6 +137,7 @@ impl From<ToolError> for PlanError {
         };
         let code = match &error {
             ToolError::MessageNotFound(_) | ToolError::NotQuarantined(_) => Some(ErrorCode::MissingMessage),
+            ToolError::NeedsForce(_) => Some(ErrorCode::NeedsForce),
             ToolError::InvalidName(_) => Some(ErrorCode::Invalid),
             _ => None,
         };
@@ -146,13 +149,19 @@ impl From<BindingError> for PlanError {
     fn from(error: BindingError) -> Self {
         let kind = match &error {
             BindingError::Conflict { .. } | BindingError::DefinedInFile { .. } => ErrorKind::Conflict,
-            BindingError::Filter(_) | BindingError::TooManyBindings => ErrorKind::Invalid,
+            BindingError::Filter(unavailable) => return unavailable.clone().into(),
+            BindingError::TooManyBindings => ErrorKind::Invalid,
             BindingError::Changed { .. } => ErrorKind::Precondition,
             BindingError::Store(_) => ErrorKind::Internal,
             _ => ErrorKind::Malformed,
         };
-        let lacks_class = matches!(error, BindingError::Filter(Unavailable::Missing { .. }));
-        Self::new(kind, error.to_string()).with_code(lacks_class.then_some(ErrorCode::MissingClass))
+        Self::new(kind, error.to_string())
+    }
+}
+
+impl From<Unavailable> for PlanError {
+    fn from(error: Unavailable) -> Self {
+        Self::invalid(error.to_string()).with_code(error.missing_part())
     }
 }
 

@@ -8,14 +8,15 @@ use weir_types::{ClassName, Kind};
 
 use crate::audit;
 use crate::context::Instance;
+use crate::error::{PlanError, PlanResult};
 
 /// Checks that a class can list topics in the state of a proposal. Blocks.
-pub fn check_usable(proposal: &Proposal, class: &ClassName, config: Option<&Value>) -> Result<(), String> {
+pub fn check_usable(proposal: &Proposal, class: &ClassName, config: Option<&Value>) -> PlanResult<()> {
     let classes = proposal.classes.registry();
     let lister = classes.configured(class, Kind::Lister, config);
     lister
         .and_then(|it| classes.snapshot().check_tables(&it, &Reader::Operator(None)))
-        .map_err(|error| error.to_string())
+        .map_err(PlanError::from)
 }
 
 /// Returns the audit record of a switch.

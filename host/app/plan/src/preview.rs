@@ -35,6 +35,7 @@ use serde::Deserialize;
 use tokio::time::Instant;
 use weir_filter::{Binding, Bindings, Change, OnFailure, Target, owner_of};
 use weir_model::{BindingDryRun, BindingPreview, ChangePreview};
+use weir_registry::Unavailable;
 use weir_types::{Domain, TopicName};
 
 use self::changes::Changes;
@@ -94,7 +95,7 @@ fn check_has_verdicts(requester: &Requester, binding: &Binding) -> PlanResult<()
             Err(PlanError::conflict(format!("{topic} is non-persistent and stores no messages")))
         }
         (_, Some(class)) if binding.on_failure != OnFailure::Deliver => {
-            Err(PlanError::invalid(format!("{class} is not registered")))
+            Err(Unavailable::Missing { class: class.clone() }.into())
         }
         _ => Ok(()),
     }

@@ -98,7 +98,7 @@ impl From<ToolError> for BrokerError {
             ToolError::MessageNotFound(text) => Self::MessageNotFound(text),
             ToolError::NotQuarantined(text) => Self::NotQuarantined(text),
             ToolError::ConsumerBusy(text) => Self::ConsumerBusy(text),
-            ToolError::NotAllowed(text) => Self::NotAllowed(text),
+            ToolError::NotAllowed(text) | ToolError::NeedsForce(text) => Self::NotAllowed(text),
             ToolError::Invalid(text) => Self::Invalid(text),
             ToolError::TooMany(text) => Self::TooMany(text),
             ToolError::TooSlow(text) => Self::TooSlow(text),

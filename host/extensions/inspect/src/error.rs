@@ -25,6 +25,9 @@ pub enum ToolError {
     /// The operation is not supported or permitted.
     #[error("{0}")]
     NotAllowed(String),
+    /// The request looks like a mistake, and is accepted only with `force`.
+    #[error("{0}")]
+    NeedsForce(String),
     /// A value is out of range.
     #[error("{0}")]
     Invalid(String),

@@ -3,6 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
+use weir_model::ErrorCode;
 use weir_runtime::{NotAnArtifact, OpenError};
 use weir_text::{Reason, Remedy};
 use weir_types::{ClassName, Kind};
@@ -419,6 +420,18 @@ pub enum Unavailable {
 }
 
 impl Unavailable {
+    /// Returns the code for the class or table that is missing, if that is the cause.
+    pub fn missing_part(&self) -> Option<ErrorCode> {
+        let needs_table = |remedy: &Remedy| matches!(remedy, Remedy::CreateTable(_) | Remedy::RenewTable(_));
+        match self {
+            Self::Missing { .. } => Some(ErrorCode::MissingClass),
+            Self::Rejected { reason, .. } if reason.remedies().any(needs_table) => {
+                Some(ErrorCode::MissingTable)
+            }
+            _ => None,
+        }
+    }
+
     /// Returns the requested class.
     pub fn class(&self) -> &ClassName {
         match self {

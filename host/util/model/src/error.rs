@@ -56,7 +56,7 @@ pub enum ErrorCode {
     FailingFilter,
     /// Delivery waits for messages that are withheld, rescheduled or incomplete.
     WaitingMessage,
-    /// Any other cause, such as a fault in weir. A client also reads the codes of later releases as this one.
+    /// No other code applies, or the client does not know the code. A later release may give the same error a specific one.
     #[default]
     #[serde(other)]
     Other,

@@ -23,10 +23,6 @@ const REPLACED_SCHEMA: &str = "its schema version has been deleted and used agai
 
 /// Returns the code of an error response that has none.
 pub fn error_code(status: u16, reason: &str) -> ErrorCode {
-    let is_missing = |subjects: &[&str]| {
-        let reason = reason.to_ascii_lowercase();
-        subjects.iter().any(|subject| reason.starts_with(subject)) && reason.ends_with("does not exist")
-    };
     match status {
         400 if reason.starts_with("unknown query parameter") || reason.contains("` in the query; ") => {
             ErrorCode::Unsupported
@@ -34,8 +30,10 @@ pub fn error_code(status: u16, reason: &str) -> ErrorCode {
         403 if reason.ends_with("requires a superuser") => ErrorCode::NeedsSuperuser,
         403 if reason.contains("is not authorized") => ErrorCode::NeedsPermission,
         404 if reason.ends_with("is not registered") => ErrorCode::MissingClass,
-        404 if is_missing(&["the table "]) => ErrorCode::MissingTable,
-        404 if is_missing(&["namespace ", "tenant "]) => ErrorCode::MissingNamespace,
+        404 if reason.starts_with("the table ") && reason.ends_with("does not exist") => {
+            ErrorCode::MissingTable
+        }
+        404 if is_missing_namespace(reason) => ErrorCode::MissingNamespace,
         404 if reason.contains("is not quarantined") || reason.contains("is not in the quarantine") => {
             ErrorCode::MissingMessage
         }
@@ -43,6 +41,14 @@ pub fn error_code(status: u16, reason: &str) -> ErrorCode {
         504 if reason.contains(UNCONFIRMED_TABLE) => ErrorCode::Unconfirmed,
         _ => ErrorCode::of_status(status),
     }
+}
+
+/// Returns whether a reason says that a namespace or a tenant is missing. These are also Pulsar's words, and its binary
+/// protocol has no code for them, so they are still needed to choose a hint there.
+pub fn is_missing_namespace(reason: &str) -> bool {
+    let reason = reason.to_ascii_lowercase();
+    ["namespace ", "tenant "].iter().any(|subject| reason.starts_with(subject))
+        && reason.ends_with("does not exist")
 }
 
 /// Returns the problems in the reason of an error response that has no code.

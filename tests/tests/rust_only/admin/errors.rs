@@ -102,6 +102,10 @@ fn commands_report_a_code_and_choose_their_hint_by_it() {
         (&format!("table put other {rows} --key none --dry-run"), "invalid", ""),
         ("filter unbind --topic t", "not-found", "weir filter list"),
         ("filter bind --topic t --cel 1+", "invalid", ""),
+        ("filter bind --topic t --cel table('none')[key].a=='b'", "missing-table", ""),
+        ("listing use demo.None", "missing-class", ""),
+        (&format!("extension register {rows}"), "invalid", ""),
+        ("consume t -s s -n 1 --timeout 1ms", "timed-out", ""),
         // These use Pulsar's routes, whose code is in a header.
         ("topic create none/such/t", "missing-namespace", "public/default exists"),
         ("topic stats none", "not-found", "weir topic list"),

@@ -269,7 +269,7 @@ fn missing_filter_pauses_subscription_without_loss() {
     let stored = || weir.stats(SHORT_TOPIC)["msgInCounter"].as_u64().unwrap();
     wait::until("all messages to be stored", || if stored() == 5 { Ok(()) } else { Err(stored()) });
     assert!(paused.to_string().contains(CLASS), "the reason should name the class: {paused}");
-    assert_eq!(paused["code"], "failing-filter");
+    assert_eq!(paused["code"], "missing-class");
     assert_eq!(weir.backlog(SHORT_TOPIC, "s"), 5, "nothing should be acknowledged during the pause");
     let _ = weir.register(CLASS, &filter).ok();
     assert_eq!(client.receive(5), [0, 1, 2, 3, 4]);

@@ -200,7 +200,6 @@ impl<'w> Cell<'w> {
             return;
         }
         let stats = self.until("delivery to pause", |stats| stats["paused"].is_object());
-        assert_eq!(stats["paused"]["code"], "waiting-message", "{stats}");
         let reason = stats["paused"]["reason"].as_str().unwrap_or_default();
         assert!(reason_parts.iter().all(|part| reason.contains(part)), "{}: {reason}", self.label);
         let (backlog, discarded) = (&stats["msgBacklog"], &stats["filterBrokeDiscardedMsgCount"]);

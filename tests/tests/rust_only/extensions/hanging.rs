@@ -87,6 +87,7 @@ fn hung_library_is_reported_and_replacement_resumes_delivery() {
         let paused = weir.stats("public/default/held")["subscriptions"]["s"]["paused"].clone();
         if paused.is_object() { Ok(paused) } else { Err("not paused") }
     });
+    assert_eq!(paused["code"], "failing-filter");
     let reason = paused["reason"].as_str().unwrap();
     assert!(reason.starts_with(CLASS) && reason.contains("hangs in a call"), "{reason}");
     assert!(reason.contains("weir extension rollback"), "the reason should give the remedy: {reason}");

@@ -215,6 +215,7 @@ impl From<BrokerError> for ApiError {
                 Some(ErrorCode::MissingMessage)
             }
             BrokerError::InvalidName(_) => Some(ErrorCode::Invalid),
+            BrokerError::InUse(_) => Some(ErrorCode::NeedsForce),
             _ => None,
         };
         Self::new(status, error.to_string()).with_code(code)

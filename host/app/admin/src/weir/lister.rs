@@ -67,7 +67,7 @@ async fn switch(access: &Access, chosen: Option<ChosenLister>, request: Option<&
         let file = caller.instance.listing.config();
         let (class, config) =
             chosen.as_ref().map_or((&file.class, &file.config), |it| (&it.class, &it.config));
-        check_usable(proposal, class, config.as_ref()).map_err(ApiError::invalid)?;
+        check_usable(proposal, class, config.as_ref())?;
         proposal.lister.clone_from(&chosen);
         Ok(((), audit::of_commit(&caller, vec![record.clone()], proposal, None)))
     };

@@ -146,7 +146,7 @@ async fn check(
     let skips = || {
         ApiError::conflict(format!(
             "this would skip unacknowledged messages of {partition}; choose an earlier position, or force the move"
-        ))
+        )).with_code(ErrorCode::NeedsForce)
     };
     let check_id = |position: Position, index: Option<u32>| {
         let id = MessageId { position, partition: partition.partition(), index };

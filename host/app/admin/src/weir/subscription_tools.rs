@@ -229,7 +229,7 @@ async fn delete(
     if find(admin, &partitions, &subscription).await?.consumers > 0 && !force {
         let reason =
             format!("subscription {subscription} has connected consumers; stop them, or force the deletion");
-        return Err(ApiError::new(StatusCode::PRECONDITION_FAILED, reason));
+        return Err(ApiError::new(StatusCode::PRECONDITION_FAILED, reason).with_code(ErrorCode::NeedsForce));
     }
     let changes =
         partitions.iter().map(|it| admin.backend().delete_subscription(it, &subscription, force)).collect();

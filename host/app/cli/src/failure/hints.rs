@@ -1,6 +1,6 @@
 //! The command line's own remedies, which follow from the kind of an error.
 
-use weir_client::admin::model::ErrorCode;
+use weir_client::admin::model::{ErrorCode, released};
 use weir_client::{AdminError, ServerError};
 use weir_text::ShellCommand;
 
@@ -49,13 +49,8 @@ fn client_error_hint(error: &weir_client::Error) -> Option<String> {
         weir_client::Error::Server { error: ServerError::AuthorizationError, .. } => {
             return Some(PERMISSION_HINT.to_owned());
         }
-        // Pulsar's protocol has no code for a missing namespace, which these first requests report as a missing topic.
-        weir_client::Error::Server {
-            error: ServerError::TopicNotFound,
-            request: "LOOKUP" | "PARTITIONED_METADATA",
-            ..
-        } => {
-            return Some(format!("check the topic and its namespace. {NAMESPACE_HINT}"));
+        weir_client::Error::Server { message, .. } if released::is_missing_namespace(message) => {
+            return Some(NAMESPACE_HINT.to_owned());
         }
         _ => return None,
     };

@@ -198,7 +198,7 @@ impl Planner<'_> {
     fn check_listers(&self, new: Option<&ChosenLister>, problems: &mut Problems) {
         let check = |ChosenLister { class, config }: &ChosenLister| {
             check_use(class, None).map_err(|error| error.reason)?;
-            lister::check_usable(self.proposal, class, config.as_ref())
+            lister::check_usable(self.proposal, class, config.as_ref()).map_err(|error| error.reason)
         };
         new.map_or(Ok(()), check).unwrap_or_else(|reason| problems.add("lister", reason));
         let active = self.instance.listing.choice();

@@ -204,14 +204,8 @@ impl PauseReason {
     }
 
     fn code(&self) -> ErrorCode {
-        let needs_table = |remedy: &Remedy| matches!(remedy, Remedy::CreateTable(_) | Remedy::RenewTable(_));
         match self {
-            Self::Unavailable(Unavailable::Missing { .. }) => ErrorCode::MissingClass,
-            Self::Unavailable(Unavailable::Rejected { reason, .. }) if reason.remedies().any(needs_table) => {
-                ErrorCode::MissingTable
-            }
-            Self::Unavailable(Unavailable::Rejected { .. } | Unavailable::WrongKind { .. })
-            | Self::Ambiguous { .. }
+            Self::Ambiguous { .. }
             | Self::Required { .. }
             | Self::ReadsHidden { .. }
             | Self::BadConsumerFilter { .. } => ErrorCode::UnusableChain,
@@ -222,6 +216,7 @@ impl PauseReason {
             | Self::Outdated
             | Self::NoSchema { .. }
             | Self::NotMoved { .. } => ErrorCode::Unavailable,
+            Self::Unavailable(cause) => cause.missing_part().unwrap_or(ErrorCode::UnusableChain),
         }
     }
 

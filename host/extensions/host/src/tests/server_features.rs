@@ -118,7 +118,7 @@ fn a_filters_own_words_are_not_rewritten() {
     let home = home(&["misbehaving.wasm"]);
     let host = builder(&home).open().unwrap();
     let text = "too late (plugins.max-artifact-size); run weir extension rollback, or pass --format csv";
-    let message = Message::new("").property("do", "error").property("text", text);
+    let message = Message::new("").property("do", "error-with-text").property("text", text);
     let outcomes = host.chain(["demo.Misbehaving"]).unwrap().evaluate(&[message]).unwrap();
     assert!(matches!(&outcomes[0], Fail { reason, .. } if reason.contains(text)), "{outcomes:?}");
 }

@@ -48,6 +48,8 @@ async fn pause_policy_decides_nothing_behind_a_failure() {
     }
     assert_eq!(connection.client.keys().await, ["yes"]);
     assert!(script.pause_reason().await.contains("7:1"));
+    let pauses = script.gateway.pauses(&script.gateway.filtered_topics()[0]);
+    assert_eq!(pauses[0].1.code, weir_model::ErrorCode::WaitingMessage);
     connection.assert_quiet().await;
 }
 

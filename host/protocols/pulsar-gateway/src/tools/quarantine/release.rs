@@ -69,16 +69,19 @@ impl Gateway {
 
 impl Destination {
     fn check(&self, source: &TopicName) -> Result<(), ToolError> {
+        let refusal = |reason: &str| format!("cannot release messages to {}: {reason}", self.topic);
         let reason = if self.topic.is_system() {
             "it is a system topic or a quarantine"
         } else if self.topic.domain() != Domain::Persistent {
             "a non-persistent topic could lose them"
         } else if self.topic.base() == source.base() && !self.may_be_source {
-            "they came from there, and every subscription would get them again; use --force (force=true) to do it anyway"
+            return Err(ToolError::NeedsForce(refusal(
+                "they came from there, and every subscription would get them again; use --force (force=true) to do it anyway",
+            )));
         } else {
             return Ok(());
         };
-        Err(ToolError::NotAllowed(format!("cannot release messages to {}: {reason}", self.topic)))
+        Err(ToolError::NotAllowed(refusal(reason)))
     }
 }
 
