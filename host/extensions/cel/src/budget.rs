@@ -37,6 +37,11 @@ pub(crate) fn reset() {
     SPENT.set(0);
 }
 
+/// Returns the steps that the current or last message has taken.
+pub(crate) fn spent() -> usize {
+    SPENT.get()
+}
+
 /// Fails if the message has exceeded its budget.
 pub(crate) fn check() -> Result<(), Exhausted> {
     if SPENT.get() > MAX_STEPS { Err(Exhausted) } else { Ok(()) }

@@ -3,7 +3,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::OnceLock;
 
-use cel::common::types::{CelBool, CelInt, CelNull, CelOptional, CelString};
+use cel::common::types::{CelBool, CelNull, CelOptional};
 use cel::common::value::CowVal;
 use cel::context::VariableResolver;
 use cel::{ExecutionError, IdedExpr};
@@ -14,6 +14,7 @@ use weir_types::{Cell, Field, Messages};
 
 use crate::functions::CONTEXT;
 use crate::moment::Moment;
+use crate::operand::Operand;
 use crate::payload::{Decoded, Found};
 use crate::plan::{Evaluated, Inputs, input_index};
 use crate::program::{Access, Input, Program, Source};
@@ -82,7 +83,7 @@ struct MessageInputs<'a> {
 
 impl VariableResolver for MessageInputs<'_> {
     fn resolve<'b>(&'b self, variable: &str) -> Option<CowVal<'b, 'b>> {
-        self.read(input_index(variable)?)
+        self.read(input_index(variable)?).map(Operand::boxed)
     }
 }
 
@@ -100,16 +101,16 @@ impl Inputs for MessageInputs<'_> {
             // It may be a container that has not been paid for, and must now be copied.
             budget::charge_value(&*value)?;
         }
-        Ok(CowVal::Owned(value.into_owned()))
+        Ok(CowVal::Owned(value.into_owned()).into())
     }
 }
 
 impl<'a> MessageInputs<'a> {
     #[inline]
-    fn read(&self, index: usize) -> Option<CowVal<'_, '_>> {
+    fn read(&self, index: usize) -> Option<Operand<'_>> {
         let (source, access, is_metered) = match self.program.inputs.get(index)? {
             Input::Constant(value) => {
-                return budget::charge_value(&**value).ok().map(|_| CowVal::Borrowed(&**value));
+                return budget::charge_value(&**value).ok().map(|_| CowVal::Borrowed(&**value).into());
             }
             Input::Read { source, access, is_metered } => (source, *access, *is_metered),
         };
@@ -117,7 +118,7 @@ impl<'a> MessageInputs<'a> {
             Source::Field(index) => self.field(*index),
             _ => match self.find(source).ok()? {
                 Found::Value(value) => {
-                    (Some(CowVal::Borrowed(value)), access == Access::Value || !is_unset(value))
+                    (Some(CowVal::Borrowed(value).into()), access == Access::Value || !is_unset(value))
                 }
                 Found::Skipped { is_set } => (None, is_set),
                 Found::Missing => (None, false),
@@ -132,23 +133,24 @@ impl<'a> MessageInputs<'a> {
         }
         match access {
             Access::Value => value,
-            Access::Presence => Some(boolean(is_set)),
+            Access::Presence => Some(boolean(is_set).into()),
             Access::Optional => {
-                Some(CowVal::owned(CelOptional::from(value.filter(|_| is_set).map(CowVal::into_owned))))
+                let value = value.filter(|_| is_set).map(|value| value.boxed().into_owned());
+                Some(CowVal::owned(CelOptional::from(value)).into())
             }
         }
     }
 
     /// Returns the value of a field, and whether it is set.
-    fn field(&self, index: usize) -> (Option<CowVal<'a, 'a>>, bool) {
+    fn field(&self, index: usize) -> (Option<Operand<'a>>, bool) {
         let value = match (self.message.cell(index), &self.program.fields[index]) {
-            (Cell::Text(text), _) => CowVal::owned(CelString::from(text)),
+            (Cell::Text(text), _) => Operand::Text(text.into()),
             (Cell::Number(millis), Field::PublishTime | Field::EventTime) => {
-                CowVal::Owned(Moment::from_millis(millis).to_number(false))
+                CowVal::Owned(Moment::from_millis(millis).to_number(false)).into()
             }
-            (Cell::Number(number), _) => CowVal::owned(CelInt::from(number)),
+            (Cell::Number(number), _) => Operand::Int(number.into()),
             (_, Field::Property(_)) => return (None, false),
-            _ => CowVal::owned(CelNull),
+            _ => CowVal::owned(CelNull).into(),
         };
         (Some(value), true)
     }

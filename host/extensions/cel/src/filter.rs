@@ -11,6 +11,7 @@ use weir_types::{
     CallFailure, CallFailureKind, Field, MessageFilter, Messages, Verdict, YIELD_INTERVAL, yield_cpu,
 };
 
+use crate::budget;
 use crate::compile::{CelError, compile};
 use crate::evaluate::{Message, evaluate};
 use crate::explain::Explainer;
@@ -20,6 +21,10 @@ use crate::reach::payload_reads;
 
 /// CPU time after which a call starts no further message. The caller then continues with smaller calls.
 const CALL_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Number of steps after which a call reads the clock, which takes as long as a simple condition. A step takes well under
+/// a microsecond, so they fit into [`YIELD_INTERVAL`].
+const STEPS_PER_CLOCK_READING: usize = 128;
 
 /// Accepts the messages for which a CEL expression is true.
 pub struct CelFilter {
@@ -74,10 +79,14 @@ impl MessageFilter for CelFilter {
             return Err(CallFailure::new(CallFailureKind::Error, reason));
         }
         let (mut stopwatch, mut active) = (Stopwatch::start(false), Duration::ZERO);
+        let mut untimed_steps = 0_usize;
         for (done, &row) in rows.iter().enumerate() {
-            if stopwatch.last_lap().elapsed() > YIELD_INTERVAL {
-                yield_cpu();
-                active += stopwatch.lap();
+            if untimed_steps >= STEPS_PER_CLOCK_READING {
+                untimed_steps = 0;
+                if stopwatch.last_lap().elapsed() > YIELD_INTERVAL {
+                    yield_cpu();
+                    active += stopwatch.lap();
+                }
             }
             if active > CALL_TIMEOUT {
                 verdicts.truncate(verdicts.len() - done);
@@ -89,9 +98,12 @@ impl MessageFilter for CelFilter {
                 Ok(false) => Verdict::Reject,
                 Err(reason) => {
                     (self.report)(&reason);
+                    // The budget does not cover logging.
+                    untimed_steps = STEPS_PER_CLOCK_READING;
                     Verdict::Failed
                 }
             });
+            untimed_steps = untimed_steps.saturating_add(budget::spent()).saturating_add(1);
         }
         Ok(())
     }

@@ -14,9 +14,10 @@ use cel::common::types::{CelInt, DYN_TYPE};
 use cel::common::value::{CowVal, Val};
 use cel::{Context, Env, ExecutionError};
 
-pub(crate) use self::convert::{to_duration, to_timestamp};
+pub(crate) use self::convert::{to_duration, to_int, to_timestamp};
 pub(crate) use self::strings::call_method;
 use crate::budget;
+use crate::value::boolean;
 
 /// `(value)`: pays for a value and returns it.
 pub(crate) const METER: &str = "@meter";
@@ -42,6 +43,11 @@ pub(crate) const TABLE_HAS: &str = "@table.has";
 pub(crate) const TABLE_ROW: &str = "@table.row";
 /// `(name, key, column)`: the same, as an optional.
 pub(crate) const OPTIONAL_TABLE_ROW: &str = "@table.row?";
+/// `(value)`: the conversion `int`.
+pub(crate) const INT: &str = "@int";
+
+/// A comparison operator.
+pub(crate) type Comparison = for<'v> fn(&(dyn Val + 'v), &(dyn Val + 'v)) -> Result<bool, ExecutionError>;
 
 type Args<'b, 'v> = Vec<CowVal<'b, 'v>>;
 type CallResult<'b, 'v> = Result<CowVal<'b, 'v>, ExecutionError>;
@@ -70,12 +76,12 @@ const HELPERS: &[Definition] = &[
 const REPLACEMENTS: &[Definition] = &[
     ("@@in", &[2], lookup::member),
     ("@size", &[1], lookup::size),
-    ("@_==_", &[2], compare::equals::<true>),
-    ("@_!=_", &[2], compare::equals::<false>),
-    ("@_<_", &[2], compare::ordered::<true, false>),
-    ("@_<=_", &[2], compare::ordered::<true, true>),
-    ("@_>_", &[2], compare::ordered::<false, false>),
-    ("@_>=_", &[2], compare::ordered::<false, true>),
+    comparison_at::<0>(),
+    comparison_at::<1>(),
+    comparison_at::<2>(),
+    comparison_at::<3>(),
+    comparison_at::<4>(),
+    comparison_at::<5>(),
     ("@math.least", &[1], compare::extreme::<true>),
     ("@math.greatest", &[1], compare::extreme::<false>),
     ("@_+_", &[2], arithmetic::binary::<'+'>),
@@ -85,13 +91,28 @@ const REPLACEMENTS: &[Definition] = &[
     ("@_%_", &[2], arithmetic::binary::<'%'>),
     ("@-_", &[1], arithmetic::negate),
     ("@math.abs", &[1], arithmetic::absolute),
-    ("@int", &[1], |args| convert::number("int", &*args[0])),
+    (INT, &[1], |args| convert::number("int", &*args[0])),
     ("@uint", &[1], |args| convert::number("uint", &*args[0])),
     ("@double", &[1], |args| convert::number("double", &*args[0])),
     ("@string", &[1], convert::string),
     ("@timestamp", &[1], |args| to_timestamp(&*args[0]).map(CowVal::Owned)),
     ("@duration", &[1], |args| to_duration(&*args[0]).map(CowVal::Owned)),
 ];
+
+/// The comparison operators, which a [`Plan`](crate::plan::Plan) calls without a vector of arguments.
+const COMPARISONS: [(&str, Comparison); 6] = [
+    ("@_==_", compare::equal),
+    ("@_!=_", |left, right| compare::equal(left, right).map(|is_equal| !is_equal)),
+    ("@_<_", compare::ordered::<true, false>),
+    ("@_<=_", compare::ordered::<true, true>),
+    ("@_>_", compare::ordered::<false, false>),
+    ("@_>=_", compare::ordered::<false, true>),
+];
+
+/// Returns one of the [`COMPARISONS`] as the library calls it.
+const fn comparison_at<const INDEX: usize>() -> Definition {
+    (COMPARISONS[INDEX].0, &[2], |args| COMPARISONS[INDEX].1(&*args[0], &*args[1]).map(boolean))
+}
 
 static ENV: LazyLock<Arc<Env>> = LazyLock::new(|| {
     let mut env = Env::stdlib();
@@ -115,6 +136,11 @@ pub(crate) static CONTEXT: LazyLock<Context<'static, 'static>> =
 /// Returns the function with one of these names.
 pub(crate) fn own(name: &str) -> Option<Function> {
     HELPERS.iter().chain(REPLACEMENTS).find(|(own, ..)| *own == name).map(|(.., function)| *function)
+}
+
+/// Returns the comparison operator with one of these names.
+pub(crate) fn comparison(name: &str) -> Option<Comparison> {
+    COMPARISONS.iter().find(|(own, _)| *own == name).map(|(_, comparison)| *comparison)
 }
 
 /// Returns the function that replaces an operator or a function of the library, if there is one.

@@ -12,7 +12,7 @@
 //! | `moment`, `value`, `time` | What a value means beyond its CEL type: a unit, exact digits, a second reading |
 //! | `payload` | The decoded parts of a payload, as CEL values |
 //! | `functions`, `pattern` | The operations that the rewritten tree calls, which are metered and respect that meaning |
-//! | `plan`, `program` | A compiled expression and its inputs |
+//! | `plan`, `program`, `operand` | A compiled expression, its inputs, and their unboxed values |
 //! | `check`, `rewrite`, `compile` | Turn text into a program |
 //! | `evaluate` | Runs a program on one message |
 //! | `explain`, `lint` | Find the condition that is false, and mistakes that a schema reveals |
@@ -29,6 +29,7 @@ mod filter;
 mod functions;
 mod lint;
 mod moment;
+mod operand;
 mod pattern;
 mod payload;
 mod plan;

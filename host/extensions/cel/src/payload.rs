@@ -5,17 +5,18 @@ use std::collections::HashMap;
 use cel::common::types::{
     CelBool, CelBytes, CelDouble, CelInt, CelList, CelMap, CelMapKey, CelNull, CelString, CelUInt,
 };
-use cel::common::value::Val;
+use cel::common::value::{CowVal, Val};
 use weir_schema::decode::{NANOS_PER_SECOND, Selection, Time, Value, Written};
 
 use crate::moment::Moment;
+use crate::operand::Operand;
 use crate::time::LIKELY_SECONDS;
 use crate::value::{self, Digits, Note, Origin, field, has_fields, noted};
 
 /// The selected parts of a value.
 pub(crate) enum Decoded<'a> {
     Missing,
-    Whole(Box<dyn Val + 'a>),
+    Whole(Operand<'a>),
     /// In the order of the selection.
     Fields(Vec<Decoded<'a>>),
     /// A list or string.
@@ -46,7 +47,9 @@ impl<'a> Decoded<'a> {
             Value::Unset { default, .. } if matches!(*default, Value::Selected(_) | Value::Skipped) => {
                 Self::Unset(Box::new(Self::new(*default)))
             }
-            whole => Self::Whole(to_cel(whole)),
+            Value::Text(text) => Self::Whole(Operand::Text(text.into())),
+            Value::Int(number) => Self::Whole(Operand::Int(number.into())),
+            whole => Self::Whole(CowVal::Owned(to_cel(whole)).into()),
         }
     }
 

@@ -1,7 +1,8 @@
 //! The outer levels of a rewritten tree, with their variables and functions resolved.
 //!
 //! The library looks both up by name for every message, which for a typical filter is most of the work. Most filters
-//! consist only of these levels. Loops and the library's own functions are left to it.
+//! consist only of these levels. Loops and the library's own functions are left to it. Comparisons, `int` and the Boolean
+//! operators allocate nothing for strings and integers.
 
 use cel::common::ast::{Expr, operators};
 use cel::common::functions::Function;
@@ -9,7 +10,8 @@ use cel::common::types::CelBool;
 use cel::common::value::{CowVal, Val};
 use cel::{ExecutionError, IdedExpr};
 
-use crate::functions;
+use crate::functions::{self, Comparison};
+use crate::operand::Operand;
 use crate::value::boolean;
 
 #[derive(Debug)]
@@ -18,6 +20,9 @@ pub(crate) enum Plan {
     /// An index into [`Program::inputs`](crate::program::Program::inputs).
     Input(usize),
     Call(Function, Vec<Plan>),
+    Compare(Comparison, Box<[Plan; 2]>),
+    /// The conversion `int`.
+    Int(Box<Plan>),
     /// `||`, which an operand that is true decides, or `&&`, which one that is false decides.
     Logic {
         deciding: bool,
@@ -27,7 +32,7 @@ pub(crate) enum Plan {
     Library(IdedExpr),
 }
 
-pub(crate) type Evaluated<'b> = Result<CowVal<'b, 'b>, ExecutionError>;
+pub(crate) type Evaluated<'b> = Result<Operand<'b>, ExecutionError>;
 
 /// What a plan needs from a message.
 pub(crate) trait Inputs {
@@ -60,6 +65,10 @@ impl Plan {
                 }
             }
             (operators::LOGICAL_NOT, _) => Self::Not(Box::new(operand(0))),
+            (functions::INT, _) => Self::Int(Box::new(operand(0))),
+            (name, _) if let Some(comparison) = functions::comparison(name) => {
+                Self::Compare(comparison, Box::new([0, 1].map(operand)))
+            }
             (_, Some(function)) => Self::Call(function, (0..call.args.len()).map(operand).collect()),
             (_, None) => Self::Library(tree),
         }
@@ -67,36 +76,47 @@ impl Plan {
 
     pub(crate) fn evaluate<'b>(&'b self, inputs: &'b impl Inputs) -> Evaluated<'b> {
         match self {
-            Self::Constant(value) => Ok(CowVal::Borrowed(&**value)),
+            Self::Constant(value) => Ok(CowVal::Borrowed(&**value).into()),
             Self::Input(index) => inputs.input(*index),
             Self::Call(function, operands) => {
                 let mut args = Vec::with_capacity(operands.len());
                 for operand in operands {
-                    args.push(operand.evaluate(inputs)?);
+                    args.push(operand.evaluate(inputs)?.boxed());
                 }
-                function(args)
+                function(args).map(Operand::from)
             }
-            // An operand that decides outweighs an error of the other.
-            Self::Logic { deciding, operands } => match operands[0].condition(inputs) {
-                Ok(left) if left == *deciding => Ok(boolean(left)),
-                left => match operands[1].condition(inputs)? {
-                    right if right == *deciding => Ok(boolean(right)),
-                    _ => left.map(boolean),
-                },
-            },
-            Self::Not(operand) => operand.condition(inputs).map(|value| boolean(!value)),
+            Self::Int(operand) => functions::to_int(&operand.evaluate(inputs)?),
+            Self::Compare(..) | Self::Logic { .. } | Self::Not(_) => {
+                Ok(boolean(self.condition(inputs)?).into())
+            }
             Self::Library(tree) => inputs.library(tree),
         }
     }
 
     fn condition(&self, inputs: &impl Inputs) -> Result<bool, ExecutionError> {
-        let value = self.evaluate(inputs)?;
-        value.downcast_ref::<CelBool>().map(|value| *value.inner()).ok_or_else(|| {
-            ExecutionError::UnexpectedType {
-                got: value.get_type().name().to_owned(),
-                want: "bool".to_owned(),
+        match self {
+            Self::Compare(comparison, operands) => {
+                comparison(&*operands[0].evaluate(inputs)?, &*operands[1].evaluate(inputs)?)
             }
-        })
+            // An operand that decides outweighs an error of the other.
+            Self::Logic { deciding, operands } => match operands[0].condition(inputs) {
+                Ok(left) if left == *deciding => Ok(left),
+                left => match operands[1].condition(inputs)? {
+                    right if right == *deciding => Ok(right),
+                    _ => left,
+                },
+            },
+            Self::Not(operand) => operand.condition(inputs).map(|value| !value),
+            _ => {
+                let value = self.evaluate(inputs)?;
+                value.downcast_ref::<CelBool>().map(|value| *value.inner()).ok_or_else(|| {
+                    ExecutionError::UnexpectedType {
+                        got: value.get_type().name().to_owned(),
+                        want: "bool".to_owned(),
+                    }
+                })
+            }
+        }
     }
 }
 

@@ -1,3 +1,4 @@
+mod plan;
 mod schemas;
 mod tables;
 mod tools;

@@ -15,7 +15,7 @@ use crate::budget::{self, BYTES_PER_STEP};
 use crate::failure::refused;
 use crate::moment::{Moment, Role};
 use crate::time::{self, LIKELY_SECONDS};
-use crate::value::{self, Digits, Note, Origin, any_alternative, boolean, class, kind, note, readings};
+use crate::value::{self, Digits, Note, Origin, any_alternative, class, kind, note, readings};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Relation {
@@ -26,20 +26,16 @@ enum Relation {
     Unrelated,
 }
 
-pub(super) fn equals<'b, 'v, const IS_EQUAL: bool>(args: Args<'b, 'v>) -> CallResult<'b, 'v> {
-    Ok(boolean(equal(&*args[0], &*args[1])? == IS_EQUAL))
-}
-
-pub(super) fn ordered<'b, 'v, const IS_LESS: bool, const OR_EQUAL: bool>(
-    args: Args<'b, 'v>,
-) -> CallResult<'b, 'v> {
-    match relate(&*args[0], &*args[1])? {
-        Relation::Ordered(Ordering::Equal) => Ok(boolean(OR_EQUAL)),
-        Relation::Ordered(order) => Ok(boolean(order.is_lt() == IS_LESS)),
-        Relation::Unordered => Ok(boolean(false)),
+pub(super) fn ordered<'v, const IS_LESS: bool, const OR_EQUAL: bool>(
+    left: &(dyn Val + 'v),
+    right: &(dyn Val + 'v),
+) -> Result<bool, ExecutionError> {
+    match relate(left, right)? {
+        Relation::Ordered(Ordering::Equal) => Ok(OR_EQUAL),
+        Relation::Ordered(order) => Ok(order.is_lt() == IS_LESS),
+        Relation::Unordered => Ok(false),
         Relation::Unrelated => {
-            let [left, right] = [0, 1].map(|index| args[index].get_type().name());
-            Err(refused(format!("cannot compare {left} and {right}")))
+            Err(refused(format!("cannot compare {} and {}", left.get_type().name(), right.get_type().name())))
         }
     }
 }

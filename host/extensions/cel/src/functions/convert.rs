@@ -11,8 +11,19 @@ use super::{Args, CallResult, library, wrong_types};
 use crate::budget;
 use crate::failure::refused;
 use crate::moment::{Moment, Role};
+use crate::operand::Operand;
 use crate::time;
 use crate::value::{self, Note, Origin, alternative, kind, noted};
+
+/// `int`. A property is always a string, so its conversion is frequent, and is done without the library.
+pub(crate) fn to_int<'a>(operand: &Operand<'a>) -> Result<Operand<'a>, ExecutionError> {
+    match operand {
+        Operand::Text(text) if let Ok(number) = text.inner().parse::<i64>() => {
+            Ok(Operand::Int(number.into()))
+        }
+        _ => number("int", &**operand).map(Operand::from),
+    }
+}
 
 /// `int`, `uint` or `double`. A time stays one.
 pub(super) fn number<'b, 'v>(name: &str, operand: &(dyn Val + 'v)) -> CallResult<'b, 'v> {
