@@ -134,8 +134,9 @@ const REMEDIES = {
   "failing-filter": "The filter's page has its log, and can roll it back.",
 };
 
-/** @param {string | null | undefined} code */
-export const remedy = (code) => code && REMEDIES[code] && h("div", "muted", REMEDIES[code]);
+/** @param {string | null | undefined} errorCode */
+export const remedy = (errorCode) =>
+  errorCode && REMEDIES[errorCode] && h("div", "muted", REMEDIES[errorCode]);
 
 /** @param {unknown} error */
 export const failure = (error) =>

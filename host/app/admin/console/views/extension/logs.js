@@ -11,8 +11,7 @@ const TONES = { error: "bad", warn: "warn", info: "info" };
 
 /** weir logs an entry as one line. This starts a new one after each escaped line break, and for each frame of a backtrace.
  * @param {string} text */
-const unfolded = (text) =>
-  text.replaceAll("\\n", "\\n\n").replaceAll(" <- ", "\n  <- ");
+const unfolded = (text) => text.replaceAll("\\n", "\\n\n").replaceAll(" <- ", "\n  <- ");
 
 /** @param {Page} page
  * @param {string} name */
