@@ -34,6 +34,9 @@ const POLICIES = [
   ["pause", "Pause: stop delivery and retry it"],
 ];
 
+/** The warnings that only repeat the failures of the binding's own filters. */
+const ABOUT_FAILURES = /^the binding fails on all | in its binding would newly fail on /;
+
 const PRECEDENCE = "It takes the place of any less specific binding, and yields to a more specific one.";
 
 /** @param {Binding} binding
@@ -48,7 +51,9 @@ async function preview(binding) {
         `${step.class} fails on ${plural(messages, "message")}, such as ${id}: ${reason}`,
     ),
   );
-  const { warnings } = result;
+  // A required binding can also break the filters of other bindings.
+  const isExplained = failures.length > 0 && !binding.required;
+  const warnings = result.warnings.filter((warning) => !isExplained || !ABOUT_FAILURES.test(warning));
   return {
     diagram: chainDiagram(result, steps),
     findings: [
