@@ -1,4 +1,4 @@
-//! The only place where a decision depends on weir's own wording.
+//! The only place where a decision depends on the wording of weir's errors and records.
 //!
 //! Servers up to release 26afaa38 send no error codes, and some of their records have only a sentence where later ones
 //! have data. These texts are copies of what those releases wrote. Never change them, and match no new text here.
