@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use weir_filter::{Outcome, Pinned, ShadowBatch};
-use weir_pipeline::{DecodeError, EntryDecoder, EntryHandle, EntryTask, FollowingChunks, Hooks, Selection};
+use weir_pipeline::{
+    DecodeError, EntryDecoder, EntryHandle, EntryTask, FollowingChunks, Hooks, Indexes, Selection,
+};
 use weir_types::position::detached;
 use weir_types::{Position, TopicName};
 
@@ -55,14 +57,13 @@ impl<T: StoredTag> Hooks for RecordingHooks<'_, T> {
     fn on_evaluated<'a>(
         &mut self,
         chain: &Pinned,
-        entries: impl Iterator<Item = (&'a Selection<T>, &'a [Outcome], &'a [u8])>,
+        entries: impl Iterator<Item = (&'a T, &'a Indexes, &'a [Outcome], &'a [u8])>,
     ) where
         T: 'a,
     {
         let mut record = BatchRecord::new(chain.versions());
-        for (selection, outcomes, decided_by) in entries {
-            let (tag, indexes) = (&selection.task().tag, selection.indexes());
-            record.push_entry(tag.position(), indexes, selection.count());
+        for (tag, indexes, outcomes, decided_by) in entries {
+            record.push_entry(tag.position(), indexes, u32::try_from(outcomes.len()).unwrap_or(u32::MAX));
             outcomes.iter().zip(decided_by).for_each(|(outcome, filter)| record.outcome(outcome, *filter));
             log_failures(self.topic, chain, tag, indexes, outcomes);
         }

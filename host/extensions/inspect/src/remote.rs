@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use weir_filter::{Pinned, Worker};
 use weir_pipeline::{
-    BatchResult, EntryDecoder, EntryTask, EvaluationPurpose, Indexes, Job, SubscriptionContext, TaskAction,
+    BatchResult, EntryDecoder, EntryTask, EvaluationPurpose, Indexes, Job, Run, SubscriptionContext,
+    TaskAction,
 };
 use weir_types::{MessagePosition, Position};
 
@@ -57,6 +58,18 @@ impl RemoteEvaluator {
         tasks: Vec<EntryTask<RemoteTag>>,
     ) -> BatchResult<RemoteTag> {
         self.with_job(worker, context, purpose, |job| job.run(chain, tasks))
+    }
+
+    /// See [`Job::run_together`].
+    pub fn run_together(
+        &self,
+        worker: &mut Worker,
+        context: &SubscriptionContext,
+        purpose: EvaluationPurpose,
+        chain: &Pinned,
+        run: &Run<RemoteTag>,
+    ) -> Option<BatchResult<RemoteTag>> {
+        self.with_job(worker, context, purpose, |job| job.run_together(chain, run))
     }
 
     /// See [`Job::resume`].

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use weir_types::{DeliveryContext, Field, Messages, TopicName};
 
-use crate::decoder::DecodedMessages;
+use crate::decoder::Viewable;
 use crate::schemas::{SchemaSource, Schemas};
 
 /// The subscription for which messages are evaluated, as filters see it.
@@ -26,23 +26,18 @@ impl SubscriptionContext {
     ///
     /// # Errors
     /// See [`SchemaSource`].
-    pub fn schemas_of<'a>(
+    pub fn schemas_of<'a, V: Viewable + ?Sized + 'a>(
         &self,
         fields: &[Field],
-        entries: impl IntoIterator<Item = &'a dyn DecodedMessages>,
+        entries: impl IntoIterator<Item = &'a V>,
     ) -> Result<Schemas, String> {
-        Schemas::load(
-            &*self.schemas,
-            &self.topic,
-            fields,
-            entries.into_iter().map(DecodedMessages::schema_version),
-        )
+        Schemas::load(&*self.schemas, &self.topic, fields, entries.into_iter().map(V::schema_version))
     }
 
     /// Appends the messages of an entry to a view.
     pub fn view<'a>(
         &'a self,
-        decoded: &'a dyn DecodedMessages,
+        decoded: &'a dyn Viewable,
         target: &'a DeliveryTarget,
         schemas: &'a Schemas,
         messages: &mut Messages<'a>,
@@ -54,7 +49,7 @@ impl SubscriptionContext {
     /// Fills in the schema, the subscription and the target consumer of the entry that was appended last.
     pub(crate) fn complete<'a>(
         &'a self,
-        decoded: &dyn DecodedMessages,
+        decoded: &dyn Viewable,
         target: &'a DeliveryTarget,
         schemas: &'a Schemas,
         messages: &mut Messages<'a>,

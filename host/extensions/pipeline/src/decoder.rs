@@ -1,5 +1,7 @@
 //! Entry decoder: the protocol-independent interface through which entries are read.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use weir_types::{Messages, Rewrite, TopicName};
 
@@ -20,6 +22,12 @@ pub trait EntryDecoder: Send + Sync + 'static {
     /// other entries, which are decoded at evaluation, once for all subscriptions. May be called on any
     /// thread that can block.
     fn decode_ahead(&self, _entry: &Bytes) -> Option<Box<dyn DecodedMessages>> {
+        None
+    }
+
+    /// Decodes the entries of a [`Run`](crate::Run), which are at these ranges of `bytes`. Returns `None` unless each
+    /// would [`decode`](Self::decode) to one whole message with its payload, and all have the same schema version.
+    fn decode_run(&self, _bytes: &Bytes, _entries: &[Range<usize>]) -> Option<Box<dyn Viewable>> {
         None
     }
 
@@ -90,8 +98,8 @@ pub struct Sequence {
     pub is_complete: bool,
 }
 
-/// A decoded entry whose messages can be read individually.
-pub trait DecodedMessages: Send + Sync {
+/// Messages that filters can read: those of one entry, or of a [`Run`](crate::Run).
+pub trait Viewable: Send + Sync {
     /// Returns the number of messages, which is at least 1.
     fn len(&self) -> usize;
 
@@ -100,14 +108,27 @@ pub trait DecodedMessages: Send + Sync {
         self.len() == 0
     }
 
+    /// Appends one row per message, in order. `topic` is their topic, including its partition suffix.
+    fn view<'a>(&'a self, topic: &'a TopicName, messages: &mut Messages<'a>);
+
+    /// Returns the earliest of their producers' times, in milliseconds since the Unix epoch.
+    fn publish_time(&self) -> u64 {
+        0
+    }
+
+    /// Returns the version of the schema that the messages were written with, if any.
+    fn schema_version(&self) -> Option<u64> {
+        None
+    }
+}
+
+/// A decoded entry whose messages can be read individually.
+pub trait DecodedMessages: Viewable {
     /// Returns the approximate decompressed size, which is the memory cost of retaining the decoded entry.
     fn decompressed_bytes(&self) -> usize;
 
     /// Returns whether the entry is a batch, from which individual messages can be removed.
     fn is_batch(&self) -> bool;
-
-    /// Appends one row per message, in order. `topic` is the entry's topic, including its partition suffix.
-    fn view<'a>(&'a self, topic: &'a TopicName, messages: &mut Messages<'a>);
 
     /// Rewrites the batch to contain only the messages for which `retain` is true. Producer, timestamps,
     /// sequence ids and compression are preserved, and the message count is updated. `retain` has
@@ -154,16 +175,6 @@ pub trait DecodedMessages: Send + Sync {
     /// Returns all properties of each message, for display. The last value of a repeated name counts.
     fn properties(&self) -> Vec<Vec<(&str, &str)>> {
         vec![Vec::new(); self.len()]
-    }
-
-    /// Returns the producer's time, in milliseconds since the Unix epoch.
-    fn publish_time(&self) -> u64 {
-        0
-    }
-
-    /// Returns the version of the schema that the messages were written with, if any.
-    fn schema_version(&self) -> Option<u64> {
-        None
     }
 
     /// Returns the reason why views lack the payload if only the metadata could be read, as for an encrypted

@@ -7,6 +7,7 @@ use weir_filter::{Outcome, Pinned, ShadowBatch};
 
 use crate::decoded::EntryHandle;
 use crate::decoder::{DecodeError, EntryDecoder};
+use crate::indexes::Indexes;
 use crate::selection::Selection;
 use crate::task::EntryTask;
 
@@ -34,12 +35,12 @@ pub trait Hooks {
         bytes.clone()
     }
 
-    /// Receives the entries that were evaluated together, each with the outcomes of its selected messages and
+    /// Receives the entries that were evaluated together, each with its selected messages, their outcomes and
     /// the [filters that decided them](weir_filter::Worker::decided_by). Each entry is reported once.
     fn on_evaluated<'a>(
         &mut self,
         _chain: &Pinned,
-        _entries: impl Iterator<Item = (&'a Selection<Self::Tag>, &'a [Outcome], &'a [u8])>,
+        _entries: impl Iterator<Item = (&'a Self::Tag, &'a Indexes, &'a [Outcome], &'a [u8])>,
     ) where
         Self::Tag: 'a,
     {

@@ -6,12 +6,14 @@
 //! [`Worker::time_slice`]. The caller submits the entries that it did not reach again. Only a partly evaluated
 //! entry is resumed, in the next job.
 
+mod together;
+
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use weir_filter::{Evaluation, Failure, OnFailure, Outcome, PauseReason, Paused, Pinned, Rewrites, Worker};
-use weir_types::{CpuYielder, Field};
+use weir_types::{CpuYielder, Field, Messages};
 
 use crate::context::SubscriptionContext;
 use crate::decoded::{EntryHandle, FollowingChunks};
@@ -319,6 +321,10 @@ impl<'a, H: Hooks> Job<'a, H> {
             selection.decoded().view(&self.context.topic, &mut messages);
             self.context.complete(&**selection.decoded(), &selection.task.target, &schemas, &mut messages);
         }
+        self.evaluate_view(chain, messages, first)
+    }
+
+    fn evaluate_view(&mut self, chain: &Pinned, messages: Messages<'_>, first: u32) -> Evaluation {
         let evaluation = match self.purpose {
             EvaluationPurpose::Delivery => self.worker.evaluate_slice(chain, &messages, first),
             EvaluationPurpose::Retry => self.worker.evaluate_retry_slice(chain, &messages, first),
@@ -352,7 +358,9 @@ impl<'a, H: Hooks> Job<'a, H> {
         let reported = complete.enumerate().filter(|(i, _)| restricted.get(*i).is_none_or(Result::is_ok));
         self.hooks.on_evaluated(
             chain,
-            reported.map(|(_, (it, rows))| (it, &outcomes[rows.clone()], &decided_by[rows])),
+            reported.map(|(_, (it, rows))| {
+                (&it.task.tag, it.indexes(), &outcomes[rows.clone()], &decided_by[rows])
+            }),
         );
         let (mut start, mut restricted) = (0, restricted.into_iter());
         for selection in group {
@@ -405,18 +413,10 @@ impl<'a, H: Hooks> Job<'a, H> {
                 continue;
             }
             self.batch.stats.count(outcome);
-            let wait = match outcome {
-                Outcome::Accept | Outcome::Deliver(_) => {
-                    retained += 1;
-                    continue;
-                }
-                Outcome::Reject | Outcome::Discard(_) => continue,
-                Outcome::Reschedule(delay) => {
-                    WaitReason::Reschedule(*delay, chain.versions()[usize::from(*decided_by)].clone())
-                }
-                Outcome::Withhold(failure) => WaitReason::Withhold(WithholdCause::of(failure)),
-            };
-            waits.extend(index().map(|index| (index, wait)));
+            retained += usize::from(is_accepted(outcome));
+            if let Some(wait) = wait_reason(chain, outcome, *decided_by) {
+                waits.extend(index().map(|index| (index, wait)));
+            }
         }
         let accepted = match retained {
             0 => return self.batch.evaluated.push(selection.task.finish(None, waits)),
@@ -483,5 +483,17 @@ impl<'a, H: Hooks> Job<'a, H> {
                 WithholdCause::Unreadable { reason, has_doubtful_schema: task.schema_doubt.is_some() };
             self.batch.evaluated.push(task.wait(&WaitReason::Withhold(cause)));
         }
+    }
+}
+
+/// Returns why a message with this outcome has to be evaluated again, if it has to.
+#[inline]
+fn wait_reason(chain: &Pinned, outcome: &Outcome, decided_by: u8) -> Option<WaitReason> {
+    match outcome {
+        Outcome::Accept | Outcome::Deliver(_) | Outcome::Reject | Outcome::Discard(_) => None,
+        Outcome::Reschedule(delay) => {
+            Some(WaitReason::Reschedule(*delay, chain.versions()[usize::from(decided_by)].clone()))
+        }
+        Outcome::Withhold(failure) => Some(WaitReason::Withhold(WithholdCause::of(failure))),
     }
 }

@@ -11,6 +11,8 @@
 //! 3. For each [`TaskResult`], send the [rendered](OutboundEntry::render) entry, and submit the waiting
 //!    messages again later. Submit tasks without a result again too.
 //!
+//! [`Job::run_together`] gives the same results for a [`Run`] of unbatched entries, at about the cost of one batch.
+//!
 //! The modules, from the bottom up:
 //!
 //! | Module | Purpose |
@@ -22,6 +24,7 @@
 //! | `clearance` | Proof that an entry may be sent without an evaluation |
 //! | `stats` | Counts of outcomes |
 //! | `task` | Input and output for one entry |
+//! | `run` | The tasks of many unbatched entries in one buffer |
 //! | `selection`, `hooks` | The messages under evaluation, and the caller's access to them |
 //! | `restriction` | The entry as required bindings leave it |
 //! | `job` | Grouping, time slices, ordering, and the failure policy for unreadable entries |
@@ -35,6 +38,7 @@ mod indexes;
 mod job;
 mod outbound;
 mod restriction;
+mod run;
 mod schemas;
 mod selection;
 mod stats;
@@ -45,6 +49,7 @@ pub use context::{ConsumerIdentity, DeliveryTarget, SubscriptionContext};
 pub use decoded::{EntryHandle, FollowingChunks, SharedBatch};
 pub use decoder::{
     Chunk, DecodeError, DecodedMessages, DeliveryMetadata, EntryDecoder, KeyHash, MessageHash, Sequence,
+    Viewable,
 };
 pub use hooks::Hooks;
 pub use indexes::Indexes;
@@ -52,6 +57,7 @@ pub use job::{BatchResult, EvaluationPurpose, Job};
 pub use outbound::{
     BatchExtent, BatchForms, ConsumerEntry, OutboundEntry, PartialBatches, Recipient, RenderedEntry,
 };
+pub use run::Run;
 pub use schemas::{MAX_SCHEMA_VERSIONS, SchemaSource, Schemas};
 pub use selection::Selection;
 pub use stats::{FilterStats, SubscriptionFilterStats};

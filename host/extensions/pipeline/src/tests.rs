@@ -4,6 +4,7 @@
 //! `fixed` cannot be rewritten. The filter decides by the text: it rejects `no`, reschedules `later`, fails
 //! on `bad`, takes 10 ms for `slow`, and accepts all others.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,6 +27,12 @@ impl EntryDecoder for TestDecoder {
             "sealed" => Err(DecodeError("it is sealed".to_owned())),
             texts => Ok(Box::new(TestEntry(texts.split(',').map(str::to_owned).collect()))),
         }
+    }
+
+    fn decode_run(&self, bytes: &Bytes, entries: &[Range<usize>]) -> Option<Box<dyn Viewable>> {
+        let text = |entry: &Range<usize>| String::from_utf8(bytes[entry.clone()].to_vec()).unwrap();
+        let texts = Vec::from_iter(entries.iter().map(text));
+        texts.iter().all(|text| text != "sealed").then(|| Box::new(TestEntry(texts)) as _)
     }
 
     fn decode_chunked(
@@ -53,23 +60,25 @@ impl EntryDecoder for TestDecoder {
     }
 }
 
-impl DecodedMessages for TestEntry {
+impl Viewable for TestEntry {
     fn len(&self) -> usize {
         self.0.len()
-    }
-
-    fn decompressed_bytes(&self) -> usize {
-        self.0.iter().map(String::len).sum()
-    }
-
-    fn is_batch(&self) -> bool {
-        self.0.len() > 1
     }
 
     fn view<'a>(&'a self, _: &'a TopicName, messages: &mut Messages<'a>) {
         for text in &self.0 {
             messages.row().text(&Field::Key, text);
         }
+    }
+}
+
+impl DecodedMessages for TestEntry {
+    fn decompressed_bytes(&self) -> usize {
+        self.0.iter().map(String::len).sum()
+    }
+
+    fn is_batch(&self) -> bool {
+        self.0.len() > 1
     }
 
     fn retain(&self, retain: &[bool]) -> Result<Bytes, DecodeError> {
@@ -125,9 +134,9 @@ impl Hooks for Recorder {
     fn on_evaluated<'a>(
         &mut self,
         _: &Pinned,
-        entries: impl Iterator<Item = (&'a Selection<usize>, &'a [Outcome], &'a [u8])>,
+        entries: impl Iterator<Item = (&'a usize, &'a Indexes, &'a [Outcome], &'a [u8])>,
     ) {
-        self.groups.push(entries.map(|(selection, ..)| selection.task().tag).collect());
+        self.groups.push(entries.map(|(tag, ..)| *tag).collect());
     }
 
     fn on_unreadable(&mut self, _: &Pinned, task: &EntryTask<usize>, _: &Arc<str>, _: bool) {
@@ -136,14 +145,21 @@ impl Hooks for Recorder {
 }
 
 /// The outcome of running tasks, including all resumed jobs.
-struct Run {
+struct Finished {
     batch: BatchResult<usize>,
     recorder: Recorder,
     jobs: usize,
 }
 
 /// Runs tasks through the test filter with this failure policy, or without a filter.
-fn run(on_failure: Option<OnFailure>, tasks: Vec<EntryTask<usize>>) -> Run {
+fn run(on_failure: Option<OnFailure>, tasks: Vec<EntryTask<usize>>) -> Finished {
+    start(on_failure, move |job, chain| job.run(chain, tasks))
+}
+
+fn start(
+    on_failure: Option<OnFailure>,
+    first: impl FnOnce(Job<'_, Recorder>, Option<&Pinned>) -> BatchResult<usize> + Send + 'static,
+) -> Finished {
     let (topic, class) = (TopicName::new("t").unwrap(), ClassName::new("test.Words").unwrap());
     let words = Builtin::filter(class.clone(), vec![Field::Key], |_| Ok(Box::new(Words)));
     let bindings = Bindings::new(Registry::with_builtins(vec![words]));
@@ -171,13 +187,13 @@ fn run(on_failure: Option<OnFailure>, tasks: Vec<EntryTask<usize>>) -> Run {
     let job = move |worker: &mut Worker| {
         let (purpose, mut recorder, mut jobs) = (EvaluationPurpose::Delivery, Recorder::default(), 1);
         let mut batch =
-            Job::new(worker, &TestDecoder, &context, purpose, &mut recorder).run(chain.as_ref(), tasks);
+            first(Job::new(worker, &TestDecoder, &context, purpose, &mut recorder), chain.as_ref());
         while let Some(chain) = chain.as_ref().filter(|_| batch.has_partial_entry()) {
             batch = Job::new(worker, &TestDecoder, &context, purpose, &mut recorder).resume(chain, batch);
             jobs += 1;
         }
         batch.evaluated.sort_by_key(|result| result.tag);
-        Run { batch, recorder, jobs }
+        Finished { batch, recorder, jobs }
     };
     Worker::with_dry_run(job)
 }
@@ -208,7 +224,7 @@ fn summary(result: &TaskResult<usize>) -> String {
     format!("{} {waiting:?}", std::str::from_utf8(&sent).unwrap())
 }
 
-impl Run {
+impl Finished {
     fn summaries(&self) -> Vec<String> {
         self.batch.evaluated.iter().map(summary).collect()
     }
@@ -344,4 +360,44 @@ fn partly_acknowledged_batch_keeps_the_numbering_of_its_first_delivery() {
         let sent = outbound.render(Recipient { needs_producers_indexes, ..masked }).unwrap();
         assert_eq!((&sent.bytes[..], sent.ack_set.as_deref()), (bytes.as_bytes(), Some(&ack_set[..])));
     }
+}
+
+fn run_of(entries: &[&str]) -> Run<usize> {
+    let mut run = Run::new(entries.iter().map(|entry| entry.as_bytes()).enumerate(), 0);
+    let identity = ConsumerIdentity { role: None, name: "c".into(), metadata: [].into() };
+    run.common.target.consumer = Some((1, Arc::new(identity)));
+    run
+}
+
+#[test]
+fn run_has_the_results_of_its_tasks() {
+    let entries = ["a", "no", "later", "bad", "no", "b"];
+    for policy in [OnFailure::Withhold, OnFailure::Deliver, OnFailure::Discard, OnFailure::Pause] {
+        let together = start(Some(policy), move |job, chain| {
+            job.run_together(chain.unwrap(), &run_of(&entries)).unwrap()
+        });
+        let [together, each] = [together, run(Some(policy), run_of(&entries).split())]
+            .map(|it| (format!("{:?}", it.batch.evaluated), it.batch.stats, it.recorder.groups));
+        assert_eq!(together, each, "{policy:?}");
+        assert_eq!(together.1.processed, 6);
+    }
+}
+
+#[test]
+fn slow_run_leaves_its_later_entries_to_the_caller() {
+    let slow = run_of(&["slow"; 100]);
+    let run =
+        start(Some(OnFailure::Withhold), move |job, chain| job.run_together(chain.unwrap(), &slow).unwrap());
+    let tags = Vec::from_iter(run.batch.evaluated.iter().map(|result| result.tag));
+    assert!((1..100).contains(&tags.len()) && tags.iter().copied().eq(0..tags.len()), "{tags:?}");
+    assert_eq!((run.batch.stats.accepted, run.recorder.groups), (tags.len() as u64, vec![tags]));
+}
+
+#[test]
+fn run_with_an_unreadable_entry_is_not_evaluated() {
+    let run = start(Some(OnFailure::Discard), |job, chain| {
+        assert!(job.run_together(chain.unwrap(), &run_of(&["no", "sealed"])).is_none());
+        BatchResult::of(Vec::new())
+    });
+    assert!(run.recorder.groups.is_empty() && run.recorder.unreadable.is_empty());
 }

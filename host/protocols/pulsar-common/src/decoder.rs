@@ -1,17 +1,21 @@
 //! Pulsar entry decoder: implements the broker's [`EntryDecoder`] with `weir-wire`.
 
 use std::borrow::Cow;
-use std::collections::HashSet;
+use std::ops::Range;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use murmur3::{murmur3_32, murmur3_x64_128};
 use weir_net::MAX_DECOMPRESSION_RATIO;
-use weir_pipeline::{Chunk, DecodeError, DecodedMessages, DeliveryMetadata, EntryDecoder, KeyHash, Sequence};
-use weir_types::{Field, Messages, Properties, Rewrite, TopicName};
+use weir_pipeline::{
+    Chunk, DecodeError, DecodedMessages, DeliveryMetadata, EntryDecoder, KeyHash, Sequence, Viewable,
+};
+use weir_types::{CpuYielder, Messages, Rewrite, TopicName};
 use weir_wire::pulsar::entry;
-use weir_wire::pulsar::entry::{Edit, Entry, EntryError, Message, OpenEntry};
+use weir_wire::pulsar::entry::{Edit, Entry, EntryError, OpenEntry, OpenRun};
+
+use crate::rows::append_rows;
 
 /// Decoder for Pulsar entries.
 pub struct PulsarEntryDecoder {
@@ -51,6 +55,12 @@ impl EntryDecoder for PulsarEntryDecoder {
             return None;
         }
         Some(Box::new(self.decoded(parsed.open(self.limit).ok()?)))
+    }
+
+    fn decode_run(&self, bytes: &Bytes, entries: &[Range<usize>]) -> Option<Box<dyn Viewable>> {
+        let yielder = CpuYielder::default();
+        let entries = entries.iter().cloned().inspect(|entry| yielder.record(entry.len()));
+        Some(Box::new(DecodedRun(OpenRun::open(bytes, entries)?)))
     }
 
     fn is_damaged(&self, entry: &Bytes) -> bool {
@@ -119,6 +129,26 @@ pub(super) fn decode_error(error: &EntryError) -> DecodeError {
     DecodeError(cause.map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}")))
 }
 
+struct DecodedRun(OpenRun);
+
+impl Viewable for DecodedRun {
+    fn len(&self) -> usize {
+        self.0.messages().len()
+    }
+
+    fn view<'a>(&'a self, topic: &'a TopicName, view: &mut Messages<'a>) {
+        append_rows(&self.0.messages(), topic, view);
+    }
+
+    fn publish_time(&self) -> u64 {
+        self.0.messages().map(|message| message.publish_time()).min().unwrap_or(0)
+    }
+
+    fn schema_version(&self) -> Option<u64> {
+        self.0.schema_version()
+    }
+}
+
 struct DecodedEntry {
     entry: OpenEntry,
     payload_error: Option<DecodeError>,
@@ -139,53 +169,31 @@ impl DecodedEntry {
     }
 }
 
-impl DecodedMessages for DecodedEntry {
+impl Viewable for DecodedEntry {
     fn len(&self) -> usize {
         self.entry.len()
     }
 
+    fn view<'a>(&'a self, topic: &'a TopicName, view: &mut Messages<'a>) {
+        append_rows(&self.entry.messages(), topic, view);
+    }
+
+    fn publish_time(&self) -> u64 {
+        self.entry.entry().publish_time()
+    }
+
+    fn schema_version(&self) -> Option<u64> {
+        self.entry.entry().schema_version()
+    }
+}
+
+impl DecodedMessages for DecodedEntry {
     fn decompressed_bytes(&self) -> usize {
         self.entry.decompressed_bytes()
     }
 
     fn is_batch(&self) -> bool {
         self.entry.is_batch()
-    }
-
-    fn view<'a>(&'a self, topic: &'a TopicName, view: &mut Messages<'a>) {
-        let entry = &self.entry;
-        let messages = || entry.messages();
-        let Some(any) = messages().next() else { return };
-        let first = view.append(messages().len());
-        // Check for duplicate property names only if a filter reads properties.
-        if view.reads_properties() && messages().any(|message| message.may_have_duplicate_names()) {
-            let lists: Vec<Vec<(&str, &str)>> =
-                messages().map(|message| deduplicated_properties(&message)).collect();
-            view.fill_properties(first, lists.iter().map(Vec::as_slice));
-        } else {
-            view.fill_properties(first, messages().map(BorrowedProperties));
-        }
-        if !view.reads_more_than_properties() {
-            return;
-        }
-        view.fill_all_properties(first, messages().map(|message| message.properties()));
-        view.fill_text(&Field::Topic, first, topic.as_str());
-        view.fill_text(&Field::Producer, first, any.producer_name());
-        view.fill_texts(&Field::Key, first, messages().map(|message| message.key()));
-        view.fill_bytes(&Field::OrderingKey, first, messages().map(|message| message.ordering_key()));
-        let publish_times = messages().map(|message| Some(signed(message.publish_time())));
-        view.fill_numbers(&Field::PublishTime, first, publish_times);
-        let event_times = messages().map(|message| message.event_time().map(signed));
-        view.fill_numbers(&Field::EventTime, first, event_times);
-        let sequence_ids = messages().map(|message| Some(signed(message.sequence_id())));
-        view.fill_numbers(&Field::SequenceId, first, sequence_ids);
-        view.fill_texts(&Field::ReplicatedFrom, first, messages().map(|_| entry.entry().replicated_from()));
-        view.fill_numbers(&Field::DeliverAtTime, first, messages().map(|_| entry.entry().deliver_at_time()));
-        view.fill_payloads(first, messages().map(|message| message.payload()));
-        for (encoding, message) in view.encodings_mut(first).iter_mut().zip(messages()) {
-            (encoding.is_null, encoding.key_is_base64) = (message.is_null(), message.key_is_base64());
-            encoding.has_key = message.key().is_some();
-        }
     }
 
     fn retain(&self, keep: &[bool]) -> Result<Bytes, DecodeError> {
@@ -224,60 +232,16 @@ impl DecodedMessages for DecodedEntry {
         self.entry.messages().map(|message| message.properties().collect()).collect()
     }
 
-    fn publish_time(&self) -> u64 {
-        self.entry.entry().publish_time()
-    }
-
-    fn schema_version(&self) -> Option<u64> {
-        self.entry.entry().schema_version()
-    }
-
     fn payload_error(&self) -> Option<&DecodeError> {
         self.payload_error.as_ref()
     }
-}
-
-/// The properties of a message without duplicate names, borrowed from the entry.
-struct BorrowedProperties<'a>(Message<'a>);
-
-impl<'a> Properties<'a> for BorrowedProperties<'a> {
-    #[inline(always)]
-    fn count(&self) -> usize {
-        self.0.property_count()
-    }
-
-    #[inline(always)]
-    fn name(&self, index: usize) -> Option<&[u8]> {
-        self.0.property_name(index)
-    }
-
-    #[inline(always)]
-    fn value(&self, index: usize) -> &'a str {
-        self.0.property_value(index)
-    }
-}
-
-/// Returns the properties of a message, keeping the last value of a duplicate name as Pulsar's clients do.
-/// They never send duplicates, but other producers may.
-fn deduplicated_properties<'a>(message: &Message<'a>) -> Vec<(&'a str, &'a str)> {
-    let mut properties: Vec<(&str, &str)> = message.properties().collect();
-    properties.reverse();
-    let mut names = HashSet::with_capacity(properties.len());
-    properties.retain(|(name, _)| names.insert(*name));
-    properties.reverse();
-    properties
-}
-
-/// Converts a time or sequence ID to `i64`. Real values are far below 2^63, so larger ones saturate.
-fn signed(value: u64) -> i64 {
-    i64::try_from(value).unwrap_or(i64::MAX)
 }
 
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
 
-    use weir_types::{Cell, TopicName};
+    use weir_types::{Cell, Field};
     use weir_wire::pulsar::command::{CompressionType, KeyValue};
     use weir_wire::pulsar::entry::BatchBuilder;
     use weir_wire::pulsar::{MessageMetadata, SingleMessageMetadata};
@@ -361,6 +325,56 @@ mod tests {
     }
 
     #[test]
+    fn view_of_a_run_is_that_of_its_entries() {
+        use Field::{
+            DeliverAtTime, Key, Payload, Producer, Properties, Property, PublishTime, ReplicatedFrom,
+        };
+        let entries = [("a", 7, "1"), ("bb", 5, "22"), ("a", 6, "")].map(|(name, time, value)| {
+            let metadata = MessageMetadata {
+                producer_name: name.into(),
+                publish_time: time,
+                properties: vec![KeyValue::new("a", "first"), KeyValue::new(name, value)],
+                partition_key: (time > 5).then(|| value.into()),
+                replicated_from: (time < 7).then(|| name.into()),
+                deliver_at_time: Some(time.cast_signed()),
+                ..MessageMetadata::default()
+            };
+            entry::write(&metadata, value.as_bytes())
+        });
+        let [first, second, third] = entries.each_ref().map(Bytes::len);
+        let ranges = [0..first, first..first + second, first + second..first + second + third];
+        let (decoder, topic) = (PulsarEntryDecoder::new(1 << 20), TopicName::new("t").unwrap());
+        let run = decoder.decode_run(&entries.concat().into(), &ranges).unwrap();
+        assert_eq!((run.len(), run.publish_time()), (3, 5));
+        let decoded = entries.each_ref().map(|entry| decoder.decode(entry).unwrap());
+        let fields: Arc<[Field]> = [
+            Property("a".into()),
+            Properties,
+            Key,
+            Producer,
+            PublishTime,
+            ReplicatedFrom,
+            DeliverAtTime,
+            Payload,
+        ]
+        .into();
+        for new in [Messages::new, Messages::for_components] {
+            let (mut together, mut each) = (new(fields.clone()), new(fields.clone()));
+            run.view(&topic, &mut together);
+            decoded.iter().for_each(|entry| entry.view(&topic, &mut each));
+            for (row, column) in (0..3).flat_map(|row| (0..fields.len()).map(move |column| (row, column))) {
+                assert_eq!(
+                    together.cell(row, column),
+                    each.cell(row, column),
+                    "row {row} of {:?}",
+                    fields[column]
+                );
+            }
+            assert_eq!(together.cell(1, 3), Cell::Text("bb"));
+        }
+    }
+
+    #[test]
     fn only_uncompressed_single_messages_are_opened_ahead() {
         let ahead =
             |entry: &Bytes| PulsarEntryDecoder::new(1 << 20).decode_ahead(entry).map(|it| it.is_batch());
@@ -410,6 +424,10 @@ mod tests {
             for entry in damaged(&intact) {
                 assert_eq!(readers(&entry), [false; 4], "{entry:?}");
                 assert!(decoder.decode_ahead(&entry).is_none(), "{entry:?}");
+                assert!(
+                    decoder.decode_run(&entry, &Vec::from_iter(Some(0..entry.len()))).is_none(),
+                    "{entry:?}"
+                );
             }
         }
     }

@@ -13,6 +13,7 @@ mod errors;
 pub mod frames;
 mod message_view;
 mod rest_entry;
+mod rows;
 pub mod topic_list;
 pub mod watch_frames;
 

@@ -39,7 +39,7 @@ use weir_filter::{Binding, Bindings, Target, Workers};
 use weir_listing::Index;
 use weir_pipeline::{
     Chunk, DecodeError, DecodedMessages, DeliveryMetadata, EntryDecoder, KeyHash, MessageHash,
-    PartialBatches, Sequence,
+    PartialBatches, Sequence, Viewable,
 };
 use weir_store::{Store, StoreError};
 use weir_types::{Messages, TopicName};
@@ -213,17 +213,9 @@ impl EntryDecoder for TestDecoder {
     }
 }
 
-impl DecodedMessages for TestEntry {
+impl Viewable for TestEntry {
     fn len(&self) -> usize {
         self.payloads.len()
-    }
-
-    fn decompressed_bytes(&self) -> usize {
-        if self.payloads[0] == "huge" { 4 << 20 } else { self.payloads.iter().map(Bytes::len).sum() }
-    }
-
-    fn is_batch(&self) -> bool {
-        self.kind == b'B'
     }
 
     fn view<'a>(&'a self, topic: &'a TopicName, messages: &mut Messages<'a>) {
@@ -234,6 +226,16 @@ impl DecodedMessages for TestEntry {
             row.text(&Field::Key, std::str::from_utf8(payload).unwrap());
             row.payload(payload);
         }
+    }
+}
+
+impl DecodedMessages for TestEntry {
+    fn decompressed_bytes(&self) -> usize {
+        if self.payloads[0] == "huge" { 4 << 20 } else { self.payloads.iter().map(Bytes::len).sum() }
+    }
+
+    fn is_batch(&self) -> bool {
+        self.kind == b'B'
     }
 
     fn retain(&self, keep: &[bool]) -> Result<Bytes, DecodeError> {

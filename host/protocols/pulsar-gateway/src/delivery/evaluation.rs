@@ -20,7 +20,7 @@ use weir_types::Field;
 use weir_wire::pulsar::codec::MAX_UNCOMPRESSED_SIZE;
 use weir_wire::pulsar::entry::{self, Entry, Origin};
 
-use super::queue::{ChainTraits, Evaluated, Pause, Work};
+use super::queue::{ChainTraits, Evaluated, Pause, Tasks, Work};
 use super::stored_filter::{StoredProperties, SubscriptionFilter};
 use super::subscriptions::Subscription;
 use crate::Gateway;
@@ -46,6 +46,13 @@ enum Shortcut {
     Accept(Clearance),
     Reject,
     AwaitChunks,
+}
+
+/// The result of the first time slice. [`Evaluated`] describes the flags.
+struct Begun {
+    batch: BatchResult<RemoteTag>,
+    probe_has_verdict: bool,
+    was_run: bool,
 }
 
 /// A consumer, as far as filters can see it.
@@ -107,8 +114,10 @@ impl Evaluator {
     ) -> Evaluated {
         if chain.is_none() {
             schedule.before_evaluation(None).await;
-        } else if let Some(last) = work.tasks.last().filter(|_| work.purpose == EvaluationPurpose::Delivery) {
-            schedule.record_read(self.topic.continues_after(last.tag.position));
+        } else if let Some(last) =
+            work.tasks.last_position().filter(|_| work.purpose == EvaluationPurpose::Delivery)
+        {
+            schedule.record_read(self.topic.continues_after(last));
         }
         let evaluated = Arc::clone(&self).run(chain, work, Some(schedule)).await;
         // Publishes are not decoded, so a topic's traffic is what its consumers get.
@@ -150,11 +159,11 @@ impl Evaluator {
         Ok(())
     }
 
-    async fn accept(self: Arc<Self>, work: Work) -> Result<Evaluated, Pause> {
+    async fn accept(self: Arc<Self>, mut work: Work) -> Result<Evaluated, Pause> {
         let workers = Arc::clone(&self.gateway.workers);
         let context = self.context(Arc::default());
         let run = move |worker: &mut Worker| {
-            self.subscription.evaluator.run(worker, &context, work.purpose, None, work.tasks)
+            self.subscription.evaluator.run(worker, &context, work.purpose, None, work.tasks.take())
         };
         Ok(Evaluated {
             results: workers.run(run).await?.evaluated,
@@ -172,7 +181,7 @@ impl Evaluator {
         let chain = chain.pin_async().await.map_err(Panicked::from)?.check_abandoned()?;
         // A probe without tasks is meant to close an open circuit breaker.
         if let Some(pause) = chain.paused().cloned().map(Pause::from)
-            && !(pause.is_failing && work.tasks.is_empty())
+            && !(pause.is_failing && work.tasks.last_position().is_none())
         {
             return Err(pause);
         }
@@ -204,7 +213,7 @@ impl Evaluator {
         let workers = &self.gateway.workers;
         let is_scan = schedule.as_ref().is_none_or(|schedule| schedule.is_busy());
         let job = workers.submit(is_scan, &chain, begin).await;
-        let (mut batch, probe_has_verdict) = job.wait_or_abandon(&chain).await??;
+        let Begun { mut batch, probe_has_verdict, was_run } = job.wait_or_abandon(&chain).await??;
         while batch.has_partial_entry() {
             let this = Arc::clone(&self);
             let context = context.clone();
@@ -237,20 +246,27 @@ impl Evaluator {
                 gives_verdicts: chain.gives_verdicts(),
             }),
             probe_has_verdict,
+            was_run,
             revision: Some(chain.revision()),
         })
     }
 
     /// Fetches the schemas of the entries, and marks those as undecodable whose definition is in doubt.
     async fn fetch_schemas(&self, work: &mut Work, chain: &Pinned) -> Result<Fetched, Paused> {
-        let tasks =
-            work.tasks.iter_mut().chain(&mut work.probe).filter(|task| !entry::is_damaged(&task.bytes));
-        let (entries, mut doubts): (Vec<_>, Vec<_>) =
-            tasks.filter_map(|task| Some((Origin::read(&task.bytes)?, &mut task.schema_doubt))).unzip();
+        let all = work.tasks.entries().into_iter().chain(work.probe.as_ref().map(|probe| &*probe.bytes));
+        let intact = all.enumerate().filter(|(_, bytes)| !entry::is_damaged(bytes));
+        let (indexes, entries): (Vec<_>, Vec<_>) =
+            intact.filter_map(|(index, bytes)| Some((index, Origin::read(bytes)?))).unzip();
         let fetched = self.schemas.fetch_for(&self.subscription.topic, &entries, chain).await;
         let fetched = fetched.map_err(|reason| Paused::unavailable(PauseReason::NoSchema { reason }))?;
-        for index in &fetched.doubtful {
-            *doubts[*index] = Some(REPLACED_SCHEMA);
+        if !fetched.doubtful.is_empty() {
+            let mut tasks = work.tasks.take();
+            let mut all = Vec::from_iter(tasks.iter_mut().chain(&mut work.probe));
+            fetched
+                .doubtful
+                .iter()
+                .for_each(|entry| all[indexes[*entry]].schema_doubt = Some(REPLACED_SCHEMA));
+            work.tasks = Tasks::Each(tasks);
         }
         Ok(fetched)
     }
@@ -266,14 +282,14 @@ impl Evaluator {
         }
     }
 
-    /// Runs the first time slice. Also returns whether the probe got a verdict.
+    /// Runs the first time slice.
     fn begin(
         &self,
         worker: &mut Worker,
         context: &SubscriptionContext,
         chain: &Pinned,
         mut work: Work,
-    ) -> (BatchResult<RemoteTag>, bool) {
+    ) -> Begun {
         let evaluator = &self.subscription.evaluator;
         let probe_has_verdict = match &mut work.probe {
             Some(task) => {
@@ -281,20 +297,27 @@ impl Evaluator {
             }
             None => false,
         };
-        let mut shortcuts = Vec::new();
+        // No entry that can be decoded as part of a run needs any other preparation.
+        if let Tasks::Run(run) = &mut work.tasks {
+            run.common.target.consumer = Some(self.consumer.clone());
+            if let Some(batch) = evaluator.run_together(worker, context, work.purpose, chain, run) {
+                return Begun { batch, probe_has_verdict, was_run: true };
+            }
+        }
+        let (mut tasks, mut shortcuts) = (work.tasks.take(), Vec::new());
         let needs_no_evaluation = |task: &mut Task| {
             let Some(shortcut) = self.prepare(task, chain) else { return false };
             shortcuts.push(shortcut);
             true
         };
-        let decided = Vec::from_iter(work.tasks.extract_if(.., needs_no_evaluation));
-        let mut batch = evaluator.run(worker, context, work.purpose, Some(chain), work.tasks);
+        let decided = Vec::from_iter(tasks.extract_if(.., needs_no_evaluation));
+        let mut batch = evaluator.run(worker, context, work.purpose, Some(chain), tasks);
         batch.evaluated.extend(decided.into_iter().zip(shortcuts).map(|(task, shortcut)| match shortcut {
             Shortcut::Accept(clearance) => task.accept(clearance),
             Shortcut::Reject => task.reject(),
             Shortcut::AwaitChunks => task.wait(&WaitReason::NotEvaluated(CHUNK_POLL_INTERVAL)),
         }));
-        (batch, probe_has_verdict)
+        Begun { batch, probe_has_verdict, was_run: false }
     }
 
     /// Completes a task, and returns its outcome if it needs no evaluation.

@@ -18,6 +18,7 @@ mod permits;
 mod rewind;
 #[cfg(test)]
 mod tests;
+mod work;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
@@ -26,8 +27,8 @@ use weir_filter::PauseStatus;
 use weir_filter::{ChainRevision, RetryPolicy};
 use weir_inspect::RemoteTag;
 use weir_pipeline::{
-    Chunk, Clearance, EntryTask, EvaluationPurpose, FollowingChunks, Indexes, OutboundEntry, TaskAction,
-    TaskResult, WaitReason,
+    Chunk, Clearance, EntryTask, EvaluationPurpose, Indexes, OutboundEntry, TaskAction, TaskResult,
+    WaitReason,
 };
 use weir_types::Position;
 use weir_wire::pulsar::codec::MAX_UNCOMPRESSED_SIZE;
@@ -43,6 +44,8 @@ use held::{Held, Stage, Treatment};
 pub(crate) use held::{Received, Waiting, charged};
 use permits::Permits;
 use rewind::Rewinds;
+use work::Runs;
+pub(crate) use work::{Tasks, Work};
 
 /// Maximum number of entries in one evaluation.
 const MAX_TASKS: usize = 2048;
@@ -83,14 +86,6 @@ pub(crate) struct Rules {
     pub(crate) max_bytes: usize,
 }
 
-/// Tasks to evaluate together.
-pub(crate) struct Work {
-    pub(crate) purpose: EvaluationPurpose,
-    pub(crate) tasks: Vec<EntryTask<RemoteTag>>,
-    /// A later entry, on which to test whether a filter fails on everything.
-    pub(crate) probe: Option<EntryTask<RemoteTag>>,
-}
-
 /// The result of some [`Work`]. Tasks without a result are repeated.
 #[derive(Default)]
 pub(crate) struct Evaluated {
@@ -99,6 +94,8 @@ pub(crate) struct Evaluated {
     /// `None` if the work ended before it had a chain.
     pub(crate) traits: Option<ChainTraits>,
     pub(crate) probe_has_verdict: bool,
+    /// Whether the tasks were a run, and did not have to be split.
+    pub(crate) was_run: bool,
     /// `None` if no filter was called.
     pub(crate) revision: Option<ChainRevision>,
 }
@@ -153,6 +150,7 @@ pub(crate) struct Queue {
     /// Held entries with waiting messages.
     waiting: BTreeSet<u64>,
     evaluating: Vec<u64>,
+    runs: Runs,
     was_retry: bool,
     pause: Option<Pause>,
     /// The end of the pause.
@@ -184,6 +182,7 @@ impl Queue {
             timers: BTreeSet::new(),
             waiting: BTreeSet::new(),
             evaluating: Vec::new(),
+            runs: Runs::default(),
             was_retry: false,
             pause: None,
             resume_at: Instant::now(),
@@ -331,11 +330,12 @@ impl Queue {
             return None;
         }
         let is_retry = ids.iter().all(|id| self.waiting.contains(id));
+        let tasks = self.tasks(&ids);
         let newest =
             self.fresh.back().or(ids.last()).filter(|id| self.pause.is_some() && self.held.contains(**id));
         let work = Work {
             purpose: if is_retry { EvaluationPurpose::Retry } else { EvaluationPurpose::Delivery },
-            tasks: ids.iter().map(|id| self.task(*id)).collect(),
+            tasks,
             probe: self.witness_after(ids[0]).map(Witness::task).or_else(|| newest.map(|id| self.task(*id))),
         };
         self.evaluating = ids;
@@ -344,6 +344,7 @@ impl Queue {
 
     /// Applies the result of the last [`work`](Self::work).
     pub(crate) fn evaluated(&mut self, mut evaluated: Evaluated, now: Instant) {
+        self.runs.end(evaluated.was_run);
         self.pause = evaluated.pause;
         if let Some(pause) = &self.pause {
             self.resume_at = now + pause.delay;
@@ -351,6 +352,7 @@ impl Queue {
         self.traits = evaluated.traits.unwrap_or(self.traits);
         let mut unfinished = std::mem::take(&mut self.evaluating);
         let mut finished = Vec::with_capacity(evaluated.results.len());
+        self.output.rejected.reserve(evaluated.results.len());
         if self.traits.pauses {
             evaluated.results.sort_by_key(|result| result.tag.id);
         }
@@ -444,9 +446,9 @@ impl Queue {
         self.is_assembling() && !self.is_stalled()
     }
 
-    /// Returns the memory that the entries use.
+    /// Returns the memory that the entries use, with the copy that is being evaluated.
     pub(crate) fn bytes(&self) -> usize {
-        self.bytes
+        self.bytes + self.runs.bytes
     }
 
     /// Returns whether entries were discarded, and the consumer needs them now. The broker sends them again when
@@ -503,41 +505,6 @@ impl Queue {
         }
         ids.sort_unstable();
         ids
-    }
-
-    fn task(&self, id: u64) -> EntryTask<RemoteTag> {
-        let Held { entry, form, chunks, accepted, waiting, follows_quarantined, .. } = &self.held[&id];
-        let action = match (waiting.is_empty(), accepted.is_empty()) {
-            (false, _) => TaskAction::Evaluate(Indexes::Only(waiting.keys().copied().collect())),
-            (true, false) => TaskAction::Deliver(Indexes::Only(accepted.as_slice().into())),
-            (true, true) => TaskAction::Evaluate(self.undecided(entry)),
-        };
-        let failed_before = if waiting.is_empty() { Vec::new() } else { waiting.keys().copied().collect() };
-        let tag = RemoteTag { id, position: entry.position(), failed_before };
-        let mut task = EntryTask::new(tag, entry.bytes.clone(), entry.messages, action);
-        form.request(&mut task);
-        task.target.redelivery_count = entry.command.redelivery_count();
-        if self.bytes < MAX_UNCOMPRESSED_SIZE && self.open_messages.expecting().any(|first| first == id) {
-            task.chunks = FollowingChunks::Incomplete;
-        } else if *follows_quarantined {
-            task.chunks = FollowingChunks::Missing("the first chunk of the message was quarantined");
-        } else if !chunks.is_empty() {
-            task.chunks = FollowingChunks::Complete(
-                chunks.iter().map(|id| self.held[id].entry.bytes.clone()).collect(),
-            );
-        }
-        task
-    }
-
-    /// Returns the messages for the first evaluation of an entry. Those that are acknowledged count too, so that a
-    /// redelivery has the same numbering and content.
-    fn undecided(&self, entry: &Received) -> Indexes {
-        let history = self.failures.histories.get(&entry.position());
-        let rest = history.filter(|history| !history.quarantined.is_empty()).map(|history| {
-            let is_left = |index: &u32| history.quarantined.binary_search(index).is_err();
-            Indexes::Only((0..entry.messages).filter(is_left).collect())
-        });
-        rest.filter(|rest| !rest.is_empty()).unwrap_or(Indexes::All)
     }
 
     fn apply(&mut self, result: &mut TaskResult<RemoteTag>, now: Instant) {

@@ -14,7 +14,7 @@ use weir_pulsar_common::RequestError;
 use weir_types::{Position, position};
 
 use super::evaluation::Evaluator;
-use super::queue::{Evaluated, Received, Witness, Work};
+use super::queue::{Evaluated, Received, Tasks, Witness, Work};
 use crate::cluster::credentials::Credentials;
 use crate::cluster::reader::Reader;
 use crate::cluster::unavailable;
@@ -97,8 +97,11 @@ pub(crate) async fn find(
                     Witness { entry: chunks.remove(0), chunks: FollowingChunks::Complete(others) }
                 }
             };
-            let work =
-                Work { purpose: EvaluationPurpose::DryRun, tasks: Vec::new(), probe: Some(candidate.task()) };
+            let work = Work {
+                purpose: EvaluationPurpose::DryRun,
+                tasks: Tasks::Each(Vec::new()),
+                probe: Some(candidate.task()),
+            };
             match evaluator.search(&chain, work).await {
                 Evaluated { pause: Some(pause), .. } => return Err(unavailable(pause.status.reason).into()),
                 Evaluated { probe_has_verdict: true, .. } => witness = Some(candidate),

@@ -10,8 +10,8 @@
 //! its metadata and its payload.
 //!
 //! An entry is never re-encoded from its decoded metadata, because unknown fields would be lost. Instead,
-//! [`OpenEntry::keep`] (`entry/rewrite.rs`) and [`OpenEntry::edit`] change the bytes. `entry/message.rs` reads single messages, and
-//! `entry/build.rs` builds entries.
+//! [`OpenEntry::keep`] (`entry/rewrite.rs`) and [`OpenEntry::edit`] change the bytes. `entry/message.rs` reads single messages,
+//! `entry/run.rs` reads many unbatched entries at once, and `entry/build.rs` builds entries.
 
 mod build;
 mod edit;
@@ -19,6 +19,7 @@ mod message;
 mod metadata_view;
 mod origin;
 mod rewrite;
+mod run;
 
 use std::ops::Range;
 
@@ -29,13 +30,14 @@ pub use build::{BatchBuilder, single, write};
 pub use edit::Edit;
 pub use message::Message;
 pub use origin::Origin;
+pub use run::OpenRun;
 
 use super::codec::{CodecError, MAX_UNCOMPRESSED_SIZE, decompress};
 use super::command::{CompressionType, validate};
 use super::metadata::MessageMetadata;
 use super::protobuf_reader::{Field, Value, fields};
 use crate::be_u32;
-use message::{BATCHED_FIELDS, ParsedMessage, Span, StringTable, parse};
+use message::{BATCHED_FIELDS, Holder, ParsedMessage, StringTable, parse};
 use metadata_view::{MetadataView, tag};
 
 /// Magic number that precedes the checksum.
@@ -190,8 +192,9 @@ impl Entry {
     pub fn parse(stored: &Bytes) -> Result<Self, EntryError> {
         let layout = Layout::parse(stored).map_err(EntryError::Truncated)?;
         let mut strings = StringTable::default();
-        let (metadata_view, single) = MetadataView::read(&stored[layout.metadata.clone()], &mut strings)
-            .map_err(EntryError::Metadata)?;
+        let metadata = &stored[layout.metadata.clone()];
+        let (metadata_view, single) =
+            MetadataView::read(metadata, 0..metadata.len(), &mut strings).map_err(EntryError::Metadata)?;
         Ok(Self { stored: stored.clone(), layout, metadata_view, single, strings })
     }
 
@@ -470,12 +473,19 @@ impl OpenEntry {
 
     /// Returns the message at `index`, or `None` if it is out of range.
     pub fn message(&self, index: usize) -> Option<Message<'_>> {
-        self.parsed().get(index).map(|parsed| Message::new(self, parsed))
+        self.parsed().get(index).map(self.viewer())
     }
 
     /// Returns all messages in order.
+    #[inline]
     pub fn messages(&self) -> impl ExactSizeIterator<Item = Message<'_>> + Clone {
-        self.parsed().iter().map(|parsed| Message::new(self, parsed))
+        self.parsed().iter().map(self.viewer())
+    }
+
+    #[inline]
+    fn viewer<'a>(&'a self) -> impl Fn(&'a ParsedMessage) -> Message<'a> + Clone {
+        let (text, strings) = (self.text(), self.strings());
+        move |parsed| Message { text, strings, body: &self.body, parsed, holder: Holder::Entry(&self.entry) }
     }
 
     #[inline]
@@ -492,11 +502,6 @@ impl OpenEntry {
     #[inline]
     fn strings(&self) -> &StringTable {
         if self.batch { &self.strings } else { &self.entry.strings }
-    }
-
-    #[inline]
-    fn text_at(&self, span: Span) -> &str {
-        self.strings().get(self.text(), span)
     }
 
     fn find_messages(&mut self) -> Result<(), EntryError> {
@@ -552,6 +557,7 @@ fn parse_batched(body: &[u8], at: usize, strings: &mut StringTable) -> Result<Pa
 ///
 /// # Errors
 /// When the checksum does not match, or the entry is truncated.
+#[inline]
 pub fn verify_checksum(stored: &[u8]) -> Result<Option<u32>, EntryError> {
     let layout = Layout::parse(stored).map_err(EntryError::Truncated)?;
     let Some(declared) = layout.checksum else { return Ok(None) };

@@ -1,5 +1,6 @@
 //! An entry whose messages all have a final outcome, prepared for the client.
 
+use bytes::Bytes;
 use weir_pipeline::{
     BatchForms, ConsumerEntry, EntryTask, Indexes, OutboundEntry, PartialBatches, Recipient,
 };
@@ -62,7 +63,7 @@ impl Form {
 
 impl Delivery {
     /// Prepares the delivery of the accepted messages to the consumer with this id.
-    pub(super) fn new(entry: Received, outbound: &OutboundEntry, id: u64, form: Form) -> Self {
+    pub(super) fn new(mut entry: Received, outbound: &OutboundEntry, id: u64, form: Form) -> Self {
         let masked = PartialBatches::Masked { counts_empty_slots: true };
         let batches = if form.is_rewritten() { PartialBatches::Rewritten } else { masked };
         let rendered = outbound.render(Recipient { id, batches, needs_producers_indexes: true });
@@ -74,6 +75,10 @@ impl Delivery {
             }
             (Indexes::Only(_), _) => (Layout::Rewritten, outbound.accepted.clone()),
         };
+        // An entry of a run comes back as a copy, and one of the two is enough.
+        if rendered.bytes.as_ptr() != entry.bytes.as_ptr() && *rendered.bytes == entry.bytes {
+            entry.bytes = Bytes::clone(&rendered.bytes);
+        }
         Self { entry, bytes: rendered.bytes, layout, accepted }
     }
 

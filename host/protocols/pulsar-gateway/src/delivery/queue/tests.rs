@@ -1,13 +1,14 @@
 //! Tests of the queue with the real pipeline.
 
 mod model;
+mod runs;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use weir_filter::retry::Backoff;
 use weir_filter::{Binding, Bindings, Chain, FilterRef, OnFailure, Origin, Target, Worker};
-use weir_pipeline::{EntryDecoder as _, Hooks, Job, SubscriptionContext};
+use weir_pipeline::{EntryDecoder as _, FollowingChunks, Hooks, Job, SubscriptionContext};
 use weir_pulsar_common::PulsarEntryDecoder;
 use weir_registry::{Builtin, Registry};
 use weir_types::{CallFailure, Cell, ClassName, Delay, Field, MessageFilter, Messages, TopicName, Verdict};
@@ -98,11 +99,18 @@ impl Pipeline {
         Self { chain, worker: Worker::default(), context, _bindings: bindings }
     }
 
-    fn run(&mut self, work: Work) -> Evaluated {
-        let (decoder, mut hooks) = (PulsarEntryDecoder::new(1 << 20), NoHooks);
+    fn run(&mut self, mut work: Work) -> Evaluated {
+        let (decoder, chain) = (PulsarEntryDecoder::new(1 << 20), self.chain.pin());
         // A dry run has no time slices, so the test does not depend on the machine's speed.
-        let job = Job::new(&mut self.worker, &decoder, &self.context, EvaluationPurpose::DryRun, &mut hooks);
-        Evaluated { results: job.run(Some(&self.chain.pin()), work.tasks).evaluated, ..Evaluated::default() }
+        let (purpose, hooks) = (EvaluationPurpose::DryRun, &mut NoHooks);
+        if let Tasks::Run(run) = &work.tasks
+            && let Some(batch) =
+                Job::new(&mut self.worker, &decoder, &self.context, purpose, hooks).run_together(&chain, run)
+        {
+            return Evaluated { results: batch.evaluated, was_run: true, ..Evaluated::default() };
+        }
+        let job = Job::new(&mut self.worker, &decoder, &self.context, purpose, hooks);
+        Evaluated { results: job.run(Some(&chain), work.tasks.take()).evaluated, ..Evaluated::default() }
     }
 }
 
@@ -117,6 +125,11 @@ fn batch(fates: &[Fate]) -> Bytes {
         batch.push(SingleMessageMetadata { sequence_id: Some(*fate as u64), ..Default::default() }, &[index]);
     }
     batch.finish(metadata(), CompressionType::Lz4).unwrap()
+}
+
+/// Builds an unbatched entry whose payload is its index, like that of a batch.
+fn single(fate: Fate) -> Bytes {
+    entry::write(&MessageMetadata { sequence_id: fate as u64, ..metadata() }, &[0])
 }
 
 fn at(entry: usize) -> Position {
@@ -207,7 +220,8 @@ fn chunks_share_the_outcome_of_the_first() {
         let (mut queue, now) = (Queue::new(rules(Dispatch::Single), 10), Instant::now());
         receive_chunk(&mut queue, 0, fate, now);
         let mut work = queue.work(now).unwrap();
-        assert!(matches!(std::mem::take(&mut work.tasks[0].chunks), FollowingChunks::Incomplete));
+        let Tasks::Each(tasks) = &mut work.tasks else { panic!("a chunk is in a run") };
+        assert!(matches!(std::mem::take(&mut tasks[0].chunks), FollowingChunks::Incomplete));
         receive_chunk(&mut queue, 1, opposite, now);
         queue.evaluated(Pipeline::new().run(work), now);
         receive_chunk(&mut queue, 2, opposite, now);
@@ -364,10 +378,10 @@ fn rewind_inside_a_chunked_message_waits_for_the_running_evaluation() {
     let first = Some(Chunk { message: 1, is_first: true, is_last: false });
     let entry = || received(0, &batch(&[Fate::Reject]), Vec::new());
     queue.receive(entry(), first, REWRITTEN, now);
-    let work = queue.work(now).unwrap();
+    let mut work = queue.work(now).unwrap();
     queue.receive(entry(), first, REWRITTEN, now);
     assert!(queue.is_busy() && !queue.must_reconnect());
-    let results = work.tasks.into_iter().map(EntryTask::reject).collect();
+    let results = work.tasks.take().into_iter().map(EntryTask::reject).collect();
     queue.evaluated(Evaluated { results, ..Evaluated::default() }, now);
     assert!(queue.work(now).is_none() && queue.output(now).rejected.is_empty() && queue.must_reconnect());
 }

@@ -9,7 +9,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::OpenEntry;
+use super::Entry;
+use super::run::Envelope;
 use crate::pulsar::protobuf_reader::{Value, fields};
 
 /// Maximum number of properties across all messages of an entry: ten each for 100,000 messages. A six-byte
@@ -28,6 +29,11 @@ impl Span {
     /// GiB.
     pub(super) fn new(range: &Range<usize>) -> Self {
         Self { start: range.start as u32, end: range.end as u32 }
+    }
+
+    /// Returns the same bytes in a text that has `offset` more before them.
+    pub(super) fn after(self, offset: usize) -> Self {
+        Self::new(&(offset + self.start as usize..offset + self.end as usize))
     }
 
     pub(super) fn slice(self, text: &[u8]) -> &[u8] {
@@ -194,6 +200,7 @@ pub(super) fn parse(
 }
 
 /// Parses the `KeyValue` at `range` of `text`.
+#[inline]
 fn property(text: &[u8], range: Range<usize>, strings: &mut StringTable) -> Result<(Span, Span), String> {
     let (base, bytes) = (range.start, &text[range]);
     if let Some((name, value)) = property_fast_path(bytes) {
@@ -237,32 +244,45 @@ fn name_bit(name: &[u8]) -> u128 {
     1 << ((name.len() ^ first << 1 ^ last << 3) % 128)
 }
 
+#[inline]
 pub(super) fn check_utf8(what: &str, bytes: &[u8]) -> Result<(), String> {
+    if bytes.is_ascii() {
+        return Ok(());
+    }
     std::str::from_utf8(bytes).map(drop).map_err(|error| format!("the {what} is not UTF-8: {error}"))
 }
 
-/// A message of an [`OpenEntry`].
+/// A message of an [`OpenEntry`](super::OpenEntry) or an [`OpenRun`](super::OpenRun).
 #[derive(Clone, Copy, Debug)]
 pub struct Message<'a> {
-    entry: &'a OpenEntry,
-    parsed: &'a ParsedMessage,
+    /// The bytes that its spans refer to.
+    pub(super) text: &'a [u8],
+    pub(super) strings: &'a StringTable,
+    /// The bytes that contain its payload.
+    pub(super) body: &'a Bytes,
+    pub(super) parsed: &'a ParsedMessage,
+    pub(super) holder: Holder<'a>,
+}
+
+/// What has a message's entry-level fields.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Holder<'a> {
+    Entry(&'a Entry),
+    Run(&'a Envelope),
 }
 
 impl<'a> Message<'a> {
-    pub(super) fn new(entry: &'a OpenEntry, parsed: &'a ParsedMessage) -> Self {
-        Self { entry, parsed }
-    }
-
     /// Returns the properties as the producer wrote them. A name may occur twice, in which case the last
     /// value applies.
     pub fn properties(&self) -> impl ExactSizeIterator<Item = (&'a str, &'a str)> + use<'a> {
-        let entry = self.entry;
-        entry.strings().properties[self.parsed.properties.clone()]
+        let Self { text, strings, .. } = *self;
+        strings.properties[self.parsed.properties.clone()]
             .iter()
-            .map(move |(name, value)| (entry.text_at(*name), entry.text_at(*value)))
+            .map(move |(name, value)| (strings.get(text, *name), strings.get(text, *value)))
     }
 
     /// Returns whether two properties may have the same name. `false` is exact.
+    #[inline]
     pub fn may_have_duplicate_names(&self) -> bool {
         self.parsed.may_have_duplicates
     }
@@ -274,10 +294,10 @@ impl<'a> Message<'a> {
     }
 
     /// Returns the UTF-8 name of the property at `index`, or `None` if it is out of range.
-    #[inline]
+    #[inline(always)]
     pub fn property_name(&self, index: usize) -> Option<&'a [u8]> {
-        let (name, _) = self.entry.strings().properties[self.parsed.properties.clone()].get(index)?;
-        Some(self.entry.strings().bytes(self.entry.text(), *name))
+        let (name, _) = self.strings.properties[self.parsed.properties.clone()].get(index)?;
+        Some(self.strings.bytes(self.text, *name))
     }
 
     /// Returns the value of the property at `index`.
@@ -286,8 +306,8 @@ impl<'a> Message<'a> {
     /// When `index` is out of range.
     #[inline]
     pub fn property_value(&self, index: usize) -> &'a str {
-        let (_, value) = self.entry.strings().properties[self.parsed.properties.clone()][index];
-        self.entry.text_at(value)
+        let (_, value) = self.strings.properties[self.parsed.properties.clone()][index];
+        self.strings.get(self.text, value)
     }
 
     /// Returns the value of the named property, if present.
@@ -296,18 +316,20 @@ impl<'a> Message<'a> {
     }
 
     /// Returns the partition key as the producer wrote it: in base64 if [`Message::key_is_base64`].
+    #[inline]
     pub fn key(&self) -> Option<&'a str> {
-        self.parsed.key.map(|span| self.entry.text_at(span))
+        self.parsed.key.map(|span| self.strings.get(self.text, span))
     }
 
     /// Returns whether the partition key is base64-encoded bytes.
+    #[inline]
     pub fn key_is_base64(&self) -> bool {
         self.parsed.key_is_base64
     }
 
     /// Returns the ordering key.
     pub fn ordering_key(&self) -> Option<&'a [u8]> {
-        self.parsed.ordering_key.map(|span| span.slice(self.entry.text()))
+        self.parsed.ordering_key.map(|span| span.slice(self.text))
     }
 
     /// Returns the event time in milliseconds since the Unix epoch, if the producer set one.
@@ -317,25 +339,52 @@ impl<'a> Message<'a> {
 
     /// Returns the publish time in milliseconds since the Unix epoch. All messages of a batch share it.
     pub fn publish_time(&self) -> u64 {
-        self.entry.entry.publish_time()
+        match self.holder {
+            Holder::Entry(entry) => entry.publish_time(),
+            Holder::Run(envelope) => envelope.publish_time,
+        }
     }
 
     /// Returns the producer name.
     pub fn producer_name(&self) -> &'a str {
-        self.entry.entry.producer_name()
+        match self.holder {
+            Holder::Entry(entry) => entry.producer_name(),
+            Holder::Run(envelope) => self.strings.get(self.text, envelope.producer_name),
+        }
+    }
+
+    /// Returns the cluster from which the message was replicated.
+    pub fn replicated_from(&self) -> Option<&'a str> {
+        match self.holder {
+            Holder::Entry(entry) => entry.replicated_from(),
+            Holder::Run(envelope) => envelope.replicated_from.map(|it| self.strings.get(self.text, it)),
+        }
+    }
+
+    /// Returns the time until which the producer has delayed it, in milliseconds since the Unix epoch.
+    pub fn deliver_at_time(&self) -> Option<i64> {
+        match self.holder {
+            Holder::Entry(entry) => entry.deliver_at_time(),
+            Holder::Run(envelope) => envelope.deliver_at_time,
+        }
     }
 
     /// Returns the sequence ID. Like Pulsar's clients, falls back to that of the batch.
     pub fn sequence_id(&self) -> u64 {
-        self.parsed.sequence_id.unwrap_or(self.entry.entry.sequence_id())
+        match (self.parsed.sequence_id, self.holder) {
+            (None, Holder::Entry(entry)) => entry.sequence_id(),
+            (own, _) => own.unwrap_or(0),
+        }
     }
 
     /// Returns the decompressed payload, which shares the entry's memory.
+    #[inline]
     pub fn payload(&self) -> Bytes {
-        self.entry.body.slice(self.parsed.payload.clone())
+        self.body.slice(self.parsed.payload.clone())
     }
 
     /// Returns whether the value is null, as opposed to empty.
+    #[inline]
     pub fn is_null(&self) -> bool {
         self.parsed.null_value
     }

@@ -3,6 +3,8 @@
 //! Every entry is parsed when it is published and again when it is evaluated. Decoding all of its metadata
 //! would cost more than running a filter on it.
 
+use std::ops::Range;
+
 use prost::Message as _;
 
 use super::MAX_METADATA_FIELDS;
@@ -61,16 +63,18 @@ pub(super) struct MetadataView {
 }
 
 impl MetadataView {
-    /// Parses an entry's metadata into its entry-level and message-level fields, and appends its properties
-    /// to `strings`.
+    /// Parses the metadata at `range` of `text` into its entry-level and message-level fields, and appends its properties
+    /// to `strings`. The spans of the former count from the start of the range, and those of the latter from that of `text`.
     ///
     /// # Errors
     /// With an error message, when a field is missing or invalid.
-    pub(super) fn read(metadata: &[u8], strings: &mut StringTable) -> Result<(Self, ParsedMessage), String> {
+    pub(super) fn read(
+        text: &[u8],
+        range: Range<usize>,
+        strings: &mut StringTable,
+    ) -> Result<(Self, ParsedMessage), String> {
         let mut view = Self::default();
-        let parsed = parse(metadata, 0..metadata.len(), &ENTRY_FIELDS, strings, |number, value| {
-            view.record(number, value)
-        })?;
+        let parsed = parse(text, range, &ENTRY_FIELDS, strings, |number, value| view.record(number, value))?;
         let missing = |field: &str| format!("missing required field {field}");
         view.producer_name.ok_or_else(|| missing("producer_name"))?;
         parsed.sequence_id.ok_or_else(|| missing("sequence_id"))?;
@@ -80,6 +84,7 @@ impl MetadataView {
 
     /// Records a field. Rejects anything that clients could not decode, even in fields that weir does not
     /// use.
+    #[inline]
     fn record(&mut self, number: u32, value: Value<'_>) -> Result<(), String> {
         let has_expected_type = match value {
             Value::Bytes(..) => number >= FIRST_UNKNOWN_FIELD || LENGTH_DELIMITED_FIELDS.contains(&number),

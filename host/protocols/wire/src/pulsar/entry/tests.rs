@@ -736,3 +736,65 @@ fn fuzz_partial_reads_agree_with_a_full_parse() {
         assert_eq!(partial, (Some(origin), Some(entry.messages())));
     });
 }
+
+fn open_run(entries: &[&[u8]]) -> Option<OpenRun> {
+    let ranges = entries.iter().scan(0, |end, entry| {
+        *end += entry.len();
+        Some(*end - entry.len()..*end)
+    });
+    OpenRun::open(&entries.concat().into(), ranges)
+}
+
+fn describe(message: Message<'_>) -> String {
+    let properties = (Vec::from_iter(message.properties()), message.may_have_duplicate_names());
+    let keys = (message.key(), message.key_is_base64(), message.ordering_key());
+    let times = (message.publish_time(), message.event_time(), message.deliver_at_time());
+    let origin = (message.producer_name(), message.sequence_id(), message.replicated_from());
+    let value = (message.payload(), message.is_null(), message.is_compacted_out());
+    format!("{properties:?} {keys:?} {times:?} {origin:?} {value:?}")
+}
+
+#[test]
+fn fuzz_messages_of_a_run_are_those_of_its_entries() {
+    let rich = MessageMetadata {
+        producer_name: "other".into(),
+        sequence_id: 9,
+        properties: vec![KeyValue::new("a", "1"), KeyValue::new("b", "é"), KeyValue::new("a", "2")],
+        partition_key: Some("key".into()),
+        ordering_key: Some("order".into()),
+        replicated_from: Some("west".into()),
+        event_time: Some(3),
+        deliver_at_time: Some(4),
+        null_value: Some(true),
+        compression: Some(0),
+        ..metadata()
+    };
+    // Without their checksums, changed entries stay readable. The first has a property that needs repair.
+    let unchecked = |metadata: MessageMetadata| write(&metadata, b"payload")[CHECKSUM_LEN..].to_vec();
+    let mut first = unchecked(rich.clone());
+    *first.iter_mut().find(|byte| **byte == 0xa9).unwrap() = 0xff;
+    let seeds = [
+        first.clone(),
+        SINGLE.into(),
+        BATCH.into(),
+        [b"\x0e\x02\0\0\0\x02\x10\x07", SINGLE].concat(),
+        unchecked(MessageMetadata { schema_version: Some(vec![0; 8].into()), ..rich }),
+        unchecked(MessageMetadata { uuid: Some("u".into()), num_chunks_from_msg: Some(2), ..metadata() }),
+        unchecked(MessageMetadata { marker_type: Some(20), ..metadata() }),
+        unchecked(MessageMetadata { encryption_algo: Some("a".into()), ..metadata() }),
+        single(metadata(), &"payload".into(), CompressionType::Lz4).unwrap().to_vec(),
+    ];
+    let accepted = seeds.each_ref().map(|seed| open_run(&[SINGLE, seed]).is_some());
+    assert_eq!(accepted, [true, true, false, true, false, false, false, false, false]);
+    weir_fuzz::fuzz(&seeds, |bytes, _| {
+        let entries = [&first[..], bytes, SINGLE];
+        let Some(run) = open_run(&entries) else { return };
+        assert_eq!(run.messages().len(), 3);
+        for (message, stored) in run.messages().zip(entries.map(Bytes::copy_from_slice)) {
+            let alone = Entry::parse_verified(&stored).unwrap().open(1 << 16).unwrap();
+            assert_eq!([describe(message)], alone.messages().map(describe).collect::<Vec<_>>()[..]);
+            assert_eq!(run.schema_version(), alone.entry().schema_version());
+            assert!(!alone.is_batch() && dispatch_metadata(&stored).chunk.is_none());
+        }
+    });
+}

@@ -205,8 +205,11 @@ impl World {
             if *fate == Fate::Disputed && !self.accepts_disputed { Fate::Reject } else { *fate }
         };
         self.last_entry = self.last_entry.max(Some(entry));
-        let entry =
-            received(entry, &batch(&self.fates[entry].iter().map(resolve).collect::<Vec<_>>()), ack_set);
+        let bytes = match &self.fates[entry][..] {
+            [fate] if entry % 7 != 3 => single(resolve(fate)),
+            fates => batch(&fates.iter().map(resolve).collect::<Vec<_>>()),
+        };
+        let entry = received(entry, &bytes, ack_set);
         let form = self.acks.form(&entry);
         self.queue.receive(entry, None, form, self.now);
     }
@@ -327,7 +330,9 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 
 fn fates() -> impl Strategy<Value = Vec<Vec<Fate>>> {
     let fate = prop_oneof![5 => Just(Fate::Accept), 3 => Just(Fate::Reject), 3 => Just(Fate::Disputed), 1 => Just(Fate::Late), 1 => Just(Fate::Never)];
-    prop::collection::vec(prop::collection::vec(fate, 1..6), 1..12)
+    // Only entries of one message form runs.
+    let entries = |sizes| prop::collection::vec(prop::collection::vec(fate.clone(), sizes), 1..12);
+    prop_oneof![3 => entries(1..6), 1 => entries(1..2)]
 }
 
 /// A client, and whether it acknowledges by index.
