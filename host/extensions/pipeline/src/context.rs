@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use weir_types::{DeliveryContext, Field, Messages, TopicName};
 
-use crate::decoder::Viewable;
+use crate::decoder::DecodedRows;
 use crate::schemas::{SchemaSource, Schemas};
 
 /// The subscription for which messages are evaluated, as filters see it.
@@ -26,7 +26,7 @@ impl SubscriptionContext {
     ///
     /// # Errors
     /// See [`SchemaSource`].
-    pub fn schemas_of<'a, V: Viewable + ?Sized + 'a>(
+    pub fn schemas_of<'a, V: DecodedRows + ?Sized + 'a>(
         &self,
         fields: &[Field],
         entries: impl IntoIterator<Item = &'a V>,
@@ -37,7 +37,7 @@ impl SubscriptionContext {
     /// Appends the messages of an entry to a view.
     pub fn view<'a>(
         &'a self,
-        decoded: &'a dyn Viewable,
+        decoded: &'a dyn DecodedRows,
         target: &'a DeliveryTarget,
         schemas: &'a Schemas,
         messages: &mut Messages<'a>,
@@ -49,7 +49,7 @@ impl SubscriptionContext {
     /// Fills in the schema, the subscription and the target consumer of the entry that was appended last.
     pub(crate) fn complete<'a>(
         &'a self,
-        decoded: &dyn Viewable,
+        decoded: &dyn DecodedRows,
         target: &'a DeliveryTarget,
         schemas: &'a Schemas,
         messages: &mut Messages<'a>,

@@ -27,7 +27,7 @@ pub trait EntryDecoder: Send + Sync + 'static {
 
     /// Decodes the entries of a [`Run`](crate::Run), which are at these ranges of `bytes`. Returns `None` unless each
     /// would [`decode`](Self::decode) to one whole message with its payload, and all have the same schema version.
-    fn decode_run(&self, _bytes: &Bytes, _entries: &[Range<usize>]) -> Option<Box<dyn Viewable>> {
+    fn decode_run(&self, _bytes: &Bytes, _entries: &[Range<usize>]) -> Option<Box<dyn DecodedRows>> {
         None
     }
 
@@ -99,7 +99,7 @@ pub struct Sequence {
 }
 
 /// Messages that filters can read: those of one entry, or of a [`Run`](crate::Run).
-pub trait Viewable: Send + Sync {
+pub trait DecodedRows: Send + Sync {
     /// Returns the number of messages, which is at least 1.
     fn len(&self) -> usize;
 
@@ -123,7 +123,7 @@ pub trait Viewable: Send + Sync {
 }
 
 /// A decoded entry whose messages can be read individually.
-pub trait DecodedMessages: Viewable {
+pub trait DecodedMessages: DecodedRows {
     /// Returns the approximate decompressed size, which is the memory cost of retaining the decoded entry.
     fn decompressed_bytes(&self) -> usize;
 

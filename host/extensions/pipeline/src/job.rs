@@ -28,7 +28,7 @@ use crate::task::{EntryTask, TaskAction, TaskResult, WaitReason, WithholdCause};
 
 /// Whole entries are grouped into one filter call until they hold this many messages. A thousand amortize the
 /// cost of the call, while little is decoded at once.
-const MAX_GROUP_MESSAGES: usize = 1024;
+pub(crate) const MAX_GROUP_MESSAGES: usize = 1024;
 
 /// A group also ends at this decompressed size, because a few kilobytes can expand a thousandfold.
 const MAX_GROUP_BYTES: usize = 8 * 1024 * 1024;

@@ -48,8 +48,8 @@ pub use clearance::Clearance;
 pub use context::{ConsumerIdentity, DeliveryTarget, SubscriptionContext};
 pub use decoded::{EntryHandle, FollowingChunks, SharedBatch};
 pub use decoder::{
-    Chunk, DecodeError, DecodedMessages, DeliveryMetadata, EntryDecoder, KeyHash, MessageHash, Sequence,
-    Viewable,
+    Chunk, DecodeError, DecodedMessages, DecodedRows, DeliveryMetadata, EntryDecoder, KeyHash, MessageHash,
+    Sequence,
 };
 pub use hooks::Hooks;
 pub use indexes::Indexes;

@@ -8,18 +8,23 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use crate::indexes::Indexes;
+use crate::job::MAX_GROUP_MESSAGES;
 use crate::task::{EntryTask, TaskAction};
 
 /// Entries that each declare one message, and await their first evaluation.
 pub struct Run<T> {
-    /// The task of every entry, except that it has the bytes of all.
+    /// Has the bytes of all entries, and the target and the forms that they share. Its other fields are ignored.
     pub common: EntryTask<()>,
     pub(crate) tags: Vec<T>,
     pub(crate) ranges: Vec<Range<usize>>,
 }
 
 impl<T> Run<T> {
-    /// Copies entries that have `bytes` in total. Set the target and the forms in [`common`](Self::common).
+    /// The most entries that are evaluated together. It is the limit for other groups too, and bounds how many failing
+    /// messages the policy `discard` drops on the evidence of one verdict.
+    pub const MAX_ENTRIES: usize = MAX_GROUP_MESSAGES;
+
+    /// Copies entries that have `bytes` in total.
     pub fn new<'a>(entries: impl ExactSizeIterator<Item = (T, &'a [u8])>, bytes: usize) -> Self {
         let mut buffer = Vec::with_capacity(bytes);
         let append = |(tag, entry): (T, &[u8])| {

@@ -8,7 +8,7 @@ use weir_schema::Schema;
 use weir_schema::decode::{Format, FormatSpec, PayloadSettings};
 use weir_types::{Field, Messages, TopicName};
 
-use crate::decoder::Viewable;
+use crate::decoder::DecodedRows;
 
 /// Finds what the messages of a topic are decoded with. The methods may block, and return the reason if their answer
 /// is unknown. Delivery then pauses.
@@ -90,12 +90,12 @@ impl Schemas {
     }
 
     /// Returns whether no message is older than the definition that its version now has.
-    pub(crate) fn covers(&self, messages: &dyn Viewable) -> bool {
+    pub(crate) fn covers(&self, messages: &dyn DecodedRows) -> bool {
         self.replaced_at == 0 || messages.publish_time() >= self.replaced_at
     }
 
     /// Fills in the schema of `entry`, whose rows are the last of the view and start at `first`.
-    pub(crate) fn fill<'a>(&'a self, entry: &dyn Viewable, first: usize, messages: &mut Messages<'a>) {
+    pub(crate) fn fill<'a>(&'a self, entry: &dyn DecodedRows, first: usize, messages: &mut Messages<'a>) {
         if self.versions.is_empty() && self.formats.is_empty() {
             return;
         }

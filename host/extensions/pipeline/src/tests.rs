@@ -29,7 +29,7 @@ impl EntryDecoder for TestDecoder {
         }
     }
 
-    fn decode_run(&self, bytes: &Bytes, entries: &[Range<usize>]) -> Option<Box<dyn Viewable>> {
+    fn decode_run(&self, bytes: &Bytes, entries: &[Range<usize>]) -> Option<Box<dyn DecodedRows>> {
         let text = |entry: &Range<usize>| String::from_utf8(bytes[entry.clone()].to_vec()).unwrap();
         let texts = Vec::from_iter(entries.iter().map(text));
         texts.iter().all(|text| text != "sealed").then(|| Box::new(TestEntry(texts)) as _)
@@ -60,7 +60,7 @@ impl EntryDecoder for TestDecoder {
     }
 }
 
-impl Viewable for TestEntry {
+impl DecodedRows for TestEntry {
     fn len(&self) -> usize {
         self.0.len()
     }
@@ -394,10 +394,12 @@ fn slow_run_leaves_its_later_entries_to_the_caller() {
 }
 
 #[test]
-fn run_with_an_unreadable_entry_is_not_evaluated() {
-    let run = start(Some(OnFailure::Discard), |job, chain| {
-        assert!(job.run_together(chain.unwrap(), &run_of(&["no", "sealed"])).is_none());
-        BatchResult::of(Vec::new())
-    });
-    assert!(run.recorder.groups.is_empty() && run.recorder.unreadable.is_empty());
+fn run_that_is_too_long_or_has_an_unreadable_entry_is_not_evaluated() {
+    for entries in [run_of(&["no"; 1025]), run_of(&["no", "sealed"])] {
+        let run = start(Some(OnFailure::Discard), move |job, chain| {
+            assert!(job.run_together(chain.unwrap(), &entries).is_none());
+            BatchResult::of(Vec::new())
+        });
+        assert!(run.recorder.groups.is_empty() && run.recorder.unreadable.is_empty());
+    }
 }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use murmur3::{murmur3_32, murmur3_x64_128};
 use weir_net::MAX_DECOMPRESSION_RATIO;
 use weir_pipeline::{
-    Chunk, DecodeError, DecodedMessages, DeliveryMetadata, EntryDecoder, KeyHash, Sequence, Viewable,
+    Chunk, DecodeError, DecodedMessages, DecodedRows, DeliveryMetadata, EntryDecoder, KeyHash, Sequence,
 };
 use weir_types::{CpuYielder, Messages, Rewrite, TopicName};
 use weir_wire::pulsar::entry;
@@ -57,7 +57,7 @@ impl EntryDecoder for PulsarEntryDecoder {
         Some(Box::new(self.decoded(parsed.open(self.limit).ok()?)))
     }
 
-    fn decode_run(&self, bytes: &Bytes, entries: &[Range<usize>]) -> Option<Box<dyn Viewable>> {
+    fn decode_run(&self, bytes: &Bytes, entries: &[Range<usize>]) -> Option<Box<dyn DecodedRows>> {
         let yielder = CpuYielder::default();
         let entries = entries.iter().cloned().inspect(|entry| yielder.record(entry.len()));
         Some(Box::new(DecodedRun(OpenRun::open(bytes, entries)?)))
@@ -131,7 +131,7 @@ pub(super) fn decode_error(error: &EntryError) -> DecodeError {
 
 struct DecodedRun(OpenRun);
 
-impl Viewable for DecodedRun {
+impl DecodedRows for DecodedRun {
     fn len(&self) -> usize {
         self.0.messages().len()
     }
@@ -169,7 +169,7 @@ impl DecodedEntry {
     }
 }
 
-impl Viewable for DecodedEntry {
+impl DecodedRows for DecodedEntry {
     fn len(&self) -> usize {
         self.entry.len()
     }

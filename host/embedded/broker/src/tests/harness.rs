@@ -38,8 +38,8 @@ use weir_types::{
 use weir_filter::{Binding, Bindings, Target, Workers};
 use weir_listing::Index;
 use weir_pipeline::{
-    Chunk, DecodeError, DecodedMessages, DeliveryMetadata, EntryDecoder, KeyHash, MessageHash,
-    PartialBatches, Sequence, Viewable,
+    Chunk, DecodeError, DecodedMessages, DecodedRows, DeliveryMetadata, EntryDecoder, KeyHash, MessageHash,
+    PartialBatches, Sequence,
 };
 use weir_store::{Store, StoreError};
 use weir_types::{Messages, TopicName};
@@ -213,7 +213,7 @@ impl EntryDecoder for TestDecoder {
     }
 }
 
-impl Viewable for TestEntry {
+impl DecodedRows for TestEntry {
     fn len(&self) -> usize {
         self.payloads.len()
     }

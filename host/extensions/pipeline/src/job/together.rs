@@ -16,14 +16,20 @@ use crate::task::TaskResult;
 impl<H: Hooks<Tag: Clone>> Job<'_, H> {
     /// Does what [`run`](Self::run) would do with the [split](Run::split) run.
     ///
-    /// Returns `None`, without having called a filter, if the entries need tasks of their own: because a required binding
-    /// may rewrite them, they [cannot be decoded together](crate::EntryDecoder::decode_run), or one predates its schema.
+    /// Returns `None`, without having called a filter, if the entries need tasks of their own. They do if there are too
+    /// many, if padding or a required binding may change them, if they [cannot be decoded
+    /// together](crate::EntryDecoder::decode_run), or if one is older than the definition of its schema version.
     pub fn run_together(mut self, chain: &Pinned, run: &Run<H::Tag>) -> Option<BatchResult<H::Tag>> {
+        if run.tags.len() > Run::<H::Tag>::MAX_ENTRIES || run.common.pads_whole_batch {
+            return None;
+        }
         let (started, context) = (Instant::now(), self.context);
         let clearance = Clearance::unrestricted(Some(chain))?;
         let decoded = self.decoder.decode_run(&run.common.bytes, &run.ranges)?;
-        let schemas =
-            context.schemas_of(chain.reads(), [&*decoded]).ok().filter(|it| it.covers(&*decoded))?;
+        let schemas = context.schemas_of(chain.reads(), [&*decoded]).ok()?;
+        if !schemas.covers(&*decoded) {
+            return None;
+        }
         let first = run.common.bytes.slice(run.ranges.first()?.clone());
         self.worker.set_publish_time(self.decoder.publish_time(&first).ok());
         let mut messages = self.worker.view(chain);

@@ -262,10 +262,9 @@ impl Evaluator {
         if !fetched.doubtful.is_empty() {
             let mut tasks = work.tasks.take();
             let mut all = Vec::from_iter(tasks.iter_mut().chain(&mut work.probe));
-            fetched
-                .doubtful
-                .iter()
-                .for_each(|entry| all[indexes[*entry]].schema_doubt = Some(REPLACED_SCHEMA));
+            for entry in &fetched.doubtful {
+                all[indexes[*entry]].schema_doubt = Some(REPLACED_SCHEMA);
+            }
             work.tasks = Tasks::Each(tasks);
         }
         Ok(fetched)

@@ -70,8 +70,10 @@ impl Runs {
 }
 
 impl Queue {
+    /// Returns the tasks of these entries, or a run of the first ones. The others are then repeated, like any task
+    /// without a result.
     pub(super) fn tasks(&mut self, ids: &[u64]) -> Tasks {
-        let Some(run) = self.run(ids) else {
+        let Some(run) = self.try_form_run(&ids[..ids.len().min(Run::<RemoteTag>::MAX_ENTRIES)]) else {
             return Tasks::Each(ids.iter().map(|id| self.task(*id)).collect());
         };
         self.runs.bytes = run.common.bytes.len();
@@ -79,22 +81,24 @@ impl Queue {
     }
 
     /// Returns a run if the [tasks](Self::task) of these entries would differ only in their tags and bytes.
-    fn run(&self, ids: &[u64]) -> Option<Run<RemoteTag>> {
+    fn try_form_run(&self, ids: &[u64]) -> Option<Run<RemoteTag>> {
         let is_steady = self.pause.is_none() && self.open_messages.expecting().next().is_none();
         if ids.len() < 2 || self.runs.jobs_to_skip > 0 || !is_steady {
             return None;
         }
         let first = &self.held[&ids[0]];
         let redelivery_count = first.entry.command.redelivery_count();
-        let size = |id| {
+        let mut bytes = 0;
+        for id in ids {
             let Held { entry, form, chunks, accepted, waiting, follows_quarantined, .. } = &self.held[id];
             let is_new = waiting.is_empty() && accepted.is_empty() && self.undecided(entry) == Indexes::All;
             let is_single = entry.messages == 1 && chunks.is_empty() && !follows_quarantined;
             let is_alike = *form == first.form && entry.command.redelivery_count() == redelivery_count;
-            Some(entry.bytes.len())
-                .filter(|size| is_new && is_single && is_alike && *size <= MAX_RUN_ENTRY_BYTES)
-        };
-        let bytes = ids.iter().map(size).sum::<Option<usize>>()?;
+            if !(is_new && is_single && is_alike) || entry.bytes.len() > MAX_RUN_ENTRY_BYTES {
+                return None;
+            }
+            bytes += entry.bytes.len();
+        }
         let entries = ids.iter().map(|id| {
             let entry = &self.held[id].entry;
             (RemoteTag { id: *id, position: entry.position(), failed_before: Vec::new() }, &*entry.bytes)

@@ -31,7 +31,7 @@ impl Span {
         Self { start: range.start as u32, end: range.end as u32 }
     }
 
-    /// Returns the same bytes in a text that has `offset` more before them.
+    /// Returns the span moved forward by `offset` bytes.
     pub(super) fn after(self, offset: usize) -> Self {
         Self::new(&(offset + self.start as usize..offset + self.end as usize))
     }
@@ -264,7 +264,7 @@ pub struct Message<'a> {
     pub(super) holder: Holder<'a>,
 }
 
-/// What has a message's entry-level fields.
+/// The source of a message's producer, publish time and other entry-level fields.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Holder<'a> {
     Entry(&'a Entry),

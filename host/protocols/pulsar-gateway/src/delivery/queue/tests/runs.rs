@@ -71,3 +71,16 @@ fn damaged_entry_fails_alone_and_runs_resume_later() {
     }
     assert_eq!(runs, [1, 18, 19]);
 }
+
+#[test]
+fn long_backlog_is_evaluated_in_several_runs_and_in_order() {
+    let now = Instant::now();
+    let (mut queue, mut sizes) = (queue_of(vec![single(Fate::Reject); 2500], now), Vec::new());
+    while let Some(work) = queue.work(now) {
+        let evaluated = Pipeline::new().run(work);
+        sizes.push((evaluated.was_run, evaluated.results.len()));
+        queue.evaluated(evaluated, now);
+    }
+    assert_eq!(sizes, [(true, 1024), (true, 1024), (true, 452)]);
+    assert_eq!(queue.output(now).rejected, Vec::from_iter((0..2500).map(|entry| whole(at(entry)))));
+}
