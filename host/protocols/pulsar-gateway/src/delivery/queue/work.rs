@@ -8,7 +8,7 @@ use weir_wire::pulsar::codec::MAX_UNCOMPRESSED_SIZE;
 use super::Queue;
 use super::held::{Held, Received};
 
-/// Copying a larger entry into a run would cost about as much as its own task.
+/// Larger entries get tasks of their own, which need no copy. This bounds a run at 2 MiB.
 const MAX_RUN_ENTRY_BYTES: usize = 2 << 10;
 
 /// Number of jobs without a run after one that had to be split. The cause, such as compression, usually lasts.
