@@ -23,6 +23,9 @@ pub(crate) fn check_recovery(site: &Site) {
     };
     publish(&mut client, ["us1", "eu2"]);
     client.consume("s", &["eu2"]);
+    // The client groups acknowledgements, and a rewind includes the backlog from before the mistake.
+    client.run("close\tas=s");
+    client.subscribe(&topic, "s", "");
     let replaced = bind("properties.region=='us'");
     assert!(replaced.contains("(replaced)") && replaced.contains("region=='eu'"), "{replaced}");
     publish(&mut client, ["eu3", "us4"]);

@@ -21,6 +21,10 @@ impl<'a> Mistake<'a> {
         client.subscribe(topic, "s", "");
         client.publish(topic, "", &["eu1\t.region=eu"]);
         client.consume("s", &["eu1"]);
+        // The client groups acknowledgements, and a rewind includes the backlog from before the mistake.
+        if !topic.starts_with("non-persistent:") {
+            weir.wait_for_backlog(&format!("public/default/{topic}"), "s", 0);
+        }
         run(weir, wrong).unwrap();
         client.publish(topic, "", &["eu2\t.region=eu", "us3\t.region=us"]);
         client.consume("s", &["us3"]);
