@@ -36,7 +36,10 @@ class Traffic:
             batching_max_publish_delay_ms=3,
         )
         broker.call_topic("PUT", topic, "subscription/stored")
-        broker.call_topic("PUT", topic, "subscription/stored/properties", {"weir.filter": SUBSCRIPTIONS["stored"]})
+        # Pulsar can answer with a version conflict just after it has created the subscription.
+        stored = {"weir.filter": SUBSCRIPTIONS["stored"]}
+        update = functools.partial(broker.call_topic, "PUT", topic, "subscription/stored/properties", stored)
+        until("the stored filter", update, lambda _: True)
         self.consumers = [
             weir.client.subscribe(
                 topic,
