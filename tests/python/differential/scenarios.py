@@ -578,6 +578,22 @@ def rebind_cumulative(run):
     finish_cumulatively(run)
 
 
+@scenario("exclusive", clients=SWITCHING, runs_embedded=False)
+def first_filter_cumulative(run):
+    """The consumer acknowledges into a batch and reconnects before any filter applies."""
+    run.bind(None)
+    run.is_selective = False
+    acknowledge_into_batch(run)
+    run.unload()
+    run.drain()
+    run.bind(f"!(payload.n in {sorted(run.acknowledged)}) && (payload.keep || payload.n < {len(run.entries)})")
+    run.is_selective = True
+    list(run.receive(run.publish("-++")))
+    run.restart()
+    observe_pending(run, run.drain())
+    finish_cumulatively(run)
+
+
 @scenario("exclusive", clients=GROUPING, runs_embedded=False, is_short=False)
 def rebind_grouped(run):
     """The client merges its acknowledgements of two deliveries, if it has not sent those of the first."""

@@ -165,10 +165,14 @@ impl Relay {
                 _ if self.client_limits.is_none() => Route::Decode,
                 CommandAck::TYPE => {
                     let consumer = header.acknowledging_consumer().and_then(|id| self.consumers.get_mut(&id));
-                    match consumer.map(|consumer| consumer.filtered(&self.gateway, &self.memory)) {
-                        Some(None) => Route::Relay,
-                        Some(Some(_)) | None => Route::Decode,
+                    let Some(consumer) = consumer else { return Route::Decode };
+                    if consumer.filtered(&self.gateway, &self.memory).is_some() {
+                        return Route::Decode;
                     }
+                    if let Some(ack) = header.cumulative_ack() {
+                        consumer.relayed_cumulative_ack(&self.gateway, ack);
+                    }
+                    Route::Relay
                 }
                 number => {
                     self.unconfirmed += u64::from(number == CommandSend::TYPE);

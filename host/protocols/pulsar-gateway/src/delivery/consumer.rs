@@ -1,7 +1,7 @@
 //! A consumer on a relayed connection.
 //!
-//! Until a filter covers it, its frames are relayed and only its permits are counted. From then on it is
-//! filtered until it closes, even if the binding is removed, because the client may still hold rewritten
+//! Until a filter covers it, its frames are relayed, and only its permits and cumulative acknowledgements are noted.
+//! From then on it is filtered until it closes, even if the binding is removed, because the client may still hold rewritten
 //! batches. For the same reason, it is filtered from the start if its subscription has ever had such batches.
 
 use std::collections::BTreeMap;
@@ -17,11 +17,11 @@ use weir_pulsar_common::{BatchSupport, ClientKind, Masking, RequestError};
 use weir_state::{Mark, Record, SharedState};
 use weir_types::{Domain, Position, TopicName};
 use weir_wire::pulsar::Limits;
-use weir_wire::pulsar::command::{CommandGetLastMessageIdResponse, CommandSubscribe, SubType};
+use weir_wire::pulsar::command::{CommandAck, CommandGetLastMessageIdResponse, CommandSubscribe, SubType};
 
 use super::acks::{Acks, Grouping, position};
 use super::admission::Admission;
-use super::batch_form::FormChooser;
+use super::batch_form::{Circumstances, FormChooser};
 use super::evaluation::Evaluator;
 use super::filtered::Filtered;
 use super::memory::Memory;
@@ -59,6 +59,10 @@ pub(crate) struct Consumer {
     generation: Option<u64>,
     /// The permits that the broker has, while the consumer is not filtered.
     pub(crate) relayed_permits: i64,
+    /// A [cumulative acknowledgement](Self::relayed_cumulative_ack) by index from before it was filtered, and whether
+    /// that has led to a mark.
+    relayed_index_ack: Option<CommandAck>,
+    has_marked: bool,
     /// Whether an individual and a cumulative acknowledgement have been [observed](Self::observe).
     observed_acks: [bool; 2],
     filtered: Option<Box<Filtered>>,
@@ -102,6 +106,8 @@ impl Consumer {
             is_outdated: false,
             generation: None,
             relayed_permits: 0,
+            relayed_index_ack: None,
+            has_marked: false,
             observed_acks: [false; 2],
             filtered: None,
         })
@@ -140,6 +146,29 @@ impl Consumer {
     pub(crate) fn relayed(&mut self, position: Position, permits: u32) {
         self.relayed_permits -= i64::from(permits);
         self.earlier.add_stored(position);
+    }
+
+    /// Learns from a cumulative acknowledgement that has passed unchanged.
+    ///
+    /// If it ends within a batch and a later filter rewrote that batch, the client would drop the lower indexes. The
+    /// client remembers the acknowledgement across reconnects, so the subscription's record gets the mark now.
+    pub(crate) fn relayed_cumulative_ack(&mut self, gateway: &Arc<Gateway>, ack: CommandAck) {
+        let is_by_index =
+            ack.txnid_most_bits.is_none() && ack.message_id.iter().any(|id| !id.ack_set.is_empty());
+        let Some(record) = self.record.as_ref().filter(|_| is_by_index && !self.has_marked) else { return };
+        let mut forms = FormChooser::new(self.batches, false, 0, Some(record.marks.clone()));
+        forms.observe(&ack, Instant::now());
+        let has_older_peers =
+            gateway.shared_state.as_ref().is_some_and(SharedState::has_peers_of_earlier_releases);
+        forms.expect_changes(Circumstances { has_older_peers, ..Circumstances::default() });
+        self.relayed_index_ack = Some(ack);
+        if let Some(mark @ Mark::OptionalIndexAcks) = forms.unrecorded() {
+            self.has_marked = true;
+            let (gateway, topic, name) =
+                (Arc::clone(gateway), self.topic.clone(), self.subscription().to_owned());
+            let update = async move { gateway.records.mark(&topic, &name, mark).await };
+            tokio::spawn(weir_tasks::contain_async("the update of a record", update));
+        }
     }
 
     /// Notes the first acknowledgement of each kind. Individual ones matter only where cumulative ones are possible.
@@ -313,6 +342,9 @@ impl Consumer {
         acks.forms.is_reader = !request.durable()
             && request.sub_type() == SubType::Exclusive
             && request.start_message_id.is_some();
+        if let Some(ack) = &self.relayed_index_ack {
+            acks.forms.observe(ack, Instant::now());
+        }
         acks.may_meet_older_release = may_meet_older_release;
         // Only durable subscriptions of persistent topics have a limit of unacknowledged messages.
         if !self.admission.has_record {

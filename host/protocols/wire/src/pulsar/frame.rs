@@ -14,7 +14,7 @@ mod usual_message;
 use bytes::{BufMut, Bytes, BytesMut};
 
 pub use self::scalable::{Layout, layout_in, refuse_scalable, topic_of_layout_request};
-use super::command::{Command, CommandAck, CommandMessage, name_of};
+use super::command::{AckType, Command, CommandAck, CommandMessage, name_of};
 use super::protobuf_reader::{Field, FieldError, Value, fields, put_bytes_key, varint_len};
 use super::{DEFAULT_MAX_MESSAGE_SIZE, FRAME_PADDING};
 use crate::{be_u32, other_protocol};
@@ -177,6 +177,18 @@ impl<'a> Header<'a> {
             }
         }
         consumer
+    }
+
+    /// Decodes the command if it is a well-formed cumulative ACK.
+    pub fn cumulative_ack(&self) -> Option<CommandAck> {
+        let ack_type = fields(self.body).map_while(Result::ok).find(|field| field.tag == 2)?.value;
+        if !matches!(ack_type, Value::Varint(kind) if kind == AckType::Cumulative as u64) {
+            return None;
+        }
+        match Command::decode(self.number, Bytes::copy_from_slice(self.body), Limits::MAX_REQUEST_FIELDS) {
+            Ok(Some(Command::Ack(ack))) => Some(ack),
+            _ => None,
+        }
     }
 }
 
