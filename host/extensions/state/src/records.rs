@@ -90,6 +90,15 @@ impl Records {
         }
     }
 
+    /// Adds a mark in a task that outlives the caller. Does nothing outside a runtime, as at the end of the process.
+    pub fn mark_detached(&self, topic: &TopicName, subscription: &str, mark: Mark) {
+        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+            let (records, topic, subscription) = (self.clone(), topic.clone(), subscription.to_owned());
+            let update = async move { records.mark(&topic, &subscription, mark).await };
+            runtime.spawn(weir_tasks::contain_async("the update of a record", update));
+        }
+    }
+
     /// Records the text of the stored `weir.filter`, or that there is none. The last writer wins.
     pub async fn set_filter(&self, topic: &TopicName, subscription: &str, text: Option<&str>) {
         let _permit = self.stores.operations.acquire().await;

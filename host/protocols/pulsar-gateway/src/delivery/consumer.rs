@@ -152,7 +152,7 @@ impl Consumer {
     ///
     /// If it ends within a batch and a later filter rewrote that batch, the client would drop the lower indexes. The
     /// client remembers the acknowledgement across reconnects, so the subscription's record gets the mark now.
-    pub(crate) fn relayed_cumulative_ack(&mut self, gateway: &Arc<Gateway>, ack: CommandAck) {
+    pub(crate) fn relayed_cumulative_ack(&mut self, gateway: &Gateway, ack: CommandAck) {
         let is_by_index =
             ack.txnid_most_bits.is_none() && ack.message_id.iter().any(|id| !id.ack_set.is_empty());
         let Some(record) = self.record.as_ref().filter(|_| is_by_index && !self.has_marked) else { return };
@@ -164,10 +164,7 @@ impl Consumer {
         self.relayed_index_ack = Some(ack);
         if let Some(mark @ Mark::OptionalIndexAcks) = forms.unrecorded() {
             self.has_marked = true;
-            let (gateway, topic, name) =
-                (Arc::clone(gateway), self.topic.clone(), self.subscription().to_owned());
-            let update = async move { gateway.records.mark(&topic, &name, mark).await };
-            tokio::spawn(weir_tasks::contain_async("the update of a record", update));
+            gateway.records.mark_detached(&self.topic, self.subscription(), mark);
         }
     }
 

@@ -350,9 +350,8 @@ impl Filtered {
 
     /// Adds a mark in a task that outlives the connection.
     fn record_detached(&self, mark: Mark) {
-        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            runtime.spawn(weir_tasks::contain_async("the update of a record", self.record(mark)));
-        }
+        let Evaluator { gateway, subscription, .. } = &*self.evaluator;
+        gateway.records.mark_detached(&subscription.topic, &subscription.name, mark);
     }
 
     /// Returns a job that adds a mark to the subscription's record.

@@ -284,6 +284,24 @@ fn packed_numbers_are_accepted() {
 }
 
 #[test]
+fn header_decodes_only_well_formed_cumulative_acks() {
+    let cumulative_ack = |text| {
+        let bytes = hex(text);
+        let lengths = Decoder::default().lengths(&bytes).unwrap().unwrap();
+        Header::read(&bytes, lengths).unwrap().unwrap().cumulative_ack()
+    };
+    // ACK, consumer 7, cumulative, id 1:2 with ack_set [48].
+    let ack = cumulative_ack("00000014 00000010 080a 520c 0807 1001 1a06 0801 1002 2830").unwrap();
+    assert_eq!((ack.consumer_id, ack.message_id[0].entry_id), (7, 2));
+    assert_eq!(ack.message_id[0].ack_set, [48]);
+    // The same as an individual ACK, and with an id that is cut off.
+    assert_eq!(cumulative_ack("00000014 00000010 080a 520c 0807 1000 1a06 0801 1002 2830"), None);
+    assert_eq!(cumulative_ack("00000014 00000010 080a 520c 0807 1001 1a09 0801 1002 2830"), None);
+    // FLOW of one permit, whose second field has the value that makes an ACK cumulative.
+    assert_eq!(cumulative_ack("0000000c 00000008 080b 5a04 0807 1001"), None);
+}
+
+#[test]
 fn decodes_two_frames_from_one_read() {
     let mut both = BytesMut::from(&hex("00000009 00000005 0812 920100 00000009 00000005 0813 9a0100")[..]);
     let decoder = Decoder::default();
