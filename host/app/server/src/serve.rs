@@ -1,5 +1,5 @@
-//! Server lifecycle for `weir serve`: bind the [`listeners`], open the components in [`startup`], and serve and
-//! shut down in [`running`].
+//! Server lifecycle for `weir serve`: bind the `listeners`, open the components in `startup`, and serve and
+//! shut down in `running`.
 //!
 //! The components are opened in this order: store, stored registrations, plugin directory, shared state,
 //! class validation, broker or gateway, token. Client connections are served only after that.
