@@ -195,10 +195,10 @@ class Weir(Server):
 
 
 class Relay:
-    """A TCP relay that ends every connection with traffic while `is_down` is set."""
+    """A TCP relay that ends every connection with traffic while `is_down` is set, and adds `delay` seconds."""
 
     def __init__(self, target):
-        self.target, self.is_down = tuple(target.split(":")), False
+        self.target, self.is_down, self.delay = tuple(target.split(":")), False, 0
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.address = f"127.0.0.1:{self.listener.getsockname()[1]}"
         threading.Thread(target=self.accept, daemon=True).start()
@@ -213,6 +213,7 @@ class Relay:
         # Either side may be killed.
         with contextlib.suppress(OSError):
             while (data := source.recv(65536)) and not self.is_down:
+                time.sleep(self.delay)
                 sink.sendall(data)
         with contextlib.suppress(OSError):
             sink.shutdown(socket.SHUT_RDWR)

@@ -594,6 +594,28 @@ def first_filter_cumulative(run):
     finish_cumulatively(run)
 
 
+@scenario("exclusive", clients=SWITCHING, runs_embedded=False, is_short=False)
+def first_filter_reconnecting(run):
+    """The consumer's only acknowledgement arrives between SUBSCRIBE and SUCCESS, when a first filter applies."""
+    run.bind(None)
+    run.is_selective = False
+    receive_traffic(run, fences=0)
+    before, *batch = run.publish("+ -++-++-++")
+    run.observe("batch", run.drain())
+    run.bind(f"payload.n > {batch[3]}")
+    run.stage.together(run.stage.stop)
+    # The gateway holds SUCCESS back until it has read the subscription's properties.
+    run.stage.admin_relay.delay = 0.5
+    run.stage.together(lambda: time.sleep(1))
+    run.acknowledge_up_to(batch[3])
+    run.stage.together(run.stage.resume)
+    if run.route == "pulsar":
+        run.await_cursor(before)
+        run.unload()
+    observe_pending(run, run.drain())
+    finish_cumulatively(run)
+
+
 @scenario("exclusive", clients=GROUPING, runs_embedded=False, is_short=False)
 def rebind_grouped(run):
     """The client merges its acknowledgements of two deliveries, if it has not sent those of the first."""

@@ -39,6 +39,9 @@ class Stage(contextlib.ExitStack):
 
     def restart(self):
         self.stop()
+        self.resume()
+
+    def resume(self):
         for route in self.servers.keys() - {"pulsar"}:
             self.servers[route].start(self.arguments.weir)
 

@@ -28,7 +28,7 @@ use weir_wire::pulsar::frame::Header;
 use weir_wire::pulsar::{Frame, Limits, NO_REQUEST, ServerError};
 
 use self::commands::{Handling, handling};
-use self::subscribe::HeldFrame;
+use self::subscribe::{HeldFrame, StrayAcks};
 use self::watch::{WatchEvent, Watchers};
 use crate::Gateway;
 use crate::cluster::index_acks::IndexAckSupport;
@@ -95,6 +95,7 @@ pub(super) struct Relay {
     /// The admissions that wait for the gateway's own lookups, by the ids of those.
     permissions: HashMap<u64, oneshot::Sender<Result<(), RequestError>>>,
     consumers: HashMap<u64, Consumer>,
+    stray_acks: StrayAcks,
     /// The filtered consumers that may have something to do.
     changed: HashSet<u64>,
     side_connections: Arc<Semaphore>,
@@ -144,6 +145,7 @@ impl Relay {
             admitting: HashMap::new(),
             permissions: HashMap::new(),
             consumers: HashMap::new(),
+            stray_acks: StrayAcks::default(),
             changed: HashSet::new(),
             side_connections: Arc::new(Semaphore::new(MAX_SIDE_CONNECTIONS)),
             listings: Listings::new(broker, OWN_REQUEST),
@@ -164,13 +166,18 @@ impl Relay {
             let route = |header: &Header<'_>| match header.number {
                 _ if self.client_limits.is_none() => Route::Decode,
                 CommandAck::TYPE => {
-                    let consumer = header.acknowledging_consumer().and_then(|id| self.consumers.get_mut(&id));
-                    let Some(consumer) = consumer else { return Route::Decode };
+                    let Some(id) = header.acknowledging_consumer() else { return Route::Decode };
+                    let Some(consumer) = self.consumers.get_mut(&id) else {
+                        if header.acknowledges_into_batch() {
+                            self.stray_acks.add(id);
+                        }
+                        return Route::Decode;
+                    };
                     if consumer.filtered(&self.gateway, &self.memory).is_some() {
                         return Route::Decode;
                     }
-                    if let Some(ack) = header.cumulative_ack() {
-                        consumer.relayed_cumulative_ack(&self.gateway, ack);
+                    if header.acknowledges_into_batch() {
+                        consumer.acknowledged_into_batch(&self.gateway);
                     }
                     Route::Relay
                 }

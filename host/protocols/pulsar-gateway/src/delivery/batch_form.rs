@@ -241,16 +241,7 @@ impl FormChooser {
         self.has_cumulative_acks |= ack.ack_type() == AckType::Cumulative;
         let names = |entry| ack.message_id.iter().any(|id| position(id) == entry);
         if ack.message_id.iter().any(|id| !id.ack_set.is_empty()) {
-            let is_transactional = ack.txnid_most_bits.is_some();
-            *(if is_transactional { &mut self.has_transactions } else { &mut self.has_index_acks }) = true;
-            self.unanswered = None;
-            self.resend = None;
-            match self.client.masking {
-                Masking::ByDefault => self.mark(Mark::IndexAcks),
-                Masking::WithIndexAcks if is_transactional => self.mark(Mark::Transactions),
-                _ if self.expects_changes && !is_transactional => self.confirm_index_acks(),
-                _ => {}
-            }
+            self.observe_index_ack(ack.txnid_most_bits.is_some());
         } else if self.resend.is_some_and(names) {
             self.unanswered = None;
             self.resend = None;
@@ -265,6 +256,40 @@ impl FormChooser {
                 id.entry_id.cast_signed() < 0 || latest.entry.position() > position(id)
             };
             self.unanswered = self.unanswered.take().filter(is_open).map(|(latest, _)| (latest, now));
+        }
+    }
+
+    /// Learns of a cumulative acknowledgement into a batch that the consumer made before it was filtered.
+    pub(crate) fn observe_earlier_ack(&mut self) {
+        (self.has_acks, self.has_cumulative_acks) = (true, true);
+        self.observe_index_ack(false);
+    }
+
+    /// Returns the marks that a record with `marks` lacks after such an acknowledgement, whichever filter is bound later.
+    pub(crate) fn marks_for_earlier_ack(
+        client: BatchSupport,
+        marks: Vec<Mark>,
+        has_older_peers: bool,
+    ) -> Vec<Mark> {
+        let mut forms = Self::new(client, false, 0, Some(marks));
+        if forms.is_at_risk() {
+            forms.observe_earlier_ack();
+            forms.expect_changes(Circumstances { has_older_peers, ..Circumstances::default() });
+            // Even if masking is not allowed now, it will be for a filter that reads a table.
+            forms.mark(Mark::IndexAcks);
+        }
+        forms.unrecorded
+    }
+
+    fn observe_index_ack(&mut self, is_transactional: bool) {
+        *(if is_transactional { &mut self.has_transactions } else { &mut self.has_index_acks }) = true;
+        self.unanswered = None;
+        self.resend = None;
+        match self.client.masking {
+            Masking::ByDefault => self.mark(Mark::IndexAcks),
+            Masking::WithIndexAcks if is_transactional => self.mark(Mark::Transactions),
+            _ if self.expects_changes && !is_transactional => self.confirm_index_acks(),
+            _ => {}
         }
     }
 

@@ -17,11 +17,11 @@ use weir_pulsar_common::{BatchSupport, ClientKind, Masking, RequestError};
 use weir_state::{Mark, Record, SharedState};
 use weir_types::{Domain, Position, TopicName};
 use weir_wire::pulsar::Limits;
-use weir_wire::pulsar::command::{CommandAck, CommandGetLastMessageIdResponse, CommandSubscribe, SubType};
+use weir_wire::pulsar::command::{CommandGetLastMessageIdResponse, CommandSubscribe, SubType};
 
 use super::acks::{Acks, Grouping, position};
 use super::admission::Admission;
-use super::batch_form::{Circumstances, FormChooser};
+use super::batch_form::FormChooser;
 use super::evaluation::Evaluator;
 use super::filtered::Filtered;
 use super::memory::Memory;
@@ -59,9 +59,9 @@ pub(crate) struct Consumer {
     generation: Option<u64>,
     /// The permits that the broker has, while the consumer is not filtered.
     pub(crate) relayed_permits: i64,
-    /// A [cumulative acknowledgement](Self::relayed_cumulative_ack) by index from before it was filtered, and whether
-    /// that has led to a mark.
-    relayed_index_ack: Option<CommandAck>,
+    /// Whether it has [acknowledged into a batch](Self::acknowledged_into_batch) before it was filtered, and whether
+    /// all marks for that have been requested.
+    has_earlier_ack: bool,
     has_marked: bool,
     /// Whether an individual and a cumulative acknowledgement have been [observed](Self::observe).
     observed_acks: [bool; 2],
@@ -106,7 +106,7 @@ impl Consumer {
             is_outdated: false,
             generation: None,
             relayed_permits: 0,
-            relayed_index_ack: None,
+            has_earlier_ack: false,
             has_marked: false,
             observed_acks: [false; 2],
             filtered: None,
@@ -148,23 +148,22 @@ impl Consumer {
         self.earlier.add_stored(position);
     }
 
-    /// Learns from a cumulative acknowledgement that has passed unchanged.
+    /// Learns of a cumulative acknowledgement into a batch, before the consumer is filtered.
     ///
-    /// If it ends within a batch and a later filter rewrote that batch, the client would drop the lower indexes. The
-    /// client remembers the acknowledgement across reconnects, so the subscription's record gets the mark now.
-    pub(crate) fn relayed_cumulative_ack(&mut self, gateway: &Gateway, ack: CommandAck) {
-        let is_by_index =
-            ack.txnid_most_bits.is_none() && ack.message_id.iter().any(|id| !id.ack_set.is_empty());
-        let Some(record) = self.record.as_ref().filter(|_| is_by_index && !self.has_marked) else { return };
-        let mut forms = FormChooser::new(self.batches, false, 0, Some(record.marks.clone()));
-        forms.observe(&ack, Instant::now());
+    /// If a later filter rewrote that batch, the client would drop the lower indexes. The client remembers the
+    /// acknowledgement across reconnects, so the subscription's record gets its marks now.
+    pub(crate) fn acknowledged_into_batch(&mut self, gateway: &Gateway) {
+        let Some(record) = self.record.as_ref().filter(|_| !self.has_marked) else { return };
         let has_older_peers =
             gateway.shared_state.as_ref().is_some_and(SharedState::has_peers_of_earlier_releases);
-        forms.expect_changes(Circumstances { has_older_peers, ..Circumstances::default() });
-        self.relayed_index_ack = Some(ack);
-        if let Some(mark @ Mark::OptionalIndexAcks) = forms.unrecorded() {
-            self.has_marked = true;
-            gateway.records.mark_detached(&self.topic, self.subscription(), mark);
+        // One mark must wait until the last instance of an earlier release has left.
+        self.has_marked = !has_older_peers;
+        if !std::mem::replace(&mut self.has_earlier_ack, true) || self.has_marked {
+            for mark in
+                FormChooser::marks_for_earlier_ack(self.batches, record.marks.clone(), has_older_peers)
+            {
+                gateway.records.mark_detached(&self.topic, self.subscription(), mark);
+            }
         }
     }
 
@@ -339,8 +338,8 @@ impl Consumer {
         acks.forms.is_reader = !request.durable()
             && request.sub_type() == SubType::Exclusive
             && request.start_message_id.is_some();
-        if let Some(ack) = &self.relayed_index_ack {
-            acks.forms.observe(ack, Instant::now());
+        if self.has_earlier_ack {
+            acks.forms.observe_earlier_ack();
         }
         acks.may_meet_older_release = may_meet_older_release;
         // Only durable subscriptions of persistent topics have a limit of unacknowledged messages.

@@ -1,5 +1,6 @@
 //! SUBSCRIBE on a relayed connection: consumer ids, and the frames that wait during an admission.
 
+use std::collections::BTreeSet;
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 
@@ -21,6 +22,28 @@ use crate::delivery::consumer::Consumer;
 pub(super) enum HeldFrame {
     Subscribe(Bytes),
     Success(Bytes),
+}
+
+/// The ids of consumers that have acknowledged cumulatively into a batch while they were not open.
+///
+/// A client keeps a consumer's id when it reconnects, and sends a pending acknowledgement without waiting for SUCCESS.
+/// The subscription's record must not be changed until the broker has accepted the consumer.
+#[derive(Default)]
+pub(super) struct StrayAcks(BTreeSet<u64>);
+
+impl StrayAcks {
+    /// A consumer may never return to this connection. Clients count their ids up, so the lowest is forgotten first.
+    const MAX_IDS: usize = 10_000;
+
+    pub(super) fn add(&mut self, id: u64) {
+        if self.0.insert(id) && self.0.len() > Self::MAX_IDS {
+            self.0.pop_first();
+        }
+    }
+
+    fn take(&mut self, id: u64) -> bool {
+        self.0.remove(&id)
+    }
 }
 
 impl Relay {
@@ -130,7 +153,10 @@ impl Relay {
         self.release_id(id);
     }
 
-    fn accept(&mut self, consumer: Consumer, success: &[u8]) {
+    fn accept(&mut self, mut consumer: Consumer, success: &[u8]) {
+        if self.stray_acks.take(consumer.id) {
+            consumer.acknowledged_into_batch(&self.gateway);
+        }
         self.gateway.bindings.refusals().admitted(&consumer.admission.applicant());
         self.gateway.listing.record_subscription(&self.client, consumer.subscription_properties());
         if consumer.needs_topic_end() {

@@ -179,16 +179,19 @@ impl<'a> Header<'a> {
         consumer
     }
 
-    /// Decodes the command if it is a well-formed cumulative ACK.
-    pub fn cumulative_ack(&self) -> Option<CommandAck> {
-        let ack_type = fields(self.body).map_while(Result::ok).find(|field| field.tag == 2)?.value;
-        if !matches!(ack_type, Value::Varint(kind) if kind == AckType::Cumulative as u64) {
-            return None;
-        }
-        match Command::decode(self.number, Bytes::copy_from_slice(self.body), Limits::MAX_REQUEST_FIELDS) {
-            Ok(Some(Command::Ack(ack))) => Some(ack),
-            _ => None,
-        }
+    /// Returns whether the command is a cumulative ACK that ends within a batch, outside a transaction.
+    pub fn acknowledges_into_batch(&self) -> bool {
+        let values = |message, tag| {
+            fields(message)
+                .map_while(Result::ok)
+                .filter(move |field| field.tag == tag)
+                .map(|field| field.value)
+        };
+        let has_ack_set = |id| values(id, 5).any(|words| !matches!(words, Value::Bytes([], _)));
+        self.number == CommandAck::TYPE
+            && values(self.body, 2).next() == Some(Value::Varint(AckType::Cumulative as u64))
+            && values(self.body, 3).any(|id| matches!(id, Value::Bytes(id, _) if has_ack_set(id)))
+            && values(self.body, 7).next().is_none()
     }
 }
 

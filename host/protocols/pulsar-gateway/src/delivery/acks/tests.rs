@@ -236,6 +236,28 @@ fn index_acknowledgements_lead_to_masked_batches_where_that_is_safe() {
 }
 
 #[test]
+fn unfiltered_acknowledgement_into_a_batch_is_marked_for_every_filter_that_allows_masking() {
+    let java = client(Masking::WithIndexAcks);
+    let declining = BatchSupport { declines_masking: true, ..java };
+    // Whether a later consumer starts with masked batches, behind a filter without a table and with one.
+    for (case, client, has_older_peers, expected) in [
+        ("usual", java, false, [true, true]),
+        ("upgrade", java, true, [false, true]),
+        ("declined", declining, false, [false, true]),
+    ] {
+        let marks = FormChooser::marks_for_earlier_ack(client, Vec::new(), has_older_peers);
+        let starts_masked = [false, true].map(|reads_tables| {
+            let mut forms = FormChooser::new(client, false, 100, Some(marks.clone()));
+            forms.expect_changes(Circumstances { reads_tables, has_older_peers, ..Circumstances::default() });
+            forms.stays_masked()
+        });
+        assert_eq!(starts_masked, expected, "{case}");
+        assert_eq!(FormChooser::marks_for_earlier_ack(client, marks, has_older_peers), [], "{case}");
+    }
+    assert_eq!(FormChooser::marks_for_earlier_ack(client(Masking::ByDefault), Vec::new(), false), []);
+}
+
+#[test]
 fn first_batches_keep_their_numbering_until_the_filter_changes_and_are_reported() {
     let mut acks = consumer(Masking::WithIndexAcks, false);
     let (entry, risk) =

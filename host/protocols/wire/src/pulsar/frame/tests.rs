@@ -284,21 +284,25 @@ fn packed_numbers_are_accepted() {
 }
 
 #[test]
-fn header_decodes_only_well_formed_cumulative_acks() {
-    let cumulative_ack = |text| {
+fn header_recognises_a_cumulative_ack_into_a_batch() {
+    let is_into_batch = |text| {
         let bytes = hex(text);
         let lengths = Decoder::default().lengths(&bytes).unwrap().unwrap();
-        Header::read(&bytes, lengths).unwrap().unwrap().cumulative_ack()
+        Header::read(&bytes, lengths).unwrap().unwrap().acknowledges_into_batch()
     };
-    // ACK, consumer 7, cumulative, id 1:2 with ack_set [48].
-    let ack = cumulative_ack("00000014 00000010 080a 520c 0807 1001 1a06 0801 1002 2830").unwrap();
-    assert_eq!((ack.consumer_id, ack.message_id[0].entry_id), (7, 2));
-    assert_eq!(ack.message_id[0].ack_set, [48]);
-    // The same as an individual ACK, and with an id that is cut off.
-    assert_eq!(cumulative_ack("00000014 00000010 080a 520c 0807 1000 1a06 0801 1002 2830"), None);
-    assert_eq!(cumulative_ack("00000014 00000010 080a 520c 0807 1001 1a09 0801 1002 2830"), None);
-    // FLOW of one permit, whose second field has the value that makes an ACK cumulative.
-    assert_eq!(cumulative_ack("0000000c 00000008 080b 5a04 0807 1001"), None);
+    // ACK, consumer 7, cumulative, id 1:2 with ack_set [48], unpacked and packed.
+    assert!(is_into_batch("00000014 00000010 080a 520c 0807 1001 1a06 0801 1002 2830"));
+    assert!(is_into_batch("00000015 00000011 080a 520d 0807 1001 1a07 0801 1002 2a0130"));
+    for (case, text) in [
+        ("individual", "00000014 00000010 080a 520c 0807 1000 1a06 0801 1002 2830"),
+        ("a whole entry", "00000012 0000000e 080a 520a 0807 1001 1a04 0801 1002"),
+        ("an empty ack_set", "00000014 00000010 080a 520c 0807 1001 1a06 0801 1002 2a00"),
+        ("in a transaction", "00000018 00000014 080a 5210 0807 1001 1a06 0801 1002 2830 3001 3800"),
+        ("a truncated id", "00000014 00000010 080a 520c 0807 1001 1a09 0801 1002 2830"),
+        ("another command", "00000014 00000010 080b 5a0c 0807 1001 1a06 0801 1002 2830"),
+    ] {
+        assert!(!is_into_batch(text), "{case}");
+    }
 }
 
 #[test]
