@@ -275,8 +275,6 @@ impl FormChooser {
         if forms.is_at_risk() {
             forms.observe_earlier_ack();
             forms.expect_changes(Circumstances { has_older_peers, ..Circumstances::default() });
-            // Even if masking is not allowed now, it will be for a filter that reads a table.
-            forms.mark(Mark::IndexAcks);
         }
         forms.unrecorded
     }
@@ -288,7 +286,10 @@ impl FormChooser {
         match self.client.masking {
             Masking::ByDefault => self.mark(Mark::IndexAcks),
             Masking::WithIndexAcks if is_transactional => self.mark(Mark::Transactions),
-            _ if self.expects_changes && !is_transactional => self.confirm_index_acks(),
+            _ if is_transactional => {}
+            _ if self.expects_changes => self.confirm_index_acks(),
+            // Masking is not allowed now, but it will be for a filter that reads a table.
+            _ if self.has_cumulative_acks && self.is_at_risk() => self.mark(Mark::IndexAcks),
             _ => {}
         }
     }

@@ -616,8 +616,8 @@ impl Drop for Filtered {
     fn drop(&mut self) {
         self.memory.update(self.accounted, (0, false));
         // The client's last frame may have been its first index acknowledgement.
-        if self.acks.forms.unrecorded() == Some(Mark::OptionalIndexAcks) {
-            self.record_detached(Mark::OptionalIndexAcks);
+        if let Some(mark @ (Mark::OptionalIndexAcks | Mark::IndexAcks)) = self.acks.forms.unrecorded() {
+            self.record_detached(mark);
         }
         let Evaluator { gateway, subscription, stored_properties, .. } = &*self.evaluator;
         subscription.remove_consumer(self.serial);

@@ -258,6 +258,18 @@ fn unfiltered_acknowledgement_into_a_batch_is_marked_for_every_filter_that_allow
 }
 
 #[test]
+fn cumulative_index_acknowledgement_is_marked_while_masking_is_declined() {
+    let declining = BatchSupport { declines_masking: true, ..client(Masking::WithIndexAcks) };
+    let mut forms = FormChooser::new(declining, false, 100, Some(Vec::new()));
+    forms.expect_changes(Circumstances::default());
+    forms.observe(&ack(0b10), Instant::now());
+    assert_eq!(forms.unrecorded(), None);
+    forms.observe(&CommandAck { ack_type: AckType::Cumulative.into(), ..ack(0b10) }, Instant::now());
+    assert_eq!(forms.unrecorded(), Some(Mark::IndexAcks));
+    assert!(!forms.stays_masked());
+}
+
+#[test]
 fn first_batches_keep_their_numbering_until_the_filter_changes_and_are_reported() {
     let mut acks = consumer(Masking::WithIndexAcks, false);
     let (entry, risk) =
