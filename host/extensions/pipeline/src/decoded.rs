@@ -50,7 +50,7 @@ impl EntryHandle {
         self.payload_error().filter(|_| fields.contains(&Field::Payload)).cloned().map_or(Ok(()), Err)
     }
 
-    /// Like [`DecodedMessages::view`], but a shared batch extracts each property only once.
+    /// Like [`DecodedRows::view`](crate::DecodedRows::view), but a shared batch extracts each property only once.
     pub fn view<'a>(&'a self, topic: &'a TopicName, messages: &mut Messages<'a>) {
         match self {
             Self::Owned(decoded) => decoded.view(topic, messages),

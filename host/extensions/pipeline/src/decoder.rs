@@ -132,7 +132,7 @@ pub trait DecodedMessages: DecodedRows {
 
     /// Rewrites the batch to contain only the messages for which `retain` is true. Producer, timestamps,
     /// sequence ids and compression are preserved, and the message count is updated. `retain` has
-    /// [`len`](Self::len) items, of which at least one is true. Called only on batches.
+    /// [`len`](DecodedRows::len) items, of which at least one is true. Called only on batches.
     ///
     /// # Errors
     /// Fails if the compression codec fails.
