@@ -15,8 +15,9 @@ use crate::info::{PreviousVersion, RolledBackVersion};
 use crate::outline::Outline;
 use crate::substitute::mark::{Baseline, Substitution};
 
-/// The weir version stored in rollback records.
-pub(crate) const HOST_VERSION: &str = env!("CARGO_PKG_VERSION");
+/// The `host` of every rollback record. Releases up to dc3247b6 all have this version, and ignore a rollback that names
+/// another, so it must not follow weir's version.
+pub(crate) const RELEASED_HOST: &str = "0.1.0";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -83,7 +84,7 @@ pub(crate) struct RollbackRecord {
     /// predate this field.
     #[serde(default)]
     pub limits: String,
-    /// The weir version at the time. The artifact may work on a different one.
+    /// Always [`RELEASED_HOST`]. Only earlier releases read it.
     pub host: String,
     pub reason: String,
     #[serde(with = "millis")]
@@ -291,13 +292,10 @@ impl RollbackRecord {
         weir_model::released::is_manual_rollback(&self.reason)
     }
 
-    /// Returns whether this artifact was rolled back with the same configuration, limits and weir version.
+    /// Returns whether this artifact was rolled back with the same configuration and limits.
     pub(crate) fn bars(&self, sha256: &str, config: Option<&Value>, limits: Limits) -> bool {
         let same_limits = self.limits.is_empty() || self.limits == limits.to_string();
-        self.checksums.sha256 == sha256
-            && self.config.as_ref() == config
-            && same_limits
-            && self.host == HOST_VERSION
+        self.checksums.sha256 == sha256 && self.config.as_ref() == config && same_limits
     }
 
     pub(crate) fn info(&self) -> RolledBackVersion {

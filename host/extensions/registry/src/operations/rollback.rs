@@ -1,7 +1,7 @@
 //! Rollback to a previous version, either manually or after a failed trial.
 //!
-//! The rolled-back artifact is recorded with the configuration and weir version that it ran with. Neither the
-//! plugin directory nor another upload activates it again unless it is forced.
+//! The rolled-back artifact is recorded with the configuration and limits that it ran with. While those stay the
+//! same, neither the plugin directory nor another upload activates it again unless it is forced.
 
 use std::iter::once;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::audit;
 use crate::config_cache::ConfigResult;
 use crate::entry::Entry;
 use crate::errors::{RegisterError, RollbackError};
-use crate::records::{HOST_VERSION, Registration, RollbackRecord, VersionRecord};
+use crate::records::{RELEASED_HOST, Registration, RollbackRecord, VersionRecord};
 use crate::retained::find_version;
 use crate::schema::empty_config;
 use crate::state::State;
@@ -145,7 +145,7 @@ pub(crate) fn roll_back_to(
         // A file is tried again at once, with the configuration after the rollback.
         config: if active.is_upload() { &entry.config } else { &config }.as_deref().cloned(),
         limits: loader.options.limits_of(Some(class)).to_string(),
-        host: HOST_VERSION.to_owned(),
+        host: RELEASED_HOST.to_owned(),
         reason: reason.to_owned(),
         at: now,
         is_shared: true,
