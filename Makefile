@@ -437,8 +437,8 @@ full-pulsar-versions: $(PULSAR:%=pulsar-%) guests pulsar-clients build ## test t
 WRITE := WEIR_TESTS_WRITE=1 $(TIERS) --
 
 .PHONY: docs
-docs: guests python build ## regenerate the reference pages for commands, configuration keys, error codes, metrics and permissions
-	WEIR_TESTS_WRITE=1 $(TIERS) --lib -- reference_is_current
+docs: guests python build ## regenerate docs/reference, and the copies of the version in the chart and the manual
+	WEIR_TESTS_WRITE=1 $(TIERS) --lib -- reference_is_current copies_of_the_version
 
 .PHONY: screenshot
 screenshot: browser build ## regenerate docs/console.png from `weir demo`

@@ -5,3 +5,4 @@ mod build;
 mod limits_page;
 pub(crate) mod released;
 mod released_api;
+mod version;

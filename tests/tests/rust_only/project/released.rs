@@ -2,6 +2,8 @@
 //!
 //! The files in `tests/released` were written by those releases and must not change.
 
+pub(crate) mod rollbacks;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 

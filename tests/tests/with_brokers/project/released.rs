@@ -3,7 +3,7 @@
 use weir_tests::pulsar_cluster::PulsarCluster;
 use weir_tests::weir::Home;
 
-use crate::rust_only::project::released::{RELEASES, check_shared_state, released_home};
+use crate::rust_only::project::released::{RELEASES, check_shared_state, released_home, rollbacks};
 use crate::with_clients::project::released::PYTHON;
 
 #[test]
@@ -21,4 +21,9 @@ fn gateway_filters_and_rolls_back_with_the_released_shared_state() {
     for release in &RELEASES[1..] {
         check_shared_state(release, PulsarCluster::shared().gateway(), &PYTHON);
     }
+}
+
+#[test]
+fn gateway_keeps_a_released_rollback_in_force() {
+    rollbacks::check_stays_in_force("shared", PulsarCluster::shared().gateway(), &PYTHON);
 }
