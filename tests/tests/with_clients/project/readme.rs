@@ -6,7 +6,7 @@ use std::fs;
 
 use weir_tests::artifacts::{self, Form};
 use weir_tests::weir::{Home, binary, isolated};
-use weir_tests::{projects, python, workspace};
+use weir_tests::{projects, python, wait, workspace};
 
 const SECTION: &str = "## Tutorial";
 
@@ -17,8 +17,6 @@ struct Block<'a> {
     title: Option<&'a str>,
     /// The generated file that the text is quoted from.
     excerpt: Option<&'a str>,
-    /// Whether the command shows a change that takes a moment.
-    is_eventual: bool,
     text: String,
 }
 
@@ -33,7 +31,6 @@ fn blocks(section: &str) -> Vec<Block<'_>> {
             language,
             title: rest.strip_prefix("title="),
             excerpt: rest.strip_prefix("excerpt="),
-            is_eventual: rest == "eventually",
             text,
         });
     }
@@ -44,15 +41,9 @@ fn blocks(section: &str) -> Vec<Block<'_>> {
 /// output of each block.
 fn script(blocks: &[Block<'_>]) -> (String, Vec<String>) {
     let (mut script, mut expected) = (String::from("set -euxo pipefail\n"), vec![String::new()]);
-    for (index, block) in blocks.iter().enumerate() {
+    for block in blocks {
         match block.language {
             "sh" => {
-                if block.is_eventual {
-                    let (command, lines) = (block.text.trim(), blocks[index + 1].text.lines().count());
-                    let is_done = format!("[ $({command} | wc -l) = {lines} ]");
-                    script
-                        .push_str(&format!("for _ in $(seq 600); do {is_done} && break; sleep 0.1; done\n"));
-                }
                 script.push_str(&block.text);
                 script.push_str("echo '--'\n");
                 expected.push(String::new());
@@ -113,8 +104,8 @@ fn readme_tutorial_works_as_written() {
     );
 
     let path = [binary(), python].map(|program| format!("{}:", program.parent().unwrap().display())).concat();
-    let output = isolated("bash")
-        .args(["-c", &script])
+    let output = isolated("timeout")
+        .args(["20m", "bash", "-c", &script])
         .current_dir(directory)
         .envs(projects::environment())
         .env("PATH", path + &std::env::var("PATH").unwrap())
@@ -143,4 +134,11 @@ fn readme_tutorial_works_as_written() {
             step + 1
         );
     }
+
+    // The tutorial ends in a clean state.
+    assert_eq!(projects::succeeded(&weir.command(&["topic", "list"])).lines().count(), 2);
+    wait::until("nothing needs attention", || match weir.get("/weir/v1/overview") {
+        overview if overview["attention-total"] == 0 => Ok(()),
+        overview => Err(overview),
+    });
 }
