@@ -1,7 +1,7 @@
 """Differential test: a consumer behind a filter observes what it would on a Pulsar that got only the accepted messages.
 
 Each case is named SCENARIO.TYPE/CLIENT/FILTER/ROUTE, where the route is `gateway` or `embedded`. Any difference from the
-same case directly on Pulsar fails the test, unless docs/reference/differences.md lists it.
+same case directly on Pulsar fails the test, unless docs/batches.md lists it.
 """
 
 import argparse

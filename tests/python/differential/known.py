@@ -1,4 +1,4 @@
-"""The differences that docs/reference/differences.md lists. Each rule returns whether it explains a change."""
+"""The differences that docs/batches.md lists. Each rule returns whether it explains a change."""
 
 import dataclasses
 import re
@@ -30,9 +30,10 @@ def known(rule):
 
 
 def documented():
-    return set(
-        re.findall(r"^\| `([a-z-]+)` \|", (WORKSPACE / "docs/reference/differences.md").read_text(), re.MULTILINE)
-    )
+    """Returns the names in the table of differences. The page has other tables too."""
+    sections = (WORKSPACE / "docs/batches.md").read_text().split("\n## ")
+    (section,) = (text for text in sections if text.startswith("Differences from Pulsar\n"))
+    return set(re.findall(r"^\| `([a-z-]+)` \|", section, re.MULTILINE))
 
 
 def is_masked(run):

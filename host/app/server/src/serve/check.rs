@@ -1,4 +1,26 @@
 //! `weir gateway check`: compares a gateway's configuration with its clusters and its shared state, without serving.
+//!
+//! It changes nothing in a cluster. In an initialised shared state, it creates one object in `tmp/` and deletes it. The
+//! names of the checks are part of the JSON output:
+//!
+//! | Check | Subject |
+//! | --- | --- |
+//! | `configuration` | What `weir config check` validates |
+//! | `state` | The store is initialised, readable and writable, and not behind a live instance; the errors that instances report |
+//! | `classes` | The plugin directory or the state has each class that a binding or the lister names, and it accepts each binding's configuration. Uploads are compiled for this. Without shared state, only the file's bindings are checked |
+//! | `pulsar.retention` | Each namespace that a binding names retains acknowledged messages |
+//! | `pulsar.service-url`, `pulsar.admin-url` | Each answers, and the first is not a Pulsar Proxy |
+//! | `pulsar.address` | Each broker's advertised Pulsar and admin address is allowed and reachable. Only allowed ones are contacted |
+//! | `pulsar.rights` | The brokers accept the gateway's credentials; its rights in each namespace that a binding names |
+//! | `pulsar.version`, `rocketmq.version` | Each broker's version. Without `listen.rocketmq-name-server`, a RocketMQ broker must support filter servers |
+//! | `pulsar.settings` | Each broker's settings for acknowledgements, quarantines, authentication and message size; an untested version |
+//! | `rocketmq.name-server` | Each one answers, and lists all brokers |
+//! | `rocketmq.address` | Each broker is reachable at the address that it has registered |
+//! | `rocketmq.rights` | ACL admits the gateway for `FILTERSRV_CONSUMER`, and for each topic and group that a binding names |
+//! | `rocketmq.settings` | `messageDelayLevel`, `enablePropertyFilter`, `brokerPermission` and `maxMessageSize`; those groups exist or can be created, and may consume |
+//! | `rocketmq.dead-letters` | Messages in `%DLQ%FILTERSRV_CONSUMER` that have not been recovered |
+//! | `issuer` | Each issuer of tokens publishes its keys |
+//! | `production` | Open listeners, tokens in clear text, wide address lists, anonymous superusers or uploads, and a state that may be empty or out of date |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -16,8 +16,8 @@ const INTRODUCTION: &str = "\
 
 The tables show which features work with each unmodified Pulsar client, [through the gateway](#gateway) and on the
 [embedded broker](#embedded-broker). `make test-all` runs them over real connections and fails if this page differs.
-`make compatibility` regenerates the page. See also [Pulsar support](reference/pulsar.md) and
-[Limitations](limitations.md).
+`make compatibility` regenerates the page. See also [Embedded broker](embedded-broker.md) and
+[Guarantees and limitations](guarantees.md).
 
 - *rejected*: the client reports an error.
 - *no*: the request is accepted but has no effect.
@@ -28,8 +28,8 @@ The tables show which features work with each unmodified Pulsar client, [through
 
 weir runs in front of two Pulsar 4.2.4 brokers. Cells marked *no\\** are not tested again through the gateway.
 
-- The gateway ignores an index acknowledgement of a rewritten batch if it [cannot prove its numbering](reference/batches.md#through-the-gateway).
-  The batch is then redelivered whole. A [client setting](reference/pulsar-gateway.md#client-settings) avoids that.
+- The gateway ignores an index acknowledgement of a rewritten batch if it [cannot prove its numbering](batches.md#partly-acknowledged-batches).
+  The batch is then redelivered whole. A [client setting](batches.md#which-setting-a-client-needs) avoids that.
 - The Go client does not mark messages with their transaction. Those of an aborted transaction are therefore delivered,
   with or without weir.
 

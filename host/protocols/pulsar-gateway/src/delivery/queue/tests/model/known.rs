@@ -124,9 +124,10 @@ fn messages(copy: &Copy) -> BTreeSet<u32> {
 
 #[test]
 fn manual_lists_each_difference() {
-    let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/reference/differences.md");
+    let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/batches.md");
     let manual = std::fs::read_to_string(manual).unwrap();
+    let section = manual.split("\n## ").find(|text| text.starts_with("Differences from Pulsar\n")).unwrap();
     for name in [GROUPED_FILTER_CHANGE, BACKLOG_INDEX_ACKS, UNDECLARED_OPTION] {
-        assert!(manual.contains(&format!("| `{name}` |")), "{name}");
+        assert!(section.contains(&format!("| `{name}` |")), "{name}");
     }
 }
