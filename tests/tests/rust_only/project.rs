@@ -3,5 +3,6 @@
 mod architecture;
 mod build;
 mod limits_page;
+mod links;
 pub(crate) mod released;
 mod released_api;
