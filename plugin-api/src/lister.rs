@@ -218,6 +218,7 @@ impl Set<'_> {
     ///
     /// # Errors
     /// Same as [`intersect`](Self::intersect).
+    #[doc(alias = "unite")]
     pub fn union(&self, other: &Self) -> Result<Self, Error> {
         Ok(Self { host: self.host, handle: self.host.unite(self.handle, other.handle)? })
     }
@@ -226,6 +227,7 @@ impl Set<'_> {
     ///
     /// # Errors
     /// Same as [`intersect`](Self::intersect).
+    #[doc(alias = "without")]
     pub fn difference(&self, other: &Self) -> Result<Self, Error> {
         Ok(Self { host: self.host, handle: self.host.without(self.handle, other.handle)? })
     }

@@ -62,6 +62,7 @@ impl Error {
     }
 
     /// Returns the error message.
+    #[doc(alias = "sentence")]
     pub fn message(&self) -> &str {
         &self.message
     }

@@ -167,8 +167,13 @@ impl Chain {
     /// A component is stopped at its deadline. A native library cannot be interrupted.
     ///
     /// # Errors
-    /// Returns [`ErrorKind::Paused`](crate::ErrorKind::Paused) while a class or table is missing. It also does so if a
-    /// class has failed on many consecutive messages, unless a message of this batch gets a verdict.
+    /// Returns [`ErrorKind::Paused`](crate::ErrorKind::Paused) while a class or table is missing, or an expression reads a
+    /// field that an earlier allow list hides. Only a change of the class, the table or the chain ends such a pause.
+    ///
+    /// The chain also pauses after a class has failed on 32 consecutive messages, which must span three calls if the class
+    /// has given a verdict before. It then still evaluates every message that you pass, and one verdict ends the pause. If
+    /// the messages may be at fault, include later ones in the next attempt. A component that loops takes its whole
+    /// deadline, and up to a second more, for each of them.
     pub fn evaluate(&mut self, messages: &[Message]) -> Result<Vec<Outcome>, Error> {
         on_own_stack(|| {
             let pinned = self.current().pin();

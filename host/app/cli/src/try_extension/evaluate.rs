@@ -2,7 +2,10 @@
 //!
 //! Each message is first evaluated alone, so that logs and failures can be attributed to it. A server evaluates
 //! batches, so a second instance then gets the messages together: once to compare the verdicts, and repeatedly to
-//! measure the cost.
+//! measure the cost. A message whose whole call has failed is left out of the batches.
+//!
+//! The cost includes copying a batch into a component. It excludes reading, decoding and sending messages, and waiting
+//! for a processor. For a lister, `lister` reports the mean wall-clock time of one call for each request instead.
 
 use std::sync::Arc;
 use std::time::Duration;
