@@ -6,7 +6,7 @@ use weir_text::ShellCommand;
 
 /// The remedy for a store that has lost what an instance still runs.
 const SAVE: &str = "before you stop that instance, save its state with `weir export --running DIR`; then restore the \
-                    store as docs/guides/recover-from-a-mistake.md describes";
+                    store as docs/recover.md describes";
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StateError {
