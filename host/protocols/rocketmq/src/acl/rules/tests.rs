@@ -39,7 +39,7 @@ fn describe(rule: Rule) -> &'static str {
 
 #[test]
 fn manual_lists_every_known_request_with_its_rule() {
-    let manual = include_str!("../../../../../../docs/reference/rocketmq.md");
+    let manual = include_str!("../../../../../../docs/rocketmq.md");
     let rows = manual.lines().skip_while(|line| *line != "| Needs | Requests | Codes |").skip(2);
     let mut documented = BTreeMap::new();
     for row in rows.take_while(|line| line.starts_with('|')) {
