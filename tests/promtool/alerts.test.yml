@@ -15,7 +15,11 @@ tests:
         eval_time: 45m
         exp_alerts:
           - exp_labels: {severity: critical, job: weir, instance: bad}
-            exp_annotations: {summary: "Prometheus cannot scrape bad"}
+            exp_annotations:
+              summary: "Prometheus cannot scrape bad"
+              description: >-
+                Read the scrape error on Prometheus' targets page, then weir's log. 401 or 403 means that the token
+                lacks a role in `auth.metrics-roles`.
 
   - interval: 1m
     input_series:
@@ -28,7 +32,11 @@ tests:
         eval_time: 45m
         exp_alerts:
           - exp_labels: {severity: critical, job: weir, instance: bad}
-            exp_annotations: {summary: "bad is not ready"}
+            exp_annotations:
+              summary: "bad is not ready"
+              description: >-
+                `GET /weir/v1/ready` gives the reason, such as a cluster that a gateway cannot reach.
+                docs/pulsar-gateway-reference.md lists the reasons and their remedies.
 
   - interval: 1m
     input_series:
@@ -41,7 +49,10 @@ tests:
         eval_time: 45m
         exp_alerts:
           - exp_labels: {severity: critical, job: weir, instance: bad}
-            exp_annotations: {summary: "bad cannot write to its data directory"}
+            exp_annotations:
+              summary: "bad cannot write to its data directory"
+              description: >-
+                Free disk space or repair the disk. weir resumes by itself.
 
   - interval: 1m
     input_series:
@@ -58,7 +69,11 @@ tests:
         eval_time: 45m
         exp_alerts:
           - exp_labels: {severity: warning, job: weir, instance: bad}
-            exp_annotations: {summary: "bad has less than 10% of its disk available"}
+            exp_annotations:
+              summary: "bad has less than 10% of its disk available"
+              description: >-
+                Find the largest topics on the dashboard. Delete unused subscriptions, shorten retention, offload
+                ledgers, or enlarge the disk.
 
   - interval: 1m
     input_series:
@@ -75,7 +90,10 @@ tests:
         eval_time: 45m
         exp_alerts:
           - exp_labels: {severity: warning, job: weir, instance: bad}
-            exp_annotations: {summary: "bad is at its connection limit"}
+            exp_annotations:
+              summary: "bad is at its connection limit"
+              description: >-
+                Look for a client that leaks connections, or raise `limits.connections`.
 
   - interval: 1m
     input_series:
@@ -88,7 +106,12 @@ tests:
         eval_time: 45m
         exp_alerts:
           - exp_labels: {severity: critical, job: weir, instance: bad, topic: orders, subscription: billing}
-            exp_annotations: {summary: "Delivery to billing on orders is paused"}
+            exp_annotations:
+              summary: "Delivery to billing on orders is paused"
+              description: >-
+                The backlog is retained. `weir subscription list TOPIC` gives the reason, on any instance. Register the
+                missing class, roll back the failing one, or empty a full quarantine. docs/troubleshooting.md lists all
+                reasons.
 
   - interval: 1m
     input_series:
@@ -101,7 +124,10 @@ tests:
         eval_time: 45m
         exp_alerts:
           - exp_labels: {severity: critical, job: weir, instance: bad}
-            exp_annotations: {summary: "RocketMQ consumers of bad have no usable filter"}
+            exp_annotations:
+              summary: "RocketMQ consumers of bad have no usable filter"
+              description: >-
+                `weir extension list` shows missing classes. Register the class, or remove the binding.
 
   - interval: 1m
     input_series:
@@ -118,7 +144,11 @@ tests:
         eval_time: 45m
         exp_alerts:
           - exp_labels: {severity: warning, job: weir, instance: bad, class: demo.Filter}
-            exp_annotations: {summary: "demo.Filter fails on more than 1% of messages"}
+            exp_annotations:
+              summary: "demo.Filter fails on more than 1% of messages"
+              description: >-
+                `weir extension show CLASS` has the last failure. Fix the filter or the producer, or run `weir extension
+                rollback CLASS`. With the policy `discard`, these messages are being dropped.
 
   - interval: 1m
     input_series:
@@ -131,7 +161,11 @@ tests:
         eval_time: 45m
         exp_alerts:
           - exp_labels: {severity: warning, job: weir, instance: bad}
-            exp_annotations: {summary: "A hung extension blocks filter threads of bad"}
+            exp_annotations:
+              summary: "A hung extension blocks filter threads of bad"
+              description: >-
+                Find the class with late calls on the dashboard, and replace it. Only a restart frees a thread whose
+                native call never returns.
 
   - interval: 1m
     input_series:
@@ -144,7 +178,11 @@ tests:
         eval_time: 45m
         exp_alerts:
           - exp_labels: {severity: warning, job: weir, instance: bad}
-            exp_annotations: {summary: "bad has rolled back an extension"}
+            exp_annotations:
+              summary: "bad has rolled back an extension"
+              description: >-
+                The console's overview names the class and the reason. Replay and shadow the fix before you activate it,
+                as docs/changes.md describes.
 
   - interval: 1m
     input_series:
@@ -157,7 +195,10 @@ tests:
         eval_time: 45m
         exp_alerts:
           - exp_labels: {severity: warning, job: weir, instance: bad}
-            exp_annotations: {summary: "A file in the plugin directory of bad is not active"}
+            exp_annotations:
+              summary: "A file in the plugin directory of bad is not active"
+              description: >-
+                `weir extension list` gives the reason. Replace or remove the file.
 
   - interval: 1m
     input_series:
@@ -170,7 +211,11 @@ tests:
         eval_time: 45m
         exp_alerts:
           - exp_labels: {severity: warning, job: weir, instance: bad}
-            exp_annotations: {summary: "Topic listings fail on bad"}
+            exp_annotations:
+              summary: "Topic listings fail on bad"
+              description: >-
+                Pattern consumers may miss new topics. Reproduce the failure with `weir listing try`, and read the
+                lister's log.
 
   - interval: 1m
     input_series:
@@ -191,7 +236,12 @@ tests:
         eval_time: 45m
         exp_alerts:
           - exp_labels: {severity: warning, job: weir, instance: bad, topic: orders, subscription: billing}
-            exp_annotations: {summary: "billing on orders has a message that is over an hour old"}
+            exp_annotations:
+              summary: "billing on orders has a message that is over an hour old"
+              description: >-
+                Check the subscription's consumers with `weir topic stats TOPIC`. Start or add consumers, or delete the
+                subscription if it is unused. The rule skips subscriptions that hold delayed messages, but after a
+                restart only once a consumer has connected.
 
   - interval: 1m
     input_series:
@@ -210,7 +260,10 @@ tests:
         eval_time: 45m
         exp_alerts:
           - exp_labels: {severity: warning, job: weir, instance: bad, topic: orders, subscription: billing}
-            exp_annotations: {summary: "The backlog of billing on orders is over 10,000 and growing"}
+            exp_annotations:
+              summary: "The backlog of billing on orders is over 10,000 and growing"
+              description: >-
+                Add consumers. If they are idle, check the filter's latency on the dashboard.
 
   - interval: 1m
     input_series:
@@ -223,7 +276,11 @@ tests:
         eval_time: 45m
         exp_alerts:
           - exp_labels: {severity: warning, job: weir, instance: bad, topic: orders, subscription: billing}
-            exp_annotations: {summary: "billing on orders has messages in quarantine"}
+            exp_annotations:
+              summary: "billing on orders has messages in quarantine"
+              description: >-
+                Release or drop the messages with `weir quarantine`, as docs/failures.md describes. Until then, their
+                ledgers and all later ones are retained.
 
   - interval: 1m
     input_series:
@@ -242,7 +299,11 @@ tests:
         eval_time: 45m
         exp_alerts:
           - exp_labels: {severity: warning, job: weir, instance: bad, topic: orders, consumer_group: billing}
-            exp_annotations: {summary: "The lag of billing on orders is over 10,000 and growing"}
+            exp_annotations:
+              summary: "The lag of billing on orders is over 10,000 and growing"
+              description: >-
+                Check the group with `weir rocketmq topics`, and add consumers before `rocketmq.retention-time` deletes
+                the messages.
 
   - interval: 1m
     input_series:
@@ -255,7 +316,10 @@ tests:
         eval_time: 45m
         exp_alerts:
           - exp_labels: {severity: warning, job: weir, instance: bad}
-            exp_annotations: {summary: "bad keeps failing to offload ledgers"}
+            exp_annotations:
+              summary: "bad keeps failing to offload ledgers"
+              description: >-
+                weir's log has the object store's error. Check its address and credentials. The ledgers stay on disk.
 
   - interval: 1m
     input_series:
@@ -268,7 +332,10 @@ tests:
         eval_time: 45m
         exp_alerts:
           - exp_labels: {severity: warning, job: weir, instance: bad}
-            exp_annotations: {summary: "The backlog metrics of bad are stale or incomplete"}
+            exp_annotations:
+              summary: "The backlog metrics of bad are stale or incomplete"
+              description: >-
+                Backlog alerts may not fire. Look for `cannot measure` in weir's log, and check the disk.
 
   - interval: 1m
     input_series:
@@ -281,7 +348,11 @@ tests:
         eval_time: 45m
         exp_alerts:
           - exp_labels: {severity: warning, job: weir, instance: bad}
-            exp_annotations: {summary: "bad has moved messages to a dead-letter topic"}
+            exp_annotations:
+              summary: "bad has moved messages to a dead-letter topic"
+              description: >-
+                `weir gateway status` names the subscription. Fix the filter, and then release or drop the messages with
+                `weir quarantine`, as docs/failures.md describes.
 
   - interval: 1m
     input_series:
@@ -294,7 +365,11 @@ tests:
         eval_time: 45m
         exp_alerts:
           - exp_labels: {severity: warning, job: weir, instance: bad}
-            exp_annotations: {summary: "bad cannot read or apply the shared state"}
+            exp_annotations:
+              summary: "bad cannot read or apply the shared state"
+              description: >-
+                Instances may filter differently. `weir gateway status` has the error, and docs/shared-state.md the
+                remedies.
 
   - interval: 1m
     input_series:
@@ -313,14 +388,24 @@ tests:
         eval_time: 45m
         exp_alerts:
           - exp_labels: {severity: warning, job: weir, instance: bad, key: tls.cert-file}
-            exp_annotations: {summary: "A certificate in tls.cert-file of bad expires within 14 days"}
+            exp_annotations:
+              summary: "A certificate in tls.cert-file of bad expires within 14 days"
+              description: >-
+                Renew the certificate in the file that this key names. For a chain, the earliest expiry counts. For a
+                file of authorities, the latest does, so an old one can stay during a rotation.
       - alertname: WeirCertificateExpiryImminent
         eval_time: 45m
         exp_alerts:
           - exp_labels: {severity: critical, job: weir, instance: bad, key: tls.client-ca-file}
-            exp_annotations: {summary: "A certificate in tls.client-ca-file of bad has expired or expires within two days"}
+            exp_annotations:
+              summary: "A certificate in tls.client-ca-file of bad has expired or expires within two days"
+              description: >-
+                Renew the certificate in the file that this key names. TLS handshakes fail once it has expired.
           - exp_labels: {severity: critical, job: weir, instance: bad, key: gateway.tls-ca-file}
-            exp_annotations: {summary: "A certificate in gateway.tls-ca-file of bad has expired or expires within two days"}
+            exp_annotations:
+              summary: "A certificate in gateway.tls-ca-file of bad has expired or expires within two days"
+              description: >-
+                Renew the certificate in the file that this key names. TLS handshakes fail once it has expired.
 
   - interval: 1m
     input_series:
@@ -345,19 +430,36 @@ tests:
         eval_time: 45m
         exp_alerts:
           - exp_labels: {severity: warning, job: weir, instance: bad, reason: invalid}
-            exp_annotations: {summary: "bad keeps refusing invalid credentials"}
+            exp_annotations:
+              summary: "bad keeps refusing invalid credentials"
+              description: >-
+                More than six credentials a minute are refused. weir's log has the reason, after `authentication
+                failed`. Look for expired tokens, a changed key or a wrong audience. Requests without credentials do not
+                count.
           - exp_labels: {severity: warning, job: weir, instance: bad, reason: unacceptable}
-            exp_annotations: {summary: "bad keeps refusing unacceptable credentials"}
+            exp_annotations:
+              summary: "bad keeps refusing unacceptable credentials"
+              description: >-
+                More than six credentials a minute are refused. weir's log has the reason, after `authentication
+                failed`. Look for expired tokens, a changed key or a wrong audience. Requests without credentials do not
+                count.
       - alertname: WeirAuthenticationLimited
         eval_time: 45m
         exp_alerts:
           - exp_labels: {severity: warning, job: weir, instance: bad, reason: limited}
-            exp_annotations: {summary: "bad limits an address that presents wrong credentials"}
+            exp_annotations:
+              summary: "bad limits an address that presents wrong credentials"
+              description: >-
+                An address exceeds `auth.failures-per-minute`. Find it in weir's log, and correct or block the client.
       - alertname: WeirAuthenticationUnavailable
         eval_time: 45m
         exp_alerts:
           - exp_labels: {severity: critical, job: weir, instance: bad, reason: unavailable}
-            exp_annotations: {summary: "bad cannot verify credentials"}
+            exp_annotations:
+              summary: "bad cannot verify credentials"
+              description: >-
+                Valid tokens may be refused. Check that weir can reach the issuers in `auth.oidc-issuers`, and trusts
+                their certificates.
 
   - interval: 1m
     input_series:
@@ -370,7 +472,10 @@ tests:
         eval_time: 45m
         exp_alerts:
           - exp_labels: {severity: critical, job: weir, instance: bad, table: plans}
-            exp_annotations: {summary: "The table plans has expired or is missing on bad"}
+            exp_annotations:
+              summary: "The table plans has expired or is missing on bad"
+              description: >-
+                The subscriptions that read the table are paused. Repair the job that exports it, and put it again.
 
   - interval: 1m
     input_series:
@@ -383,7 +488,11 @@ tests:
         eval_time: 45m
         exp_alerts:
           - exp_labels: {severity: warning, job: weir, instance: bad}
-            exp_annotations: {summary: "bad has refused its changed configuration file"}
+            exp_annotations:
+              summary: "bad has refused its changed configuration file"
+              description: >-
+                The previous configuration still applies, and a restart may fail. weir's log names the error. Correct
+                the file, and send SIGHUP again.
 
   # An idle topic and a filter that rarely accepts leave the gauge at 0. A stop of a few minutes raises no alert either.
   - interval: 1m
@@ -409,14 +518,28 @@ tests:
         eval_time: 45m
         exp_alerts:
           - exp_labels: {severity: critical, job: weir, instance: bad, topic: orders, subscription: a, table: ids}
-            exp_annotations: {summary: "Lookups for orders no longer find rows in the table ids"}
+            exp_annotations:
+              summary: "Lookups for orders no longer find rows in the table ids"
+              description: >-
+                Lookups have stopped finding rows, so an opt-out list lets everyone through. Compare the key in `weir
+                message why` with the table, and correct the producer or the export.
       - alertname: WeirFilterRejectsEverything
         eval_time: 45m
         exp_alerts:
           - exp_labels: {severity: critical, job: weir, instance: bad, topic: orders, subscription: late, class: weir.Cel}
-            exp_annotations: {summary: "weir.Cel used to accept messages of orders, and now rejects all"}
+            exp_annotations:
+              summary: "weir.Cel used to accept messages of orders, and now rejects all"
+              description: >-
+                Rejected messages are acknowledged. First copy the rewind command that `weir subscription list TOPIC`
+                prints, because a correction ends the report. Check with `weir message peek TOPIC` whether a producer
+                has changed a field, and correct the filter. Then rewind, before retention deletes the messages.
       - alertname: WeirRedactionRuleUnmatched
         eval_time: 45m
         exp_alerts:
           - exp_labels: {severity: critical, job: weir, instance: bad, topic: orders, required: pii, rule: email}
-            exp_annotations: {summary: "The rule for email in pii no longer matches on orders"}
+            exp_annotations:
+              summary: "The rule for email in pii no longer matches on orders"
+              description: >-
+                If a producer has renamed the field, it may be delivered under its new name. Check with `weir message
+                peek TOPIC --as ROLE`, and correct the rule. Under an allow list, the field is hidden instead: allow the
+                new name, and rewind if consumers need it.

@@ -1,4 +1,4 @@
-"""Makes each mistake of docs/guides/recover-from-a-mistake.md, and runs the commands of its section."""
+"""Makes each mistake of docs/recover.md, and runs the commands of its section."""
 
 import json
 import os
@@ -15,7 +15,7 @@ from .site import RIGHT_ROWS, TABLE, WRONG_ROWS, Site
 class Reader:
     def __init__(self, site):
         self.site = site
-        page = (WORKSPACE / "docs/guides/recover-from-a-mistake.md").read_text()
+        page = (WORKSPACE / "docs/recover.md").read_text()
         for example, real in {" orders": f" {site.topic}", "my.Urgent": "demo.Swap", "127.0.0.1:8081": free_address()}.items():
             page = page.replace(example, real)
         self.blocks = re.findall(r"```sh( fails)?\n(.*?)```", page, re.DOTALL)

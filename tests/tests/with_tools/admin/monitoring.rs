@@ -37,8 +37,9 @@ fn every_alert_fires_and_is_documented() {
         words.filter(|word| word.starts_with("Weir")).map(str::to_owned).collect()
     };
     assert_eq!(alerts(RULES).len(), read(RULES).matches("- alert:").count());
+    assert_eq!(alerts(RULES).len(), read(RULES).matches("description:").count());
     assert_eq!(alerts(RULES), alerts(RULE_TESTS));
-    assert_eq!(alerts(RULES), alerts("docs/guides/monitoring.md"));
+    assert_eq!(alerts(RULES), alerts("docs/monitoring.md"));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The rules of `docs/reference/manifests.md`.
+//! The rules for manifests in `docs/changes.md`.
 
 use std::time::{Duration, SystemTime};
 

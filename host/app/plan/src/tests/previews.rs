@@ -1,4 +1,4 @@
-//! The rules of `docs/reference/preview.md`.
+//! The rules for previews in `docs/changes.md` and `DESIGN.md`.
 
 use serde_json::{Value, json};
 use weir_filter::Change;

@@ -1,4 +1,4 @@
-//! The rules of `docs/reference/rollbacks.md`.
+//! The rules for rewinds in `docs/recover.md` and `DESIGN.md`.
 
 use std::time::SystemTime;
 
