@@ -23,7 +23,8 @@ imagePullSecrets: []
 # Ignored with autoscaling.
 replicaCount: 3
 
-# Needs a config.gateway.state that all replicas share.
+# Needs a config.gateway.state that all replicas share. The chart refuses a directory that is local to a pod or node, but
+# cannot check that a claim is ReadWriteMany.
 autoscaling:
   enabled: false
   minReplicas: 3
@@ -46,7 +47,7 @@ initPodAnnotations: {}
 
 # weir's configuration, with the sections and keys of conf/host.toml. The chart sets the listeners, the data directory
 # and the paths of the secrets below. This goes into a ConfigMap, so keep credentials out of it.
-# The listeners keep an IPv6 host, as in listen.pulsar: "[::]:6650".
+# For IPv6, set listen.pulsar to "[::]:6650" and listen.admin to "[::]:8080". The listeners keep that host.
 config:
   gateway:
     # Required.
@@ -108,6 +109,9 @@ adminService:
   labels: {}
 
 # Publishes the console and the admin API that it calls. Needs authentication, and no auth.anonymous-role.
+# If the top-level tls.secretName is set, the controller must connect to the pods with HTTPS. The chart sets the service's
+# appProtocol and ingress-nginx's annotation. Other controllers may need one in ingress.annotations or
+# adminService.annotations.
 ingress:
   enabled: false
   className: ""
@@ -120,7 +124,7 @@ ingress:
   # Skips the check for authentication. Only for a controller that authenticates every request itself.
   allowUnauthenticated: false
 
-# For the Prometheus Operator.
+# For the Prometheus Operator. The secrets must be in the release's namespace.
 serviceMonitor:
   enabled: false
   # What the serviceMonitorSelector of your Prometheus matches.
@@ -132,7 +136,7 @@ serviceMonitor:
   # With authentication: the token of a role in config.auth.metrics-roles.
   token: { secretName: "", key: token }
   # With TLS: the operator's tlsConfig, such as `ca`, or `cert` and `keySecret` instead of a token. `serverName`
-  # defaults to NAME-admin.NAMESPACE.svc.
+  # defaults to NAME-admin.NAMESPACE.svc, and the certificate must be valid for it.
   tlsConfig: {}
   relabelings: []
   metricRelabelings: []

@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 use std::path::Path;
 
 use clap::{Arg, Command, CommandFactory as _};
+use weir_server::config::{former_key, former_log_targets};
 
 use super::Cli;
 
@@ -26,11 +27,17 @@ fn argument_table<'a>(page: &mut String, arguments: impl Iterator<Item = &'a Arg
     for argument in arguments.filter(|argument| !argument.is_hide_set() && !is_generated(argument)) {
         let short = argument.get_short().map(|short| format!("`-{short}`, ")).unwrap_or_default();
         let defaults = argument.get_default_values().iter().filter(|_| argument.get_action().takes_values());
+        let aliases = argument.get_visible_aliases().unwrap_or_default();
+        let aliases: String = aliases.iter().flat_map(|alias| [", `--", *alias, "`"]).collect();
         let default: String = defaults.map(|value| format!("`{}`", value.display())).collect();
         let help = argument.get_long_help().or(argument.get_help()).map(ToString::to_string);
         let help = cell(&help.unwrap_or_default());
-        writeln!(page, "{}| {short}`{argument}` | {default} | {help} |", std::mem::take(&mut header))
-            .unwrap();
+        writeln!(
+            page,
+            "{}| {short}`{argument}`{aliases} | {default} | {help} |",
+            std::mem::take(&mut header)
+        )
+        .unwrap();
     }
 }
 
@@ -63,21 +70,31 @@ fn command_reference_is_current() {
 #[test]
 fn configuration_reference_is_current() {
     let mut page = "# Configuration keys\n\n<!-- Generated from conf/host.toml by `make docs`. -->\n\n\
-                    [Configuration](configuration.md) explains where keys are set. [`conf/host.toml`](../../conf/host.toml) \
-                    has the same keys,\nand examples of `listing.config`, `[[listing.rules]]`, `[extensions]`, `[[payloads]]` and `[[bindings]]`.\n"
+                    [Configuration and API](../configuration.md) explains where keys are set. [`conf/host.toml`](../../conf/host.toml) \
+                    has the same keys,\nand examples of `listing.config`, `[[listing.rules]]`, `[extensions]`, `[[payloads]]` and `[[bindings]]`.\n\n\
+                    A key's former name keeps working. `weir config print` shows the former name, so that scripts keep working too.\n"
         .to_owned();
     let mut comment = String::new();
+    let mut section = "";
     for line in include_str!("../../../../conf/host.toml").lines() {
         if let Some(text) = line.strip_prefix('#') {
             comment.push_str(text);
             continue;
         }
         if line.starts_with('[') {
+            section = line.trim_matches(['[', ']']);
             writeln!(page, "\n## `{line}`\n\n| Key | Default | Description |\n| --- | --- | --- |").unwrap();
         } else if let Some((key, default)) = line.split_once(" = ") {
+            if let Some(former) = former_key(&format!("{section}.{key}")) {
+                write!(comment, " Former name: `{former}`.").unwrap();
+            }
             writeln!(page, "| `{key}` | `{default}` | {} |", cell(&comment)).unwrap();
         }
         comment.clear();
+    }
+    page.push_str("\n## Former log targets\n\n| Target in `log.filter` | Also selects |\n| --- | --- |\n");
+    for (former, current) in former_log_targets() {
+        writeln!(page, "| `{former}` | `{current}` |").unwrap();
     }
     check("configuration-keys.md", &page);
 }

@@ -40,6 +40,7 @@ impl Admin {
     /// # Errors
     /// 404 if the topic, subscription or message does not exist. 422 if the entry is a batch and the id has
     /// no batch index. 504 if a filter times out. See [`AdminError`].
+    #[doc(alias = "why")]
     pub async fn explain_message(
         &self,
         topic: &str,

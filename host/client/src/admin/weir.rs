@@ -137,6 +137,7 @@ impl Admin {
     ///
     /// # Errors
     /// See [`AdminError`].
+    #[doc(alias = "refused_files")]
     pub async fn rejected_files(&self) -> Result<Vec<RefusedFile>, AdminError> {
         self.fetch_json(self.call(Method::GET, &["weir", "v1", "refused"], &[])).await
     }

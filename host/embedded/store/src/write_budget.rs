@@ -9,6 +9,7 @@ use crate::writer::{MAX_PENDING_BYTES, MAX_PENDING_ENTRIES};
 
 /// One sixteenth of the queue is left for low-volume writers that cannot wait.
 const MAX_ENTRIES: usize = MAX_PENDING_ENTRIES / 16 * 15;
+/// Like [`MAX_ENTRIES`], in bytes. Producers wait at either limit.
 const MAX_BYTES: usize = MAX_PENDING_BYTES / 16 * 15;
 
 /// Budget of entries and bytes that may be pending, shared by all writers that reserve from it.

@@ -42,7 +42,7 @@ use weir_tasks::panic_text;
 use crate::call::RowResult;
 use crate::rewrites::Rewrites;
 
-/// Maximum number of batches queued for one candidate.
+/// Maximum number of batches queued for one candidate. Further ones are skipped and counted.
 const MAX_QUEUED_BATCHES: usize = 64;
 
 /// Maximum bytes of messages queued for one candidate. The first batch is admitted regardless of its size.

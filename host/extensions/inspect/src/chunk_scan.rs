@@ -10,6 +10,7 @@ pub const MAX_ASSEMBLED_BYTES: usize = 64 << 20;
 /// Limits on the entries and bytes scanned after the first chunk.
 const MAX_SCANNED_ENTRIES: usize = 100_000;
 
+/// The limit in bytes that goes with [`MAX_SCANNED_ENTRIES`].
 const MAX_SCANNED_BYTES: usize = 256 << 20;
 
 /// Scans the entries returned by `read` for the chunks that follow `first`. Returns

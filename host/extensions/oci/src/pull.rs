@@ -24,11 +24,13 @@ const SIGNATURE_ANNOTATION: &str = "dev.cosignproject.cosign/signature";
 /// The annotation in which cosign names what a bundle states.
 const PREDICATE_ANNOTATION: &str = "dev.sigstore.bundle.predicateType";
 
+/// Maximum number of pages of referrers that a pull reads. It warns of the rest.
 const MAX_REFERRER_PAGES: usize = 100;
 
 /// Maximum number of referrers that are fetched. Those that the list shows to be no signatures do not count.
 const MAX_FETCHED_REFERRERS: usize = 1000;
 
+/// Maximum number of signatures of one format that a pull reads. It warns of the rest.
 const MAX_SIGNATURES_PER_FORMAT: usize = MAX_SIGNATURES / 2;
 
 /// Maximum size of a signature's blob. Larger bundles are attestations, such as a list of dependencies.

@@ -29,7 +29,7 @@ pub(crate) const UNREACHABLE_PERIOD: Duration = Duration::from_secs(7 * 24 * 360
 
 const MAX_REPORT_BYTES: u64 = 512 << 10;
 
-/// Maximum number of other instances whose reports are read.
+/// Maximum number of other instances whose reports are read. Further ones are not listed.
 const MAX_INSTANCES: usize = 1000;
 
 /// Maximum number of filter versions in a report. A group has two during a rolling deployment.

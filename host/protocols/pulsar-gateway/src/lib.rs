@@ -74,6 +74,7 @@ use tools::grants::GrantCache;
 pub use tools::quarantine::{Destination, PageStart};
 
 /// Limit on the large commands that all clients together are sending, in bytes.
+/// A connection that would exceed it is closed.
 const MAX_LARGE_COMMAND_BYTES: usize = 64 << 20;
 
 /// The settings and components of a [`Gateway`].

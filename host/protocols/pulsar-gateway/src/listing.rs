@@ -35,6 +35,7 @@ use self::topic_cache::{Listed, NamesRequest};
 use crate::Gateway;
 
 /// Limit on the memory of one connection's pending listings, in bytes.
+/// Further listings are rejected, and clients retry them.
 const MAX_PENDING_BYTES: usize = 8 << 20;
 
 /// Memory that a pending listing uses in addition to its request.

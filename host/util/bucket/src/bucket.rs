@@ -12,7 +12,7 @@ use super::cloud::CloudBucket;
 use crate::address::{AddressKind, OffloadAddress};
 use crate::error::AddressError;
 
-/// Maximum number of objects in one listing.
+/// Maximum number of objects in one listing. A store with more in one folder counts as unavailable.
 pub(super) const MAX_LISTED: usize = 200_000;
 
 /// A place for objects that several processes share. Names have the form `folder/name`, and folders can be

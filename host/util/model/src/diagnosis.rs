@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
+#[doc(alias = "WhyMessage")]
 pub struct MessageDiagnosis {
     /// The topic or partition.
     pub topic: String,
@@ -75,6 +76,7 @@ pub struct Decision {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
+#[doc(alias = "Said")]
 pub struct FilterVerdict {
     /// The class name.
     pub class: String,
@@ -91,6 +93,7 @@ pub struct FilterVerdict {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
+#[doc(alias = "Traced")]
 pub struct TraceRecord {
     /// The topic or partition.
     pub topic: String,
@@ -120,6 +123,7 @@ pub struct TraceLine {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
+#[doc(alias = "JudgedAgain")]
 pub struct Reevaluation {
     /// The filters' decision. `None` if no filter was called.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -69,6 +69,7 @@ pub struct QuarantinedMessage {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
+#[doc(alias = "ShownMessage")]
 pub struct MessageView {
     /// The producer name.
     pub producer: String,

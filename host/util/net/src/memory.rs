@@ -27,6 +27,7 @@ pub const SMALL_BUFFER_BYTES: usize = 64 << 10;
 const NEVER_CLOSED: &str = "the semaphore is never closed";
 
 /// Limit on the bytes that the gateway has prefetched from brokers, across all connections.
+/// At the limit, it pulls on demand.
 const TOTAL_PREFETCH_BYTES: usize = 64 << 20;
 
 /// The budgets of a RocketMQ server or gateway. Clones share them.

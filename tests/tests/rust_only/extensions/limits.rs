@@ -292,7 +292,7 @@ fn crashing_library_is_not_loaded_again() {
 
 #[test]
 fn overlong_url_is_rejected() {
-    /// Fixed by hyper. `limits_page` compares it with the documented limit.
+    /// Maximum length of a URL, which hyper fixes.
     const MAX_URL_BYTES: usize = 65_534;
     let weir = Home::new().start();
     // The shorter one reaches weir, which refuses its long name.

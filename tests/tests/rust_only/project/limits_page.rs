@@ -1,4 +1,4 @@
-//! Check of every number in `docs/reference/limits.md` against the source that `limits_page/sources.txt` names.
+//! Check of every number in `docs/limits.md` against the source that `limits_page/sources.txt` names.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -7,14 +7,6 @@ use std::path::Path;
 /// Factors that convert to bytes or milliseconds.
 const UNITS: [(&str, i128); 6] =
     [("KiB", 1 << 10), ("MiB", 1 << 20), ("GiB", 1 << 30), ("ms", 1), ("s", 1000), ("days", 86_400_000)];
-
-/// Numbers that have no constant: a name for `sources.txt`, the file, and the text before and after the number.
-const EXCEPTIONS: [(&str, &str, &str, &str); 3] = [
-    // `serde_json` fixes the depth. This test accepts it plus `EXTRA_DEPTH`, and the next rejects one more level.
-    ("TESTED_JSON_DEPTH", "model/json.rs", "for depth in [0, 1, 127, 128, 131, ", "]"),
-    ("DEFAULT_CONCURRENT_LOADS", "registry/options.rs", "    concurrent_loads: ", ","),
-    ("DEFAULT_INSTANCE_MEMORY", "runtime/limits.rs", "from_millis(50),\n        memory: ", ","),
-];
 
 /// Rust source text, by `crate-directory/path-below-src`.
 type Code = BTreeMap<String, String>;
@@ -30,17 +22,18 @@ fn read_code(path: &Path, code: &mut Code) {
     }
 }
 
-/// Evaluates the text between `before` and `after`. `before` must occur once in `scope`, a crate or a file.
-fn look_up(code: &Code, scope: &str, before: &str, after: &str) -> Result<i128, String> {
+/// Evaluates the constant `name`, which must be defined once in `scope`, a crate or a file.
+fn look_up(code: &Code, scope: &str, name: &str) -> Result<i128, String> {
+    let before = format!("const {name}:");
     let found: Vec<_> = code
         .iter()
         .filter(|(file, _)| Path::new(file).starts_with(scope))
-        .flat_map(|(file, text)| text.split(before).skip(1).map(move |rest| (file, rest)))
+        .flat_map(|(file, text)| text.split(before.as_str()).skip(1).map(move |rest| (file, rest)))
         .collect();
     let [(file, rest)] = found[..] else {
         return Err(format!("`{before}` occurs {} times in `{scope}`", found.len()));
     };
-    let definition = rest.split(after).next().unwrap();
+    let definition = rest.split(';').next().unwrap();
     evaluate(code, file, definition.split_once('=').map_or(definition, |(_type, value)| value))
 }
 
@@ -73,10 +66,7 @@ fn evaluate(code: &Code, file: &str, text: &str) -> Result<i128, String> {
             _ => Err(format!("cannot evaluate `{text}`")),
         };
     }
-    if let Some((_, scope, before, after)) = EXCEPTIONS.iter().find(|(name, ..)| *name == text) {
-        return look_up(code, scope, before, after);
-    }
-    let constant = |scope, name| look_up(code, scope, &format!("const {name}:"), ";");
+    let constant = |scope, name| look_up(code, scope, name);
     match (text.replace('_', "").parse(), text.split_once("::")) {
         (Ok(number), _) => Ok(number),
         _ if text.starts_with('"') => Ok(text.trim_matches('"').len() as i128),
@@ -88,7 +78,7 @@ fn evaluate(code: &Code, file: &str, text: &str) -> Result<i128, String> {
     }
 }
 
-/// Returns the numbers in `text`, in bytes or milliseconds if they have a unit. HTTP statuses are left out.
+/// Returns the numbers in `text`, in bytes or milliseconds if they have a unit.
 fn numbers(text: &str) -> Vec<i128> {
     let words: Vec<_> = text.split_whitespace().map(|word| word.trim_matches(['(', '"'])).collect();
     let number = |(at, word): (usize, &&str)| {
@@ -97,19 +87,17 @@ fn numbers(text: &str) -> Vec<i128> {
         let number: i128 = digits.replace(',', "").parse().ok()?;
         let unit = if suffix.is_empty() { words.get(at + 1).unwrap_or(&"") } else { suffix };
         let factor = UNITS.iter().find(|(name, _)| *name == unit.trim_end_matches([',', ';', '.', ')']));
-        let is_status = at > 0 && words[at - 1] == "with" && (400..500).contains(&number) && factor.is_none();
-        (!is_status).then(|| number * factor.map_or(1, |(_, factor)| *factor))
+        Some(number * factor.map_or(1, |(_, factor)| *factor))
     };
     words.iter().enumerate().filter_map(number).collect()
 }
 
 #[test]
-fn limits_page_matches_code_and_default_config() {
+fn limits_page_matches_code() {
     let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-    let mut code = Code::from([("tests/limits.rs".into(), include_str!("../extensions/limits.rs").into())]);
+    let mut code = Code::new();
     read_code(&workspace.join("host"), &mut code);
     read_code(&workspace.join("plugin-api/src"), &mut code);
-    let defaults: toml::Value = toml::from_str(include_str!("../../../../conf/host.toml")).unwrap();
     let mut lines: Vec<_> = include_str!("limits_page/sources.txt")
         .lines()
         .filter(|line| !line.is_empty() && !line.starts_with('#'))
@@ -117,33 +105,18 @@ fn limits_page_matches_code_and_default_config() {
         .collect();
 
     let mut problems = Vec::new();
-    let table =
-        include_str!("../../../../docs/reference/limits.md").lines().filter(|row| row.starts_with('|'));
-    for row in table.skip(2).filter(|row| !row.ends_with("** | | | |")) {
-        let ["", label, value, key, outcome, ""] = row.split('|').map(str::trim).collect::<Vec<_>>()[..]
-        else {
-            problems.push(format!("{row}: the row must have four cells"));
+    let rows = include_str!("../../../../docs/limits.md").lines().filter(|row| row.starts_with('|'));
+    for row in rows.filter(|row| !row.starts_with("| Limit |") && !row.starts_with("| --- |")) {
+        let ["", label, value, outcome, ""] = row.split('|').map(str::trim).collect::<Vec<_>>()[..] else {
+            problems.push(format!("{row}: the row must have three cells"));
             continue;
         };
         let Some(at) = lines.iter().position(|(name, _)| *name == label) else {
             problems.push(format!("{label}: the row has no line in sources.txt"));
             continue;
         };
-        let mut sources = lines.remove(at).1.to_owned();
-        // Settings of a class have no default in the file.
-        if let Some((section, name)) = key.trim_matches('`').split_once('.')
-            && section != "extensions"
-        {
-            let default = defaults.get(section).and_then(|section| section.get(name));
-            match default.and_then(|default| numbers(&default.to_string()).pop()) {
-                Some(default) if sources.contains("KEY_DEFAULT") => {
-                    sources = sources.replace("KEY_DEFAULT", &default.to_string());
-                }
-                _ => problems.push(format!("{label}: {key} must be in host.toml, and KEY_DEFAULT a source")),
-            }
-        }
         let shown = [label, value, outcome].map(numbers).concat();
-        let sources: Vec<_> = sources.split_terminator(", ").collect();
+        let sources: Vec<_> = lines.remove(at).1.split_terminator(", ").collect();
         if shown.len() != sources.len() {
             problems.push(format!("{label}: the row has the numbers {shown:?}, but the sources {sources:?}"));
             continue;

@@ -61,7 +61,7 @@ pub(crate) fn unpacked_packages(samples: &Path) -> tempfile::TempDir {
 
 /// Returns the files that the packaged manual tells users to register, in an unpacked Debian package.
 pub(crate) fn documented_plugins(deb: &Path) -> Vec<PathBuf> {
-    let page = fs::read_to_string(deb.join("usr/share/doc/weir/docs/reference/plugins.md")).unwrap();
+    let page = fs::read_to_string(deb.join("usr/share/doc/weir/docs/ready-made-filters.md")).unwrap();
     page.lines()
         .filter_map(|line| line.strip_prefix("weir extension register /"))
         .map(|path| deb.join(path))

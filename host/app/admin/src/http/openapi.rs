@@ -66,7 +66,7 @@ pub(crate) fn document(operations: &[Operation]) -> Value {
         "info": {
             "title": "weir",
             "version": env!("CARGO_PKG_VERSION"),
-            "description": "The supported subset of Pulsar's admin REST API, and weir's own API under /weir/v1.",
+            "description": include_str!("openapi.md"),
         },
         "paths": paths,
         // The empty alternative covers client certificates and servers without authentication.

@@ -352,7 +352,7 @@ mod tests {
         let content = [CONTENT, ROWS].concat().join("`, `");
         write!(page, "\nA role in `auth.read-only-roles` may use only GET, and `/manifest/diff` for a list of changes. It reads `/weir/v1` as a superuser does, except for these\nroutes: `{content}`.\n").unwrap();
         page.push_str("\nThe last column is for routes that depend on the content of messages. It says what they do for a caller to whom a\n\
-            [required binding](../guides/hide-fields.md) applies.\n");
+            [required binding](../hide-fields.md) applies.\n");
         for (prefixes, rows) in TABLE {
             let prefix = prefixes[0].replace("/persistent", "/[non-]persistent");
             let title = if prefix.is_empty() { "/" } else { &prefix };

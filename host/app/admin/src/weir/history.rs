@@ -20,7 +20,7 @@ use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::{NoBody, QueryParams};
 use crate::http::route_builder::{Api, get, post};
 
-/// Maximum number of changes in one response.
+/// Maximum number of changes in one response. Older ones are omitted, but a rollback can still name them.
 const MAX_LISTED_CHANGES: usize = 100;
 
 pub(crate) fn routes() -> Api {

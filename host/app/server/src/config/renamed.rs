@@ -1,5 +1,7 @@
 //! Former names of configuration keys and log targets. They are released, so every source still accepts them.
 
+use std::collections::BTreeMap;
+
 use serde::Serialize;
 use toml::{Table, Value};
 
@@ -23,7 +25,7 @@ pub(super) fn current(path: &[String]) -> Vec<String> {
 }
 
 /// Returns the former dotted name of a dotted key, if it was renamed.
-pub(super) fn former(key: &str) -> Option<String> {
+pub fn former(key: &str) -> Option<String> {
     let renamed = RENAMED.iter().find(|(section, _, name)| key.split_once('.') == Some((section, name)));
     renamed.map(|(section, former, _)| format!("{section}.{former}"))
 }
@@ -83,6 +85,26 @@ const MOVED_MODULES: [(&str, &str, &[&str]); 8] = [
     ("weir_pulsar_gateway", "weir_pulsar_gateway::tools", &["grants", "roles"]),
 ];
 
+/// Former log targets, each with those that have taken over all or part of it.
+const REPLACED_TARGETS: [(&str, &[&str]); 16] = [
+    ("weir_extension", &["weir_registry", "weir_runtime"]),
+    ("weir_gateway", &["weir_rocketmq"]),
+    ("weir::rocketmq", &["weir_rocketmq"]),
+    ("weir::pulsar", &["weir_pulsar"]),
+    ("weir::admin", &["weir_admin"]),
+    ("weir_admin::access", &["weir_admin::http::access"]),
+    ("weir_admin::listener", &["weir_admin::http::listener"]),
+    ("weir_admin::extensions", &["weir_admin::weir::extensions"]),
+    ("weir_admin::history", &["weir_admin::weir::history"]),
+    ("weir_admin::logs", &["weir_admin::weir::logs"]),
+    ("weir_admin::replay", &["weir_admin::weir::replay"]),
+    ("weir::serve", &["weir_server::serve"]),
+    ("weir::cli", &["weir_cli"]),
+    ("weir_pulsar::gateway", &["weir_pulsar_gateway"]),
+    ("weir_broker", &["weir_inspect"]),
+    ("weir_store", &["weir_bucket"]),
+];
+
 /// Returns the log targets that `former` once selected, and no longer does. A target selects all that begin with it.
 pub(super) fn log_targets(former: &str) -> Vec<String> {
     let mut targets = Vec::from_iter(replacing_crates(former).iter().copied().map(str::to_owned));
@@ -100,22 +122,19 @@ pub(super) fn log_targets(former: &str) -> Vec<String> {
 }
 
 fn replacing_crates(former: &str) -> &'static [&'static str] {
-    match former {
-        "weir_extension" => &["weir_registry", "weir_runtime"],
-        "weir_gateway" | "weir::rocketmq" => &["weir_rocketmq"],
-        "weir::pulsar" => &["weir_pulsar"],
-        "weir::admin" => &["weir_admin"],
-        "weir_admin::access" => &["weir_admin::http::access"],
-        "weir_admin::listener" => &["weir_admin::http::listener"],
-        "weir_admin::extensions" => &["weir_admin::weir::extensions"],
-        "weir_admin::history" => &["weir_admin::weir::history"],
-        "weir_admin::logs" => &["weir_admin::weir::logs"],
-        "weir_admin::replay" => &["weir_admin::weir::replay"],
-        "weir::serve" => &["weir_server::serve"],
-        "weir::cli" => &["weir_cli"],
-        "weir_pulsar::gateway" => &["weir_pulsar_gateway"],
-        "weir_broker" => &["weir_inspect"],
-        "weir_store" => &["weir_bucket"],
-        _ => &[],
+    REPLACED_TARGETS.iter().find(|(name, _)| *name == former).map(|(_, targets)| *targets).unwrap_or_default()
+}
+
+/// Returns each former log target with its current ones, separated by commas, for the manual.
+pub fn former_log_targets() -> BTreeMap<String, String> {
+    let mut targets = BTreeMap::new();
+    for (former, current) in REPLACED_TARGETS {
+        targets.insert(former.to_owned(), current.join(", "));
     }
+    for (old_parent, new_parent, modules) in MOVED_MODULES {
+        for module in modules {
+            targets.insert(format!("{old_parent}::{module}"), format!("{new_parent}::{module}"));
+        }
+    }
+    targets
 }

@@ -21,6 +21,7 @@ use crate::error::BrokerError;
 use crate::limits::{MAX_READ_BYTES, MAX_READ_ENTRIES};
 
 /// Maximum number of entries per analysis. Pulsar: `subscriptionBacklogScanMaxEntries`.
+/// The result for a longer backlog is marked as incomplete.
 const MAX_ENTRIES: u64 = 10_000;
 
 /// Time limit of one analysis. Clients wait for one minute.

@@ -15,7 +15,7 @@ use super::{BatchRecord, Decision, DecisionLog, DecisionLogs, OutcomeKind};
 use crate::dry_run::DryRuns;
 use crate::error::ToolError;
 
-/// Maximum number of (group, topic) pairs with a log.
+/// Maximum number of (group, topic) pairs with a log. Beyond it, their records start over.
 const MAX_LOGS: usize = 10_000;
 
 /// Maximum number of decisions returned for one message.

@@ -15,7 +15,7 @@ use crate::error::ToolError;
 /// Maximum number of concurrent traces.
 pub const MAX_TRACES: usize = 8;
 
-/// Capacity of a trace's buffer, in records of about 200 bytes.
+/// Capacity of a trace's buffer, in records of about 200 bytes. Further records are dropped and counted.
 const BUFFER_CAPACITY: usize = 1024;
 
 /// Selects the decisions that a trace receives. A field that is `None` matches everything.

@@ -18,6 +18,7 @@ use super::watching::WatchRequest;
 use super::{AcceptedQuery, Inner};
 
 /// Maximum number of separate warnings. Clients choose their subjects, and must not crowd out other warnings.
+/// One more warning shows the latest of the others.
 const MAX_WARNINGS: usize = 16;
 
 /// Time for which a warning outlasts the last listing that has caused it.

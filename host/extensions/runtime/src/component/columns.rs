@@ -18,6 +18,7 @@ mod tests;
 pub(super) const MAX_INLINE_PAYLOAD_BYTES: usize = 4 << 10;
 
 /// Maximum size of an encoded batch. Offsets are 32 bits, and the guest must hold the whole batch in memory.
+/// The call for a larger batch fails, and its messages are evaluated one by one.
 const MAX_BATCH_BYTES: usize = 64 << 20;
 
 /// Layout version, header size and column descriptor size.

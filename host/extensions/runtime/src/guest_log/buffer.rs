@@ -29,6 +29,7 @@ const MAX_RETAINED_LINES: usize = 1000;
 const MAX_RETAINED_BYTES: usize = 128 << 10;
 
 /// Maximum number of classes with retained lines.
+/// Beyond it, classes are dropped first from the tenant that has the most.
 const MAX_CLASSES: usize = 1024;
 
 pub(super) static LOG_BUFFER: LazyLock<LogBuffer> = LazyLock::new(LogBuffer::default);

@@ -18,6 +18,7 @@ use crate::avro::{Field, NodeType, Primitive};
 /// Data may hold this many values, plus [`VALUES_PER_BYTE`]. Nulls and records take no bytes, so the length
 /// alone does not bound the work.
 const BASE_VALUES: usize = 10_000;
+/// Number of values that each byte of data adds to [`BASE_VALUES`]. A message with more fails.
 const VALUES_PER_BYTE: usize = 4;
 
 /// Decodes exactly one value. `reader` is `None` if it is the writer's schema. With `may_end_early`, the data may

@@ -20,7 +20,7 @@ use crate::{Schema, SchemaKind, key_value};
 
 pub use self::redactor::Redactor;
 
-/// Capacity of the cache of decoders.
+/// Capacity of the cache of decoders. Those that are used least are dropped.
 const CACHE_BYTES: u64 = 64 << 20;
 
 /// What a schema does not say about the payloads of a topic, and its operator does.

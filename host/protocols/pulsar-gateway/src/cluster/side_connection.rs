@@ -19,6 +19,7 @@ use super::credentials::Credentials;
 use super::{BrokerSocket, Cluster, unavailable};
 use crate::stream::BROKER_LIMITS;
 
+/// Maximum number of redirects of one lookup. Beyond it, the lookup is rejected and the client retries.
 const MAX_REDIRECTS: usize = 10;
 
 /// Silence after which a broker is pinged, and the time allowed for its answer. Pulsar: `keepAliveIntervalSeconds`.

@@ -14,6 +14,7 @@ use super::broker_proxies::BrokerKey;
 const PORT_STEP: u16 = 4;
 
 /// Maximum number of slots, including those of brokers that are gone.
+/// Further brokers are ignored, with an error in the log.
 const MAX_PORT_SLOTS: u16 = 2_048;
 
 /// Maximum number of attempts to find a free pair of ports.

@@ -11,6 +11,7 @@ use weir_registry::{MAX_GROUPS, with_source_digest};
 use weir_types::ClassName;
 
 /// Maximum number of uploads that are being built or wait for that. Each occupies a blocking thread.
+/// Further uploads are rejected, and their clients send them again.
 const MAX_QUEUED_BUILDS: usize = 8;
 
 /// Number of results that are kept, so that several groups with the same source need one build.

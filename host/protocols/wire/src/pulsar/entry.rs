@@ -48,6 +48,7 @@ const BROKER_MAGIC: u16 = 0x0e02;
 
 /// Maximum number of metadata fields that [`Entry::metadata`] decodes, including those of properties. A
 /// decoded field uses at most about 40 bytes, so this is 2.5 MiB plus the strings.
+/// An admin call reports an entry with more as unreadable.
 const MAX_METADATA_FIELDS: usize = 64 * 1024;
 
 /// The reason why an entry cannot be read or rewritten.

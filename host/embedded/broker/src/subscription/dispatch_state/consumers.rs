@@ -12,6 +12,7 @@ use crate::subscription::types::{Delivery, SubscriptionType};
 /// Some readers never acknowledge masked batches. Above these numbers of open parts and messages, a reader's
 /// oldest parts are completed.
 const MAX_READER_PARTS: usize = 1000;
+/// The number of messages for [`MAX_READER_PARTS`].
 const MAX_READER_MESSAGES: u64 = 1_000_000;
 
 impl DispatchState {

@@ -10,7 +10,7 @@ use weir_types::Position;
 
 use crate::subscription::part::client_order;
 
-/// Maximum number of disconnected recipients that are tracked.
+/// Maximum number of disconnected recipients that are tracked. Beyond it, the oldest counts as new if it returns.
 const MAX_DISCONNECTED: usize = 16;
 
 /// A client's consumer, across reconnections.

@@ -12,6 +12,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const OVERDUE: Duration = Duration::from_secs(2);
 
 /// Maximum number of incomplete messages of one consumer. Clients assemble 10 or 100 by default.
+/// Beyond it, the oldest is no longer waited for.
 const MAX_OPEN: usize = 256;
 
 /// What to do with a further chunk of a message.

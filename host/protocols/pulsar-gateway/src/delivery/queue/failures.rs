@@ -17,6 +17,7 @@ use super::{Dispatch, Queue, RESERVED_BYTES, Rules};
 use crate::delivery::memory::Shortage;
 
 /// Number of entries whose failures are remembered for a redelivery.
+/// Beyond it, the attempts of the oldest start again.
 const MAX_HISTORIES: usize = 1024;
 
 /// Longest delay after a failure to publish dead letters.
