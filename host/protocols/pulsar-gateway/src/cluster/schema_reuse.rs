@@ -3,6 +3,12 @@
 //!
 //! A new definition comes with a new producer, so a version is checked after the first message of each. That needs no
 //! clock. Once a version has been replaced, the messages that may have its earlier definition are doubtful.
+//!
+//! These are the messages that were published before the new definition, and those of a producer that has stayed
+//! connected. A version is also checked once a minute. Previews and `weir message peek` go by the publish time alone.
+//!
+//! A producer is recognized by its name. A new producer with an old one's name is noticed by its message with the
+//! sequence id 0. If the instance does not get that message, it uses the earlier definition until the next check.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
