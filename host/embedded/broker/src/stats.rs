@@ -276,7 +276,7 @@ pub struct PausedStats {
 }
 
 impl PausedStats {
-    pub(crate) fn new(PauseStatus { code, reason }: PauseStatus, since: u64) -> Self {
+    pub(crate) fn new(PauseStatus { code, reason, .. }: PauseStatus, since: u64) -> Self {
         Self { code, reason, since }
     }
 }

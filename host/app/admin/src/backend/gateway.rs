@@ -62,7 +62,7 @@ impl Cluster for GatewayBackend {
     fn stats<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Result<Value, ToolError>> {
         Box::pin(async move {
             let mut stats = self.0.stats(topic).await?;
-            for (name, PauseStatus { code, reason }) in self.0.pauses(topic) {
+            for (name, PauseStatus { code, reason, .. }) in self.0.pauses(topic) {
                 let subscription =
                     stats.get_mut("subscriptions").and_then(|all| all.get_mut(name)?.as_object_mut());
                 if let Some(subscription) = subscription {

@@ -94,7 +94,7 @@ impl Attention {
         }
     }
 
-    fn of_pause(PauseStatus { code, mut reason }: PauseStatus) -> Self {
+    fn of_pause(PauseStatus { code, mut reason, .. }: PauseStatus) -> Self {
         // That error is also the answer to many requests, which need no remedy.
         if code == ErrorCode::MissingClass {
             reason.push_str("; register it, add its file to the plugin directory, or remove the filter");

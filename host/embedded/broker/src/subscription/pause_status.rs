@@ -73,10 +73,7 @@ impl Subscription {
         state.add_metrics_to(&mut totals);
         // The full statistics cost much more than the totals.
         let paused = if totals.paused_subscriptions > 0 { state.stats().0.paused } else { None };
-        (
-            paused.map(|paused| PauseStatus { code: paused.code, reason: paused.reason }),
-            totals.quarantined_messages,
-        )
+        (paused.map(|paused| PauseStatus::new(paused.code, paused.reason)), totals.quarantined_messages)
     }
 
     /// Locks the dispatch state after updating its pause status from the chain. Calls no extension.

@@ -162,6 +162,7 @@ pub enum PauseReason {
 
 /// A pause as operators and their programs see it.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive] // So that other crates must call `new`.
 pub struct PauseStatus {
     /// Its kind.
     pub code: ErrorCode,
@@ -170,14 +171,31 @@ pub struct PauseStatus {
 }
 
 impl PauseStatus {
+    /// Every code that a pause may have. A test requires a row for each in `docs/troubleshooting.md`.
+    const CODES: [ErrorCode; 7] = [
+        ErrorCode::MissingClass,
+        ErrorCode::MissingTable,
+        ErrorCode::UnusableChain,
+        ErrorCode::FailingFilter,
+        ErrorCode::WaitingMessage,
+        ErrorCode::Unavailable,
+        ErrorCode::Other,
+    ];
+
+    /// Creates a status. Debug builds assert that the code is one of those for pauses.
+    pub fn new(code: ErrorCode, reason: String) -> Self {
+        debug_assert!(Self::CODES.contains(&code), "add {code} to PauseStatus::CODES");
+        Self { code, reason }
+    }
+
     /// Returns the status for a failure of weir, its store or the cluster.
     pub fn unavailable(reason: String) -> Self {
-        Self { code: ErrorCode::Unavailable, reason }
+        Self::new(ErrorCode::Unavailable, reason)
     }
 
     /// Returns the status for messages that hold up later ones.
     pub fn waiting(reason: String) -> Self {
-        Self { code: ErrorCode::WaitingMessage, reason }
+        Self::new(ErrorCode::WaitingMessage, reason)
     }
 }
 
@@ -200,7 +218,7 @@ impl Paused {
 impl PauseReason {
     /// Returns its code and its description.
     pub fn status(&self) -> PauseStatus {
-        PauseStatus { code: self.code(), reason: self.to_string() }
+        PauseStatus::new(self.code(), self.to_string())
     }
 
     fn code(&self) -> ErrorCode {
@@ -228,5 +246,79 @@ impl PauseReason {
 impl std::fmt::Display for Paused {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}; retrying in {} ms", self.reason, self.retry_after.as_millis())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use weir_types::{CallFailureKind, Kind};
+
+    use super::*;
+
+    /// Returns the code and the symptom, without backticks, of each row of the manual's table of pauses.
+    fn documented_pauses() -> Vec<(String, String)> {
+        let page = include_str!("../../../../../docs/troubleshooting.md");
+        let (_, section) = page.split_once("\n## Why a subscription pauses\n").unwrap();
+        let lines = section.lines().take_while(|line| !line.starts_with('#'));
+        let rows = lines.filter(|line| line.starts_with("| `")).map(|row| {
+            let cells = Vec::from_iter(row.split('|').map(|cell| cell.trim().replace('`', "")));
+            (cells[1].clone(), cells[2].clone())
+        });
+        rows.collect()
+    }
+
+    /// Returns the listed variants of an enum. It does not compile if one is left out.
+    macro_rules! every_variant {
+        ($name:ident: $($variant:ident { $($field:tt: $value:expr),* }),* $(,)?) => {{
+            let _is_exhaustive = |value: &$name| match value {
+                $($name::$variant { .. } => ()),*
+            };
+            [$($name::$variant { $($field: $value),* }),*]
+        }};
+    }
+
+    #[test]
+    fn manual_has_a_row_for_every_code_of_a_pause() {
+        let documented = BTreeSet::from_iter(documented_pauses().into_iter().map(|(code, _)| code));
+        assert_eq!(documented, BTreeSet::from(PauseStatus::CODES.map(|code| code.to_string())));
+    }
+
+    #[test]
+    fn manual_quotes_the_start_of_every_reason() {
+        // The placeholders are the manual's. A text that another module writes is left empty.
+        let class = || ClassName::new("CLASS").unwrap();
+        let message = || "MESSAGE".to_owned();
+        let of_class = every_variant!(Unavailable:
+            Missing { class: class() },
+            WrongKind { class: class(), expected: Kind::Filter },
+            Rejected { class: class(), reason: "".into() },
+            Temporary { class: class(), reason: "".into() },
+        );
+        let reasons = every_variant!(PauseReason:
+            Unavailable { 0: of_class[0].clone() },
+            Ambiguous { topic: TopicName::new("a/b/c").unwrap(), first: "A".into(), second: "B".into() },
+            CircuitOpen { class: class(), cause: CallFailure::new(CallFailureKind::Error, "") },
+            Hung { class: class(), version: "VERSION".into() },
+            Replaced { class: class() },
+            Outdated {},
+            NoSchema { reason: String::new() },
+            Required { reason: String::new() },
+            ReadsHidden { reason: "".into() },
+            BadConsumerFilter { reason: String::new() },
+            Stopped { message: message(), cause: String::new() },
+            Temporary { message: message(), cause: String::new() },
+            Orderly { message: message(), cause: String::new(), seconds: 30 },
+            NotMoved { message: message(), cause: String::new() },
+        );
+        let rows = documented_pauses();
+        for reason in reasons.into_iter().chain(of_class.map(PauseReason::from)) {
+            let status = reason.status();
+            let (code, text) = (status.code.to_string(), status.reason.replace('`', ""));
+            let start = Vec::from_iter(text.split_whitespace().take(4)).join(" ");
+            let has_row = rows.iter().any(|(of_row, symptom)| *of_row == code && symptom.contains(&start));
+            assert!(has_row, "docs/troubleshooting.md has no row for {code} with {start:?}");
+        }
     }
 }

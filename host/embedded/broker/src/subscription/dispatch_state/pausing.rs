@@ -46,7 +46,7 @@ impl PauseState {
 
     /// Records that the subscription has stopped permanently.
     pub(crate) fn fail(&mut self, reason: String) {
-        self.failure = Some(PausedStats { code: ErrorCode::Other, reason, since: clock::now() });
+        self.failure = Some(PausedStats::new(PauseStatus::new(ErrorCode::Other, reason), clock::now()));
     }
 
     /// Returns the reason that was given to [`fail`](Self::fail).
