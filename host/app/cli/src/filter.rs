@@ -116,7 +116,8 @@ pub(super) struct Bind {
     /// Requires a single filter.
     #[arg(long, value_name = "FILE|JSON")]
     config: Option<String>,
-    /// What to do with a message that a filter fails on.
+    /// What to do with a message that a filter fails on. The default retries it and then quarantines it, but a message
+    /// that would always fail, such as invalid JSON, can be quarantined without retries.
     #[arg(long, value_enum, default_value_t = FailurePolicy::Withhold)]
     on_failure: FailurePolicy,
     /// With --group: apply the filters to every consumer, after its own tags, SQL92 expression or class.
@@ -143,7 +144,8 @@ pub(super) struct Bind {
 enum FailurePolicy {
     /// Deliver the message as if it had been accepted.
     Deliver,
-    /// Withhold the message and re-evaluate it with backoff.
+    /// Re-evaluate the message with backoff, and then quarantine it. If every retry would fail, it can be quarantined at
+    /// once, or skipped by a reader (see broker.final-failures).
     Withhold,
     /// Acknowledge the message permanently without delivering it.
     Discard,

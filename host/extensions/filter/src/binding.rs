@@ -59,7 +59,8 @@ pub enum Target {
 pub enum OnFailure {
     /// Treat the message as accepted by the failed filter. It goes to the next filter, or is delivered.
     Deliver,
-    /// Withhold the message and evaluate it again with increasing backoff.
+    /// Withhold the message, evaluate it again with increasing backoff, and then quarantine it. After a failure that
+    /// every retry would repeat, it can be quarantined at once, or skipped by a reader.
     #[default]
     Withhold,
     /// Acknowledge the message permanently, provided that the filter works on other messages. Nothing is
