@@ -171,9 +171,9 @@ impl Chain {
     /// field that an earlier allow list hides. Only a change of the class, the table or the chain ends such a pause.
     ///
     /// The chain also pauses after a class has failed on 32 consecutive messages, which must span three calls if the class
-    /// has given a verdict before. It then still evaluates every message that you pass, and one verdict ends the pause. If
-    /// the messages may be at fault, include later ones in the next attempt. A component that loops takes its whole
-    /// deadline, and up to a second more, for each of them.
+    /// has given a verdict before. It then still evaluates every message that you pass. One verdict ends the pause, and
+    /// the failed messages of that batch get [`Outcome::Fail`]. If the messages may be at fault, include later ones in the
+    /// next attempt. A component that loops takes its whole deadline, and up to a second more, for each of them.
     pub fn evaluate(&mut self, messages: &[Message]) -> Result<Vec<Outcome>, Error> {
         on_own_stack(|| {
             let pinned = self.current().pin();
