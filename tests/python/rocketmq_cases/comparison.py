@@ -32,7 +32,7 @@ def order(consumer, lane):
 
 
 def dead_letters(consumer):
-    """Leaves out the known difference of docs/reliability.md: rejected messages of an interrupted POP."""
+    """Leaves out the known difference of docs/rocketmq.md: rejected messages of an interrupted POP."""
     is_interrupted = consumer.case.kind == "pop" and consumer.stage.allows_duplicates
     rejected = {message.id for message in consumer.messages(Fate.REJECTED) if is_interrupted}
     return [letter for letter in consumer.dead_letters() if letter[0] not in rejected]
