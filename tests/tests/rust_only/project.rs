@@ -3,6 +3,7 @@
 mod architecture;
 mod build;
 mod limits_page;
+mod links;
 pub(crate) mod released;
 mod released_api;
 mod version;
