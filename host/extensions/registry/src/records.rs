@@ -77,7 +77,7 @@ pub(crate) struct RollbackRecord {
     pub checksums: Checksums,
     /// The version that the artifact declared.
     pub version: String,
-    /// The class configuration at the time. The artifact is accepted again with a different one.
+    /// The class configuration at the time. The artifact may work with a different one.
     #[serde(default)]
     pub config: Option<Value>,
     /// The resource limits at the time. The artifact may work with different ones. Empty in records that
@@ -292,10 +292,16 @@ impl RollbackRecord {
         weir_model::released::is_manual_rollback(&self.reason)
     }
 
-    /// Returns whether this artifact was rolled back with the same configuration and limits.
-    pub(crate) fn bars(&self, sha256: &str, config: Option<&Value>, limits: Limits) -> bool {
+    /// Returns whether this rollback refuses an artifact.
+    ///
+    /// Another configuration or other limits may correct the artifact, so they end the block. But a plugin file is
+    /// registered again without anyone asking for it, and a trial would not find the wrong verdicts for which someone
+    /// has rolled it back.
+    pub(crate) fn bars(&self, sha256: &str, origin: &Origin, config: Option<&Value>, limits: Limits) -> bool {
         let same_limits = self.limits.is_empty() || self.limits == limits.to_string();
-        self.checksums.sha256 == sha256 && self.config.as_ref() == config && same_limits
+        let same_settings = self.config.as_ref() == config && same_limits;
+        let is_manual_for_file = self.is_manual() && matches!(origin, Origin::File(_));
+        self.checksums.sha256 == sha256 && (same_settings || is_manual_for_file)
     }
 
     pub(crate) fn info(&self) -> RolledBackVersion {

@@ -77,7 +77,8 @@ pub(crate) fn check_not_rolled_back(
         own.or_else(|| Some(sharing?.rollbacks.lock().get(&key)?.records.clone())).unwrap_or_default();
     let limits =
         state.loader.as_ref().map(|loader| loader.options.limits_of(Some(class))).unwrap_or_default();
-    match records.iter().find(|record| !incoming.force && record.bars(sha256, config, limits)) {
+    let bars = |record: &&RollbackRecord| record.bars(sha256, &incoming.origin, config, limits);
+    match records.iter().find(|record| !incoming.force && bars(record)) {
         Some(RollbackRecord { version, reason, .. }) => Err(RegisterError::RolledBack {
             class: class.clone(),
             version: weir_model::build_label(version, sha256),

@@ -1,7 +1,7 @@
 //! Rollback to a previous version, either manually or after a failed trial.
 //!
-//! The rolled-back artifact is recorded with the configuration and limits that it ran with. While those stay the
-//! same, neither the plugin directory nor another upload activates it again unless it is forced.
+//! The rolled-back artifact is recorded with the configuration and limits that it ran with.
+//! [`RollbackRecord::bars`] decides whether a file or an upload can activate it again without being forced.
 
 use std::iter::once;
 use std::sync::Arc;

@@ -148,22 +148,32 @@ fn rolled_back_artifact_is_accepted_by_force() {
 }
 
 #[test]
-fn rolled_back_artifact_is_accepted_with_new_configuration_or_weir_version() {
-    let mut fixture = with_versions(&["1", "2"]);
+fn rolled_back_artifact_is_accepted_with_new_configuration() {
+    let fixture = with_versions(&["1", "2"]);
     roll_back(&fixture).unwrap();
     let with_config = fixture.upload_with("demo.F", &component("demo.F", "2"), json!({ "limit": 1 }));
     assert!(with_config.unwrap().replaced);
     roll_back(&fixture).unwrap();
     assert_eq!(fixture.active_version("demo.F").as_deref(), Some("1"));
     assert_rejected_as_rolled_back(&fixture, &component("demo.F", "2"), "2");
+}
 
+/// Changes a field of the only stored rollback.
+fn restart_with_stored_rollback(fixture: &mut RegistryFixture, field: &str, value: &str) {
     let directory = fixture.options.directory.join("registrations");
     let path = fs::read_dir(directory).unwrap().next().unwrap().unwrap().path();
     let mut stored: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
-    stored["taken_back"][0]["host"] = json!("0.0.0");
+    stored["taken_back"][0][field] = json!(value);
     fs::write(&path, stored.to_string()).unwrap();
     fixture.restart();
-    assert!(fixture.upload("demo.F", &component("demo.F", "2")).unwrap().replaced);
+}
+
+#[test]
+fn rollback_stays_in_force_whatever_version_of_weir_it_names() {
+    let mut fixture = with_versions(&["1", "2"]);
+    roll_back(&fixture).unwrap();
+    restart_with_stored_rollback(&mut fixture, "host", "0.0.0");
+    assert_rejected_as_rolled_back(&fixture, &component("demo.F", "2"), "2");
 }
 
 #[test]
@@ -210,17 +220,29 @@ fn file_with_the_previous_version_becomes_its_source_again() {
 }
 
 #[test]
-fn rolled_back_file_is_accepted_after_configuration_change() {
-    let fixture = RegistryFixture::new();
-    fixture.register_file("f.wasm", &component("demo.F", "1")).unwrap();
-    let path = fixture.plugins().join("f.wasm");
-    fixture.register_file("f.wasm", &component("demo.F", "2")).unwrap();
-    roll_back(&fixture).unwrap();
-    assert_eq!(fixture.extensions.waiting_files(), std::slice::from_ref(&path));
-    fixture.extensions.set_config(&class("demo.F"), json!({ "limit": 1 })).unwrap();
-    fixture.extensions.register(Source::File(path)).unwrap();
-    assert_eq!(fixture.active_version("demo.F").as_deref(), Some("2"));
-    assert!(fixture.extensions.rejected_files().is_empty());
+fn new_settings_activate_a_rolled_back_file_only_after_an_automatic_rollback() {
+    let changes: [fn(&mut RegistryFixture); 2] = [
+        |fixture| {
+            fixture.extensions.set_config(&class("demo.F"), json!({ "limit": 1 })).unwrap();
+        },
+        |fixture| fixture.restart_with(|options| options.limits.memory *= 2),
+    ];
+    for (change, is_manual) in changes.into_iter().flat_map(|change| [(change, true), (change, false)]) {
+        let mut fixture = RegistryFixture::new();
+        fixture.register_file("f.wasm", &component("demo.F", "1")).unwrap();
+        let path = fixture.plugins().join("f.wasm");
+        fixture.register_file("f.wasm", &component("demo.F", "2")).unwrap();
+        roll_back(&fixture).unwrap();
+        assert_eq!(fixture.extensions.waiting_files(), std::slice::from_ref(&path));
+        if !is_manual {
+            restart_with_stored_rollback(&mut fixture, "reason", "it failed its trial");
+        }
+        change(&mut fixture);
+        let result = fixture.extensions.register(Source::File(path));
+        assert_eq!(matches!(result, Err(RegisterError::RolledBack { .. })), is_manual);
+        assert_eq!(fixture.active_version("demo.F").as_deref(), Some(if is_manual { "1" } else { "2" }));
+        assert_eq!(fixture.extensions.rejected_files().len(), usize::from(is_manual));
+    }
 }
 
 /// Returns a fake component that requires `{"hours": <integer>}`.

@@ -21,7 +21,7 @@ fn unpacked(name: &str, home: Home) -> Home {
         fs::rename(entry.path(), home.directory().join(entry.file_name())).unwrap();
     }
     let state = format!("gateway.state={}", home.directory().join("state").display());
-    // A rollback holds only for the limits at its time, which were the defaults.
+    // An upload is refused only under the limits at the time of the rollback, which were the defaults.
     let home = home.with_short_deadline();
     if name == "shared" { home.set(&state) } else { home }
 }
@@ -37,15 +37,20 @@ fn check_passes(weir: &Weir, client: &PulsarClient, name: &str, expected: &[u32]
     assert_eq!((client.consume)(weir, &topic, name, expected.len()), expected, "{topic}");
 }
 
+fn wait_for_refusal(weir: &Weir) {
+    let file = weir.home().plugins().join("swap.wasm");
+    wait::until("the refusal of the file", || {
+        let list = run(weir, "extension list")?;
+        let refusal = list.lines().find(|line| line.starts_with(&format!("not active: {}", file.display())));
+        if refusal.is_some_and(|line| line.contains("was rolled back")) { Ok(()) } else { Err(list) }
+    });
+}
+
 /// Checks that neither the rolled-back file nor its upload becomes active.
 pub(crate) fn check_stays_in_force(name: &str, home: Home, client: &PulsarClient) -> Weir {
     let weir = unpacked(name, home).start();
     let file = weir.home().plugins().join("swap.wasm");
-    wait::until("the refusal of the file", || {
-        let list = run(&weir, "extension list")?;
-        let refusal = list.lines().find(|line| line.starts_with(&format!("not active: {}", file.display())));
-        if refusal.is_some_and(|line| line.contains("was rolled back")) { Ok(()) } else { Err(list) }
-    });
+    wait_for_refusal(&weir);
     let refusal = run(&weir, &format!("extension register {}", file.display())).unwrap_err();
     assert!(refusal.contains("was rolled back and is not accepted again"), "{refusal}");
     check_passes(&weir, client, "swap", &[0, 2, 4, 6, 8]);
@@ -69,6 +74,14 @@ fn released_rollback_stays_in_force_until_it_is_forced() {
         let registration: Value = serde_json::from_slice(&fs::read(file.path()).unwrap()).unwrap();
         assert_eq!(registration["taken_back"][0]["host"], "0.1.0");
     }
+}
+
+#[test]
+fn released_rollback_of_a_file_outlasts_a_new_grant() {
+    let home = Home::new().config("[extensions.\"demo.Swap\"]\ngrants = [\"clock\"]");
+    let weir = unpacked("shared", home).start();
+    wait_for_refusal(&weir);
+    check_passes(&weir, &COMMAND_LINE, "swap", &[0, 2, 4, 6, 8]);
 }
 
 #[test]
