@@ -102,9 +102,12 @@ impl<'w> Cell<'w> {
         let [mut producer, mut consumer] = [(); 2].map(|()| Connection::open(weir.pulsar));
         assert_eq!(producer.producer(&topic, 1, 1).kind, kind::PRODUCER_SUCCESS);
         assert_eq!(consumer.subscribe(&topic, "s", 2, 2).kind, kind::SUCCESS);
-        consumer.send(kind::FLOW, Fields::new().int(1, 2).int(2, 1000));
         let short = topic.replace("persistent://", "");
         Self { weir, label, short, producer, consumer, sent: 0 }
+    }
+
+    fn start_delivery(&mut self) {
+        self.consumer.send(kind::FLOW, Fields::new().int(1, 2).int(2, 1000));
     }
 
     fn publish(&mut self, action: &str) {
@@ -144,6 +147,7 @@ impl<'w> Cell<'w> {
 
     /// Checks one failing message among messages that the filter accepts and filters out.
     fn check_one(&mut self, action: &str, kind: &str, outcome: Outcome) {
+        self.start_delivery();
         // The filter must succeed once first; otherwise weir would not discard any message because of it.
         self.publish("accept");
         assert_eq!(self.receive(1), [0], "{}", self.label);
@@ -193,6 +197,8 @@ impl<'w> Cell<'w> {
             // batches.
             self.publish_sized(action, 100_000);
         }
+        // Behind a slow publisher, the first message could use up its attempts before the breaker opens.
+        self.start_delivery();
         if outcome == Unfiltered {
             let all: Vec<u64> = (0..actions.len() as u64).collect();
             assert_eq!(self.receive(actions.len()), all, "{}", self.label);
