@@ -18,12 +18,21 @@ fn gateway_keeps_the_bindings_in_a_released_data_directory() {
 
 #[test]
 fn gateway_filters_and_rolls_back_with_the_released_shared_state() {
-    for release in &RELEASES[1..] {
-        check_shared_state(release, PulsarCluster::shared().gateway(), &PYTHON);
-    }
+    check_shared_state(RELEASES[RELEASES.len() - 1], PulsarCluster::shared().gateway(), &PYTHON);
 }
 
 #[test]
 fn gateway_keeps_a_released_rollback_in_force() {
     rollbacks::check_stays_in_force("shared", PulsarCluster::shared().gateway(), &PYTHON);
+}
+
+mod full {
+    use super::{PYTHON, PulsarCluster, RELEASES, check_shared_state};
+
+    #[test]
+    fn gateway_filters_and_rolls_back_with_the_shared_state_of_earlier_releases() {
+        for release in &RELEASES[1..RELEASES.len() - 1] {
+            check_shared_state(release, PulsarCluster::shared().gateway(), &PYTHON);
+        }
+    }
 }
