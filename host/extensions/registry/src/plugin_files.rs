@@ -20,6 +20,8 @@ pub(crate) struct FileRejection {
     pub sha256: Option<String>,
     /// Whether the cause is outside the file, so that the file may be accepted after another change.
     pub is_blocked: bool,
+    /// Whether it holds an artifact that was rolled back.
+    pub is_rolled_back: bool,
     /// The requirement that the artifact did not meet, if any.
     pub mismatch: Option<Mismatch>,
     pub is_truncated: bool,
@@ -155,12 +157,17 @@ impl PluginFiles {
         })
     }
 
-    /// Returns whether a conflicting file is waiting to provide `class`.
+    /// Returns whether another file would provide `class` if the class were gone: one that conflicts with its present
+    /// file, or one that only the class's rollbacks hold back.
     pub(crate) fn has_successor(&self, class: &ClassName) -> bool {
-        self.stored
-            .conflicting
-            .iter()
-            .any(|(path, conflict)| conflict.class == *class && self.is_present(path))
+        let conflicting = self.stored.conflicting.iter().filter(|(_, conflict)| conflict.class == *class);
+        let rolled_back = self.rolled_back(class).map(|rejection| &rejection.file.path);
+        conflicting.map(|(path, _)| path).chain(rolled_back).any(|path| self.is_present(path))
+    }
+
+    fn rolled_back(&self, class: &ClassName) -> impl Iterator<Item = &FileRejection> {
+        self.rejections()
+            .filter(move |rejection| rejection.is_rolled_back && rejection.file.class.as_ref() == Some(class))
     }
 
     /// Returns whether a retried file was first rejected before the active version was registered. The active
@@ -247,6 +254,7 @@ impl PluginFiles {
                 file,
                 sha256,
                 is_blocked: true,
+                is_rolled_back: true,
                 mismatch: None,
                 is_truncated: false,
                 is_unloadable: false,
@@ -309,10 +317,25 @@ impl PluginFiles {
         }
     }
 
-    pub(crate) fn class_removed(&mut self, class: &ClassName) {
+    /// Records the removal of a class, and returns whether that has changed what is persisted.
+    ///
+    /// The class's rollbacks end with it. Its rolled-back files therefore count as loaded, so that they stay inactive
+    /// until they are rewritten, like any file of a removed class.
+    pub(crate) fn class_removed(&mut self, class: &ClassName) -> bool {
+        let rolled_back: Vec<_> = self
+            .rolled_back(class)
+            .filter_map(|rejection| Some((rejection.file.path.clone(), rejection.sha256.clone()?)))
+            .collect();
+        for (path, sha256) in &rolled_back {
+            self.rejected.remove(path);
+            self.stored
+                .loaded
+                .insert(path.clone(), FileRecord { sha256: sha256.clone(), class: class.clone() });
+        }
         if self.stored.loaded.values().any(|record| record.class == *class) {
             self.removed.insert(class.clone(), SystemTime::now());
         }
+        !rolled_back.is_empty()
     }
 
     pub(crate) fn class_registered(&mut self, class: &ClassName) {

@@ -81,7 +81,8 @@ pub(crate) fn extension_status(state: &str) -> Option<ExtensionStatus> {
 
 /// Returns whether the reason in a stored rollback is that of a manual one.
 pub fn is_manual_rollback(reason: &str) -> bool {
-    reason.starts_with(MANUAL_ROLLBACK)
+    let is_of_2254e70 = reason.starts_with("rolled back to version ") && reason.contains(" by hand (");
+    reason.starts_with(MANUAL_ROLLBACK) || is_of_2254e70
 }
 
 /// Returns why a candidate in this state has been stopped, if it has.

@@ -61,10 +61,10 @@ pub(super) fn activate(
         names_config: incoming.config.is_some(),
     };
     let mut entry = with_version(state, old.as_ref(), new);
+    if old.is_none() {
+        entry = with_shared_rollbacks(state, entry);
+    }
     if matches!(origin, Origin::File(_)) {
-        if old.is_none() {
-            entry = with_shared_rollbacks(state, entry);
-        }
         // A file also repairs a stored version that failed to load, which changes nothing.
         let is_new = old.as_ref().is_none_or(|old| old.sha256() != checksums.sha256);
         if is_new && entry.registration.revocation().is_none() {

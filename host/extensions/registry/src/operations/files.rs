@@ -112,7 +112,15 @@ fn reject_file(
         RegisterError::ConfigRejected(..) => Some(Mismatch::Configuration),
         _ => None,
     };
-    writer.files.reject(FileRejection { file, sha256, is_blocked, mismatch, is_truncated, is_unloadable });
+    writer.files.reject(FileRejection {
+        file,
+        sha256,
+        is_blocked,
+        is_rolled_back,
+        mismatch,
+        is_truncated,
+        is_unloadable,
+    });
     // The file no longer provides its class, so retry the files that conflicted with it.
     let others_blocked = writer.files.blocked().any(|other| other != path);
     if rejected_since.is_none() && others_blocked && writer.files.loaded(path).is_some() {

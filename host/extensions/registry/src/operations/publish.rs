@@ -22,7 +22,7 @@ use crate::substitute::marking::for_publication;
 pub(crate) struct Sharing {
     /// When and why an artifact last failed to load, by class, digest and signature.
     pub load_failures: Mutex<HashMap<String, (Instant, String)>>,
-    /// The shared rollbacks, which also hold for a file whose class this instance does not have yet.
+    /// The shared rollbacks, which also hold for a class that this instance does not have yet.
     pub rollbacks: Mutex<HashMap<Key, Rollbacks>>,
 }
 
@@ -45,8 +45,8 @@ pub(super) fn replace_in(
     Ok(())
 }
 
-/// Returns the entry of a file whose class is new to this instance, with the rollbacks that others have published. They
-/// hold from its first message on.
+/// Returns the entry of a class that is new to this instance, with the rollbacks that others have published. They hold
+/// from a file's first message on, and an upload must not erase them from the shared state.
 pub(crate) fn with_shared_rollbacks(state: &State, mut entry: Entry) -> Entry {
     let shared = state
         .sharing
@@ -54,6 +54,12 @@ pub(crate) fn with_shared_rollbacks(state: &State, mut entry: Entry) -> Entry {
         .and_then(|sharing| sharing.rollbacks.lock().get(&entry.registration.key).cloned());
     let Some(Rollbacks { records, substitution }) = shared else { return entry };
     entry.registration.rolled_back = records;
+    if entry.registration.active.is_upload() {
+        // The upload has passed or overridden the rollback of its own artifact.
+        let sha256 = entry.sha256().to_owned();
+        entry.registration.rolled_back.retain(|record| record.checksums.sha256 != sha256);
+        return entry;
+    }
     entry.registration.substitution = substitution;
     match entry.registration.revocation() {
         Some(reason) => Entry::new(entry.registration, Err(reason.into()), entry.config),

@@ -190,7 +190,7 @@ impl Transaction<'_> {
         for change in self.staged.changes.iter().filter(|change| change.local.key.is_installed()) {
             let class = &change.local.key.class;
             match (&change.local.entry, &change.entry) {
-                (Some(_), None) => files.class_removed(class),
+                (Some(_), None) => must_save |= files.class_removed(class),
                 (None, Some(_)) => files.class_registered(class),
                 _ => {}
             }

@@ -245,6 +245,63 @@ fn new_settings_activate_a_rolled_back_file_only_after_an_automatic_rollback() {
     }
 }
 
+#[test]
+fn manual_rollback_of_release_2254e70_refuses_its_file_with_new_settings() {
+    let mut fixture = RegistryFixture::new();
+    for version in ["1", "2"] {
+        fixture.register_file("f.wasm", &component("demo.F", version)).unwrap();
+    }
+    roll_back(&fixture).unwrap();
+    restart_with_stored_rollback(&mut fixture, "reason", "rolled back to version 1 by hand (127.0.0.1)");
+    fixture.restart_with(|options| options.limits.memory *= 2);
+    let result = fixture.extensions.register(Source::File(fixture.plugins().join("f.wasm")));
+    assert!(matches!(result, Err(RegisterError::RolledBack { .. })), "{result:?}");
+}
+
+#[test]
+fn removing_a_class_does_not_activate_its_rolled_back_file() {
+    let mut fixture = RegistryFixture::new();
+    for version in ["1", "2"] {
+        fixture.register_file("f.wasm", &component("demo.F", version)).unwrap();
+    }
+    let path = fixture.plugins().join("f.wasm");
+    roll_back(&fixture).unwrap();
+    fixture.extensions.remove(&class("demo.F"), false).unwrap();
+    for _ in 0..2 {
+        fixture.extensions.register(Source::File(path.clone())).unwrap();
+        assert_eq!(fixture.active_version("demo.F"), None);
+        assert!(fixture.extensions.rejected_files()[0].reason.contains("copy the file in again"));
+        fixture.restart();
+    }
+    fixture.extensions.file_rewritten(&path);
+    fixture.extensions.register(Source::File(path)).unwrap();
+    assert_eq!(fixture.active_version("demo.F").as_deref(), Some("2"));
+}
+
+#[test]
+fn deleting_the_previous_file_does_not_activate_the_rolled_back_one() {
+    let fixture = RegistryFixture::new();
+    let [first, second] = ["1.wasm", "2.wasm"].map(|name| fixture.plugins().join(name));
+    let delete_first = || {
+        fs::remove_file(&first).unwrap();
+        fixture.extensions.file_deleted(&first)
+    };
+    fixture.register_file("1.wasm", &component("demo.F", "1")).unwrap();
+    fixture.register_file("2.wasm", &component("demo.F", "2")).unwrap_err();
+    delete_first();
+    fixture.extensions.register(Source::File(second.clone())).unwrap();
+    roll_back(&fixture).unwrap();
+    fixture.register_file("1.wasm", &component("demo.F", "1")).unwrap();
+    fixture.extensions.register(Source::File(second.clone())).unwrap_err();
+
+    assert_eq!(delete_first(), []);
+    let result = fixture.extensions.register(Source::File(second));
+    assert!(matches!(result, Err(RegisterError::RolledBack { .. })), "{result:?}");
+    assert_eq!(fixture.active_version("demo.F").as_deref(), Some("1"));
+    fixture.register_file("3.wasm", &component("demo.F", "3")).unwrap();
+    assert_eq!(fixture.active_version("demo.F").as_deref(), Some("3"));
+}
+
 /// Returns a fake component that requires `{"hours": <integer>}`.
 fn requiring_hours(version: &str) -> Vec<u8> {
     let schema = json!({
