@@ -4,8 +4,8 @@ Filters on a property parse no payloads, and those on the subscription's name ne
 Their costs bound what sharing the parsing and the decompression between subscriptions can gain.
 One subscription bears all fixed costs, such as waking threads, so the ratios are below 1 without any sharing.
 
-Each subscription decompresses and parses for itself. A cache shared by 20 of them would save only an eighth of the
-CPU time, and would cost a single subscription a quarter more.
+Each subscription decompresses and parses for itself. A cache shared by 20 of them would save only an eighth
+of the CPU time, and would cost a single subscription a quarter more.
 """
 
 import contextlib
