@@ -185,6 +185,32 @@ async fn late_message_stays_unacked_because_a_cumulative_ack_may_have_been_lost(
     assert_eq!(until(&topic, |_| true).await.msg_backlog, 1);
 }
 
+/// The application passed the id of "a" to a new consumer. That consumer dropped "tomorrow" if the acknowledgement was
+/// still on its way.
+#[tokio::test(flavor = "multi_thread")]
+async fn late_message_stays_unacked_after_a_cumulative_ack_of_another_consumers_id() {
+    for (has_passed_id, backlog) in [(true, 1), (false, 0)] {
+        let (harness, topic) = filtered(OnFailure::Withhold).await;
+        let positions = publish(&topic, ["tomorrow", "a"].map(single)).await;
+        let mut client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
+        assert_eq!(client.next().await.position, positions[1]);
+        client.ack_up_to(positions[1]).await;
+        drop(client);
+        harness.remove_binding(&Target::Topic(topic.name().clone()), Some("s"));
+        let other =
+            ConsumerOptions { consumer_name: "other".to_owned(), ..options(SubscriptionType::Exclusive) };
+        let mut client = Client::with(&topic, other, 100).await;
+        assert_eq!(client.next().await.position, positions[0]);
+        if has_passed_id {
+            client.ack_up_to(positions[1]).await;
+        }
+        let next = publish(&topic, [single("b")]).await[0];
+        assert_eq!(client.next().await.position, next);
+        client.ack_up_to(next).await;
+        assert_eq!(until(&topic, |_| true).await.msg_backlog, backlog);
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn partial_cumulative_ack_of_the_first_entry_stays_partial() {
     let harness = Harness::new().await;

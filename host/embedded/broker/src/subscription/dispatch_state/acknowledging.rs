@@ -76,7 +76,7 @@ impl DispatchState {
     fn acknowledge_up_to(&mut self, consumer_id: u64, ack: &Ack) {
         let (id, Some(consumer)) = (ack.position, self.consumers.get_mut(consumer_id)) else { return };
         consumer.acked_up_to = consumer.acked_up_to.max(Some(id).filter(|id| !is_alias(*id)));
-        let Some(recipient) = self.history.record_received(&consumer.identity.name, id) else { return };
+        let Some(recipient) = self.history.record_acked_up_to(&consumer.identity.name, id) else { return };
         let named = self.parts.find(id);
         if is_alias(id) {
             // An alias is not ordered among the producer's ids. Earlier parts that never waited were sent
@@ -93,7 +93,7 @@ impl DispatchState {
         };
         self.finish_before(Part::of(id), |open| match open.deferred {
             None => open.times_sent > 0 || received_all,
-            Some(deferred) => recipient.has_reached(id) && deferred.in_order_at == Some(recipient.number),
+            Some(deferred) => deferred.in_order_at == Some(recipient.number),
         });
         if applies_to_named {
             self.acknowledge_one(consumer_id, AckKind::Cumulative, ack);

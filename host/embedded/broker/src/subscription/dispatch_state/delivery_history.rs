@@ -212,6 +212,11 @@ impl DeliveryHistory {
         self.recipients.record_received(name, id)
     }
 
+    /// See [`Recipients::record_acked_up_to`].
+    pub(super) fn record_acked_up_to(&mut self, name: &str, id: Position) -> Option<Recipient> {
+        self.recipients.record_acked_up_to(name, id)
+    }
+
     /// Records a consumer that may acknowledge cumulatively. `connected` names the other consumers.
     pub(super) fn add_recipient(&mut self, name: &str, connected: &[&str], version: &mut CursorVersion) {
         let is_new = self.recipients.add(name, connected);

@@ -16,7 +16,8 @@ const MAX_DISCONNECTED: usize = 16;
 /// A client's consumer, across reconnections.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Recipient {
-    /// Distinguishes this recipient from an earlier, closed consumer of the same name.
+    /// Distinguishes this recipient from an earlier, closed consumer of the same name. It also changes with an
+    /// [id from another consumer](Recipients::record_acked_up_to).
     pub number: u64,
     /// The highest id that the recipient may hold, in client order.
     pub highest: Option<Position>,
@@ -76,6 +77,17 @@ impl Recipients {
             recipient.highest = Some(id);
         }
         Some(before)
+    }
+
+    /// Records a cumulative acknowledgement, and returns the recipient's new state.
+    ///
+    /// An id that the recipient was not sent came from another consumer, at an unknown time. The recipient may have
+    /// dropped any lower id since then, so it gets a new number, for which no part has arrived in order.
+    pub(super) fn record_acked_up_to(&mut self, name: &str, id: Position) -> Option<Recipient> {
+        if !self.by_name.get(name)?.has_reached(id) {
+            self.insert(name.to_owned(), Some(id));
+        }
+        self.by_name.get(name).copied()
     }
 
     pub(super) fn names(&self) -> Vec<String> {
