@@ -14,6 +14,10 @@ public class Support {
     /** For cases about the generated methods of records. */
     record Point(int x, double y, String name) { }
 
+    record Mixed(boolean flag, byte tiny, char letter, short small, long large, float ratio, Point inner) { }
+
+    record Empty() { }
+
     /** For cases about a class whose initializer throws. */
     static final class Broken {
         static final int VALUE = Integer.parseInt(s("x"));

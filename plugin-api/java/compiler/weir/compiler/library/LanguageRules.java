@@ -49,7 +49,7 @@ final class LanguageRules {
         for (var method : type.methods) {
             new LanguageRules(method, Catalog.isApplication(type.name)).apply();
         }
-        RecordEquality.apply(type);
+        RecordMethods.apply(type);
         // Even an empty initializer makes TeaVM check, on each use of the class, whether it has run.
         type.methods.removeIf(method -> method.name.equals("<clinit>") && isEmpty(method));
     }
