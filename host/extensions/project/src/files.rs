@@ -42,7 +42,17 @@ pub(crate) fn replace(path: &Path, content: &[u8]) -> Result<(), Error> {
 /// Excludes other processes until the returned file is dropped.
 pub(crate) fn lock(path: &Path, on_wait: impl FnOnce()) -> Result<fs::File, Error> {
     create_parent(path)?;
-    let file = fs::File::create(path).map_err(Error::io("create", path))?;
+    hold(fs::File::create(path).map_err(Error::io("create", path))?, path, on_wait)
+}
+
+/// Like [`lock`], for a file that must stay as it is.
+pub(crate) fn lock_existing(path: &Path, on_wait: impl FnOnce()) -> Result<fs::File, Error> {
+    // NFS grants the lock only to a writer, but the file may be read-only.
+    let file = fs::File::options().append(true).open(path).or_else(|_read_only| fs::File::open(path));
+    hold(file.map_err(Error::io("open", path))?, path, on_wait)
+}
+
+fn hold(file: fs::File, path: &Path, on_wait: impl FnOnce()) -> Result<fs::File, Error> {
     match file.try_lock() {
         Ok(()) => Ok(()),
         Err(fs::TryLockError::WouldBlock) => {

@@ -9,6 +9,11 @@
   </properties>
   <dependencies>
     <dependency>
+      <groupId>shop</groupId>
+      <artifactId>rules</artifactId>
+      <version>1</version>
+    </dependency>
+    <dependency>
       <groupId>org.apache.pulsar</groupId>
       <artifactId>pulsar-broker</artifactId>
       <version>4.2.4</version>

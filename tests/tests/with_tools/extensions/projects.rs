@@ -2,6 +2,7 @@
 //! client.
 
 mod cargo;
+mod maven;
 
 use std::fs;
 

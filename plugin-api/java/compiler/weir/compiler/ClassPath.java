@@ -8,9 +8,11 @@ import java.io.UncheckedIOException;
 import java.util.Collections;
 import java.util.Date;
 import java.util.HashMap;
+import java.util.HashSet;
 import java.util.Iterator;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 import java.util.regex.Pattern;
 import org.teavm.asm.tree.ClassNode;
 import org.teavm.parsing.resource.Resource;
@@ -29,6 +31,7 @@ final class ClassPath implements ResourceProvider {
             Pattern.compile("(java|weir|org/teavm)/.*|META-INF/services/org\\.teavm\\..*");
 
     private final Map<String, byte[]> generated = new HashMap<>();
+    private final Set<String> supplied = new HashSet<>();
     private final ResourceProvider trusted;
     private final OwnClasses own;
     private final ResourceProvider libraries;
@@ -47,6 +50,11 @@ final class ClassPath implements ResourceProvider {
         return trusted.getResource(file) != null;
     }
 
+    /** Returns the trusted files that have been read so far. */
+    Set<String> supplied() {
+        return supplied;
+    }
+
     /** Returns the declarations of a class, or null if it is in the JDK or does not exist. */
     ClassNode declarations(String internalName) {
         Resource resource = getResource(internalName + CLASS);
@@ -59,7 +67,11 @@ final class ClassPath implements ResourceProvider {
             return only(generated.get(file));
         }
         Iterator<Resource> found = trusted.getResources(file);
-        if (found.hasNext() || RESERVED.matcher(file).matches() || file.contains("..")) {
+        if (found.hasNext()) {
+            supplied.add(file);
+            return found;
+        }
+        if (RESERVED.matcher(file).matches() || file.contains("..")) {
             return found;
         }
         if (file.endsWith(CLASS)) {

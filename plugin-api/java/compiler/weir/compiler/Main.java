@@ -12,7 +12,8 @@ import java.util.List;
 /**
  * Compiles a Java extension to a core WebAssembly module, without running any of its code.
  *
- * <p>The exit status is 0 on success, 2 for a mistake of the author, and 1 if the compiler itself failed.
+ * <p>The exit status is 0 on success, 2 for a mistake of the author, and 1 if the compiler itself failed. Each line
+ * of standard output is advice for the author.
  */
 public final class Main {
     private static final String USAGE = """
@@ -64,7 +65,8 @@ public final class Main {
     private static byte[] project(String kind, Path classes, Path classPathFile, String chosen) throws IOException {
         List<File> libraries = new ArrayList<>(List.of(classes.toFile()));
         for (String entry : Files.readString(classPathFile).strip().split(File.pathSeparator)) {
-            if (!entry.isEmpty()) {
+            // A module without sources has no directory of classes.
+            if (new File(entry).exists()) {
                 libraries.add(new File(entry));
             }
         }
@@ -72,7 +74,9 @@ public final class Main {
         OwnClasses own = OwnClasses.ofProject(classes, installation.guest());
         try (ClassPath path = new ClassPath(installation.trusted(), own, libraries)) {
             own.requireUnique(path);
-            return Backend.compile(path, own, new Extensions(path, own).ofProject(kind, chosen));
+            byte[] module = Backend.compile(path, own, new Extensions(path, own).ofProject(kind, chosen));
+            ReplacedLibraries.describe(libraries, path.supplied()).forEach(System.out::println);
+            return module;
         }
     }
 

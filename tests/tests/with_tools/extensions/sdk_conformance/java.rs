@@ -18,8 +18,19 @@ fn stand_ins_agree_with_the_real_jars() {
 }
 
 #[test]
-fn entry_filter_sees_replication_and_delay_and_uses_the_libraries_of_the_broker() {
-    let project = Project::guest("java", "provided");
+fn entry_filter_sees_replication_and_delay_and_uses_the_libraries_of_the_broker_and_a_sibling() {
+    let project = Project::guest_sources("java", "provided");
+    let top = "<project><modelVersion>4.0.0</modelVersion><groupId>shop</groupId><artifactId>top</artifactId>
+        <version>1</version><packaging>pom</packaging>
+        <modules><module>sdk-provided</module><module>sdk-provided/rules</module></modules></project>";
+    fs::write(project.path("../pom.xml"), top).unwrap();
+    let built = project.weir(&["build", "--no-samples", "--strict"]);
+    succeeded(&built);
+    let progress = String::from_utf8_lossy(&built.stderr);
+    let replaced = Vec::from_iter(progress.lines().filter(|line| line.contains("Replacing")));
+    let advice = "fastjson-1.2.83.jar with a stand-in that behaves like fastjson 1.2.29";
+    assert!(matches!(replaced[..], [line] if line.contains(advice)), "{progress}");
+
     let weir = Home::new().start();
     succeeded(&weir.command(&["extension", "register", &project.artifact("wasm")]));
     weir.bind("t", "s", "my.MyFilter", &json!({}), "pause");

@@ -6,6 +6,7 @@ import org.apache.commons.lang3.StringUtils;
 import org.apache.pulsar.broker.service.plugin.EntryFilter;
 import org.apache.pulsar.broker.service.plugin.FilterContext;
 import org.apache.pulsar.common.api.proto.MessageMetadata;
+import shop.Rules;
 
 /** Accepts what is replicated from the west or delayed, or has a first property that asks for it in JSON. */
 public class MyFilter implements EntryFilter {
@@ -16,9 +17,9 @@ public class MyFilter implements EntryFilter {
             return FilterResult.ACCEPT;
         }
         String first = about.getPropertiesCount() > 0 ? about.getPropertyAt(0).getValue() : "";
-        boolean passes = about.hasReplicatedFrom() && about.getReplicatedFrom().equals("west")
+        boolean passes = about.hasReplicatedFrom() && Rules.isWest(about.getReplicatedFrom())
                 || about.hasDeliverAtTime() && about.getDeliverAtTime() > 1_700_000_000_000L
-                || StringUtils.isNotBlank(first)
+                || StringUtils.isNotBlank(first) && Rules.hasRequest(first)
                 && JsonParser.parseString(first).getAsJsonObject().get("pass").getAsBoolean();
         return passes ? FilterResult.ACCEPT : FilterResult.REJECT;
     }
