@@ -2,7 +2,8 @@
 //!
 //! For a filter, `sample` reads the messages, `formats` says how to decode them, `evaluate` calls it and `filter`
 //! prints the results. `transform` adds what a transform makes of them. `lister` does all that for a lister. `tables` loads
-//! the lookup tables. `report` has the output that both kinds share, and `advice` their warnings about limits.
+//! the lookup tables, and `subscription` a subscription's properties. `report` has the output that both kinds share, and
+//! `advice` their warnings about limits.
 
 mod advice;
 mod evaluate;
@@ -12,6 +13,7 @@ mod lister;
 mod report;
 mod required;
 mod sample;
+mod subscription;
 mod tables;
 mod transform;
 
@@ -43,10 +45,14 @@ use super::arguments;
 use super::config_argument::read_config;
 use super::failure::Coded;
 use super::global_options::GlobalOptions;
+use super::output;
 
 /// Components of at least this size run unoptimized code unless `--optimize` is given. Cranelift takes seconds
 /// for each megabyte.
 const LARGE_COMPONENT_BYTES: u64 = 1 << 20;
+
+/// The name that a filter sees without `--subscription`.
+const DEFAULT_SUBSCRIPTION: &str = "try";
 
 #[derive(Debug, Args)]
 #[command(
@@ -72,9 +78,10 @@ pub(super) struct Try {
     /// Number of messages to take from --topic.
     #[arg(short = 'n', long, value_name = "N", default_value_t = 100, conflicts_with = "input", value_parser = arguments::number)]
     last: u64,
-    /// Subscription name that the filter sees, unless a line sets another.
-    #[arg(short = 's', long, default_value = "try")]
-    subscription: String,
+    /// Subscription name that the filter sees, unless a line sets another. With --topic, it also gets that
+    /// subscription's properties [default: try]
+    #[arg(short = 's', long)]
+    subscription: Option<String>,
     /// Configuration: inline JSON or the path of a JSON file.
     #[arg(long, value_name = "FILE|JSON")]
     config: Option<String>,
@@ -125,21 +132,26 @@ impl Try {
             (None, None) => json!({}),
         };
         let settings = self.payloads.settings()?;
+        let name = self.subscription.as_deref().unwrap_or(DEFAULT_SUBSCRIPTION);
         let Some(input) = &self.input else {
             let topic = self.topic.as_deref().expect("clap requires --input or --topic");
-            let samples =
-                sample::fetch(&global.admin()?, topic, self.last, &self.subscription, settings).await?;
+            let admin = global.admin()?;
+            let mut samples = sample::fetch(&admin, topic, self.last, name, settings).await?;
             let extension = self.load(config)?;
-            if extension.message_kind().is_none() {
+            let Some(kind) = extension.message_kind() else {
                 bail!(
                     "{} is a lister, which reads no messages; give it topics with --input",
                     extension.class
                 );
-            }
-            extension.fetch_tables(&global.admin()?).await?;
+            };
+            extension.fetch_tables(&admin).await?;
+            let configured = extension.without_tables(kind)?;
+            let chosen = self.subscription.as_deref();
+            let notes = subscription::add_properties(&admin, chosen, configured.reads(), &mut samples).await;
             let result = filter::run(&extension, samples, global.output).await;
-            if extension.message_kind() == Some(Kind::Filter) {
-                required::note_earlier_steps(&global.admin()?, topic).await?;
+            notes.iter().for_each(|note| output::note(note));
+            if kind == Kind::Filter {
+                required::note_earlier_steps(&admin, topic).await?;
             }
             return result;
         };
@@ -150,8 +162,7 @@ impl Try {
         {
             return lister::run(&extension, &lines, global.output).await;
         }
-        filter::run(&extension, sample::parse(&lines, &self.subscription, settings.as_ref())?, global.output)
-            .await
+        filter::run(&extension, sample::parse(&lines, name, settings.as_ref())?, global.output).await
     }
 
     fn load(&self, config: Value) -> anyhow::Result<LocalExtension> {

@@ -65,4 +65,11 @@ fn entry_filter_gives_the_same_verdicts_in_pulsar_and_in_the_gateway() {
     let topic = format!("persistent://{outside}/t");
     let _ = weir.put("/weir/v1/bindings", &json!({ "topic": topic, "filters": ["Routing"] })).ok();
     assert_eq!(received(&weir.service_url(), &topic, &messages), expected);
+
+    // Two of the five regions get past the subscription's condition, and so does the last message.
+    let wasm = project.artifact("wasm");
+    let tried =
+        weir.command(&["try", &wasm, "--topic", &topic, "-s", "s", "--deadline", "10s", "-o", "json"]);
+    let passed = succeeded(&tried).lines().filter(|line| !line.contains(r#""verdict":"reject""#)).count();
+    assert_eq!(passed, 2 * 9 + 1, "{tried:?}");
 }
