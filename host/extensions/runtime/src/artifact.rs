@@ -113,15 +113,13 @@ pub struct ComponentCost {
     pub(crate) strain: Mutex<Strain>,
 }
 
-/// The calls of a component that exceeded a limit and still returned a result.
+/// The calls of a component that exceeded their deadline and still returned a result.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Strain {
     /// Calls that overran their deadline, at the expense of the time for initialization.
     pub late_calls: u64,
     /// Those of them whose instance had been late before.
     pub repeated_late_calls: u64,
-    /// Calls that were denied memory, and reported no failure.
-    pub ignored_denials: u64,
 }
 
 impl ComponentCost {

@@ -273,10 +273,17 @@ impl Guest {
         })
     }
 
-    /// Returns why the latest call was denied memory, if it was. The instance must then be replaced.
+    /// Returns why the latest call was denied memory, if the guest could notice that. Its result then does not count, and
+    /// the instance must be replaced.
+    ///
+    /// A guest cannot notice that its garbage-collected heap did not grow: wasmtime collects and continues, or traps.
+    /// wasmtime does not tell the limiter which memory grows, so the heap is recognized by its size.
     #[inline]
     fn denial(&self) -> Option<Reason> {
-        self.store.data().limiter.denial()
+        let limiter = &self.store.data().limiter;
+        let denial = limiter.denial()?;
+        let heap = self.store.gc_heap_capacity();
+        (heap == 0 || !limiter.has_denied_only(heap)).then_some(denial)
     }
 
     /// Makes a call for messages or a listing, which may use the instance's spare time. `input` stands for its only

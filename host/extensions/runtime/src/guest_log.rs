@@ -16,7 +16,7 @@ mod capture;
 mod context;
 mod reasons;
 
-use buffer::{LOG_BUFFER, MAX_LINES_PER_SECOND};
+use buffer::LOG_BUFFER;
 pub use buffer::{LogLagged, LogMetrics, last_lines, lines_after, log_metrics};
 pub use capture::{CapturedLine, LogCapture};
 pub use context::LogContext;
@@ -31,9 +31,6 @@ pub(crate) const WARN: u8 = 3;
 
 /// The level with which an SDK marks a warning as the reason why a message has failed.
 pub(crate) const REASON_LEVEL: u8 = 131;
-
-/// The lines in each second that only [`log_doubtful_result`] may add beyond a class's limit.
-const RESERVED_LINES: u32 = 10;
 
 thread_local! {
     static IN_SHADOW_MODE: Cell<bool> = const { Cell::new(false) };
@@ -110,7 +107,7 @@ fn with_flag<T>(flag: &'static LocalKey<Cell<bool>>, work: impl FnOnce() -> T) -
 }
 
 /// Logs and retains a message from an extension. The levels are those of `wit/weir.wit`, with 4 and above
-/// meaning error. Lines beyond [`MAX_LINES_PER_SECOND`] for a class are only counted.
+/// meaning error. Lines beyond a class's rate limit are only counted.
 ///
 /// Control characters are escaped, because a line feed would let an extension forge weir's own log lines.
 pub(crate) fn log(source: &LogSource, level: u8, text: &str) {
@@ -122,15 +119,15 @@ pub(crate) fn log(source: &LogSource, level: u8, text: &str) {
 fn write(source: &LogSource, level: u8, text: &str) {
     match capture::CAPTURE.get() {
         Some(capture) => capture.push(level, text),
-        None => append(source, level, text, MAX_LINES_PER_SECOND),
+        None => append(source, level, text),
     }
 }
 
 /// Writes a line to the class's log and to the server's.
-fn append(source: &LogSource, level: u8, text: &str, limit: u32) {
+fn append(source: &LogSource, level: u8, text: &str) {
     let candidate = IN_SHADOW_MODE.get().then(|| source.for_candidate());
     let source = candidate.as_ref().unwrap_or(source);
-    let Some(line) = LOG_BUFFER.append_within(limit, source, level, text, Instant::now()) else { return };
+    let Some(line) = LOG_BUFFER.append(source, level, text, Instant::now()) else { return };
     let (class, version, about) = (&*source.class, &*source.version, line.about.as_deref());
     let text = match IS_CONFIDENTIAL.get() {
         true => &format!(
@@ -149,14 +146,6 @@ fn append(source: &LogSource, level: u8, text: &str, limit: u32) {
     }
 }
 
-/// Warns that a result may be wrong. The extension's own lines cannot crowd that out.
-pub(crate) fn log_doubtful_result(source: &LogSource, text: &str) {
-    match capture::CAPTURE.get() {
-        Some(capture) => capture.push(WARN, text),
-        None => append(source, WARN, text, MAX_LINES_PER_SECOND + RESERVED_LINES),
-    }
-}
-
 /// Logs why a message failed in weir's own code for a filter, as an SDK does for an extension's code.
 pub fn log_failure(class: &str, version: &str, reason: &Reason) {
     reasons::retain_own(reason);
@@ -168,7 +157,7 @@ pub fn log_failure(class: &str, version: &str, reason: &Reason) {
 /// A [`LogCapture`] does not receive the line, because its owner gets each failure from the call.
 pub fn log_about_version(class: &str, version: &str, sha256: &str, text: &str) {
     if capture::CAPTURE.get().is_none() {
-        append(&LogSource::new(class, version).with_digest(sha256), WARN, text, MAX_LINES_PER_SECOND);
+        append(&LogSource::new(class, version).with_digest(sha256), WARN, text);
     }
 }
 
@@ -239,15 +228,6 @@ mod tests {
         log(&source, 2, "heard");
         assert_eq!(logged("test.Aside"), ["heard"]);
         assert!(logged("test.Aside$candidate").len() >= 100);
-    }
-
-    #[test]
-    fn doubtful_result_is_logged_beyond_the_rate_limit() {
-        let source = LogSource::new("test.Chatty", "1");
-        (0..1000).for_each(|n| log(&source, 2, &n.to_string()));
-        log_doubtful_result(&source, "may be wrong");
-        let last = last_lines(&weir_types::ClassName::new("test.Chatty").unwrap(), 1);
-        assert_eq!(last[0].line.text, "may be wrong");
     }
 
     #[test]

@@ -132,14 +132,15 @@ fn slow_code_gets_advice_and_an_initialization_does_not() {
 }
 
 #[test]
-fn full_lister_is_replaced_and_an_ignored_denial_gets_advice() {
+fn full_lister_is_replaced_even_if_it_reports_no_failure() {
     let request = |properties: Value| json!({ "list": { "properties": properties }, "expect": [] });
     let lines =
         [json!({ "do": "cache" }), json!({ "do": "cache" }), json!({ "do": "cache", "else": "none" })];
     let arguments = [&artifact("any-lister", Form::Component), "--memory", "5MiB", "-o", "json"];
     let output = run(&arguments, &lines.map(request), 0);
-    assert_eq!(advised(&output, "memory limit"), [false, false, true]);
-    assert_contains(results(&output)[1]["logs"].to_string().as_bytes(), &["on a new instance"]);
+    for repeated in &results(&output)[1..=2] {
+        assert_contains(repeated["logs"].to_string().as_bytes(), &["on a new instance"]);
+    }
 }
 
 #[test]

@@ -13,8 +13,11 @@ mod full {
 
     const CLASS: &str = "ordinary.Filter";
 
-    /// Each order is of another shop, for which the cache keeps 240 kB. That is several times the default memory limit.
-    const ORDERS: usize = 1200;
+    /// The cache keeps 240 kB for each shop. The first half of the orders has few shops, which keep an instance near the
+    /// default memory limit. Each later one is of another shop, which takes several times that limit.
+    const ORDERS: usize = 2400;
+
+    const FEW_SHOPS: usize = 180;
 
     const ZONES: [&str; 5] =
         ["Asia/Shanghai", "Europe/Berlin", "America/New_York", "Australia/Lord_Howe", "Asia/Kolkata"];
@@ -25,7 +28,8 @@ mod full {
         let order = |n: usize| {
             let placed = format!("2026-{:02}-{:02}T{:02}:45:00Z", 1 + n / 7 % 12, 1 + n % 28, n % 23);
             let expires = if n.is_multiple_of(3) { now - 3600 } else { now + 3600 };
-            json!({"shop": n.to_string(), "zone": ZONES[n % 5], "placed": placed, "expires": expires})
+            let shop = if n < ORDERS / 2 { n % FEW_SHOPS } else { n };
+            json!({"shop": shop.to_string(), "zone": ZONES[n % 5], "placed": placed, "expires": expires})
         };
         let last = json!({"shop": "last", "zone": ZONES[0], "placed": "2026-01-01T02:00:00Z", "expires": now + 3600});
         (0..ORDERS).map(order).chain([last]).map(|order| order.to_string()).collect()

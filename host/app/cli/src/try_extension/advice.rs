@@ -1,4 +1,4 @@
-//! Advice about calls that have exceeded a limit without failing. It changes neither a verdict nor the exit status.
+//! Advice about calls that have overrun their deadline without failing. It changes neither a verdict nor the exit status.
 
 use weir_runtime::Strain;
 use weir_types::Kind;
@@ -13,15 +13,13 @@ pub(super) const MAX_REPEATED_INPUTS: usize = 3;
 /// Number of inputs that a warning names.
 const MAX_NAMED_INPUTS: usize = 3;
 
-/// The limits that the call for one input has exceeded.
+/// How the call for one input has overrun its deadline.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Excess {
     /// It has overrun its deadline, as a lazy initialization may.
     pub(super) is_late: bool,
     /// One initialization does not explain that.
     pub(super) is_late_again: bool,
-    /// It was denied memory, and reported no failure.
-    pub(super) ignores_denial: bool,
 }
 
 impl Excess {
@@ -30,7 +28,6 @@ impl Excess {
         Self {
             is_late: after.late_calls > before.late_calls,
             is_late_again: after.repeated_late_calls > before.repeated_late_calls,
-            ignores_denial: after.ignored_denials > before.ignored_denials,
         }
     }
 
@@ -47,12 +44,6 @@ impl Excess {
                 "the {kind} keeps overrunning its deadline of {}, which only an initialization may do; make it \
                  faster or raise its deadline{code}",
                 output::format_duration(extension.limits.deadline)
-            ));
-        }
-        if self.ignores_denial {
-            advice.push(format!(
-                "the {kind} reached its memory limit but reported no failure, so its result may be wrong; use less \
-                 memory or raise its limit"
             ));
         }
         advice

@@ -137,9 +137,9 @@ impl ComponentCode {
         })?;
         let used = guest.store.data().time_budget.used();
         guest.spare = SpareTime::new(self.settings.limits.initialization.saturating_sub(used));
-        let mut response = response.map_err(|reason| returned_error(&reason));
+        let response = response.map_err(|reason| returned_error(&reason));
         if let Some(denial) = guest.denial() {
-            response = failure::after_denial(&self.settings, &denial, response, false);
+            return Err(failure::after_denial(denial, response.err(), false));
         }
         let fields = parse_fields(&response?)?;
         let source =
@@ -192,7 +192,11 @@ impl LinkedComponent {
         let instance =
             self.pre.instantiate(&mut store).map_err(|error| failure::classify(&error, store.data_mut()))?;
         store.data_mut().end_of_call();
-        Ok(Guest { store, instance, spare: SpareTime::default(), first_failure: None })
+        let guest = Guest { store, instance, spare: SpareTime::default(), first_failure: None };
+        match guest.denial() {
+            Some(denial) => Err(failure::after_denial(denial, None, false)),
+            None => Ok(guest),
+        }
     }
 
     pub(super) fn describe(&self, settings: &InstanceSettings) -> Result<Description, Reason> {

@@ -6,11 +6,10 @@ use wasmtime::{Trap, WasmBacktrace};
 use weir_text::{Reason, Remedy, reason};
 use weir_types::{CallFailure, CallFailureKind};
 
-use super::code::InstanceSettings;
 use super::instance_state::InstanceState;
 use super::limits::TooManySets;
 use super::{backtrace, imports, limits};
-use crate::guest_log::{self, take_last_warning, truncate_reason};
+use crate::guest_log::{take_last_warning, truncate_reason};
 
 /// Returns why and where a call or an instantiation has failed.
 #[cold]
@@ -28,31 +27,27 @@ pub(super) fn classify(error: &wasmtime::Error, state: &mut InstanceState) -> Ca
     CallFailure { kind, reason, backtrace: backtrace.map(Arc::new) }
 }
 
-/// Decides on the result of a call in which the instance was denied memory. Many languages turn a denial into an
-/// ordinary error, so every failure in such a call is a memory failure. Any other result stands, with a warning.
+/// Returns the failure of a call in which the instance was denied memory, whatever it has returned. Many languages turn
+/// a denial into an ordinary error, and a parser can report that as invalid input.
 ///
-/// `has_failed_message` says whether a successful `result` has an error for one of its messages.
+/// `failure` is the call's own, and `has_failed_message` says whether its response has an error for one of its messages.
 #[cold]
-pub(super) fn after_denial<T>(
-    settings: &InstanceSettings,
-    denial: &Reason,
-    result: Result<T, CallFailure>,
+pub(super) fn after_denial(
+    denial: Reason,
+    failure: Option<CallFailure>,
     has_failed_message: bool,
-) -> Result<T, CallFailure> {
-    let reported = match result {
-        Err(failure) if failure.kind == CallFailureKind::Memory => return Err(failure),
-        Err(failure) => Some(failure.reason),
-        Ok(_) if has_failed_message => take_last_warning(),
-        Ok(value) => {
-            settings.cost.strain.lock().ignored_denials += 1;
-            let text = format!("{denial}, but reported no failure; its result stands, and may be wrong");
-            guest_log::log_doubtful_result(&settings.log_source, &text);
-            return Ok(value);
-        }
+) -> CallFailure {
+    let reported = match failure {
+        Some(failure) if failure.kind == CallFailureKind::Memory => return failure,
+        Some(failure) => Some(failure.reason),
+        None if has_failed_message => take_last_warning(),
+        None => None,
     };
-    let reason =
-        reported.map_or_else(|| denial.clone(), |reported| reason!("{denial}; it reported: {reported}"));
-    Err(CallFailure::new(CallFailureKind::Memory, reason))
+    let reason = match reported {
+        Some(reported) => reason!("{denial}; it reported: {reported}"),
+        None => denial,
+    };
+    CallFailure::new(CallFailureKind::Memory, reason)
 }
 
 fn cause(error: &wasmtime::Error, denial: Option<Reason>) -> (CallFailureKind, Reason) {

@@ -195,8 +195,8 @@ impl MessageFilter for Evictable {
         let result = response.and_then(|response| verdicts::read(&response, rows.len(), verdicts));
         let Some(denial) = denial else { return result };
         let has_failed_message = verdicts[first..].contains(&Verdict::Failed);
-        failure::after_denial(&self.code.settings, &denial, result, has_failed_message)
-            .inspect_err(|_| verdicts.truncate(first))
+        verdicts.truncate(first);
+        Err(failure::after_denial(denial, result.err(), has_failed_message))
     }
 }
 
@@ -210,6 +210,6 @@ impl MessageTransform for Evictable {
         let result = response.and_then(|response| rewrites::read(response, rows.len()));
         let Some(denial) = denial else { return result };
         let has_failed_message = result.iter().flatten().any(Option::is_none);
-        failure::after_denial(&self.code.settings, &denial, result, has_failed_message)
+        Err(failure::after_denial(denial, result.err(), has_failed_message))
     }
 }

@@ -49,17 +49,24 @@ pub(super) struct Limiter {
     account: MemoryAccount,
     memory: Budget,
     tables: Budget,
-    /// The latest growth request that was denied since the last call ended.
+    /// What was denied since the last call ended.
     denied: Option<Denial>,
-    /// The latest growth request that was denied during the last call.
+    /// What was denied during the last call.
     denied_in_last_call: Option<Denial>,
 }
 
-/// The limit that denied a growth request.
-enum Denial {
-    Instance,
-    /// A limit that components share, with its message.
-    Shared(Reason),
+/// The growth requests that were denied in one call.
+struct Denial {
+    /// The cause of the latest.
+    cause: Cause,
+    /// The size in bytes of the memory that could not grow. `None` for a table, or if the sizes differed.
+    size: Option<usize>,
+}
+
+enum Cause {
+    InstanceLimit,
+    /// A limit that components share, the guest's own maximum, or the operating system.
+    Other(Reason),
 }
 
 /// Usage never decreases, because wasmtime also reports failed growths that it never asked the limiter about.
@@ -84,19 +91,25 @@ impl Limiter {
     /// recovered; if the call failed, this is the cause.
     #[inline]
     pub(super) fn denial(&self) -> Option<Reason> {
-        Some(match self.denied.as_ref().or(self.denied_in_last_call.as_ref())? {
-            Denial::Instance => reason!(
+        Some(match &self.denied.as_ref().or(self.denied_in_last_call.as_ref())?.cause {
+            Cause::InstanceLimit => reason!(
                 "the component exceeded its memory limit of {} bytes{}",
                 self.limit(),
                 Remedy::ServerNote("extensions.CLASS.memory")
             ),
-            Denial::Shared(reason) => reason.clone(),
+            Cause::Other(reason) => reason.clone(),
         })
     }
 
+    /// Returns whether the call that just ended was denied nothing but the growth of a memory of this size.
+    pub(super) fn has_denied_only(&self, size: usize) -> bool {
+        self.denied_in_last_call.as_ref().is_some_and(|denial| denial.size == Some(size))
+    }
+
     /// Records a denial and returns the answer for wasmtime.
-    fn deny(&mut self, denial: Denial) -> bool {
-        self.denied = Some(denial);
+    fn deny(&mut self, cause: Cause, size: Option<usize>) -> bool {
+        let is_same_memory = self.denied.as_ref().is_none_or(|earlier| earlier.size == size);
+        self.denied = Some(Denial { cause, size: size.filter(|_| is_same_memory) });
         false
     }
 
@@ -125,20 +138,28 @@ impl ResourceLimiter for Limiter {
         desired: usize,
         own_maximum: Option<usize>,
     ) -> wasmtime::Result<bool> {
-        // This is the guest's own maximum, so do not report it as weir's limit.
-        if own_maximum.is_some_and(|max| desired > max) {
-            return Ok(false);
+        if let Some(maximum) = own_maximum.filter(|maximum| desired > *maximum) {
+            let reason = reason!(
+                "the component exceeded the maximum of {maximum} bytes that it declares for its memory"
+            );
+            return Ok(self.deny(Cause::Other(reason), Some(current)));
         }
         let more = desired.saturating_sub(current);
         if !self.memory.fits(more) {
-            return Ok(self.deny(Denial::Instance));
+            return Ok(self.deny(Cause::InstanceLimit, Some(current)));
         }
         if let Err(reason) = self.account.charge(more) {
-            return Ok(self.deny(Denial::Shared(reason)));
+            return Ok(self.deny(Cause::Other(reason), Some(current)));
         }
         self.memory.used += more;
         self.cost.memory.fetch_add(more as u64, Ordering::Relaxed);
         Ok(true)
+    }
+
+    /// The address space of the guest, or the memory of the machine, is exhausted.
+    fn memory_grow_failed(&mut self, error: wasmtime::Error) -> wasmtime::Result<()> {
+        self.deny(Cause::Other(reason!("the component's memory could not grow: {error:#}")), None);
+        Ok(())
     }
 
     fn table_growing(
@@ -152,7 +173,7 @@ impl ResourceLimiter for Limiter {
         }
         let more = desired.saturating_sub(current);
         if !self.tables.fits(more) {
-            return Ok(self.deny(Denial::Instance));
+            return Ok(self.deny(Cause::InstanceLimit, None));
         }
         self.tables.used += more;
         Ok(true)

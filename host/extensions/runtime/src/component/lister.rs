@@ -34,7 +34,7 @@ impl TopicLister for ComponentLister {
         let was_used = guest.guest.spare.is_used();
         let mut result = guest.answer(request, topics);
         if let Some(denial) = guest.guest.denial() {
-            return failure::after_denial(&self.code.settings, &denial, result, false);
+            return Err(failure::after_denial(denial, result.err(), false));
         }
         self.guest = Some(guest);
         // A used instance's failure is followed by a call to a new one.

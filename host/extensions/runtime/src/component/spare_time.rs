@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use weir_types::CallFailureKind;
 
-/// For this long after a loop, only a single message on a new instance gets spare time.
+/// For this long after a loop, a batch gets no spare time, and only a single message on a new instance gets all of it.
 const CAUTION_PERIOD: Duration = Duration::from_secs(60);
 
 /// For this long, an input that has looped gets no spare time. That covers the default retries. It ends, because a
@@ -122,8 +122,10 @@ impl SpareTime {
         let left = self.total.saturating_sub(self.spent);
         match suspicion {
             Suspicion::Proven => Duration::ZERO,
-            // If this call fails, each of its messages gets a new instance.
-            Suspicion::General if self.is_used || is_batch => Duration::ZERO,
+            // If this call fails, its messages are evaluated one by one.
+            Suspicion::General if is_batch => Duration::ZERO,
+            // With none, no instance could complete a second initialization. With all, each loop would cost twice as much.
+            Suspicion::General if self.is_used => left.min(self.total / 2),
             // A batch cannot show which message loops, so that one spends the time again.
             Suspicion::None if self.is_used && is_batch => left.min(self.total / 2),
             Suspicion::General | Suspicion::None => left,
@@ -193,9 +195,9 @@ mod tests {
             ("fast", 0, &[0], true),
             ("loop", 9000, &[1000, 1000], false),
             ("initialize", 900, &[900], true),
-            ("other loop", 9000, &[0, 1000], false),
+            ("other loop", 9000, &[100, 1000], false),
             ("fast", 0, &[0], true),
-            ("initialize", 900, &[0, 900], true),
+            ("initialize", 900, &[500, 900], true),
             ("loop", 9000, &[0, 0], false),
             ("other loop", 9000, &[0], false),
         ]);
@@ -217,6 +219,11 @@ mod tests {
     #[test]
     fn initializations_share_an_instance_while_nothing_loops() {
         check(&[("fast", 0, &[0], true), ("one", 600, &[600], true), ("two", 300, &[300], true)]);
+    }
+
+    #[test]
+    fn initializations_share_an_instance_after_a_loop() {
+        check(&[("loop", 9000, &[1000], false), ("one", 400, &[400], true), ("two", 400, &[400], true)]);
     }
 
     #[test]

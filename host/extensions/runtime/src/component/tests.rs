@@ -161,7 +161,7 @@ fn tenant_logs_under_the_registered_name() {
     assert_eq!(["demo.Misbehaving@green", "demo.Misbehaving$candidate@green"].map(n_lines), [1, 2]);
 }
 
-/// A denied growth or logged error in an earlier call must not be reported as the cause of a later failure.
+/// A denied growth or a logged error in an earlier call must not be reported as the cause of a later failure.
 #[test]
 fn failure_reason_comes_from_the_failing_call_only() {
     let fixture = LoaderFixture::new();
@@ -172,10 +172,9 @@ fn failure_reason_comes_from_the_failing_call_only() {
         messages.row().property("do", what);
     }
     let mut verdicts = Vec::new();
-    for row in 0..2 {
-        filter.evaluate(&messages, &[row], &mut verdicts).unwrap();
-    }
-    assert_eq!(verdicts, [Verdict::Accept; 2]);
+    assert_eq!(filter.evaluate(&messages, &[0], &mut verdicts).unwrap_err().kind, CallFailureKind::Memory);
+    filter.evaluate(&messages, &[1], &mut verdicts).unwrap();
+    assert_eq!(verdicts, [Verdict::Accept]);
     let failure = filter.evaluate(&messages, &[2], &mut verdicts).unwrap_err();
     assert_eq!(failure.kind, CallFailureKind::Trap, "{failure}");
     assert!(failure.reason.contains("stack") && !failure.reason.contains("last error logged"), "{failure}");

@@ -17,7 +17,7 @@ use super::{LogContext, LogSource, one_line, tenant_of};
 
 /// Maximum number of lines logged per class and second. Further lines are only counted. An extension is
 /// called thousands of times per second and may log on every call.
-pub(super) const MAX_LINES_PER_SECOND: u32 = 100;
+const MAX_LINES_PER_SECOND: u32 = 100;
 
 /// Length of a rate-limit window.
 const WINDOW: Duration = Duration::from_secs(1);
@@ -124,10 +124,9 @@ struct ClassLog {
 }
 
 impl LogBuffer {
-    /// Appends a line and returns it for logging. Returns `None` if the class has logged `limit` lines in this second.
-    pub(super) fn append_within(
+    /// Appends a line and returns it for logging. Returns `None` if the class has logged [`MAX_LINES_PER_SECOND`] in this second.
+    pub(super) fn append(
         &self,
-        limit: u32,
         source: &LogSource,
         level: u8,
         text: &str,
@@ -140,7 +139,7 @@ impl LogBuffer {
         }
         let log = classes.get_mut(&source.class).expect("the class was inserted above");
         log.close_window(&source.class, now);
-        if log.lines >= limit {
+        if log.lines >= MAX_LINES_PER_SECOND {
             log.dropped_in_window += 1;
             log.dropped += 1;
             return None;
@@ -264,11 +263,6 @@ pub(super) fn level_name(level: u8) -> &'static str {
 mod tests {
     use super::*;
 
-    impl LogBuffer {
-        fn append(&self, source: &LogSource, level: u8, text: &str, now: Instant) -> Option<RetainedLine> {
-            self.append_within(MAX_LINES_PER_SECOND, source, level, text, now)
-        }
-    }
     use crate::guest_log::MAX_LINE_BYTES;
 
     const A: &str = "demo.A";

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use weir_guests::guest;
 use weir_types::testing::evaluate;
-use weir_types::{CallFailure, CallFailureKind, ClassName, Field, Messages, Verdict};
+use weir_types::{CallFailure, CallFailureKind, Field, Messages, Verdict};
 
 use super::limits::filter_wat;
 use super::listers::list;
@@ -15,6 +15,8 @@ use crate::limits::Limits;
 
 /// Has room for two growths of [`when_full`].
 const LIMITS: Limits = Limits { deadline: Duration::from_secs(60), memory: 5 << 20, ..Limits::DEFAULT };
+
+const CONFIGURE: &str = r#"(func (export "configure") (param i32 i32) (result i32)"#;
 
 const RETURN_ERROR: &str =
     "(i32.store (i32.const 64) (i32.const 1)) (i32.store (i32.const 68) (i32.const 2048))
@@ -47,13 +49,13 @@ fn assert_memory_failure(failure: &CallFailure) {
 }
 
 #[test]
-fn every_failure_after_a_denial_is_a_memory_failure() {
-    for body in [respond(3), respond(9), RETURN_ERROR.to_owned()] {
+fn every_result_after_a_denial_is_a_memory_failure_and_the_instance_is_replaced() {
+    for body in [respond(0), respond(1), respond(3), respond(9), RETURN_ERROR.to_owned()] {
         let (mut filter, _) = filter(&*load(&filter_wat(&when_full(&body))), "{}").unwrap();
         let mut verdicts = Vec::new();
-        let results = [(); 3].map(|()| filter.evaluate(&one_message(), &[0], &mut verdicts));
+        let results = [(); 5].map(|()| filter.evaluate(&one_message(), &[0], &mut verdicts));
         assert_memory_failure(results[2].as_ref().unwrap_err());
-        assert_eq!(verdicts, [Verdict::Accept; 2], "{body}");
+        assert_eq!(verdicts, [Verdict::Accept; 4], "{body}");
     }
 }
 
@@ -72,25 +74,50 @@ fn error_without_a_denial_fails_only_its_message_and_keeps_the_instance() {
 }
 
 #[test]
-fn verdict_after_a_denial_stands_with_a_warning_and_the_instance_is_replaced() {
-    let loaded = load(&filter_wat(&when_full(&respond(1))).replace("AcceptsEverything", "RejectsWhenIsFull"));
-    let (mut filter, _) = filter(&*loaded, "{}").unwrap();
-    let verdicts = [(); 6].map(|()| evaluate(&mut *filter, &one_message()).unwrap()[0]);
-    assert_eq!(verdicts[..], [Verdict::Accept, Verdict::Accept, Verdict::Reject].repeat(2));
-    let log = crate::last_lines(&ClassName::new("demo.RejectsWhenIsFull").unwrap(), 10);
-    assert_eq!((log.len(), loaded.cost().strain().ignored_denials), (2, 2));
-    assert!(log[0].line.text.contains("memory limit"), "{}", log[0].line.text);
+fn growth_that_fails_without_a_limit_of_weir_gives_no_verdict() {
+    let denied = |pages: u32| {
+        format!("(if (i32.eq (memory.grow (i32.const {pages})) (i32.const -1)) (then {}))", respond(1))
+    };
+    let with_maximum = filter_wat(&denied(8))
+        .replace(r#"(memory (export "memory") 1)"#, r#"(memory (export "memory") 1 4)"#);
+    for (wat, cause) in
+        [(with_maximum, "262144 bytes that it declares"), (filter_wat(&denied(70_000)), "memory")]
+    {
+        let (mut filter, _) = filter(&*load(&wat), "{}").unwrap();
+        let failure = evaluate(&mut *filter, &one_message()).unwrap_err();
+        assert!(failure.kind == CallFailureKind::Memory && failure.reason.contains(cause), "{failure}");
+    }
+}
+
+/// The heap is more than half full, so wasmtime asks for a larger one before it collects.
+#[test]
+fn denied_growth_of_the_garbage_collected_heap_fails_nothing() {
+    let allocate = |bytes: u32| format!("(array.new_default $bytes (i32.const {bytes}))");
+    let work = ["a", "b", "c"].map(|name| format!("(global.set ${name} {})", allocate(400_000))).concat()
+        + &format!("(global.set $garbage {})", allocate(100_000)).repeat(100);
+    let globals = ["a", "b", "c", "garbage"]
+        .map(|name| format!("(global ${name} (mut (ref null $bytes)) (ref.null $bytes))"));
+    let wat = |body: &str| {
+        filter_wat(body)
+            .replace(
+                "(core module $m",
+                &format!("(core module $m (type $bytes (array i8)) {}", globals.concat()),
+            )
+            .replace(CONFIGURE, &format!("{CONFIGURE} {work}"))
+    };
+    let (mut healthy, _) = filter(&*load(&wat(&work)), "{}").unwrap();
+    assert_eq!(evaluate(&mut *healthy, &one_message()).unwrap(), [Verdict::Accept]);
+    let (mut full, _) = filter(&*load(&wat(&(when_full(&respond(1)).repeat(2) + &work))), "{}").unwrap();
+    assert_memory_failure(&evaluate(&mut *full, &one_message()).unwrap_err());
 }
 
 #[test]
-fn failed_transformation_after_a_denial_is_a_memory_failure() {
-    // Five zeros leave a message as it is, and a one fails it.
-    let body = when_full(&format!("{} (global.set $length (i32.const 1))", respond(1)));
-    let wat = filter_wat(&body)
-        .replace("(core module $m", "(core module $m (global $length (mut i32) (i32.const 5))")
+fn transformation_after_a_denial_is_a_memory_failure() {
+    // Five zeros leave a message as it is.
+    let wat = filter_wat(&when_full(""))
         .replace(
             "(i32.const 56) (i32.load (i32.add (local.get $batch) (i32.const 4)))",
-            "(i32.const 56) (global.get $length)",
+            "(i32.const 56) (i32.const 5)",
         )
         // The description keeps its length.
         .replace(r#"AcceptsEverything\",\"kinds\":[\"filter"#, r#"ChangesNothing\",\"kinds\":[\"transform"#)
@@ -104,20 +131,27 @@ fn failed_transformation_after_a_denial_is_a_memory_failure() {
 }
 
 #[test]
-fn rejected_configuration_after_a_denial_is_a_memory_failure() {
-    let configure = r#"(func (export "configure") (param i32 i32) (result i32)"#;
-    let wat =
-        filter_wat("").replace(configure, &format!("{configure} {}", when_full(RETURN_ERROR).repeat(3)));
-    assert_memory_failure(&load(&wat).configure("{}").unwrap_err().failure);
+fn configuration_after_a_denial_is_a_memory_failure() {
+    for body in [RETURN_ERROR, ""] {
+        let wat = filter_wat("").replace(CONFIGURE, &format!("{CONFIGURE} {}", when_full(body).repeat(3)));
+        assert_memory_failure(&load(&wat).configure("{}").unwrap_err().failure);
+    }
 }
 
 #[test]
-fn full_lister_fails_for_its_memory_or_is_replaced() {
+fn component_that_is_denied_memory_as_it_starts_is_refused() {
+    let start = format!("(func $start {}) (start $start) {CONFIGURE}", when_full("").repeat(3));
+    let bytes = wat::parse_str(filter_wat("").replace(CONFIGURE, &start)).unwrap();
+    let error = LoaderFixture::new().component(&bytes, LIMITS).err().unwrap().to_string();
+    assert!(error.contains("memory limit of 5242880 bytes"), "{error}");
+}
+
+#[test]
+fn full_lister_fails_for_its_memory_and_is_replaced() {
     let loaded = LoaderFixture::new().component(&guest("any-lister.wasm"), LIMITS).unwrap();
     let mut lister = loaded.lister("{}").unwrap();
-    let listed = [(); 4].map(|()| list(&mut *lister, &[("do", "cache"), ("else", "none")]).unwrap());
-    assert_eq!(listed, ["abcde", "", "abcde", ""]);
-    assert_eq!(loaded.cost().strain().ignored_denials, 2);
-    list(&mut *lister, &[("do", "cache")]).unwrap();
-    assert_memory_failure(&list(&mut *lister, &[("do", "cache")]).unwrap_err());
+    for request in [&[("do", "cache"), ("else", "none")][..], &[("do", "cache")]] {
+        assert_eq!(list(&mut *lister, request).unwrap(), "abcde");
+        assert_memory_failure(&list(&mut *lister, request).unwrap_err());
+    }
 }
