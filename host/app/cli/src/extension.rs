@@ -87,8 +87,8 @@ pub(super) enum Extension {
     /// Evaluate stored messages with both the candidate and the active version of a class, without delivering
     /// them.
     Replay(Replay),
-    /// Roll back to the previous version, and print the commands that recover rejected messages. The current version can
-    /// then be activated again only with --force.
+    /// Roll back to the previous version, and print the commands that recover rejected messages. Uploading the current
+    /// version again then needs --force, unless the class's configuration, limits or grants have changed.
     #[command(
         after_help = "Examples:\n  weir extension rollback demo.LateFlights --rewind\n  weir extension rollback demo.LateFlights --to 1.2.0+3fa9c1d2\n  weir extension rollback demo.LateFlights --config --rewind"
     )]
@@ -326,7 +326,11 @@ async fn roll_back(
         confirm(global.output, &format!("{class} already has version {to}; nothing changed"))?;
     } else {
         confirm(global.output, &format!("rolled back {class} to version {to}{config_note}"))?;
-        confirm(global.output, &format!("version {from} can be activated again only with --force"))?;
+        let refusal = format!(
+            "version {from} can be activated again only with --force; but once the class's configuration, limits or \
+             grants have changed, an upload of it gets only a warning"
+        );
+        confirm(global.output, &refusal)?;
     }
     recover.run(global, &rollback).await
 }

@@ -65,7 +65,7 @@ pub struct ExtensionInfo {
     pub trial: Option<TrialInfo>,
     /// The candidate in shadow mode, if any.
     pub candidate: Option<CandidateInfo>,
-    /// Rolled-back versions, most recent first. They are accepted again only by force.
+    /// Rolled-back versions, most recent first. Their artifacts are refused without force or other settings.
     #[serde(rename = "taken-back")]
     pub rolled_back: Vec<RolledBackVersion>,
     /// What an automatic rollback has restored, until someone accepts it. Subscriptions that may never have run with it pause.

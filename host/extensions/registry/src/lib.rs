@@ -36,6 +36,7 @@ mod options;
 mod outline;
 mod persistence;
 mod plugin_files;
+mod reactivation;
 mod records;
 mod reference;
 mod registry;

@@ -11,7 +11,8 @@ use crate::class_map::ClassMap;
 use crate::entry::Entry;
 use crate::info::RejectedFile;
 use crate::persistence::{FileRecord, RegistryStore, StoredFiles};
-use crate::records::{Origin, VersionRecord};
+use crate::reactivation::Reactivations;
+use crate::records::{Origin, Registration, VersionRecord};
 use crate::source::IncomingArtifact;
 
 pub(crate) struct FileRejection {
@@ -48,6 +49,7 @@ pub(crate) struct PluginFiles {
     rejected: BTreeMap<PathBuf, FileRejection>,
     /// The time at which the class of a loaded file was explicitly removed.
     removed: HashMap<ClassName, SystemTime>,
+    pub reactivations: Reactivations,
     opened_at: SystemTime,
 }
 
@@ -58,6 +60,7 @@ impl PluginFiles {
             stored,
             rejected: BTreeMap::new(),
             removed: HashMap::new(),
+            reactivations: Reactivations::default(),
             opened_at: SystemTime::now(),
         }
     }
@@ -144,16 +147,21 @@ impl PluginFiles {
             .filter(|path| !self.is_outside(path))
     }
 
-    /// Returns the file other than `path` that provides `class`. A file that no longer exists was renamed, and
-    /// the new name takes over without a gap.
-    pub(crate) fn other_provider(&self, class: &ClassName, path: &Path) -> Option<&PathBuf> {
+    /// Returns the file other than `path` that provides a registered class, or did until an upload or a rollback. A file that
+    /// no longer exists was renamed, and the new name takes over without a gap.
+    pub(crate) fn other_provider(&self, registration: &Registration, path: &Path) -> Option<&PathBuf> {
+        // Only the name is compared, because the directory may have moved since.
+        let latest = registration.latest_file().and_then(Path::file_name);
+        // A file that has waited must not replace an upload, even after the other file's version has been discarded.
+        let waits_behind_upload = registration.active.is_upload() && self.conflict(path).is_some();
         let provides = |other: &PathBuf| {
-            !self.rejected.contains_key(other)
+            (other.file_name() == latest || waits_behind_upload)
+                && !self.rejected.contains_key(other)
                 && !self.stored.conflicting.contains_key(other)
                 && self.is_present(other)
         };
         self.stored.loaded.iter().find_map(|(other, record)| {
-            (other != path && record.class == *class && provides(other)).then_some(other)
+            (other != path && record.class == registration.key.class && provides(other)).then_some(other)
         })
     }
 
@@ -207,13 +215,18 @@ impl PluginFiles {
             }
             Some(entry) => {
                 let active = &entry.registration.active;
-                let Origin::Upload(from) = &active.origin else { return None };
                 if active.checksums.sha256 == record.sha256 {
                     return None;
                 }
+                let successor = match &active.origin {
+                    Origin::Upload(from) => format!("an upload ({from})"),
+                    Origin::File(_) | Origin::Detached(_) => {
+                        format!("version {} ({})", active.label(), active.origin)
+                    }
+                    Origin::BuiltIn => return None,
+                };
                 let reason = format!(
-                    "{class} was replaced by an upload ({from}); to restore this version, delete the \
-                         file and copy it in again"
+                    "{class} was replaced by {successor}; to restore this version, delete the file and copy it in again"
                 );
                 (reason, active.since)
             }
@@ -275,6 +288,7 @@ impl PluginFiles {
     /// rewritten entirely when any of its files changes. If the file is rejected, the rejection is logged
     /// again.
     pub(crate) fn record_rewrite(&mut self, path: &Path, table: &ClassMap) {
+        self.reactivations.file_written(path);
         if let Some(rejection) = self.rejected.get_mut(path) {
             rejection.sha256 = None;
         }
@@ -319,7 +333,7 @@ impl PluginFiles {
 
     /// Records the removal of a class, and returns whether that has changed what is persisted.
     ///
-    /// The class's rollbacks end with it. Its rolled-back files therefore count as loaded, so that they stay inactive
+    /// The class's own rollbacks end with it. Its rolled-back files therefore count as loaded, so that they stay inactive
     /// until they are rewritten, like any file of a removed class.
     pub(crate) fn class_removed(&mut self, class: &ClassName) -> bool {
         let rolled_back: Vec<_> = self

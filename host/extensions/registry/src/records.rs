@@ -1,23 +1,26 @@
 //! The persisted records of a registration. Their serde names are the stored format.
 
 use std::collections::HashSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use weir_runtime::{Description, Limits};
-use weir_types::{Form, Key, Kind, millis};
+use weir_types::{ClassName, Form, Key, Kind, millis};
 
 use crate::checksums::Checksums;
 use crate::info::{PreviousVersion, RolledBackVersion};
-use crate::outline::Outline;
+use crate::outline::{Outline, revision};
 use crate::substitute::mark::{Baseline, Substitution};
 
 /// The `host` of every rollback record. Releases up to dc3247b6 all have this version, and ignore a rollback that names
 /// another, so it must not follow weir's version.
 pub(crate) const RELEASED_HOST: &str = "0.1.0";
+
+/// Maximum number of further configurations in a rollback record.
+const MAX_SAME_CONFIGS: usize = 8;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -70,7 +73,7 @@ pub(crate) struct Deactivation {
     pub config: Option<Value>,
 }
 
-/// A rolled-back version. Its artifact is accepted again only by force.
+/// A rolled-back version. [`bars`](Self::bars) says when its artifact is refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RollbackRecord {
     #[serde(flatten)]
@@ -95,6 +98,10 @@ pub(crate) struct RollbackRecord {
     /// The digest of the version that took its place.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored: Option<String>,
+    /// The digests of the configurations that count as `config`, because only a rollback has led from that to them.
+    /// Newest first. A release up to 1.0.0 drops them, after which such an upload gets only a warning.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub same_configs: Vec<String>,
 }
 
 /// The rollback target of a configuration trial. `config` is `None` if the class had no configuration.
@@ -195,6 +202,14 @@ impl Registration {
         self.rolled_back.iter().find(|record| record.checksums.sha256 == sha256)
     }
 
+    /// Returns the plugin file from which the latest version that is no upload has come.
+    pub(crate) fn latest_file(&self) -> Option<&Path> {
+        std::iter::once(&self.active).chain(&self.previous).find_map(|record| match &record.origin {
+            Origin::File(path) | Origin::Detached(path) => Some(path.as_path()),
+            Origin::Upload(_) | Origin::BuiltIn => None,
+        })
+    }
+
     /// Returns why the active version must not run, if another instance has rolled it back to one that this one lacks.
     pub(crate) fn revocation(&self) -> Option<String> {
         let (reason, version) =
@@ -292,16 +307,44 @@ impl RollbackRecord {
         weir_model::released::is_manual_rollback(&self.reason)
     }
 
-    /// Returns whether this rollback refuses an artifact.
+    /// Returns whether this rollback refuses its artifact.
     ///
     /// Another configuration or other limits may correct the artifact, so they end the block. But a plugin file is
     /// registered again without anyone asking for it, and a trial would not find the wrong verdicts for which someone
     /// has rolled it back.
-    pub(crate) fn bars(&self, sha256: &str, origin: &Origin, config: Option<&Value>, limits: Limits) -> bool {
+    pub(crate) fn bars(&self, origin: &Origin, config: Option<&Value>, limits: Limits) -> bool {
         let same_limits = self.limits.is_empty() || self.limits == limits.to_string();
-        let same_settings = self.config.as_ref() == config && same_limits;
+        let same_settings = self.has_config(config) && same_limits;
         let is_manual_for_file = self.is_manual() && matches!(origin, Origin::File(_));
-        self.checksums.sha256 == sha256 && (same_settings || is_manual_for_file)
+        same_settings || is_manual_for_file
+    }
+
+    /// Returns whether both record the same event. The same artifact can be rolled back again later.
+    pub(crate) fn is_same_rollback(&self, other: &Self) -> bool {
+        self.checksums == other.checksums && self.at == other.at
+    }
+
+    fn has_config(&self, config: Option<&Value>) -> bool {
+        let digest = config_digest(config);
+        digest == config_digest(self.config.as_ref()) || self.same_configs.contains(&digest)
+    }
+
+    /// Notes that a rollback has replaced one class configuration with another. That is no attempt to correct the artifact,
+    /// so it does not end the block of a manual rollback.
+    pub(crate) fn extend_to_config(&mut self, from: Option<&Value>, to: Option<&Value>) {
+        if self.is_manual() && self.has_config(from) && !self.has_config(to) {
+            self.same_configs.insert(0, config_digest(to));
+            self.same_configs.truncate(MAX_SAME_CONFIGS);
+        }
+    }
+
+    /// Returns the warning for a change that activates this artifact again without force.
+    pub(crate) fn warning(&self, class: &ClassName, cause: &str) -> String {
+        let version = weir_model::build_label(&self.version, &self.checksums.sha256);
+        format!(
+            "version {version} of {class} was rolled back, and this change activates it again {cause} ({})",
+            self.reason
+        )
     }
 
     pub(crate) fn info(&self) -> RolledBackVersion {
@@ -312,6 +355,11 @@ impl RollbackRecord {
             at: self.at,
         }
     }
+}
+
+/// No configuration has the digest of `{}`, because an extension cannot tell them apart.
+fn config_digest(config: Option<&Value>) -> String {
+    revision("", config)
 }
 
 impl std::fmt::Display for Origin {

@@ -55,7 +55,7 @@ pub trait ClassRequests {
     }
 
     /// Rolls back to the newest previous version and persists the change. The rolled-back artifact is
-    /// accepted again only by force.
+    /// then refused, unless it is forced or is uploaded with other settings.
     ///
     /// The class keeps its configuration, unless the previous version rejects it; in that case its earlier
     /// configuration is restored too. With `force`, the rollback proceeds even if the previous version
@@ -137,6 +137,18 @@ pub trait ClassRequests {
     fn clear_config(&self, class: &ClassName) -> Result<(), ConfigError> {
         let state = &self.registry().state;
         self.commit_draft(|draft| config::change_config(state, draft, class, None))
+            .map_err(ConfigError::Store)?
+    }
+
+    /// Sets or clears the configuration of a class as a rollback does. Unlike any other change of the configuration, that
+    /// does not let a rolled-back artifact be uploaded again.
+    ///
+    /// # Errors
+    /// Fails like [`set_config`](Self::set_config) or [`clear_config`](Self::clear_config).
+    fn restore_config(&self, class: &ClassName, config: Option<Value>) -> Result<(), ConfigError> {
+        let state = &self.registry().state;
+        let config = config.map(Arc::new);
+        self.commit_draft(|draft| config::restore_config(state, draft, class, config.clone()))
             .map_err(ConfigError::Store)?
     }
 

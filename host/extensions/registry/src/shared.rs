@@ -59,6 +59,8 @@ pub(crate) struct Local {
     pub config: Option<Arc<Value>>,
     /// Whether the class configuration is shared. It is not for a group, or if the configuration file sets it.
     pub shares_config: bool,
+    /// The shared rollback that a [reactivation](crate::reactivation) has lifted on this instance.
+    pub lifted: Option<RollbackRecord>,
 }
 
 /// What this instance must have to agree with the shared state.
@@ -67,7 +69,7 @@ pub(crate) struct Target {
     pub config: Option<Value>,
 }
 
-/// Results of trials that took effect on this instance and are not in the shared state yet.
+/// Results of trials, and reactivations, that took effect on this instance and are not in the shared state yet.
 pub struct TrialOutcomes(pub(crate) Vec<Local>);
 
 /// The name under which a key is shared. `A@B` can be both a tenant's class and a topic's group.
@@ -230,16 +232,14 @@ impl SharedExtension {
         extension.if_any()
     }
 
-    pub(crate) fn without_rollbacks(self) -> Option<Self> {
-        Self { rolled_back: Vec::new(), substitution: None, ..self }.if_any()
+    fn without_rollback(mut self, lifted: Option<&RollbackRecord>) -> Option<Self> {
+        self.rolled_back.retain(|record| lifted.is_none_or(|lifted| !record.is_same_rollback(lifted)));
+        self.if_any()
     }
 
     fn with_marks_of(mut self, earlier: &Self) -> Self {
         for record in &mut self.rolled_back {
-            let known = earlier
-                .rolled_back
-                .iter()
-                .find(|known| known.checksums == record.checksums && known.at == record.at);
+            let known = earlier.rolled_back.iter().find(|known| known.is_same_rollback(record));
             record.restored = known.and_then(|known| known.restored.clone());
         }
         let [active, was_active] = [&self, earlier]
@@ -317,9 +317,11 @@ impl Local {
         new.if_any()
     }
 
-    /// Returns `shared` with the unpublished outcome of a trial. The outcome is obsolete if another version or
-    /// configuration has been activated since.
+    /// Returns `shared` without a lifted rollback, and with the unpublished outcome of a trial. The outcome is obsolete if
+    /// another version or configuration has been activated since.
     fn with_outcome(&self, shared: Option<&SharedExtension>) -> Option<SharedExtension> {
+        let shared = shared.cloned().and_then(|shared| shared.without_rollback(self.lifted.as_ref()));
+        let shared = shared.as_ref();
         let base = self.registration().and_then(|registration| registration.unpublished.as_ref());
         if base.is_none_or(|base| *base != self.trial_base(shared)) {
             return shared.cloned();

@@ -215,3 +215,89 @@ fn change_names_a_silent_instance_that_has_no_outage_limit() {
     let warning = run(&weir, "filter bind --topic t --cel true").unwrap();
     assert!(warning.contains(&format!("have not applied it: {silent}")), "{warning}");
 }
+
+/// Writes a version of `demo.A` and a manifest that names it, and returns the paths of both.
+fn write_manifest(weir: &Weir, version: u64, limit: u32) -> (String, String) {
+    let directory = weir.home().directory().join("manifest");
+    fs::create_dir_all(&directory).unwrap();
+    fs::write(directory.join("a.wasm"), salted(&accepting("demo.A"), version)).unwrap();
+    let manifest =
+        format!("[[extensions]]\nclass = 'demo.A'\nartifact = 'a.wasm'\nconfig = {{ limit = {limit} }}");
+    fs::write(directory.join("manifest.toml"), manifest).unwrap();
+    (directory.display().to_string(), directory.join("a.wasm").display().to_string())
+}
+
+#[test]
+fn change_that_activates_a_rolled_back_version_warns_unless_it_is_forced() {
+    const WARNING: &str = "was rolled back, and this change activates it again";
+    let state = tempfile::tempdir().unwrap();
+    let weir = home(state.path()).start();
+    let warnings = |command: &str| run(&weir, command).unwrap().matches(WARNING).count();
+    for version in [1, 2] {
+        assert_eq!(warnings(&format!("apply {}", write_manifest(&weir, version, version as u32).0)), 0);
+    }
+    let (manifest, file) = write_manifest(&weir, 2, 3);
+    assert!(run(&weir, "extension rollback demo.A").unwrap().contains("gets only a warning"));
+    run(&weir, "extension rollback demo.A --config").unwrap();
+    let refusal = run(&weir, &format!("extension register {file}")).unwrap_err();
+    assert!(refusal.contains("is not accepted again"), "{refusal}");
+    for command in [format!("diff {manifest}"), format!("apply {manifest} --strict")] {
+        assert_eq!(run(&weir, &command).unwrap_err().matches(WARNING).count(), 1, "{command}");
+    }
+    assert_eq!(warnings(&format!("apply {manifest}")), 1);
+    assert_eq!(warnings(&format!("apply {manifest} --strict")), 0);
+
+    run(&weir, "extension rollback demo.A").unwrap();
+    assert_eq!(warnings(&format!("extension register {file} --config {{\"limit\":4}}")), 1);
+    run(&weir, "extension rollback demo.A").unwrap();
+    assert_eq!(warnings(&format!("extension register {file} --shadow --config {{\"limit\":5}}")), 0);
+    assert_eq!(warnings("extension promote demo.A"), 1);
+    run(&weir, "extension rollback demo.A").unwrap();
+    assert_eq!(warnings(&format!("apply {} --strict --force", write_manifest(&weir, 2, 6).0)), 0);
+}
+
+#[test]
+fn only_a_removal_and_the_rolled_back_file_together_lift_a_shared_rollback() {
+    let state = tempfile::tempdir().unwrap();
+    let [a, b] = [(); 2].map(|()| home(state.path()).set("plugins.poll=100ms").start());
+    let [good, wrong] = [1, 2].map(|version| salted(&accepting("demo.A"), version));
+    let expect = |weir: &Weir, artifact: &[u8]| {
+        wait::until("the version", || match weir.active_checksum("demo.A") {
+            active if active == Some(artifacts::crc32(artifact)) => Ok(()),
+            active => Err(format!("{active:?}")),
+        });
+    };
+    let install = |weir: &Weir, artifact: &[u8]| {
+        weir.home().install_plugin("a.wasm", artifact);
+        expect(weir, artifact);
+    };
+    // A change returns once all instances have the newest state.
+    let rollbacks_of_b = || {
+        run(&a, "listing reset").unwrap();
+        b.extension("demo.A").unwrap()["taken-back"].as_array().unwrap().len()
+    };
+    for weir in [&a, &b] {
+        install(weir, &good);
+        install(weir, &wrong);
+    }
+    run(&a, "extension configure demo.A {\"n\":1}").unwrap();
+    run(&a, "extension rollback demo.A").unwrap();
+    run(&a, "extension remove demo.A").unwrap();
+    assert_eq!(rollbacks_of_b(), 1);
+    install(&a, &good);
+    assert_eq!(rollbacks_of_b(), 1);
+    let new = home(state.path()).set("plugins.poll=100ms").start();
+    install(&new, &wrong);
+    assert_eq!(new.extension("demo.A").unwrap()["status"], "not-loaded");
+    assert_eq!(rollbacks_of_b(), 1);
+    expect(&b, &good);
+
+    run(&a, "extension remove demo.A").unwrap();
+    install(&a, &wrong);
+    expect(&b, &wrong);
+    assert_eq!(rollbacks_of_b(), 0);
+    for weir in [&a, &b, &new] {
+        let extension = weir.extension("demo.A").unwrap();
+        assert!(extension["status"] == "active" && extension["config"]["n"] == 1, "{extension}");
+    }
+}

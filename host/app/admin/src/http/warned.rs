@@ -13,7 +13,12 @@ impl<T: IntoResponse> IntoResponse for Warned<T> {
     fn into_response(self) -> Response {
         let mut response = self.0.into_response();
         if let Some(warning) = self.1 {
-            let value = HeaderValue::try_from(warning.escape_default().to_string());
+            let mut text = warning.escape_default().to_string();
+            // Clients read one header, so a middleware's warning joins that of the handler.
+            if let Some(Ok(earlier)) = response.headers().get(WARNING_HEADER).map(HeaderValue::to_str) {
+                text = format!("{earlier}; {text}");
+            }
+            let value = HeaderValue::try_from(text);
             response.headers_mut().insert(WARNING_HEADER, value.expect("the text has been escaped"));
         }
         response

@@ -1,5 +1,6 @@
 //! Admin route for the audit log, and the subjects of its records.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
@@ -24,6 +25,7 @@ use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult, check_limit};
 use crate::http::extractors::QueryParams;
 use crate::http::route_builder::{Api, get};
+use crate::http::warned::Warned;
 
 /// The action of a rollback of a class or of its configuration.
 pub(crate) const ROLLBACK: &str = "extension.rollback";
@@ -91,6 +93,15 @@ pub(crate) struct Requests<'a> {
     instance: Instance,
     recorder: &'a dyn Fn(&ClassChange) -> Announcer,
     is_rollback: bool,
+    /// That of the latest draft.
+    warning: RefCell<Option<String>>,
+}
+
+impl Requests<'_> {
+    /// Adds the warning about the change that has just been committed to its result.
+    pub(crate) fn warned<T>(&self, result: T) -> Warned<T> {
+        Warned(result, self.warning.take())
+    }
 }
 
 impl ClassRequests for Requests<'_> {
@@ -104,6 +115,7 @@ impl ClassRequests for Requests<'_> {
     ) -> io::Result<Result<T, E>> {
         let plan = |proposal: &mut Proposal| {
             let value = edit(&mut proposal.classes)?;
+            self.warning.replace(proposal.classes.warnings().first().cloned());
             Ok((value, proposal.classes.class_change().as_ref().map(self.recorder)))
         };
         if self.is_rollback {
@@ -131,6 +143,7 @@ pub(crate) async fn change_class<T: Send + 'static, E: Into<ApiError>>(
             instance: caller.admin.instance(),
             recorder: &recorder,
             is_rollback: action == ROLLBACK,
+            warning: RefCell::default(),
         })
         .map_err(Into::into)
     });

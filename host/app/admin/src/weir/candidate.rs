@@ -14,6 +14,7 @@ use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::{ForceParams, NoBody, QueryParams};
 use crate::http::route_builder::{Api, get, post};
 use crate::http::signature::Content;
+use crate::http::warned::Warned;
 
 pub(crate) fn routes() -> Api {
     let replay = post(replay::replay, "Replay stored messages through the candidate and the active version")
@@ -38,8 +39,10 @@ async fn promote(
     access: Access,
     QueryParams(ForceParams { force }): QueryParams<ForceParams>,
     _: NoBody,
-) -> ApiResult<Json<Registered>> {
+) -> ApiResult<Warned<Json<Registered>>> {
     let requester = format!("a request from {}", access.peer);
-    let promote = move |extensions: &audit::Requests<'_>| extensions.promote(&class, &requester, force);
-    audit::change_class(&access, "candidate.promote", |it| (it.after.clone(), None), promote).await.map(Json)
+    let promote = move |extensions: &audit::Requests<'_>| {
+        extensions.promote(&class, &requester, force).map(|registered| extensions.warned(Json(registered)))
+    };
+    audit::change_class(&access, "candidate.promote", |it| (it.after.clone(), None), promote).await
 }

@@ -127,10 +127,8 @@ async fn roll_back_config(access: &Access, class: ClassName) -> RollbackResponse
         let sha256 = digest(previous.config.as_ref(), None);
         let describe =
             move |_: &ClassChange| (sha256.clone(), Some("to the previous configuration".to_owned()));
-        let restore = move |extensions: &audit::Requests<'_>| match previous.config {
-            Some(config) => extensions.set_config(&class, config),
-            None => extensions.clear_config(&class),
-        };
+        let restore =
+            move |extensions: &audit::Requests<'_>| extensions.restore_config(&class, previous.config);
         audit::change_class(access, audit::ROLLBACK, describe, restore).await?;
     }
     let restored = RolledBack {

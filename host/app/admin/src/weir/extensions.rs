@@ -25,6 +25,7 @@ use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::{NoBody, QueryParams, RequestBody, from_json};
 use crate::http::route_builder::{Api, get, post};
+use crate::http::warned::Warned;
 
 pub(crate) fn routes() -> Api {
     let extension = get(show, "Get an extension")
@@ -214,7 +215,7 @@ async fn read_previous_config(admin: &Shared, class: ClassName) -> Option<Value>
 /// - `X-Weir-Config` carries a JSON configuration that is activated atomically with the component. A
 ///   configuration too long for a header precedes the component in the body, and `X-Weir-Config-Bytes` gives
 ///   its length.
-/// - `?force=true` also accepts an artifact that was rolled back earlier.
+/// - `?force=true` also accepts an artifact that was rolled back earlier. Other settings do too, but with a warning.
 /// - `?shadow=true` registers the component as the candidate of its class, which runs in shadow mode. Returns
 ///   201 for the first candidate and 200 for a replacement.
 async fn register(
@@ -223,7 +224,7 @@ async fn register(
     QueryParams(params): QueryParams<ExtensionParams>,
     headers: HeaderMap,
     body: Body,
-) -> ApiResult<(StatusCode, Json<Registered>)> {
+) -> ApiResult<Warned<(StatusCode, Json<Registered>)>> {
     register_as(Some(class), &access, params, &headers, body).await
 }
 
@@ -233,7 +234,7 @@ async fn register_declared(
     QueryParams(params): QueryParams<ExtensionParams>,
     headers: HeaderMap,
     body: Body,
-) -> ApiResult<(StatusCode, Json<Registered>)> {
+) -> ApiResult<Warned<(StatusCode, Json<Registered>)>> {
     params.tenant.as_deref().map_or(Ok(()), check_tenant_name)?;
     access.require_owner(params.tenant.as_deref()).await?;
     register_as(None, &access, params, &headers, body).await
@@ -250,7 +251,7 @@ async fn register_as(
     ExtensionParams { force, shadow, tenant, .. }: ExtensionParams,
     headers: &HeaderMap,
     body: Body,
-) -> ApiResult<(StatusCode, Json<Registered>)> {
+) -> ApiResult<Warned<(StatusCode, Json<Registered>)>> {
     if force && shadow {
         return Err(ApiError::bad_request(
             "force does not apply to a candidate; use it when promoting the candidate",
@@ -268,29 +269,32 @@ async fn register_as(
             class.await?.inspect_err(|error| warn!(%peer, %error, "upload rejected"))?
         }
     };
-    let registered = activate(access, class, upload, shadow).await?;
+    let Warned(registered, warning) = activate(access, class, upload, shadow).await?;
     let status = match registered.unchanged || registered.replaced {
         true => StatusCode::OK,
         false => StatusCode::CREATED,
     };
-    Ok((status, Json(registered)))
+    Ok(Warned((status, Json(registered)), warning))
 }
 
 /// Registers an upload as the active version or as the candidate.
-pub(crate) async fn activate(
+async fn activate(
     access: &Access,
     class: ClassName,
     upload: Upload,
     shadow: bool,
-) -> ApiResult<Registered> {
+) -> ApiResult<Warned<Registered>> {
     access.peer.activity.enter("compiling and registering the component");
     let action = if shadow { "candidate.register" } else { "extension.register" };
     let detail = upload.config.is_some().then(|| "with a configuration".to_owned());
     let describe =
         move |it: &ClassChange| (if shadow { &it.candidate } else { &it.after }.clone(), detail.clone());
-    let register = move |extensions: &audit::Requests<'_>| match shadow {
-        false => extensions.register(upload.into_source(class)),
-        true => extensions.put_candidate(upload.into_source(class)),
+    let register = move |extensions: &audit::Requests<'_>| {
+        let registered = match shadow {
+            false => extensions.register(upload.into_source(class)),
+            true => extensions.put_candidate(upload.into_source(class)),
+        };
+        registered.map(|registered| extensions.warned(registered))
     };
     audit::change_class(access, action, describe, register).await
 }

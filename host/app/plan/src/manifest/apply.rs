@@ -38,6 +38,7 @@ pub fn commit(
             plan::change(requester, options, wanted.clone(), proposal, Problems::default())?;
         again.preview.clone_from(&plan.preview);
         if let Some(preview) = &mut again.preview {
+            again.warnings.retain(|warning| !preview.warnings.contains(warning));
             preview.unexamined.push("someone else changed the state after this preview".to_owned());
         }
         Ok((again, recorder))

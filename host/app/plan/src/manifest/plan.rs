@@ -37,7 +37,12 @@ impl Drafted {
         if !options.preview && !options.strict {
             return Ok(());
         }
-        let report = preview::run(requester, self.proposal.bindings().draft(None), options.extent()?).await?;
+        let mut report =
+            preview::run(requester, self.proposal.bindings().draft(None), options.extent()?).await?;
+        // In the preview, they prevent a strict apply.
+        let of_classes = self.proposal.classes.warnings();
+        self.plan.warnings.retain(|warning| !of_classes.contains(warning));
+        report.preview.warnings.splice(..0, of_classes.iter().cloned());
         let objections = Vec::from_iter(report.preview.objections().map(|text| Problem::new(None, text)));
         if options.strict && !objections.is_empty() {
             return Err(PlanError::strict_refusal(objections));
@@ -130,6 +135,7 @@ pub(super) fn change(
     if !requester.caller.is_superuser {
         check_tenant_quota(proposal.bindings().list(), options.tenant.as_deref(), &instance.extensions)?;
     }
+    differ.plan.warnings.extend_from_slice(proposal.classes.warnings());
     Ok((differ.plan, audit::of_commit(requester, records, proposal, None)))
 }
 

@@ -10,7 +10,7 @@ use weir_types::{Form, Key, Kind};
 
 use super::checks::{
     check_all_configs, check_class_config, check_kind, check_not_rolled_back, check_reference, check_source,
-    check_tenant_limit, unchanged,
+    check_tenant_limit, unchanged, warn_if_rolled_back,
 };
 use super::config::change_config;
 use super::draft::Draft;
@@ -62,8 +62,9 @@ pub(super) fn activate(
     };
     let mut entry = with_version(state, old.as_ref(), new);
     if old.is_none() {
-        entry = with_shared_rollbacks(state, entry);
+        entry = with_shared_rollbacks(state, draft, entry);
     }
+    draft.staged.warnings.extend(warn_if_rolled_back(state, class, incoming));
     if matches!(origin, Origin::File(_)) {
         // A file also repairs a stored version that failed to load, which changes nothing.
         let is_new = old.as_ref().is_none_or(|old| old.sha256() != checksums.sha256);

@@ -54,8 +54,8 @@ impl Change {
             (Some(entry), _) => {
                 SharedExtension::of(&self.local.key, Some(&entry.registration), self.config.as_deref())
             }
-            // A class from the plugin directory is removed only on this instance, but its rollbacks end everywhere.
-            (None, Some(old)) if !old.active.is_upload() => self.local.shared_part()?.without_rollbacks(),
+            // A class from the plugin directory is removed only on this instance.
+            (None, Some(old)) if !old.active.is_upload() => self.local.shared_part(),
             (None, _) => None,
         }
     }

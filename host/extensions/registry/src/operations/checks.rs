@@ -69,24 +69,38 @@ pub(crate) fn check_not_rolled_back(
     config: Option<&Value>,
 ) -> Result<(), RegisterError> {
     let sha256 = &incoming.checksums.sha256;
-    let key = incoming.key(class);
-    let own = state.classes.get(&key).map(|entry| entry.registration.rolled_back.clone());
-    // A file is registered with the shared rollbacks instead, so that its subscriptions pause.
-    let sharing = state.sharing.get().filter(|_| matches!(incoming.origin, Origin::Upload(_)));
-    let records =
-        own.or_else(|| Some(sharing?.rollbacks.lock().get(&key)?.records.clone())).unwrap_or_default();
     let limits =
         state.loader.as_ref().map(|loader| loader.options.limits_of(Some(class))).unwrap_or_default();
-    let bars = |record: &&RollbackRecord| record.bars(sha256, &incoming.origin, config, limits);
-    match records.iter().find(|record| !incoming.force && bars(record)) {
+    match rollback_of(state, class, incoming).filter(|record| record.bars(&incoming.origin, config, limits)) {
         Some(RollbackRecord { version, reason, .. }) => Err(RegisterError::RolledBack {
             class: class.clone(),
-            version: weir_model::build_label(version, sha256),
-            reason: reason.clone(),
+            version: weir_model::build_label(&version, sha256),
+            reason,
             remedy: how_to_force(incoming),
         }),
         None => Ok(()),
     }
+}
+
+/// Returns a warning if someone has rolled back an artifact that has passed [`check_not_rolled_back`]. A failed trial
+/// needs none, because the artifact gets another trial.
+pub(crate) fn warn_if_rolled_back(
+    state: &State,
+    class: &ClassName,
+    incoming: &IncomingArtifact,
+) -> Option<String> {
+    let record = rollback_of(state, class, incoming).filter(RollbackRecord::is_manual)?;
+    Some(record.warning(class, "because the class's configuration, limits or grants have changed since"))
+}
+
+/// Returns the rollback of an artifact, unless the registration is forced.
+fn rollback_of(state: &State, class: &ClassName, incoming: &IncomingArtifact) -> Option<RollbackRecord> {
+    let key = incoming.key(class);
+    let own = state.classes.get(&key).map(|entry| entry.registration.rolled_back.clone());
+    // A file is registered with the shared rollbacks instead, so that its subscriptions pause.
+    let sharing = state.sharing.get().filter(|_| matches!(incoming.origin, Origin::Upload(_)));
+    let records = own.or_else(|| Some(sharing?.rollbacks.lock().get(&key)?.records.clone()))?;
+    records.into_iter().find(|record| !incoming.force && record.checksums.sha256 == incoming.checksums.sha256)
 }
 
 /// Checks that a version accepts the class configuration and those of all bindings. A binding
@@ -193,10 +207,8 @@ pub(crate) fn check_source(
     {
         return Err(RegisterError::ClassChanged { class: class.clone(), previous, kind });
     }
-    if state.classes.get(key).is_none() {
-        return Ok(());
-    }
-    match writer.files.other_provider(class, path) {
+    let Some(entry) = state.classes.get(key) else { return Ok(()) };
+    match writer.files.other_provider(&entry.registration, path) {
         Some(first) => Err(RegisterError::SourceConflict { class: class.clone(), first: first.clone() }),
         None => Ok(()),
     }

@@ -38,6 +38,29 @@ pub(crate) fn change_config(
     Ok(())
 }
 
+/// Like [`change_config`], for a configuration that a manual rollback restores.
+pub(crate) fn restore_config(
+    state: &State,
+    draft: &mut Draft,
+    class: &ClassName,
+    config: Option<Arc<Value>>,
+) -> Result<(), ConfigError> {
+    let key = Key::installed(class.clone());
+    let replaced = draft.entry(&key).and_then(|entry| entry.config);
+    change_config(state, draft, class, config)?;
+    let mut entry = draft.entry(&key).ok_or_else(|| ConfigError::Missing(class.clone()))?;
+    keep_refusing(&mut entry, replaced.as_deref());
+    draft.set(entry);
+    Ok(())
+}
+
+/// Lets the rollbacks that refused an artifact with the `replaced` configuration also refuse it with the restored one.
+fn keep_refusing(entry: &mut Entry, replaced: Option<&Value>) {
+    for record in &mut entry.registration.rolled_back {
+        record.extend_to_config(replaced, entry.config.as_deref());
+    }
+}
+
 /// Restores the configuration from before the one that `failed` has on trial.
 pub(super) fn roll_back_config(
     state: &State,
@@ -49,6 +72,7 @@ pub(super) fn roll_back_config(
     let mut entry = configured(state, draft, failed.class(), previous)?;
     entry.registration.substitution = substitution(state, failed, failed.sha256(), entry.config.as_deref());
     entry.registration.own_uses = None;
+    keep_refusing(&mut entry, failed.config.as_deref());
     entry.last_error = Some(LastError { reason, at: SystemTime::now(), file: None });
     let detail = "to the previous configuration".to_owned();
     draft.record = Some(audit::record("extension.rollback", "trial", &entry.registration, detail));

@@ -109,11 +109,13 @@ impl Draft {
         self.staged.changes.push(Change { local, entry: Some(entry), config });
     }
 
-    /// Removes an entry. Only a request also removes the configuration of its class.
+    /// Removes an entry. Only a request also removes the configuration of its class, unless other instances keep the class.
     pub(super) fn unset(&mut self, key: &Key) {
         self.copy.state.lock().swap(|table| table.remove(key));
         let local = self.unstage(key);
-        let config = local.config.clone().filter(|_| self.staged.cause != Cause::Request);
+        let is_from_file = local.registration().is_some_and(|old| !old.active.is_upload());
+        let stays_elsewhere = is_from_file && self.live.state.sharing.get().is_some();
+        let config = local.config.clone().filter(|_| self.staged.cause != Cause::Request || stays_elsewhere);
         self.staged.changes.push(Change { local, entry: None, config });
     }
 
@@ -151,6 +153,11 @@ impl Draft {
             after: entry.as_ref().map(|new| new.sha256().to_owned()),
             candidate: entry.as_ref().and_then(|new| Some(new.candidate.as_ref()?.sha256().to_owned())),
         })
+    }
+
+    /// Returns what the requester must be told: the rolled-back versions that it activates without force.
+    pub fn warnings(&self) -> &[String] {
+        &self.staged.warnings
     }
 
     /// Returns the key if only a RocketMQ group changes. That conflicts only with other changes of the same group.

@@ -7,9 +7,10 @@ use weir_types::{ClassName, Key, Kind};
 
 use super::checks::{
     check_class, check_class_config, check_kind, check_new_config, check_not_rolled_back, check_source,
-    unchanged,
+    unchanged, warn_if_rolled_back,
 };
 use super::draft::Draft;
+use super::publish::with_shared_rollbacks;
 use super::register::prepare_upload;
 use super::successor::{NewVersion, with_config, with_version};
 use crate::errors::{RegisterError, RemoveError};
@@ -47,6 +48,9 @@ impl Draft {
             }
             (None, None) => return Err(RegisterError::Rejected(format!("{class} is not registered").into())),
         };
+        if old.is_none() {
+            entry = with_shared_rollbacks(&Arc::clone(&self.live).state, self, entry);
+        }
         if let Some(rejection) =
             entry.default.as_ref().err().filter(|_| self.base.classes.is_referred_to(class))
         {
@@ -84,6 +88,7 @@ impl Draft {
         let default = check_class_config(&version, config)?;
         let record = incoming.record(version.description(), form);
         self.add_artifact(&incoming);
+        self.staged.warnings.extend(warn_if_rolled_back(state, class, &incoming));
         let config = config.cloned().map(Arc::new);
         let names_config = self.base.classes.get(key).is_none_or(|old| old.config != config);
         Ok(NewVersion {

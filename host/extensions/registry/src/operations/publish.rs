@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use weir_model::timestamp;
 use weir_types::Key;
 
+use super::draft::Draft;
 use crate::entry::Entry;
 use crate::records::{Origin, Registration};
 use crate::shared::{
@@ -47,18 +48,28 @@ pub(super) fn replace_in(
 
 /// Returns the entry of a class that is new to this instance, with the rollbacks that others have published. They hold
 /// from a file's first message on, and an upload must not erase them from the shared state.
-pub(crate) fn with_shared_rollbacks(state: &State, mut entry: Entry) -> Entry {
+pub(super) fn with_shared_rollbacks(state: &State, draft: &mut Draft, mut entry: Entry) -> Entry {
     let shared = state
         .sharing
         .get()
         .and_then(|sharing| sharing.rollbacks.lock().get(&entry.registration.key).cloned());
-    let Some(Rollbacks { records, substitution }) = shared else { return entry };
+    let Some(Rollbacks { mut records, substitution }) = shared else { return entry };
+    let is_upload = entry.registration.active.is_upload();
+    let is_reactivated = entry
+        .origin_file()
+        .is_some_and(|path| state.lock().files.reactivations.is_requested(entry.class(), path));
+    // An upload has passed or overridden the rollback of its own artifact.
+    let overridden = records
+        .extract_if(.., |record| (is_upload || is_reactivated) && record.checksums.sha256 == entry.sha256())
+        .last();
     entry.registration.rolled_back = records;
-    if entry.registration.active.is_upload() {
-        // The upload has passed or overridden the rollback of its own artifact.
-        let sha256 = entry.sha256().to_owned();
-        entry.registration.rolled_back.retain(|record| record.checksums.sha256 != sha256);
+    if is_upload {
         return entry;
+    }
+    if let Some(record) = overridden {
+        let cause = "on all instances that have it, because its file was written after the class was removed";
+        draft.staged.warnings.push(record.warning(entry.class(), cause));
+        draft.staged.lifted = Some(record);
     }
     entry.registration.substitution = substitution;
     match entry.registration.revocation() {
@@ -78,7 +89,8 @@ pub(crate) fn local(state: &State, writer: &Writer<'_>, key: &Key) -> Local {
     let entry = state.classes.load().occupant(key);
     let shares_config = key.is_installed() && !state.set_by_file(&key.class);
     let config = writer.configs.get(&key.class).filter(|_| shares_config).cloned();
-    Local { key: key.clone(), entry, config, shares_config }
+    let lifted = writer.files.reactivations.lifted(&key.class).filter(|_| key.is_installed()).cloned();
+    Local { key: key.clone(), entry, config, shares_config, lifted }
 }
 
 /// Returns the key of every class and group that has a registration or a configuration, by its shared name.
@@ -100,7 +112,20 @@ pub(crate) fn shared_extensions(state: &State) -> SharedExtensions {
 
 pub(crate) fn trial_outcomes(state: &State) -> TrialOutcomes {
     let table = Arc::clone(&state.classes.load());
-    let unpublished = table.entries().filter(|entry| entry.registration.unpublished.is_some());
+    let lifts_rollback = |key: &Key| {
+        let shared = state.sharing.get().and_then(|sharing| sharing.rollbacks.lock().get(key).cloned());
+        shared.iter().flat_map(|shared| &shared.records).any(|record| {
+            state
+                .lock()
+                .files
+                .reactivations
+                .lifted(&key.class)
+                .is_some_and(|lifted| lifted.is_same_rollback(record))
+        })
+    };
+    let unpublished = table
+        .entries()
+        .filter(|entry| entry.registration.unpublished.is_some() || lifts_rollback(&entry.registration.key));
     let outcomes = unpublished.map(|entry| {
         let local = local(state, &state.lock(), &entry.registration.key);
         Local { entry: local.entry.as_ref().map(|entry| Arc::new(for_publication(state, entry))), ..local }

@@ -139,7 +139,7 @@ pub(crate) fn roll_back_to(
     let RollbackConfig { default, config, restored } = rollback_config(state, entry, record, version, cause)?;
     let now = SystemTime::now();
     let restored_record = state.lock().files.reactivated(record, now);
-    let rolled_back_record = RollbackRecord {
+    let mut rolled_back_record = RollbackRecord {
         checksums: active.checksums.clone(),
         version: active.version.clone(),
         // A file is tried again at once, with the configuration after the rollback.
@@ -150,7 +150,11 @@ pub(crate) fn roll_back_to(
         at: now,
         is_shared: true,
         restored: Some(record.checksums.sha256.clone()),
+        same_configs: Vec::new(),
     };
+    // The record has one of the two, and refuses both.
+    rolled_back_record.extend_to_config(entry.config.as_deref(), config.as_deref());
+    rolled_back_record.extend_to_config(config.as_deref(), entry.config.as_deref());
     let outcome = RolledBack {
         class: class.to_string(),
         sha256: restored_record.checksums.sha256.clone(),
@@ -160,7 +164,11 @@ pub(crate) fn roll_back_to(
         configuration_too: restored.is_some(),
     };
     let older = previous.iter().filter(|previous| previous.checksums.sha256 != outcome.sha256);
-    let others = rolled_back.iter().filter(|known| known.checksums.sha256 != outcome.from_sha256);
+    let mut others = rolled_back.clone();
+    others.retain(|known| known.checksums.sha256 != outcome.from_sha256);
+    for other in &mut others {
+        other.extend_to_config(entry.config.as_deref(), config.as_deref());
+    }
     let candidate = entry.candidate_after_swap(&outcome.sha256, config.as_ref());
     // A configuration that was set for the rolled-back version still has to pass its own trial.
     let trial = state.trials.config_trial(entry, &outcome.sha256, config.as_ref());
@@ -168,7 +176,7 @@ pub(crate) fn roll_back_to(
     let registration = Registration {
         key: key.clone(),
         previous: older.cloned().collect(),
-        rolled_back: once(rolled_back_record).chain(others.cloned()).take(MAX_ROLLED_BACK).collect(),
+        rolled_back: once(rolled_back_record).chain(others).take(MAX_ROLLED_BACK).collect(),
         active: restored_record,
         last_good: None,
         previous_config: trial.as_deref().and_then(RunningTrial::stored_previous_config),

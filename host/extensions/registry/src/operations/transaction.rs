@@ -19,7 +19,7 @@ use crate::loader::ArtifactLoader;
 use crate::lookup::TableChange;
 use crate::persistence::journal::{Rest, Write};
 use crate::persistence::{FileRecord, StagedArtifact};
-use crate::records::Registration;
+use crate::records::{Registration, RollbackRecord};
 use crate::state::{State, Writer};
 
 /// Changes whose versions are loaded, from a [`Draft`](crate::Draft) or from the shared state.
@@ -34,6 +34,9 @@ pub struct ClassChanges {
     pub(super) reload: Option<Reload>,
     /// A plugin file, and what has been loaded from it.
     pub(super) loaded_file: Option<(PathBuf, FileRecord)>,
+    /// The shared rollback that this file [lifts](crate::reactivation).
+    pub(super) lifted: Option<RollbackRecord>,
+    pub(super) warnings: Vec<String>,
     pub(super) cause: Cause,
 }
 
@@ -123,7 +126,10 @@ impl Transaction<'_> {
     fn swap(mut self, swap_rest: impl FnOnce()) {
         self.update_files();
         let Self { state, mut writer, staged } = self;
-        let ClassChanges { changes, tables, reload, cause, .. } = staged;
+        let ClassChanges { changes, tables, reload, warnings, cause, .. } = staged;
+        for warning in warnings {
+            warn!("{warning}");
+        }
         let has_changes = !changes.is_empty() || !tables.is_empty() || reload.is_some();
         let is_visible = !changes.iter().all(Change::only_moves) || !tables.is_empty() || reload.is_some();
         let mut replaced_artifacts = HashSet::new();
@@ -190,8 +196,16 @@ impl Transaction<'_> {
         for change in self.staged.changes.iter().filter(|change| change.local.key.is_installed()) {
             let class = &change.local.key.class;
             match (&change.local.entry, &change.entry) {
-                (Some(_), None) => must_save |= files.class_removed(class),
-                (None, Some(_)) => files.class_registered(class),
+                (Some(_), None) => {
+                    must_save |= files.class_removed(class);
+                    if self.staged.cause == Cause::Request {
+                        files.reactivations.class_removed(class);
+                    }
+                }
+                (None, Some(_)) => {
+                    files.class_registered(class);
+                    files.reactivations.class_registered(class, self.staged.lifted.take());
+                }
                 _ => {}
             }
             if let Some(rollback) = change.rollback() {

@@ -369,3 +369,31 @@ fn non_regular_file_is_not_read() {
     let error = fixture.extensions.register(Source::File(pipe)).unwrap_err();
     assert!(error.to_string().contains("not a regular file"), "{error}");
 }
+
+#[test]
+fn file_of_a_removed_class_conflicts_with_no_later_file() {
+    let mut fixture = with_file();
+    let activates = |fixture: &RegistryFixture, name: &str, version: &str| {
+        fixture.register_file(name, &component("demo.F", version)).unwrap();
+        assert_eq!(fixture.active_version("demo.F").as_deref(), Some(version));
+    };
+    fixture.extensions.remove(&class("demo.F"), false).unwrap();
+    fixture.upload("demo.F", &component("demo.F", "2")).unwrap();
+    activates(&fixture, "new.wasm", "3");
+    activates(&fixture, "new.wasm", "4");
+    fixture.extensions.rollback(&class("demo.F"), "a test", false).unwrap();
+    activates(&fixture, "new.wasm", "5");
+    fixture.upload("demo.F", &component("demo.F", "6")).unwrap();
+    activates(&fixture, "new.wasm", "7");
+    fixture.restart();
+    std::fs::remove_file(fixture.plugins().join("new.wasm")).unwrap();
+    activates(&fixture, "renamed.wasm", "8");
+
+    let [inactive] = &fixture.extensions.rejected_files()[..] else { panic!("one file is inactive") };
+    assert!(
+        inactive.path.ends_with("f.wasm") && inactive.reason.contains("replaced by version 8"),
+        "{inactive:?}"
+    );
+    let conflict = fixture.register_file("f.wasm", &component("demo.F", "9")).unwrap_err();
+    assert!(conflict.to_string().contains("renamed.wasm"), "{conflict}");
+}

@@ -1,4 +1,4 @@
-//! Rollback tests. A rollback is persistent, and the rolled-back artifact is accepted again only by force.
+//! Rollback tests. A rollback is persistent, and the rolled-back artifact is refused unless it is forced or has other settings.
 
 use std::fs;
 
@@ -155,6 +155,29 @@ fn rolled_back_artifact_is_accepted_with_new_configuration() {
     assert!(with_config.unwrap().replaced);
     roll_back(&fixture).unwrap();
     assert_eq!(fixture.active_version("demo.F").as_deref(), Some("1"));
+    assert_rejected_as_rolled_back(&fixture, &component("demo.F", "2"), "2");
+}
+
+#[test]
+fn configuration_that_a_rollback_restores_does_not_count_as_new() {
+    let mut fixture = RegistryFixture::new();
+    let [first, second, third] = [1, 2, 3].map(|limit| json!({ "limit": limit }));
+    fixture.upload_with("demo.F", &component("demo.F", "1"), first.clone()).unwrap();
+    fixture.upload_with("demo.F", &component("demo.F", "2"), second.clone()).unwrap();
+    roll_back(&fixture).unwrap();
+    fixture.extensions.restore_config(&class("demo.F"), Some(first)).unwrap();
+    fixture.restart();
+    assert_rejected_as_rolled_back(&fixture, &component("demo.F", "2"), "2");
+    let as_before = fixture.upload_with("demo.F", &component("demo.F", "2"), second);
+    assert!(matches!(as_before, Err(RegisterError::RolledBack { .. })), "{as_before:?}");
+    assert!(fixture.upload_with("demo.F", &component("demo.F", "2"), third).unwrap().replaced);
+}
+
+#[test]
+fn empty_configuration_does_not_count_as_new() {
+    let fixture = with_versions(&["1", "2"]);
+    roll_back(&fixture).unwrap();
+    fixture.extensions.set_config(&class("demo.F"), json!({})).unwrap();
     assert_rejected_as_rolled_back(&fixture, &component("demo.F", "2"), "2");
 }
 

@@ -190,24 +190,18 @@ fn rollback_of_a_file_holds_on_every_instance() {
     assert!(empty.poll().pause("t").unwrap().contains("lacks the previous version"));
     only_new.install_file(1).unwrap();
     assert_eq!((only_new.poll().versions(), only_new.pause("t")), (vec![1], None));
-
-    a.committer().remove(&class(), true).unwrap();
-    b.poll().install_file(2).unwrap();
-    assert_eq!((b.poll().versions()[0], b.pause("t")), (2, None));
-    // Without a watcher that reports a rewrite, this is only another attempt to load the file.
-    a.poll().install_file(2).unwrap();
-    assert!(a.versions().is_empty());
 }
 
 #[test]
 fn upload_through_an_instance_without_the_class_keeps_its_rollbacks() {
     let store = Store::new();
-    let (a, empty) = (store.instance(), store.instance());
+    let a = store.instance();
     for version in [1, 2] {
         a.install_file(version).unwrap();
     }
     a.committer().rollback(&class(), "a test", false).unwrap();
-    empty.poll().upload(3);
+    let empty = store.instance();
+    empty.upload(3);
     for instance in [&a, &empty] {
         let error = instance.poll().committer().register(upload(2)).unwrap_err();
         assert!(error.to_string().contains("rolled back"), "{error}");
@@ -215,6 +209,8 @@ fn upload_through_an_instance_without_the_class_keeps_its_rollbacks() {
     a.committer().rollback(&class(), "a test", false).unwrap();
     assert!(a.install_file(2).unwrap_err().contains("rolled back"));
     assert_eq!(a.versions(), [1]);
+    store.instance().apply(4, &[]);
+    assert_eq!((a.poll().versions()[0], a.info().rolled_back.len()), (4, 2));
 }
 
 #[test]
