@@ -345,6 +345,9 @@ public class Client {
         if (given.containsKey("batch-index")) {
             consumer.enableBatchIndexAcknowledgment(!given.get("batch-index").equals("no"));
         }
+        if (given.containsKey("non-durable")) {
+            consumer.subscriptionMode(org.apache.pulsar.client.api.SubscriptionMode.NonDurable);
+        }
         if (given.containsKey("ungrouped")) {
             consumer.acknowledgmentGroupTime(0, TimeUnit.MILLISECONDS);
         }

@@ -36,7 +36,7 @@ class Client:
 
 
 JAVA_4_1 = Client("java-4.1.1", True)
-# The gateway needs half a minute to detect this client's option, so only the `fallback` scenarios use it.
+# weir needs half a minute to detect this client's option, so only the `fallback` scenarios use it.
 UNDECLARED = Client("java-4.1.1", False)
 CLIENTS = [
     JAVA_4_1,
@@ -44,6 +44,7 @@ CLIENTS = [
     *(Client(library, option) for option in (True, False) for library in ("python", "go", "java-4.0.9", "java-4.2.4")),
     Client("python", True, is_declared=True),
 ]
+DEFAULTS = [client for client in CLIENTS if not client.options()]
 
 
 class ClientError(StepError):

@@ -38,7 +38,7 @@ def documented():
 
 def is_masked(run):
     client = run.client
-    is_by_default = client.library == "java-4.2.4" or (client == JAVA_4_1 and run.route == "gateway")
+    is_by_default = client.library == "java-4.2.4" or client == JAVA_4_1
     return is_by_default or (client.has_index_acks and client.is_declared)
 
 
@@ -63,7 +63,7 @@ def backlog_index_acks(run, change):
         return False
     if run.route == "embedded":
         is_second = run.scenario.family == "resubscribe" and change.step == "redelivered twice"
-        return is_second and run.client != JAVA_4_1 and run.entries[change.number].is_partial
+        return is_second and run.entries[change.number].is_partial
     entry = run.entries[change.number]
     if run.scenario.family in ("negative", "dead-letters") or switches_to_masking(run):
         return entry.is_partial and change.number < run.initial_backlog and change.step != "redelivered twice"
@@ -83,7 +83,7 @@ def seek_by_stored_id(run, change):
 
 @known
 def undeclared_option(run, change):
-    is_affected = run.client == UNDECLARED and run.route == "gateway" and change.step == "processed"
+    is_affected = run.client == UNDECLARED and change.step == "processed"
     entry = run.entries[change.number]
     # To keep the order, a message also fills the slots of rejected ones.
     repetitions = 0 if run.scenario.type == "shared" else len(entry.numbers) - len(entry.accepted)

@@ -5,11 +5,13 @@ import time
 
 from servers import TIMEOUT_SECONDS, StepError, until
 
-from .clients import CLIENTS, JAVA_4_1, UNDECLARED, ClientError
+from .clients import CLIENTS, DEFAULTS, JAVA_4_1, UNDECLARED, ClientError
 from .run import FILTERS, RETRIES, SUBSCRIPTION, number_of
 
 SCENARIOS = []
 JAVA, GO = ([client for client in CLIENTS if client.language == name] for name in ("java", "go"))
+# The Python client has no such consumer.
+NON_DURABLE = [client for client in DEFAULTS if client in JAVA + GO]
 GROUPING = [client for client in JAVA + GO if client.has_index_acks]
 # These get masked batches once a consumer of the subscription has acknowledged by index.
 SWITCHING = [client for client in GROUPING if client.library in ("java-4.0.9", "go")]
@@ -188,6 +190,18 @@ def reader(run):
                 raise StepError("the reader has a message available, but none arrives")
         run.observe(step, numbers)
         run.publish("+ -++-- --")
+
+
+@scenario("shared", "exclusive", "failover", clients=sorted(NON_DURABLE, key=lambda client: client.has_index_acks))
+def non_durable(run):
+    """What the consumer has acknowledged does not return with a message that it has failed on."""
+    receive_traffic(run, fences=0, non_durable="yes")
+    run.acknowledge(run.pending())
+    run.await_backlog()
+    (failed,) = run.receive(run.publish("+"))
+    run.ask("refuse", failed)
+    receive_again(run, wanted=[failed])
+    finish(run)
 
 
 @scenario("key-shared", "shared")
@@ -524,7 +538,48 @@ def restart_grouped(run):
     process(run, [run.consumer])
 
 
-@scenario("shared", runs_embedded=False)
+def interrupt_batch(run, stop, resume, **options):
+    """Acknowledges a message in the middle of a batch while the consumer is disconnected. All others must arrive."""
+    run.subscribe(queue=2, **options)
+    first, second, *_ = run.publish("--++++++ +-++-")
+    run.observe("delivered", run.receive([first, second]))
+    run.acknowledge([first])
+    stop()
+    run.acknowledge([second])
+    resume()
+    # The client's queue may still have messages from before. Which of them arrive twice depends on timing.
+    (last,) = run.publish("+")
+    for number in run.receive([*run.pending(), last]):
+        run.acknowledge([number])
+    if not options:
+        process(run, [run.consumer])
+
+
+def interrupt_by_restart(run, **options):
+    interrupt_batch(run, lambda: run.stage.together(run.stage.stop), run.restart, **options)
+
+
+@scenario("shared", "exclusive", clients=DEFAULTS)
+def unload_in_batch(run):
+    interrupt_batch(run, run.unload, lambda: None)
+
+
+@scenario("shared", "exclusive", clients=DEFAULTS, is_short=False)
+def restart_in_batch(run):
+    interrupt_by_restart(run)
+
+
+@scenario("exclusive", "shared", "failover", clients=NON_DURABLE, is_short=False)
+def non_durable_unload(run):
+    interrupt_batch(run, run.unload, lambda: None, non_durable="yes")
+
+
+@scenario("exclusive", "shared", "failover", clients=NON_DURABLE, is_short=False)
+def non_durable_restart(run):
+    interrupt_by_restart(run, non_durable="yes")
+
+
+@scenario("shared")
 def unload(run):
     """The consumer subscribes again on the same connection."""
     receive_traffic(run)

@@ -120,6 +120,8 @@ impl Subscription {
             // A non-durable subscription cannot persist quarantine rows.
             retry: if durable { retry } else { RetryPolicy::new(0, backoff) },
             final_failures: FinalFailureRule::new(&retry, options.retries_final_failures, durable),
+            skip: retry,
+            max_rebuilt_bytes: u32::try_from(options.max_message_size / 2).unwrap_or(u32::MAX),
             is_durable: durable,
             max_withheld: options.max_withheld,
             max_quarantined: options.max_quarantined.min(MAX_ROW_KEY_BYTES / row_key_bytes(name)),
@@ -208,11 +210,12 @@ impl Subscription {
         let consumer_state = ConsumerState::new(options, Arc::clone(&wake));
         let active = consumer_state.active.subscribe();
         let id = state.add_consumer(consumer_state);
+        let not_before = state.first_delivery_at(id);
         drop(state);
         // The active consumer may have changed to one that already has permits.
         self.wake.notify_one();
         self.handles.fetch_add(1, Ordering::AcqRel);
-        Ok((id, Deliveries { subscription: Arc::clone(self), id, wake, active }))
+        Ok((id, Deliveries { subscription: Arc::clone(self), id, wake, active, not_before }))
     }
 
     /// Removes a consumer whose handle is dropped, and returns whether that was the last handle.
@@ -248,7 +251,7 @@ impl Subscription {
             BrokerError::Closing(format!("the consumer of subscription {} is closed", self.name))
         })?;
         let version = state.version();
-        self.log_late_message(&mut state, consumer_id);
+        self.log_warnings(&mut state, consumer_id);
         drop(state);
         self.dirty.notify_one();
         self.wake.notify_one();
@@ -275,9 +278,10 @@ impl Subscription {
         }
     }
 
-    /// Warns once for each consumer that its client has dropped a late message.
-    fn log_late_message(&self, state: &mut DispatchState, consumer_id: u64) {
-        if let Some(warning) = state.first_late_warning(consumer_id) {
+    /// Logs once for each consumer that its client has dropped a late message, or has trouble with masked batches.
+    pub(crate) fn log_warnings(&self, state: &mut DispatchState, consumer_id: u64) {
+        let late = state.first_late_warning(consumer_id);
+        for warning in late.as_deref().into_iter().chain(state.take_batch_warning()) {
             tracing::warn!(topic = %self.topic.name, subscription = self.name, "{warning}");
         }
     }

@@ -21,6 +21,7 @@
 //! | `indexes` | Sets of messages within a batch |
 //! | `schemas`, `context` | The schemas, subscription and consumer that filters can read |
 //! | `outbound` | Masking and rewriting, and the release of an entry to a consumer |
+//! | `resend` | The test of whether a consumer completes masked batches |
 //! | `clearance` | Proof that an entry may be sent without an evaluation |
 //! | `stats` | Counts of outcomes |
 //! | `task` | Input and output for one entry |
@@ -37,6 +38,7 @@ mod hooks;
 mod indexes;
 mod job;
 mod outbound;
+pub mod resend;
 mod restriction;
 mod run;
 mod schemas;

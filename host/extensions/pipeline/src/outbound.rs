@@ -58,6 +58,8 @@ pub struct OutboundEntry {
     body: OutboundBody,
     /// The batch in the numbering of an [earlier delivery](EntryTask::sent_before), and that numbering.
     repeated: Option<Box<(Bytes, Indexes)>>,
+    /// Whether its rewritten form is [aligned](BatchForms::aligned).
+    pub is_aligned: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -111,7 +113,7 @@ pub struct RenderedEntry {
 impl OutboundEntry {
     fn new<T>(task: &EntryTask<T>, accepted: Indexes, body: OutboundBody) -> Self {
         let only_for_consumer = task.target.consumer.as_ref().map(|(id, _)| *id);
-        Self { accepted, messages: task.messages, only_for_consumer, body, repeated: None }
+        Self { accepted, messages: task.messages, only_for_consumer, body, repeated: None, is_aligned: false }
     }
 
     /// Uses a task's stored `bytes`. Messages outside `accepted` are hidden by an `ack_set` if the entry
@@ -156,7 +158,8 @@ impl OutboundEntry {
             },
         };
         let rewritten = forms.rewritten.then(rewrite).transpose()?;
-        Ok(Self::new(task, accepted, OutboundBody::Reduced { masked, rewritten }))
+        let outbound = Self::new(task, accepted, OutboundBody::Reduced { masked, rewritten });
+        Ok(Self { is_aligned: forms.aligned.is_some(), ..outbound })
     }
 
     /// Adds the batch as it was [sent before](EntryTask::sent_before), unless a filter has accepted fewer messages

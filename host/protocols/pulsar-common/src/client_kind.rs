@@ -51,6 +51,8 @@ pub struct BatchSupport {
     pub counts_empty_slots: bool,
     /// Whether it is the Java client.
     pub is_java: bool,
+    /// Whether it never stops the acknowledgement timer of a masked batch, as Java before 4.2.4.
+    pub keeps_masked_timers: bool,
     /// Whether it has set `weir.batch-index-ack` to false, which asks for rewritten batches.
     pub declines_masking: bool,
 }
@@ -80,7 +82,7 @@ impl ClientKind {
             .unwrap_or_default()
     }
 
-    /// Returns how a consumer of this client receives filtered batches from the embedded broker.
+    /// Returns how a consumer of this client receives filtered batches from the embedded broker at first.
     ///
     /// # Errors
     /// When its property `weir.batch-index-ack` is not a boolean.
@@ -91,8 +93,8 @@ impl ClientKind {
     ) -> Result<PartialBatches, RequestError> {
         let BatchSupport { masking, counts_empty_slots, .. } = self.batch_support(properties, is_reader)?;
         Ok(match masking {
-            Masking::Always => PartialBatches::Masked { counts_empty_slots },
-            _ => PartialBatches::Rewritten,
+            Masking::Always | Masking::ByDefault => PartialBatches::Masked { counts_empty_slots },
+            Masking::WithIndexAcks | Masking::Never => PartialBatches::Rewritten,
         })
     }
 
@@ -131,6 +133,7 @@ impl ClientKind {
             masking,
             counts_empty_slots,
             is_java: matches!(self, Self::Java(_)),
+            keeps_masked_timers: matches!(self, Self::Java(_)) && !completes,
             declines_masking: acknowledges_by_index == Some(false),
         })
     }
@@ -170,7 +173,7 @@ mod tests {
             ("Pulsar-Java-v4.2.4", true, true, true),
             ("Pulsar-Java-v4.10.0-SNAPSHOT-my-app", true, true, true),
             ("Pulsar-Java-v5.0.1", true, true, true),
-            ("Pulsar-Java-v4.2.3", true, false, true),
+            ("Pulsar-Java-v4.0.9", true, false, true),
             ("2.10.6", true, false, true),
             ("2.10.2", false, false, false),
             ("Pulsar-CPP-v4.2.0", true, false, true),
@@ -184,6 +187,9 @@ mod tests {
             assert_eq!(found, [Ok(consumer), Ok(reader)], "{version}");
             assert_eq!(is_masked(version, has_flag, Some("True"), false), Ok(true), "{version}");
             assert_eq!(is_masked(version, has_flag, Some("false"), false), Ok(consumer), "{version}");
+        }
+        for (property, expected) in [(None, true), (Some("false"), false)] {
+            assert_eq!(is_masked("Pulsar-Java-v4.2.3", true, property, false), Ok(expected));
         }
         let error = is_masked("", false, Some("yes"), false).unwrap_err();
         assert_eq!(error.text, "the consumer property weir.batch-index-ack must be true or false");

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep_until};
 
 use super::Subscription;
 use super::dispatch_state::consumer_set::ConsumerClosed;
@@ -15,6 +16,8 @@ pub struct Deliveries {
     pub(super) id: u64,
     pub(super) wake: Arc<Notify>,
     pub(super) active: watch::Receiver<Option<bool>>,
+    /// The earliest time for the first delivery.
+    pub(super) not_before: Option<Instant>,
 }
 
 impl Deliveries {
@@ -28,12 +31,16 @@ impl Deliveries {
     /// the broker on a topic or subscription deletion, a seek or a drain; in that case the caller must notify
     /// the client. Cancel-safe.
     pub async fn next(&mut self) -> Option<Delivery> {
+        if let Some(start) = self.not_before {
+            sleep_until(start).await;
+            self.not_before = None;
+        }
         loop {
             let taken = {
                 let mut state = self.subscription.state.lock();
                 self.subscription.close_outdated(&mut state);
                 let taken = state.next_delivery(self.id);
-                self.subscription.log_late_message(&mut state, self.id);
+                self.subscription.log_warnings(&mut state, self.id);
                 taken
             };
             match taken {

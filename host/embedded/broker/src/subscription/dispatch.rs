@@ -83,7 +83,7 @@ pub(crate) async fn dispatch(subscription: Arc<Subscription>) {
                 .last_revision
                 .as_mut()
                 .is_none_or(|revision| !revision.is_current(subscription.chain().as_deref()));
-        let (work, epoch, needs_poll, budgets, done) = {
+        let (work, epoch, needs_poll, resend_at, budgets, done) = {
             let mut state = subscription.state.lock();
             subscription.close_outdated(&mut state);
             if filters_changed {
@@ -95,6 +95,7 @@ pub(crate) async fn dispatch(subscription: Arc<Subscription>) {
                 state.retry_waiting_now(Instant::now());
             }
             let has_waiting = dispatcher.last_revision.is_some() && state.has_waiting_messages();
+            let resend_at = state.start_resends(Instant::now());
             let work = state.next_action(Instant::now(), newest);
             let budgets = match work {
                 NextAction::Read { .. } | NextAction::Replay { .. } => state.consumers.available_budgets(),
@@ -104,6 +105,7 @@ pub(crate) async fn dispatch(subscription: Arc<Subscription>) {
                 work,
                 state.epoch(),
                 state.pause.is_paused() || state.is_halted() || has_waiting,
+                resend_at,
                 budgets,
                 state.mark_delete(),
             )
@@ -122,7 +124,8 @@ pub(crate) async fn dispatch(subscription: Arc<Subscription>) {
                 if let Some(inbox) = subscription.inbox() {
                     drop_undeliverable(&subscription, inbox, newest);
                 }
-                wait(&subscription, subscription.inbox().and(Some(&mut last)), checkpoint_at).await;
+                let until = checkpoint_at.into_iter().chain(resend_at).min();
+                wait(&subscription, subscription.inbox().and(Some(&mut last)), until).await;
                 if checkpoint_at.is_some_and(|at| at <= Instant::now())
                     && subscription.topic.log.paused().is_none()
                 {
@@ -135,7 +138,7 @@ pub(crate) async fn dispatch(subscription: Arc<Subscription>) {
                 dispatcher.schedule.idle();
                 tickets.leave_queues();
                 let poll = needs_poll.then(|| Instant::now() + PAUSE_POLL_INTERVAL);
-                let until = until.into_iter().chain(poll).min();
+                let until = until.into_iter().chain(poll).chain(resend_at).min();
                 wait(&subscription, Some(&mut last), until).await;
             }
             NextAction::Read { .. } | NextAction::Replay { .. } => {

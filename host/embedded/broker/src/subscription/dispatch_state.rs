@@ -25,7 +25,8 @@
 //! | `read_progress`, `unread` | The frontier, and acknowledgements of the entries after it |
 //! | `consumer_set`, `key_shared`, `chunks` | The consumers, and which of them may receive a part |
 //! | `retry` | The retry rule, and the counts of waiting messages |
-//! | `pausing`, `halt` | Pauses of all delivery, and from one part onwards |
+//! | `pausing`, `halt`, `ordering` | Pauses of all delivery, and from one part onwards |
+//! | `masking` | Whether the consumers complete masked batches |
 //! | `final_failures` | The evidence on which a failing message is not retried |
 //! | `cursor_version` | Which changes must be persisted, and when |
 //! | `delivery_history`, `recipients` | What clients may hold, across restarts |
@@ -59,10 +60,12 @@ mod final_failures;
 mod halt;
 mod key_shared;
 mod late;
+mod masking;
 mod message_status;
 mod non_persistent;
 mod open_part;
 mod open_parts;
+mod ordering;
 mod outcomes;
 mod pausing;
 mod persistence;
@@ -87,6 +90,7 @@ use self::delivery_history::{DeliveryHistory, PreviousDeliveries};
 use self::final_failures::ChainEvidence;
 use self::halt::Halt;
 use self::key_shared::KeyRouter;
+use self::masking::MaskingState;
 use self::open_part::PartState;
 use self::open_parts::OpenParts;
 use self::pausing::PauseState;
@@ -118,6 +122,10 @@ pub(crate) enum NextAction {
 pub(crate) struct DispatchLimits {
     pub retry: RetryPolicy<'static>,
     pub final_failures: FinalFailureRule,
+    /// The retries after which a subscription that [keeps its order](ordering) skips any failing message.
+    pub skip: RetryPolicy<'static>,
+    /// The size up to which a batch can gain slots without nearing the client's limit.
+    pub max_rebuilt_bytes: u32,
     /// Whether there is a quarantine.
     pub is_durable: bool,
     pub max_withheld: usize,
@@ -153,6 +161,9 @@ pub(crate) struct DispatchState {
     pub quarantine: QuarantineState,
     pub pause: PauseState,
     halt: Option<Halt>,
+    /// Why the [awaited part](Self::awaited_part) waits.
+    wait_reason: Option<String>,
+    masking: MaskingState,
     evidence: ChainEvidence,
     /// The final failures that were skipped and have not been logged.
     pub skipped: QuarantineRows,
@@ -198,6 +209,8 @@ impl DispatchState {
             history,
             pause: PauseState::default(),
             halt: None,
+            wait_reason: None,
+            masking: MaskingState::default(),
             evidence: ChainEvidence::default(),
             skipped: Vec::new(),
             checked_bindings: None,

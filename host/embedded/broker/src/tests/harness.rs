@@ -16,6 +16,7 @@
 //! | `bad` | Always fails |
 //! | `slow-bad` | Always fails, after as long as `slow` takes |
 //! | `sick` | Fails on the first evaluation |
+//! | `endless` | Always misses its deadline |
 //! | `hang` | Hangs until the test unblocks the filter |
 //! | `slow` | Takes `SLOW_EVALUATION_TIME`; a call with `SLOW_LIMIT` or more misses its deadline |
 //! | any other | Accepted |
@@ -230,8 +231,12 @@ impl DecodedRows for TestEntry {
 }
 
 impl DecodedMessages for TestEntry {
-    fn align(&self, _: &[bool], _: usize) -> Result<Bytes, DecodeError> {
-        unreachable!("only the gateway aligns batches")
+    /// Fills each gap with the next message.
+    fn align(&self, keep: &[bool], _: usize) -> Result<Bytes, DecodeError> {
+        let next = |slot: usize| Some(slot + keep[slot..].iter().position(|keep| *keep)?);
+        let texts =
+            (0..keep.len()).filter_map(next).map(|index| std::str::from_utf8(&self.payloads[index]).unwrap());
+        Ok(batch(&Vec::from_iter(texts)))
     }
 
     fn decompressed_bytes(&self) -> usize {
@@ -302,7 +307,7 @@ impl MessageFilter for Words {
             other => panic!("{other:?}"),
         };
         let slow = rows.iter().map(text).filter(|text| text.starts_with("slow")).count();
-        if slow >= SLOW_LIMIT {
+        if slow >= SLOW_LIMIT || rows.iter().map(text).any(|text| text.starts_with("endless")) {
             return Err(CallFailure::new(CallFailureKind::Deadline, "too many slow messages in one call"));
         }
         #[expect(clippy::disallowed_methods, reason = "simulates a slow filter")]
@@ -586,7 +591,8 @@ pub(super) fn options(kind: SubscriptionType) -> ConsumerOptions {
         consumer_epoch: None,
         partial_batches: PartialBatches::Rewritten,
         index_acked_batches: PartialBatches::Rewritten,
-        acks_by_index: false,
+        assumes_index_acks: false,
+        keeps_masked_timers: false,
         is_reader: false,
         never_acks_masked: false,
         origin: ClientOrigin::default(),

@@ -27,6 +27,7 @@ pub struct Consumer {
     subscription: Arc<Subscription>,
     id: u64,
     name: String,
+    /// The form that it has asked for.
     batches: PartialBatches,
 }
 
@@ -84,22 +85,42 @@ impl Consumer {
     /// Requests redelivery of the given entries, or of all unacknowledged ones. An Exclusive or Failover
     /// subscription always redelivers all, to preserve their order.
     pub fn redeliver(&self, positions: Option<&[Position]>) {
-        self.subscription.state.lock().redeliver(self.id, positions);
+        self.change(|state| state.redeliver(self.id, positions));
         self.subscription.wake_dispatcher();
     }
 
     /// Requests redelivery of all unacknowledged entries under a new
     /// [epoch](crate::Delivery::consumer_epoch).
     pub fn begin_epoch(&self, epoch: u64) {
-        self.subscription.state.lock().begin_epoch(self.id, epoch);
+        self.change(|state| state.begin_epoch(self.id, epoch));
         self.subscription.wake_dispatcher();
     }
 
     /// Records that the client closed the consumer deliberately, rather than losing its connection. The next
     /// consumer with this name is treated as a different one.
     pub fn mark_closed_by_client(&self) {
-        self.subscription.state.lock().remove_recipient(self.id, &self.name);
+        self.change(|state| {
+            state.observe_close(self.id);
+            state.remove_recipient(self.id, &self.name);
+        });
         self.subscription.wake_writer();
+    }
+
+    /// Changes the subscription's state, and logs the warnings that result.
+    fn change(&self, change: impl FnOnce(&mut DispatchState)) {
+        let mut state = self.subscription.state.lock();
+        change(&mut state);
+        self.subscription.log_warnings(&mut state, self.id);
+    }
+
+    /// Returns the form in which it receives filtered batches now.
+    fn batches(&self) -> PartialBatches {
+        self.subscription
+            .state
+            .lock()
+            .consumers
+            .get(self.id)
+            .map_or(self.batches, |consumer| consumer.batches)
     }
 
     /// Returns whether the broker has closed the consumer. See [`Deliveries::next`].
@@ -112,7 +133,7 @@ impl Consumer {
     /// # Errors
     /// Fails without any change if the store cannot be read or written, or the subscription is closed.
     pub async fn seek(&self, to: SeekTo) -> Result<(), BrokerError> {
-        let is_rewritten = self.batches == PartialBatches::Rewritten && self.subscription.chain().is_some();
+        let is_rewritten = self.batches() == PartialBatches::Rewritten && self.subscription.chain().is_some();
         let to = match to {
             // The client skips to the index itself, counting in the rewritten batch, so the broker must not
             // skip messages too.
@@ -138,7 +159,7 @@ impl Consumer {
     pub fn topic_bounds(
         &self,
     ) -> impl Future<Output = Result<Option<TopicBounds>, BrokerError>> + Send + use<> {
-        Arc::clone(&self.subscription).topic_bounds(self.batches)
+        Arc::clone(&self.subscription).topic_bounds(self.batches())
     }
 
     /// Returns the position up to which every message is acknowledged or filtered out, or `None` before the

@@ -149,6 +149,12 @@ pub enum PauseReason {
         "delivery waits at {message} until a temporary failure ends: {cause}; if the message is at fault, make that a plain error"
     )]
     Temporary { message: String, cause: String },
+    /// A reader of the embedded broker waits for a message that is rescheduled or retried.
+    #[error(
+        "later messages cannot overtake on this subscription type; {message} waits for a retry: {cause}; if that lasts, \
+         correct the filter or bind it with another --on-failure"
+    )]
+    Ordered { message: String, cause: String },
     #[error(
         "an orderly consumer waits at {message}: {cause}; without a verdict, the message is dead-lettered after \
          {seconds} seconds"
@@ -228,7 +234,9 @@ impl PauseReason {
             | Self::ReadsHidden { .. }
             | Self::BadConsumerFilter { .. } => ErrorCode::UnusableChain,
             Self::CircuitOpen { .. } | Self::Hung { .. } => ErrorCode::FailingFilter,
-            Self::Stopped { .. } | Self::Temporary { .. } | Self::Orderly { .. } => ErrorCode::WaitingMessage,
+            Self::Stopped { .. } | Self::Temporary { .. } | Self::Ordered { .. } | Self::Orderly { .. } => {
+                ErrorCode::WaitingMessage
+            }
             Self::Unavailable(Unavailable::Temporary { .. })
             | Self::Replaced { .. }
             | Self::Outdated
@@ -309,6 +317,7 @@ mod tests {
             BadConsumerFilter { reason: String::new() },
             Stopped { message: message(), cause: String::new() },
             Temporary { message: message(), cause: String::new() },
+            Ordered { message: message(), cause: String::new() },
             Orderly { message: message(), cause: String::new(), seconds: 30 },
             NotMoved { message: message(), cause: String::new() },
         );

@@ -47,7 +47,7 @@ pub(crate) struct Acks {
     grouping: Grouping,
     /// Whether the client may reconnect to a peer that renumbers every partly acknowledged batch.
     may_be_renumbered: bool,
-    /// The first masked batch that index acknowledgements have completed. A request to redeliver it shows that the
+    /// The first masked batch that individual index acknowledgements have completed. A request to redeliver it shows that the
     /// client's acknowledgement timer is still running.
     first_completed: Option<Position>,
     /// Whether the broker applies index acknowledgements, once that is known. On one that does not, acknowledging
@@ -320,7 +320,7 @@ impl Acks {
             self.last_dropped = Some(position);
             return None;
         }
-        if batch.is_masked() && unacked.is_empty() {
+        if batch.is_masked() && unacked.is_empty() && !is_cumulative {
             self.first_completed.get_or_insert(position);
         }
         batch.stand_ins = Vec::new();

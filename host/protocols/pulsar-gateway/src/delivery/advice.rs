@@ -4,13 +4,6 @@ use tracing::warn;
 use weir_filter::Bindings;
 use weir_types::TopicName;
 
-pub(crate) const NO_INDEX_ACKS: &str = "a consumer has left masked batches unacknowledged, so they are delivered \
-    again; if it has batch index acknowledgement turned off, give it the property weir.batch-index-ack=false";
-
-pub(crate) const ACK_TIMEOUT: &str = "a Java consumer's ackTimeout has expired for a masked batch that it had \
-    acknowledged, which a dead-letter policy can then publish; use Java 4.2.4 or later, or the property \
-    weir.batch-index-ack=false";
-
 pub(crate) const EMPTY_DEAD_LETTERS: &str = "a masked batch was redelivered to a C++ or Python consumer, whose \
     dead-letter policy would publish its empty slots too; if it has one, remove the property weir.batch-index-ack";
 

@@ -2,22 +2,21 @@
 //!
 //! Most clients complete a masked batch only with batch index acknowledgement, and SUBSCRIBE does not reveal that
 //! option. If it is off, they stay silent about the batch, exactly like a slow application, so the gateway has to
-//! [ask](probe). What one consumer has shown is marked in the subscription's record.
+//! [ask](weir_pipeline::resend). What one consumer has shown is marked in the subscription's record.
 //!
 //! With the option on, Java and Go can drop messages when a rewritten batch returns with other numbers. So they get masked
 //! batches, once a consumer of their subscription has used it. That never ends for the subscription, because a new
 //! connection may belong to a consumer that holds masked batches.
 
-mod probe;
-
 use std::time::Instant;
 
+use weir_pipeline::resend::{Pace, Probe};
 use weir_pulsar_common::{BatchSupport, Masking};
 use weir_state::{Mark, Record};
 use weir_types::Position;
 use weir_wire::pulsar::command::{AckType, CommandAck};
 
-use self::probe::{LONG_RESEND_DELAY, Pace, Probe, RESEND_DELAY};
+use super::acks::position;
 use super::advice;
 use super::numbering::Numberings;
 use super::queue::{Delivery, Form, Layout, Received};
@@ -108,9 +107,18 @@ pub(crate) struct FormChooser {
     state: State,
     habits: Habits,
     /// Present while batches are masked on an assumption.
-    probe: Option<Probe>,
+    probe: Option<Probe<Position>>,
+    /// The latest masked batch, for the probe's resend. The bytes of earlier ones are not kept.
+    latest: Option<Box<Delivery>>,
     /// New marks. Nothing is delivered until they are recorded.
     unrecorded: Vec<Mark>,
+}
+
+/// The next step of a probe.
+pub(super) enum Resend {
+    Copy(Box<Delivery>, Form),
+    /// The latest masked batch has gone to another consumer, so the broker has to send the earlier ones again.
+    Redelivery(Vec<Position>),
 }
 
 /// What an acknowledgement has shown.
@@ -168,7 +176,6 @@ impl FormChooser {
         }
         let subscriber = &self.subscriber;
         let was_silent = subscriber.has(Mark::NoIndexAcks);
-        let delay = if subscriber.has_only_index_acks() { LONG_RESEND_DELAY } else { RESEND_DELAY };
         self.state = match subscriber.client.masking {
             Masking::Always => State::Masking,
             Masking::ByDefault if subscriber.record.is_none() => State::Rewriting,
@@ -184,7 +191,7 @@ impl FormChooser {
             self.habits.transactions = Transactions::Expected;
         }
         let is_assumed = self.state == State::Assuming || self.habits.transactions == Transactions::Expected;
-        self.probe = is_assumed.then(|| Probe::new(delay));
+        self.probe = is_assumed.then(|| Probe::new(subscriber.has_only_index_acks()));
     }
 
     /// Draws the conclusions from the circumstances and the consumer's habits.
@@ -231,7 +238,10 @@ impl FormChooser {
             return false;
         }
         match (delivery.layout, &mut self.probe) {
-            (Layout::Masked { .. }, Some(probe)) => probe.add(delivery, now),
+            (Layout::Masked { .. }, Some(probe)) => {
+                probe.add(delivery.entry.position(), now);
+                self.latest = Some(Box::new(delivery.clone()));
+            }
             (Layout::Masked { .. }, None) => {}
             _ => self.habits.pace.add_unmasked(),
         }
@@ -247,7 +257,8 @@ impl FormChooser {
                 Some(_) => self.habits.transactions = Transactions::Seen,
                 None => self.habits.by_index = true,
             }
-        } else if self.probe.take_if(|probe| probe.is_answered_by(ack, now)).is_some() {
+        } else if self.probe.take_if(|probe| is_answered(probe, ack, now)).is_some() {
+            self.latest = None;
             self.habits.transactions = Transactions::Unseen;
             if self.state != State::Barred {
                 self.state = State::FallenBack;
@@ -265,16 +276,25 @@ impl FormChooser {
         self.habits.by_index = true;
     }
 
-    /// Returns the delivery to repeat and its form, if a resend is due.
-    pub(super) fn start_resend(&mut self, now: Instant) -> Option<(Delivery, Form)> {
-        Some((self.probe.as_mut()?.start_resend(self.habits.pace, now)?, self.aligned()))
+    /// Returns what to send again, if a resend is due.
+    pub(super) fn start_resend(&mut self, now: Instant) -> Option<Resend> {
+        let form = self.aligned();
+        let probe = self.probe.as_mut()?;
+        let due = probe.take_due(self.habits.pace, now)?;
+        let Some(copy) = self.latest.take().filter(|latest| latest.entry.position() == due) else {
+            return Some(Resend::Redelivery(probe.open().collect()));
+        };
+        probe.ask(due);
+        Some(Resend::Copy(copy, form))
     }
 
     /// Learns that the broker takes these entries back, or without any, all.
-    pub(super) fn withdraw(&mut self, positions: &[Position]) {
-        if let Some(probe) = &mut self.probe {
-            probe.withdraw(if self.subscriber.shares_subscription { positions } else { &[] });
+    pub(super) fn withdraw(&mut self, positions: &[Position], now: Instant) {
+        let Some(probe) = &mut self.probe else { return };
+        if positions.is_empty() || !self.subscriber.shares_subscription {
+            probe.remove_up_to(None, now);
         }
+        positions.iter().for_each(|position| probe.remove(*position, now));
     }
 
     pub(super) fn recorded(&mut self, mark: Mark) {
@@ -283,7 +303,7 @@ impl FormChooser {
 
     fn assume(&mut self) {
         self.state = State::Assuming;
-        self.probe = Some(Probe::new(RESEND_DELAY));
+        self.probe = Some(Probe::new(false));
     }
 
     fn accept_proof(&mut self) {
@@ -291,6 +311,7 @@ impl FormChooser {
             return;
         }
         self.probe = None;
+        self.latest = None;
         // Transactions acknowledge by index even if the option is off.
         let has_option = self.habits.by_index || self.client().masking == Masking::ByDefault;
         self.state = match self.state {
@@ -452,4 +473,19 @@ impl FormChooser {
     fn rewritten(&self) -> Form {
         Form::Rewritten { unbatches: self.client().is_java }
     }
+}
+
+/// Tells a probe of an acknowledgement of whole entries, and returns whether that answers the resend.
+fn is_answered(probe: &mut Probe<Position>, ack: &CommandAck, now: Instant) -> bool {
+    if let (AckType::Cumulative, [id]) = (ack.ack_type(), &ack.message_id[..]) {
+        // It completes the earlier masked batches. Java can name the entry -1.
+        if id.entry_id.cast_signed() >= 0 {
+            probe.remove_up_to(Some(position(id)), now);
+        }
+        probe.postpone(now);
+    }
+    ack.message_id.iter().map(position).any(|entry| {
+        probe.remove(entry, now);
+        probe.is_answered_by(entry)
+    })
 }

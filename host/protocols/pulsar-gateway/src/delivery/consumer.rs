@@ -13,7 +13,7 @@ use weir_filter::TopicSchedule;
 use weir_filter::observations::Behaviour;
 use weir_pipeline::ConsumerIdentity;
 use weir_pulsar_common::frames::properties;
-use weir_pulsar_common::{ClientKind, RequestError};
+use weir_pulsar_common::{ClientKind, Masking, RequestError};
 use weir_state::{Record, SharedState};
 use weir_types::{Domain, Position, TopicName};
 use weir_wire::pulsar::Limits;
@@ -72,12 +72,18 @@ impl Consumer {
         // Bindings cannot be matched against a name that weir cannot parse.
         let topic = TopicName::new(&request.topic)?;
         let max_entry_bytes = limits.frame.min(gateway.limits.max_message_size.bytes());
+        let is_reader = !request.durable()
+            && request.sub_type() == SubType::Exclusive
+            && request.start_message_id.is_some();
+        let metadata = properties(request.metadata.clone());
+        // A non-durable subscription has no record, so the form must follow from each request. A client that resumes from a
+        // message id drops the lower indexes of that batch, so a batch that was masked must never return rewritten. Only the
+        // clients that cannot complete masked batches at their defaults therefore differ from a reader.
+        let needs_rewriting = client.batch_support(&metadata, false)?.masking == Masking::WithIndexAcks;
         let subscriber = Subscriber {
-            client: client.batch_support(&properties(request.metadata.clone()), !request.durable())?,
+            client: client.batch_support(&metadata, is_reader || (!request.durable() && !needs_rewriting))?,
             shares_subscription: matches!(request.sub_type(), SubType::Shared | SubType::KeyShared),
-            is_reader: !request.durable()
-                && request.sub_type() == SubType::Exclusive
-                && request.start_message_id.is_some(),
+            is_reader,
             is_ordered: request.sub_type() != SubType::Shared,
             max_rebuilt_bytes: u32::try_from(max_entry_bytes / 2).unwrap_or(u32::MAX),
             reads_compacted: request.read_compacted(),

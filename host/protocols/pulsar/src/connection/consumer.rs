@@ -149,7 +149,7 @@ impl Connection<'_> {
         let partial_batches = self.kind.partial_batches(&metadata, is_reader)?;
         // Like a reader, any client that honours an `ack_set` gets one.
         let index_acked_batches = self.kind.partial_batches(&metadata, true)?;
-        let acks_by_index = self.kind.batch_support(&metadata, false)?.masking == Masking::ByDefault;
+        let support = self.kind.batch_support(&metadata, is_reader)?;
         let priority = request.priority_level();
         let key_ranges = request.key_shared_meta.as_ref().and_then(key_ranges).transpose()?;
         // A reconnecting client that omits the flag has not asked to recreate the topic. See
@@ -183,7 +183,8 @@ impl Connection<'_> {
             consumer_epoch: request.consumer_epoch.filter(|epoch| *epoch != NO_EPOCH),
             partial_batches,
             index_acked_batches,
-            acks_by_index,
+            assumes_index_acks: support.masking == Masking::ByDefault,
+            keeps_masked_timers: support.keeps_masked_timers,
             is_reader,
             never_acks_masked: is_reader && matches!(self.kind, ClientKind::Cpp(_) | ClientKind::Go(_)),
             origin: self.origin.clone(),

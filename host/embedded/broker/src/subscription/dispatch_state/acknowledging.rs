@@ -11,6 +11,7 @@ use weir_types::Position;
 use weir_types::position::next;
 
 use super::DispatchState;
+use super::batch_index::Numbering;
 use super::consumer_set::ConsumerClosed;
 use super::open_part::{OpenPart, PartState, WaitingMessage};
 use super::recipients::Recipient;
@@ -28,12 +29,16 @@ impl DispatchState {
         acks: &[Ack],
     ) -> Result<(), ConsumerClosed> {
         let unacked = self.consumers.get(consumer_id).ok_or(ConsumerClosed)?.unacked;
+        let answers_resend = self.observe_acks(consumer_id, kind, acks);
         match kind {
             AckKind::Individual => acks.iter().for_each(|ack| self.acknowledge_one(consumer_id, kind, ack)),
             AckKind::Cumulative if self.consumers.is_shared() => {}
             AckKind::Cumulative => acks.iter().for_each(|ack| self.acknowledge_up_to(consumer_id, ack)),
         }
         self.consumers.count_acknowledged(consumer_id, unacked);
+        if answers_resend {
+            self.stop_masking(consumer_id);
+        }
         Ok(())
     }
 
@@ -55,7 +60,16 @@ impl DispatchState {
         if is_whole {
             self.finish(part);
         } else if let Some(remaining) = open.numbering.unacknowledged(ack, open.messages) {
-            if consumer.batches == PartialBatches::Rewritten {
+            let is_masked = open.is_reduced && open.numbering == Numbering::Consistent(Indexes::All);
+            if consumer.keeps_masked_timers
+                && is_masked
+                && kind == AckKind::Individual
+                && !remaining.iter().any(|index| open.unacked.contains(*index))
+            {
+                consumer.first_completed.get_or_insert(id);
+            }
+            // A later consumer of the same client may get rewritten batches.
+            if consumer.batches == PartialBatches::Rewritten || consumer.assumes_index_acks {
                 self.history.record_index_acked(id, kind == AckKind::Cumulative || !open.is_reduced);
             }
             self.retain_unacked(part, &remaining);
@@ -173,6 +187,6 @@ impl DispatchState {
     }
 }
 
-fn is_whole(ack: &Ack) -> bool {
+pub(super) fn is_whole(ack: &Ack) -> bool {
     ack.unacked.as_ref().is_none_or(Vec::is_empty)
 }

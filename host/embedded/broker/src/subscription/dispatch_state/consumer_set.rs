@@ -187,11 +187,14 @@ impl ConsumerSet {
 
     /// Returns the forms that the connected consumers need for a filtered batch.
     pub(super) fn forms_needed(&self, kept: KeptIndexes) -> BatchForms {
-        let is_rewritten = |consumer: &ConsumerState| consumer.form(kept) == PartialBatches::Rewritten;
+        let is_rewritten =
+            |consumer: &ConsumerState| consumer.form(consumer.batches, kept) == PartialBatches::Rewritten;
         let masked = !self.by_id.values().all(is_rewritten);
         let rewritten = !masked || self.by_id.values().any(is_rewritten);
         let trimmed = self.by_id.values().any(|consumer| consumer.is_reader);
-        BatchForms { masked, rewritten, trimmed, ..BatchForms::default() }
+        // An aligned copy may follow, and only the length of an ack set tells the two apart.
+        let padded = self.by_id.values().any(|consumer| consumer.probe.is_some());
+        BatchForms { masked, rewritten, trimmed, padded, ..BatchForms::default() }
     }
 
     /// Returns the key hash ranges to which a reader has limited its subscription.

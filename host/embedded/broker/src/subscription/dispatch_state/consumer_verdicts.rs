@@ -59,7 +59,7 @@ impl DispatchState {
         let (mut assigned, mut unassigned) = (Vec::with_capacity(tasks.len()), Vec::new());
         for mut task in std::mem::take(tasks) {
             let part = task.tag.part;
-            let target = match (self.chunks.affinity(&self.parts, part), &self.keys) {
+            let target = match (self.affinity(part), &self.keys) {
                 (ChunkAffinity::Consumer(id), _) => self.consumers.get(id).map(|consumer| (id, consumer)),
                 (_, Some(keys)) => keys.owner_of(part).and_then(|id| Some((id, self.consumers.get(id)?))),
                 _ if available.is_empty() => break,

@@ -16,7 +16,8 @@ const MAX_READER_PARTS: usize = 1000;
 const MAX_READER_MESSAGES: u64 = 1_000_000;
 
 impl DispatchState {
-    pub(crate) fn add_consumer(&mut self, consumer: ConsumerState) -> u64 {
+    pub(crate) fn add_consumer(&mut self, mut consumer: ConsumerState) -> u64 {
+        self.start_masking(&mut consumer);
         if !self.consumers.is_shared() {
             let connected: Vec<&str> = self.consumers.names_except(None).collect();
             self.history.add_recipient(&consumer.identity.name, &connected, &mut self.version);
@@ -76,9 +77,11 @@ impl DispatchState {
             }
             open.times_sent += 1;
         }
+        let never_acks_masked = consumer.never_acks_masked;
+        self.record_form(id, &delivery);
         if self.limits.is_non_persistent {
             self.finish(part);
-        } else if consumer.never_acks_masked {
+        } else if never_acks_masked {
             self.finish_oldest_of_reader(part);
         }
         Ok(Some(delivery))
@@ -96,6 +99,7 @@ impl DispatchState {
     /// Schedules a consumer's parts for redelivery. Exclusive and Failover subscriptions always redeliver all
     /// of them, to preserve their order.
     pub(crate) fn redeliver(&mut self, consumer: u64, ids: Option<&[Position]>) {
+        self.observe_redelivery(consumer, ids.unwrap_or_default());
         let parts: Vec<Part> = match (ids, self.consumers.get(consumer)) {
             (_, None) => return,
             (Some(ids), Some(consumer)) if self.consumers.is_shared() => ids

@@ -112,6 +112,11 @@ impl DeliveryHistory {
         }
     }
 
+    /// Returns whether a batch after this position may have been sent rewritten.
+    pub(super) fn has_rewritten_after(&self, position: Option<Position>) -> bool {
+        self.rewritten_up_to > position
+    }
+
     /// Records that a batch may be sent rewritten.
     pub(super) fn record_rewritten(&mut self, position: Position, version: &mut CursorVersion) {
         if Some(position) > self.rewritten_up_to {

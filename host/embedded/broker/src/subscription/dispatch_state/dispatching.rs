@@ -7,6 +7,7 @@ use weir_pipeline::{PartialBatches, Recipient, RenderedEntry};
 use super::DispatchState;
 use super::chunks::ChunkAffinity;
 use super::key_shared::KeyRouter;
+use super::masking::Precedent;
 use super::open_part::{PartState, PreparedPart};
 use crate::subscription::consumer_state::ConsumerState;
 use crate::subscription::part::Part;
@@ -24,12 +25,13 @@ impl DispatchState {
         }
         let mut skipped = Vec::new();
         self.reassign_prepared();
+        let awaited = self.awaited_part();
         while let Some((part, mut prepared)) = self.parts.pop_prepared() {
             // Earlier parts go first, which preserves the order for a single active consumer.
-            let has_earlier_ready = self.first_ready().is_some_and(|ready| ready < part);
-            let affinity = self.chunks.affinity(&self.parts, part);
+            let has_earlier = self.first_ready().into_iter().chain(awaited).any(|earlier| earlier < part);
+            let affinity = self.affinity(part);
             let candidate = match (affinity, prepared.outbound.only_for_consumer) {
-                _ if has_earlier_ready => None,
+                _ if has_earlier => None,
                 (ChunkAffinity::Any, None) => self.consumers.select(&mut prepared.reservation),
                 (ChunkAffinity::Any, Some(id)) | (ChunkAffinity::Consumer(id), _) => self
                     .consumers
@@ -42,7 +44,7 @@ impl DispatchState {
             match candidate {
                 Some(id) => self.dispatch_to(id, part, prepared),
                 // Later parts may overtake this one.
-                None if !has_earlier_ready && affinity != ChunkAffinity::Any => {
+                None if !has_earlier && affinity != ChunkAffinity::Any => {
                     skipped.push((part, prepared));
                 }
                 None => {
@@ -97,11 +99,19 @@ impl DispatchState {
         let (Some(open), Some(consumer)) = (self.parts.get_mut(part), self.consumers.get(id)) else {
             return;
         };
-        let recipient = Recipient {
-            id,
-            batches: consumer.form(self.history.kept_indexes(part.id())),
-            needs_producers_indexes: consumer.batches != PartialBatches::Rewritten,
+        let is_aligned = prepared.outbound.is_aligned;
+        if is_aligned && open.precedent != Some(Precedent::AwaitsAligned(id)) {
+            open.precedent = None;
+            return self.set_state(part, PartState::Ready);
+        }
+        let holds_rewritten = open.precedent == Some(Precedent::Rewritten(id));
+        let usual = if holds_rewritten { PartialBatches::Rewritten } else { consumer.batches };
+        let batches = match is_aligned {
+            true => PartialBatches::Rewritten,
+            false => consumer.form(usual, self.history.kept_indexes(part.id())),
         };
+        let recipient =
+            Recipient { id, batches, needs_producers_indexes: usual != PartialBatches::Rewritten };
         let Some(RenderedEntry { bytes, numbering, ack_set, messages, permits }) =
             prepared.outbound.render(recipient)
         else {
@@ -118,6 +128,7 @@ impl DispatchState {
             reservation: prepared.reservation,
             part,
             numbering,
+            is_aligned,
             permits,
         };
         self.consumers.push(id, delivery, open.unacked_count());
@@ -130,9 +141,15 @@ impl DispatchState {
         self.keys.as_deref().map_or(self.parts.ready(), KeyRouter::replay_requests)
     }
 
+    /// Returns which consumers may receive a part.
+    pub(super) fn affinity(&self, part: Part) -> ChunkAffinity {
+        self.awaits_aligned(part)
+            .map_or_else(|| self.chunks.affinity(&self.parts, part), ChunkAffinity::Consumer)
+    }
+
     /// Returns whether a part is waiting for earlier chunks, or for a specific consumer that is unavailable.
     pub(super) fn is_blocked_by_affinity(&self, part: Part) -> bool {
-        match self.chunks.affinity(&self.parts, part) {
+        match self.affinity(part) {
             ChunkAffinity::Any => false,
             ChunkAffinity::Consumer(id) => {
                 let is_available = |consumer: &ConsumerState| {

@@ -2,8 +2,8 @@
 //! delivered and redelivered.
 //!
 //! The failure policy `pause` halts at a whole entry. Sending the start of its batch would give the rest an alias,
-//! which a client that acknowledges cumulatively would drop. A reader halts in the same way at a temporary failure,
-//! because it would drop a message that comes late.
+//! which a client that acknowledges cumulatively would drop. A non-durable subscription halts in the same way at a
+//! temporary failure. Its other waits are in [`ordering`](super::ordering).
 
 use tokio::time::Instant;
 use weir_filter::PauseReason;
@@ -45,14 +45,7 @@ impl DispatchState {
         let found = candidates.find_map(|(at, result)| Some((at, failures(result).find(stops)?)));
         let Some((at, (index, cause))) = found else { return };
         let part = results[at].tag.part;
-        let cause = match cause {
-            WithholdCause::FilterFailed(failure) => failure.to_string(),
-            WithholdCause::Unreadable { reason, .. } => reason.to_string(),
-            WithholdCause::Rescheduled(_) | WithholdCause::NotEvaluated => {
-                "it was not evaluated in time".into()
-            }
-        };
-        let message = format!("batch index {index} of {}:{}", part.position.ledger, part.position.entry);
+        let (message, cause) = describe(part, index, cause);
         let before = self.halt.take().filter(|halt| halt.part == part).and_then(|halt| halt.attempts);
         let decision = self.limits.retry.decide(before, RetryCause::Failed);
         let failed: Vec<u32> = failures(&results[at]).map(|(index, _)| index).collect();
@@ -116,6 +109,17 @@ impl DispatchState {
     pub(super) fn is_held_by_halt(&self, part: Part, now: Instant) -> bool {
         self.halt.as_ref().is_some_and(|halt| part > halt.part || (part == halt.part && halt.until > now))
     }
+}
+
+/// Returns the message and the cause for the reason of a pause.
+pub(super) fn describe(part: Part, index: u32, cause: &WithholdCause) -> (String, String) {
+    let cause = match cause {
+        WithholdCause::FilterFailed(failure) => failure.to_string(),
+        WithholdCause::Unreadable { reason, .. } => reason.to_string(),
+        WithholdCause::Rescheduled(filter) => format!("{} rescheduled it", filter.class),
+        WithholdCause::NotEvaluated => "it was not evaluated in time".into(),
+    };
+    (format!("batch index {index} of {}:{}", part.position.ledger, part.position.entry), cause)
 }
 
 fn failures(result: &TaskResult) -> impl Iterator<Item = (u32, &WithholdCause)> {

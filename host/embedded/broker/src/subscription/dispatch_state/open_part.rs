@@ -8,6 +8,7 @@ use weir_pipeline::{Indexes, OutboundEntry, TaskAction};
 use weir_types::Position;
 
 use super::batch_index::Numbering;
+use super::masking::Precedent;
 use crate::delivery_budget::Reservation;
 
 /// An outbound entry that is waiting for a consumer, with its budget reservation.
@@ -31,7 +32,7 @@ pub(super) enum PartState {
 }
 
 /// An incomplete part. Its messages are either all accepted (`unacked`) or all to be evaluated again
-/// (`waiting`).
+/// (`waiting`). Only a subscription that [keeps its order](super::ordering) has parts with both.
 #[derive(Debug)]
 pub(super) struct OpenPart {
     pub previous: Option<Position>,
@@ -45,6 +46,7 @@ pub(super) struct OpenPart {
     /// The number of times that this process has sent the part.
     pub times_sent: u32,
     pub numbering: Numbering,
+    pub precedent: Option<Precedent>,
     /// Whether a filter may have removed messages. If so, the part is masked or rewritten even after the
     /// binding is removed.
     pub is_reduced: bool,
@@ -122,6 +124,7 @@ impl OpenPart {
             waiting: Vec::new(),
             times_sent: 0,
             numbering,
+            precedent: None,
             is_reduced: false,
             was_whole: false,
             deferred: None,

@@ -2,7 +2,7 @@
 
 use tokio::time::Instant;
 use weir_inspect::quarantine_row;
-use weir_pipeline::{Clearance, FilterStats, Indexes, TaskAction, WaitReason, WithholdCause};
+use weir_pipeline::{Clearance, FilterStats, Indexes, OutboundEntry, TaskAction, WaitReason, WithholdCause};
 use weir_types::{MessagePosition, Position, QuarantineRow};
 
 use super::chunks::ChunkVerdict;
@@ -20,7 +20,7 @@ impl DispatchState {
         &mut self,
         epoch: u64,
         results: Vec<TaskResult>,
-        read_to: Option<Position>,
+        mut read_to: Option<Position>,
         stats: &FilterStats,
         reservation: &mut Reservation,
         now: Instant,
@@ -34,7 +34,13 @@ impl DispatchState {
             self.read.adapt_read_size(rejected, results.len());
         }
         for result in results {
+            let part = result.tag.part;
             self.apply_one(result, reservation, now);
+            if self.keeps_order() && self.parts.get(part).is_some_and(|open| !open.waiting.is_empty()) {
+                // The later entries are evaluated again when it is their turn.
+                read_to = None;
+                break;
+            }
         }
         if read_to > self.read.frontier() {
             self.read.advance_to(read_to);
@@ -79,7 +85,16 @@ impl DispatchState {
         if !is_new {
             self.wake_later_chunks(part, now);
         }
-        match (result.outbound, self.parts.get(part).and_then(OpenPart::next_due)) {
+        self.record_wait(&result);
+        let Some(open) = self.parts.get(part) else { return };
+        // Where the order is kept, accepted messages go out only together with all the others of their batch.
+        let is_incomplete = |outbound: &OutboundEntry| {
+            !open.waiting.is_empty()
+                || outbound.accepted.count(open.messages) < open.unacked.count(open.messages)
+        };
+        let outbound = result.outbound.filter(|outbound| !(self.keeps_order() && is_incomplete(outbound)));
+        let has_accepted = open.unacked_count() > 0;
+        match (outbound, open.next_due()) {
             (Some(outbound), _) => {
                 self.split_off_waiting(part);
                 if outbound.is_rewritten() {
@@ -105,6 +120,7 @@ impl DispatchState {
                     keys.let_others_overtake(part);
                 }
             }
+            (None, None) if has_accepted && self.keeps_order() => self.set_state(part, PartState::Ready),
             (None, None) => self.finish(part),
         }
     }
@@ -167,7 +183,14 @@ impl DispatchState {
             self.filter_stats.failed_withheld += u64::from(waiting.was_withheld && !withheld_before);
             waiting.was_withheld |= withheld_before;
             waiting.is_delayed = result.tag.is_delayed;
-            let is_final = matches!(wait, WaitReason::Withhold(cause) if cause.is_final())
+            // Later messages wait for this one, so any failure that is its own must end. There is no quarantine to end it.
+            let is_used_up = |cause: &WithholdCause| {
+                self.keeps_order()
+                    && cause.counts_as_attempt()
+                    && !cause.is_temporary()
+                    && self.limits.skip.is_exhausted(waiting.attempts)
+            };
+            let is_final = matches!(wait, WaitReason::Withhold(cause) if cause.is_final() || is_used_up(cause))
                 && self.gives_up_on(position, &mut waiting, self.waiting.withheld() + after.len());
             if (is_final || self.limits.retry.is_exhausted(waiting.attempts))
                 && (!self.limits.is_durable || self.quarantine.has_capacity(self.limits.max_quarantined))
@@ -180,7 +203,10 @@ impl DispatchState {
                 after.push(waiting);
             }
         }
+        let keeps_order = self.keeps_order();
         let Some(open) = self.parts.get_mut(result.tag.part) else { return };
+        let is_earlier = |index: &u32| keeps_order && !evaluated.contains(*index);
+        let mut accepted = Vec::from_iter(open.unacked.iter(messages).filter(is_earlier));
         open.unacked =
             result.outbound.as_ref().map_or(Indexes::Only([].into()), |outbound| outbound.accepted.clone());
         match &result.outbound {
@@ -196,6 +222,11 @@ impl DispatchState {
         {
             open.is_reduced = true;
             self.version.advance();
+        }
+        if !accepted.is_empty() {
+            accepted.extend(open.unacked.iter(messages));
+            accepted.sort_unstable();
+            open.unacked = Indexes::Only(accepted.into());
         }
         if self.keys.is_some() {
             enforce_order(&mut after);

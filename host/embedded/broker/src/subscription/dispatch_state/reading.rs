@@ -43,13 +43,15 @@ impl DispatchState {
         let has_unread = last > self.read.frontier();
         let DispatchLimits { max_withheld, max_quarantined, .. } = self.limits;
         let block = self.waiting.read_block_reason(max_withheld, max_quarantined, &self.quarantine);
-        let is_blocked = block.is_some();
+        let awaited = self.awaited_part();
+        let is_blocked = block.is_some() || awaited.is_some();
         if is_blocked && has_unread {
             self.probe_unread(last, now);
         }
         let lacks_budget = self.dispatch_prepared();
         let halted = self.halt.as_ref().map(|halt| halt.reason.clone());
-        self.pause.set_read_block(halted.or(block.filter(|_| has_unread)));
+        let waits = self.wait_reason.clone().filter(|_| awaited.is_some());
+        self.pause.set_read_block(halted.or(waits).or(block.filter(|_| has_unread)));
         let prepared = self.parts.prepared().first_key_value();
         if !self.consumers.has_available() {
             // Retain the prepared parts for the next available consumer, unless their memory is needed.
@@ -67,7 +69,11 @@ impl DispatchState {
         };
         let free = self.parts.prepared().iter().find(|(part, _)| !self.is_blocked_by_affinity(**part));
         // A pause can last for long, and other subscriptions need the memory.
-        if self.pause.is_paused() || self.is_halted() || prepared.into_iter().chain(free).any(is_stuck) {
+        if self.pause.is_paused()
+            || self.is_halted()
+            || awaited.is_some()
+            || prepared.into_iter().chain(free).any(is_stuck)
+        {
             self.drop_prepared();
         }
         if let Some(until) = self.pause.retry_at()
@@ -84,7 +90,7 @@ impl DispatchState {
             || (self.is_key_shared()
                 && self.parts.ready().len() + self.parts.prepared().len() >= MAX_LOOK_AHEAD);
         let reads = has_unread && !full;
-        if let Some((from, max_entries)) = self.replay_run(now)
+        if let Some((from, max_entries)) = self.replay_run(now, awaited)
             && !(self.pause.prefers_new_entries() && reads)
         {
             self.is_retrying = is_retrying;
@@ -112,11 +118,13 @@ impl DispatchState {
     }
 
     /// Returns the start and length of the first range to replay in a single read.
-    fn replay_run(&self, now: Instant) -> Option<(Position, usize)> {
+    fn replay_run(&self, now: Instant, awaited: Option<Part>) -> Option<(Position, usize)> {
         /// Reading this many unneeded entries is cheaper than a second read.
         const MAX_GAP: u64 = 16;
         let ready = self.parts_to_replay().iter().filter(|part| !self.is_blocked_by_affinity(**part));
-        let mut ready = ready.take_while(|part| !self.is_held_by_halt(**part, now)).map(|part| part.position);
+        let is_held =
+            |part: Part| self.is_held_by_halt(part, now) || awaited.is_some_and(|awaited| part > awaited);
+        let mut ready = ready.take_while(|part| !is_held(**part)).map(|part| part.position);
         let first = ready.next()?;
         let max = self.consumers.max_replay_entries();
         let mut end = first;
@@ -197,7 +205,7 @@ impl DispatchState {
                 failed_before.sort_unstable();
                 let was_evaluated = open.waiting.iter().all(|waiting| waiting.was_evaluated);
                 let kept = self.history.kept_indexes(part.id());
-                let needed = needed[kept as usize];
+                let needed = self.forms_for_replay(open, needed[kept as usize]);
                 let sent = match &open.numbering {
                     Numbering::Consistent(sent @ Indexes::Only(_)) if kept != KeptIndexes::No => Some(sent),
                     Numbering::Consistent(sent @ Indexes::All) if has_chain && open.lacks_only_acked() => {
@@ -214,7 +222,11 @@ impl DispatchState {
                 };
                 tasks.push(EntryTask {
                     target: DeliveryTarget { consumer: None, redelivery_count: open.redeliveries },
-                    forms: forms(needed, has_chain || open.is_reduced, &open.numbering),
+                    forms: forms(
+                        needed,
+                        has_chain || open.is_reduced || needed.aligned.is_some(),
+                        &open.numbering,
+                    ),
                     sent_before: sent.filter(|_| needed.masked).cloned(),
                     preserves_order: self.is_key_shared(),
                     ..EntryTask::new(tag, entry.bytes.clone(), entry.messages, action)
@@ -244,12 +256,14 @@ impl DispatchState {
         is_evaluated || (!self.consumers.has_available() && !self.parts.is_empty())
     }
 
-    /// Returns whether all entries up to `last` have been read and some message is not due before `until`.
+    /// Returns whether some message is not due before `until`, and no more entries up to `last` will be read until then.
     /// Visits every open entry if any message waits.
     pub(crate) fn is_waiting_past(&self, last: Option<Position>, until: Instant) -> bool {
         let is_waiting_past =
             |(_, open): (Part, &OpenPart)| open.waiting.iter().any(|waiting| waiting.until > until);
-        self.read.frontier() >= last && self.has_waiting_messages() && self.parts.iter().any(is_waiting_past)
+        (self.read.frontier() >= last || self.keeps_order())
+            && self.has_waiting_messages()
+            && self.parts.iter().any(is_waiting_past)
     }
 
     /// See [`ReadProgress::cache_last_deliverable`](super::ReadProgress::cache_last_deliverable).
@@ -333,5 +347,9 @@ fn forms(needed: BatchForms, is_filtered: bool, numbering: &Numbering) -> BatchF
     let padded = numbering.may_be_rewritten();
     // A consumer of a stored entry with an `ack_set` may never complete it if its index acknowledgements are
     // ignored.
-    if is_filtered || padded { BatchForms { padded, ..needed } } else { BatchForms::default() }
+    if is_filtered || padded {
+        BatchForms { padded: padded || needed.padded, ..needed }
+    } else {
+        BatchForms::default()
+    }
 }

@@ -55,7 +55,7 @@ impl DispatchState {
         let sought = || self.seek_warning().map(str::to_owned);
         self.consumers
             .values()
-            .find_map(|consumer| self.late_warning(consumer))
+            .find_map(|consumer| self.late_warning(consumer).or(consumer.batch_warning.map(str::to_owned)))
             .or_else(declined)
             .or_else(sought)
     }

@@ -4,6 +4,7 @@
 
 use std::time::Instant;
 
+use weir_pipeline::resend::{NO_INDEX_ACKS, timeout_warning};
 use weir_pulsar_common::Masking;
 use weir_state::Mark;
 use weir_types::Position;
@@ -11,7 +12,7 @@ use weir_wire::pulsar::command::{Command, CommandAck};
 
 use super::{Acks, Grouping};
 use crate::delivery::advice;
-use crate::delivery::batch_form::{Circumstances, Finding, Peers};
+use crate::delivery::batch_form::{Circumstances, Finding, Peers, Resend};
 use crate::delivery::queue::{Delivery, Form};
 
 /// Maximum number of ids in one acknowledgement or redelivery request.
@@ -88,27 +89,35 @@ impl Acks {
             Event::Acknowledged(ack, circumstances) => {
                 if self.forms.observe(&ack, now) == Finding::NoIndexAcks {
                     self.returns_all = true;
-                    effects.warning = Some(advice::NO_INDEX_ACKS);
+                    effects.warning = Some(NO_INDEX_ACKS);
                 }
                 self.forms.review(circumstances);
                 (effects.to_broker, effects.to_client) = self.translate(ack, now);
             }
             Event::RedeliveryRequested(positions) => {
-                let has_timed_out = self.first_completed.is_some_and(|first| positions.contains(&first));
+                let completed = self.first_completed.filter(|_| self.forms.client().keeps_masked_timers);
+                let is_shared = self.forms.shares_subscription();
                 effects.warning =
-                    (has_timed_out && self.forms.client().is_java).then_some(advice::ACK_TIMEOUT);
-                self.forms.withdraw(positions);
+                    completed.and_then(|completed| timeout_warning(&completed, positions, is_shared));
+                self.forms.withdraw(positions, now);
             }
-            Event::Deactivated => self.forms.withdraw(&[]),
+            Event::Deactivated => self.forms.withdraw(&[], now),
             Event::Recorded(mark) => self.forms.recorded(mark),
             Event::IndexAckSupport(is_supported) => self.set_index_ack_support(is_supported),
             Event::Tick => {
                 effects.redeliveries = self.take_redeliveries(now);
-                effects.resend = self.forms.start_resend(now);
+                match self.forms.start_resend(now) {
+                    Some(Resend::Copy(delivery, form)) => effects.resend = Some((*delivery, form)),
+                    Some(Resend::Redelivery(positions)) => {
+                        self.returned = positions;
+                        effects.redeliveries.extend(self.take_redeliveries(now));
+                    }
+                    None => {}
+                }
             }
             // A consumer that lives too briefly for a resend would leave the same masked batches unacknowledged each time.
             Event::Closed if self.forms.is_silent() => {
-                effects.warning = Some(advice::NO_INDEX_ACKS);
+                effects.warning = Some(NO_INDEX_ACKS);
                 if self.forms.client().masking == Masking::ByDefault {
                     effects.detached_marks.push(Mark::NoIndexAcks);
                 }
@@ -145,7 +154,7 @@ impl Acks {
             true => vec![Vec::new()],
             false => returned.chunks(MAX_IDS).map(<[Position]>::to_vec).collect(),
         };
-        requests.iter().for_each(|positions| self.forms.withdraw(positions));
+        requests.iter().for_each(|positions| self.forms.withdraw(positions, now));
         requests
     }
 

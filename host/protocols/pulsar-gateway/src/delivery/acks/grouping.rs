@@ -9,10 +9,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use weir_pipeline::resend::FLUSH_TIME;
 use weir_types::Position;
-
-/// Time after subscribing in which a client with default options sends what it has collected.
-const FLUSH_TIME: Duration = Duration::from_millis(250);
 
 /// Time after the last sign of a stuck batch in which the client may still complete it.
 pub(super) const RETURN_DELAY: Duration = Duration::from_secs(5);

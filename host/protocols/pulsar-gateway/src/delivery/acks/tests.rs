@@ -462,3 +462,28 @@ fn fails_a_transactional_acknowledgement_in_an_unknown_numbering_and_masks_the_r
     assert_eq!(handle(&mut acks, Event::Tick).redeliveries, [[AT]]);
     assert!(!form(&mut acks).is_rewritten());
 }
+
+#[test]
+fn earlier_masked_batch_is_requested_again_if_the_latest_has_moved() {
+    let mut acks = consumer(Masking::ByDefault, false);
+    let mut latest = delivery(MASKED, &[2, 3], &[]);
+    latest.entry.command.message_id.entry_id += 1;
+    deliver(&mut acks, MASKED, &[1, 4], &[]);
+    acks.deliver(&latest, Instant::now()).unwrap();
+    handle(&mut acks, Event::RedeliveryRequested(&[latest.entry.position()]));
+    let effects = acks.handle(Event::Tick, acks.forms.resend_due().unwrap());
+    assert!(effects.resend.is_none());
+    assert_eq!((effects.redeliveries, acks.forms.resend_due()), (vec![vec![AT]], None));
+}
+
+#[test]
+fn request_for_everything_is_warned_of_after_a_masked_batch_was_completed() {
+    for keeps_masked_timers in [false, true] {
+        let client = BatchSupport { keeps_masked_timers, ..client(Masking::ByDefault) };
+        let mut acks = filtered(subscriber(client, false, &[Mark::IndexAcks]), USUAL);
+        deliver(&mut acks, MASKED, &[1, 4], &[]);
+        assert_eq!(handle(&mut acks, Event::RedeliveryRequested(&[])).warning, None);
+        acknowledge(&mut acks, ack(0b10_1101));
+        assert_eq!(handle(&mut acks, Event::RedeliveryRequested(&[])).warning.is_some(), keeps_masked_timers);
+    }
+}

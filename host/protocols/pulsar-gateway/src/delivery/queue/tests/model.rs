@@ -10,6 +10,7 @@ mod known;
 
 use std::collections::{HashMap, HashSet};
 
+use weir_pipeline::resend::NO_INDEX_ACKS;
 use weir_pulsar_common::Masking;
 use weir_state::{Mark, Record};
 use weir_wire::pulsar::ack_set;
@@ -19,7 +20,6 @@ use self::client::{Client, Library, Message};
 use self::known::{History, Origin, Setting};
 use super::*;
 use crate::delivery::acks::{self, Acks, Effects, Event, individual};
-use crate::delivery::advice;
 use crate::delivery::batch_form::{Circumstances, Peers, Subscriber};
 
 /// A message: its entry and its stored batch index.
@@ -424,7 +424,7 @@ impl World {
     fn report(&mut self, event: Event<'_>) -> Effects {
         let effects = self.connection.acks.handle(event, self.now);
         self.marks.extend(&effects.detached_marks);
-        if effects.warning == Some(advice::NO_INDEX_ACKS) {
+        if effects.warning == Some(NO_INDEX_ACKS) {
             self.history.has_doubted_option = true;
             self.history.has_fallen_back = true;
         }
