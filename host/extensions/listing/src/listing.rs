@@ -23,9 +23,8 @@ use weir_types::{ClassName, ListRequest, Mode, NamespaceName};
 use crate::client::Client;
 use crate::config::{Config, Rule};
 use crate::index::Index;
-use crate::index::view::PatternTimeout;
 use crate::names::{BufferPool, Names};
-use crate::pattern::{Pattern, PatternError, quoted_name};
+use crate::pattern::{MatchError, Pattern, PatternError, quoted_name};
 use client_properties::ClientRegistry;
 use error::truncate;
 use lister::Lister;
@@ -476,7 +475,7 @@ impl Inner {
         known_hash: Option<String>,
         memory: &MemoryLimiter,
     ) -> Result<ListResponse, ListError> {
-        let mut selection = match self.select(&lister_result, pattern.as_ref()).await? {
+        let selection = match self.select(&lister_result, pattern.as_ref()).await? {
             Ok(selection) => selection,
             Err(too_slow) => {
                 tracing::debug!(%too_slow, "pattern evaluation left to the client");
@@ -484,6 +483,16 @@ impl Inner {
             }
         };
         drop(lister_result);
+        self.write_response(selection, known_hash, memory).await
+    }
+
+    /// Waits for memory, and copies the selected names.
+    async fn write_response(
+        &self,
+        mut selection: Selection,
+        known_hash: Option<String>,
+        memory: &MemoryLimiter,
+    ) -> Result<ListResponse, ListError> {
         let (count, limit) = (selection.count(), self.config.max_topics);
         if count > limit {
             return Err(ListError::TooManyTopics { count, limit });
@@ -514,9 +523,9 @@ impl Inner {
         &self,
         lister_result: &Arc<ListerResult>,
         pattern: Option<&Pattern>,
-    ) -> Result<Result<Selection, PatternTimeout>, ListError> {
+    ) -> Result<Result<Selection, MatchError>, ListError> {
         let (candidates, work) = lister_result.candidates(pattern);
-        if work <= MAX_INLINE_NAMES as u64 {
+        if work <= MAX_INLINE_NAMES as u64 && !pattern.is_some_and(Pattern::backtracks) {
             let chunk = lister_result.select(candidates, pattern);
             return Ok(chunk.map(|chunk| lister_result.selection(vec![chunk], pattern)));
         }
@@ -546,8 +555,8 @@ impl Inner {
         }
         match Pattern::new(text) {
             Ok(pattern) => Ok(Some(pattern)),
-            Err(PatternError::Inexact(reason)) => {
-                tracing::debug!(pattern = text, reason, "pattern evaluation left to the client");
+            Err(reason @ (PatternError::Inexact(_) | PatternError::LookAround)) => {
+                tracing::debug!(pattern = text, %reason, "pattern evaluation left to the client");
                 Ok(None)
             }
             Err(PatternError::Invalid(reason)) => {

@@ -4,18 +4,23 @@
 //! Pulsar compiles them with RE2/J and falls back to the JDK. Both differ from Rust's `regex`. [`translate`]
 //! converts the constructs that have the same meaning and rejects the rest as *inexact*, because clients
 //! trust a response that is marked as filtered. An inexact pattern is left to the client, which has the
-//! original engine.
+//! original engine. So is one with a [look-around](look_around), except in a watch.
 //!
 //! Names are sorted, so two binary searches find the range with the pattern's literal prefix. The rest of the
 //! pattern is usually `.*`, which needs no regex engine. Otherwise the engine checks only the names in that
 //! range.
 
+mod look_around;
 mod translate;
+
+use std::time::Duration;
 
 use regex::{Regex, RegexBuilder};
 use regex_syntax::hir::literal::Extractor;
 use regex_syntax::hir::{Capture, Dot, Hir, HirKind, Look};
+use weir_text::Remedy;
 
+use look_around::{LookAroundRegex, MAX_BACKTRACKS};
 use translate::translate;
 
 /// Memory limit of one compiled pattern, in bytes. It also limits compilation to a few milliseconds.
@@ -42,6 +47,8 @@ enum Remainder {
     Matching(Regex),
     /// The whole name must match this, because the rest depends on the preceding text.
     Whole(Regex),
+    /// Likewise, for a pattern with look-arounds.
+    LookAround(LookAroundRegex),
 }
 
 /// Reason that a pattern is not applied.
@@ -50,9 +57,23 @@ pub(crate) enum PatternError {
     /// The pattern may be valid, but cannot be applied with the same meaning as in Java.
     #[error("it cannot be applied exactly: {0}")]
     Inexact(String),
+    /// The pattern has a look-ahead or a look-behind, which only [a watch](Pattern::for_watch) may have.
+    #[error("it cannot be applied exactly: look-ahead or look-behind")]
+    LookAround,
     /// The pattern is not a valid regular expression.
     #[error("{0}")]
     Invalid(String),
+}
+
+/// Reason that the matches of a pattern are unknown.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum MatchError {
+    #[error("matching the pattern against the topics exceeded {} ms{}", .0.as_millis(), Remedy::ServerNote("listing.pattern-timeout"))]
+    Timeout(Duration),
+    #[error("matching the pattern against a topic exceeded {MAX_BACKTRACKS} backtracking steps")]
+    Backtracking,
+    #[error("the pattern cannot be applied exactly to a topic whose name contains {0:?}")]
+    DoubtfulCharacter(char),
 }
 
 impl Pattern {
@@ -68,6 +89,21 @@ impl Pattern {
             .parse(&translated)
             .map_err(|error| PatternError::Invalid(last_line(&error.to_string())))?;
         Self::plan(&translated, hir)
+    }
+
+    /// Like [`new`](Self::new), but also compiles look-arounds. Listings leave those to the client, because it would
+    /// delete its subscription to a topic that a wrong result leaves out.
+    pub(crate) fn for_watch(text: &str) -> Result<Self, PatternError> {
+        match Self::new(text) {
+            Err(PatternError::LookAround) => {}
+            other => return other,
+        }
+        match LookAroundRegex::new(&without_domain(text)?) {
+            Ok((prefix, regex)) => Ok(Self { prefix, rest: Remainder::LookAround(regex) }),
+            // The JDK accepts more than Rust does.
+            Err(PatternError::Invalid(reason)) => Err(PatternError::Inexact(reason)),
+            Err(other) => Err(other),
+        }
     }
 
     fn plan(text: &str, hir: Hir) -> Result<Self, PatternError> {
@@ -113,19 +149,26 @@ impl Pattern {
         matches!(self.rest, Remainder::Anything)
     }
 
-    /// Returns whether a base name without its domain matches in full.
-    pub(crate) fn is_match(&self, name: &str) -> bool {
+    /// Returns whether the time for one name can grow faster than its length.
+    pub(crate) fn backtracks(&self) -> bool {
+        matches!(self.rest, Remainder::LookAround(_))
+    }
+
+    /// Returns whether a base name without its domain matches in full. Fails only if the pattern
+    /// [backtracks](Self::backtracks).
+    pub(crate) fn is_match(&self, name: &str) -> Result<bool, MatchError> {
         if !name.as_bytes().starts_with(&self.prefix) {
-            return false;
+            return Ok(false);
         }
-        match &self.rest {
+        Ok(match &self.rest {
             Remainder::Anything => true,
             // The prefix is a literal, so it ends on a character boundary.
             Remainder::Matching(regex) => {
                 name.get(self.prefix.len()..).is_some_and(|rest| regex.is_match(rest))
             }
             Remainder::Whole(regex) => regex.is_match(name),
-        }
+            Remainder::LookAround(regex) => regex.is_match(name)?,
+        })
     }
 }
 
@@ -143,13 +186,16 @@ fn flatten(hir: Hir, items: &mut Vec<Hir>) {
 
 /// Returns whether `hir` is `.*`, greedy or lazy. Names contain no line breaks.
 fn is_anything(hir: &Hir) -> bool {
-    let dots = [Dot::AnyCharExceptLF, Dot::AnyCharExceptCRLF, Dot::AnyChar].map(Hir::dot);
     match hir.kind() {
         HirKind::Repetition(repetition) => {
-            repetition.min == 0 && repetition.max.is_none() && dots.contains(&repetition.sub)
+            repetition.min == 0 && repetition.max.is_none() && is_dot(&repetition.sub)
         }
         _ => false,
     }
+}
+
+fn is_dot(hir: &Hir) -> bool {
+    [Dot::AnyCharExceptLF, Dot::AnyCharExceptCRLF, Dot::AnyChar].map(Hir::dot).contains(hir)
 }
 
 fn compile(text: &str) -> Result<Regex, PatternError> {

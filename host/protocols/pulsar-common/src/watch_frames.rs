@@ -15,7 +15,7 @@ use weir_types::NamespaceName;
 use weir_wire::pulsar::ServerError;
 use weir_wire::pulsar::command::{CommandWatchTopicList, CommandWatchTopicUpdate};
 
-use crate::errors::RequestError;
+use crate::errors::{ConnectionError, RequestError};
 use crate::frames;
 
 /// The hash in a hint. Real hashes are hexadecimal.
@@ -48,6 +48,12 @@ pub fn watch_request(
 pub fn list_instead() -> RequestError {
     // Java clients would log `NotAllowedError` as an error.
     RequestError::new(ServerError::MetadataError, LIST_INSTEAD)
+}
+
+/// Returns the error that closes the connection of a watch whose pattern can no longer be applied. The protocol has no
+/// other way to end a watch. The client then asks again, is refused, and polls.
+pub fn unwatchable_error() -> ConnectionError {
+    ConnectionError::Violation("the pattern of a topic watch can no longer be applied".to_owned())
 }
 
 /// Encodes a hint.

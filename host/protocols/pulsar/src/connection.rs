@@ -34,6 +34,7 @@ use tracing::{debug, info};
 use weir_broker::{ClientOrigin, ConnectionBudget};
 use weir_listing::Client;
 use weir_net::{Incoming, ReadHalf};
+use weir_pulsar_common::watch_frames::unwatchable_error;
 use weir_pulsar_common::{ClientKind, ConnectionError, RequestError, frames, next_connection_id};
 use weir_wire::pulsar::command::{Command, CommandPing, CommandPong};
 use weir_wire::pulsar::{Frame, Limits, ServerError};
@@ -103,6 +104,8 @@ struct Connection<'s> {
     consumers: HashMap<u64, ConsumerHandle>,
     /// Topic list watchers by watcher ID. They end with the connection.
     watchers: HashMap<u64, Watcher>,
+    /// Cancelled when the pattern of a watch can no longer be applied.
+    unwatchable: CancellationToken,
     closed_producers: VecDeque<u64>,
     panics: Panics,
 }
@@ -166,9 +169,11 @@ pub(super) async fn run(
         producers: HashMap::new(),
         consumers: HashMap::new(),
         watchers: HashMap::new(),
+        unwatchable: CancellationToken::new(),
         closed_producers: VecDeque::new(),
         panics: panics.clone(),
     };
+    let unwatchable = connection.unwatchable.clone();
     let mut written = None;
     let ended = tokio::select! {
         biased;
@@ -177,6 +182,7 @@ pub(super) async fn run(
         reason = session.watch(service, outbox.clone()) => Err(ConnectionError::Unauthorized(reason.to_owned())),
         reason = liveness.watch(limits, outbox) => Err(ConnectionError::Violation(reason.to_owned())),
         () = panics.occurred() => Err(ConnectionError::Violation("a task of the connection failed".to_owned())),
+        () = unwatchable.cancelled() => Err(unwatchable_error()),
         // Contained, because only `close` releases the producers and consumers.
         ended = weir_tasks::contain_async("a connection", connection.read(reader, &liveness)) => {
             ended.unwrap_or_else(|panic| Err(ConnectionError::Violation(panic.to_string())))

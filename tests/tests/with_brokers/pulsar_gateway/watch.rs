@@ -50,8 +50,12 @@ fn connect(address: SocketAddr, version: &str, role: &str) -> (Connection, [bool
 }
 
 fn watch(connection: &mut Connection, namespace: &str, hash: &str) -> Received {
+    watch_pattern(connection, namespace, "a-.*", hash)
+}
+
+fn watch_pattern(connection: &mut Connection, namespace: &str, local: &str, hash: &str) -> Received {
     let request = Fields::new().int(1, 7).int(2, 3).bytes(3, namespace);
-    connection.send(kind::WATCH_TOPIC_LIST, request.bytes(4, format!("{namespace}/a-.*")).bytes(5, hash));
+    connection.send(kind::WATCH_TOPIC_LIST, request.bytes(4, format!("{namespace}/{local}")).bytes(5, hash));
     connection.read()
 }
 
@@ -83,7 +87,9 @@ fn java_consumer_without_listing_properties_follows_its_rule() {
     let namespace = cluster.create_namespace("watch-old-java");
     let weir = cluster.gateway().config(ONLY_PROD).start();
     let mut java = Driver::start(Client::Java("4.1.1"), &weir.service_url());
-    java.run(&format!("consume\tas=s\tsubscription=s\tpattern=persistent://{namespace}/.*\tperiod=3600"));
+    java.run(&format!(
+        "consume\tas=s\tsubscription=s\tpattern=persistent://{namespace}/(?!x).*\tperiod=3600"
+    ));
     // This client opens its watch in the background, and leaves the topics created until then to its next poll.
     let mut probes = Vec::new();
     wait::until("the watch", || {
@@ -92,17 +98,33 @@ fn java_consumer_without_listing_properties_follows_its_rule() {
             |topic: &String| cluster.get(&format!("{}/subscriptions", topic_path(topic))) == json!(["s"]);
         probes.iter().any(is_found).then_some(()).ok_or(probes.len())
     });
-    let hidden = create(cluster, &namespace, "hidden", "test");
+    let hidden =
+        [("hidden", "test"), ("x", "prod")].map(|(name, env)| create(cluster, &namespace, name, env));
     for name in ["a", "b"] {
         java.publish(&create(cluster, &namespace, name, "prod"), "", &[name]);
         java.consume("s", &[name]);
     }
-    assert_eq!(cluster.get(&format!("{}/subscriptions", topic_path(&hidden))), json!([]));
+    for topic in hidden {
+        assert_eq!(cluster.get(&format!("{}/subscriptions", topic_path(&topic))), json!([]), "{topic}");
+    }
 
-    java.run(&format!("consume\tas=polls\tsubscription=polls\tpattern=persistent://{namespace}/(?!x)z.*"));
+    java.run(&format!("consume\tas=polls\tsubscription=polls\tpattern=persistent://{namespace}/(?>x)z.*"));
     let status = weir.get("/weir/v1/gateway").to_string();
     assert_eq!(status.matches("cannot be watched").count(), 1, "{status}");
-    assert!(status.contains("(?!x)z.*") && status.contains("miss its first messages"), "{status}");
+    assert!(status.contains("(?>x)z.*") && status.contains("miss its first messages"), "{status}");
+
+    // A watch that passes the limit on backtracking later loses its connection, and is then refused.
+    let (mut connection, costly) = (connect(weir.pulsar, "Pulsar-Java-v4.0.9", "admin").0, "(c|cc)*(?<!c)");
+    assert_ne!(watch_pattern(&mut connection, &namespace, costly, "00000000").kind, kind::ERROR);
+    create(cluster, &namespace, &"c".repeat(60), "prod");
+    assert!(connection.until_closed().is_empty());
+    weir.wait_for_log("ending a topic watch");
+    wait::until("the watch to be refused", || {
+        let mut connection = connect(weir.pulsar, "Pulsar-Java-v4.0.9", "admin").0;
+        let response = watch_pattern(&mut connection, &namespace, costly, "00000000");
+        if response.kind == kind::ERROR { Ok(()) } else { Err(format!("{response:?}")) }
+    });
+    assert!(weir.get("/weir/v1/gateway").to_string().contains("backtracking steps"));
 }
 
 #[test]

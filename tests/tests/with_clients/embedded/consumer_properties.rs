@@ -38,7 +38,7 @@ pub(crate) fn check_each_kind_of_property(
         ("team", "\t.application=shop"),
         ("weir", "\t.weir.filter=cel:true\t.weir.batch-index-ack=true"),
     ] {
-        // weir cannot apply a look-ahead, and the client never polls during the test.
+        // weir's listings do not apply a look-ahead, and the client never polls during the test.
         let pattern = format!("pattern=persistent://{namespace}/(?!x)k-.*\tperiod=3600");
         java.request(&format!("consume\tas={name}\tsubscription={name}\t{pattern}{properties}")).unwrap();
     }

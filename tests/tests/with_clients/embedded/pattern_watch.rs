@@ -119,6 +119,35 @@ fn properties_select_topics_across_restart() {
 }
 
 #[test]
+fn older_java_client_watches_a_look_around_until_it_passes_a_limit() {
+    let weir = Home::new().start();
+    let mut client = Client::Java("4.1.1").start(&weir.service_url());
+    let mut connection = Connection::open(weir.pulsar);
+    consume(&mut client, "c", &full_name("(?!x)(a|aa|[^a])*(?<!-DLQ|a)"), "\tperiod=3600");
+    let is_subscribed =
+        |local: &str| weir.stats(&format!("public/default/{local}"))["subscriptions"].get("c").is_some();
+    // This client opens its watch in the background, and leaves the topics created until then to its next poll.
+    let mut probes = Vec::new();
+    wait::until("the watch", || {
+        probes.push(format!("probe-{}", probes.len()));
+        create(&weir, &probes[probes.len() - 1], None);
+        probes.iter().any(|local| is_subscribed(local)).then_some(()).ok_or(probes.len())
+    });
+    for (sequence, local) in (1..).zip(["x-orders", "orders-DLQ", "orders"]) {
+        publish(&mut connection, &full_name(local), sequence, local);
+    }
+    assert_eq!(next(&mut client, "c", TEST_TIMEOUT).as_deref(), Some("orders"));
+    assert!(!is_subscribed("x-orders") && !is_subscribed("orders-DLQ"));
+
+    // The client loses its connection, is refused the watch, and keeps its topics.
+    create(&weir, &"a".repeat(26), None);
+    weir.wait_for_log("cannot be watched for Java clients before 4.2.0");
+    publish(&mut connection, &full_name("orders"), 4, "later");
+    let mut received = iter::from_fn(|| next(&mut client, "c", TEST_TIMEOUT));
+    assert_eq!(received.find(|payload| payload != "orders").as_deref(), Some("later"));
+}
+
+#[test]
 fn partitioned_topics_are_found_with_custom_lister_and_long_names() {
     let lister = artifacts::read("tenant-lister", Form::Component);
     let home = Home::new()

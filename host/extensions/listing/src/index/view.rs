@@ -6,14 +6,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use roaring::RoaringBitmap;
-use weir_text::Remedy;
 use weir_types::clock::Stopwatch;
 use weir_types::{Mode, TopicName, TopicSet, Topics};
 
 use super::IrregularNames;
 use super::snapshot::Snapshot;
 use crate::config::{MAX_CUSTOM_NAME_BYTES, MAX_CUSTOM_NAMES, MAX_PAGE};
-use crate::pattern::Pattern;
+use crate::pattern::{MatchError, Pattern};
 
 /// A snapshot restricted to the topics of one mode.
 #[derive(Debug)]
@@ -27,11 +26,7 @@ pub(crate) struct View {
     pub(crate) has_read_properties: AtomicBool,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("matching the pattern against the topics exceeded {} ms{}", .0.as_millis(), Remedy::ServerNote("listing.pattern-timeout"))]
-pub(crate) struct PatternTimeout(Duration);
-
-/// Enforces the pattern timeout by checking the clock periodically.
+/// Enforces the pattern timeout by checking the clock periodically, or for each name if the pattern backtracks.
 pub(crate) struct MatchTimer {
     pattern_timeout: Duration,
     stopwatch: Stopwatch,
@@ -48,16 +43,18 @@ impl MatchTimer {
         Self { pattern_timeout, stopwatch: Stopwatch::start(false), spent: Duration::ZERO, work: 0 }
     }
 
-    /// Accounts for a name that is about to be matched.
-    pub(crate) fn step(&mut self, name: &str) -> Result<(), PatternTimeout> {
+    /// Returns whether a base name without its domain matches, unless the time is up.
+    pub(crate) fn is_match(&mut self, pattern: &Pattern, name: &str) -> Result<bool, MatchError> {
         // Each name also has a fixed cost.
         self.work += name.len() + 32;
-        if self.work < Self::CHECK_INTERVAL_BYTES {
-            return Ok(());
+        if self.work >= Self::CHECK_INTERVAL_BYTES || pattern.backtracks() {
+            self.work = 0;
+            self.spent += self.stopwatch.lap();
+            if self.spent >= self.pattern_timeout {
+                return Err(MatchError::Timeout(self.pattern_timeout));
+            }
         }
-        self.work = 0;
-        self.spent += self.stopwatch.lap();
-        if self.spent < self.pattern_timeout { Ok(()) } else { Err(PatternTimeout(self.pattern_timeout)) }
+        pattern.is_match(name)
     }
 }
 
@@ -122,7 +119,7 @@ impl View {
         &self,
         ids: &RoaringBitmap,
         pattern: &Pattern,
-    ) -> Result<RoaringBitmap, PatternTimeout> {
+    ) -> Result<RoaringBitmap, MatchError> {
         let mut timer = MatchTimer::new(self.pattern_timeout);
         let mut found = RoaringBitmap::new();
         for range in self.candidates(Some(pattern)) {
@@ -134,8 +131,7 @@ impl View {
             }
             for id in ids.range(range) {
                 let Some(name) = self.name(id) else { continue };
-                timer.step(name)?;
-                if pattern.is_match(without_domain(name)) {
+                if timer.is_match(pattern, without_domain(name))? {
                     found.insert(id);
                 }
             }

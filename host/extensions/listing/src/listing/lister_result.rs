@@ -10,8 +10,8 @@ use weir_registry::{BatchStats, ConfiguredExtension};
 use weir_types::{Domain, ListRequest, Mode, TopicName, TopicSet, Topics};
 
 use super::selection::{Selection, SelectionChunk};
-use crate::index::view::{DOMAINS, MatchTimer, PatternTimeout, View, without_domain};
-use crate::pattern::Pattern;
+use crate::index::view::{DOMAINS, MatchTimer, View, without_domain};
+use crate::pattern::{MatchError, Pattern};
 
 /// The topics from one lister call, before patterns are applied. Shared by all coalesced requests.
 pub(super) struct ListerResult {
@@ -187,7 +187,7 @@ impl ListerResult {
         &self,
         candidates: Candidates,
         pattern: Option<&Pattern>,
-    ) -> Result<SelectionChunk, PatternTimeout> {
+    ) -> Result<SelectionChunk, MatchError> {
         let mut chunk = SelectionChunk::new(self.system);
         let engine = pattern.filter(|pattern| !pattern.is_prefix_only());
         let mut timer = MatchTimer::new(self.view.pattern_timeout);
@@ -209,7 +209,7 @@ impl ListerResult {
             }
         }
         if candidates.has_custom_names {
-            chunk.add_custom_names(&self.custom_names, pattern);
+            chunk.add_custom_names(&self.custom_names, pattern, &mut timer)?;
         }
         chunk.measure(&self.view);
         Ok(chunk)

@@ -10,10 +10,10 @@ use weir_types::TopicName;
 
 use super::{ListResponse, MAX_INLINE_NAMES};
 use crate::hash::{hash_of_chunks, utf16_order};
-use crate::index::view::{MatchTimer, PatternTimeout, View, without_domain};
+use crate::index::view::{MatchTimer, View, without_domain};
 use crate::index::{Part, is_astral};
 use crate::names::{Buffer, BufferPool, Names};
-use crate::pattern::Pattern;
+use crate::pattern::{MatchError, Pattern};
 
 #[derive(Debug)]
 pub(super) struct Selection {
@@ -75,7 +75,7 @@ impl SelectionChunk {
         engine: Option<&Pattern>,
         timer: &mut MatchTimer,
         ids: impl Iterator<Item = u32>,
-    ) -> Result<(), PatternTimeout> {
+    ) -> Result<(), MatchError> {
         let Some((part, _)) = view.snapshot.part(range.start) else { return Ok(()) };
         // If the large segment is empty, the next one starts at the same ID.
         let large = range.start < view.snapshot.large().len();
@@ -91,8 +91,7 @@ impl SelectionChunk {
             let rank = id - part.first;
             if let Some(pattern) = engine {
                 let name = part.segment.names.get(rank);
-                timer.step(name)?;
-                if !pattern.is_match(without_domain(name)) {
+                if !timer.is_match(pattern, without_domain(name))? {
                     continue;
                 }
             }
@@ -139,14 +138,23 @@ impl SelectionChunk {
         self.others.push(OtherTopic::Topic(id));
     }
 
-    pub(super) fn add_custom_names(&mut self, custom_names: &[TopicName], pattern: Option<&Pattern>) {
+    pub(super) fn add_custom_names(
+        &mut self,
+        custom_names: &[TopicName],
+        pattern: Option<&Pattern>,
+        timer: &mut MatchTimer,
+    ) -> Result<(), MatchError> {
         for (at, name) in custom_names.iter().enumerate() {
-            if pattern.is_none_or(|pattern| pattern.is_match(name.base().without_domain())) {
-                self.count += 1;
-                self.bytes += name.as_str().len() + 1;
-                self.others.push(OtherTopic::Custom(at));
+            if let Some(pattern) = pattern
+                && !timer.is_match(pattern, name.base().without_domain())?
+            {
+                continue;
             }
+            self.count += 1;
+            self.bytes += name.as_str().len() + 1;
+            self.others.push(OtherTopic::Custom(at));
         }
+        Ok(())
     }
 
     /// Computes the byte spans and total size of the names, after all topics have been added.

@@ -41,6 +41,10 @@ impl Subject {
     fn key(request: &ListRequest, key: &str) -> Self {
         Self::Key(request.namespace.clone(), request.mode, key.to_owned())
     }
+
+    fn pattern(request: &ListRequest, pattern: &str) -> Self {
+        Self::Pattern(request.namespace.clone(), truncate(pattern))
+    }
 }
 
 /// The cause, the consequence and the remedy for one subject.
@@ -72,13 +76,13 @@ impl Warning {
             | ListError::MemoryTimeout { .. } => error.to_string(),
             _ => return None,
         };
-        let pattern = truncate(pattern);
+        let (subject, pattern) = (Subject::pattern(request, pattern), truncate(pattern));
         let text = format!(
             "the pattern {pattern:?} cannot be watched for Java clients before 4.2.0: {reason}. They find a new topic \
              only at their next poll, by default after up to a minute, and then miss its first messages. Upgrade the \
              client, change the pattern, or set the consumer's subscriptionInitialPosition to Earliest"
         );
-        Some(Self { subject: Subject::Pattern(request.namespace.clone(), pattern), text })
+        Some(Self { subject, text })
     }
 }
 
@@ -100,6 +104,13 @@ impl Warnings {
         let removed = self.0.lock().raised.remove(subject);
         if let Some((problem, _)) = removed {
             problem.clear();
+        }
+    }
+
+    /// Prolongs the warning about a subject, if there is one.
+    fn prolong(&self, subject: &Subject) {
+        if let Some((_, last_caused)) = self.0.lock().raised.get_mut(subject) {
+            *last_caused = Instant::now();
         }
     }
 
@@ -131,9 +142,12 @@ impl Inner {
         if accepted.needs_watch_updates
             && !is_pattern_applied
             && let Some(pattern) = &accepted.query.pattern
-            && let Err(error) = self.watched_pattern(pattern)
         {
-            warnings.extend(Warning::refused_watch(request, pattern, &error));
+            match self.watched_pattern(pattern) {
+                Err(error) => warnings.extend(Warning::refused_watch(request, pattern, &error)),
+                // Only a watch finds out whether a look-around is within the limits.
+                Ok(_) => self.warnings.prolong(&Subject::pattern(request, pattern)),
+            }
         }
         if let Some(peer) = accepted.reported_peer.as_deref() {
             warnings.iter().for_each(|warning| self.warn(warning, Some(peer)));
@@ -141,9 +155,17 @@ impl Inner {
         warnings.into_iter().map(|warning| warning.text).collect()
     }
 
-    /// Warns of a watch whose first listing has failed, if its client polls after that error.
-    pub(super) fn report_refusal(self: &Arc<Self>, watch: &WatchRequest, error: &ListError) {
-        if let Some(warning) = Warning::refused_watch(&watch.request, &watch.pattern, error) {
+    /// Warns of a watch whose first listing has failed, if its client polls after that error. Without an error,
+    /// ends a warning that the listings of clients with a watch would prolong.
+    pub(super) fn report_first_listing(self: &Arc<Self>, watch: &WatchRequest, error: Option<&ListError>) {
+        let WatchRequest { request, pattern } = watch;
+        let Some(error) = error else {
+            if matches!(self.pattern(pattern), Ok(None)) {
+                self.warnings.clear(&Subject::pattern(request, pattern));
+            }
+            return;
+        };
+        if let Some(warning) = Warning::refused_watch(request, pattern, error) {
             self.warn(&warning, None);
         }
     }

@@ -3,7 +3,7 @@
 //! Equal watches share one listing task. It lists again when a topic of the namespace, the lister or its
 //! configuration changes. It also lists periodically, because a lister may query a database that sends no
 //! notifications. Clients receive the difference from the previous list. A failed listing is retried later
-//! and sends no update, because clients would unsubscribe.
+//! and sends no update, because clients would unsubscribe. A watch whose pattern can no longer be applied ends.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -125,29 +125,40 @@ impl Watch {
         &self.last.hash
     }
 
-    /// Waits for the next change, without copying any names. Returns `None` when weir is stopping.
-    pub async fn changed(&mut self) -> Option<ListChange> {
+    /// Waits for the next change, without copying any names.
+    ///
+    /// # Errors
+    /// [`ListError::UnwatchablePattern`] if the pattern can no longer be applied, and [`ListError::Aborted`] when weir is
+    /// stopping. Either ends the watch.
+    pub async fn changed(&mut self) -> Result<ListChange, ListError> {
         loop {
             // A task ends if its first listing fails. The watcher keeps its list until another task succeeds.
-            let has_failed = matches!(*self.receiver.borrow(), Some(Err(_)));
+            let has_failed = match &*self.receiver.borrow() {
+                Some(Err(error @ ListError::UnwatchablePattern { .. })) => return Err(error.clone()),
+                state => matches!(state, Some(Err(_))),
+            };
             tokio::select! {
-                biased;
-                switched = self.choice.changed() => switched.ok().and_then(|()| self.rejoin())?,
-                () = tokio::time::sleep(REJOIN_DELAY), if has_failed => self.rejoin()?,
-                changed = self.receiver.changed(), if !has_failed => changed.ok()?,
+                           biased;
+                           switched = self.choice.changed() => {
+            switched.map_err(|_stopping| ListError::Aborted)?;
+            self.rejoin()?;
             }
+                           () = tokio::time::sleep(REJOIN_DELAY), if has_failed => self.rejoin()?,
+                           changed = self.receiver.changed(), if !has_failed => changed.map_err(|_stopping| ListError::Aborted)?,
+                       }
             let Some(Ok(now)) = self.receiver.borrow_and_update().clone() else { continue };
             let before = std::mem::replace(&mut self.last, Arc::clone(&now));
             if let Some(change) = ListChange::between(&before, &now) {
-                return Some(change);
+                return Ok(change);
             }
         }
     }
 
-    fn rejoin(&mut self) -> Option<()> {
+    fn rejoin(&mut self) -> Result<(), ListError> {
         let choice = Arc::clone(&self.choice.borrow_and_update());
-        self.receiver = self.inner.upgrade()?.join_watch(choice, self.request.clone(), false);
-        Some(())
+        self.receiver =
+            self.inner.upgrade().ok_or(ListError::Aborted)?.join_watch(choice, self.request.clone(), false);
+        Ok(())
     }
 }
 
@@ -186,7 +197,8 @@ impl Listing {
         let choice = self.inner.choice.subscribe();
         let mut receiver = self.inner.join_watch(self.choice(), request.clone(), true);
         let first = first_result(&mut receiver).await;
-        let last = first.inspect_err(|error| self.inner.report_refusal(&request, error))?;
+        self.inner.report_first_listing(&request, first.as_ref().err());
+        let last = first?;
         Ok(Watch { receiver, last, inner: Arc::downgrade(&self.inner), request, choice })
     }
 
@@ -208,8 +220,8 @@ impl Listing {
     ) -> Result<ListResponse, ListError> {
         let memory = if is_first { &self.inner.first_watch_memory } else { &self.inner.watch_memory };
         let listed = self.inner.list_for_watch(&self.choice(), &index, request, memory).await;
-        if is_first && let Err(error) = &listed {
-            self.inner.report_refusal(request, error);
+        if is_first {
+            self.inner.report_first_listing(request, listed.as_ref().err());
         }
         listed
     }
@@ -268,9 +280,11 @@ impl Inner {
                 "it is longer than the maximum: {limit} (listing.pattern-max-length)"
             )));
         }
-        match Pattern::new(text) {
+        match Pattern::for_watch(text) {
             Ok(pattern) => Ok(pattern),
-            Err(error @ PatternError::Inexact(_)) => Err(unwatchable(error.to_string())),
+            Err(error @ (PatternError::Inexact(_) | PatternError::LookAround)) => {
+                Err(unwatchable(error.to_string()))
+            }
             Err(PatternError::Invalid(reason)) => {
                 Err(ListError::BadPattern { pattern: truncate(text), reason })
             }
@@ -314,7 +328,9 @@ impl Inner {
                     renewal = renewal.max(start.elapsed().saturating_mul(RENEWAL_FACTOR));
                     MIN_INTERVAL.max(start.elapsed().saturating_mul(INTERVAL_FACTOR))
                 }
-                Err(error) if sender.borrow().is_none() => {
+                Err(error)
+                    if sender.borrow().is_none() || matches!(error, ListError::UnwatchablePattern { .. }) =>
+                {
                     self.watches.lock().remove(&key);
                     sender.send_replace(Some(Err(error)));
                     return;
@@ -359,13 +375,10 @@ impl Inner {
                 Some(pattern),
             ),
         };
-        let answer = self.build_response(result, pattern, None, memory).await?;
-        match answer.filtered {
-            true => Ok(answer),
-            false => Err(ListError::UnwatchablePattern {
-                pattern: truncate(&request.pattern),
-                reason: "matching it takes too long (listing.pattern-timeout)".to_owned(),
-            }),
-        }
+        let selection = self.select(&result, pattern.as_ref()).await?.map_err(|error| {
+            ListError::UnwatchablePattern { pattern: truncate(&request.pattern), reason: error.to_string() }
+        })?;
+        drop(result);
+        self.write_response(selection, None, memory).await
     }
 }

@@ -4,10 +4,10 @@ use super::*;
 fn matches(pattern: &str, yes: &[&str], no: &[&str]) {
     let compiled = Pattern::new(pattern).unwrap();
     for name in yes {
-        assert!(compiled.is_match(name), "{pattern} should match {name}");
+        assert!(compiled.is_match(name).unwrap(), "{pattern} should match {name}");
     }
     for name in no {
-        assert!(!compiled.is_match(name), "{pattern} should not match {name}");
+        assert!(!compiled.is_match(name).unwrap(), "{pattern} should not match {name}");
     }
 }
 
@@ -107,13 +107,17 @@ fn common_syntax_has_same_meaning() {
 }
 
 #[test]
+fn look_around_is_not_compiled_for_listings() {
+    for pattern in ["tenant/namespace/(?!(test2|test3|other)-).+-topic(-.*)?", "(?=a)a", "a(?<=a)", "(?<!b)a"]
+    {
+        assert_eq!(Pattern::new(pattern).unwrap_err(), PatternError::LookAround, "{pattern}");
+    }
+}
+
+#[test]
 fn java_specific_syntax_is_inexact() {
-    // Syntax that Rust lacks, such as look-ahead, or that compiles in Rust with a different meaning.
-    inexact("tenant/namespace/(?!(test2|test3|other)-).+-topic(-.*)?");
+    // Syntax that Rust lacks, or that compiles in Rust with a different meaning.
     for pattern in [
-        "(?=a)a",
-        "a(?<=a)",
-        "(?<!b)a",
         "(?>a|ab)c",
         r"(a)\1",
         r"\k<x>",
@@ -230,7 +234,7 @@ fn planned_pattern_matches_like_plain_regex() {
         let planned = Pattern::new(pattern).unwrap();
         let whole = Regex::new(&format!(r"\A(?:{pattern})\z")).unwrap();
         for name in names {
-            assert_eq!(planned.is_match(name), whole.is_match(name), "{pattern} {name}: {planned:?}");
+            assert_eq!(planned.is_match(name), Ok(whole.is_match(name)), "{pattern} {name}: {planned:?}");
         }
     }
 }

@@ -3,9 +3,13 @@
 //! Constructs with the same syntax and meaning are copied. Those with a different syntax are rewritten
 //! (`\Q…\E`, and `\d`, `\w`, `\s` and `\b`, which are ASCII in Java). Everything else, including any doubtful
 //! case, is rejected as inexact.
+//!
+//! A look-around has no equivalent. For [`look_around`](super::look_around), it becomes a group whose name marks it.
 
 use std::iter::{Peekable, from_fn};
 use std::str::Chars;
+
+use regex_syntax::hir::Capture;
 
 use super::PatternError;
 
@@ -15,20 +19,49 @@ const MAX_REPETITION: u32 = 1000;
 /// Patterns with deeper groups are left to the client. The limit of `regex` itself is higher.
 const MAX_DEPTH: u32 = 100;
 
+/// The direction in which a look-around reads.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Direction {
+    Ahead,
+    Behind,
+}
+
+/// Each kind of look-around: how it opens, and how the name of its marking group starts. A client's names have no dot.
+const LOOK_AROUNDS: [(Direction, &str, &str); 4] = [
+    (Direction::Ahead, "(?=", "ahead."),
+    (Direction::Ahead, "(?!", "not_ahead."),
+    (Direction::Behind, "(?<=", "behind."),
+    (Direction::Behind, "(?<!", "not_behind."),
+];
+
+/// Returns the direction and the opening of the look-around that a group marks, if any.
+pub(super) fn look_around_of(group: &Capture) -> Option<(Direction, &'static str)> {
+    let name = group.name.as_deref()?;
+    let (direction, opening, _) = LOOK_AROUNDS.iter().find(|(.., mark)| name.starts_with(mark))?;
+    Some((*direction, opening))
+}
+
 /// Returns the equivalent pattern in Rust's dialect.
 pub(super) fn translate(java: &str) -> Result<String, PatternError> {
-    let mut translator = Translator {
-        rest: java.chars().peekable(),
-        out: String::with_capacity(java.len() + 16),
-        depth: 0,
-        ignores_case: false,
-    };
-    translator.run()?;
-    Ok(translator.out)
+    Ok(Translator::translate(java, Engine::Re2j)?.out)
+}
+
+/// Like [`translate`], for a pattern with look-arounds. Also returns whether any part of it may ignore case.
+pub(super) fn translate_for_jdk(java: &str) -> Result<(String, bool), PatternError> {
+    let Translator { out, ignores_case, .. } = Translator::translate(java, Engine::Jdk)?;
+    Ok((out, ignores_case))
+}
+
+/// The engine that Pulsar uses for a pattern.
+#[derive(Clone, Copy, PartialEq)]
+enum Engine {
+    Re2j,
+    Jdk,
 }
 
 struct Translator<'a> {
     rest: Peekable<Chars<'a>>,
+    engine: Engine,
     out: String,
     depth: u32,
     /// Whether a case-insensitive flag has occurred so far.
@@ -42,7 +75,7 @@ enum PreviousToken {
     LazyRepetition,
 }
 
-fn inexact<T>(reason: &str) -> Result<T, PatternError> {
+pub(super) fn inexact<T>(reason: &str) -> Result<T, PatternError> {
     Err(PatternError::Inexact(reason.to_owned()))
 }
 
@@ -50,7 +83,14 @@ fn invalid<T>(reason: &str) -> Result<T, PatternError> {
     Err(PatternError::Invalid(reason.to_owned()))
 }
 
-impl Translator<'_> {
+impl<'a> Translator<'a> {
+    fn translate(java: &'a str, engine: Engine) -> Result<Self, PatternError> {
+        let (rest, out) = (java.chars().peekable(), String::with_capacity(java.len() + 16));
+        let mut translator = Self { rest, engine, out, depth: 0, ignores_case: false };
+        translator.run()?;
+        Ok(translator)
+    }
+
     fn run(&mut self) -> Result<(), PatternError> {
         let mut last = PreviousToken::Other;
         while let Some(c) = self.rest.next() {
@@ -124,12 +164,32 @@ impl Translator<'_> {
     /// Translates the text after `(?`.
     fn special_group(&mut self) -> Result<FlagScope, PatternError> {
         self.out.push('?');
+        if let Some(mark) = self.take_look_around() {
+            if self.engine == Engine::Re2j {
+                return Err(PatternError::LookAround);
+            }
+            // The position makes the name unique.
+            let position = self.out.len().to_string();
+            self.out.extend(["<", mark, &position, ">"]);
+            return Ok(FlagScope::Group);
+        }
         match self.rest.peek() {
-            Some('=' | '!') => inexact("look-ahead"),
             Some('>') => inexact("independent group"),
             Some('<' | 'P') => self.group_name(),
             _ => self.flags(),
         }
+    }
+
+    /// Skips the rest of a look-around's opening after `(?`, and returns the start of its mark.
+    fn take_look_around(&mut self) -> Option<&'static str> {
+        LOOK_AROUNDS.iter().find_map(|(_, opening, mark)| {
+            let mut rest = self.rest.clone();
+            if !opening.chars().skip("(?".len()).all(|c| rest.next() == Some(c)) {
+                return None;
+            }
+            self.rest = rest;
+            Some(*mark)
+        })
     }
 
     /// Translates `<name>` or `P<name>`.
@@ -137,9 +197,6 @@ impl Translator<'_> {
         self.out.extend(self.rest.next_if_eq(&'P'));
         if self.rest.next() != Some('<') {
             return inexact("a group type that RE2/J does not support");
-        }
-        if matches!(self.rest.peek(), Some('=' | '!')) {
-            return inexact("look-behind");
         }
         self.out.push('<');
         self.out.extend(from_fn(|| self.rest.next_if(|c| c.is_ascii_alphanumeric() || *c == '_')));
@@ -153,6 +210,9 @@ impl Translator<'_> {
     /// Translates `flags:` or `flags)`. The flags before a colon may be empty.
     fn flags(&mut self) -> Result<FlagScope, PatternError> {
         while let Some(c) = self.rest.next_if(|c| matches!(c, 'i' | 'm' | 's' | 'U' | '-')) {
+            if c == 'U' && self.engine == Engine::Jdk {
+                return inexact("a look-around, and the flag U");
+            }
             self.ignores_case |= c == 'i';
             self.out.push(c);
         }
@@ -199,6 +259,10 @@ impl Translator<'_> {
     fn escape(&mut self) -> Result<(), PatternError> {
         let Some(c) = self.rest.next() else { return invalid("trailing backslash") };
         match c {
+            // The JDK joins what surrounds it, such as `*` and `+`.
+            'Q' if self.engine == Engine::Jdk && self.rest.clone().take(2).eq(['\\', 'E']) => {
+                return inexact("a look-around, and an empty quotation");
+            }
             'Q' => self.quoted(),
             'd' => self.out.push_str("[0-9]"),
             'D' => self.out.push_str("[^0-9]"),
@@ -216,6 +280,10 @@ impl Translator<'_> {
     fn escape_in_class(&mut self) -> Result<(), PatternError> {
         let Some(c) = self.rest.next() else { return invalid("unclosed character class") };
         match c {
+            // In brackets of their own, a following `-` starts no range.
+            'd' if self.engine == Engine::Jdk => self.out.push_str("[0-9]"),
+            'w' if self.engine == Engine::Jdk => self.out.push_str("[0-9A-Za-z_]"),
+            's' if self.engine == Engine::Jdk => self.out.push_str(r"[\t\n\f\r ]"),
             'd' => self.out.push_str("0-9"),
             'w' => self.out.push_str("0-9A-Za-z_"),
             's' => self.out.push_str(r"\t\n\f\r "),

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
 use tracing::warn;
-use weir_listing::{ListChange, ListResponse, WatchRequest};
+use weir_listing::{ListChange, ListError, ListResponse, WatchRequest};
 use weir_net::outbox::OutboundFrame;
 use weir_pulsar_common::watch_frames::{HINT_INTERVAL, hint_frame, update_frame};
 use weir_pulsar_common::{RequestError, frames};
@@ -49,6 +49,35 @@ pub(crate) enum Output {
     Frame(Bytes, oneshot::Receiver<()>),
     /// End the watch, which could not start.
     Refusal(RequestError),
+    /// Close the connection, because the pattern can no longer be applied.
+    Unwatchable,
+}
+
+/// Reason that a watch has no new list.
+enum WatchError {
+    Listing(ListError),
+    Request(RequestError),
+}
+
+impl From<ListError> for WatchError {
+    fn from(error: ListError) -> Self {
+        Self::Listing(error)
+    }
+}
+
+impl From<RequestError> for WatchError {
+    fn from(error: RequestError) -> Self {
+        Self::Request(error)
+    }
+}
+
+impl From<WatchError> for RequestError {
+    fn from(error: WatchError) -> Self {
+        match error {
+            WatchError::Listing(error) => Self::for_watch(error),
+            WatchError::Request(error) => error,
+        }
+    }
 }
 
 /// What the watches of all connections share.
@@ -138,8 +167,14 @@ impl WatchTask {
             let start = Instant::now();
             match self.update(shares, &list, since).await {
                 Ok(now) => list = now,
-                Err(error) => warn!(namespace = %shares.request.request.namespace, error = error.text,
-                    "failed to refresh a watched topic list; the watcher keeps the previous list"),
+                Err(WatchError::Listing(error @ ListError::UnwatchablePattern { .. })) => {
+                    warn!(%error, "ending a topic watch");
+                    return self.emit(Output::Unwatchable).await;
+                }
+                Err(error) => {
+                    warn!(namespace = %shares.request.request.namespace, error = RequestError::from(error).text,
+                    "failed to refresh a watched topic list; the watcher keeps the previous list")
+                }
             }
             sleep((start.elapsed() * INTERVAL_FACTOR).clamp(HINT_INTERVAL, FOLLOW_UPS[1])).await;
         }
@@ -186,7 +221,7 @@ impl WatchTask {
         shares: &Shares,
         before: &Arc<ListResponse>,
         since: Instant,
-    ) -> Result<Arc<ListResponse>, RequestError> {
+    ) -> Result<Arc<ListResponse>, WatchError> {
         let list = async {
             let (_, listed) = shares.names.since(since, self.request_names(shares)).await?;
             self.list(&shares.request, &listed, false).await
@@ -222,7 +257,7 @@ impl WatchTask {
         request: &WatchRequest,
         listed: &Listed,
         is_first: bool,
-    ) -> Result<Arc<ListResponse>, RequestError> {
+    ) -> Result<Arc<ListResponse>, WatchError> {
         let listing = &self.gateway.listing;
         let list = |index| listing.list_watched(request, is_first, index);
         listed.serve(listing.watch_needs_properties(request), list).await.map(Arc::new)

@@ -9,7 +9,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument as _;
 use weir_listing::WatchRequest;
-use weir_pulsar_common::watch_frames::{list_instead, watch_request};
+use weir_pulsar_common::watch_frames::{list_instead, unwatchable_error, watch_request};
 use weir_pulsar_common::{ConnectionError, RequestError};
 use weir_wire::pulsar::command::{
     Command, CommandGetTopicsOfNamespace, CommandSuccess, CommandWatchTopicList, CommandWatchTopicListClose,
@@ -161,8 +161,8 @@ impl Relay {
         });
     }
 
-    /// Does what a watch's task needs, unless the watch has ended. Fails if the task of an open watch has died, so that the
-    /// client reconnects and watches again.
+    /// Does what a watch's task needs, unless the watch has ended. Fails if the task of an open watch has died or given
+    /// up, so that the client reconnects and watches again.
     pub(super) fn watch_event(
         &mut self,
         WatchEvent { id, own_id, output, outputs }: WatchEvent,
@@ -187,6 +187,7 @@ impl Relay {
                 self.end_watch(id, error);
                 return Ok(());
             }
+            Output::Unwatchable => return Err(unwatchable_error()),
         }
         self.await_output(id, own_id, outputs);
         Ok(())

@@ -13,9 +13,10 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
-use tracing::debug;
-use weir_listing::{Watch, WatchRequest};
+use tracing::{debug, warn};
+use weir_listing::{ListError, Watch, WatchRequest};
 use weir_pulsar_common::topic_list::{
     NAME_OVERHEAD_BYTES, NARROW_REQUEST_ADVICE, check_list_size, plausible_hash,
 };
@@ -70,6 +71,7 @@ impl Connection<'_> {
             service: Arc::clone(self.service),
             responses: self.responses.clone(),
             memory: Arc::clone(&self.memory),
+            unwatchable: self.unwatchable.clone(),
             request_id,
             watcher_id,
             known_hash: command.topics_hash,
@@ -125,6 +127,8 @@ struct WatchTask {
     service: Arc<Service>,
     responses: ResponseQueue,
     memory: Arc<SharedMemory>,
+    /// Closes the connection.
+    unwatchable: CancellationToken,
     request_id: u64,
     watcher_id: u64,
     /// The hash of the list that the client has.
@@ -185,7 +189,16 @@ impl WatchTask {
 
     async fn send_updates(&self, mut watch: Watch) -> Result<(), Closed> {
         let (watcher_id, max_frame) = (self.watcher_id, frames::max_frame_bytes(&self.service.limits));
-        while let Some(change) = watch.changed().await {
+        loop {
+            let change = match watch.changed().await {
+                Ok(change) => change,
+                Err(ListError::Aborted) => return Ok(()),
+                Err(error) => {
+                    warn!(%error, "ending a topic watch");
+                    self.unwatchable.cancel();
+                    return Ok(());
+                }
+            };
             let (encoded, is_encoded) = oneshot::channel::<()>();
             let memory = Arc::clone(&self.memory);
             let update = async move {
@@ -197,7 +210,6 @@ impl WatchTask {
             // Changes in the meantime are merged into one update.
             let _dropped = is_encoded.await;
         }
-        Ok(())
     }
 
     /// Sends a hint at the start, for the topics that were created since the client listed, and then after each change and

@@ -138,7 +138,7 @@ async fn rejected_watch_fails_only_its_request() {
     let long = format!("persistent://{}", "x".repeat(1001));
     let cases = [
         ("(", ServerError::InvalidTopicName, "Invalid topics pattern: unclosed group"),
-        ("public/default/(?!x).*", ServerError::NotAllowedError, "look-ahead"),
+        ("public/default/(?>x).*", ServerError::NotAllowedError, "independent group"),
         (&long, ServerError::NotAllowedError, "longer than the maximum: 1000"),
     ];
     for (pattern, code, text) in cases {
@@ -156,6 +156,27 @@ async fn rejected_watch_fails_only_its_request() {
 }
 
 #[tokio::test]
+async fn watch_that_passes_a_limit_closes_only_its_connection() {
+    const COSTLY: &str = "public/default/(a|aa)*(?<!a)b";
+    let host = Host::start(Limits::default()).await;
+    let (mut peer, mut healthy) = (host.connect_with_handshake().await, host.connect_with_handshake().await);
+    peer.start_watch(watch(1, COSTLY, None)).await;
+    healthy.start_watch(watch(1, "public/default/(?!b).*", None)).await;
+    host.create("b", None, &[]).await;
+    peer.expect_update(&["b"], &[]).await;
+    let name = "a".repeat(60);
+    host.create(&name, None, &[]).await;
+    peer.expect_closed().await;
+    healthy.expect_update(&[&name], &[]).await;
+    healthy.send(watch(2, COSTLY, None)).await;
+    let Command::Error(error) = healthy.command().await else { panic!("the watch was not refused") };
+    assert!(
+        error.error() == ServerError::NotAllowedError && error.message.contains("backtracking"),
+        "{error:?}"
+    );
+}
+
+#[tokio::test]
 async fn client_without_properties_resumes_watch_after_reconnect() {
     let host = Host::start(Limits::default()).await;
     host.create("orders", None, &[]).await;
@@ -168,7 +189,7 @@ async fn client_without_properties_resumes_watch_after_reconnect() {
 #[tokio::test]
 async fn client_that_can_send_properties_gets_hints_for_any_pattern() {
     let host = Host::start(Limits::default()).await;
-    for (n, pattern) in [PATTERN, "public/default/(?!x).*"].into_iter().enumerate() {
+    for (n, pattern) in [PATTERN, "public/default/(?>x).*"].into_iter().enumerate() {
         let mut peer = host.connect().await;
         peer.send(CommandConnect { client_version: "Pulsar-Java-v4.2.4".into(), ..connect() }).await;
         assert!(matches!(peer.command().await, Command::Connected(_)));

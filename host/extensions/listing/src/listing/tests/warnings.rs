@@ -108,20 +108,24 @@ async fn number_and_length_of_warnings_are_bounded() {
 
 #[tokio::test]
 async fn client_that_must_poll_for_its_pattern_is_reported() {
-    const LOOK_AHEAD: &str = "public/default/(?!test-).+";
+    const BACK_REFERENCE: &str = r"public/default/(.)\1.*";
     let old = Client { version: "Pulsar-Java-v4.1.1".to_owned(), ..java() };
     let (on, off) = (listing(Config::default()), listing(Config { watchers: false, ..Config::default() }));
-    let never_watched = Query { pattern: Some(LOOK_AHEAD.to_owned()), ..query(Mode::All, &[]) };
+    let never_watched = Query { pattern: Some(BACK_REFERENCE.to_owned()), ..query(Mode::All, &[]) };
     for (listing, client, query) in [
-        (&on, &java(), with_pattern(LOOK_AHEAD)),
+        (&on, &java(), with_pattern(BACK_REFERENCE)),
         (&on, &old, with_pattern("public/default/.+")),
+        (&on, &old, with_pattern("public/default/(?!test-).+")),
         (&on, &old, never_watched),
-        (&off, &old, with_pattern(LOOK_AHEAD)),
+        (&off, &old, with_pattern(BACK_REFERENCE)),
     ] {
         assert!(warnings_after(listing, client, query).await.is_empty(), "{client:?}");
     }
-    let warnings = warnings_after(&on, &old, with_pattern(LOOK_AHEAD)).await;
-    assert_one(&warnings, &[LOOK_AHEAD, "look-ahead", "miss its first messages", "Earliest"]);
+    let warnings = warnings_after(&on, &old, with_pattern(BACK_REFERENCE)).await;
+    assert_one(
+        &warnings,
+        &["public/default/(.)", "cannot be applied exactly", "miss its first messages", "Earliest"],
+    );
 }
 
 #[tokio::test]
@@ -138,4 +142,22 @@ async fn watch_that_exceeds_its_memory_is_reported() {
     let warnings = listing.inner.warnings.texts();
     assert_eq!(warnings.len(), 2, "{warnings:?}");
     assert!(warnings.iter().all(|text| text.contains("listing.watch-memory")), "{warnings:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn look_around_beyond_the_limits_is_reported_while_its_client_polls() {
+    const PATTERN: &str = "public/default/(a|aa)*(?<!a)";
+    let (listing, costly) = (listing(Config::default()), "a".repeat(60));
+    let old = Client { version: "Pulsar-Java-v4.1.1".to_owned(), ..java() };
+    let watch = WatchRequest { request: query(Mode::Persistent, &[]).request, pattern: PATTERN.to_owned() };
+    put(listing.index(), &costly, None, &[]);
+    listing.watch(watch.clone()).await.unwrap_err();
+    for _ in 0..3 {
+        sleep(WARNING_LIFETIME / 2).await;
+        warnings_after(&listing, &old, with_pattern(PATTERN)).await;
+        assert_one(&listing.inner.warnings.texts(), &[PATTERN, "backtracking", "miss its first messages"]);
+    }
+    listing.index().remove(&TopicName::new(&costly).unwrap());
+    listing.watch(watch).await.unwrap();
+    assert_eq!(listing.inner.warnings.texts(), [""; 0]);
 }

@@ -92,7 +92,7 @@ async fn unwatchable_pattern_is_rejected_with_reason() {
     assert!(error.to_string().contains("longer than the maximum: 1000"), "{error}");
     let before = format!("{}persistent://x", "x".repeat(1001));
     assert!(reason(&before).await.to_string().contains("longer than the maximum"));
-    let error = reason("public/default/(?!x).*").await;
+    let error = reason("public/default/(?>x).*").await;
     assert!(matches!(&error, ListError::UnwatchablePattern { .. }), "{error:?}");
     let error = reason("public/default/(").await;
     assert!(matches!(&error, ListError::BadPattern { .. }), "{error:?}");
@@ -108,6 +108,39 @@ async fn unwatchable_pattern_is_rejected_with_reason() {
     let off = self::listing(Config { evaluate_patterns: false, ..Config::default() });
     let error = off.watch(watch_request("public/default/.*", &[])).await.unwrap_err();
     assert!(error.to_string().contains("listing.evaluate-patterns"), "{error}");
+}
+
+#[tokio::test]
+async fn look_around_is_applied_by_watches_and_not_by_listings() {
+    let listing = listing(Config::default());
+    let pattern = "persistent://public/default/.*(?<!-DLQ)";
+    put(listing.index(), "a", None, &[]);
+    put(listing.index(), "a-DLQ", Some(1), &[]);
+    let mut watch = listing.watch(watch_request(pattern, &[])).await.unwrap();
+    assert_eq!(watch.topics().to_vec(), full(&["a"]));
+    put(listing.index(), "b-DLQ", None, &[]);
+    put(listing.index(), "b", Some(1), &[]);
+    assert_eq!(watch.changed().await.unwrap().update().new, full(&["b-partition-0"]));
+    let listed = listing.list(with_pattern(pattern)).await.unwrap();
+    assert_eq!((listed.filtered, listed.topics.len()), (false, 4));
+}
+
+#[tokio::test]
+async fn watch_ends_when_its_pattern_passes_a_limit() {
+    let no_time = Config { pattern_timeout: Duration::ZERO, ..Config::default() };
+    for (config, name, cause) in
+        [(Config::default(), &*"a".repeat(60), "backtracking"), (no_time, "a", "listing.pattern-timeout")]
+    {
+        let (listing, request) = (listing(config), watch_request("public/default/(a|aa)*(?<!a)", &[]));
+        let mut watch = listing.watch(request.clone()).await.unwrap();
+        let mut healthy = listing.watch(watch_request("public/default/a+", &[])).await.unwrap();
+        put(listing.index(), name, None, &[]);
+        for error in [watch.changed().await.unwrap_err(), listing.watch(request).await.unwrap_err()] {
+            assert!(matches!(&error, ListError::UnwatchablePattern { .. }), "{error:?}");
+            assert!(error.to_string().contains(cause), "{error}");
+        }
+        assert_eq!(healthy.changed().await.unwrap().update().new, full(&[name]));
+    }
 }
 
 #[tokio::test]
