@@ -121,7 +121,7 @@ fn check(file: &Path, settings: Vec<String>, file_only: bool, format: Format) ->
     }
     config::truncation::check_not_empty(&origins)?;
     let display_path = file.display().to_string();
-    let warnings = Vec::from_iter(config.exposure_warnings().iter().map(ToString::to_string));
+    let warnings = Vec::from_iter(config.warnings().iter().map(ToString::to_string));
     match format {
         Format::Json => {
             let extensions = dry_run.as_ref().map(|dry_run| {

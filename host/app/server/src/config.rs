@@ -16,6 +16,7 @@ mod renamed;
 mod security;
 pub mod truncation;
 mod validate;
+mod warnings;
 
 #[cfg(test)]
 mod tests;

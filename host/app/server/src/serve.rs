@@ -94,7 +94,7 @@ pub async fn run(
 
     let admin = AdminListener::spawn(admin, &config, startup.gate());
     info!(admin = %addresses.admin.first(), "starting");
-    config.exposure_warnings().iter().for_each(|warning| warn!("{warning}"));
+    config.warnings().iter().for_each(|warning| warn!("{warning}"));
     let Some(opened) = startup.open(&config, &mut signals).await? else { return Ok(()) };
 
     let running = Running::start(&opened, &config, clients, admin, sources, hangup)?;

@@ -8,6 +8,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use super::validate::{Findings, is_host};
+use super::warnings::ConfigWarning;
 use super::{ByteSize, Config};
 
 /// What `weir config print` shows in place of a secret.
@@ -28,18 +29,6 @@ pub(crate) enum RocketmqTls {
 
 fn is_set(path: &Path) -> bool {
     !path.as_os_str().is_empty()
-}
-
-/// A listener that is open to other hosts without authentication or TLS.
-pub struct ExposureWarning {
-    pub(crate) problem: String,
-    pub(crate) remedy: String,
-}
-
-impl std::fmt::Display for ExposureWarning {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}; {}", self.problem, self.remedy)
-    }
 }
 
 impl Config {
@@ -63,7 +52,7 @@ impl Config {
 
     /// Returns a warning for each listener that other hosts can use without authentication or send secrets to
     /// without TLS.
-    pub fn exposure_warnings(&self) -> Vec<ExposureWarning> {
+    pub(super) fn exposure_warnings(&self) -> Vec<ConfigWarning> {
         let listen = &self.listen;
         let is_open = |address: &str| {
             address.to_socket_addrs().is_ok_and(|mut all| all.any(|it| !it.ip().is_loopback()))
@@ -82,14 +71,14 @@ impl Config {
             ("listen.admin-tls", &listen.admin_tls, &admin),
         ] {
             if is_open(address) && !self.authenticates() {
-                warnings.push(ExposureWarning {
+                warnings.push(ConfigWarning {
                     problem: format!(
                         "{key} ({address}) is open to the network without authentication: {consequence}"
                     ),
                     remedy: set_a_key.to_owned(),
                 });
             } else if is_open(address) && !key.ends_with("-tls") {
-                warnings.push(ExposureWarning {
+                warnings.push(ConfigWarning {
                     problem: format!(
                         "{key} ({address}) is open to the network without TLS, so tokens travel in clear text"
                     ),
@@ -108,7 +97,7 @@ impl Config {
             ),
         ] {
             if is_used && is_open(address) && !is_set(&self.auth.rocketmq_accounts_file) {
-                warnings.push(ExposureWarning { problem: format!("{key} ({address}) is open to the network without authentication: weir checks no RocketMQ \
+                warnings.push(ConfigWarning { problem: format!("{key} ({address}) is open to the network without authentication: weir checks no RocketMQ \
                      signatures"), remedy: "set auth.rocketmq-accounts-file".to_owned() });
             }
         }

@@ -41,6 +41,22 @@ fn sample_file_lists_every_key_with_its_default() {
     }
 }
 
+#[test]
+fn rule_on_subscription_properties_is_warned_of_only_with_shared_state() {
+    const RULES: &str = "[listing]\nrules = [{ role = 'r', properties = { a = 'b' } }, \
+                         { subscription-properties = { team = 'qa' }, properties = { env = 'test' } }]\n";
+    let mut config: Config = toml::from_str(RULES).unwrap();
+    config.gateway.pulsar_service_url = "pulsar://broker:6650".to_owned();
+    assert!(config.warnings().is_empty());
+    config.gateway.state = "/shared".to_owned();
+    let warnings = Vec::from_iter(config.warnings().iter().map(ToString::to_string));
+    assert!(
+        matches!(&warnings[..], [only] if only.contains("listing.rules[1]") && only.contains("Go client"))
+    );
+    config.listing.rules.pop();
+    assert!(config.warnings().is_empty());
+}
+
 /// `weir-net` and `weir-broker` do not depend on each other, so both state these.
 #[test]
 fn broker_and_listeners_agree_on_their_default_limits() {

@@ -20,7 +20,7 @@
 //! | `rocketmq.settings` | `messageDelayLevel`, `enablePropertyFilter`, `brokerPermission` and `maxMessageSize`; those groups exist or can be created, and may consume |
 //! | `rocketmq.dead-letters` | Messages in `%DLQ%FILTERSRV_CONSUMER` that have not been recovered |
 //! | `issuer` | Each issuer of tokens publishes its keys |
-//! | `production` | Open listeners, tokens in clear text, wide address lists, anonymous superusers or uploads, and a state that may be empty or out of date |
+//! | `production` | Open listeners, tokens in clear text, wide address lists, anonymous superusers or uploads, listing rules that depend on the instance, and a state that may be empty or out of date |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -224,7 +224,7 @@ fn check_state(config: &Config) -> (Findings, Option<Overview>) {
 
 /// Warns of choices that suit a trial, but not production.
 fn check_choices(config: &Config, bindings: &[Binding], findings: &mut Findings) {
-    for warning in config.exposure_warnings() {
+    for warning in config.warnings() {
         findings.add(Warning, PRODUCTION, warning.problem, warning.remedy);
     }
     let (gateway, auth) = (&config.gateway, &config.auth);

@@ -113,6 +113,7 @@ impl Reloader {
                     "a stored binding is inactive while the configuration file overrides it"
                 );
             }
+            config.rule_warnings().iter().for_each(|warning| warn!("{warning}"));
             self.listing.set_rules(config.listing.rules.clone());
             record.finish(true);
             differing_keys(&config, &read).map(Some)
