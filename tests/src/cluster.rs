@@ -23,6 +23,7 @@ pub const NEWEST: &str = "5.5.1";
 
 /// Process names, also used for their configuration and log files.
 const NAME_SERVER: &str = "namesrv";
+const SECOND_NAME_SERVER: &str = "second-namesrv";
 const BROKER: &str = "broker";
 const SECOND_BROKER: &str = "second";
 const FILTER_SERVER: &str = "filtersrv";
@@ -223,6 +224,25 @@ impl Cluster {
         let address = free();
         self.run_broker(SECOND_BROKER, address);
         address
+    }
+
+    /// Starts a second name server, with which no broker registers, and returns its address.
+    ///
+    /// # Panics
+    /// Panics if it fails to start.
+    pub fn start_second_name_server(&mut self) -> SocketAddr {
+        let (address, store) = (free(), self.directory.path().join("second-kv.json"));
+        let config = format!("listenPort={}\nkvConfigPath={}\n", address.port(), store.display());
+        self.run(SECOND_NAME_SERVER, "namesrv.NamesrvStartup", &config);
+        until("the second name server to start", || {
+            Remoting::try_connect(address).map(|mut it| it.request(GET_CLUSTER_INFO, &json!({}), b""))
+        });
+        address
+    }
+
+    /// Kills the second name server with SIGKILL.
+    pub fn kill_second_name_server(&mut self) {
+        self.running.retain(|(process_name, _)| *process_name != SECOND_NAME_SERVER);
     }
 
     fn run_broker(&mut self, name: &'static str, address: SocketAddr) {

@@ -7,5 +7,6 @@ mod differential;
 mod embedded;
 pub(crate) mod gateway;
 mod group_bindings;
+mod name_servers;
 mod proxied;
 mod requests;

@@ -268,6 +268,7 @@ fn weir_proxies_newest_broker() {
     send(&cluster, 500..504);
     check_new(&old, (500..504).filter(|n| n % 2 == 1));
     check_new(&newer, (500..504).filter(|n| n % 2 == 0));
+    super::name_servers::check_changes(&mut cluster);
 }
 
 mod full {

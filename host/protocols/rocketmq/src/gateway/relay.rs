@@ -3,8 +3,8 @@
 //! Frames are forwarded unchanged and in order in both directions, because brokers identify clients by their
 //! connections and send requests over them. Four kinds of request are intercepted: filter registrations,
 //! pulls with a class filter, POP for a filtered group, and name server requests, whose routes must contain weir's
-//! addresses. The response to any other pull or POP is filtered if the group has a binding for all consumers by then.
-//! Such a binding also refuses the requests whose messages weir cannot filter.
+//! addresses and whose changes go to every name server. The response to any other pull or POP is filtered if the group has
+//! a binding for all consumers by then. Such a binding also refuses the requests whose messages weir cannot filter.
 //!
 //! With accounts, weir checks each request first. Forwarded requests keep their client's signature.
 
@@ -12,6 +12,7 @@ mod addressee;
 mod consumer;
 mod forwarded;
 mod heartbeats;
+mod name_server_changes;
 mod pop;
 mod pull;
 mod pulled;
@@ -35,12 +36,13 @@ use weir_net::outbox::{Closed, OutboundFrame, Outbox, outbox};
 use weir_tasks::contain_async;
 use weir_wire::rocketmq::frame::{DecodeError, encode_head};
 use weir_wire::rocketmq::header::{Header, PullMessage, RegisterFilterClass};
-use weir_wire::rocketmq::requests::effect_of;
+use weir_wire::rocketmq::requests::{effect_of, may_change_name_server};
 use weir_wire::rocketmq::{Decoder, Frame, RequestCode, ResponseCode};
 
 use self::consumer::Question;
 use self::forwarded::Forwarded;
 use self::heartbeats::Heartbeats;
+use self::name_server_changes::NameServerConnections;
 use self::queue_hints::QueueHints;
 use super::Gateway;
 use super::broker_proxies::{BrokerProxy, Target};
@@ -74,6 +76,7 @@ enum Intercepted {
     /// A heartbeat without the subscriptions, which this connection has never had.
     ReducedHeartbeat,
     NameServer,
+    NameServerChange,
     Pull(Arc<BrokerProxy>),
     Pop(Arc<BrokerProxy>),
 }
@@ -84,6 +87,7 @@ struct Relay {
     target: Target,
     /// The connection to which requests are forwarded.
     upstream: Arc<Upstream>,
+    name_server_connections: NameServerConnections,
     /// The local address that the client connected to.
     local: SocketAddr,
     /// One permit per pull that may collect messages from several broker responses.
@@ -135,6 +139,7 @@ pub(super) async fn run(
         target,
         id: NEXT_CONNECTION.fetch_add(1, Ordering::Relaxed),
         upstream,
+        name_server_connections: NameServerConnections::default(),
         local,
         peer,
         client,
@@ -337,6 +342,9 @@ impl Relay {
     /// Returns how to handle a request locally, or `None` to forward it. Also records heartbeats and locks.
     fn intercept(&self, request: &Frame) -> Option<Intercepted> {
         let Target::Broker(proxy) = &self.target else {
+            if may_change_name_server(request.code) {
+                return Some(Intercepted::NameServerChange);
+            }
             return (!request.is_one_way()).then_some(Intercepted::NameServer);
         };
         let code = RequestCode::of(request.code)?;
@@ -376,6 +384,7 @@ impl Relay {
                     Intercepted::Register => relay.register(&request, requester).await,
                     Intercepted::ReducedHeartbeat => heartbeats::ask_for_subscriptions(&request),
                     Intercepted::NameServer => relay.ask_name_server(&request).await,
+                    Intercepted::NameServerChange => relay.change_name_servers(&request).await,
                     Intercepted::Pull(proxy) => relay.pull(&proxy, &request).await,
                     Intercepted::Pop(proxy) => relay.pop(&proxy, &request, None).await,
                 }

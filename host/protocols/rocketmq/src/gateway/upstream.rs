@@ -195,6 +195,11 @@ impl Upstream {
         sent?.response(response_timeout).await
     }
 
+    /// Sends a request that gets no response.
+    pub(super) async fn send_one_way(&self, request: &Frame) -> Result<(), RequestError> {
+        self.send(request, false).await.map(drop)
+    }
+
     /// Like [`send`](Self::send), for a request that weir has built or rewritten. It gets weir's ID and signature.
     pub(super) async fn send_own(
         &self,

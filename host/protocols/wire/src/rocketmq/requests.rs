@@ -31,6 +31,16 @@ pub fn effect_of(code: i32) -> Option<Effect> {
     Some(REQUESTS[index].2)
 }
 
+/// Returns whether a request may change the state of a name server, as an unknown one may.
+///
+/// Source: RocketMQ 5.5.1 `DefaultRequestProcessor`.
+pub fn may_change_name_server(code: i32) -> bool {
+    NAME_SERVER_CHANGES.contains(&code) || effect_of(code).is_none()
+}
+
+/// The requests that write a name server's key-value pairs, brokers, topics, write permissions or configuration.
+const NAME_SERVER_CHANGES: [i32; 10] = [100, 102, 103, 104, 205, 216, 217, 318, 327, 904];
+
 /// The code, RocketMQ's name and the effect of each request, sorted by code.
 pub const REQUESTS: &[(i32, &str, Effect)] = &[
     (10, "SEND_MESSAGE", Other),
@@ -215,6 +225,20 @@ pub const REQUESTS: &[(i32, &str, Effect)] = &[
 mod tests {
     use super::*;
     use crate::rocketmq::RequestCode;
+
+    #[test]
+    fn name_server_requests_are_changes_unless_they_get_or_query() {
+        // The codes that `DefaultRequestProcessor` and `ClientRequestProcessor` serve.
+        let served = (100..=106)
+            .chain(311..=313)
+            .chain([205, 206, 216, 217, 219, 224, 304, 318, 319, 322, 327, 901, 904]);
+        for code in served {
+            let (_, name, _) = REQUESTS.iter().find(|request| request.0 == code).unwrap();
+            let is_read = name.starts_with("GET_") || name.starts_with("QUERY_");
+            assert_eq!(may_change_name_server(code), !is_read, "{name}");
+        }
+        assert!(may_change_name_server(9999));
+    }
 
     #[test]
     fn table_is_sorted_and_has_every_code_that_weir_names() {

@@ -13,7 +13,7 @@ use super::{Relay, error_response};
 use crate::gateway::name_servers::{HEDGE_DELAY, REQUEST_TIMEOUT};
 
 impl Relay {
-    /// Serves a request to a name server. If this connection's does not answer soon, the others are asked too.
+    /// Serves a request that reads from a name server. If this connection's does not answer soon, the others are asked too.
     pub(super) async fn ask_name_server(&self, request: &Frame) -> Frame {
         let own = async { self.upstream.call(request, REQUEST_TIMEOUT).await.map_err(std::io::Error::other) };
         let any = async {
