@@ -9,12 +9,13 @@
 //! | Module | Purpose |
 //! | --- | --- |
 //! | `answer`, `topic_table`, `topic_cache` | The topics of listed namespaces, and their properties |
-//! | `topic_properties`, `limits` | The requests for properties, and the limits on those and on memory |
+//! | `names`, `topic_properties`, `limits` | The gateway's own requests for names and properties, and the limits on those and on memory |
 //! | `topic_watch`, `admin_listing` | Watches for clients, and listings for the admin API |
 
 pub(crate) mod admin_listing;
 mod answer;
 mod limits;
+mod names;
 pub(crate) mod topic_cache;
 pub(crate) mod topic_properties;
 mod topic_table;

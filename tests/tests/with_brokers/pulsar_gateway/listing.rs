@@ -4,10 +4,12 @@ use serde_json::{Value, json};
 use weir_tests::artifacts::{self, Form};
 use weir_tests::pulsar::{Connection, Fields, Received, error, kind};
 use weir_tests::pulsar_cluster::{PulsarCluster, topic_path};
-use weir_tests::stock::{Client, Session};
+use weir_tests::security::{Login, Secrets};
+use weir_tests::stock::{Client, Session, pulsar_admin_as};
 use weir_tests::weir::Weir;
 use weir_tests::{http, wait};
 
+use super::proxy_duties::{RELAY, token};
 use crate::with_clients::embedded::consumer_properties::check_each_kind_of_property;
 
 const PERSISTENT: u64 = 0;
@@ -233,8 +235,39 @@ fn listing_follows_names_partitions_and_properties() {
     let response = consumer.subscribe(&volatile, "s", 1, 1);
     assert_eq!(response.kind, kind::SUCCESS, "{response:?}");
     namespace.expect(&weir, NON_PERSISTENT, Fields::new, std::slice::from_ref(&volatile));
-    namespace.expect(&weir, ALL, Fields::new, &[&[volatile][..], &persistent].concat());
+    namespace.expect(&weir, ALL, Fields::new, &[std::slice::from_ref(&volatile), &persistent].concat());
     namespace.expect(&weir, ALL, prod, &persistent);
+
+    // The admin API also lists an idle one, whichever broker owns it.
+    let idle = format!("non-{}", namespace.topic("idle"));
+    let _ = namespace.cluster.call("PUT", &topic_path(&idle), &Value::Null).ok();
+    let relay = namespace.cluster.gateway().set(RELAY).start();
+    let name = &namespace.name;
+    for owner in [0, 1] {
+        namespace.cluster.move_topic(&idle, owner);
+        let _ = namespace.cluster.call("PUT", &topic_path(&idle), &Value::Null);
+        for route in [format!("non-persistent/{name}"), format!("namespaces/{name}/topics?mode=ALL")] {
+            let path = format!("/admin/v2/{route}");
+            wait::until("the cluster's listing", || {
+                let mut direct: Vec<String> = serde_json::from_value(namespace.cluster.get(&path)).unwrap();
+                direct.sort();
+                let relayed = relay.call_as(&token("admin"), "GET", &path, b"").ok().json();
+                if direct.contains(&idle) && relayed == json!(direct) {
+                    Ok(())
+                } else {
+                    Err(format!("{relayed}, {direct:?}"))
+                }
+            });
+        }
+    }
+    let secrets = Secrets::new();
+    let login = Login { token_file: Some(secrets.write("token", token("admin"))), ..Login::default() };
+    let mut tool = pulsar_admin_as("5.0.1", &format!("http://{}", relay.admin), &login);
+    let reply = tool.request(&format!("topics list {name}")).unwrap().unwrap();
+    assert!(reply["printed"].contains(&idle), "{reply:?}");
+    let with_properties = format!("/admin/v2/namespaces/{name}/topics?mode=ALL&properties=env=prod");
+    assert_eq!(weir.get(&with_properties), json!(persistent));
+    assert_eq!(weir.call("GET", "/admin/v2/non-persistent/public/no-such-namespace", b"").status, 404);
 }
 
 /// Pulsar lists a new topic before it has stored the properties. A failed creation keeps the topic in that state.

@@ -93,6 +93,11 @@ impl Rest {
         }
     }
 
+    /// Returns whether `gateway.pulsar-admin-url` is set.
+    pub(crate) fn has_url(&self) -> bool {
+        self.url.is_some()
+    }
+
     pub(crate) fn is_for_client(&self) -> bool {
         self.caller.is_some()
     }

@@ -5,13 +5,12 @@ use std::time::Duration;
 use serde::de::IgnoredAny;
 use weir_listing::{AcceptedQuery, ListError, ListResponse, ListedIndex, Properties};
 use weir_pulsar_common::RequestError;
-use weir_types::{ListRequest, Mode, NamespaceName};
-use weir_wire::pulsar::command::{Command, CommandGetTopicsOfNamespaceResponse};
+use weir_types::{Mode, NamespaceName};
 
-use super::topic_cache::{NamesRequest, metadata_error};
+use super::names;
+use super::topic_cache::metadata_error;
 use super::topic_table::group;
 use crate::Gateway;
-use crate::cluster::side_connection::{SideConnection, unexpected};
 use crate::cluster::unavailable;
 
 /// Time allowed for a broker to list the names.
@@ -43,8 +42,9 @@ impl Gateway {
     /// # Errors
     /// See [`AdminListError`].
     pub async fn list(&self, query: AcceptedQuery) -> Result<ListResponse, AdminListError> {
-        let listed = tokio::time::timeout(TIMEOUT, self.request_names(query.request())).await;
-        let (request, response) = match listed {
+        let request = self.topics.request_for_cluster(query.request());
+        let listed = names::of_cluster(&self.cluster, &self.rest, request.command(0));
+        let response = match tokio::time::timeout(TIMEOUT, listed).await {
             Ok(Ok(listed)) => listed,
             // The broker has no error code for this.
             Ok(Err(error)) if error.text.ends_with("Namespace not found") => {
@@ -62,19 +62,6 @@ impl Gateway {
         }
         let listed = self.topics.apply(request, response).await?;
         Ok(self.prepare_listing::<AdminListError>(&listed, &query).await?.finish().await?)
-    }
-
-    async fn request_names(
-        &self,
-        request: &ListRequest,
-    ) -> Result<(NamesRequest, CommandGetTopicsOfNamespaceResponse), RequestError> {
-        let credentials = self.cluster.own_credentials().await?;
-        let broker = self.cluster.connect_to_any(credentials.presenter).await?;
-        let request = self.topics.request(request, broker.address);
-        match SideConnection::open(broker, &credentials).await?.request(request.command(0)).await? {
-            Command::GetTopicsOfNamespaceResponse(response) => Ok((request, response)),
-            other => Err(unexpected(&other)),
-        }
     }
 
     /// Lists the cluster's topics without the lister. Only the admin API includes system topics.

@@ -61,7 +61,7 @@ pub(crate) trait Source: Send + Sync {
     /// Fetches the properties of the topic that is listed under a name. Returns `None` while it is being created.
     fn properties(&self, name: TopicName) -> BoxFuture<'_, Result<Option<Properties>, RequestError>>;
 
-    /// Asks a broker for names, or any one.
+    /// Asks a broker for names, or else the whole cluster.
     fn names(
         &self,
         request: CommandGetTopicsOfNamespace,
@@ -82,7 +82,7 @@ pub(crate) struct TopicCache {
 }
 
 /// A broker lists only the non-persistent topics that it owns. Lists that include them are therefore kept for each
-/// broker, so that one broker's answer never replaces another's.
+/// broker, so that one broker's answer never replaces another's. Without a broker, such a list is that of the admin API.
 pub(crate) type Key = (NamespaceName, Mode, Option<SocketAddr>);
 
 struct Cached {
@@ -158,6 +158,11 @@ impl TopicCache {
         broker: SocketAddr,
     ) -> NamesRequest {
         self.request_for((namespace.clone(), *mode, Some(broker).filter(|_| *mode != Mode::Persistent)))
+    }
+
+    /// Returns the request for the topics of all brokers.
+    pub(crate) fn request_for_cluster(&self, request: &ListRequest) -> NamesRequest {
+        self.request_for((request.namespace.clone(), request.mode, None))
     }
 
     fn request_for(&self, key: Key) -> NamesRequest {

@@ -14,11 +14,11 @@ use serde::de::IgnoredAny;
 use weir_listing::Properties;
 use weir_pulsar_common::RequestError;
 use weir_types::{Domain, TopicName};
-use weir_wire::pulsar::command::{Command, CommandGetTopicsOfNamespace, CommandGetTopicsOfNamespaceResponse};
+use weir_wire::pulsar::command::{CommandGetTopicsOfNamespace, CommandGetTopicsOfNamespaceResponse};
 
+use super::names;
 use super::topic_cache::Source;
 use crate::cluster::rest::Rest;
-use crate::cluster::side_connection::{SideConnection, unexpected};
 use crate::cluster::{Cluster, unavailable};
 
 /// The keys that a broker stores among a topic's properties.
@@ -87,14 +87,9 @@ impl Source for ClusterSource {
         broker: Option<SocketAddr>,
     ) -> BoxFuture<'_, Result<CommandGetTopicsOfNamespaceResponse, RequestError>> {
         Box::pin(async move {
-            let credentials = self.0.own_credentials().await?;
-            let socket = match broker {
-                Some(address) => self.0.connect_to(&address.to_string(), credentials.presenter).await?,
-                None => self.0.connect_to_any(credentials.presenter).await?,
-            };
-            match SideConnection::open(socket, &credentials).await?.request(request).await? {
-                Command::GetTopicsOfNamespaceResponse(response) => Ok(response),
-                other => Err(unexpected(&other)),
+            match broker {
+                Some(_) => names::of_broker(&self.0, broker, request).await,
+                None => names::of_cluster(&self.0, &self.1, request).await,
             }
         })
     }
