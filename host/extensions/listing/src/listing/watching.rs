@@ -138,14 +138,16 @@ impl Watch {
                 state => matches!(state, Some(Err(_))),
             };
             tokio::select! {
-                           biased;
-                           switched = self.choice.changed() => {
-            switched.map_err(|_stopping| ListError::Aborted)?;
-            self.rejoin()?;
+                biased;
+                switched = self.choice.changed() => {
+                    switched.map_err(|_stopping| ListError::Aborted)?;
+                    self.rejoin()?;
+                }
+                () = tokio::time::sleep(REJOIN_DELAY), if has_failed => self.rejoin()?,
+                changed = self.receiver.changed(), if !has_failed => {
+                    changed.map_err(|_stopping| ListError::Aborted)?;
+                }
             }
-                           () = tokio::time::sleep(REJOIN_DELAY), if has_failed => self.rejoin()?,
-                           changed = self.receiver.changed(), if !has_failed => changed.map_err(|_stopping| ListError::Aborted)?,
-                       }
             let Some(Ok(now)) = self.receiver.borrow_and_update().clone() else { continue };
             let before = std::mem::replace(&mut self.last, Arc::clone(&now));
             if let Some(change) = ListChange::between(&before, &now) {
