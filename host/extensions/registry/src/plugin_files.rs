@@ -288,7 +288,6 @@ impl PluginFiles {
     /// rewritten entirely when any of its files changes. If the file is rejected, the rejection is logged
     /// again.
     pub(crate) fn record_rewrite(&mut self, path: &Path, table: &ClassMap) {
-        self.reactivations.file_written(path);
         if let Some(rejection) = self.rejected.get_mut(path) {
             rejection.sha256 = None;
         }

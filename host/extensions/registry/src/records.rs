@@ -95,6 +95,10 @@ pub(crate) struct RollbackRecord {
     /// Whether instances share this record. Up to release 5917f951, they shared only those of uploads.
     #[serde(rename = "uploaded", default, skip_serializing_if = "std::ops::Not::not")]
     pub is_shared: bool,
+    /// Whether the version came from the plugin directory, where other instances may still have it. A release up to
+    /// 1.0.0 drops this.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub from_file: bool,
     /// The digest of the version that took its place.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored: Option<String>,

@@ -383,6 +383,11 @@ impl Registry {
         self.state.lock().files.record_rewrite(path, &self.state.classes.load());
     }
 
+    /// Records that someone has written a file, which a change of its mode or of a link does not count as.
+    pub(crate) fn file_copied(&self, path: &Path) {
+        self.state.lock().files.reactivations.file_written(path);
+    }
+
     pub(crate) fn forget_digest(&self, path: &Path) {
         files::forget_digest(&self.state, path);
     }

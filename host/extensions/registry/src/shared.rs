@@ -232,6 +232,12 @@ impl SharedExtension {
         extension.if_any()
     }
 
+    /// Returns what outlasts the removal of an upload: the rollbacks of plugin files, which would be activated otherwise.
+    pub(crate) fn after_removal(mut self) -> Option<Self> {
+        self.rolled_back.retain(|record| record.from_file);
+        Self { rolled_back: self.rolled_back, ..Self::empty(&self.key) }.if_any()
+    }
+
     fn without_rollback(mut self, lifted: Option<&RollbackRecord>) -> Option<Self> {
         self.rolled_back.retain(|record| lifted.is_none_or(|lifted| !record.is_same_rollback(lifted)));
         self.if_any()
@@ -359,7 +365,10 @@ impl Local {
         let own_active = own.map(|own| &own.active).filter(|record| !record.is_upload());
         let own_previous = own.iter().flat_map(|own| &own.previous).filter(|record| !record.is_upload());
         let mut own_previous: Vec<VersionRecord> = own_previous.cloned().collect();
-        let was_removed = shared.is_none();
+        // The rollback of an upload would have left its record.
+        let was_removed = shared.as_ref().is_none_or(|shared| {
+            !shared.rolled_back.is_empty() && shared.rolled_back.iter().all(|record| record.from_file)
+        });
         let shared = shared.unwrap_or_else(|| SharedExtension::empty(&self.key));
         let (active, last_good) = match (shared.active, own_active) {
             (Some(active), _) => {

@@ -21,7 +21,7 @@ use crate::operations::relocate::relocate;
 use crate::operations::{files, recovery};
 use crate::registry::Registry;
 pub use inventory::Inventory;
-use listing::{ArtifactStamp, Listing, is_artifact};
+use listing::{ArtifactStamp, Listing, is_artifact, was_written};
 use load_tasks::{LoadOutcome, LoadResult, LoadTasks};
 use weir_tasks::{contain, spawn_essential};
 use writers::Writers;
@@ -326,6 +326,9 @@ impl DirectoryScanner {
         let before = self.files.get(path).map(|state| &state.stamp);
         if before.map_or(self.started, |before| before != stamp) {
             self.registry.file_rewritten(path);
+            if was_written(path, before, stamp) {
+                self.registry.file_copied(path);
+            }
         }
         let state = self.files.entry(path.to_owned()).or_insert_with(fresh);
         if state.stamp != *stamp {

@@ -1,6 +1,7 @@
 //! Rollbacks to a version, new instances that cannot serve, and the status of one that lacks something.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 
 use serde_json::Value;
 use weir_tests::artifacts::{self, Form, accepting, salted};
@@ -291,6 +292,20 @@ fn only_a_removal_and_the_rolled_back_file_together_lift_a_shared_rollback() {
     assert_eq!(new.extension("demo.A").unwrap()["status"], "not-loaded");
     assert_eq!(rollbacks_of_b(), 1);
     expect(&b, &good);
+
+    // Neither the removal of an upload nor a file's new mode lifts it.
+    let (_, upload) = write_manifest(&a, 3, 1);
+    run(&a, &format!("extension register {upload}")).unwrap();
+    run(&new, "extension remove demo.A").unwrap();
+    fs::set_permissions(new.home().plugins().join("a.wasm"), fs::Permissions::from_mode(0o600)).unwrap();
+    wait::until("the file", || new.extension("demo.A").ok_or("no class"));
+    assert_eq!(new.extension("demo.A").unwrap()["status"], "not-loaded");
+    for weir in [&a, &b] {
+        install(weir, &good);
+    }
+    b.home().install_plugin("a.wasm", &wrong);
+    assert_eq!(rollbacks_of_b(), 1);
+    run(&a, "extension configure demo.A {\"n\":1}").unwrap();
 
     run(&a, "extension remove demo.A").unwrap();
     install(&a, &wrong);

@@ -56,7 +56,7 @@ impl Change {
             }
             // A class from the plugin directory is removed only on this instance.
             (None, Some(old)) if !old.active.is_upload() => self.local.shared_part(),
-            (None, _) => None,
+            (None, _) => self.local.shared_part()?.after_removal(),
         }
     }
 

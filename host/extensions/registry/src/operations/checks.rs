@@ -90,7 +90,7 @@ pub(crate) fn warn_if_rolled_back(
     incoming: &IncomingArtifact,
 ) -> Option<String> {
     let record = rollback_of(state, class, incoming).filter(RollbackRecord::is_manual)?;
-    Some(record.warning(class, "because the class's configuration, limits or grants have changed since"))
+    Some(record.warning(class, "because the configuration, limits or grants of the class have changed since"))
 }
 
 /// Returns the rollback of an artifact, unless the registration is forced.

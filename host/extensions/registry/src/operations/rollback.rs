@@ -149,6 +149,7 @@ pub(crate) fn roll_back_to(
         reason: reason.to_owned(),
         at: now,
         is_shared: true,
+        from_file: !active.is_upload(),
         restored: Some(record.checksums.sha256.clone()),
         same_configs: Vec::new(),
     };

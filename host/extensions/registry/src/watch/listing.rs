@@ -73,6 +73,13 @@ fn stamp_of(path: &Path, places: &[PathBuf]) -> ArtifactStamp {
     files.flat_map(|file| [FileStamp::of(file), FileStamp::of(&bundle_path(file))]).collect()
 }
 
+/// Returns whether the artifact's own file has been written between two stamps. A link never counts, because a mounted
+/// volume replaces all its files when one of them changes.
+pub(super) fn was_written(path: &Path, before: Option<&ArtifactStamp>, now: &ArtifactStamp) -> bool {
+    let content = |stamp: &ArtifactStamp| stamp.first()?.map(|file| (file.inode, file.modified));
+    !path.is_symlink() && before.and_then(content) != content(now)
+}
+
 /// Returns whether a path has an artifact name: `*.so`, `*.wasm` or that of Java code, and not hidden. This excludes editor
 /// leftovers (`x.so~`, `.x.so.swp`) and temporary names.
 pub(super) fn is_artifact(path: &Path) -> bool {

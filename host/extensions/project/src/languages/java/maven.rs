@@ -188,6 +188,8 @@ impl Reactor {
             if classes.is_dir() {
                 remove_class_files(&classes).map_err(Error::io("clean", &classes))?;
                 files::remove(&classes.join("META-INF/services"))?;
+                // With these markers, the dependency plugin would not unpack its classes again.
+                files::remove(&dir.join("target/dependency-maven-plugin-markers"))?;
             }
             // A sibling that is an extension too has no SDK in a fresh clone.
             if let Ok(manifest) = Manifest::read(dir)
