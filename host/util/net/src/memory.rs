@@ -3,6 +3,9 @@
 //! A task reserves bytes before it reads them from a socket or the store, and releases them when they have been processed or
 //! written. To rule out deadlocks, a task never waits for a budget of which it already holds a part.
 //!
+//! The last quarter of the response budget is for connections that hold none of it. Slow consumers therefore get one response
+//! at a time once the rest is in use, and delay others only when that one response for each fills the whole budget.
+//!
 //! A peer that stops in the middle of a frame, or does not read, keeps its reservations. Its connection is closed after
 //! [`STALL_TIMEOUT`] if another connection is waiting for memory.
 
@@ -11,6 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, watch};
+use tokio::time::timeout;
 
 /// Time allowed to receive or send [`PROGRESS_BYTES`] of a frame while other connections wait for memory.
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -23,6 +27,9 @@ const LISTENER_BYTES: usize = 128 << 20;
 
 /// Pulsar and admin buffers up to this size need no reservation. The connection limits bound their total.
 pub const SMALL_BUFFER_BYTES: usize = 64 << 10;
+
+/// Interval at which a connection that holds a part of a short budget checks whether it may have more.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 const NEVER_CLOSED: &str = "the semaphore is never closed";
 
@@ -47,7 +54,7 @@ impl Memory {
     pub fn new(requests: usize, responses: usize, total_responses: usize) -> Self {
         Self {
             requests: Budget::new(requests, LISTENER_BYTES),
-            responses: Budget::new(responses, total_responses),
+            responses: Budget::new(responses, total_responses).with_last_quarter_reserved(),
             prefetch: Budget::new(responses, TOTAL_PREFETCH_BYTES),
         }
     }
@@ -107,11 +114,27 @@ impl Pool {
 pub struct Budget {
     per_connection: u32,
     pool: Pool,
+    /// The bytes of the pool that only connections without a reservation may take.
+    headroom: usize,
 }
 
 impl Budget {
     fn new(per_connection: usize, total: usize) -> Self {
-        Self { per_connection: permits(per_connection, u32::MAX), pool: Pool::new(total) }
+        Self { per_connection: permits(per_connection, u32::MAX), pool: Pool::new(total), headroom: 0 }
+    }
+
+    fn with_last_quarter_reserved(self) -> Self {
+        Self { headroom: self.pool.size as usize / 4, ..self }
+    }
+
+    /// Returns whether a connection that holds a part of the budget may have to release it before it gets `bytes` more.
+    pub fn is_short_of(&self, bytes: usize) -> bool {
+        self.pool.free.available_permits() < self.headroom.saturating_add(bytes)
+    }
+
+    /// Reserves the bytes if that leaves the headroom free.
+    fn try_reserve_more(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        self.pool.try_reserve(bytes).filter(|_| !self.is_short_of(0))
     }
 
     /// Creates the share for a new connection.
@@ -144,13 +167,38 @@ impl Share {
         let _queue_guard = self.queue_lock.lock().await;
         let own = Arc::clone(&self.free).acquire_many_owned(permits(bytes, self.budget.per_connection));
         let connection = own.await.expect(NEVER_CLOSED);
+        while self.must_leave_headroom(&connection) {
+            if let Some(total) = self.budget.try_reserve_more(bytes) {
+                return Reservation { connection, total };
+            }
+            // It must not queue for the total, where it would be ahead of connections that hold none.
+            let all_released = self.free.acquire_many(self.rest_of_limit(&connection));
+            if timeout(RECHECK_INTERVAL, all_released).await.is_ok() {
+                break;
+            }
+        }
         Reservation { connection, total: self.budget.pool.reserve(bytes).await }
     }
 
     /// Reserves the bytes if they are available immediately.
     pub fn try_reserve(&self, bytes: usize) -> Option<Reservation> {
         let own = Arc::clone(&self.free).try_acquire_many_owned(permits(bytes, self.budget.per_connection));
-        Some(Reservation { connection: own.ok()?, total: self.budget.pool.try_reserve(bytes)? })
+        let connection = own.ok()?;
+        let total = if self.must_leave_headroom(&connection) {
+            self.budget.try_reserve_more(bytes)?
+        } else {
+            self.budget.pool.try_reserve(bytes)?
+        };
+        Some(Reservation { connection, total })
+    }
+
+    /// Returns whether the budget has headroom, and the connection holds more than `requested`.
+    fn must_leave_headroom(&self, requested: &OwnedSemaphorePermit) -> bool {
+        self.budget.headroom > 0 && self.free.available_permits() < self.rest_of_limit(requested) as usize
+    }
+
+    fn rest_of_limit(&self, requested: &OwnedSemaphorePermit) -> u32 {
+        self.budget.per_connection - permits(requested.num_permits(), self.budget.per_connection)
     }
 
     /// Returns the budget that this is a share of.
@@ -239,6 +287,35 @@ mod tests {
         drop((waiting.await, held));
         assert_eq!(*budget.pool.waiters.borrow(), 0);
         assert!(first.try_reserve(1000).is_some(), "a frame above the limits may use the whole budget");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn last_quarter_of_the_responses_is_for_connections_that_hold_none() {
+        let budget = Memory::new(1, 100, 100).responses;
+        let (slow, other) = (budget.share(), budget.share());
+        let held = [slow.reserve(50).await, slow.try_reserve(25).expect("three quarters are for anyone")];
+        assert!(budget.is_short_of(1) && slow.try_reserve(1).is_none());
+        let mut more = pin!(slow.reserve(10));
+        assert!(timeout(10 * RECHECK_INTERVAL, more.as_mut()).await.is_err());
+        assert!(!budget.pool.has_waiters(), "no peer is disconnected while the last quarter has room");
+
+        let first = other.try_reserve(20).expect("it does not queue behind the slow connection");
+        let mut second = pin!(other.reserve(20));
+        assert!(is_pending(second.as_mut()).await);
+        drop(first);
+        assert!(!is_pending(second).await, "it holds none again");
+
+        // The slow connection still holds a part when there is room again.
+        let [_kept, released] = held;
+        drop(released);
+        assert!(timeout(2 * RECHECK_INTERVAL, more).await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn one_connection_may_fill_the_other_budgets() {
+        let share = Memory::new(1, 2 * TOTAL_PREFETCH_BYTES, 1).prefetch.share();
+        let _held = share.reserve(TOTAL_PREFETCH_BYTES - 1).await;
+        assert!(share.try_reserve(1).is_some());
     }
 
     #[tokio::test]
