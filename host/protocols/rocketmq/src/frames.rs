@@ -86,6 +86,17 @@ impl RawFrame {
     }
 }
 
+/// A frame's reservation, which a copy of its bytes can keep after the frame is gone. `None` for a small frame.
+pub(crate) type SharedReservation = Option<Arc<Reservation>>;
+
+/// Attaches a reservation to `bytes`, and returns it too.
+pub(crate) fn share(bytes: Bytes, reservation: Option<Reservation>) -> (Bytes, SharedReservation) {
+    match reservation.map(Arc::new) {
+        Some(reservation) => (with_guard(bytes, Arc::clone(&reservation)), Some(reservation)),
+        None => (bytes, None),
+    }
+}
+
 impl<R: AsyncRead + Unpin> FrameReader<R> {
     /// Creates a reader that reserves the size of each frame in `memory`.
     pub(crate) fn new(socket: R, decoder: Decoder, memory: Share) -> Self {

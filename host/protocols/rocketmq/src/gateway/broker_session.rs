@@ -88,7 +88,10 @@ impl Gateway {
         let mut registered = None;
         loop {
             let code = RequestCode::RegisterFilterServer;
-            let response = match upstream.request(code, fields.clone(), Bytes::new(), REQUEST_TIMEOUT).await {
+            let response = match upstream
+                .request_among_writes(code, fields.clone(), Bytes::new(), REQUEST_TIMEOUT)
+                .await
+            {
                 Ok(response) => response,
                 Err(error) => return error.to_string(),
             };

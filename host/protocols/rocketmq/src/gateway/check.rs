@@ -75,7 +75,10 @@ impl Server {
     }
 
     async fn send(&self, mut request: Frame) -> Result<Frame, String> {
-        let answer = async { self.upstream.send_own(&mut request, false).await?.response(TIMEOUT).await };
+        let answer = async {
+            let response = self.upstream.send_own(&mut request, false).await?.response(TIMEOUT).await;
+            response.map(|response| response.frame)
+        };
         answer.await.map_err(|error| error.to_string())
     }
 

@@ -10,6 +10,7 @@
 
 mod addressee;
 mod consumer;
+mod copies;
 mod forwarded;
 mod heartbeats;
 mod name_server_changes;
@@ -40,13 +41,14 @@ use weir_wire::rocketmq::requests::{effect_of, may_change_name_server};
 use weir_wire::rocketmq::{Decoder, Frame, RequestCode, ResponseCode};
 
 use self::consumer::Question;
+use self::copies::Copies;
 use self::forwarded::Forwarded;
 use self::heartbeats::Heartbeats;
 use self::name_server_changes::NameServerConnections;
 use self::queue_hints::QueueHints;
 use super::Gateway;
 use super::broker_proxies::{BrokerProxy, Target};
-use super::upstream::{Upstream, UpstreamReader};
+use super::upstream::{Relayed, Upstream, UpstreamReader};
 use crate::acl::{Guard, Refusal, Requester};
 use crate::class_filter::{register, remark, run_registration, to_upload};
 use crate::frames::{FrameReader, OversizedRequest, RawFrame, ReadError, try_decode};
@@ -105,6 +107,7 @@ struct Relay {
     lock_evidence: LockEvidence,
     question: Question,
     forwarded: Forwarded,
+    copies: Copies,
     /// Limits the number of intercepted requests in progress.
     request_permits: Arc<Semaphore>,
     requests: TaskTracker,
@@ -148,6 +151,7 @@ pub(super) async fn run(
         lock_evidence: LockEvidence::default(),
         question: Question::default(),
         forwarded: Forwarded::default(),
+        copies: Copies::default(),
         request_permits: Arc::new(Semaphore::new(limits.pulls.min(Semaphore::MAX_PERMITS))),
         prefetch_permits: Semaphore::new(MAX_PREFETCHING_PULLS),
         queue_hints: QueueHints::default(),
@@ -245,6 +249,17 @@ impl Relay {
         self.gateway.options.security.accounts.is_some()
     }
 
+    /// Returns whether the broker's next response may wait until this connection has released the previous ones.
+    fn is_memory_short(&self) -> bool {
+        self.gateway.memory.responses.is_short_of(self.gateway.options.limits.frame)
+    }
+
+    /// Returns the connection for a request whose sender holds a response meanwhile. If memory is short, the answer on the
+    /// client's connection could wait for that very response to be released.
+    fn upstream_while_holding(&self, proxy: &BrokerProxy) -> Arc<Upstream> {
+        proxy.session().filter(|_| self.is_memory_short()).unwrap_or_else(|| Arc::clone(&self.upstream))
+    }
+
     /// Refuses, starts or forwards a request, which was decoded from `bytes`.
     async fn handle(
         self: &Arc<Self>,
@@ -320,10 +335,13 @@ impl Relay {
     }
 
     async fn read_upstream(self: &Arc<Self>, mut upstream_reader: UpstreamReader) -> Result<(), ReadError> {
-        while let Some((frame, request_id)) = upstream_reader.next().await? {
+        while let Some(Relayed { bytes: frame, request_id, reservation }) = upstream_reader.next().await? {
             let is_for_client = match request_id {
                 // A name server's response gets here only if it is late. It would reveal the brokers' own addresses.
-                Some(id) => !matches!(self.target, Target::NameServer) && !self.filter_response(id, &frame),
+                Some(id) => {
+                    !matches!(self.target, Target::NameServer)
+                        && !self.filter_response(id, &frame, reservation)
+                }
                 None => match try_decode(&frame) {
                     Some(request) => self.admit_server_request(&request).await.unwrap_or(false),
                     None => {

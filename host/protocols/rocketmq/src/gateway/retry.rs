@@ -23,7 +23,7 @@ use weir_filter::retry::RetryCause;
 use weir_types::ClassName;
 use weir_wire::rocketmq::{Message, properties};
 
-use self::broker::StoreError;
+use self::broker::{Original, StoreError};
 use super::Gateway;
 use super::broker_proxies::BrokerProxy;
 use crate::evaluate::Disposition;
@@ -63,8 +63,9 @@ impl Waiting {
     }
 
     /// Fails if the body is damaged.
-    fn message(&self) -> Result<Message<'_>, StoreError> {
-        Ok(Message { properties: &self.properties, ..Message::decode_leniently(&self.stored)?.0 })
+    fn original(&self) -> Result<Original<'_>, StoreError> {
+        let message = Message { properties: &self.properties, ..Message::decode_leniently(&self.stored)?.0 };
+        Ok(Original { message, stored: &self.stored })
     }
 
     fn subscriber(&self) -> Subscriber<'_> {
@@ -75,27 +76,26 @@ impl Waiting {
 
 impl Gateway {
     /// Sends a message that has no final verdict to the retry queue or to its group's dead-letter queue. It goes to
-    /// the master, even if `proxy` is that of a replica.
+    /// the master of the broker with this name, even if it was read from a replica.
     pub(super) async fn divert(
         &self,
-        proxy: &BrokerProxy,
+        broker: &str,
         subscriber: Subscriber<'_>,
         has_retries: bool,
-        stored: &[u8],
+        stored: &Bytes,
         disposition: &Disposition,
     ) -> Result<(), StoreError> {
         let Subscriber { topic, group, .. } = subscriber;
         let (message, text, disposition) = retry::decode_for_copy(stored, disposition);
-        let message = Message { properties: &text, ..message };
+        let original = Original { message: Message { properties: &text, ..message }, stored };
         let policy = retry::policy(self.options.max_attempts, &self.options.delay_levels);
-        let (broker, _) = &proxy.broker;
-        let master = || self.proxies.master_of(broker).ok_or_else(|| StoreError::NoMaster(broker.clone()));
-        match retry::divert(policy, subscriber, has_retries, &message, &disposition) {
+        let master = || self.proxies.master_of(broker).ok_or_else(|| StoreError::NoMaster(broker.to_owned()));
+        match retry::divert(policy, subscriber, has_retries, &original.message, &disposition) {
             None => Ok(()),
             Some((Destination::Level(level), text)) => {
                 let owner = format!("{}:{group}", self.deployment().id);
                 let text = with_property(&properties::without(&text, GROUP), OWNER, &owner);
-                master()?.schedule_retry(subscriber, &message, &text, level).await?;
+                master()?.schedule_retry(subscriber, &original, &text, level).await?;
                 self.count_retry(subscriber, level);
                 Ok(())
             }
@@ -103,7 +103,7 @@ impl Gateway {
                 let master = master()?;
                 let reason = retry::dead_letter_reason(&disposition);
                 warn!(topic, group, %reason, "dead-lettering a message on which the filter reached no verdict");
-                master.dead_letter(subscriber, &message, &text).await
+                master.dead_letter(subscriber, &original, &text).await
             }
         }
     }
@@ -127,11 +127,12 @@ impl Gateway {
             }
             _ => Disposition::NotEvaluated,
         };
-        let sent = match (disposition, waiting.message()) {
-            (Disposition::Deliver, Ok(message)) => proxy.redeliver(subscriber, &message).await,
-            (other, Ok(_)) => self.divert(proxy, subscriber, true, stored, &other).await,
+        let (broker, _) = &proxy.broker;
+        let sent = match (disposition, waiting.original()) {
+            (Disposition::Deliver, Ok(original)) => proxy.redeliver(subscriber, &original).await,
+            (other, Ok(_)) => self.divert(broker, subscriber, true, stored, &other).await,
             // A damaged message cannot return to the retry queue.
-            (other, Err(_)) => return self.divert(proxy, subscriber, true, stored, &other).await,
+            (other, Err(_)) => return self.divert(broker, subscriber, true, stored, &other).await,
         };
         match sent {
             // The destination topic may reject writes while the retry topic still accepts them.
@@ -145,10 +146,10 @@ impl Gateway {
 
     /// Returns a message to the retry queue with a longer delay. It keeps its owner.
     async fn requeue(&self, proxy: &BrokerProxy, waiting: &Waiting) -> Result<(), StoreError> {
-        let (message, policy) = (waiting.message()?, retry::policy(0, &self.options.delay_levels));
-        let decision = policy.decide(Some(attempts(message.properties)), RetryCause::NotEvaluated);
-        let text = with_attempts(message.properties, decision.attempts);
-        proxy.schedule_retry(waiting.subscriber(), &message, &text, decision.step as usize).await?;
+        let (original, policy) = (waiting.original()?, retry::policy(0, &self.options.delay_levels));
+        let decision = policy.decide(Some(attempts(&waiting.properties)), RetryCause::NotEvaluated);
+        let text = with_attempts(&waiting.properties, decision.attempts);
+        proxy.schedule_retry(waiting.subscriber(), &original, &text, decision.step as usize).await?;
         self.count_retry(waiting.subscriber(), decision.step as usize);
         Ok(())
     }

@@ -7,6 +7,7 @@ mod probe;
 use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::Duration;
@@ -14,12 +15,12 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
 use weir_net::ReadHalf;
-use weir_net::memory::{Memory, Share, with_guard};
+use weir_net::memory::{Memory, Share};
 use weir_net::outbox::{Closed, OutboundFrame, Outbox, outbox};
 use weir_net::watchdog::Watched;
 use weir_wire::rocketmq::frame::{encode, encode_head};
@@ -27,7 +28,7 @@ use weir_wire::rocketmq::{Decoder, Fields, Frame, MAX_FRAME, RequestCode};
 
 pub(super) use self::probe::ServerKind;
 use super::{Connector, Limits, Options};
-use crate::frames::{FrameReader, ReadError, try_decode};
+use crate::frames::{FrameReader, RawFrame, ReadError, SharedReservation, share, try_decode};
 
 /// Time allowed for writing forwarded frames after the connection ends. Clients commit their offsets last.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -36,31 +37,65 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 /// smaller.
 const MAX_PREFETCH_BYTES: usize = 512 * 1024;
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    /// The response is dropped if it is large or memory is short.
+    Speculative,
+    /// It stores a message, and fails after this time without progress.
+    Write(Duration),
+    Other,
+}
+
 struct ResponseSlot {
     request_code: i32,
-    sender: oneshot::Sender<Frame>,
-    /// The response is dropped if it is large or memory is short.
-    is_speculative: bool,
+    sender: oneshot::Sender<Response>,
+    purpose: Purpose,
+    sent_at: Instant,
+    /// When the server last answered an earlier write, or else `sent_at`.
+    moved_at: Instant,
+}
+
+/// A response, whose body holds part of the connection's memory budget until it is dropped.
+pub(super) struct Response {
+    pub(super) frame: Frame,
+    pub(super) reservation: SharedReservation,
+}
+
+/// A frame for the client. Its bytes hold part of the connection's memory budget until they are dropped.
+#[derive(Debug)]
+pub(super) struct Relayed {
+    pub(super) bytes: Bytes,
+    /// Set if it is a response.
+    pub(super) request_id: Option<i32>,
+    pub(super) reservation: SharedReservation,
+}
+
+impl Relayed {
+    fn new(raw: RawFrame, request_id: Option<i32>) -> Self {
+        let (bytes, reservation) = share(raw.bytes, raw.reservation);
+        Self { bytes, request_id, reservation }
+    }
 }
 
 /// A request that has been sent. Dropping it stops waiting for the response.
 pub(super) struct PendingRequest<'a> {
     upstream: &'a Upstream,
     opaque: i32,
-    receiver: oneshot::Receiver<Frame>,
+    receiver: oneshot::Receiver<Response>,
 }
 
 impl PendingRequest<'_> {
-    /// Waits for the response, whose body holds part of the connection's memory budget until it is dropped.
-    pub(super) async fn response(mut self, response_timeout: Duration) -> Result<Frame, RequestError> {
-        let answered = async {
-            tokio::select! {
-                biased;
-                result = &mut self.receiver => result.map_err(|_sender_dropped| RequestError::ConnectionClosed),
-                () = self.upstream.closed.cancelled() => Err(RequestError::ConnectionClosed),
-            }
-        };
-        timeout(response_timeout, answered).await.unwrap_or(Err(RequestError::Timeout))
+    /// Waits up to `response_timeout` for the response.
+    pub(super) async fn response(self, response_timeout: Duration) -> Result<Response, RequestError> {
+        timeout(response_timeout, self.answered()).await.unwrap_or(Err(RequestError::Timeout))
+    }
+
+    async fn answered(mut self) -> Result<Response, RequestError> {
+        tokio::select! {
+            biased;
+            result = &mut self.receiver => result.map_err(|_sender_dropped| RequestError::ConnectionClosed),
+            () = self.upstream.closed.cancelled() => Err(RequestError::ConnectionClosed),
+        }
     }
 }
 
@@ -190,14 +225,23 @@ impl Upstream {
         request: &Frame,
         response_timeout: Duration,
     ) -> Result<Frame, RequestError> {
-        let sent =
-            timeout(response_timeout, self.send(request, false)).await.unwrap_or(Err(RequestError::Timeout));
+        Ok(self.exchange(request, response_timeout).await?.frame)
+    }
+
+    /// Like [`call`](Self::call), for a caller that copies from the response.
+    pub(super) async fn exchange(
+        &self,
+        request: &Frame,
+        response_timeout: Duration,
+    ) -> Result<Response, RequestError> {
+        let sent = timeout(response_timeout, self.send(request, Purpose::Other)).await;
+        let sent = sent.unwrap_or(Err(RequestError::Timeout));
         sent?.response(response_timeout).await
     }
 
     /// Sends a request that gets no response.
     pub(super) async fn send_one_way(&self, request: &Frame) -> Result<(), RequestError> {
-        self.send(request, false).await.map(drop)
+        self.send(request, Purpose::Other).await.map(drop)
     }
 
     /// Like [`send`](Self::send), for a request that weir has built or rewritten. It gets weir's ID and signature.
@@ -208,16 +252,17 @@ impl Upstream {
     ) -> Result<PendingRequest<'_>, RequestError> {
         request.opaque = self.next_request_id();
         self.connector.sign(request);
-        self.send(request, is_speculative).await
+        self.send(request, if is_speculative { Purpose::Speculative } else { Purpose::Other }).await
     }
 
     /// Sends a request. The response to a speculative request is dropped if it is large or memory is short, so it never
     /// takes the memory that another response is waiting for.
-    async fn send(&self, request: &Frame, is_speculative: bool) -> Result<PendingRequest<'_>, RequestError> {
+    async fn send(&self, request: &Frame, purpose: Purpose) -> Result<PendingRequest<'_>, RequestError> {
         let mut head = BytesMut::new();
         encode_head(request, request.body.len(), &mut head).map_err(|_sizes| RequestError::TooLarge)?;
         let (sender, receiver) = oneshot::channel();
-        let slot = ResponseSlot { request_code: request.code, sender, is_speculative };
+        let now = Instant::now();
+        let slot = ResponseSlot { request_code: request.code, sender, purpose, sent_at: now, moved_at: now };
         self.pending.lock().insert(request.opaque, slot);
         let pending_request = PendingRequest { upstream: self, opaque: request.opaque, receiver };
         let frame = OutboundFrame { head: head.freeze(), body: request.body.clone() };
@@ -249,9 +294,69 @@ impl Upstream {
         body: Bytes,
         response_timeout: Duration,
     ) -> Result<Frame, RequestError> {
+        self.call(&self.own_request(code, fields, body), response_timeout).await
+    }
+
+    /// Like [`request`](Self::request), for a write or a request whose failure would close the connection under a write.
+    ///
+    /// A write that fails is repeated, so a slow server must not fail it. The timeout therefore starts again with each answer
+    /// to an earlier write, and is at least that of any unanswered write. Later writes do not restart it, or a request that
+    /// the server has lost would never end.
+    pub(super) async fn request_among_writes(
+        &self,
+        code: RequestCode,
+        fields: Fields,
+        body: Bytes,
+        response_timeout: Duration,
+    ) -> Result<Frame, RequestError> {
+        let request = self.own_request(code, fields, body);
+        let purpose = match code {
+            RequestCode::SendMessageV2 => Purpose::Write(response_timeout),
+            _ => Purpose::Other,
+        };
+        let mut exchange = pin!(async { self.send(&request, purpose).await?.answered().await });
+        let mut check_at = Instant::now() + response_timeout;
+        loop {
+            if let Ok(response) = timeout_at(check_at, exchange.as_mut()).await {
+                return Ok(response?.frame);
+            }
+            let now = Instant::now();
+            check_at = match self.deadline_of(request.opaque, response_timeout) {
+                Some(deadline) if deadline <= now => return Err(RequestError::Timeout),
+                Some(deadline) => deadline.min(now + response_timeout),
+                // It has just been answered.
+                None => now + response_timeout,
+            };
+        }
+    }
+
+    /// Returns when a pending request fails, unless a write makes progress before.
+    fn deadline_of(&self, opaque: i32, response_timeout: Duration) -> Option<Instant> {
+        let pending = self.pending.lock();
+        let write_timeouts = pending.values().filter_map(|slot| match slot.purpose {
+            Purpose::Write(write_timeout) => Some(write_timeout),
+            Purpose::Speculative | Purpose::Other => None,
+        });
+        Some(pending.get(&opaque)?.moved_at + write_timeouts.fold(response_timeout, Duration::max))
+    }
+
+    /// Removes the slot of a request that has been answered.
+    fn take_slot(&self, opaque: i32) -> Option<ResponseSlot> {
+        let mut pending = self.pending.lock();
+        let answered = pending.remove(&opaque)?;
+        if let Purpose::Write(_) = answered.purpose {
+            let now = Instant::now();
+            for later in pending.values_mut().filter(|slot| slot.sent_at >= answered.sent_at) {
+                later.moved_at = now;
+            }
+        }
+        Some(answered)
+    }
+
+    fn own_request(&self, code: RequestCode, fields: Fields, body: Bytes) -> Frame {
         let mut request = Frame { body, ..Frame::request(code, self.next_request_id(), fields) };
         self.connector.sign(&mut request);
-        self.call(&request, response_timeout).await
+        request
     }
 }
 
@@ -262,35 +367,33 @@ pub(super) struct DedicatedConnection {
 }
 
 impl UpstreamReader {
-    /// Returns the next frame to forward to the client, with its request ID if it is a response, or `None` at the end
-    /// of the stream. Responses to pending requests are routed to their callers.
-    pub(super) async fn next(&mut self) -> Result<Option<(Bytes, Option<i32>)>, ReadError> {
+    /// Returns the next frame to forward to the client, or `None` at the end of the stream. Responses to pending requests
+    /// are routed to their callers.
+    pub(super) async fn next(&mut self) -> Result<Option<Relayed>, ReadError> {
         while let Some(raw) = self.frames.next().await.inspect_err(|error| self.report(error))? {
-            let Some(mut frame) = try_decode(&raw.bytes).filter(Frame::is_response) else {
-                return Ok(Some((raw.into_bytes(), None)));
+            let Some(frame) = try_decode(&raw.bytes).filter(Frame::is_response) else {
+                return Ok(Some(Relayed::new(raw, None)));
             };
-            let Some(slot) = self.upstream.pending.lock().remove(&frame.opaque) else {
+            let Some(slot) = self.upstream.take_slot(frame.opaque) else {
                 // A late response to one of weir's own requests must not reach the client.
                 if frame.opaque < 0 {
                     continue;
                 }
-                return Ok(Some((raw.into_bytes(), Some(frame.opaque))));
+                return Ok(Some(Relayed::new(raw, Some(frame.opaque))));
             };
             if frame.opaque < 0 {
                 self.upstream.connector.report_refusal(slot.request_code, &frame);
             }
             let (size, mut reservation) = (raw.bytes.len(), raw.reservation);
-            if slot.is_speculative && reservation.is_some() {
+            if slot.purpose == Purpose::Speculative && reservation.is_some() {
                 reservation = self.prefetch.try_reserve(size).filter(|_| size <= MAX_PREFETCH_BYTES);
                 if reservation.is_none() {
                     continue;
                 }
             }
-            if let Some(reservation) = reservation {
-                frame.body = with_guard(frame.body, reservation);
-            }
+            let (body, reservation) = share(frame.body, reservation);
             // The caller may have stopped waiting.
-            let _ = slot.sender.send(frame);
+            let _ = slot.sender.send(Response { frame: Frame { body, ..frame }, reservation });
         }
         Ok(None)
     }

@@ -5,16 +5,18 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use tokio::time::Instant;
 use weir_wire::rocketmq::requests::{Effect, effect_of};
 use weir_wire::rocketmq::{Fields, Frame, RequestCode, ResponseCode};
 
 use super::{Relay, respond_despite_panic, send};
-use crate::frames::try_decode;
+use crate::frames::{SharedReservation, try_decode};
 use crate::gateway::broker_proxies::Target;
+use crate::gateway::upstream::Response;
 
 /// Age at which no client waits for the response to a request any more.
 const MAX_AGE: Duration = Duration::from_secs(120);
@@ -65,8 +67,13 @@ impl Forwarded {
 
 impl Relay {
     /// Takes over the response to a request of the client, if it has messages to which a binding applies.
-    pub(super) fn filter_response(self: &Arc<Self>, request_id: i32, bytes: &Bytes) -> bool {
-        let Some((request, _)) = self.forwarded.0.lock().remove(&request_id) else { return false };
+    pub(super) fn filter_response(
+        self: &Arc<Self>,
+        request_id: i32,
+        bytes: &Bytes,
+        reservation: SharedReservation,
+    ) -> bool {
+        let Some((request, asked_at)) = self.forwarded.0.lock().remove(&request_id) else { return false };
         let with_messages = || try_decode(bytes).filter(|it| it.code == ResponseCode::Success.number());
         if let Err(refusal) = self.check_unfiltered(&request)
             && with_messages().is_some()
@@ -83,14 +90,15 @@ impl Relay {
         let chain =
             names.and_then(|(topic, group)| self.gateway.filters.chain_after_expression(topic, group));
         let (Some(chain), Target::Broker(proxy)) = (chain, &self.target) else { return false };
-        let Some(response) = with_messages() else { return false };
+        let Some(frame) = with_messages() else { return false };
+        let response = Response { frame, reservation };
         let (relay, proxy) = (Arc::clone(self), Arc::clone(proxy));
         // The response holds a part of the connection's memory budget, which bounds these tasks.
         self.requests.spawn(async move {
             let filter = async {
                 match RequestCode::of(request.code) {
                     Some(RequestCode::PopMessage) => relay.pop(&proxy, &request, Some(response)).await,
-                    _ => relay.filter_pulled(&proxy, &request, response, chain).await,
+                    _ => relay.filter_pulled(&proxy, &request, asked_at, response, chain).await,
                 }
             };
             let filtered = respond_despite_panic(&request, filter).await;

@@ -2,7 +2,7 @@
 //!
 //! A message without a verdict is dead-lettered at once. If it were left to reappear, the broker would count that as a
 //! failed delivery, and a client drops a message with too many of those. For the same reason, weir pops nothing while
-//! the filters cannot be called.
+//! the filters cannot be called, or while the dead letters of an earlier POP are unconfirmed.
 
 mod popped;
 
@@ -16,16 +16,18 @@ use tracing::warn;
 use weir_filter::{Chain, OnFailure, Worker};
 use weir_net::memory::with_guard;
 use weir_types::ClassName;
-use weir_wire::rocketmq::header::{Header, PopMessage, PullMessage, PullResult};
+use weir_wire::rocketmq::header::{AckMessage, Header, PopMessage, PullMessage, PullResult};
 use weir_wire::rocketmq::message::split_messages;
 use weir_wire::rocketmq::{Frame, Message, RequestCode, ResponseCode};
 
 use self::popped::Popped;
+use super::copies::{PendingCopy, wait_deadline};
 use super::pull::check_filterable;
 use super::{Relay, error_response};
 use crate::class_filter::remaining_grace_period;
 use crate::evaluate::{Disposition, probe};
 use crate::gateway::broker_proxies::BrokerProxy;
+use crate::gateway::upstream::{Response, Upstream};
 use crate::group_filters::Selector;
 use crate::retry::Subscriber;
 use crate::retry_properties::GATEWAY_GROUP;
@@ -72,7 +74,12 @@ impl Relay {
     }
 
     /// Serves a POP. `response` is set if the request has been forwarded, and has popped these messages.
-    pub(super) async fn pop(&self, proxy: &BrokerProxy, request: &Frame, response: Option<Frame>) -> Frame {
+    pub(super) async fn pop(
+        &self,
+        proxy: &BrokerProxy,
+        request: &Frame,
+        response: Option<Response>,
+    ) -> Frame {
         let served = self.closed.run_until_cancelled(self.serve_pop(proxy, request, response)).await;
         let served = served.unwrap_or_else(|| Err("the connection is being closed".to_owned()));
         served.unwrap_or_else(|remark| error_response(request, remark))
@@ -82,13 +89,13 @@ impl Relay {
         &self,
         proxy: &BrokerProxy,
         request: &Frame,
-        mut forwarded: Option<Frame>,
+        mut forwarded: Option<Response>,
     ) -> Result<Frame, String> {
         let header = PopMessage::read(&request.fields).map_err(|error| error.to_string())?;
         let poll_time = Duration::from_millis(header.poll_time.try_into().unwrap_or(0)).min(MAX_POLL_TIME);
         let deadline = Instant::now() + if forwarded.is_some() { Duration::ZERO } else { poll_time };
         loop {
-            let response = match forwarded.take() {
+            let Response { frame: response, reservation } = match forwarded.take() {
                 Some(response) => response,
                 None => {
                     let class = self.wait_for_filters(request, &header, deadline).await?;
@@ -100,7 +107,7 @@ impl Relay {
             }
             let popped = Popped::new(&header, &proxy.broker.0, &response);
             let popped = popped.map_err(|error| format!("invalid response from the broker: {error}"))?;
-            let accepted = self.decide(proxy, request, &header, &popped).await?;
+            let accepted = self.decide(proxy, request, &header, &popped, deadline).await?;
             let (result, mut fields) = (popped.result_for(&accepted), response.fields);
             fields.set_all(&result.write());
             if accepted.is_empty() && Instant::now() < deadline {
@@ -110,7 +117,7 @@ impl Relay {
             self.gateway.options.metrics.delivered_messages.inc_by(accepted.len() as u64);
             self.gateway.options.metrics.delivered_bytes.inc_by(body.len() as u64);
             let code = if accepted.is_empty() { ResponseCode::PollingTimeout } else { ResponseCode::Success };
-            let body = with_guard(Bytes::from(body), response.body);
+            let body = with_guard(body, reservation);
             return Ok(Frame { fields, body, ..request.response(code, response.remark) });
         }
     }
@@ -122,11 +129,11 @@ impl Relay {
         header: &PopMessage,
         is_by_class: bool,
         deadline: Instant,
-    ) -> Result<Frame, String> {
+    ) -> Result<Response, String> {
         let timeout = deadline.saturating_duration_since(Instant::now()) + RESPONSE_TIMEOUT;
         let response = async {
             if !is_by_class {
-                return self.upstream.call(request, timeout).await;
+                return self.upstream.exchange(request, timeout).await;
             }
             let (mut request, mut header) = (request.clone(), header.clone());
             (header.expression_type, header.expression) = (Some("TAG".to_owned()), Some("*".to_owned()));
@@ -136,7 +143,7 @@ impl Relay {
         response.await.map_err(|error| format!("the broker request failed: {error}"))
     }
 
-    /// Returns the class that the consumer names, once the filters can be called.
+    /// Returns the class that the consumer names, once the filters can be called and no dead letter is unconfirmed.
     async fn wait_for_filters(
         &self,
         request: &Frame,
@@ -144,7 +151,13 @@ impl Relay {
         deadline: Instant,
     ) -> Result<Option<ClassName>, String> {
         loop {
-            match self.filters_of(request, header).await? {
+            // More would queue up behind them, and reappear before their turn.
+            let filters = if self.copies.has_unconfirmed(&header.topic, &header.consumer_group) {
+                Filters::Blocked("the broker has not confirmed the group's dead letters yet".to_owned())
+            } else {
+                self.filters_of(request, header).await?
+            };
+            match filters {
                 Filters::Ready(_, class) => return Ok(class),
                 Filters::Blocked(reason) if Instant::now() >= deadline => return Err(reason),
                 Filters::Blocked(_) => sleep(RECHECK_INTERVAL).await,
@@ -190,19 +203,19 @@ impl Relay {
     }
 
     /// Returns the indexes of the accepted messages, and settles the others. If the filters stop working, the rest
-    /// reappears when its invisible time ends.
+    /// reappears when its invisible time ends. The response is due at `answer_by`.
     async fn decide(
         &self,
         proxy: &BrokerProxy,
         request: &Frame,
         header: &PopMessage,
         popped: &Popped,
+        answer_by: Instant,
     ) -> Result<Vec<usize>, String> {
         let PopMessage { topic, consumer_group: group, .. } = header;
-        let (mut accepted, mut settled, mut done) = (Vec::new(), Vec::new(), 0);
-        // No later message may overtake one that reappears, because the consumer may be orderly.
-        let (mut is_stuck, mut refusal) = (false, None);
-        while done < popped.messages.len() && !is_stuck {
+        let (mut accepted, mut rejected, mut copies) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut done, mut refusal) = (0, None);
+        while done < popped.messages.len() {
             // The filters may have changed during the long poll.
             let (chain, class) = match self.filters_of(request, header).await {
                 Ok(Filters::Ready(Some(chain), class)) => (chain, class),
@@ -217,7 +230,12 @@ impl Relay {
                 }
             };
             if chain.needs_probe()
-                && let Some(newest) = self.newest_of(topic, popped.acknowledgements[done].queue_id).await
+                && let Some(newest) = newest_of(
+                    &self.upstream_while_holding(proxy),
+                    topic,
+                    popped.acknowledgements[done].queue_id,
+                )
+                .await
             {
                 // An error here recurs in the evaluation below.
                 let _ = self.gateway.evaluator.evaluate(probe, Arc::clone(&chain), topic, newest).await;
@@ -231,23 +249,17 @@ impl Relay {
             let count = batch.dispositions.iter().take_while(is_settled).count();
             let selector = class.as_ref().map_or(Selector::Expression, |class| Selector::Class(Some(class)));
             let subscriber = Subscriber { topic, group, selector };
-            for (disposition, message) in batch.dispositions[..count].iter().zip(&batch.messages) {
+            for disposition in batch.dispositions.into_iter().take(count) {
                 let disposition = match disposition {
                     Disposition::FilterOut if popped.acknowledgements[done].topic != *topic => {
-                        &Disposition::Unreadable(REJECTED_RETRY.into())
+                        Disposition::Unreadable(REJECTED_RETRY.into())
                     }
                     other => other,
                 };
                 match disposition {
                     Disposition::Deliver => accepted.push(done),
-                    _ => match self.gateway.divert(proxy, subscriber, false, message, disposition).await {
-                        Ok(()) => settled.push(done),
-                        Err(reason) => {
-                            warn!(topic, group, %reason, "cannot dead-letter a popped message; it will reappear");
-                            is_stuck = true;
-                            break;
-                        }
-                    },
+                    Disposition::FilterOut => rejected.push(&popped.acknowledgements[done]),
+                    _ => copies.push((done, self.dead_letter(proxy, subscriber, popped, done, disposition))),
                 }
                 done += 1;
             }
@@ -259,50 +271,84 @@ impl Relay {
         // A message reappears as a copy with a new checksum, so a damaged one must not be left to the broker.
         let subscriber = Subscriber { topic, group, selector: Selector::Expression };
         for (index, message) in popped.messages.iter().enumerate().skip(done) {
-            if Message::decode_leniently(message).is_err()
-                && self
-                    .gateway
-                    .divert(proxy, subscriber, false, message, &Disposition::NotEvaluated)
-                    .await
-                    .is_ok()
-            {
-                settled.push(index);
+            if Message::decode_leniently(message).is_err() {
+                copies.push((
+                    index,
+                    self.dead_letter(proxy, subscriber, popped, index, Disposition::NotEvaluated),
+                ));
             }
         }
-        join_all(settled.into_iter().map(|index| self.acknowledge(popped, index))).await;
+        let (upstream, since) = (self.upstream_while_holding(proxy), Instant::now());
+        join_all(rejected.into_iter().map(|header| acknowledge(&upstream, header))).await;
+        let is_ordered = request.fields.get("order") == Some("true");
+        let deadline = wait_deadline(answer_by, since, !is_ordered && !accepted.is_empty());
+        for (index, mut copy) in copies {
+            let may_be_overtaken = match copy.result_by(deadline).await {
+                Some(Ok(())) => true,
+                // The message reappears, and its consumer may be orderly.
+                Some(Err(_logged)) => false,
+                None => {
+                    self.copies.keep(topic, group, &popped.messages[index], copy);
+                    !is_ordered
+                }
+            };
+            if !may_be_overtaken {
+                accepted.retain(|earlier| *earlier < index);
+            }
+        }
         refusal.map_or(Ok(accepted), Err)
     }
 
-    /// Fetches the last message of a queue, which shows whether failing filters work at all.
-    async fn newest_of(&self, topic: &str, queue_id: i32) -> Option<Vec<Bytes>> {
-        let pull = |queue_offset| {
-            let header = PullMessage {
-                consumer_group: GATEWAY_GROUP.to_owned(),
-                topic: topic.to_owned(),
-                queue_id,
-                queue_offset,
-                max_msg_nums: 1,
-                sys_flag: PullMessage::SUBSCRIPTION,
-                subscription: Some("*".to_owned()),
-                expression_type: Some("TAG".to_owned()),
-                ..PullMessage::default()
-            };
-            self.upstream.request(RequestCode::PullMessage, header.write(), Bytes::new(), RESPONSE_TIMEOUT)
-        };
-        let end = PullResult::read(&pull(0).await.ok()?.fields).ok()?.max_offset;
-        split_messages(pull(end - 1).await.ok()?.body).ok()
+    /// Starts to dead-letter a popped message, and acknowledges it once the broker has stored the copy. The copies of one POP
+    /// are written concurrently, because its invisible time runs for all of them.
+    fn dead_letter(
+        &self,
+        proxy: &BrokerProxy,
+        subscriber: Subscriber<'_>,
+        popped: &Popped,
+        index: usize,
+        disposition: Disposition,
+    ) -> PendingCopy {
+        let write = self.diversion(proxy, subscriber, false, popped.messages[index].clone(), disposition);
+        let (upstream, header) = (self.upstream_while_holding(proxy), popped.acknowledgements[index].clone());
+        PendingCopy::spawn(&self.gateway.tasks, async move {
+            let (topic, group) = (&header.topic, &header.consumer_group);
+            write.await.inspect_err(|reason| {
+                warn!(topic, group, reason, "cannot dead-letter a popped message; it will reappear");
+            })?;
+            acknowledge(&upstream, &header).await;
+            Ok(())
+        })
     }
+}
 
-    async fn acknowledge(&self, popped: &Popped, index: usize) {
-        let header = &popped.acknowledgements[index];
-        let response =
-            self.upstream.request(RequestCode::AckMessage, header.write(), Bytes::new(), RESPONSE_TIMEOUT);
-        let reason = match response.await {
-            Ok(response) if response.code == ResponseCode::Success.number() => return,
-            Ok(response) => response.remark.unwrap_or_else(|| format!("code {}", response.code)),
-            Err(error) => error.to_string(),
+/// Fetches the last message of a queue, which shows whether failing filters work at all.
+async fn newest_of(upstream: &Upstream, topic: &str, queue_id: i32) -> Option<Vec<Bytes>> {
+    let pull = |queue_offset| {
+        let header = PullMessage {
+            consumer_group: GATEWAY_GROUP.to_owned(),
+            topic: topic.to_owned(),
+            queue_id,
+            queue_offset,
+            max_msg_nums: 1,
+            sys_flag: PullMessage::SUBSCRIPTION,
+            subscription: Some("*".to_owned()),
+            expression_type: Some("TAG".to_owned()),
+            ..PullMessage::default()
         };
-        let (topic, group) = (&header.topic, &header.consumer_group);
-        warn!(topic, group, reason, "cannot acknowledge a rejected message; it will be evaluated again");
-    }
+        upstream.request(RequestCode::PullMessage, header.write(), Bytes::new(), RESPONSE_TIMEOUT)
+    };
+    let end = PullResult::read(&pull(0).await.ok()?.fields).ok()?.max_offset;
+    split_messages(pull(end - 1).await.ok()?.body).ok()
+}
+
+async fn acknowledge(upstream: &Upstream, header: &AckMessage) {
+    let response = upstream.request(RequestCode::AckMessage, header.write(), Bytes::new(), RESPONSE_TIMEOUT);
+    let reason = match response.await {
+        Ok(response) if response.code == ResponseCode::Success.number() => return,
+        Ok(response) => response.remark.unwrap_or_else(|| format!("code {}", response.code)),
+        Err(error) => error.to_string(),
+    };
+    let (topic, group) = (&header.topic, &header.consumer_group);
+    warn!(topic, group, reason, "cannot acknowledge a rejected message; it will be evaluated again");
 }

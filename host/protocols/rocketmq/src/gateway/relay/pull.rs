@@ -5,12 +5,15 @@
 //! scanned its limit, or has reached the end of the queue. Filtered-out messages advance the offset in the
 //! response. A pull that has found nothing waits: at the broker for messages, or in weir for a filter. If it
 //! has skipped any messages, it reports the new offset within a few seconds.
+//!
+//! The offset passes a message without a verdict only when the broker has confirmed its copy. If that is slow, the pull ends
+//! before the client would give it up, and the next one continues with the [copy](super::copies) that it has left.
 
 use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, sleep_until};
 use weir_filter::{Chain, PauseReason};
@@ -21,11 +24,14 @@ use weir_wire::rocketmq::header::{Header, PullMessage, PullResult};
 use weir_wire::rocketmq::{Frame, Message, ResponseCode};
 
 use super::consumer::RetryMode;
+use super::copies::{PendingCopy, wait_deadline};
 use super::pulled::{OFFSET_DELTA, offset_after};
 use super::queue_hints::QueueHint;
 use super::{Relay, error_response};
 use crate::evaluate::{Disposition, EvaluatedBatch, probe};
+use crate::frames::SharedReservation;
 use crate::gateway::broker_proxies::BrokerProxy;
+use crate::gateway::upstream::Response;
 use crate::group_filters::Selector;
 use crate::pull::{
     MAX_BYTES, MAX_PROGRESS_REPORT_DELAY, MAX_SCAN_TIME, MAX_SCANNED, long_poll_deadline, max_messages,
@@ -51,6 +57,12 @@ const PREFETCH_TIMEOUT: Duration = Duration::from_millis(500);
 /// Delay before retrying a message that the broker did not store in the retry queue.
 const RESEND_DELAY: Duration = Duration::from_secs(1);
 
+/// Time beyond the long poll for which a pull may wait for copies. Clients allow it, because brokers respond that late.
+const MAX_LATENESS: Duration = Duration::from_secs(5);
+
+/// Time after which the status names a message whose copy is unconfirmed, and the interval at which that is renewed.
+const SLOW_COPY: Duration = Duration::from_secs(5);
+
 struct Pull<'a> {
     request: &'a Frame,
     header: PullMessage,
@@ -61,14 +73,24 @@ struct Pull<'a> {
     max_messages: usize,
     /// The size limit of the response, except for its first message.
     max_bytes: usize,
-    /// The bodies of the broker's last responses. Their memory reservations also cover the copies in `body`.
-    fetched: Vec<Bytes>,
+    /// Those of the broker's last responses. They cover `body` once the responses are gone.
+    reservations: Vec<SharedReservation>,
     start: Instant,
     /// End of the long poll, if the pull may wait.
     deadline: Option<Instant>,
+    /// The time by which the client must have a response.
+    answer_by: Instant,
+    /// When the pull began to wait for copies.
+    first_copy_at: Option<Instant>,
+    /// Whether it ends at a message whose copy is unconfirmed.
+    has_left_copy: bool,
     /// The accepted messages, unmodified.
-    body: BytesMut,
+    body: Vec<u8>,
+    /// Accepted messages that are not in `body` yet, because their broker response is still in use.
+    accepted: Vec<Bytes>,
+    /// The number and size of the messages in both.
     messages: usize,
+    bytes: usize,
     /// The offset after the last scanned message.
     next: i64,
     /// The queue's minimum and maximum offset, as the broker reported them.
@@ -98,7 +120,7 @@ enum ScanResult {
 
 impl Relay {
     pub(super) async fn pull(&self, proxy: &BrokerProxy, request: &Frame) -> Frame {
-        let mut pull = match Pull::new(request) {
+        let mut pull = match Pull::new(request, Instant::now()) {
             Ok(pull) => pull,
             Err(remark) => return error_response(request, remark),
         };
@@ -133,7 +155,7 @@ impl Relay {
             // Release the permit for other pulls while waiting. Do not prefetch afterwards, since the next
             // scan may be blocked too.
             (pull.prefetch_permit, pull.batch_size) = (None, 0);
-            pull.fetched.clear();
+            pull.reservations.clear();
             tokio::select! {
                 _changed = changes.changed() => {}
                 () = sleep_until(deadline.min(Instant::now() + pause)) => {}
@@ -182,16 +204,17 @@ impl Relay {
         if pull.is_complete() { ScanResult::Done(self.build_response(pull)) } else { ScanResult::Continue }
     }
 
-    /// Filters the broker's response to a pull that was forwarded.
+    /// Filters the broker's response to a pull that was forwarded at `asked_at`.
     pub(super) async fn filter_pulled(
         &self,
         proxy: &BrokerProxy,
         request: &Frame,
-        response: Frame,
+        asked_at: Instant,
+        Response { frame: response, reservation }: Response,
         chain: Arc<Chain>,
     ) -> Frame {
         let read = || -> Result<_, Box<dyn Error>> {
-            let pull = Pull::new(request)?;
+            let pull = Pull::new(request, asked_at)?;
             let messages = self.gateway.pulled_messages(&response, pull.next)?;
             Ok((pull, PullResult::read(&response.fields)?, messages))
         };
@@ -202,12 +225,13 @@ impl Relay {
             }
         };
         pull.offset_range = (result.min_offset, result.max_offset);
-        pull.fetched.push(response.body);
+        pull.reservations.push(reservation);
+        drop(response.body);
         let fetched = FetchedBatch { messages, next: result.next_begin_offset };
         let filtered = match self.evaluate(&mut pull, &chain, fetched, proxy).await {
             Err(ScanResult::Done(filtered)) => filtered,
             Err(ScanResult::Blocked(pause)) if !pull.has_scanned() && pull.deadline.is_some() => {
-                pull.fetched.clear();
+                pull.reservations.clear();
                 self.closed
                     .run_until_cancelled(tokio::time::sleep(pause.min(MAX_PROGRESS_REPORT_DELAY)))
                     .await;
@@ -226,7 +250,7 @@ impl Relay {
         &self,
         pull: &mut Pull<'_>,
         chain: &Arc<Chain>,
-        fetched: FetchedBatch,
+        mut fetched: FetchedBatch,
         proxy: &BrokerProxy,
     ) -> Result<(), ScanResult> {
         if let Some(reason) =
@@ -234,9 +258,23 @@ impl Relay {
         {
             return Err(ScanResult::Done(error_response(pull.request, reason)));
         }
+        // The previous pull has evaluated this message, and the queue must not wait at it again.
+        if let Some(first) = fetched.messages.first()
+            && let Some(copy) = self.copies.take(&pull.header.topic, &pull.header.consumer_group, first)
+        {
+            if !self.confirm(pull, chain, first, copy, proxy).await.map_err(ScanResult::Blocked)? {
+                return Err(ScanResult::Done(self.build_response(pull)));
+            }
+            pull.next = offset_after(&fetched.messages).unwrap_or(pull.next);
+            fetched.messages.remove(0);
+            if fetched.messages.is_empty() {
+                pull.next = pull.next.max(fetched.next);
+                return Ok(());
+            }
+        }
         let (evaluator, PullMessage { topic, .. }) = (&self.gateway.evaluator, &pull.header);
         if chain.needs_probe()
-            && let Some(probe_messages) = self.fetch_newest(pull).await
+            && let Some(probe_messages) = self.fetch_newest(pull, proxy).await
         {
             // An error here recurs in the evaluation below, which handles it.
             let _ = evaluator.evaluate(probe, Arc::clone(chain), topic, probe_messages).await;
@@ -260,10 +298,12 @@ impl Relay {
             dispositions.iter().filter(|disposition| !matches!(disposition, Disposition::NotEvaluated));
         chain.record_pass_rate(passed.count(), reached.count());
         let applied = self.apply_dispositions(pull, chain, &messages, dispositions, proxy).await;
+        pull.append_accepted();
         let is_handled =
             |message: &Bytes| Message::queue_offset_of(message).is_some_and(|offset| offset < pull.next);
         let (topic, group) = (&pull.header.topic, &pull.header.consumer_group);
-        let handled = &messages[..messages.partition_point(is_handled)];
+        let handled = messages.partition_point(is_handled) + usize::from(pull.has_left_copy);
+        let handled = &messages[..handled.min(messages.len())];
         (self.gateway.options.on_verdicts)(topic, group, handled, &verdicts);
         match applied {
             Ok(true) => pull.next = pull.next.max(fetched.next),
@@ -275,12 +315,13 @@ impl Relay {
 
     /// Fetches the last known message of the queue and any newer ones, as probe messages. Returns `None` if
     /// the broker does not return them; the next attempt then proceeds without a probe.
-    async fn fetch_newest(&self, pull: &Pull<'_>) -> Option<Vec<Bytes>> {
+    async fn fetch_newest(&self, pull: &Pull<'_>, proxy: &BrokerProxy) -> Option<Vec<Bytes>> {
         let mut request = pull.upstream_request(GATEWAY_GROUP, Duration::ZERO);
         request.fields.set(PullMessage::QUEUE_OFFSET, pull.offset_range.1 - 1);
+        let upstream = self.upstream_while_holding(proxy);
         let response =
-            self.upstream.send_own(&mut request, true).await.ok()?.response(RESPONSE_TIMEOUT).await.ok()?;
-        self.gateway.pulled_messages(&response, 0).ok()
+            upstream.send_own(&mut request, true).await.ok()?.response(RESPONSE_TIMEOUT).await.ok()?;
+        self.gateway.pulled_messages(&response.frame, 0).ok()
     }
 
     /// Fetches the next messages from the broker. `enough` is the estimated number of messages to scan. The
@@ -293,7 +334,7 @@ impl Relay {
     ) -> Result<FetchedBatch, Frame> {
         let (offset, batch_size) = (pull.next, pull.batch_size);
         // The next response may need their memory.
-        pull.fetched.clear();
+        pull.reservations.clear();
         // Brokers may respond late. A pull that has progress to report does not wait for that.
         let timeout =
             if pull.has_scanned() && !suspend.is_zero() { suspend } else { suspend + RESPONSE_TIMEOUT };
@@ -301,7 +342,9 @@ impl Relay {
         // always reaches the client is made as its group, and no other.
         let group = if pull.has_scanned() { GATEWAY_GROUP } else { &pull.header.consumer_group };
         let (mut pending, mut request) = (Vec::new(), pull.upstream_request(group, suspend));
-        for index in 0..pull.prefetch_count(enough) {
+        // If memory is short, further responses would wait until the client has the first.
+        let count = if self.is_memory_short() { 1 } else { pull.prefetch_count(enough) };
+        for index in 0..count {
             if index == 1 {
                 request = pull.upstream_request(GATEWAY_GROUP, suspend);
             }
@@ -323,14 +366,14 @@ impl Relay {
                 Err(error) => Err(error),
             };
             deadline = deadline.min(Instant::now() + PREFETCH_TIMEOUT);
-            let response = match response {
-                Ok(response) if response.code == ResponseCode::Success.number() => response,
+            let Response { frame: response, reservation } = match response {
+                Ok(response) if response.frame.code == ResponseCode::Success.number() => response,
                 _ if !is_first => break,
                 _ if pull.has_scanned() => return Err(self.build_response(pull)),
                 // End of the queue, an offset out of range, or an error.
                 Ok(response) => {
                     self.queue_hints.set(&pull.header, None);
-                    return Err(Frame { opaque: pull.request.opaque, ..response });
+                    return Err(Frame { opaque: pull.request.opaque, ..response.frame });
                 }
                 Err(error) => return Err(reject(format!("the broker request failed: {error}"))),
             };
@@ -342,7 +385,7 @@ impl Relay {
             pull.offset_range = (result.min_offset, result.max_offset);
             fetched.next = result.next_begin_offset;
             has_large |= response.body.len() > MAX_BYTES;
-            pull.fetched.push(response.body);
+            pull.reservations.push(reservation);
         }
         // The last batch of a queue is smaller, so keep the previous batch size.
         let mut batch_size = if fetched.next < pull.offset_range.1 { pull.batch_size } else { batch_size };
@@ -355,7 +398,7 @@ impl Relay {
     }
 
     /// Applies the dispositions in order. Returns `true` if all messages were handled, and `false` if the
-    /// response is full. The error is the time to wait when a message must stay in its queue.
+    /// response is full or due. The error is the time to wait when a message must stay in its queue.
     async fn apply_dispositions(
         &self,
         pull: &mut Pull<'_>,
@@ -364,51 +407,87 @@ impl Relay {
         dispositions: Vec<Disposition>,
         proxy: &BrokerProxy,
     ) -> Result<bool, Duration> {
-        let (topic, group) = (&pull.header.topic, &pull.header.consumer_group);
         let may_be_retried = |disposition: &Disposition| {
             matches!(disposition, Disposition::Reschedule(_) | Disposition::Failed(_))
         };
-        let selector =
-            if pull.is_by_class { Selector::Class(pull.class.as_ref()) } else { Selector::Expression };
-        let subscriber = Subscriber { topic, group, selector };
         let mode = match dispositions.iter().any(may_be_retried) {
             true => self.retry_mode(proxy, &pull.header, pull.request.version).await,
             false => RetryMode::Never,
         };
         for (index, (message, disposition)) in messages.iter().zip(dispositions).enumerate() {
             let size =
-                if matches!(disposition, Disposition::Deliver) { pull.body.len() + message.len() } else { 0 };
+                if matches!(disposition, Disposition::Deliver) { pull.bytes + message.len() } else { 0 };
             let is_full = pull.messages >= pull.max_messages || (pull.messages > 0 && size > pull.max_bytes);
             // Like the broker, weir does not split a stored batch, whose messages have the same ID.
             if is_full && (index == 0 || Message::id_of(message) != Message::id_of(&messages[index - 1])) {
                 return Ok(false);
             }
-            let result = match disposition {
+            match disposition {
                 Disposition::Deliver => {
-                    pull.body.put_slice(message);
+                    pull.accepted.push(message.clone());
                     pull.messages += 1;
-                    Ok(())
+                    pull.bytes += message.len();
                 }
-                Disposition::FilterOut => Ok(()),
+                Disposition::FilterOut => {}
                 Disposition::NotEvaluated => return Err(Duration::ZERO),
                 Disposition::Reschedule(_) | Disposition::Failed(_) | Disposition::Unreadable(_) => {
                     // An orderly consumer gets here if it was unknown during the evaluation.
                     if matches!(mode, RetryMode::Unknown | RetryMode::InOrder) {
                         return Err(RESEND_DELAY);
                     }
+                    if pull.has_scanned() && Instant::now() >= pull.copy_deadline() {
+                        return Ok(false);
+                    }
                     let has_retries = mode == RetryMode::RetryTopic;
-                    self.gateway.divert(proxy, subscriber, has_retries, message, &disposition).await
+                    let write =
+                        self.diversion(proxy, pull.subscriber(), has_retries, message.clone(), disposition);
+                    let copy = PendingCopy::spawn(&self.gateway.tasks, write);
+                    if !self.confirm(pull, chain, message, copy, proxy).await? {
+                        return Ok(false);
+                    }
                 }
-            };
-            if let Err(error) = result {
-                let location = pull.location_of(Some(message), proxy);
-                let reason = PauseReason::NotMoved { message: location.clone(), cause: error.to_string() };
-                chain.stopped_queues().stop(location, reason);
-                return Err(RESEND_DELAY);
             }
             pull.next = offset_after(&messages[index..]).unwrap_or(pull.next);
         }
         Ok(true)
+    }
+
+    /// Waits for the copy of a message for as long as the pull allows. Returns `true` if the broker has stored it, and `false`
+    /// if it is left to the next pull. The error is the time to wait before another copy.
+    async fn confirm(
+        &self,
+        pull: &mut Pull<'_>,
+        chain: &Chain,
+        message: &Bytes,
+        mut copy: PendingCopy,
+        proxy: &BrokerProxy,
+    ) -> Result<bool, Duration> {
+        let (deadline, location) = (pull.copy_deadline(), pull.location_of(Some(message), proxy));
+        let stop = |cause| {
+            let reason = PauseReason::NotMoved { message: location.clone(), cause };
+            chain.stopped_queues().stop(location.clone(), reason);
+        };
+        loop {
+            if copy.is_unconfirmed_after(SLOW_COPY) {
+                stop("the broker has not confirmed its copy yet".to_owned());
+            }
+            match copy.result_by(deadline.min(Instant::now() + SLOW_COPY)).await {
+                Some(Ok(())) => {
+                    chain.stopped_queues().resume(&location);
+                    return Ok(true);
+                }
+                Some(Err(cause)) => {
+                    stop(cause);
+                    return Err(RESEND_DELAY);
+                }
+                None if Instant::now() < deadline => {}
+                None => {
+                    self.copies.keep(&pull.header.topic, &pull.header.consumer_group, message, copy);
+                    pull.has_left_copy = true;
+                    return Ok(false);
+                }
+            }
+        }
     }
 
     /// Builds the response with the accepted messages or, if there are none, with the offset that the scan
@@ -417,8 +496,8 @@ impl Relay {
         let (code, remark) = status(pull.messages, pull.has_scanned());
         let metrics = &self.gateway.options.metrics;
         metrics.delivered_messages.inc_by(pull.messages as u64);
-        metrics.delivered_bytes.inc_by(pull.body.len() as u64);
-        let fetched = Some(std::mem::take(&mut pull.fetched)).filter(|_| pull.messages > 0);
+        metrics.delivered_bytes.inc_by(pull.bytes as u64);
+        let reservations = Some(std::mem::take(&mut pull.reservations)).filter(|_| pull.messages > 0);
         let result = PullResult {
             suggest_which_broker_id: 0,
             next_begin_offset: pull.next,
@@ -427,7 +506,7 @@ impl Relay {
         };
         Frame {
             fields: result.write(),
-            body: with_guard(pull.body.split().freeze(), fetched),
+            body: with_guard(std::mem::take(&mut pull.body), reservations),
             ..pull.request.response(code, Some(remark.to_owned()))
         }
     }
@@ -442,26 +521,52 @@ pub(super) fn check_filterable(topic: &str) -> Result<(), String> {
 }
 
 impl<'a> Pull<'a> {
-    /// Parses a pull request. The error is the remark for the client.
-    fn new(request: &'a Frame) -> Result<Self, String> {
+    /// Parses a pull request that arrived at `asked_at`. The error is the remark for the client.
+    fn new(request: &'a Frame, asked_at: Instant) -> Result<Self, String> {
         let header = PullMessage::read(&request.fields).map_err(|error| error.to_string())?;
+        let (start, deadline) = (Instant::now(), long_poll_deadline(&header, MAX_SUSPEND));
+        let suspend = deadline.map_or(Duration::ZERO, |deadline| deadline - start);
         Ok(Self {
             request,
             class: None,
             is_by_class: header.has(PullMessage::CLASS_FILTER),
             max_messages: max_messages(&header)?,
             max_bytes: header.max_bytes(MAX_BYTES),
-            fetched: Vec::new(),
-            start: Instant::now(),
-            deadline: long_poll_deadline(&header, MAX_SUSPEND),
-            body: BytesMut::new(),
+            reservations: Vec::new(),
+            start,
+            deadline,
+            answer_by: asked_at + suspend + MAX_LATENESS,
+            first_copy_at: None,
+            has_left_copy: false,
+            body: Vec::new(),
+            accepted: Vec::new(),
             messages: 0,
+            bytes: 0,
             next: header.queue_offset,
             offset_range: (0, header.queue_offset),
             batch_size: 0,
             prefetch_permit: None,
             header,
         })
+    }
+
+    fn subscriber(&self) -> Subscriber<'_> {
+        let selector =
+            if self.is_by_class { Selector::Class(self.class.as_ref()) } else { Selector::Expression };
+        Subscriber { topic: &self.header.topic, group: &self.header.consumer_group, selector }
+    }
+
+    /// Returns until when the pull waits for copies. The first call starts that time.
+    fn copy_deadline(&mut self) -> Instant {
+        wait_deadline(self.answer_by, *self.first_copy_at.get_or_insert_with(Instant::now), self.messages > 0)
+    }
+
+    /// Copies the accepted messages to the body, so that the broker's responses can be freed.
+    fn append_accepted(&mut self) {
+        self.body.reserve_exact(self.bytes - self.body.len());
+        for message in self.accepted.drain(..) {
+            self.body.extend_from_slice(&message);
+        }
     }
 
     /// Describes where a message of this queue is, or else the next one.
@@ -488,7 +593,7 @@ impl<'a> Pull<'a> {
             Some(deadline) if self.messages == 0 => Instant::now() >= deadline,
             _ => {
                 self.messages >= self.max_messages
-                    || (self.messages > 0 && self.body.len() >= self.max_bytes)
+                    || (self.messages > 0 && self.bytes >= self.max_bytes)
                     || (self.messages > 0 && self.prefetch_permit.is_none())
                     || self.is_at_end()
                     || self.start.elapsed() >= MAX_SCAN_TIME

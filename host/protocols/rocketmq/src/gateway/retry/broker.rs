@@ -18,8 +18,11 @@ use crate::retry_properties::{
     for_dead_letter, origin, strip, with_property, without_all,
 };
 
-/// Timeout for a broker request other than a long poll.
+/// Timeout for a broker request other than a long poll or a write.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Time without the confirmation of a write or of an earlier one, after which it fails and is repeated.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Properties with which the broker would hide a copy as half of a transaction, refuse it as a batch, or dispatch it to
 /// light message queues again.
@@ -35,6 +38,13 @@ const NOT_COPIED: [&str; 6] = [
 /// Reconsume count and maximum that make the broker dead-letter a message, because the count exceeds the
 /// maximum.
 const DEAD_LETTER_RECONSUME: (i32, i32) = (1, 0);
+
+/// A message to copy.
+pub(super) struct Original<'a> {
+    pub(super) message: Message<'a>,
+    /// Contains the message's body. The request shares it, because a slow broker would keep a second one in memory.
+    pub(super) stored: &'a Bytes,
+}
 
 /// The reason why the broker did not store a message.
 #[derive(Debug, thiserror::Error)]
@@ -72,34 +82,41 @@ impl BrokerProxy {
     pub(super) async fn schedule_retry(
         &self,
         subscriber: Subscriber<'_>,
-        message: &Message<'_>,
+        original: &Original<'_>,
         text: &str,
         level: usize,
     ) -> Result<(), StoreError> {
         let text = with_property(text, properties::DELAY, &level.to_string());
-        self.store(subscriber, message, GATEWAY_RETRY_TOPIC, text, (message.reconsume_times, i32::MAX)).await
+        self.store(
+            subscriber,
+            original,
+            GATEWAY_RETRY_TOPIC,
+            text,
+            (original.message.reconsume_times, i32::MAX),
+        )
+        .await
     }
 
     /// Moves a message to its group's dead-letter queue, with the properties `text`.
     pub(super) async fn dead_letter(
         &self,
         subscriber: Subscriber<'_>,
-        message: &Message<'_>,
+        original: &Original<'_>,
         text: &str,
     ) -> Result<(), StoreError> {
         let to = format!("{RETRY_PREFIX}{}", subscriber.group);
-        self.store(subscriber, message, &to, strip_delay_properties(text), DEAD_LETTER_RECONSUME).await
+        self.store(subscriber, original, &to, strip_delay_properties(text), DEAD_LETTER_RECONSUME).await
     }
 
     /// Moves a message that passed its filter on a retry to its group's retry topic.
     pub(super) async fn redeliver(
         &self,
         subscriber: Subscriber<'_>,
-        message: &Message<'_>,
+        original: &Original<'_>,
     ) -> Result<(), StoreError> {
         let to = format!("{RETRY_PREFIX}{}", subscriber.group);
-        let text = strip(&strip_delay_properties(message.properties));
-        self.store(subscriber, message, &to, text, (message.reconsume_times, i32::MAX)).await
+        let text = strip(&strip_delay_properties(original.message.properties));
+        self.store(subscriber, original, &to, text, (original.message.reconsume_times, i32::MAX)).await
     }
 
     /// Stores a message in another topic. A permanently rejected message must not block later ones, so it is
@@ -107,44 +124,42 @@ impl BrokerProxy {
     async fn store(
         &self,
         subscriber: Subscriber<'_>,
-        message: &Message<'_>,
+        original: &Original<'_>,
         to: &str,
         properties: String,
         reconsume: (i32, i32),
     ) -> Result<(), StoreError> {
         let Subscriber { topic, group, .. } = subscriber;
-        let reason = match self.send(message, to, properties, reconsume).await {
+        let reason = match self.send(original, to, properties, reconsume).await {
             Err(reason) if reason.is_permanent() => reason,
             sent => return sent,
         };
         error!(topic, group, to, %reason, "the broker permanently rejected a message; dead-lettering it");
+        let message = &original.message;
         let physical_offset = origin(message.properties).unwrap_or(message.physical_offset);
         let id = MessageId { store_host: message.store_host, physical_offset };
         let note = format!("the broker refused a full copy of message {id} of {topic}: {reason}");
         let to = format!("{RETRY_PREFIX}{group}");
         for properties in [strip(&strip_delay_properties(message.properties)), for_dead_letter("", &note)] {
-            match self.send(message, &to, properties, DEAD_LETTER_RECONSUME).await {
+            match self.send(original, &to, properties, DEAD_LETTER_RECONSUME).await {
                 Err(reason) if reason.is_permanent() => {}
                 sent => return sent,
             }
         }
-        self.send(
-            &Message::with_body(note.as_bytes()),
-            &to,
-            for_dead_letter("", &note),
-            DEAD_LETTER_RECONSUME,
-        )
-        .await
+        let body = Bytes::from(note.clone());
+        let only_note = Original { message: Message::with_body(&body), stored: &body };
+        self.send(&only_note, &to, for_dead_letter("", &note), DEAD_LETTER_RECONSUME).await
     }
 
     /// Sends a message to `topic`. `reconsume` is the reconsume count and its maximum.
     async fn send(
         &self,
-        message: &Message<'_>,
+        original: &Original<'_>,
         topic: &str,
         properties: String,
         reconsume: (i32, i32),
     ) -> Result<(), StoreError> {
+        let Original { message, stored } = original;
         let header = SendMessage {
             producer_group: GROUP.to_owned(),
             topic: topic.to_owned(),
@@ -160,9 +175,10 @@ impl BrokerProxy {
             max_reconsume_times: Some(reconsume.1),
             batch: Some(false),
         };
-        let (fields, body) = (header.write_short_names(), Bytes::copy_from_slice(message.body));
+        let (fields, body) = (header.write_short_names(), stored.slice_ref(message.body));
         let upstream = self.session().ok_or(RequestError::ConnectionClosed)?;
-        let response = upstream.request(RequestCode::SendMessageV2, fields, body, REQUEST_TIMEOUT).await?;
+        let response =
+            upstream.request_among_writes(RequestCode::SendMessageV2, fields, body, WRITE_TIMEOUT).await?;
         match response.code {
             // Stored. Codes 10 to 12 only report that flushing or replication is behind.
             0 | 10..=12 => Ok(()),
@@ -173,8 +189,8 @@ impl BrokerProxy {
     /// Returns whether a group's members have reported to the broker that they read its retry topic, or `None` if it does not answer.
     pub(in crate::gateway) async fn has_retries(&self, group: &str) -> Option<bool> {
         let header = Group { consumer_group: group.to_owned() };
-        let response =
-            call(&*self.session()?, RequestCode::GetConsumerConnectionList, header.write()).await.ok()?;
+        let (session, code) = (self.session()?, RequestCode::GetConsumerConnectionList);
+        let response = session.request(code, header.write(), Bytes::new(), REQUEST_TIMEOUT).await.ok()?;
         Some(from_body::<ConsumerConnection>(&response.body).is_ok_and(|members| {
             members.message_model == MessageModel::Clustering
                 && members.consume_type == Some(ConsumeType::Push)
@@ -190,13 +206,13 @@ fn strip_delay_properties(text: &str) -> String {
     )
 }
 
-/// Sends a request that has no body.
+/// Sends a request that has no body, for a reader of the retry queue.
 pub(super) async fn call(
     upstream: &Upstream,
     code: RequestCode,
     fields: Fields,
 ) -> Result<Frame, RequestError> {
-    upstream.request(code, fields, Bytes::new(), REQUEST_TIMEOUT).await
+    upstream.request_among_writes(code, fields, Bytes::new(), REQUEST_TIMEOUT).await
 }
 
 #[cfg(test)]

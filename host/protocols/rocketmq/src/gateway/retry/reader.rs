@@ -5,6 +5,7 @@
 //! that their deployment does not read, so that none is lost with a data directory.
 
 use std::collections::HashMap;
+use std::convert::Infallible;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -46,6 +47,9 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Delay before resending messages that the broker did not store.
 const RESEND_DELAY: Duration = Duration::from_secs(1);
+
+/// Interval at which a reader renews its lock while it waits for slow writes.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(15);
 
 const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -126,11 +130,17 @@ impl Reader<'_> {
         let messages = split_messages(Bytes::copy_from_slice(&response.body))?;
         drop(response);
         let mut messages = Vec::from_iter(messages.into_iter().filter_map(Waiting::parse));
-        let stop = if self.id == SWEEPER {
-            self.sweep(messages).await?
-        } else {
+        let holder = Reader { progress: HashMap::new(), ..*self };
+        let handle = async {
+            if self.id == SWEEPER {
+                return self.sweep(messages).await;
+            }
             messages.retain(|it| it.owner == Some(self.id));
-            self.settle(&messages).await?
+            self.settle(&messages).await
+        };
+        let stop = tokio::select! {
+            stop = handle => stop?,
+            never = holder.keep_lock() => match never {},
         };
         let next = stop.unwrap_or(result.next_begin_offset);
         if next != offset {
@@ -194,6 +204,15 @@ impl Reader<'_> {
         }
     }
 
+    /// Renews the lock until it is dropped. Otherwise another instance would repeat the writes that are slow.
+    async fn keep_lock(&self) -> Infallible {
+        loop {
+            sleep(RENEWAL_INTERVAL).await;
+            // The writes have been sent, so they are awaited even without the lock. The next step needs it again.
+            let _is_held = self.lock().await;
+        }
+    }
+
     /// Acquires or renews the reader's lock, and returns whether this instance holds it. It expires after a minute.
     async fn lock(&self) -> Result<bool, StoreError> {
         let (topic, broker_name) = (self.topic.to_owned(), self.proxy.broker.0.clone());
@@ -203,8 +222,10 @@ impl Reader<'_> {
             mq_set: vec![MessageQueue { topic, broker_name, queue_id: self.id }],
         };
         let body = to_body(&request).into();
-        let response =
-            self.upstream.request(RequestCode::LockBatchMq, Fields::new(), body, REQUEST_TIMEOUT).await?;
+        let response = self
+            .upstream
+            .request_among_writes(RequestCode::LockBatchMq, Fields::new(), body, REQUEST_TIMEOUT)
+            .await?;
         let Ok(LockResponse { locked }) = from_body(&response.body) else { return Err(response.into()) };
         Ok(!locked.is_empty())
     }
@@ -223,7 +244,9 @@ impl Reader<'_> {
         };
         // Brokers may respond up to five seconds after the requested long-poll timeout.
         let timeout = LONG_POLL_TIMEOUT + 2 * REQUEST_TIMEOUT;
-        self.upstream.request(RequestCode::PullMessage, fields.write(), Bytes::new(), timeout).await
+        self.upstream
+            .request_among_writes(RequestCode::PullMessage, fields.write(), Bytes::new(), timeout)
+            .await
     }
 
     async fn commit(&self, reader: i32, offset: i64) -> Result<(), StoreError> {

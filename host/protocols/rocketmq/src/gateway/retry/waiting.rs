@@ -15,10 +15,12 @@ use weir_model::timestamp;
 use weir_tasks::contain_async;
 use weir_wire::rocketmq::RequestCode;
 
+use super::broker::REQUEST_TIMEOUT;
 use super::reader::offset_of;
 use crate::gateway::Gateway;
 use crate::gateway::broker_proxies::BrokerProxy;
 use crate::gateway::sample::{Result, offset};
+use crate::gateway::upstream::RequestError;
 use crate::retry::Subscriber;
 use crate::retry_properties::GATEWAY_RETRY_TOPIC;
 
@@ -135,7 +137,10 @@ impl Gateway {
     async fn retry_lag(&self, master: &BrokerProxy) -> Result<u64> {
         let broker = master.session().ok_or("it is not reachable")?;
         let end = offset(&broker, RequestCode::GetMaxOffset, GATEWAY_RETRY_TOPIC, 0).await?;
-        let read = offset_of(&broker, GATEWAY_RETRY_TOPIC, self.deployment().id).await?;
+        let read = offset_of(&broker, GATEWAY_RETRY_TOPIC, self.deployment().id);
+        // Unlike a reader, the status does not wait behind slow writes.
+        let read =
+            tokio::time::timeout(REQUEST_TIMEOUT, read).await.map_err(|_elapsed| RequestError::Timeout)??;
         Ok(u64::try_from(end.saturating_sub(read)).unwrap_or(0))
     }
 }

@@ -83,7 +83,7 @@ async fn routes_responses_to_callers_and_forwards_other_frames() {
     })
     .await;
     let forwarded = tokio::spawn(async move {
-        let first = upstream_reader.next().await.unwrap().map(|(bytes, _)| bytes);
+        let first = upstream_reader.next().await.unwrap().map(|relayed| relayed.bytes);
         let _end = upstream_reader.next().await;
         first
     });
@@ -162,5 +162,82 @@ async fn wait_for_memory_does_not_count_as_silence() {
         drop(first);
     };
     let (second, ()) = tokio::join!(upstream_reader.next(), release);
-    assert_eq!(second.unwrap(), Some((large, None)));
+    assert_eq!(second.unwrap().map(|it| (it.bytes, it.request_id)), Some((large, None)));
+}
+
+/// The timeout of a write in these tests, and the time that a slow broker takes for each.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
+const WRITE_TIME: Duration = Duration::from_millis(100);
+
+async fn write(upstream: &Upstream) -> Option<RequestError> {
+    let code = RequestCode::SendMessageV2;
+    upstream.request_among_writes(code, Fields::new(), Bytes::new(), WRITE_TIMEOUT).await.err()
+}
+
+async fn lock(upstream: &Upstream) -> Option<RequestError> {
+    let code = RequestCode::LockBatchMq;
+    upstream.request_among_writes(code, Fields::new(), Bytes::new(), WRITE_TIME / 2).await.err()
+}
+
+#[tokio::test]
+async fn requests_wait_while_earlier_writes_are_confirmed() {
+    const WRITES: usize = 15;
+    let (upstream, mut upstream_reader) = connected(|mut socket| async move {
+        let received = requests(&mut socket, WRITES + 1).await;
+        for (index, request) in received.iter().enumerate() {
+            let mut responses = bytes(&request.response(ResponseCode::Success, None)).to_vec();
+            if index + 1 == WRITES {
+                responses.extend(bytes(&received[WRITES].response(ResponseCode::Success, None)));
+            }
+            tokio::time::sleep(WRITE_TIME).await;
+            socket.write_all(&responses).await.unwrap();
+        }
+    })
+    .await;
+    let _reader = AbortOnDropHandle::new(tokio::spawn(async move { upstream_reader.next().await }));
+    let writes = futures_util::future::join_all((0..WRITES).map(|_| write(&upstream)));
+    assert_eq!(tokio::join!(biased; writes, lock(&upstream)), (vec![None; WRITES], None));
+}
+
+#[tokio::test]
+async fn lost_write_times_out_while_later_ones_are_confirmed() {
+    let (upstream, mut upstream_reader) = connected(|mut socket| async move {
+        let mut last = requests(&mut socket, 2).await.remove(1);
+        loop {
+            tokio::time::sleep(WRITE_TIME).await;
+            socket.write_all(&bytes(&last.response(ResponseCode::Success, None))).await.unwrap();
+            last = requests(&mut socket, 1).await.remove(0);
+        }
+    })
+    .await;
+    let _reader = AbortOnDropHandle::new(tokio::spawn(async move { upstream_reader.next().await }));
+    tokio::select! {
+        biased;
+        lost = timeout(TEST_TIMEOUT, write(&upstream)) => assert_eq!(lost, Ok(Some(RequestError::Timeout))),
+        () = async { while write(&upstream).await.is_none() {} } => panic!("a later write failed"),
+    }
+}
+
+#[tokio::test]
+async fn request_keeps_its_own_timeout_without_writes() {
+    let (upstream, _reading) =
+        connected(|mut socket| async move { drop(requests(&mut socket, 2).await) }).await;
+    assert_eq!(timeout(WRITE_TIMEOUT, lock(&upstream)).await, Ok(Some(RequestError::Timeout)));
+}
+
+#[tokio::test]
+async fn reservation_outlasts_the_response() {
+    let (upstream, mut upstream_reader) = connected(|mut socket| async move {
+        let response = requests(&mut socket, 1).await[0].response(ResponseCode::Success, None);
+        for frame in [response, request(7)] {
+            socket.write_all(&bytes(&Frame { body: vec![0; 64 << 10].into(), ..frame })).await.unwrap();
+        }
+    })
+    .await;
+    let mut next = tokio::spawn(async move { upstream_reader.next().await });
+    let Response { frame, reservation } = upstream.exchange(&request(1), TEST_TIMEOUT).await.unwrap();
+    drop(frame);
+    assert!(timeout(KEEP_ALIVE, &mut next).await.is_err(), "the next frame waits for the memory");
+    drop(reservation);
+    assert!(next.await.unwrap().unwrap().is_some());
 }
