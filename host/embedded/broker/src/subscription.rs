@@ -110,6 +110,8 @@ impl Subscription {
         /// Limit for the keys of a subscription's quarantine rows. One write may delete all rows, and the
         /// store holds its keys in memory.
         const MAX_ROW_KEY_BYTES: usize = 64 << 20;
+        let asks_for_order = !durable;
+        let durable = durable && topic.non_persistent.is_none();
         let options = &topic.context.options;
         let backoff = Backoff::Exponential {
             initial: options.withhold_initial_backoff,
@@ -123,6 +125,7 @@ impl Subscription {
             skip: retry,
             max_rebuilt_bytes: u32::try_from(options.max_message_size / 2).unwrap_or(u32::MAX),
             is_durable: durable,
+            asks_for_order,
             max_withheld: options.max_withheld,
             max_quarantined: options.max_quarantined.min(MAX_ROW_KEY_BYTES / row_key_bytes(name)),
             is_non_persistent: topic.non_persistent.is_some(),

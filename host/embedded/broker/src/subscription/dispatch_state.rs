@@ -128,6 +128,8 @@ pub(crate) struct DispatchLimits {
     pub max_rebuilt_bytes: u32,
     /// Whether there is a quarantine.
     pub is_durable: bool,
+    /// Whether the client has asked for a non-durable subscription, which an ordinary consumer of a non-persistent topic has not.
+    pub asks_for_order: bool,
     pub max_withheld: usize,
     pub max_quarantined: usize,
     /// Whether the topic is non-persistent, so that a part is complete once it is sent.

@@ -60,7 +60,8 @@ impl Topic {
         options: ConsumerOptions,
     ) -> Result<(Consumer, Deliveries), BrokerError> {
         // A non-persistent topic stores no entries for a durable cursor to track.
-        let options = ConsumerOptions { durable: options.durable && self.is_persistent(), ..options };
+        let wants_durable = options.durable;
+        let options = ConsumerOptions { durable: wants_durable && self.is_persistent(), ..options };
         check_subscription_name(&options.subscription)?;
         check_client("consumer", &options.consumer_name, &options.metadata)?;
         check_properties_of("subscription", &options.subscription_properties)?;
@@ -79,7 +80,7 @@ impl Topic {
             }
             false => {
                 let (name, properties) = (&options.subscription, options.subscription_properties.clone());
-                match self.insert_subscription(name, options.durable, options.start, properties).await {
+                match self.insert_subscription(name, wants_durable, options.start, properties).await {
                     Ok(guard) => Some(guard),
                     // A concurrent call has created the subscription, so use that one.
                     Err(BrokerError::AlreadyExists(_)) => None,
@@ -154,7 +155,7 @@ impl Topic {
             cursor.filtered =
                 core.context.bindings.chain(&core.name, &name).map(|_| CursorFilterState::default());
             topic.state.lock().check_new(&name, topic.name())?;
-            if durable {
+            if durable && topic.is_persistent() {
                 let records = &core.context.records;
                 // A failed deletion may have left quarantine rows behind.
                 if !records.quarantined_positions(core.id, &name)?.is_empty() {

@@ -15,7 +15,7 @@ use crate::subscription::task::TaskResult;
 impl DispatchState {
     /// Returns whether the subscription is of that kind.
     pub(super) fn keeps_order(&self) -> bool {
-        !self.limits.is_durable && !self.consumers.is_shared()
+        self.limits.asks_for_order && !self.consumers.is_shared()
     }
 
     /// Returns the part that later ones must not overtake.

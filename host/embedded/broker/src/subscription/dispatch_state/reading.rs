@@ -275,7 +275,10 @@ impl DispatchState {
     pub(crate) fn last_not_rejected(&self) -> Option<(Position, BatchExtent)> {
         let is_later = |position| self.read.last_accepted().is_none_or(|(accepted, _)| position > accepted);
         let mut later = self.parts.iter().rev().take_while(|(part, _)| is_later(part.position));
-        let waiting = later.find(|(part, open)| part.alias.is_none() && !open.waiting.is_empty());
+        // Where the order is kept, a batch that has waited is assembled only later.
+        let is_pending =
+            |open: &OpenPart| !open.waiting.is_empty() || (self.keeps_order() && open.unacked_count() > 0);
+        let waiting = later.find(|(part, open)| part.alias.is_none() && is_pending(open));
         waiting
             .map(|(part, open)| (part.position, BatchExtent::of(open.indexes().into_iter())))
             .or(self.read.last_accepted())
