@@ -156,6 +156,15 @@ groups:
           description: >-
             `weir extension show CLASS` has the last failure. Fix the filter or the producer, or run `weir extension
             rollback CLASS`. With the policy `discard`, these messages are being dropped.
+      - alert: WeirMessagesSkipped
+        expr: increase(weir_skipped_messages_total[30m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "Readers on {{ $labels.instance }} have skipped messages that their filter failed on"
+          description: >-
+            A reader has no quarantine. weir's log names the topic and the position. Fix the filter or the producer, and
+            read again from there. With the policy `pause`, a reader waits instead.
       # weir compares each step with its own past, which takes the volume and bursts of its topic into account.
       - alert: WeirFilterRejectsEverything
         expr: weir_filter_stopped_accepting == 1

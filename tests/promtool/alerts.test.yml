@@ -356,6 +356,23 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: 'weir_skipped_messages_total{job="weir",instance="bad"}'
+        values: 0x40 1x20
+      - series: 'weir_skipped_messages_total{job="weir",instance="good"}'
+        values: 5+0x60
+    alert_rule_test:
+      - alertname: WeirMessagesSkipped
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: weir, instance: bad}
+            exp_annotations:
+              summary: "Readers on bad have skipped messages that their filter failed on"
+              description: >-
+                A reader has no quarantine. weir's log names the topic and the position. Fix the filter or the producer, and
+                read again from there. With the policy `pause`, a reader waits instead.
+
+  - interval: 1m
+    input_series:
       - series: 'weir_gateway_state_failing{job="weir",instance="bad"}'
         values: 1+0x60
       - series: 'weir_gateway_state_failing{job="weir",instance="good"}'

@@ -94,6 +94,7 @@ interface GatewaySubscription extends Record<"consumers" | "accepted" | "rejecte
 interface Gateway {
   connections: number;
   "held-bytes": number;
+  "buffered-bytes": number;
   brokers: { address: string }[];
   subscriptions: GatewaySubscription[];
   instances: { name: string; "last-error": string | null }[];

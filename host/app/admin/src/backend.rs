@@ -165,6 +165,6 @@ pub(crate) struct Findings {
 pub(crate) struct Totals {
     pub(crate) broker: BrokerMetrics,
     pub(crate) properties_age: Duration,
+    pub(crate) buffered_bytes: u64,
     pub(crate) dead_letters: u64,
-    pub(crate) skipped: u64,
 }

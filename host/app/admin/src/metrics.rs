@@ -109,7 +109,7 @@ fn shared_state(state: Option<&SharedState>, registry: &mut Registry) {
 }
 
 fn broker(admin: &Admin, registry: &mut Registry) {
-    let Totals { broker: metrics, properties_age, dead_letters, skipped } = admin.backend().totals();
+    let Totals { broker: metrics, properties_age, buffered_bytes, dead_letters } = admin.backend().totals();
     let (store_failing, store_failures) = admin.records.failures();
     let blocked_threads = admin.workers.n_blocked() as u64;
     let BrokerMetrics {
@@ -126,6 +126,7 @@ fn broker(admin: &Admin, registry: &mut Registry) {
         quarantined_messages,
         pending_delivery_bytes,
         topics_to_remove,
+        skipped_messages,
         ledgers_offloaded,
         offload_failures,
         orphan_objects,
@@ -175,10 +176,12 @@ fn broker(admin: &Admin, registry: &mut Registry) {
         weir.register("disk_available_bytes", help, gauge(available));
         weir.register("disk_size_bytes", "Size of the file system of the data directory", gauge(size));
     }
+    let help = "Bytes in the buffers of the Pulsar gateway's connections, beyond those held for delivery";
+    weir.register("gateway_buffered_bytes", help, gauge(buffered_bytes));
     let help = "Messages that the Pulsar gateway has quarantined in dead-letter topics";
     weir.register("gateway_quarantined_messages", help, counter(dead_letters));
-    let help = "Messages that readers skipped behind the Pulsar gateway because a filter failed on them";
-    weir.register("gateway_skipped_messages", help, counter(skipped));
+    let help = "Messages that readers skipped because a filter failed on them";
+    register_renamed(weir, "skipped_messages", "gateway_skipped_messages", help, counter(skipped_messages));
     let help = "Filter worker threads blocked by a hung extension";
     register_renamed(weir, "filter_threads_blocked", "judging_threads_held", help, gauge(blocked_threads));
     for (name, help, value) in [

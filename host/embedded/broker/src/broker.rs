@@ -159,6 +159,7 @@ impl Broker {
             abandoned: AtomicBool::new(false),
             fault_hook,
             incarnation,
+            skipped: AtomicU64::new(0),
             next_producer: AtomicU64::new(0),
             cursor_failures: Arc::default(),
         });

@@ -8,9 +8,9 @@ use parking_lot::{Condvar, Mutex};
 /// A load that takes longer than this gives its permit to a waiting load. Most loads take a fraction of this.
 const SLOW_LOAD_THRESHOLD: Duration = Duration::from_secs(5);
 
-/// Maximum number of slow loads that continue without a permit. Each is a low-priority child process with at
-/// most 1 GiB of memory.
-const MAX_SLOW_LOADS: usize = 6;
+/// Maximum number of slow loads that continue without a permit. Each is a child process with up to 1 GiB of memory, and on a
+/// busy machine every load is slow. With none, two hung loads would block all others.
+const MAX_SLOW_LOADS: usize = 1;
 
 /// Semaphore for concurrent loads. A slow load does not block others: it gives its permit to the next waiter
 /// and continues without one.

@@ -18,6 +18,7 @@ pub mod topic_list;
 pub mod watch_frames;
 
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use weir_net::{Acceptor, Limits, Metrics};
 use weir_wire::pulsar::{NO_REQUEST, ServerError};
@@ -33,6 +34,12 @@ pub fn acceptor(limits: &Limits, metrics: &Metrics) -> Acceptor {
     let reason = format!("too many connections; the limit is {}", limits.connections);
     let rejection = frames::error(NO_REQUEST, ServerError::NotAllowedError, reason);
     Acceptor::new(limits.connections, metrics.pulsar.clone()).with_rejection(&rejection.head)
+}
+
+/// Returns the time in which a client must replace an expired token. Its answer can wait behind throttled sends, so it
+/// gets at least the minute that a broker allows (`authenticationRefreshCheckSeconds`).
+pub fn token_refresh_timeout(limits: &Limits) -> Duration {
+    limits.handshake_timeout.max(Duration::from_secs(60))
 }
 
 /// Returns the ID for a new connection.

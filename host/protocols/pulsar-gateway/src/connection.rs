@@ -25,13 +25,10 @@ use crate::Gateway;
 use crate::cluster::{BrokerSocket, unavailable};
 use crate::login::{Login, Refresh};
 use crate::relay::Relay;
-use crate::stream::{BROKER_LIMITS, Inbound, Outbound, Route};
+use crate::stream::{BACKED_UP_BYTES, BROKER_LIMITS, Inbound, Outbound, Route};
 
 /// Limits on a client's frames until the broker has accepted it: just enough for a CONNECT with a token.
 const HANDSHAKE_LIMITS: Limits = Limits { frame: SMALL_BUFFER_BYTES, fields: Limits::MAX_REQUEST_FIELDS };
-
-/// A peer is not read while this many bytes wait to be written to the other.
-const MAX_RELAYED_BYTES: usize = 256 << 10;
 
 /// Time allowed for the last frames of a closing connection.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -164,21 +161,22 @@ async fn pump(
         }
         // A peer's frames also cause frames to itself, but far fewer, so that limit is the larger one.
         let (to_client, to_broker) = (relay.to_client.len(), relay.to_broker.len());
+        relay.memory.set_buffered(to_client + to_broker + from_client.len() + from_broker.len());
         let has_room =
-            |other: usize, own: usize| other < MAX_RELAYED_BYTES && own < limits.pending_output.bytes();
+            |other: usize, own: usize| other < BACKED_UP_BYTES && own < limits.pending_output.bytes();
         // The gateway's own frames cannot be written until a partly relayed frame is complete.
         let reads_client = match from_client.is_inside_frame() {
-            true => !relay.to_broker.is_writable() || to_broker < MAX_RELAYED_BYTES,
+            true => !relay.to_broker.is_writable() || to_broker < BACKED_UP_BYTES,
             false => !is_draining && has_room(to_broker, to_client),
         };
         let reads_broker = match from_broker.is_inside_frame() {
-            true => !relay.to_client.is_writable() || to_client < MAX_RELAYED_BYTES,
-            false => has_room(to_client, to_broker) && !relay.memory.must_wait(),
+            true => !relay.to_client.is_writable() || to_client < BACKED_UP_BYTES,
+            false => has_room(to_client, to_broker) && !relay.memory.must_wait(to_client),
         };
         // A PING to the broker is among the frames that wait for the client to complete its own.
         let waits_for_client = to_broker > 0 && !relay.to_broker.is_writable();
         // A broker throttles producers by not reading, and the client's PONG is then stuck behind its sends.
-        let is_throttled = reads_broker && !reads_client && to_broker >= MAX_RELAYED_BYTES;
+        let is_throttled = reads_broker && !reads_client && to_broker >= BACKED_UP_BYTES;
         tokio::select! {
             written = relay.to_client.write(client_out), if relay.to_client.is_writable() => written?,
             written = relay.to_broker.write(broker_out), if relay.to_broker.is_writable() => written?,

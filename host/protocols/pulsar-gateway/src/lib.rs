@@ -146,8 +146,7 @@ pub struct Gateway {
     records: Records,
     subscriptions: Subscriptions,
     roster: weir_inspect::Roster,
-    /// The memory of the entries that filtered consumers hold.
-    held_bytes: Arc<AtomicUsize>,
+    memory: Arc<delivery::memory::Totals>,
     /// One permit, for the consumer that may complete a chunked message while memory is exhausted.
     overdraft: Arc<Semaphore>,
     quarantined: AtomicUsize,
@@ -183,7 +182,7 @@ impl Gateway {
             logins: Arc::new(login::Policy {
                 authenticator: options.authenticator,
                 brokers_verify_tokens: options.brokers_verify_tokens,
-                refresh_timeout: options.limits.handshake_timeout,
+                refresh_timeout: weir_pulsar_common::token_refresh_timeout(&options.limits),
             }),
             unverified: parking_lot::Mutex::default(),
             roster: weir_inspect::Roster::default(),
@@ -204,7 +203,7 @@ impl Gateway {
             shared_state: options.shared_state,
             records: Records { stores: options.stores },
             subscriptions: Subscriptions::default(),
-            held_bytes: Arc::default(),
+            memory: Arc::default(),
             overdraft: Arc::new(Semaphore::new(1)),
             quarantined: AtomicUsize::new(0),
             dead_letters: delivery::dead_letter::DeadLetterState::default(),
@@ -250,7 +249,8 @@ impl Gateway {
     pub fn status(&self) -> GatewayDetails {
         GatewayDetails {
             connections: self.metrics.pulsar.open(),
-            held_bytes: self.held_bytes.load(Ordering::Relaxed) as u64,
+            held_bytes: self.memory.held.load(Ordering::Relaxed) as u64,
+            buffered_bytes: self.memory.buffered.load(Ordering::Relaxed) as u64,
             brokers: self.cluster.brokers(),
             subscriptions: self
                 .subscriptions

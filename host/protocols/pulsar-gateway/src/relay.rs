@@ -7,7 +7,7 @@ mod scalable;
 mod subscribe;
 mod watch;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -101,6 +101,8 @@ pub(super) struct Relay {
     stray_acks: StrayAcks,
     /// The filtered consumers that may have something to do.
     changed: HashSet<u64>,
+    /// Those whose entries wait because the client's output is backed up. The broker is not read until they are done.
+    backed_up: BTreeSet<u64>,
     side_connections: Arc<Semaphore>,
     index_acks: Arc<IndexAckSupport>,
     listings: Listings,
@@ -152,12 +154,13 @@ impl Relay {
             consumers: HashMap::new(),
             stray_acks: StrayAcks::default(),
             changed: HashSet::new(),
+            backed_up: BTreeSet::new(),
             side_connections: Arc::new(Semaphore::new(MAX_SIDE_CONNECTIONS)),
             listings: Listings::new(broker, OWN_REQUEST),
             index_acks: Arc::default(),
             watchers: Watchers::new(),
             unconfirmed: 0,
-            memory: Arc::new(Memory::new(Arc::clone(&gateway.held_bytes), &gateway.limits)),
+            memory: Arc::new(Memory::new(Arc::clone(&gateway.memory), &gateway.limits)),
             jobs: JoinSet::new(),
             to_client: Outbound::default(),
             to_broker,

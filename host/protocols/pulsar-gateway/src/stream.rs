@@ -19,6 +19,12 @@ use weir_wire::pulsar::{Command, DecodeError, Decoder, Frame, Limits};
 /// The capacity that is offered to each read.
 pub(super) const READ_BYTES: usize = 64 << 10;
 
+/// At this many unwritten bytes, an output is backed up.
+pub(super) const BACKED_UP_BYTES: usize = 256 << 10;
+
+/// A filtered entry beyond this size gets a read buffer of its own, in which it stays until it is written.
+const LARGE_ENTRY_BYTES: usize = 4 * READ_BYTES;
+
 /// Limits on a broker's frames. Its topic lists can be much larger than its messages.
 pub(super) const BROKER_LIMITS: Limits = Limits::client(128 << 20);
 
@@ -71,6 +77,11 @@ impl Inbound {
         self.collecting
     }
 
+    /// Returns the number of bytes that have been read and not yet processed.
+    pub(super) fn len(&self) -> usize {
+        self.buffer.len()
+    }
+
     /// Returns whether a frame has been relayed only in part.
     pub(super) fn is_inside_frame(&self) -> bool {
         self.unrelayed > 0
@@ -104,7 +115,11 @@ impl Inbound {
         {
             match Header::read(rest, lengths)?.map(|header| route(&header)) {
                 Some(Route::Relay) => run += lengths.frame,
-                Some(Route::Leave) => break,
+                Some(Route::Leave) => {
+                    self.relay(run, peer);
+                    self.make_room(lengths.frame);
+                    return Ok(None);
+                }
                 Some(Route::Decode) | None => {
                     next = Some(lengths);
                     break;
@@ -132,12 +147,24 @@ impl Inbound {
         }
     }
 
-    /// Removes that frame, and returns a copy of its entry.
+    /// Removes that frame, and returns its entry, which shares no buffer with another.
     #[inline]
     pub(super) fn take_entry(&mut self, lengths: Lengths) -> Bytes {
+        if lengths.frame > LARGE_ENTRY_BYTES && self.buffer.capacity() == lengths.frame + READ_BYTES {
+            let rest = BytesMut::from(&self.buffer[lengths.frame..]);
+            return std::mem::replace(&mut self.buffer, rest).freeze().slice(lengths.header..lengths.frame);
+        }
         let entry = Bytes::copy_from_slice(&self.buffer[lengths.header..lengths.frame]);
         self.buffer.advance(lengths.frame);
         entry
+    }
+
+    /// Moves the start of a large frame to a buffer that never has to grow for it.
+    fn make_room(&mut self, frame: usize) {
+        if frame > LARGE_ENTRY_BYTES && self.buffer.capacity() < frame + READ_BYTES {
+            let start = std::mem::replace(&mut self.buffer, BytesMut::with_capacity(frame + READ_BYTES));
+            self.buffer.extend_from_slice(&start);
+        }
     }
 
     /// Relays the next `len` bytes, which end at a frame boundary, as far as they have arrived.
@@ -158,7 +185,15 @@ impl Outbound {
 
     /// Appends a MESSAGE for a filtered consumer.
     pub(super) fn deliver(&mut self, command: CommandMessage, entry: &ConsumerEntry) {
-        frame::encode_with_payload(&command.into(), entry, &mut self.own);
+        if entry.len() <= LARGE_ENTRY_BYTES || self.is_inside_frame {
+            return frame::encode_with_payload(&command.into(), entry, &mut self.own);
+        }
+        let mut header = BytesMut::new();
+        frame::encode_header(&command.into(), entry.len(), &mut header);
+        self.queue_own();
+        // The header has reserved room for a small entry.
+        self.push(Bytes::copy_from_slice(&header));
+        self.push(Bytes::clone(entry));
     }
 
     /// Appends a complete frame.
@@ -174,6 +209,11 @@ impl Outbound {
     /// Returns the number of bytes that have not been written.
     pub(super) fn len(&self) -> usize {
         self.queued_bytes + self.own.len() + self.guarded.iter().map(Bytes::len).sum::<usize>()
+    }
+
+    /// Returns whether entries for this peer must wait, whether they are relayed or filtered.
+    pub(super) fn is_backed_up(&self) -> bool {
+        self.len() >= BACKED_UP_BYTES
     }
 
     /// Returns whether there are bytes that can be written or flushed now.
@@ -313,6 +353,27 @@ mod tests {
             assert!(entry == expected && !buffer.contains(&entry.as_ptr()));
         }
         assert!(inbound.buffer.is_empty());
+    }
+
+    #[test]
+    fn a_large_entry_is_read_into_one_buffer() {
+        let (mut inbound, entry) = (Inbound::new(BROKER_LIMITS), vec![1; 1 << 20]);
+        let mut bytes = BytesMut::new();
+        for _ in 0..2 {
+            frame::encode_with_payload(&CommandMessage::default().into(), &entry, &mut bytes);
+        }
+        let mut taken = 0;
+        for piece in bytes.chunks(READ_BYTES) {
+            let buffer = inbound.buffer.as_ptr_range();
+            inbound.buffer.extend_from_slice(piece);
+            assert!(inbound.next(&mut Outbound::default(), |_| Route::Leave).unwrap().is_none());
+            if let Some((_, lengths)) = inbound.complete_frame().unwrap() {
+                let received = inbound.take_entry(lengths);
+                assert!(received == entry && buffer.contains(&received.as_ptr()));
+                taken += 1;
+            }
+        }
+        assert_eq!((taken, inbound.len()), (2, 0));
     }
 
     #[test]

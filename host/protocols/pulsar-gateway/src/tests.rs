@@ -11,3 +11,4 @@ mod keep_alive;
 mod login;
 mod relay;
 mod script;
+mod slow_client;

@@ -21,8 +21,10 @@ pub type GatewayDetails = GatewayStatusOf<GatewaySubscriptionDetails>;
 pub struct GatewayStatusOf<S: Default> {
     /// Open connections from Pulsar clients.
     pub connections: u64,
-    /// Memory used by entries that wait for a verdict or for the client's permits, in bytes.
+    /// Memory used by entries that wait for a verdict or for the client, in bytes.
     pub held_bytes: u64,
+    /// Bytes that connections have read in part or have yet to write. `limits.total-pending-deliveries` excludes them.
+    pub buffered_bytes: u64,
     /// The reason why the Pulsar cluster cannot be reached.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster_error: Option<String>,

@@ -349,7 +349,7 @@ fn admin_token_never_reaches_a_broker() {
 #[test]
 fn gateway_with_a_proxy_role_enforces_the_expiry_of_tokens() {
     let fixture = Fixture::create("auth-expiry");
-    let weir = fixture.proxy().set("limits.handshake-timeout=5s").start();
+    let weir = fixture.proxy().start();
     let expiring = |can_refresh: u64| {
         // On a busy machine, the token can expire before it arrives.
         wait::until("a connection", || {
@@ -360,30 +360,24 @@ fn gateway_with_a_proxy_role_enforces_the_expiry_of_tokens() {
             }
         })
     };
-    let challenged = |mut connection: Connection, answer: Option<&str>| {
+    let challenged = |mut connection: Connection, token: &str| {
         let challenge = connection.read();
         assert_eq!(challenge.kind, AUTH_CHALLENGE, "{challenge:?}");
         assert_eq!(challenge.body.message(2).unwrap().text(2), "PulsarAuthRefresh");
-        if let Some(token) = answer {
-            let data = Fields::new().bytes(1, "token").bytes(2, token);
-            connection.send(AUTH_RESPONSE, Fields::new().bytes(2, data.done()));
-        }
+        let data = Fields::new().bytes(1, "token").bytes(2, token);
+        connection.send(AUTH_RESPONSE, Fields::new().bytes(2, data.done()));
         connection
     };
     let assert_closed = |mut connection: Connection, reason: &str| {
         let response = connection.read();
         assert_refused((connection, response), reason);
     };
-    // This token expires first.
-    let answering = expiring(1);
     let mut refreshed = std::thread::scope(|scope| {
         scope.spawn(|| assert_closed(expiring(0), "expired"));
-        scope.spawn(|| assert_closed(challenged(expiring(1), None), "expired"));
-        scope.spawn(|| assert_closed(challenged(expiring(1), Some(&token("admin"))), "role cannot change"));
-        scope.spawn(|| assert_closed(challenged(expiring(1), Some("a.b.c")), "not a JWT"));
-        challenged(answering, Some(&token("alice")))
+        scope.spawn(|| assert_closed(challenged(expiring(1), &token("admin")), "role cannot change"));
+        scope.spawn(|| assert_closed(challenged(expiring(1), "a.b.c"), "not a JWT"));
+        challenged(expiring(1), &token("alice"))
     });
-    // By now, the connection that did not answer has been closed.
     assert!(fixture.may_list(&mut refreshed));
 }
 

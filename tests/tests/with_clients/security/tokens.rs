@@ -42,7 +42,7 @@ fn connect_with_expiring_token<S, C>(
 #[test]
 fn clients_refresh_their_tokens_without_reconnecting() {
     let secrets = Secrets::new();
-    let weir = secrets.secure(Home::new()).set("limits.handshake-timeout=5s").start();
+    let weir = secrets.secure(Home::new()).set("limits.keep-alive=1h").start();
     grant(&weir, "shop");
     let url = weir.tls_url("pulsar+ssl");
     let (mut drivers, mut expiries, mut before) = (Vec::new(), Vec::new(), Vec::new());

@@ -142,6 +142,7 @@ const gatewayCard = (gateway) =>
       facts({
         Connections: count(gateway.connections),
         "Held entries": bytes(gateway["held-bytes"]),
+        Buffers: bytes(gateway["buffered-bytes"]),
         Brokers: gateway.brokers.map(({ address }) => address).join(", "),
         Instances:
           gateway.instances.length > 0 &&

@@ -237,8 +237,11 @@ impl Backend for GatewayBackend {
 
     fn totals(&self) -> Totals {
         let status = self.0.status();
-        let mut broker =
-            BrokerMetrics { pending_delivery_bytes: status.held_bytes, ..BrokerMetrics::default() };
+        let mut broker = BrokerMetrics {
+            pending_delivery_bytes: status.held_bytes,
+            skipped_messages: self.0.skipped_messages(),
+            ..BrokerMetrics::default()
+        };
         for served in status.subscriptions.iter().map(|served| &served.summary) {
             broker.subscriptions += u64::from(served.consumers > 0);
             broker.consumers += served.consumers;
@@ -248,8 +251,8 @@ impl Backend for GatewayBackend {
         Totals {
             broker,
             properties_age: self.0.properties_age(),
+            buffered_bytes: status.buffered_bytes,
             dead_letters: self.0.quarantined_messages(),
-            skipped: self.0.skipped_messages(),
         }
     }
 

@@ -13,11 +13,14 @@ fn text(text: Option<&str>) -> String {
 }
 
 pub(super) fn print(report: &GatewayReport) {
-    let GatewayDetails { connections, held_bytes, brokers, subscriptions, instances, .. } = &report.status;
+    let GatewayDetails { connections, held_bytes, buffered_bytes, brokers, subscriptions, instances, .. } =
+        &report.status;
     if print_attention(report) {
         output::line("");
     }
-    output::line(&format!("Pulsar client connections: {connections}; bytes held for them: {held_bytes}"));
+    output::line(&format!(
+        "Pulsar client connections: {connections}; bytes held for them: {held_bytes}; bytes in their buffers: {buffered_bytes}"
+    ));
     section(["broker", "connections"], brokers, |row| [row.address.clone(), row.connections.to_string()]);
     section(["instance", "generation", "error"], instances, |row| {
         let generation = row.generation.map(|number| number.to_string());

@@ -41,6 +41,7 @@ impl Broker {
             loaded: loaded.len() as u64,
             pending_delivery_bytes: context.budget.reserved() as u64,
             topics_to_remove: self.inner.removal.pending() as u64,
+            skipped_messages: count(&context.skipped),
             ledgers_offloaded: count(&counters.ledgers),
             offload_failures: count(&counters.failures),
             orphan_objects: count(&counters.orphans),

@@ -50,7 +50,7 @@ async fn rescheduled_message_is_never_skipped() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn failing_message_is_skipped_once_its_attempts_are_used_up() {
-    let (_harness, topic) = with_three_attempts().await;
+    let (harness, topic) = with_three_attempts().await;
     publish(
         &topic,
         [single("bad0"), batch(&["a", "endless0", "bad1", "b"]), single("endless1"), single("c")],
@@ -59,6 +59,7 @@ async fn failing_message_is_skipped_once_its_attempts_are_used_up() {
     let mut client = non_durable(&topic, SubscriptionType::Exclusive).await;
     assert_eq!(client.read(2).await, ["a", "b", "c"]);
     assert_eq!(until(&topic, |stats| stats.msg_backlog == 0).await.filter.failed_discarded, 4);
+    until(&topic, |_| harness.broker.metrics().skipped_messages == 4).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -73,10 +74,26 @@ async fn first_message_is_skipped_only_once_a_later_one_has_a_verdict() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn other_subscriptions_continue_past_a_rescheduled_message() {
-    for (durable, kind) in [(true, SubscriptionType::Exclusive), (false, SubscriptionType::Shared)] {
-        let (_harness, topic) = with_three_attempts().await;
-        publish(&topic, ["tomorrow", "a"].map(single)).await;
+    for (name, durable, kind) in [
+        ("t", true, SubscriptionType::Exclusive),
+        ("t", false, SubscriptionType::Shared),
+        ("non-persistent://public/default/t", true, SubscriptionType::Exclusive),
+    ] {
+        let harness = Harness::with(3, 100).await;
+        harness.bind(name, OnFailure::Withhold);
+        let topic = harness.topic(name).await;
         let mut client = Client::with(&topic, ConsumerOptions { durable, ..options(kind) }, 100).await;
+        publish(&topic, ["tomorrow", "a"].map(single)).await;
         assert_eq!(client.read(1).await, ["a"]);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn batch_that_has_waited_counts_as_the_last_message() {
+    let (_harness, topic) = with_three_attempts().await;
+    let positions = publish(&topic, [batch(&["a", "later0", "b"])]).await;
+    let mut client = non_durable(&topic, SubscriptionType::Exclusive).await;
+    let last = client.consumer.topic_bounds().await.unwrap().unwrap().last;
+    assert_eq!(last.map(|last| last.position), Some(positions[0]));
+    assert_eq!(client.read(1).await, ["a", "later0", "b"]);
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::time::Instant;
 use tracing::warn;
 use weir_net::watchdog::{Silence, Watchdog};
 use weir_pulsar_common::RequestError;
@@ -16,8 +17,8 @@ use weir_wire::pulsar::command::{
 use weir_wire::pulsar::{Decoder, Frame, ServerError, frame};
 
 use super::credentials::Credentials;
-use super::{BrokerSocket, Cluster, unavailable};
-use crate::stream::BROKER_LIMITS;
+use super::{BrokerSocket, Cluster, unavailable, until};
+use crate::stream::{BROKER_LIMITS, READ_BYTES};
 
 /// Maximum number of redirects of one lookup. Beyond it, the lookup is rejected and the client retries.
 const MAX_REDIRECTS: usize = 10;
@@ -27,6 +28,9 @@ const KEEP_ALIVE: Duration = Duration::from_secs(30);
 
 /// The same for the first request after an idle time. It leaves the caller time to use a new connection instead.
 const RESUMED_KEEP_ALIVE: Duration = Duration::from_secs(2);
+
+/// Time after which a write that has made no progress fails.
+pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A connection to a broker that has accepted its credentials. One request is in flight at a time.
 pub(crate) struct SideConnection {
@@ -196,8 +200,16 @@ impl SideConnection {
     pub(crate) async fn write(&mut self, command: &Command, entry: &[u8]) -> Result<(), RequestError> {
         let mut bytes = BytesMut::new();
         frame::encode_with_payload(command, entry, &mut bytes);
-        self.broker.socket.write_all(&bytes).await.map_err(|error| lost(&error))?;
-        self.broker.socket.flush().await.map_err(|error| lost(&error))
+        for part in bytes.chunks(READ_BYTES) {
+            let socket = &mut self.broker.socket;
+            let write = async {
+                socket.write_all(part).await?;
+                socket.flush().await
+            };
+            until(Instant::now() + STALL_TIMEOUT, async { write.await.map_err(|error| lost(&error)) })
+                .await?;
+        }
+        Ok(())
     }
 
     /// Returns the next frame that is not a mere notification. Turns error responses into errors.
@@ -222,7 +234,7 @@ impl SideConnection {
 
     /// Reads more bytes, or pings a silent broker.
     async fn read(&mut self) -> Result<(), RequestError> {
-        self.buffer.reserve(crate::stream::READ_BYTES);
+        self.buffer.reserve(READ_BYTES);
         match self.watchdog.watch(self.broker.socket.read_buf(&mut self.buffer)).await {
             Ok(Ok(0)) => Err(lost(&"the broker closed it")),
             Ok(Ok(_)) => Ok(()),

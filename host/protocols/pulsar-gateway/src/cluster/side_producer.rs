@@ -1,21 +1,25 @@
-//! A producer on a side connection, which sends without waiting for each receipt. Callers put a time limit on
-//! their work.
+//! A producer on a side connection, which sends without waiting for each receipt. It fails when nothing has moved for
+//! a while, however long all its entries take.
 
 use std::collections::VecDeque;
 use std::time::SystemTime;
 
 use bytes::Bytes;
+use tokio::time::Instant;
 use weir_model::timestamp;
 use weir_pulsar_common::RequestError;
 use weir_types::TopicName;
 use weir_wire::pulsar::command::{Command, CommandCloseProducer, CommandProducer, CommandSend, Schema};
 use weir_wire::pulsar::{MessageMetadata, entry};
 
-use super::side_connection::{SideConnection, unexpected};
-use super::unavailable;
+use super::side_connection::{STALL_TIMEOUT, SideConnection, unexpected};
+use super::{unavailable, until};
 
 /// Maximum number of entries without a receipt. Their receipts must fit in the socket's buffers.
 const MAX_UNCONFIRMED: usize = 256;
+
+/// Nothing is sent while entries of this size lack a receipt. A write would block, and the receipts would go unnoticed.
+const MAX_UNCONFIRMED_BYTES: usize = 256 << 10;
 
 /// Keeps a message out of geo-replication. Other clusters have the original, and quarantines of their own.
 const LOCAL_CLUSTER: &str = "__local__";
@@ -30,8 +34,8 @@ pub(crate) struct SideProducer {
     name: String,
     schema_version: Option<Bytes>,
     sequence_id: u64,
-    /// The sequence ids of the entries without a receipt.
-    unconfirmed: VecDeque<u64>,
+    /// The sequence ids and sizes of the entries without a receipt.
+    unconfirmed: VecDeque<(u64, usize)>,
 }
 
 impl SideProducer {
@@ -81,7 +85,6 @@ impl SideProducer {
         let (sequence_id, chunk) = (self.sequence_id, chunk_of(&metadata));
         // Key_Shared subscriptions keep the chunks of a message without a key together by their sequence id.
         self.sequence_id += u64::from(chunk.is_none_or(|(index, total)| index + 1 >= total));
-        self.unconfirmed.push_back(sequence_id);
         let metadata = MessageMetadata {
             producer_name: self.name.clone(),
             sequence_id,
@@ -96,6 +99,7 @@ impl SideProducer {
             ..metadata
         };
         let entry = entry::write(&metadata, &payload);
+        self.unconfirmed.push_back((sequence_id, entry.len()));
         let num_messages = entry::declared_messages(&entry).map(u32::cast_signed);
         let send = CommandSend {
             sequence_id,
@@ -104,27 +108,31 @@ impl SideProducer {
             ..CommandSend::default()
         };
         self.connection.write(&send.into(), &entry).await?;
-        self.confirm_all_but(MAX_UNCONFIRMED).await
+        while self.unconfirmed.len() > MAX_UNCONFIRMED
+            || self.unconfirmed.iter().map(|(_, bytes)| bytes).sum::<usize>() > MAX_UNCONFIRMED_BYTES
+        {
+            self.confirm_next().await?;
+        }
+        Ok(())
     }
 
     /// Waits until the broker has stored all entries.
     pub(crate) async fn confirm(&mut self) -> Result<(), RequestError> {
-        self.confirm_all_but(0).await
-    }
-
-    async fn confirm_all_but(&mut self, rest: usize) -> Result<(), RequestError> {
-        while self.unconfirmed.len() > rest {
-            let receipt = match self.connection.response().await? {
-                Command::SendReceipt(receipt) => receipt,
-                other => return Err(unexpected(&other)),
-            };
-            // The receipt of a duplicate has the id -1.
-            let is_stored = receipt.message_id.is_some_and(|id| id.entry_id != u64::MAX);
-            if self.unconfirmed.pop_front_if(|id| is_stored && *id == receipt.sequence_id).is_none() {
-                return Err(unavailable("the broker did not store a message"));
-            }
+        while !self.unconfirmed.is_empty() {
+            self.confirm_next().await?;
         }
         Ok(())
+    }
+
+    async fn confirm_next(&mut self) -> Result<(), RequestError> {
+        let receipt = match until(Instant::now() + STALL_TIMEOUT, self.connection.response()).await? {
+            Command::SendReceipt(receipt) => receipt,
+            other => return Err(unexpected(&other)),
+        };
+        // The receipt of a duplicate has the id -1.
+        let is_stored = receipt.message_id.is_some_and(|id| id.entry_id != u64::MAX);
+        let confirmed = self.unconfirmed.pop_front_if(|(id, _)| is_stored && *id == receipt.sequence_id);
+        confirmed.map(drop).ok_or_else(|| unavailable("the broker did not store a message"))
     }
 
     /// Answers the broker's pings, and returns when the producer can no longer be used.

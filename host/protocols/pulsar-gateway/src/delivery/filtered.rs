@@ -508,6 +508,10 @@ impl Filtered {
         }
         let metrics = &self.evaluator.gateway.metrics;
         self.queue.deliver(|delivery| {
+            // An entry in the output no longer counts towards the limits.
+            if to_client.is_backed_up() {
+                return None;
+            }
             let (command, permits) = self.acks.deliver(delivery, now)?;
             if let (ClientKind::Cpp(_), Layout::Masked { .. }, 1..) =
                 (self.client, delivery.layout, command.redelivery_count())

@@ -396,7 +396,7 @@ impl Queue {
     /// if it has to wait.
     pub(crate) fn deliver(&mut self, mut send: impl FnMut(&Delivery) -> Option<u32>) {
         let barrier = if self.is_ordered() { self.held.iter().next().map(|(id, _)| id) } else { self.stop() };
-        while self.permits.may_deliver()
+        while (self.permits.may_deliver() || self.sheds_surplus())
             && let Some(first) = self.ready.first_entry()
             && barrier.is_none_or(|barrier| *first.key() < barrier)
             && let Some(permits) = send(first.get())
@@ -406,6 +406,11 @@ impl Queue {
             self.queued -= delivery.permits();
             self.bytes -= delivery.memory();
         }
+    }
+
+    /// Returns whether some entries are decided, and not yet delivered.
+    pub(crate) fn has_ready(&self) -> bool {
+        !self.ready.is_empty()
     }
 
     /// Returns what to send to the broker now.

@@ -148,7 +148,11 @@ impl Relay {
     /// coalesced over a whole read.
     pub(crate) fn advance(&mut self) -> Result<(), ConnectionError> {
         let (mut waiting, mut outdated) = (Vec::new(), Vec::new());
-        for id in self.changed.drain() {
+        let mut changed = self.changed.drain();
+        while let Some(id) = changed
+            .next()
+            .or_else(|| if self.to_client.is_backed_up() { None } else { self.backed_up.pop_first() })
+        {
             let Some(consumer) = self.consumers.get_mut(&id) else { continue };
             let serial = consumer.serial;
             let Some(filtered) = consumer.current(&self.gateway, &self.memory) else {
@@ -163,6 +167,9 @@ impl Relay {
                 &mut self.jobs,
                 event,
             );
+            if self.to_client.is_backed_up() && filtered.queue.has_ready() {
+                self.backed_up.insert(id);
+            }
             waiting.extend(filtered.wants_positions().then_some((id, serial)));
             if filtered.queue.must_reconnect() {
                 let reason = "a consumer needs its entries again: it exceeded its memory while it waited, or the \
@@ -170,6 +177,7 @@ impl Relay {
                 return Err(ConnectionError::Violation(reason.to_owned()));
             }
         }
+        drop(changed);
         // The client subscribes again, and is admitted under the new required bindings.
         outdated.into_iter().for_each(|id| self.dismiss_consumer(id));
         waiting.into_iter().for_each(|(id, serial)| self.request_positions(id, serial));

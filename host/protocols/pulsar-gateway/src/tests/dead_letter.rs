@@ -1,8 +1,10 @@
+use std::time::Duration;
+
 use weir_filter::OnFailure;
 use weir_types::Position;
 use weir_wire::pulsar::command::{
-    CommandPartitionedTopicMetadataResponse, CommandPong, CommandProducerSuccess, CommandSendError,
-    CommandSendReceipt, CommandSuccess, MessageIdData, MetadataLookupType, SubType,
+    CommandPartitionedTopicMetadataResponse, CommandPing, CommandPong, CommandProducerSuccess,
+    CommandSendError, CommandSendReceipt, CommandSuccess, MessageIdData, MetadataLookupType, SubType,
 };
 use weir_wire::pulsar::entry::Entry;
 use weir_wire::pulsar::{Command, ServerError};
@@ -101,4 +103,37 @@ async fn kept_producer_is_replaced_only_if_its_broker_leaves_a_ping_unanswered()
     assert_eq!(producer.keys().await, ["bad"]);
     producer.send(receipt(whole(STORED))).await;
     assert_eq!(connection.broker.acknowledged().await, [2]);
+}
+
+#[tokio::test]
+async fn letters_are_repeated_only_if_their_own_receipts_fail_to_come() {
+    let script = Script::new().await;
+    script.bind(BY_KEY, OnFailure::Withhold);
+    let mut connection = script.connect().await;
+    connection.subscribe(subscribe(SubType::Shared)).await;
+    connection.deliver(0, &["bad"; 4]).await;
+    connection.deliver(1, &["yes"]).await;
+    assert_eq!(connection.client.keys().await, ["yes"]);
+    let mut producer = open_producer(&script).await;
+    for _ in 0..4 {
+        producer.entry().await;
+    }
+    for sequence_id in 0..3 {
+        // Together, these delays exceed the time allowed for one receipt.
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_secs(9)).await;
+        tokio::time::resume();
+        producer
+            .send(CommandSendReceipt { sequence_id, message_id: Some(whole(STORED)), ..Default::default() })
+            .await;
+        producer.send(CommandPing {}).await;
+        receive!(producer, Pong);
+    }
+    drop(producer);
+    let mut producer = open_producer(&script).await;
+    let letter = Entry::parse(&producer.entry().await.1).unwrap().metadata().unwrap();
+    assert!(letter.properties.iter().any(|pair| pair.value == "7:0:-1:3"), "{letter:?}");
+    producer.send(receipt(whole(STORED))).await;
+    while !matches!(connection.broker.command().await.unwrap(), Command::Ack(_)) {}
+    assert_eq!(script.gateway.quarantined_messages(), 4);
 }

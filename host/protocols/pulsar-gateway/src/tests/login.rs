@@ -1,14 +1,19 @@
 use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
 use tempfile::TempDir;
+use tokio::time::timeout;
 use weir_auth::keys::{SigningKey, generate_secret};
 use weir_auth::{Authenticator, create_token};
 use weir_net::KeyFile;
 use weir_wire::pulsar::ServerError;
-use weir_wire::pulsar::command::{AuthData, CommandAuthChallenge, CommandAuthResponse, CommandConnect};
+use weir_wire::pulsar::command::{
+    AuthData, CommandAuthChallenge, CommandAuthResponse, CommandConnect, FeatureFlags,
+};
 
 use super::script::{Script, connect, receive};
 use crate::OwnIdentity;
+use crate::login::Refresh;
 
 /// A gateway that verifies tokens. Its own is `own`.
 struct Secured {
@@ -98,4 +103,28 @@ async fn broker_gets_a_new_token_only_when_it_has_asked_and_the_role_stays() {
     connection.client.send(response(&bob)).await;
     assert!(receive!(connection.client, Error).message.contains("the role cannot change"));
     assert_eq!(connection.broker.command().await, None);
+}
+
+#[tokio::test]
+async fn client_has_a_minute_to_replace_its_token() {
+    let secured = Secured::new(false).await;
+    let (gateway, seconds) = (&secured.script.gateway, Duration::from_secs);
+    let token = create_token(&secured.key, "alice", Some(SystemTime::now() + seconds(3600)), None).unwrap();
+    let feature_flags = Some(FeatureFlags { supports_auth_refresh: Some(true), ..Default::default() });
+    let connect = CommandConnect { feature_flags, ..with_token(&token) };
+    tokio::time::pause();
+    for answers in [true, false] {
+        let login = gateway.logins.admit(&gateway.cluster, connect.clone(), None, [127, 0, 0, 1].into());
+        let mut login = login.await.unwrap();
+        assert!(matches!(login.next().await, Ok(Refresh::ToClient(_))));
+        assert!(timeout(seconds(59), login.next()).await.is_err());
+        if answers {
+            login.receive(response(&secured.token("alice")));
+        }
+        let refusal = timeout(seconds(2), login.next()).await.ok().and_then(Result::err);
+        assert_eq!(
+            refusal.map(|error| error.text.contains("has not replaced it")),
+            (!answers).then_some(true)
+        );
+    }
 }

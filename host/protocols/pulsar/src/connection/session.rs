@@ -110,7 +110,10 @@ impl Session {
                 let _closed = outbox.send(frames::simple(challenge())).await;
                 logins.changed().await
             };
-            if tokio::time::timeout(service.limits.handshake_timeout, refresh).await.is_err() {
+            if tokio::time::timeout(weir_pulsar_common::token_refresh_timeout(&service.limits), refresh)
+                .await
+                .is_err()
+            {
                 return "the token has expired, and the client did not refresh it in time";
             }
         }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -274,6 +275,9 @@ fn apply_batch(
     }
     let skipped = std::mem::take(&mut state.skipped);
     drop(state);
+    if !skipped.is_empty() {
+        subscription.topic.context.skipped.fetch_add(skipped.len() as u64, Ordering::Relaxed);
+    }
     log_skipped(&subscription.topic.name, &subscription.name, &skipped);
     if let Some(paused) = paused {
         pause(subscription, &paused);

@@ -18,10 +18,10 @@ use super::setup;
 use crate::Gateway;
 use crate::cluster::credentials::Credentials;
 use crate::cluster::rest::Rest;
-use crate::cluster::side_producer::{EntryParts, SideProducer};
+use crate::cluster::side_producer::{EntryParts, SideProducer, chunk_of};
 use crate::cluster::{Cluster, unavailable, until};
 
-/// Time allowed for opening a producer, and again for each entry.
+/// Time allowed for opening a producer.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Time for which a task takes letters.
@@ -112,8 +112,14 @@ impl Publisher {
             // The entries of a consumer that has gone are redelivered.
             group.retain(|(_, sender)| !sender.is_closed());
             if !group.is_empty() {
-                let result = self.publish(&group).await;
-                group.drain(..).for_each(|(_, sender)| drop(sender.send(result.clone())));
+                let entries: Vec<_> = group.iter().flat_map(|(entries, _)| entries).collect();
+                let mut rest = &entries[..];
+                let result = self.publish(&mut rest).await;
+                let (stored, mut end) = (entries.len() - rest.len(), 0);
+                for (entries, sender) in group.drain(..) {
+                    end += entries.len();
+                    drop(sender.send(if end <= stored { Ok(()) } else { result.clone() }));
+                }
             }
             let lost = async {
                 match &mut self.producer {
@@ -130,16 +136,23 @@ impl Publisher {
         }
     }
 
-    async fn publish(&mut self, group: &[Request]) -> Result<(), RequestError> {
+    /// Removes the entries from `rest` that are stored. It opens new producers for as long as each stores a message.
+    async fn publish(&mut self, rest: &mut &[&EntryParts]) -> Result<(), RequestError> {
         // The topic may just have moved, so a kept producer's failure is not final.
         if let Some((mut producer, topic)) = self.producer.take()
             && until(Instant::now() + TIMEOUT, self.ensure_subscription(&mut producer, &topic)).await.is_ok()
-            && self.send(producer, topic, group).await.is_ok()
+            && self.send(producer, topic, rest).await.is_ok()
         {
             return Ok(());
         }
-        let (producer, topic) = until(Instant::now() + TIMEOUT, self.open()).await?;
-        self.send(producer, topic, group).await
+        loop {
+            let (producer, topic) = until(Instant::now() + TIMEOUT, self.open()).await?;
+            let before = rest.len();
+            let result = self.send(producer, topic, rest).await;
+            if result.is_ok() || rest.len() == before {
+                return result;
+            }
+        }
     }
 
     /// Precedes each group of letters, because nothing would retain them if the subscription had been deleted, and a
@@ -163,16 +176,24 @@ impl Publisher {
         &mut self,
         mut producer: SideProducer,
         topic: TopicName,
-        group: &[Request],
+        rest: &mut &[&EntryParts],
     ) -> Result<(), RequestError> {
-        for (entries, _) in group {
-            for entry in entries {
-                until(Instant::now() + TIMEOUT, producer.send(entry.clone())).await?;
+        let mut sent = 0;
+        let send = async {
+            for entry in *rest {
+                sent += 1;
+                producer.send((*entry).clone()).await?;
             }
-        }
-        until(Instant::now() + TIMEOUT, producer.confirm()).await?;
-        self.producer = Some((producer, topic));
-        Ok(())
+            producer.confirm().await
+        };
+        let result = send.await;
+        let mut stored = sent - producer.unconfirmed();
+        // A chunked message is repeated from its first chunk.
+        let chunk = rest.get(stored).and_then(|(metadata, _)| chunk_of(metadata));
+        stored = stored.saturating_sub(chunk.map_or(0, |(index, _)| index));
+        *rest = &rest[stored..];
+        self.producer = result.is_ok().then_some((producer, topic));
+        result
     }
 
     async fn prepare(&self) -> Result<setup::Prepared, RequestError> {

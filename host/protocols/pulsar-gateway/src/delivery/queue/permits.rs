@@ -12,6 +12,7 @@
 
 use super::{Dispatch, Queue};
 use crate::delivery::memory::Shortage;
+use crate::stream::BACKED_UP_BYTES;
 
 /// A consumer asks for entries until it holds this fraction of [`max_bytes`](super::Rules::max_bytes).
 const WINDOW_DIVISOR: usize = 8;
@@ -73,7 +74,8 @@ pub(super) struct Permits {
 }
 
 impl Queue {
-    /// Returns what to ask the broker for. While memory is short, that is one stored message at a time.
+    /// Returns what to ask the broker for. While memory is short, that is one stored message at a time, or as many small
+    /// ones as a connection may hold beyond the total. Slow consumers therefore cannot slow down a fast one.
     pub(super) fn demand(&self) -> Demand {
         let window = self.rules.max_bytes / WINDOW_DIVISOR;
         let active = self.bytes - self.waiting_bytes();
@@ -95,6 +97,9 @@ impl Queue {
                 for_client(usize::MAX)
             }
             Shortage::Total if self.is_full() => Demand::Nothing,
+            Shortage::Total if self.permits.is_measured && !is_stalled && !self.is_assembling() => {
+                for_client(window.min(BACKED_UP_BYTES).saturating_sub(active).max(least))
+            }
             Shortage::Total => for_client(least),
             // The remaining chunks may be behind more entries than the client has permits for.
             _ if self.is_assembling() && (!is_stalled || active < window) => Demand::Ahead { bytes: window },
@@ -121,6 +126,17 @@ impl Queue {
     /// Returns whether batches have taken the entries that wait for the client's permits beyond [`MAX_SCAN_AHEAD`].
     pub(crate) fn has_surplus(&self) -> bool {
         self.ready.len() > 1 && self.queued > MAX_SCAN_AHEAD
+    }
+
+    /// Returns whether to deliver such a surplus without permits, because the instance has no memory for it. The client gets
+    /// about one entry for each permit that it had, as from a broker.
+    pub(super) fn sheds_surplus(&self) -> bool {
+        let fits_client =
+            i64::try_from(self.ready.len()).is_ok_and(|entries| entries <= self.permits.largest);
+        self.shortage == Shortage::Total
+            && self.permits.entry_messages > 1
+            && self.has_surplus()
+            && fits_client
     }
 
     /// Returns whether the client can take a message.

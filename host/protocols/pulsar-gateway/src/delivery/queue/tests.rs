@@ -459,3 +459,34 @@ fn early_evaluations_neither_use_attempts_nor_postpone_them() {
     // Two attempts, after a backoff of one second each.
     assert_eq!(quarantined_at, Some(20));
 }
+
+#[test]
+fn surplus_of_batches_goes_to_the_client_only_when_the_instance_has_no_memory() {
+    for (shortage, permits, expected) in
+        [(Shortage::Half, 10, 1), (Shortage::Total, 10, 7), (Shortage::Total, 2, 1)]
+    {
+        let (mut queue, now) = (Queue::new(rules(Dispatch::Shared), permits), Instant::now());
+        queue.set_shortage(shortage);
+        for entry in 0..8 {
+            queue.receive(received(entry, &batch(&[Fate::Accept; 50]), Vec::new()), None, REWRITTEN, now);
+        }
+        evaluate(&mut queue, now);
+        let mut entries = 0;
+        queue.deliver(|_| {
+            entries += 1;
+            Some(50)
+        });
+        assert_eq!((entries, queue.output(now).permits), (expected, 0), "{shortage:?}");
+    }
+}
+
+#[test]
+fn consumer_of_small_messages_keeps_its_permits_while_others_use_up_the_memory() {
+    let (mut queue, now) = (Queue::new(rules(Dispatch::Shared), 0), Instant::now());
+    queue.set_shortage(Shortage::Total);
+    queue.grant(100);
+    assert_eq!(queue.output(now).permits, 1);
+    receive(&mut queue, [0], now);
+    evaluate(&mut queue, now);
+    assert_eq!((delivered(&mut queue), queue.output(now).permits), (vec![0], 99));
+}
