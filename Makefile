@@ -104,8 +104,8 @@ full-rocketmq: guests python rocketmq-matrix build ## compare what consumers obs
 	$(TARGET)/python/bin/python tests/python/gateway_rocketmq_differential.py --weir $(TARGET)/debug/weir --full $(ARGS)
 
 .PHONY: full-faults
-full-faults: for-brokers rocketmq-matrix ## break the network and the disk under stock clients; the disk's faults need root (ARGS="--only REGEX")
-	status=0; for part in network disk; do \
+full-faults: for-brokers rocketmq-matrix ## break the network and the disk under stock clients, and slow their peers; the disk's faults need root (ARGS="--only REGEX")
+	status=0; for part in network load rocketmq_load disk; do \
 		$(TARGET)/python/bin/python -B tests/python/faults_$$part.py --weir $(TARGET)/debug/weir $(ARGS) || status=1; \
 	done; exit $$status
 

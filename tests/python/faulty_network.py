@@ -1,8 +1,9 @@
-"""A network in front of some servers, made of TCP relays, that can forget its connections or stop all traffic."""
+"""A network in front of some servers, made of TCP relays, that can forget its connections, or slow or stop all traffic."""
 
 import contextlib
 import socket
 import threading
+import time
 
 
 class Network:
@@ -15,6 +16,8 @@ class Network:
         self.addresses, self.sockets = addresses, []
         self.generation, self.is_up = 0, threading.Event()
         self.is_up.set()
+        # For each direction of each connection.
+        self.bytes_per_second = None
         for server, relay in addresses.items():
             if len(server) != len(relay):
                 raise ValueError(f"{relay} cannot replace {server} in a frame")
@@ -40,6 +43,8 @@ class Network:
         generation = self.generation
         self.is_up.wait()
         far = socket.create_connection(split(server))
+        if self.bytes_per_second:
+            far.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 256 << 10)
         responses = threading.Thread(target=self.copy, args=(far, near, generation, self.addresses), daemon=True)
         responses.start()
         self.copy(near, far, generation, {relay: server for server, relay in self.addresses.items()})
@@ -62,6 +67,8 @@ class Network:
                 for old, new in replacements.items():
                     data = data.replace(old.encode(), new.encode())
                 sink.sendall(data)
+                if rate := self.bytes_per_second:
+                    time.sleep(len(data) / rate)
         with contextlib.suppress(OSError):
             if passes():
                 sink.shutdown(socket.SHUT_RDWR)

@@ -105,12 +105,12 @@ class Server:
 
 
 class Cluster(Server):
-    """The real cluster. If this process starts it, it ends with this process."""
+    """The real cluster. If this process starts it, as it does for other `settings`, it ends with this process."""
 
-    def __init__(self, arguments):
+    def __init__(self, arguments, *settings):
         line = arguments.cluster
-        if not line:
-            command = [WORKSPACE / "tests/pulsar/broker/start-cluster", arguments.target / "pulsar/broker"]
+        if settings or not line:
+            command = [WORKSPACE / "tests/pulsar/broker/start-cluster", arguments.target / "pulsar/broker", *settings]
             self.script = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
             line = self.script.stdout.readline()
         self.addresses = line.split()[:4]
