@@ -26,6 +26,7 @@ from servers import TIMEOUT_SECONDS, StepError, until
 
 MIB = 1 << 20
 BASE_BYTES, BUDGET_BYTES = 80 * MIB, 64 * MIB
+MAX_MESSAGE_BYTES = 5 * MIB
 SLOW_CONSUMERS, SLOW_SECONDS = 60, 20
 EXPRESSION = "payload.n >= 0"
 QUIET = pulsar.FileLogger(pulsar.LoggerLevel.Error, os.devnull)
@@ -48,6 +49,7 @@ class Stage(contextlib.ExitStack):
         """Fills a topic and binds the filter to it. A negative number is rejected, and the filter fails on None."""
         topic = f"persistent://{self.namespace}/{name}"
         options = {"batching_max_messages": batch, "batching_max_publish_delay_ms": 1000} if batch else {}
+        options["chunking_enabled"] = size > MAX_MESSAGE_BYTES
         producer = self.cluster.client.create_producer(topic, batching_enabled=bool(batch), **options)
         for count, number in enumerate(numbers, 1):
             text = json.dumps({"n": number, "text": "x" * size})
@@ -140,7 +142,7 @@ def quarantine(stage, count, size, slow_down):
     slow_down()
     seconds = consume(stage.subscribe(stage.weir.url, topic, "s"), numbers)
     until("an empty backlog", lambda: not stage.cluster.subscription(topic.split("//")[1], "s")["msgBacklog"])
-    if (letters := stage.stored(f"{topic}-s-WEIR-DLQ")) != count:
+    if (letters := stage.stored(f"{topic}-s-WEIR-DLQ")) != count * (size // MAX_MESSAGE_BYTES + 1):
         raise StepError(f"{letters} dead letters for {count} bad messages")
     return f"{count} dead letters in {seconds:.0f} s, none repeated; {stage.check_memory(1, size)}"
 
@@ -153,6 +155,12 @@ def message_limit(stage):
 def byte_limit(stage):
     stage.start()
     return quarantine(stage, 60, 100_000, lambda: stage.limit_publishing(size=100_000))
+
+
+def chunks_under_a_limit(stage):
+    """After each chunk, the broker reads nothing for 26 seconds."""
+    stage.start()
+    return quarantine(stage, 2, 11_000_000, lambda: stage.limit_publishing(size=200_000))
 
 
 def slow_confirmations(stage):
@@ -203,7 +211,7 @@ def throttled_producer(stage):
 
 def main(arguments):
     # These are the broker's defaults.
-    settings = "maxMessageSize=5242880", "authenticationEnabled=false", "authorizationEnabled=false"
+    settings = f"maxMessageSize={MAX_MESSAGE_BYTES}", "authenticationEnabled=false", "authorizationEnabled=false"
     cluster = servers.Cluster(arguments, *settings)
 
     def perform(case):
@@ -220,7 +228,8 @@ def main(arguments):
 
     # The first two compare rates, so they run alone.
     results = [perform(slow_links), perform(slow_applications)]
-    results += ThreadPoolExecutor(4).map(perform, [message_limit, byte_limit, slow_confirmations, throttled_producer])
+    waiting = [message_limit, byte_limit, chunks_under_a_limit, slow_confirmations, throttled_producer]
+    results += ThreadPoolExecutor(len(waiting)).map(perform, waiting)
     return all(results)
 
 

@@ -30,7 +30,10 @@ const KEEP_ALIVE: Duration = Duration::from_secs(30);
 const RESUMED_KEEP_ALIVE: Duration = Duration::from_secs(2);
 
 /// Time after which a write that has made no progress fails.
-pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(20);
+const STALL_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The lowest publish limit that is waited for. After a large entry, a broker reads nothing until its limit allows for it.
+const MIN_BYTES_PER_SECOND: usize = 10_000;
 
 /// A connection to a broker that has accepted its credentials. One request is in flight at a time.
 pub(crate) struct SideConnection {
@@ -39,6 +42,8 @@ pub(crate) struct SideConnection {
     watchdog: Watchdog,
     /// Whether the watchdog has the interval [`RESUMED_KEEP_ALIVE`].
     is_resumed: bool,
+    /// The size of the last entry that was stored, for which the broker may be throttling this connection.
+    pub(super) recent_bytes: usize,
     /// As the broker states it, such as `Pulsar Server4.0.8`.
     pub(crate) server_version: String,
 }
@@ -47,13 +52,27 @@ impl SideConnection {
     /// Takes a connection whose first request must be CONNECT.
     pub(crate) fn new(broker: BrokerSocket) -> Self {
         let watchdog = Watchdog::new(KEEP_ALIVE);
-        Self { broker, buffer: BytesMut::new(), watchdog, is_resumed: false, server_version: String::new() }
+        Self {
+            broker,
+            buffer: BytesMut::new(),
+            watchdog,
+            is_resumed: false,
+            recent_bytes: 0,
+            server_version: String::new(),
+        }
     }
 
     /// Prepares a connection that has been kept for reuse. If the network has forgotten it, the next request fails soon.
     pub(crate) fn resume(&mut self) {
         self.watchdog = Watchdog::new(RESUMED_KEEP_ALIVE);
         self.is_resumed = true;
+    }
+
+    /// Returns by when a write must make progress, or have its receipt.
+    pub(super) fn stall_deadline(&self) -> Instant {
+        Instant::now()
+            + STALL_TIMEOUT
+            + Duration::from_secs((self.recent_bytes / MIN_BYTES_PER_SECOND) as u64)
     }
 
     /// Returns whether the broker has left a PING unanswered.
@@ -201,13 +220,13 @@ impl SideConnection {
         let mut bytes = BytesMut::new();
         frame::encode_with_payload(command, entry, &mut bytes);
         for part in bytes.chunks(READ_BYTES) {
+            let deadline = self.stall_deadline();
             let socket = &mut self.broker.socket;
             let write = async {
                 socket.write_all(part).await?;
                 socket.flush().await
             };
-            until(Instant::now() + STALL_TIMEOUT, async { write.await.map_err(|error| lost(&error)) })
-                .await?;
+            until(deadline, async { write.await.map_err(|error| lost(&error)) }).await?;
         }
         Ok(())
     }

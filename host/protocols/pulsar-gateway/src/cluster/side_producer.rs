@@ -5,14 +5,13 @@ use std::collections::VecDeque;
 use std::time::SystemTime;
 
 use bytes::Bytes;
-use tokio::time::Instant;
 use weir_model::timestamp;
 use weir_pulsar_common::RequestError;
 use weir_types::TopicName;
 use weir_wire::pulsar::command::{Command, CommandCloseProducer, CommandProducer, CommandSend, Schema};
 use weir_wire::pulsar::{MessageMetadata, entry};
 
-use super::side_connection::{STALL_TIMEOUT, SideConnection, unexpected};
+use super::side_connection::{SideConnection, unexpected};
 use super::{unavailable, until};
 
 /// Maximum number of entries without a receipt. Their receipts must fit in the socket's buffers.
@@ -125,14 +124,16 @@ impl SideProducer {
     }
 
     async fn confirm_next(&mut self) -> Result<(), RequestError> {
-        let receipt = match until(Instant::now() + STALL_TIMEOUT, self.connection.response()).await? {
+        let receipt = match until(self.connection.stall_deadline(), self.connection.response()).await? {
             Command::SendReceipt(receipt) => receipt,
             other => return Err(unexpected(&other)),
         };
         // The receipt of a duplicate has the id -1.
         let is_stored = receipt.message_id.is_some_and(|id| id.entry_id != u64::MAX);
         let confirmed = self.unconfirmed.pop_front_if(|(id, _)| is_stored && *id == receipt.sequence_id);
-        confirmed.map(drop).ok_or_else(|| unavailable("the broker did not store a message"))
+        let (_, bytes) = confirmed.ok_or_else(|| unavailable("the broker did not store a message"))?;
+        self.connection.recent_bytes = bytes;
+        Ok(())
     }
 
     /// Answers the broker's pings, and returns when the producer can no longer be used.
