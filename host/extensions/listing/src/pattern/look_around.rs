@@ -113,7 +113,7 @@ impl Writer {
         match hir.kind() {
             HirKind::Empty => {}
             HirKind::Literal(literal) => {
-                String::from_utf8_lossy(&literal.0).chars().for_each(|c| self.char(c))
+                String::from_utf8_lossy(&literal.0).chars().for_each(|c| self.char(c));
             }
             HirKind::Class(_) => self.class(hir)?,
             // Without a line end in the name, the flag `m` makes no difference.
@@ -127,7 +127,7 @@ impl Writer {
             HirKind::Repetition(repetition) => self.repetition(repetition, is_in_look_around)?,
             HirKind::Capture(group) => self.group(group, is_in_look_around)?,
             HirKind::Concat(parts) => {
-                parts.iter().try_for_each(|part| self.write(part, is_in_look_around))?
+                parts.iter().try_for_each(|part| self.write(part, is_in_look_around))?;
             }
             HirKind::Alternation(parts) => {
                 for (index, part) in parts.iter().enumerate() {

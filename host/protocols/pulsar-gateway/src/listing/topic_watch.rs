@@ -173,7 +173,7 @@ impl WatchTask {
                 }
                 Err(error) => {
                     warn!(namespace = %shares.request.request.namespace, error = RequestError::from(error).text,
-                    "failed to refresh a watched topic list; the watcher keeps the previous list")
+                    "failed to refresh a watched topic list; the watcher keeps the previous list");
                 }
             }
             sleep((start.elapsed() * INTERVAL_FACTOR).clamp(HINT_INTERVAL, FOLLOW_UPS[1])).await;

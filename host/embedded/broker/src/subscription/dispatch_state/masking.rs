@@ -124,10 +124,10 @@ impl DispatchState {
         for part in pending {
             match self.parts.get(part).map(|open| (open.state, open.precedent)) {
                 Some((_, Some(Precedent::Masked(holder)))) if holder == consumer_id => {
-                    self.send_aligned(consumer_id, part)
+                    self.send_aligned(consumer_id, part);
                 }
                 Some((PartState::Dispatched { queued: true, .. }, _)) => {
-                    self.set_state(part, PartState::Ready)
+                    self.set_state(part, PartState::Ready);
                 }
                 _ => {}
             }
