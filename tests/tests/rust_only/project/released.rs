@@ -16,7 +16,8 @@ use weir_tests::weir::{Home, Weir};
 
 use crate::rust_only::extensions::instances::run;
 
-pub(crate) const RELEASES: [&str; 6] = ["2254e70", "33351de", "5917f951", "b5f3e8a4", "26afaa38", "dc3247b6"];
+pub(crate) const RELEASES: [&str; 7] =
+    ["2254e70", "33351de", "5917f951", "b5f3e8a4", "26afaa38", "dc3247b6", "1289794e"];
 
 /// RocketMQ's request codes.
 const PULL: i64 = 11;

@@ -27,7 +27,7 @@ impl Site {
         self.instance().bindings.observations().add(behaviour, &name(topic), subscription);
     }
 
-    /// Stores a note as release dc3247b6 does. Without a time, it cannot be read.
+    /// Stores a note as releases dc3247b6 and 1.0.0 do. Without a time, it cannot be read.
     fn store_note(&self, behaviour: &str, topic: &str, subscription: &str, time: Option<u64>) {
         let fields =
             format!(r#""behaviour":"{behaviour}","topic":"{topic}","subscription":"{subscription}""#);
@@ -102,7 +102,7 @@ fn doubts(recovery: &Recovery) -> Vec<String> {
 #[test]
 fn rewind_starts_at_the_backlog_before_the_mistake_and_lists_what_is_not_established() {
     const EXACT: &[&str] = &["s 5:1:-1"];
-    let cases: [(Event, &[&str], Option<&str>); 24] = [
+    let cases: [(Event, &[&str], Option<&str>); 26] = [
         (|_| {}, EXACT, None),
         // Where it starts
         (|site| site.cluster.topic(TOPIC).subscription("s").cursor = 0, &["s 5:0:-1"], None),
@@ -117,6 +117,8 @@ fn rewind_starts_at_the_backlog_before_the_mistake_and_lists_what_is_not_establi
             None,
         ),
         (|site| site.store_note("deleted", TOPIC, "s", Some(1000)), EXACT, None),
+        (|site| site.store_note("deleted", TOPIC, "s", Some(1 << 45)), &["s earliest"], None),
+        (|site| site.store_note("deleted", "acme/shop", "s", Some(1 << 45)), &["s earliest"], None),
         (|site| site.observe(Behaviour::Deleted, TOPIC, "t"), EXACT, None),
         // What is left to do
         (
