@@ -109,7 +109,7 @@ fn unsupported_pattern_is_reported_as_not_applied() {
     };
     // A listing returns all topics and leaves filtering to the client. A watch has no such flag, so it is
     // rejected.
-    for pattern in [full_name(&"x".repeat(1000)), full_name("(?!x).*"), full_name(r"(f)e\1.*")] {
+    for pattern in [full_name(&"x".repeat(1000)), full_name("(?<!x.*).*"), full_name(r"(f)e\1.*")] {
         let response = list(&mut connection, 1, Some(&pattern));
         assert_eq!((response.body.texts(2).len(), response.body.int(3)), (1001, Some(0)), "{pattern}");
         let rejected = watch(&mut connection, &pattern);
