@@ -26,7 +26,8 @@ from servers import TIMEOUT_SECONDS, StepError, until
 
 MIB = 1 << 20
 BASE_BYTES, BUDGET_BYTES = 80 * MIB, 64 * MIB
-MAX_MESSAGE_BYTES = 5 * MIB
+# The test cluster's bookie cannot store a chunk of the default size.
+MAX_MESSAGE_BYTES = 4 * MIB
 SLOW_CONSUMERS, SLOW_SECONDS = 60, 20
 EXPRESSION = "payload.n >= 0"
 QUIET = pulsar.FileLogger(pulsar.LoggerLevel.Error, os.devnull)
@@ -54,8 +55,8 @@ class Stage(contextlib.ExitStack):
         for count, number in enumerate(numbers, 1):
             text = json.dumps({"n": number, "text": "x" * size})
             producer.send_async((text if number is not None else text[1:]).encode(), None)
-            # The client's queue is not longer.
-            if count % 1000 == 0:
+            # The client's queue and the broker's buffers are not larger.
+            if count % 1000 == 0 or size > MIB:
                 producer.flush()
         producer.flush()
         producer.close()
@@ -158,9 +159,9 @@ def byte_limit(stage):
 
 
 def chunks_under_a_limit(stage):
-    """After each chunk, the broker reads nothing for 26 seconds."""
+    """After each chunk, the broker reads nothing for 23 seconds."""
     stage.start()
-    return quarantine(stage, 2, 11_000_000, lambda: stage.limit_publishing(size=200_000))
+    return quarantine(stage, 2, 9_000_000, lambda: stage.limit_publishing(size=180_000))
 
 
 def slow_confirmations(stage):
@@ -210,7 +211,6 @@ def throttled_producer(stage):
 
 
 def main(arguments):
-    # These are the broker's defaults.
     settings = f"maxMessageSize={MAX_MESSAGE_BYTES}", "authenticationEnabled=false", "authorizationEnabled=false"
     cluster = servers.Cluster(arguments, *settings)
 
