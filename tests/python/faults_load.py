@@ -159,9 +159,9 @@ def byte_limit(stage):
 
 
 def chunks_under_a_limit(stage):
-    """After each chunk, the broker reads nothing for 23 seconds."""
+    """After each chunk, the broker reads nothing for 28 seconds. Meanwhile, the consumer is over its memory limit."""
     stage.start()
-    return quarantine(stage, 2, 9_000_000, lambda: stage.limit_publishing(size=180_000))
+    return quarantine(stage, 2, 11_000_000, lambda: stage.limit_publishing(size=150_000))
 
 
 def slow_confirmations(stage):

@@ -38,6 +38,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval at which a consumer that is busy or has waiting entries asks the broker for the cursor and the topic's end.
 const POSITIONS_INTERVAL: Duration = Duration::from_secs(2);
 
+/// Time for which dead letters may keep a connection that is short of memory from reading. Any longer, and its client could
+/// miss a PONG and reconnect, which would start them again.
+const MAX_WAIT_FOR_LETTERS: Duration = Duration::from_secs(10);
+
 /// The state of a filtered consumer.
 pub(crate) struct Filtered {
     pub(crate) queue: Queue,
@@ -71,6 +75,8 @@ pub(crate) struct Filtered {
     /// Permits that wait while the broker is tested for index acknowledgements. Those would not restart a consumer that
     /// has reached its limit of unacknowledged messages meanwhile.
     unsent_permits: u32,
+    /// Until when the dead letters that are being published count as a job that soon frees memory.
+    letters_due: Option<Instant>,
     /// What the connection's memory accounting knows of the queue: its bytes, and whether it is busy.
     accounted: (usize, bool),
     memory: Arc<Memory>,
@@ -130,6 +136,7 @@ impl Filtered {
             searched: None,
             running: RunningJobs::default(),
             unsent_permits: 0,
+            letters_due: None,
             accounted: (0, false),
             memory,
             overdraft: None,
@@ -244,7 +251,11 @@ impl Filtered {
                 self.schedule = Some(schedule);
                 self.queue.evaluated(evaluated, Instant::now());
             }
-            ConsumerEvent::Published(result) => self.queue.published(result, Instant::now()),
+            ConsumerEvent::Published(result) => {
+                self.letters_due = None;
+                self.queue.has_slow_letters = false;
+                self.queue.published(result, Instant::now());
+            }
             ConsumerEvent::Recorded(mark) => {
                 self.running.mark = false;
                 self.report(Event::Recorded(mark));
@@ -335,6 +346,9 @@ impl Filtered {
     ) {
         let now = Instant::now();
         self.notice_changes(now);
+        if self.letters_due.take_if(|due| *due <= now).is_some() {
+            self.queue.has_slow_letters = true;
+        }
         self.account();
         self.request_redeliveries(to_broker);
         if let Some(work) = self.queue.work(now) {
@@ -348,6 +362,7 @@ impl Filtered {
             schedule.idle();
         }
         if let Some(letters) = self.queue.dead_letters() {
+            self.letters_due = Some(now + MAX_WAIT_FOR_LETTERS);
             let job = self.give_up(letters, credentials);
             jobs.spawn(async move { event(ConsumerEvent::Published(job.await)) });
         }
@@ -367,7 +382,8 @@ impl Filtered {
                 event(ConsumerEvent::Recorded(mark))
             });
         }
-        let timers = [self.queue.next_timer(), self.acks.next_timer(), self.surplus.held_until(now)];
+        let timers =
+            [self.queue.next_timer(), self.acks.next_timer(), self.surplus.held_until(now), self.letters_due];
         if let Some(due) = timers.into_iter().flatten().min().filter(|_| !self.running.timer) {
             self.running.timer = true;
             jobs.spawn(async move {
@@ -395,7 +411,7 @@ impl Filtered {
     }
 
     fn report_memory(&mut self) {
-        let accounted = (self.queue.bytes(), self.queue.is_busy());
+        let accounted = (self.queue.bytes(), self.queue.is_evaluating() || self.letters_due.is_some());
         self.memory.update(std::mem::replace(&mut self.accounted, accounted), accounted);
     }
 

@@ -163,6 +163,8 @@ pub(crate) struct Queue {
     queued: i64,
     bytes: usize,
     has_discarded: bool,
+    /// Whether the connection no longer waits for the dead letters that are being published, so that entries can pile up.
+    pub(crate) has_slow_letters: bool,
     /// The end of the time for acknowledgements before a reconnect that reading ahead has caused. `Some(None)` once
     /// it is over.
     grace: Option<Option<Instant>>,
@@ -193,6 +195,7 @@ impl Queue {
             queued: 0,
             bytes: 0,
             has_discarded: false,
+            has_slow_letters: false,
             grace: None,
             output: Output::default(),
         }
@@ -221,7 +224,8 @@ impl Queue {
             return self.fresh.push_back(id);
         }
         // Permits bound the number of messages, but they may be far larger than the earlier ones.
-        let is_too_much = self.bytes > self.max_stalled_bytes() && self.is_stalled();
+        let is_too_much =
+            self.bytes > self.max_stalled_bytes() && (self.is_stalled() || self.has_slow_letters);
         // A reconnect would bring nothing back, and would lose what is published meanwhile.
         if !self.rules.is_persistent && (is_too_much || self.is_clogged()) {
             return;
@@ -436,7 +440,7 @@ impl Queue {
     }
 
     /// Returns whether a job is running that will soon free memory.
-    pub(crate) fn is_busy(&self) -> bool {
+    fn is_busy(&self) -> bool {
         self.is_evaluating() || self.failures.is_publishing()
     }
 
@@ -468,7 +472,8 @@ impl Queue {
             && (self.bytes == self.waiting_bytes() || self.is_assembling())
     }
 
-    fn is_evaluating(&self) -> bool {
+    /// Returns whether an evaluation is in progress.
+    pub(crate) fn is_evaluating(&self) -> bool {
         !self.evaluating.is_empty()
     }
 
