@@ -173,7 +173,8 @@ def slow_confirmations(stage):
         f"gateway.pulsar-admin-url=http://{relays[1]}",
         f"gateway.pulsar-allowed-brokers={relays}",
     )
-    return quarantine(stage, 30, 100_000, lambda: setattr(network, "bytes_per_second", 100_000))
+    # A backlog that takes a minute would delay a PONG so long that the client reconnects, and repeats a letter.
+    return quarantine(stage, 24, 100_000, lambda: setattr(network, "bytes_per_second", 100_000))
 
 
 def throttled_producer(stage):
