@@ -79,7 +79,7 @@ pub struct Probe<K> {
     latest: Option<K>,
     /// The start of the silence about them. A resend ends it.
     since: Option<Instant>,
-    /// The last batch that was taken back, and how long the silence had lasted. It continues if that batch returns, because
+    /// The last batch that awaits redelivery, and how long the silence had lasted. It continues if that batch returns, because
     /// an acknowledgement timeout would otherwise postpone the resend forever.
     interrupted: Option<(K, Duration)>,
     /// The batch of the latest resend.
@@ -105,7 +105,7 @@ impl<K: Copy + Ord> Probe<K> {
         self.since = Some(self.since.map_or(start, |since| since.min(start)));
     }
 
-    /// Takes note that the consumer no longer holds a batch, because that is complete or has been taken back.
+    /// Records that the consumer no longer holds a batch, because it is acknowledged or awaits redelivery.
     pub fn remove(&mut self, batch: K, now: Instant) {
         self.latest.take_if(|latest| *latest == batch);
         let was_open = self.open.remove(&batch);
