@@ -341,7 +341,7 @@ impl Connection<'_> {
 
     /// Closes the connection's producers and consumers. Their names are free again when this returns.
     async fn close(mut self) {
-        // Watchers hold clones of the response queue, which ends only when all clones are dropped.
+        // Watchers and producers hold clones of the response queue, which ends only when all clones are dropped.
         self.watchers.clear();
         self.service.listing.remove_connection(self.client.connection);
         for (_, producer) in self.producers.drain() {

@@ -1,13 +1,14 @@
 //! Ordered response queue: sends responses in request order, however long each takes to compute.
 //!
 //! A connection has one queue for responses with a request ID and another for send receipts. A slow listing
-//! therefore delays later responses, but no receipts or messages. Requests that may wait for filters use an
-//! unordered queue.
+//! therefore delays later responses, but no receipts, and no messages for existing consumers. Requests that may
+//! wait for filters use an unordered queue.
 
 use std::pin::Pin;
 
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
 
 use super::outbox::{Closed, OutboundFrame, Outbox, ResponseLimit};
 
@@ -89,6 +90,16 @@ impl ResponseQueue {
         self.push(async move {
             outbox.responses_written().await;
             response.await
+        })
+        .await
+    }
+
+    /// Cancels `token` once the responses queued so far are in the outbox, or the connection is closed.
+    pub(crate) async fn cancel_when_sent(&self, token: CancellationToken) -> Result<(), Closed> {
+        let guard = token.drop_guard();
+        self.push(async move {
+            drop(guard);
+            None
         })
         .await
     }

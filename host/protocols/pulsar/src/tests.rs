@@ -3,6 +3,7 @@
 mod damage;
 mod options;
 mod resubscribe;
+mod slow_response;
 mod topic_watch;
 
 use std::net::SocketAddr;
@@ -40,6 +41,7 @@ struct Host {
     address: SocketAddr,
     broker: Arc<Broker>,
     bindings: Arc<Bindings>,
+    listing: Arc<Listing>,
     stop: CancellationToken,
     _dir: TempDir,
 }
@@ -69,7 +71,7 @@ impl Host {
         let authenticator = Arc::default();
         let service = Service {
             broker: Arc::clone(&broker),
-            listing,
+            listing: Arc::clone(&listing),
             limits,
             urls,
             authenticator,
@@ -77,7 +79,7 @@ impl Host {
         };
         let stop = CancellationToken::new();
         tokio::spawn(serve(vec![listener.into()], Arc::new(service), stop.clone()));
-        Self { address, broker, bindings, stop, _dir: dir }
+        Self { address, broker, bindings, listing, stop, _dir: dir }
     }
 
     async fn connect(&self) -> Peer {

@@ -85,7 +85,8 @@ impl Connection<'_> {
         let role = self.client.role.clone();
         let applicant = TopicName::new(&request.topic)
             .map(|topic| Applicant::new(&topic, &request.subscription, role.as_deref()));
-        let created = self.new_consumer(request, closed.as_ref(), lease).await;
+        let answered = CancellationToken::new();
+        let created = self.new_consumer(request, closed.as_ref(), lease, answered.clone()).await;
         let refusals = self.service.broker.refusals();
         match (applicant, &created) {
             (Ok(applicant), Ok(_)) => refusals.admitted(&applicant),
@@ -106,16 +107,18 @@ impl Connection<'_> {
             closed.close().await;
         }
         self.consumers.insert(id, handle);
-        // Nothing is delivered before FLOW, which clients send after this response.
-        Ok(self.responses.push_ready(frames::success(request_id)).await?)
+        self.responses.push_ready(frames::success(request_id)).await?;
+        Ok(self.responses.cancel_when_sent(answered).await?)
     }
 
-    /// Creates a consumer. `previous` is the consumer with the same ID that the broker closed, if any.
+    /// Creates a consumer. `previous` is the consumer with the same ID that the broker closed, if any. Nothing is sent
+    /// for the new one until `answered` is cancelled.
     async fn new_consumer(
         &self,
         request: CommandSubscribe,
         previous: Option<&ConsumerHandle>,
         lease: Lease,
+        answered: CancellationToken,
     ) -> Result<ConsumerHandle, RequestError> {
         let kind = match request.sub_type() {
             SubType::Exclusive => SubscriptionType::Exclusive,
@@ -202,6 +205,7 @@ impl Connection<'_> {
             closed_by_client: Arc::clone(&closed_by_client),
             is_close_sent: Arc::clone(&is_close_sent),
             supports_active_change: self.protocol >= ACTIVE_CONSUMER_CHANGE_SINCE,
+            answered,
         };
         let topic_recreated: Option<TopicRecreated> =
             omits_creation_flag.then(|| Box::pin(self.service.broker.wait_until_created(&name)) as _);
@@ -326,6 +330,9 @@ struct DeliveryTask {
     closed_by_client: Arc<AtomicBool>,
     is_close_sent: Arc<AtomicBool>,
     supports_active_change: bool,
+    /// Cancelled once the response to SUBSCRIBE is in the outbox. A reconnecting C++ client can send FLOW before that
+    /// response, and then discards the messages that precede it.
+    answered: CancellationToken,
 }
 
 /// Completes when a consumer's deleted topic is created again. Used for clients that omit
@@ -347,6 +354,7 @@ impl DeliveryTask {
         notified: DropGuard,
     ) {
         let mut active = deliveries.active();
+        self.answered.cancelled().await;
         loop {
             let delivery = tokio::select! {
                 biased;

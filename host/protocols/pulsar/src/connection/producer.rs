@@ -3,8 +3,8 @@
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
 use weir_broker::{AccessMode, Admission, BrokerError, Producer, ProducerOptions};
 use weir_pulsar_common::{ConnectionError, RequestError, frames};
 use weir_store::StoreError;
@@ -63,18 +63,18 @@ impl ProducerHandle {
         connection: &Connection<'_>,
         lease: Lease,
     ) -> Self {
-        let (responses, outbox) = (&connection.responses, connection.outbox.clone());
+        let (responses, outbox) = (connection.responses.clone(), connection.outbox.clone());
         let slot = Arc::new(OnceLock::new());
         let queued = match admitted {
             Admission::Connected(producer) => {
                 slot.get_or_init(|| producer);
                 None
             }
-            Admission::Queued(queued) => Some((queued, responses.clone())),
+            Admission::Queued(queued) => Some(queued),
         };
         let (task_slot, task_response) = (Arc::clone(&slot), response.clone());
         let watch = async move {
-            if let Some((queued, responses)) = queued {
+            if let Some(queued) = queued {
                 let frame = match queued.ready().await {
                     Ok(producer) => task_response.frame(request_id, Some(task_slot.get_or_init(|| producer))),
                     Err(error) => {
@@ -87,6 +87,10 @@ impl ProducerHandle {
                 }
             }
             let Some(producer) = task_slot.get() else { return };
+            // A client that got CLOSE_PRODUCER before PRODUCER_SUCCESS would consider the producer open.
+            let answered = CancellationToken::new();
+            let _closed = responses.cancel_when_sent(answered.clone()).await;
+            answered.cancelled().await;
             producer.closed().await;
             let closed =
                 CommandCloseProducer { producer_id: id, request_id: NO_REQUEST, ..Default::default() };
@@ -202,17 +206,11 @@ impl Connection<'_> {
             handle.close().await;
             self.remember_closed(request.producer_id);
         }
-        let (receipts_done, wait_for_receipts) = oneshot::channel();
-        self.receipts
-            .push(async move {
-                let _receiver_dropped = receipts_done.send(());
-                None
-            })
-            .await?;
+        let receipts_sent = CancellationToken::new();
+        self.receipts.cancel_when_sent(receipts_sent.clone()).await?;
         let success = frames::success(request.request_id);
         let respond = async move {
-            // The sender is dropped unused only when the connection closes.
-            let _sent_or_closed = wait_for_receipts.await;
+            receipts_sent.cancelled().await;
             Some(success)
         };
         Ok(self.responses.push(respond).await?)
