@@ -50,6 +50,9 @@ pub(super) struct ConsumerHandle {
     close_notified: CancellationToken,
     /// Set when the client itself requested the close, so that it gets no CLOSE_CONSUMER.
     closed_by_client: Arc<AtomicBool>,
+    /// Set just before the response to SUBSCRIBE is sent. A reconnecting C++ client can send FLOW earlier, and then grants
+    /// those permits again. Without a receiver queue, it would discard the second message.
+    accepts_flow: Arc<AtomicBool>,
     /// Set just before CLOSE_CONSUMER is sent.
     is_close_sent: Arc<AtomicBool>,
     _lease: Lease,
@@ -86,7 +89,8 @@ impl Connection<'_> {
         let applicant = TopicName::new(&request.topic)
             .map(|topic| Applicant::new(&topic, &request.subscription, role.as_deref()));
         let answered = CancellationToken::new();
-        let created = self.new_consumer(request, closed.as_ref(), lease, answered.clone()).await;
+        let answering = answered.clone().drop_guard();
+        let created = self.new_consumer(request, closed.as_ref(), lease, answered).await;
         let refusals = self.service.broker.refusals();
         match (applicant, &created) {
             (Ok(applicant), Ok(_)) => refusals.admitted(&applicant),
@@ -106,9 +110,15 @@ impl Connection<'_> {
         if let Some(closed) = closed {
             closed.close().await;
         }
+        let (accepts_flow, outbox) = (Arc::clone(&handle.accepts_flow), self.outbox.clone());
         self.consumers.insert(id, handle);
-        self.responses.push_ready(frames::success(request_id)).await?;
-        Ok(self.responses.cancel_when_sent(answered).await?)
+        let respond = async move {
+            accepts_flow.store(true, Ordering::Release);
+            let _closed = outbox.send(frames::success(request_id)).await;
+            drop(answering);
+            None
+        };
+        Ok(self.responses.push(respond).await?)
     }
 
     /// Creates a consumer. `previous` is the consumer with the same ID that the broker closed, if any. Nothing is sent
@@ -221,6 +231,7 @@ impl Connection<'_> {
             delivery_task,
             close_notified: notified,
             closed_by_client,
+            accepts_flow: Arc::default(),
             is_close_sent,
             _lease: lease,
         })
@@ -232,6 +243,9 @@ impl Connection<'_> {
         }
         // An unknown consumer was closed while this command was in flight.
         let Some(handle) = self.consumers.get(&request.consumer_id) else { return Ok(()) };
+        if !handle.accepts_flow.load(Ordering::Acquire) {
+            return Ok(());
+        }
         handle.consumer.flow(request.message_permits);
         // The Go client ignores a CLOSE_CONSUMER that directly follows SUCCESS. It listens by the time it sends FLOW.
         if matches!(self.kind, ClientKind::Go(_)) && handle.is_close_sent.load(Ordering::Acquire) {
@@ -330,8 +344,7 @@ struct DeliveryTask {
     closed_by_client: Arc<AtomicBool>,
     is_close_sent: Arc<AtomicBool>,
     supports_active_change: bool,
-    /// Cancelled once the response to SUBSCRIBE is in the outbox. A reconnecting C++ client can send FLOW before that
-    /// response, and then discards the messages that precede it.
+    /// Cancelled once the response to SUBSCRIBE is in the outbox. Clients disregard what precedes that response.
     answered: CancellationToken,
 }
 

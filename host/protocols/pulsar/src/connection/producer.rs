@@ -100,7 +100,7 @@ impl ProducerHandle {
         Self { producer: slot, response, watch_task, _lease: lease }
     }
 
-    /// Returns the broker's producer, or `None` while it waits for access and after the broker has closed it.
+    /// Returns the broker's producer, or `None` while it waits for access and once its close has been sent.
     pub(super) fn sender(&self) -> Option<&Producer> {
         self.producer.get().filter(|_| !self.watch_task.is_finished())
     }

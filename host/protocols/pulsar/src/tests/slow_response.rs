@@ -25,12 +25,12 @@ async fn start() -> (Host, Peer, OwnedSemaphorePermit) {
 }
 
 impl Peer {
-    /// Lets the listing finish, and returns the names of the three frames that follow a PONG.
-    async fn finish_listing(&mut self, memory: OwnedSemaphorePermit) -> Vec<&'static str> {
+    /// Lets the listing finish, and returns the names of the frames that follow a PONG.
+    async fn finish_listing(&mut self, memory: OwnedSemaphorePermit, count: usize) -> Vec<&'static str> {
         self.assert_alive().await;
         drop(memory);
         let mut names = Vec::new();
-        for _ in 0..3 {
+        for _ in 0..count {
             match self.frame().await {
                 Some(Frame::Simple(command) | Frame::Payload(command, _)) => names.push(command.name()),
                 other => panic!("{other:?}"),
@@ -41,16 +41,16 @@ impl Peer {
 }
 
 #[tokio::test]
-async fn message_follows_the_response_to_subscribe() {
+async fn flow_before_the_response_to_subscribe_is_ignored() {
     let (host, mut peer, memory) = start().await;
     peer.send(subscribe(TOPIC, 1, 2)).await;
     peer.send(CommandFlow { consumer_id: 1, message_permits: 10 }).await;
+    assert_eq!(peer.finish_listing(memory, 2).await, ["GET_TOPICS_OF_NAMESPACE_RESPONSE", "SUCCESS"]);
+    peer.send(CommandFlow { consumer_id: 1, message_permits: 1 }).await;
+    assert!(matches!(peer.frame().await, Some(Frame::Payload(Command::Message(_), _))));
     peer.assert_alive().await;
     let topic = host.broker.topic(&TopicName::new(TOPIC).unwrap(), false).await.unwrap();
-    while topic.stats().await.unwrap().subscriptions["s"].unacked_messages == 0 {
-        tokio::time::sleep(Duration::from_millis(1)).await;
-    }
-    assert_eq!(peer.finish_listing(memory).await, ["GET_TOPICS_OF_NAMESPACE_RESPONSE", "SUCCESS", "MESSAGE"]);
+    assert_eq!(topic.stats().await.unwrap().subscriptions["s"].consumers[0].available_permits, 0);
 }
 
 #[tokio::test]
@@ -60,7 +60,7 @@ async fn close_of_a_consumer_follows_the_response_to_subscribe() {
     peer.assert_alive().await;
     host.broker.delete_topic(&TopicName::new(TOPIC).unwrap(), true).await.unwrap();
     let expected = ["GET_TOPICS_OF_NAMESPACE_RESPONSE", "SUCCESS", "CLOSE_CONSUMER"];
-    assert_eq!(peer.finish_listing(memory).await, expected);
+    assert_eq!(peer.finish_listing(memory, 3).await, expected);
 }
 
 #[tokio::test]
@@ -71,5 +71,5 @@ async fn close_of_a_producer_follows_the_response_to_producer() {
     peer.assert_alive().await;
     host.broker.delete_topic(&TopicName::new(TOPIC).unwrap(), true).await.unwrap();
     let expected = ["GET_TOPICS_OF_NAMESPACE_RESPONSE", "PRODUCER_SUCCESS", "CLOSE_PRODUCER"];
-    assert_eq!(peer.finish_listing(memory).await, expected);
+    assert_eq!(peer.finish_listing(memory, 3).await, expected);
 }
