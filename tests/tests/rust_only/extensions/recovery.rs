@@ -1,7 +1,7 @@
 //! Rollbacks to a version, new instances that cannot serve, and the status of one that lacks something.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{PermissionsExt, symlink};
 
 use serde_json::Value;
 use weir_tests::artifacts::{self, Form, accepting, salted};
@@ -293,13 +293,23 @@ fn only_a_removal_and_the_rolled_back_file_together_lift_a_shared_rollback() {
     assert_eq!(rollbacks_of_b(), 1);
     expect(&b, &good);
 
-    // Neither the removal of an upload nor a file's new mode lifts it.
+    // The removal of an upload does not lift it. Nor does a file's new mode, or a link to a new copy, as in a ConfigMap.
     let (_, upload) = write_manifest(&a, 3, 1);
-    run(&a, &format!("extension register {upload}")).unwrap();
-    run(&new, "extension remove demo.A").unwrap();
-    fs::set_permissions(new.home().plugins().join("a.wasm"), fs::Permissions::from_mode(0o600)).unwrap();
-    wait::until("the file", || new.extension("demo.A").ok_or("no class"));
-    assert_eq!(new.extension("demo.A").unwrap()["status"], "not-loaded");
+    let (file, volume) = (new.home().plugins().join("a.wasm"), tempfile::tempdir().unwrap());
+    let change_mode = || fs::set_permissions(&file, fs::Permissions::from_mode(0o600)).unwrap();
+    let link = || {
+        let (copy, link) = (volume.path().join("a.wasm"), file.with_file_name(".link"));
+        fs::write(&copy, &wrong).unwrap();
+        symlink(copy, &link).unwrap();
+        fs::rename(link, &file).unwrap();
+    };
+    for touch in [&change_mode as &dyn Fn(), &link] {
+        run(&a, &format!("extension register {upload}")).unwrap();
+        run(&new, "extension remove demo.A").unwrap();
+        touch();
+        wait::until("the file", || new.extension("demo.A").ok_or("no class"));
+        assert_eq!(new.extension("demo.A").unwrap()["status"], "not-loaded");
+    }
     for weir in [&a, &b] {
         install(weir, &good);
     }

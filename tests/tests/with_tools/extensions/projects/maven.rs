@@ -18,6 +18,13 @@ mod full {
     const ROCKETMQ: &str =
         "<dependency><groupId>org.apache.rocketmq</groupId><artifactId>rocketmq-common</artifactId>
         <version>4.9.8</version><scope>provided</scope></dependency>";
+    const UNPACK: &str = "<build><plugins><plugin><artifactId>maven-dependency-plugin</artifactId>
+        <executions><execution><phase>generate-sources</phase><goals><goal>unpack</goal></goals><configuration>
+        <artifactItems><artifactItem><groupId>org.apache.commons</groupId><artifactId>commons-lang3</artifactId>
+        <version>3.12.0</version></artifactItem></artifactItems><includes>**/BitField.class</includes>
+        <outputDirectory>${project.build.outputDirectory}</outputDirectory>
+        </configuration></execution></executions></plugin></plugins></build>";
+    const UNPACKED: &str = "../rules/target/classes/org/apache/commons/lang3/BitField.class";
     const LIMITS: &str = "../libraries/limits/src/main/java/Limits.java";
 
     fn write(project: &Project, file: &str, text: &str) {
@@ -77,7 +84,7 @@ mod full {
             &project,
             "../rules",
             "rules",
-            &format!("<dependencies>{}</dependencies>", sibling("limits", "")),
+            &format!("<dependencies>{}</dependencies>{UNPACK}", sibling("limits", "")),
         );
         let rules = "package shop; public class Rules { public static int amount(String s) { return Integer.parseInt(s); } }";
         write(&project, "../rules/src/main/java/Rules.java", rules);
@@ -115,6 +122,7 @@ mod full {
         write_limit(&project, 10);
         maven("compile");
         assert_eq!(build(&project).0, "accept");
+        assert!(project.path(UNPACKED).is_file(), "the class was cleaned and not unpacked again");
 
         fs::remove_file(project.path(LIMITS)).unwrap();
         let failed = project.weir(&["build"]);
