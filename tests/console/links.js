@@ -7,6 +7,9 @@ import { setup } from "./weir.js";
 /** Live views keep adding links to messages, so those that differ only in the message's id count as one. */
 const identify = (address) => address.replace(/([?&]message=)[^&]*/, "$1");
 
+/** Pulsar's own readers come and go, so their subscriptions may be gone when a link is followed. */
+const isLasting = (address) => !address.includes("__system_reader");
+
 /** Opens an address, and returns the errors and links of its view. It runs in the browser. */
 async function visit(address) {
   history.replaceState(null, "", address);
@@ -30,7 +33,7 @@ export async function followLinks() {
     await step(`follow ${address} from ${source}`, async () => {
       const { links, ...view } = await page.evaluate(visit, address);
       assert.deepEqual(view, { errors: [], hasTitle: true });
-      for (const link of links)
+      for (const link of links.filter(isLasting))
         if (!found.has(identify(link))) found.set(identify(link), { address: link, source: address });
     });
   }

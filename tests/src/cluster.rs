@@ -296,6 +296,11 @@ impl Cluster {
         self.run(PROXY, "proxy.ProxyStartup", &config.to_string());
         until("the proxy to start", || {
             let log = fs::read_to_string(self.directory.path().join("proxy.log")).unwrap_or_default();
+            // The proxy gives up if a request at its start takes three seconds, as it can on a busy machine.
+            if log.contains("create system broadcast topic") {
+                self.running.retain(|(name, _)| *name != PROXY);
+                self.run(PROXY, "proxy.ProxyStartup", &config.to_string());
+            }
             if log.contains("startup successfully") { Ok(address) } else { Err(log) }
         })
     }
