@@ -160,6 +160,8 @@ pub struct Gateway {
     tool_requests: Semaphore,
     /// One permit for each request for the filter that a new consumer's subscription stores.
     filter_lookups: Semaphore,
+    /// When the next request may start that confirms rejections.
+    next_filter_read: tokio::sync::Mutex<std::time::Instant>,
 }
 
 impl Gateway {
@@ -213,6 +215,7 @@ impl Gateway {
             skipped: AtomicUsize::new(0),
             large_commands: Semaphore::new(MAX_LARGE_COMMAND_BYTES),
             filter_lookups: Semaphore::new(delivery::admission::MAX_LOOKUPS),
+            next_filter_read: std::time::Instant::now().into(),
             has_admin_url,
             tool_requests: Semaphore::new(tools::MAX_TOOL_REQUESTS),
         })

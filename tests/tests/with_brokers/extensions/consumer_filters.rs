@@ -189,14 +189,16 @@ fn stored_filter_covers_all_consumers_and_changes_with_the_subscription() {
         client.publish(&topic, "", &flights("us1 eu2"));
         client.consume("s", &["eu2"]);
 
-        // A gateway notices the change after a few seconds. Either filter passes one message of each batch.
+        // The first messages after the change already count, alone and in a batch.
         let _ = server.store_filter(&topic, US).ok();
-        weir_tests::wait::until("the new filter", || {
-            client.publish(&topic, "\tbatch=2", &flights("eu3 us4"));
-            let payload = client.receive("s")["payload"].clone();
-            client.run(&format!("acknowledge\tas=s\tpayload={payload}"));
-            if payload == "us4" { Ok(()) } else { Err(payload) }
-        });
+        client.publish(&topic, "", &flights("us3"));
+        client.publish(&topic, "\tbatch=2", &flights("eu4 us4"));
+        let mut received = [(); 2].map(|()| client.receive("s")["payload"].as_str().unwrap().to_owned());
+        received
+            .iter()
+            .for_each(|payload| drop(client.run(&format!("acknowledge\tas=s\tpayload={payload}"))));
+        received.sort();
+        assert_eq!(received, ["us3", "us4"]);
         if server.cluster.is_none() {
             assert!(server.store_filter(&topic, "cel:(").reason().contains("cannot use weir.filter"));
         }

@@ -264,6 +264,7 @@ impl Consumer {
         let filter = self.filter.as_ref().and_then(|filter| filter.current());
         let applied = self.filtered.as_ref().and_then(|filtered| filtered.chain.as_ref()?.consumer_filter());
         let has_new_filter = applied.map(Arc::as_ptr) != filter.as_ref().map(Arc::as_ptr);
+        let leaves_filter = has_new_filter && applied.is_some() && applied != filter.as_ref();
         if self.generation.replace(generation) != Some(generation) || has_new_filter {
             let name = &self.request.subscription;
             let current = gateway.bindings.policy(&self.topic, self.admission.role.as_deref());
@@ -285,7 +286,9 @@ impl Consumer {
             if let Some(filtered) = &mut self.filtered {
                 filtered.chain = chain.map(|chain| filtered.evaluator.subscription.share(chain));
                 filtered.report(Event::Filtered(filtered.circumstances()));
-                if has_new_filter {
+                if leaves_filter {
+                    filtered.leave_stored_filter();
+                } else if has_new_filter {
                     filtered.restart(Instant::now());
                 }
             }

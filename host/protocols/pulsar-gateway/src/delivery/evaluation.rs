@@ -145,6 +145,14 @@ impl Evaluator {
         evaluated.unwrap_or_else(|pause| Evaluated { pause: Some(pause), ..Evaluated::default() })
     }
 
+    /// Like [`check_current`](Self::check_current), with a read of the stored filter that began at `since` or later.
+    pub(crate) async fn confirm(&self, chain: Option<&Chain>, since: Instant) -> Result<(), Pause> {
+        if let Some((stored, first)) = &self.stored_properties {
+            stored.refresh(&self.gateway, since.max(*first)).await;
+        }
+        self.check_current(chain).await
+    }
+
     /// Fails if the subscription may have other filters than those of `chain`.
     async fn check_current(&self, chain: Option<&Chain>) -> Result<(), Pause> {
         if let Some(reason) = self.gateway.shared_state.as_ref().and_then(SharedState::stale_reason) {

@@ -19,9 +19,10 @@ use weir_wire::pulsar::command::{
 
 use super::acks::{Acks, Effects, Event, MAX_IDS, individual, position, whole};
 use super::batch_form::Circumstances;
+use super::confirmation::Confirmation;
 use super::evaluation::Evaluator;
 use super::memory::{Memory, Shortage};
-use super::queue::{DeadLetters, Evaluated, Form, Layout, Queue, Received, Rules};
+use super::queue::{DeadLetters, Evaluated, Form, Layout, Pause, Queue, Received, Rules};
 use super::subscriptions::ConsumerStatus;
 use super::surplus::Surplus;
 use super::tail::{Search, Tail};
@@ -66,6 +67,9 @@ pub(crate) struct Filtered {
     /// Whether the schedule was busy after the last evaluation.
     is_busy: bool,
     surplus: Surplus,
+    confirmation: Confirmation,
+    /// Whether to ask for the topic's end, so that the next confirmation covers it.
+    wants_end: bool,
     /// When to ask the broker for its positions next.
     positions_due: Option<Instant>,
     /// The topic's last entry, until it is used to search for a witness.
@@ -100,6 +104,7 @@ pub(crate) enum ConsumerEvent {
     Published(Result<(), String>),
     Recorded(Mark),
     Timer,
+    Confirmed(Result<Position, Pause>),
     IndexAckSupport(bool),
     Tail(Result<Tail, String>, (u64, u64)),
     Witness(Result<Box<witness::Found>, SearchError>, u64),
@@ -133,6 +138,8 @@ impl Filtered {
             tail: None,
             tail_warning: None,
             surplus: Surplus::None,
+            confirmation: Confirmation::default(),
+            wants_end: false,
             positions_due: None,
             last_entry: None,
             searched: None,
@@ -150,8 +157,26 @@ impl Filtered {
         if self.acks.keeps_rewritten() {
             self.notice_changes(now);
         }
+        self.confirmation.exists(entry.position(), entry.messages, now);
         let (chunk, form) = self.classify(&entry);
         self.queue.receive(entry, chunk, form, now);
+    }
+
+    /// Drops the verdicts of a stored filter that has changed, unless they have had their effect.
+    pub(crate) fn leave_stored_filter(&mut self) {
+        let rejected = self.confirmation.withdraw(self.queue.rejections());
+        if !rejected.is_empty() {
+            let positions = if self.queue.is_ordered() { &[] } else { &rejected[..] };
+            self.report(Event::RedeliveryRequested(positions));
+            self.queue.take_back(&rejected, Instant::now());
+        }
+        self.evaluate_again();
+    }
+
+    /// Returns whether its rejections need a [`Confirmation`].
+    fn has_stored_filter(&self) -> bool {
+        self.evaluator.filter.as_ref().is_some_and(|filter| filter.is_stored)
+            && self.chain.as_ref().is_some_and(|chain| chain.consumer_filter().is_some())
     }
 
     /// Drops the results for all entries that the client has not received.
@@ -220,7 +245,7 @@ impl Filtered {
             self.searched = None;
             self.queue.read_ahead(false);
         }
-        if self.surplus.held_until(Instant::now()).is_some() {
+        if std::mem::take(&mut self.wants_end) || self.surplus.held_until(Instant::now()).is_some() {
             return true;
         }
         // The scheduler needs the publish rate of a busy consumer's topic.
@@ -252,6 +277,7 @@ impl Filtered {
             Some(position(&response.last_message_id)).filter(|last| last.entry.cast_signed() >= 0);
         if let Some(last) = self.last_entry {
             self.evaluator.topic.record_end(last);
+            self.confirmation.exists(last, 0, Instant::now());
         }
     }
 
@@ -276,6 +302,7 @@ impl Filtered {
                 self.report(Event::Recorded(mark));
             }
             ConsumerEvent::Timer => self.running.timer = false,
+            ConsumerEvent::Confirmed(result) => self.confirmation.end_read(result, Instant::now()),
             ConsumerEvent::IndexAckSupport(is_supported) => {
                 self.running.index_acks = false;
                 self.report(Event::IndexAckSupport(is_supported));
@@ -386,6 +413,15 @@ impl Filtered {
             jobs.spawn(async move { event(search.await) });
         }
         self.deliver(to_client, now);
+        if let Some((end, since)) = self.confirmation.start_read(now) {
+            self.wants_end = true;
+            let (evaluator, chain) = (Arc::clone(&self.evaluator), self.chain.clone());
+            jobs.spawn(async move {
+                event(ConsumerEvent::Confirmed(
+                    evaluator.confirm(chain.as_deref(), since).await.map(|()| end),
+                ))
+            });
+        }
         if let Some(test) = self.test_index_acks(credentials) {
             jobs.spawn(async move { event(test.await) });
         }
@@ -405,8 +441,13 @@ impl Filtered {
                 event(ConsumerEvent::Recorded(mark))
             });
         }
-        let timers =
-            [self.queue.next_timer(), self.acks.next_timer(), self.surplus.held_until(now), self.letters_due];
+        let timers = [
+            self.queue.next_timer(),
+            self.acks.next_timer(),
+            self.confirmation.next_timer(),
+            self.surplus.held_until(now),
+            self.letters_due,
+        ];
         if let Some(due) = timers.into_iter().flatten().min().filter(|_| !self.running.timer) {
             self.running.timer = true;
             jobs.spawn(async move {
@@ -539,6 +580,10 @@ impl Filtered {
     }
 
     fn deliver(&mut self, to_client: &mut Outbound, now: Instant) {
+        let (has_stored_filter, is_ordered) = (self.has_stored_filter(), self.queue.is_ordered());
+        if has_stored_filter {
+            self.confirmation.screen(self.queue.rejections());
+        }
         if self.surplus.is_outdated(now) && self.queue.has_permits() {
             self.surplus = Surplus::Asked(now);
         }
@@ -549,6 +594,12 @@ impl Filtered {
         self.queue.deliver(|delivery| {
             // An entry in the output no longer counts towards the limits.
             if to_client.is_backed_up() {
+                return None;
+            }
+            let is_whole = || delivery.accepted.count(delivery.entry.messages) == delivery.entry.messages;
+            if has_stored_filter
+                && !self.confirmation.allows(delivery.entry.position(), is_whole(), is_ordered)
+            {
                 return None;
             }
             let (command, permits) = self.acks.deliver(delivery, now)?;
@@ -591,7 +642,7 @@ impl Filtered {
         }
         let risk = self.acks.risk();
         let status = ConsumerStatus {
-            paused: self.queue.pause_status(),
+            paused: self.queue.pause_status().or_else(|| self.confirmation.pause_status()),
             withheld: self.queue.waiting_messages(),
             warning: advice::join(self.tail_warning.clone().into_iter().chain(risk.map(str::to_owned))),
         };

@@ -422,6 +422,11 @@ impl Queue {
         !self.ready.is_empty()
     }
 
+    /// Returns the acknowledgements that the next [`output`](Self::output) will have.
+    pub(crate) fn rejections(&mut self) -> &mut Vec<MessageIdData> {
+        &mut self.output.rejected
+    }
+
     /// Returns what to send to the broker now.
     pub(crate) fn output(&mut self, now: Instant) -> Output {
         self.output.permits = self.permits.request(self.demand());

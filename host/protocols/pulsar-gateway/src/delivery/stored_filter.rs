@@ -35,6 +35,10 @@ const FAILURE_LIFETIME: Duration = Duration::from_secs(1);
 /// Time for which delivery waits for a request. The request itself goes on.
 const MAX_WAIT: Duration = Duration::from_secs(3);
 
+/// The least time between the reads that confirm rejections, for one subscription and for all.
+const PACE: Duration = Duration::from_millis(50);
+const TOTAL_PACE: Duration = Duration::from_millis(2);
+
 pub(crate) type Properties = BTreeMap<String, String>;
 type Answer = Result<Arc<Properties>, RequestError>;
 
@@ -149,6 +153,28 @@ impl StoredProperties {
         // A slow admin API must still be followed, so a late answer counts.
         let latest = latest(&followed.borrow()).map(|(answer, ..)| answer);
         latest.unwrap_or_else(|| Err(failure(unavailable("the cluster's admin API has not answered"))))
+    }
+
+    /// Waits for a request that began at `since` or later, whose answer [`get`](Self::get) returns from then on.
+    pub(crate) async fn refresh(self: &Arc<Self>, gateway: &Arc<Gateway>, since: Instant) {
+        let last_began = || {
+            let followed = self.followed.borrow();
+            followed.request.max(followed.answer.as_ref().map(|(_, began, _)| *began))
+        };
+        if let Some(began) = last_began().filter(|began| *began < since) {
+            tokio::time::sleep_until((began + PACE).into()).await;
+        }
+        if last_began() < Some(since) {
+            let mut next_turn = gateway.next_filter_read.lock().await;
+            // Another consumer of the subscription may have had its turn.
+            if last_began() < Some(since) {
+                if Instant::now() < *next_turn {
+                    tokio::time::sleep_until((*next_turn).into()).await;
+                }
+                *next_turn = self.request(gateway, since) + TOTAL_PACE;
+            }
+        }
+        drop(self.get(gateway, since).await);
     }
 
     /// Starts a request, unless one is in progress that began at `since` or later. Returns when it began.

@@ -6,6 +6,10 @@ use super::script::{Connection, Script, receive, subscribe};
 
 const WANTED: &str = "cel: key == 'wanted'";
 
+fn storing(filter: &str) -> String {
+    json!({ "weir.filter": filter }).to_string()
+}
+
 fn stating(filter: &str) -> CommandSubscribe {
     let subscription_properties = vec![KeyValue::new("weir.filter", filter)];
     CommandSubscribe { subscription_properties, ..subscribe(SubType::Shared) }
@@ -41,7 +45,7 @@ async fn consumer_whose_filter_differs_from_the_stored_one_is_closed() {
     connection.client.send(stating("cel: true")).await;
     connection.permit_lookup().await;
     connection.accept().await;
-    let request = script.answer_admin(200, &json!({ "weir.filter": WANTED }).to_string()).await;
+    let request = script.answer_admin(200, &storing(WANTED)).await;
     assert_eq!(request, "GET /admin/v2/persistent/public/default/t/subscription/s/properties HTTP/1.1");
     assert!(receive!(connection.client, Error).message.contains(WANTED));
     assert_eq!(receive!(connection.broker, CloseConsumer).consumer_id, 1);
@@ -50,13 +54,13 @@ async fn consumer_whose_filter_differs_from_the_stored_one_is_closed() {
 #[tokio::test]
 async fn stored_filter_applies_and_outlasts_an_outage_of_the_admin_api() {
     let script = Script::with(|_| {}).await;
-    for (status, body) in [(200, json!({ "weir.filter": WANTED }).to_string()), (503, String::new())] {
+    for (status, body) in [(200, storing(WANTED)), (503, String::new())] {
         let mut connection = accepted(&script).await;
         script.answer_admin(status, &body).await;
         connection.start(100).await;
         connection.deliver(0, &["other", "wanted"]).await;
         script.answer_admin(status, &body).await;
-        assert_eq!(connection.client.keys().await, ["wanted"]);
+        assert_eq!(script.with_admin(status, &body, connection.client.keys()).await, ["wanted"]);
     }
 }
 
@@ -70,8 +74,35 @@ async fn nothing_is_delivered_while_the_stored_filter_is_unknown() {
     script.answer_admin(503, "").await;
     assert!(script.pause_reason().await.contains("properties"));
     connection.assert_quiet().await;
-    script.answer_admin(200, &json!({ "weir.filter": WANTED }).to_string()).await;
-    assert_eq!(connection.client.keys().await, ["wanted"]);
+    assert_eq!(script.with_admin(200, &storing(WANTED), connection.client.keys()).await, ["wanted"]);
+}
+
+#[tokio::test]
+async fn entries_that_an_outdated_filter_has_rejected_are_evaluated_again() {
+    for kind in [SubType::Shared, SubType::Exclusive, SubType::KeyShared] {
+        let (script, old, new) =
+            (Script::with(|_| {}).await, storing(WANTED), storing("cel: key != 'other'"));
+        let mut connection = script.connect().await;
+        script.with_admin(200, &old, connection.subscribe(subscribe(kind))).await;
+        connection.deliver(0, &["other"]).await;
+        assert_eq!(script.with_admin(200, &old, connection.broker.acknowledged()).await, [0]);
+
+        // The batch must wait too, because its acknowledgement would complete its rejected message.
+        connection.deliver(1, &["new"]).await;
+        connection.deliver(2, &["new", "wanted"]).await;
+        let request = async { receive!(connection.broker, RedeliverUnacknowledgedMessages) };
+        let request = script.with_admin(200, &new, request).await;
+        let entries = Vec::from_iter(request.message_ids.iter().map(|id| id.entry_id));
+        assert_eq!(entries, if kind == SubType::Shared { vec![1] } else { vec![] });
+        if kind == SubType::Shared {
+            assert_eq!(connection.client.keys().await, ["new", "wanted"]);
+        } else if kind == SubType::Exclusive {
+            // It was on its way, and a cumulative acknowledgement of it would complete the others.
+            connection.deliver(3, &["wanted"]).await;
+        }
+        connection.deliver(1, &["new"]).await;
+        assert_eq!(connection.client.keys().await, ["new"]);
+    }
 }
 
 #[tokio::test]

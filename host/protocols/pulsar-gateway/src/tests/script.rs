@@ -349,17 +349,19 @@ impl Script {
 
     /// Answers the next request to the admin API, and returns its first line.
     pub(super) async fn answer_admin(&self, status: u16, body: &str) -> String {
-        let (mut socket, mut request) =
-            (BufReader::new(soon(self.admin.accept()).await.unwrap().0), String::new());
-        while !request.ends_with("\r\n\r\n") {
-            assert_ne!(socket.read_line(&mut request).await.unwrap(), 0);
+        answer(soon(self.admin.accept()).await.unwrap().0, status, body).await
+    }
+
+    /// Gives every request to the admin API this answer, until the event has happened.
+    pub(super) async fn with_admin<T>(&self, status: u16, body: &str, event: impl Future<Output = T>) -> T {
+        let (mut event, mut result) = (std::pin::pin!(event), None);
+        while result.is_none() {
+            tokio::select! {
+                value = &mut event => result = Some(value),
+                accepted = self.admin.accept() => drop(answer(accepted.unwrap().0, status, body).await),
+            }
         }
-        let response = format!(
-            "HTTP/1.1 {status} X\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}",
-            body.len()
-        );
-        socket.write_all(response.as_bytes()).await.unwrap();
-        request.lines().next().unwrap().to_owned()
+        result.unwrap()
     }
 
     /// Waits until delivery is paused, and returns the reason.
@@ -375,6 +377,17 @@ impl Script {
         })
         .await
     }
+}
+
+async fn answer(socket: TcpStream, status: u16, body: &str) -> String {
+    let (mut socket, mut request) = (BufReader::new(socket), String::new());
+    while !request.ends_with("\r\n\r\n") {
+        assert_ne!(socket.read_line(&mut request).await.unwrap(), 0);
+    }
+    let response =
+        format!("HTTP/1.1 {status} X\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+    socket.write_all(response.as_bytes()).await.unwrap();
+    request.lines().next().unwrap().to_owned()
 }
 
 pub(super) async fn soon<T>(event: impl Future<Output = T>) -> T {

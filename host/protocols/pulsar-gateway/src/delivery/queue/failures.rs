@@ -297,7 +297,7 @@ impl Queue {
         self.waiting.iter().flat_map(with_chunks).map(|id| self.held[id].entry.memory()).sum()
     }
 
-    pub(super) fn is_ordered(&self) -> bool {
+    pub(crate) fn is_ordered(&self) -> bool {
         self.rules.dispatch != Dispatch::Shared && self.rules.is_persistent
     }
 

@@ -40,6 +40,17 @@ impl Queue {
         }
     }
 
+    /// Asks the broker again for entries that were rejected, and not acknowledged. Later ones must not overtake them.
+    pub(crate) fn take_back(&mut self, rejected: &[Position], now: Instant) {
+        if self.is_ordered() {
+            self.drop_all();
+            self.rewinds.is_awaited = true;
+            self.rewinds.deadline = Some(now);
+        } else {
+            self.output.returned.extend(rejected);
+        }
+    }
+
     /// Removes and returns all entries, in the order of their arrival, and forgets what the filters have said of them.
     pub(crate) fn take_entries(&mut self) -> Vec<Received> {
         let held = self.held.iter().map(|(id, held)| (id, held.entry.clone()));
