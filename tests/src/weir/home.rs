@@ -219,7 +219,10 @@ impl Home {
     }
 
     /// Runs `weir gateway init` if the settings name a shared state.
-    fn create_state(&self) {
+    ///
+    /// # Panics
+    /// Panics if that fails.
+    pub fn create_state(&self) {
         let is_store =
             |it: &&String| it.starts_with("gateway.state") && !it.starts_with("gateway.state-max-outage");
         if self.settings.iter().any(|it| it.strip_prefix("gateway.state=").is_some_and(|it| !it.is_empty())) {

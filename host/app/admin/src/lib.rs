@@ -143,6 +143,8 @@ pub struct Admin {
     pub stop: CancellationToken,
     /// Readiness flag. Set once all listeners are serving, cleared when shutdown begins.
     pub ready: AtomicBool,
+    /// Whether a readiness check has found the lister usable.
+    pub has_listed: AtomicBool,
     /// Why the RocketMQ gateway is not ready, if there is one.
     pub rocketmq_unready_reason: tokio::sync::watch::Receiver<Option<String>>,
     /// Whether the last reload of the configuration file was refused.

@@ -134,9 +134,7 @@ impl ClassMap {
         if key.is_installed() {
             return None;
         }
-        let mut identical =
-            self.entries().filter(|entry| entry.sha256() == sha256 && *entry.class() == key.class);
-        identical.find_map(|entry| entry.opened.as_ref().ok().cloned())
+        self.entries().filter(|entry| *entry.class() == key.class).find_map(|entry| entry.loaded(sha256))
     }
 
     /// Returns whether a group references this installed class.

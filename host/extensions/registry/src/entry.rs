@@ -19,6 +19,9 @@ use crate::reference::Reference;
 use crate::trial::{LastGood, RunningTrial, Trial};
 use crate::version::Version;
 
+/// The reason in the entry of a group whose component comes from another instance, until it is loaded.
+pub(crate) const COMPILING: &str = "this instance is still compiling it";
+
 #[derive(Clone)]
 pub(crate) struct Entry {
     pub registration: Registration,
@@ -78,6 +81,18 @@ impl Entry {
     /// Returns the digest of the active version.
     pub(crate) fn sha256(&self) -> &str {
         &self.registration.active.checksums.sha256
+    }
+
+    /// Returns the version with this digest, if it is loaded as the active one or for the trial.
+    pub(crate) fn loaded(&self, sha256: &str) -> Option<Arc<Version>> {
+        let active = self.opened.as_ref().ok().filter(|_| self.sha256() == sha256);
+        let last_good =
+            self.trial.as_ref().map(|trial| &trial.last_good).filter(|good| good.sha256 == sha256);
+        active.or(last_good.map(|good| &good.version)).cloned()
+    }
+
+    pub(crate) fn is_compiling(&self) -> bool {
+        self.opened.as_ref().is_err_and(|reason| reason.as_str() == COMPILING)
     }
 
     pub(crate) fn configured(
@@ -193,7 +208,8 @@ impl Entry {
     pub(crate) fn is_same_as(&self, other: &Self) -> bool {
         let same_version = match (&self.opened, &other.opened) {
             (Ok(one), Ok(other)) => Arc::ptr_eq(one, other),
-            (one, other) => one.is_err() == other.is_err(),
+            (Err(_), Err(_)) => self.is_compiling() == other.is_compiling(),
+            _ => false,
         };
         same_version && self.registration == other.registration && self.config == other.config
     }

@@ -75,7 +75,7 @@ pub use info::{
 pub use lookup::draft::{NewTable, TableError};
 pub use lookup::reading::Reader;
 pub use lookup::record::SharedTables;
-pub use operations::adopt::FetchArtifact;
+pub use operations::adopt::{FetchArtifact, GroupCode};
 pub use operations::config_check::ConfigCheck;
 pub use operations::draft::Draft;
 pub use operations::transaction::{ClassChanges, Transaction};

@@ -300,8 +300,15 @@ impl Registry {
         &self,
         shared: &SharedExtensions,
         fetch: FetchArtifact<'_>,
+        groups: adopt::GroupCode,
     ) -> io::Result<(ClassChanges, Vec<String>)> {
-        adopt::adopt(&self.state, shared, fetch)
+        adopt::adopt(&self.state, shared, fetch, groups)
+    }
+
+    /// Compiles one component that an [adoption](Self::adopt) has left for later, and returns whether there was one. It
+    /// changes the [generation](Self::generation), and the next adoption ends the pause of the groups that have it.
+    pub fn compile_next_group(&self) -> bool {
+        adopt::compile_next(&self.state)
     }
 
     /// Returns the part of this registry that instances share.

@@ -8,6 +8,7 @@ use weir_types::{ClassName, Key, Kind, Scope};
 use crate::Registry;
 use crate::class_map::ClassMap;
 use crate::configured::ConfiguredExtension;
+use crate::entry::COMPILING;
 use crate::errors::Unavailable;
 use crate::outline::Use;
 use crate::substitute::{CheckedStep, Place};
@@ -106,7 +107,9 @@ impl Snapshot {
         let class = &key.class;
         let Some(entry) = self.classes.get(key) else { return Ok(()) };
         let step = CheckedStep { classes: &self.classes, entry, config, chain };
-        match entry.registration.revocation().or_else(|| entry.crash()).or_else(|| step.pause_reason(place)) {
+        let compiling = entry.is_compiling().then(|| COMPILING.to_owned());
+        let unusable = compiling.or_else(|| entry.registration.revocation()).or_else(|| entry.crash());
+        match unusable.or_else(|| step.pause_reason(place)) {
             Some(reason) => Err(Unavailable::Rejected { class: class.clone(), reason: reason.into() }),
             None => Ok(()),
         }

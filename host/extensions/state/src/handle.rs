@@ -1,8 +1,8 @@
 //! The handle to the shared state, and the threads that keep it current.
 //!
-//! One thread polls the store, one notices if that hangs, one runs the `reporter`, one empties the `outbox`, and one
-//! assesses the bindings, so that none waits for a component to compile or for the others. They end when the last handle
-//! is dropped. Their steps handle stored data, so a panic ends only that step.
+//! One thread polls the store, one notices if that hangs, one runs the `reporter`, one empties the `outbox`, one assesses
+//! the bindings, and one compiles the components of RocketMQ groups, so that none waits for the others. They end when the
+//! last handle is dropped. Their steps handle stored data, so a panic ends only that step.
 
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -74,8 +74,11 @@ impl SharedState {
                 std::thread::park_timeout(PANIC_INTERVAL);
             }
         })?;
-        // The outcome of a trial is published at once. If the channel is full, a poll is already due.
-        extensions.on_change(move || _ = wake.try_send(()));
+        // Each compilation counts as a change, which starts the next.
+        let compile =
+            spawn("weir-groups", &replica, |replica| _ = replica.extensions().compile_next_group())?;
+        // The outcome of a trial is published at once. If a channel is full, its step is already due.
+        extensions.on_change(move || _ = (wake.try_send(()), compile.try_send(())));
         let unsent = Problem::default();
         spawn("weir-outbox", &replica, move |replica| {
             if replica.status.borrow().failure.is_none() {

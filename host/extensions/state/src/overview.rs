@@ -74,7 +74,8 @@ impl Overview {
             }
             let fetch = |sha256: &str, size| Ok(artifacts::get(bucket, sha256, size)?);
             retry(Patience::Limited, || {
-                let (mut classes, _shown_by_the_bindings) = extensions.adopt(&shared, &fetch)?;
+                let (mut classes, _shown_by_the_bindings) =
+                    extensions.adopt(&shared, &fetch, weir_registry::GroupCode::Now)?;
                 let fetch_table = |id: &str, size| Ok(tables::get(bucket, id, size)?);
                 let unloaded = extensions.adopt_tables(&contents.tables, &fetch_table, &mut classes)?;
                 lacking = unloaded.into_iter().map(|(name, _)| name).collect();

@@ -15,7 +15,7 @@ use weir_bucket::Bucket;
 use weir_commit::{Choices, Committer, FollowError, Generation};
 use weir_filter::{Binding, BindingError, Coverage};
 use weir_model::{GatewayInstance, timestamp};
-use weir_registry::{ClassChanges, Inventory, Patience, Registry, Rest, retry};
+use weir_registry::{ClassChanges, GroupCode, Inventory, Patience, Registry, Rest, retry};
 use weir_tasks::{Problem, contain};
 use weir_types::TopicName;
 
@@ -288,8 +288,10 @@ impl Replica {
 
         let fetch = |sha256: &str, size| Ok(artifacts::get(&self.bucket, sha256, size)?);
         let fetch_table = |id: &str, size| Ok(crate::tables::get(&self.bucket, id, size)?);
+        // A starting instance would take the place of one on which the groups work.
+        let groups = if applied.last.is_some() { GroupCode::Later } else { GroupCode::Now };
         let (mut problems, lacking_tables) = retry(Patience::Endless, || -> io::Result<_> {
-            let (mut classes, mut problems) = extensions.adopt(&contents.extensions, &fetch)?;
+            let (mut classes, mut problems) = extensions.adopt(&contents.extensions, &fetch, groups)?;
             let (known, since) = &applied.unusable;
             // Otherwise the cause is a local file, or lies before this instance's start.
             let is_change = applied.last.is_some_and(|(last, ..)| last < generation);

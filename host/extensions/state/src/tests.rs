@@ -3,6 +3,7 @@
 
 mod assessment;
 mod commits;
+mod groups;
 mod peers;
 mod records;
 mod rollbacks;

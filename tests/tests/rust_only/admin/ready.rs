@@ -74,15 +74,14 @@ fn hung_startup_can_be_stopped() {
 }
 
 #[test]
-fn not_ready_while_lister_is_inactive() {
+fn lost_lister_leaves_an_instance_ready_until_it_restarts() {
     let lister = artifacts::read("any-lister", Form::Component);
     let home = Home::new().set(&format!("listing.class={LISTER}"));
     home.install_plugin("lister.wasm", &lister);
     let weir = home.start();
     fs::remove_file(weir.home().plugins().join("lister.wasm")).unwrap();
-    let reason =
-        wait::until("weir to report the missing lister", || unready_reason(&weir).ok_or("still ready"));
-    assert_eq!(reason, format!("topic listing is unavailable (listing.class): {LISTER} is not registered"));
+    wait::until("the lister to be removed", || weir.extension(LISTER).map_or(Ok(()), Err));
+    assert_eq!(unready_reason(&weir), None);
     weir.bind("public/default/t", "s", "demo.Swap", &Value::Null, "withhold");
     let listed = weir.command(&["extension", "list"]);
     let listed = String::from_utf8_lossy(&listed.stdout).into_owned();
@@ -92,6 +91,18 @@ fn not_ready_while_lister_is_inactive() {
     ] {
         assert!(listed.contains(missing), "{missing:?} is not in {listed}");
     }
+
+    // With shared state, the lister may still arrive.
+    let home = weir.stop().0;
+    let state = format!("gateway.state={}", home.directory().join("state").display());
+    let home = home.set(&state);
+    home.create_state();
+    let weir = home.try_listen().unwrap();
+    let missing = format!("topic listing is unavailable (listing.class): {LISTER} is not registered");
+    wait::until("weir to report the missing lister", || match unready_reason(&weir) {
+        Some(reason) if reason == missing => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
     weir.home().install_plugin("lister.wasm", &lister);
     wait::until("weir to be ready again", || unready_reason(&weir).map_or(Ok(()), Err));
     let missing = weir.get("/weir/v1/missing");

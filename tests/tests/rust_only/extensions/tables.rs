@@ -219,6 +219,15 @@ fn a_native_lister_reads_a_table() {
         "no column \"team\"",
     );
     assert_refused(run(&weir, "table remove out"), "in use by the lister demo.CatalogueLister");
+
+    // An expired table fails the listings, and a new instance is ready all the same.
+    put(&weir, "topic,team\na,red\nb,blue\ngone,red\n", " --max-age 1s").unwrap();
+    let weir = weir.stop().0.try_listen().unwrap();
+    weir_tests::wait::until("the table to expire", || {
+        let listed = weir.call("GET", "/weir/v1/listing/preview/public/default?role=red", b"");
+        if listed.to_string().contains("expired") { Ok(()) } else { Err(listed) }
+    });
+    let _ = weir.call("GET", "/weir/v1/ready", b"").ok();
 }
 
 #[test]

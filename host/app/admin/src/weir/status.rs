@@ -6,6 +6,8 @@ use axum::Json;
 use axum::http::StatusCode;
 use schemars::JsonSchema;
 use serde::Serialize;
+use weir_listing::ListError;
+use weir_model::ErrorCode;
 use weir_state::SharedState;
 
 use crate::http::route_builder::{Api, get};
@@ -26,7 +28,7 @@ pub(crate) struct Readiness {
 
 /// Returns 200 if weir is ready for clients. Returns 503 with a reason during startup (see
 /// [`startup_gate`](crate::http::startup_gate)), during shutdown, without a usable shared state, while the store is
-/// not writable, while no broker answers a gateway, and while topic listing is unavailable.
+/// not writable, while no broker answers a gateway, and until topic listing has first been available.
 async fn ready(admin: Shared) -> (StatusCode, Json<Readiness>) {
     match unready_reason(&admin).await {
         None => (StatusCode::OK, Json(Readiness { ready: true, reason: None })),
@@ -59,14 +61,20 @@ pub(crate) async fn unready_reason(admin: &Admin) -> Option<String> {
     if let Some(reason) = admin.backend().unready_reason().await {
         return Some(reason);
     }
-    let listing_ready = admin.listing.ready().await;
+    // Named topics need no listing, and a later failure of the lister usually strikes all instances at once.
+    if admin.has_listed.load(Ordering::Relaxed) {
+        return None;
+    }
+    let Err(error) = admin.listing.ready().await else {
+        admin.has_listed.store(true, Ordering::Relaxed);
+        return None;
+    };
     let choice = admin.listing.choice();
     let origin = if choice.is_configured { "listing.class" } else { "weir listing use" };
-    // A crash, an outage or a rollback of the lister concerns every new instance, so another one could not take over.
-    let is_excused = || {
-        admin.extensions.awaits_recovery(&choice.class, choice.config.as_ref())
-            || admin.shared_state.as_ref().is_some_and(|state| state.excuses(&choice.class))
-    };
-    let error = listing_ready.err().filter(|_| !is_excused());
-    error.map(|error| format!("topic listing is unavailable ({origin}): {error}"))
+    // A late table, and a crash, an outage or a rollback of the lister concern every new instance, so another one could not
+    // take over.
+    let is_excused = matches!(&error, ListError::Unavailable(it) if it.missing_part() == Some(ErrorCode::MissingTable))
+        || admin.extensions.awaits_recovery(&choice.class, choice.config.as_ref())
+        || admin.shared_state.as_ref().is_some_and(|state| state.excuses(&choice.class));
+    (!is_excused).then(|| format!("topic listing is unavailable ({origin}): {error}"))
 }

@@ -79,6 +79,7 @@ pub(super) fn api(
         console: weir_admin::ConsoleCache::default(),
         stop,
         ready: AtomicBool::new(true),
+        has_listed: AtomicBool::new(false),
         rocketmq_unready_reason: clients.rocketmq.unready_reason,
         rocketmq_gateway: clients.rocketmq.gateway,
         reload_failing: Arc::default(),

@@ -2,6 +2,9 @@
 //!
 //! Artifacts are fetched and loaded first, without the lock. A version that cannot be loaded here does not replace
 //! one that works, which then is a [substitute](crate::substitute).
+//!
+//! Only its own consumers depend on a group's component, and any client can upload one. So a running instance
+//! [compiles it later](compile_next), and the group pauses until then.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -12,14 +15,14 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use serde_json::Value;
 use weir_text::Reason;
-use weir_types::Key;
+use weir_types::{Form, Key};
 
 use super::change::{Cause, Change};
 use super::publish::{Sharing, local, local_keys};
 use super::restore::{load_entry, restore_candidate};
 use super::transaction::ClassChanges;
 use crate::checksums::{Checksums, digest_of};
-use crate::entry::Entry;
+use crate::entry::{COMPILING, Entry};
 use crate::loader::ArtifactLoader;
 use crate::records::{Registration, VersionRecord};
 use crate::shared::{Local, SharedExtensions, Target, shared_name};
@@ -39,22 +42,68 @@ struct Adoption<'a> {
     sharing: &'a Sharing,
     /// The reasons why artifacts could not be fetched, by digest.
     unavailable: HashMap<String, String>,
-    /// The versions loaded so far, by class, digest and signature. Groups share them.
+    /// The versions loaded so far, by [name](name_of). Groups share them.
     loaded: RefCell<HashMap<String, Arc<Version>>>,
+    /// The versions for which groups wait, by name. `None` if they are compiled at once.
+    postponed: Option<RefCell<HashMap<String, (Key, VersionRecord)>>>,
+}
+
+/// When an adoption compiles the components of RocketMQ groups.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum GroupCode {
+    /// Before it returns.
+    Now,
+    /// In [`Registry::compile_next_group`](crate::Registry::compile_next_group).
+    Later,
+}
+
+/// Returns what identifies a loaded version. One that failed for its signature is loaded as soon as it has another.
+fn name_of(key: &Key, record: &VersionRecord) -> String {
+    let signature = digest_of(record.signature.as_deref().unwrap_or_default().as_bytes());
+    format!("{} {} {} {signature}", key.is_installed(), key.class, record.checksums.sha256)
+}
+
+/// Loads a version, and remembers a failure.
+fn reopen(
+    state: &State,
+    sharing: &Sharing,
+    key: &Key,
+    record: &VersionRecord,
+) -> Result<Arc<Version>, Reason> {
+    state.reopen(key, record).inspect_err(|reason| {
+        sharing.load_failures.lock().insert(name_of(key, record), (Instant::now(), reason.to_string()));
+    })
+}
+
+/// Compiles one version for which a group waits, and returns whether there was one. The next adoption activates it.
+pub(crate) fn compile_next(state: &State) -> bool {
+    let Some(sharing) = state.sharing.get() else { return false };
+    let Some((name, (key, record))) = sharing.postponed.lock().extract_if(|_, _| true).next() else {
+        return false;
+    };
+    // An adoption may have asked for it again while it was being compiled.
+    let is_done =
+        sharing.compiled.lock().contains_key(&name) || sharing.load_failures.lock().contains_key(&name);
+    if !is_done && let Ok(version) = reopen(state, sharing, &key, &record) {
+        sharing.compiled.lock().insert(name, version);
+    }
+    state.lock().notify();
+    true
 }
 
 pub(crate) fn adopt(
     state: &State,
     shared: &SharedExtensions,
     fetch: FetchArtifact<'_>,
+    groups: GroupCode,
 ) -> io::Result<(ClassChanges, Vec<String>)> {
     let (Some(loader), Some(sharing)) = (&state.loader, state.sharing.get()) else {
         return Err(io::Error::other("this registry is not shared"));
     };
     sharing.load_failures.lock().retain(|_, (at, _)| at.elapsed() < LOAD_BACKOFF);
     *sharing.rollbacks.lock() = shared.rollbacks();
-    let mut adoption =
-        Adoption { state, loader, sharing, unavailable: HashMap::new(), loaded: RefCell::default() };
+    let (loaded, postponed) = (RefCell::default(), (groups == GroupCode::Later).then(RefCell::default));
+    let mut adoption = Adoption { state, loader, sharing, unavailable: HashMap::new(), loaded, postponed };
     let targets = adoption.targets(shared);
     let records = targets.iter().flat_map(|(_, target)| &target.registration).flat_map(Registration::records);
     for record in records.filter(|record| record.is_upload()) {
@@ -66,6 +115,14 @@ pub(crate) fn adopt(
     let changes =
         ClassChanges { changes: changes.collect(), cause: Cause::Adoption, ..ClassChanges::default() };
     problems.sort();
+    if let Some(postponed) = adoption.postponed.map(RefCell::into_inner) {
+        // A group on trial needs two versions, and these changes may have to be made again.
+        let mut compiled = sharing.compiled.lock();
+        compiled.retain(|name, _| postponed.contains_key(name));
+        compiled.extend(adoption.loaded.into_inner());
+        drop(compiled);
+        *sharing.postponed.lock() = postponed;
+    }
     Ok((changes, problems))
 }
 
@@ -125,6 +182,11 @@ impl Adoption<'_> {
             false => self.state.lock().class_config(&registration.key),
         };
         let old = local.entry.as_deref().filter(|old| old.registration.key == registration.key);
+        if self.postpones(old, &registration) {
+            let entry = Entry::new(registration, Err(COMPILING.into()), class_config);
+            let is_new = old.is_none_or(|old| !old.is_same_as(&entry));
+            return is_new.then_some(Change { local, entry: Some(entry), config });
+        }
         let entry = self.load_entry(old, registration, class_config);
         let works = |entry: &Entry| entry.opened.is_ok() && entry.is_configured();
         if !works(&entry) {
@@ -143,6 +205,22 @@ impl Adoption<'_> {
             }
         }
         Some(Change { local, entry: Some(entry), config })
+    }
+
+    /// Returns whether a group must wait for a compilation, and asks for that.
+    fn postpones(&self, old: Option<&Entry>, registration: &Registration) -> bool {
+        let Registration { key, active, previous, last_good, .. } = registration;
+        let Some(postponed) = self.postponed.as_ref().filter(|_| !key.is_installed()) else { return false };
+        // A version that has failed keeps its reason while it is tried again.
+        if old.is_some_and(|old| old.sha256() == active.checksums.sha256 && !old.is_compiling()) {
+            return false;
+        }
+        let fallback = previous.iter().find(|record| Some(&record.checksums.sha256) == last_good.as_ref());
+        let needed = fallback.into_iter().chain([active]).filter(|record| record.form == Form::Component);
+        let missing = Vec::from_iter(needed.filter(|record| self.find(key, old, record).is_none()));
+        let named = missing.iter().map(|record| (name_of(key, record), (key.clone(), (*record).clone())));
+        postponed.borrow_mut().extend(named);
+        !missing.is_empty()
     }
 
     /// Marks the entry that stays in place of `wanted`, unless it has that mark.
@@ -191,27 +269,33 @@ impl Adoption<'_> {
     }
 
     fn open(&self, key: &Key, old: Option<&Entry>, record: &VersionRecord) -> Result<Arc<Version>, Reason> {
-        let sha256 = &record.checksums.sha256;
-        // A version that failed for its signature is loaded as soon as it has another.
-        let signature = digest_of(record.signature.as_deref().unwrap_or_default().as_bytes());
-        let name = format!("{} {} {sha256} {signature}", key.is_installed(), key.class);
-        let active = old.filter(|old| old.sha256() == sha256).and_then(|old| old.opened.clone().ok());
-        let last_good = old.and_then(|old| old.trial.as_ref()).map(|trial| &trial.last_good);
-        let loaded = active
-            .or_else(|| last_good.filter(|good| good.sha256 == *sha256).map(|good| Arc::clone(&good.version)))
+        self.find(key, old, record).unwrap_or_else(|| {
+            let version = reopen(self.state, self.sharing, key, record)?;
+            self.loaded.borrow_mut().insert(name_of(key, record), Arc::clone(&version));
+            Ok(version)
+        })
+    }
+
+    /// Returns a version if it is loaded, or known not to load.
+    fn find(
+        &self,
+        key: &Key,
+        old: Option<&Entry>,
+        record: &VersionRecord,
+    ) -> Option<Result<Arc<Version>, Reason>> {
+        let (sha256, name) = (&record.checksums.sha256, name_of(key, record));
+        let loaded = old
+            .and_then(|old| old.loaded(sha256))
             .or_else(|| self.loaded.borrow().get(&name).cloned())
+            .or_else(|| self.sharing.compiled.lock().get(&name).cloned())
             .or_else(|| self.state.classes.load().already_loaded(key, sha256));
         if let Some(version) = loaded {
-            return Ok(version);
+            if !key.is_installed() {
+                self.loaded.borrow_mut().insert(name, Arc::clone(&version));
+            }
+            return Some(Ok(version));
         }
         let failure = self.sharing.load_failures.lock().get(&name).map(|(_, reason)| reason.clone());
-        if let Some(reason) = self.unavailable.get(sha256).cloned().or(failure) {
-            return Err(reason.into());
-        }
-        let version = self.state.reopen(key, record).inspect_err(|reason| {
-            self.sharing.load_failures.lock().insert(name.clone(), (Instant::now(), reason.to_string()));
-        })?;
-        self.loaded.borrow_mut().insert(name, Arc::clone(&version));
-        Ok(version)
+        self.unavailable.get(sha256).cloned().or(failure).map(|reason| Err(reason.into()))
     }
 }

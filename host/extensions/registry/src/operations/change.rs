@@ -90,7 +90,13 @@ impl Change {
             info!(class = %new.key, "extension configured{source}");
         }
         let VersionRecord { version, checksums, origin, since, .. } = &new.active;
-        if old.is_some_and(|old| old.active.checksums == *checksums && old.active.since == *since) {
+        let is_known = |old: &Arc<Entry>| {
+            let active = &old.registration.active;
+            active.checksums == *checksums && active.since == *since && !old.is_compiling()
+        };
+        if self.local.entry.as_ref().is_some_and(is_known)
+            || self.entry.as_ref().is_some_and(Entry::is_compiling)
+        {
             return;
         }
         let sha256 = &checksums.sha256;

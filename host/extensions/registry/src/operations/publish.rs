@@ -11,18 +11,23 @@ use weir_types::Key;
 
 use super::draft::Draft;
 use crate::entry::Entry;
-use crate::records::{Origin, Registration};
+use crate::records::{Origin, Registration, VersionRecord};
 use crate::shared::{
     Local, Rollbacks, SharedExtension, SharedExtensions, SharedName, TrialOutcomes, shared_name,
 };
 use crate::state::{State, Writer};
 use crate::substitute::marking::for_publication;
+use crate::version::Version;
 
 /// What a registry remembers of the shared state.
 #[derive(Default)]
 pub(crate) struct Sharing {
     /// When and why an artifact last failed to load, by class, digest and signature.
     pub load_failures: Mutex<HashMap<String, (Instant, String)>>,
+    /// The versions for which groups wait, by the same names.
+    pub postponed: Mutex<HashMap<String, (Key, VersionRecord)>>,
+    /// Those that have been loaded since, until an adoption no longer needs them.
+    pub compiled: Mutex<HashMap<String, Arc<Version>>>,
     /// The shared rollbacks, which also hold for a class that this instance does not have yet.
     pub rollbacks: Mutex<HashMap<Key, Rollbacks>>,
 }

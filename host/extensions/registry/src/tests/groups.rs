@@ -74,6 +74,20 @@ fn groups_are_isolated_and_share_identical_artifacts() {
 }
 
 #[test]
+fn groups_share_their_previous_version_after_a_restart() {
+    let mut fixture = RegistryFixture::new();
+    for version in ["1", "2"] {
+        for group in ["a", "b", "c"] {
+            register(&fixture.extensions, group, "demo.F", &component("demo.F", version)).unwrap();
+        }
+    }
+    fixture.opener.opened.lock().0 = 0;
+    fixture.restart();
+    assert!(fixture.extensions.list().iter().all(|info| info.trial.is_some()));
+    assert_eq!(fixture.opener.opened.lock().0, 2);
+}
+
+#[test]
 fn new_class_replaces_the_previous_registration() {
     let mut fixture = RegistryFixture::new();
     register(&fixture.extensions, "a", "demo.F", &component("demo.F", "1")).unwrap();

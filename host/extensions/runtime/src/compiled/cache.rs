@@ -4,6 +4,7 @@ use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use rustix::fs::OFlags;
 use tracing::{debug, warn};
@@ -13,11 +14,11 @@ use super::MAX_FILE_BYTES;
 use crate::checksummed_frame;
 use crate::subprocess::memory_file;
 
-/// Maximum number of cached components. The oldest files are evicted first. A host with more extensions
-/// recompiles some of them at each startup.
-const MAX_CACHED: usize = 512;
+/// Maximum size of all cached files. Those that were loaded longest ago are evicted first. A host with more code
+/// recompiles some of it at each startup.
+const MAX_CACHED_BYTES: u64 = 2 << 30;
 
-/// The cache directory. It holds one file per artifact and engine, up to [`MAX_CACHED`].
+/// The cache directory. It holds one file per artifact and engine, up to [`MAX_CACHED_BYTES`].
 pub(crate) struct CodeCache {
     directory: PathBuf,
 }
@@ -80,7 +81,12 @@ impl CodeCache {
     pub(super) fn get(&self, name: CacheKey) -> Option<CacheFile> {
         let path = self.path(&name);
         match open_trusted(&path) {
-            Ok(file) => Some(CacheFile { file, name }),
+            Ok(file) => {
+                if let Err(error) = file.set_modified(SystemTime::now()) {
+                    debug!(%error, "failed to note the use of cached code");
+                }
+                Some(CacheFile { file, name })
+            }
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => {
                 warn!(path = %path.display(), %error, "cannot read cached code; recompiling");
@@ -89,9 +95,9 @@ impl CodeCache {
         }
     }
 
-    /// Removes the oldest files in excess of [`MAX_CACHED`].
+    /// Removes the oldest files in excess of [`MAX_CACHED_BYTES`].
     pub(super) fn prune(&self) {
-        if let Err(error) = self.prune_to(MAX_CACHED) {
+        if let Err(error) = self.prune_to(MAX_CACHED_BYTES) {
             warn!(directory = %self.directory.display(), %error, "failed to evict cached code");
         }
     }
@@ -102,20 +108,24 @@ impl CodeCache {
         }
     }
 
-    fn prune_to(&self, limit: usize) -> io::Result<()> {
+    fn prune_to(&self, limit: u64) -> io::Result<()> {
         let mut files = Vec::new();
         for entry in fs::read_dir(&self.directory)? {
             let entry = entry?;
             // Another thread may have removed the file.
-            if let Ok(modified) = entry.metadata().and_then(|metadata| metadata.modified()) {
-                files.push((modified, entry.path()));
+            if let Ok(metadata) = entry.metadata() {
+                files.push((metadata.modified()?, metadata.len(), entry.path()));
             }
         }
         files.sort();
-        files
-            .iter()
-            .take(files.len().saturating_sub(limit))
-            .try_for_each(|(_, path)| if_found(fs::remove_file(path)).map(drop))
+        let mut total = 0;
+        for (_, bytes, path) in files.iter().rev() {
+            total += bytes;
+            if total > limit {
+                if_found(fs::remove_file(path))?;
+            }
+        }
+        Ok(())
     }
 }
 
@@ -228,14 +238,22 @@ mod tests {
     }
 
     #[test]
-    fn prune_limits_the_file_count() {
+    fn prune_limits_the_size_and_keeps_what_was_loaded_last() {
         let directory = tempfile::tempdir().unwrap();
-        let cache = cache(&directory);
-        for sha256 in ["00", "01", "02"] {
-            put(&cache.path(&name(sha256)), b"code").unwrap();
+        let (cache, all) = (cache(&directory), ["00", "01", "02"]);
+        for (seconds, sha256) in (1..).zip(all) {
+            let path = cache.path(&name(sha256));
+            put(&path, &[0; 10_000]).unwrap();
+            let written = SystemTime::UNIX_EPOCH + std::time::Duration::from_secs(seconds);
+            File::open(path).unwrap().set_modified(written).unwrap();
         }
-        cache.prune_to(1).unwrap();
-        assert_eq!(fs::read_dir(&cache.directory).unwrap().count(), 1);
+        read_cached(&cache, "00").unwrap();
+        for (limit, kept) in
+            [(35_000, [true; 3]), (25_000, [true, false, true]), (15_000, [true, false, false])]
+        {
+            cache.prune_to(limit).unwrap();
+            assert_eq!(all.map(|sha256| cache.path(&name(sha256)).exists()), kept);
+        }
     }
 
     #[test]
