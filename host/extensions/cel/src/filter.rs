@@ -118,6 +118,10 @@ impl MessageFilter for CelFilter {
         Some(explainer.explain(&self.expression, &self.program, messages, row))
     }
 
+    fn comparisons(&self) -> Vec<(weir_types::ComparedPart, weir_types::Comparison)> {
+        crate::comparisons::find(&self.expression)
+    }
+
     fn payload_reads(&self) -> Vec<PayloadRead> {
         payload_reads(&self.expression)
     }

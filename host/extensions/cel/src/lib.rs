@@ -16,11 +16,12 @@
 //! | `check`, `rewrite`, `compile` | Turn text into a program |
 //! | `evaluate` | Runs a program on one message |
 //! | `explain`, `lint` | Find the condition that is false, and mistakes that a schema reveals |
-//! | `reach` | Finds the parts of the payload on which the result depends |
+//! | `reach`, `comparisons` | Find the parts of the payload on which the result depends, and what it expects of them |
 //! | `filter` | Runs a program on a batch |
 
 mod budget;
 mod check;
+mod comparisons;
 mod compile;
 mod evaluate;
 mod explain;

@@ -9,7 +9,10 @@ use weir_cel::{CelFilter, MAX_CEL_EXPRESSION};
 use weir_registry::Builtin;
 use weir_runtime::log_failure;
 use weir_types::message::ColumnMapping;
-use weir_types::{CallFailure, CallFailureKind, ClassName, Field, MessageFilter, Messages, Verdict};
+use weir_types::{
+    CallFailure, CallFailureKind, ClassName, ComparedPart, Comparison, Field, MessageFilter, Messages,
+    Verdict,
+};
 
 use crate::binding::FilterRef;
 use crate::redact::{self, HashKey};
@@ -58,8 +61,13 @@ fn tag() -> Builtin {
     });
     builtin("weir.Tag", schema, PropertyFilter::fields, |TagConfig { expression, property }| {
         let expression = TagExpression::new(&expression).map_err(error)?;
-        let fields = vec![Field::Property(property.unwrap_or_else(|| TAGS.into()))];
-        Ok(PropertyFilter::new(fields, move |row| expression.matches(row.text(0))))
+        let property = property.unwrap_or_else(|| TAGS.into());
+        let compared =
+            |tag: &str| (ComparedPart::Property(Arc::clone(&property)), Comparison::Equals(tag.to_owned()));
+        let comparisons = expression.tags().map(compared).collect();
+        Ok(PropertyFilter::new(vec![Field::Property(property)], comparisons, move |row| {
+            expression.matches(row.text(0))
+        }))
     })
 }
 
@@ -91,7 +99,9 @@ fn sql92() -> Builtin {
             return Err(error(trailing_input));
         }
         let fields = expression.properties().iter().cloned().map(Field::Property).collect();
-        Ok(PropertyFilter::new(fields, move |row| expression.matches_by_value(|index| row.text(index))))
+        Ok(PropertyFilter::new(fields, expression.comparisons(), move |row| {
+            expression.matches_by_value(|index| row.text(index))
+        }))
     })
 }
 
@@ -152,6 +162,7 @@ fn error(reason: impl std::fmt::Display) -> CallFailure {
 /// Accepts the messages whose properties satisfy `matches`, and rejects the others.
 struct PropertyFilter<F> {
     fields: Vec<Field>,
+    comparisons: Vec<(ComparedPart, Comparison)>,
     mapping: Option<ColumnMapping>,
     matches: F,
 }
@@ -172,8 +183,8 @@ impl<'a> Row<'a> {
 }
 
 impl<F: Fn(&Row<'_>) -> bool> PropertyFilter<F> {
-    fn new(fields: Vec<Field>, matches: F) -> Self {
-        Self { fields, mapping: None, matches }
+    fn new(fields: Vec<Field>, comparisons: Vec<(ComparedPart, Comparison)>, matches: F) -> Self {
+        Self { fields, comparisons, mapping: None, matches }
     }
 
     fn fields(&self) -> &[Field] {
@@ -199,6 +210,10 @@ impl<F: Fn(&Row<'_>) -> bool + Send> MessageFilter for PropertyFilter<F> {
             false => Verdict::Reject,
         }));
         Ok(())
+    }
+
+    fn comparisons(&self) -> Vec<(ComparedPart, Comparison)> {
+        self.comparisons.clone()
     }
 }
 

@@ -490,8 +490,10 @@ impl Chain {
             hidden::find(own.iter().map(|(it, name)| (&it.filter, *name)))
                 .into_iter()
                 .partition(|read| read.is_certain);
-        obstacle = obstacle
-            .or(certain.into_iter().next().map(|read| PauseReason::ReadsHidden { reason: read.text }));
+        obstacle = obstacle.or(certain
+            .into_iter()
+            .next()
+            .map(|read| PauseReason::ReadsHidden { reason: read.text, is_masked: read.is_masked }));
         let called = || own.iter().flat_map(|(it, _)| it.versions());
         // A transform's result replaces the payload, so that must be readable even if the transform ignores it.
         let transforms = called().any(|filter| filter.is_transform());

@@ -13,6 +13,11 @@ use crate::binding::{BindingError, MAX_PATTERN_BYTES};
 /// Memory limit of one compiled pattern, in bytes.
 const MAX_COMPILED_BYTES: usize = 1 << 20;
 
+const WHOLE_NAME: &str = "a pattern is a regular expression for the whole of tenant/namespace/topic, such as \
+    public/default/.* or public/default/(orders|refunds)";
+const WITHOUT_PARTITION: &str =
+    "leave out -partition- and its number, because a pattern for a topic covers all its partitions";
+
 /// Escapes `text` to a pattern that matches only that text.
 pub fn literal(text: &str) -> String {
     regex::escape(text)
@@ -84,22 +89,26 @@ impl TopicPattern {
 
     /// Checks that each branch of a new pattern can match a topic. A stored one is exempt.
     pub(crate) fn check_new(&self) -> Result<(), BindingError> {
-        let is_dead = |index: usize| {
-            let alone = branches::join(&self.branches, |other, _| other == index);
-            regex_syntax::parse(&alone).is_ok_and(|parsed| !reach::may_match_a_topic(&parsed))
+        let remedy = |(index, branch): (usize, &Branch)| {
+            let parse = |expression: &str| regex_syntax::parse(expression).ok();
+            let alone = parse(&branches::join(&self.branches, |other, _| other == index))?;
+            // A tenant may have a colon in its name, but none is named like a domain.
+            let has_domain = ["persistent:", "non-persistent:"]
+                .iter()
+                .any(|domain| branch.expression.trim_start_matches('^').starts_with(domain));
+            if has_domain || !reach::may_match_a_topic(&alone) {
+                return Some((index, WHOLE_NAME));
+            }
+            reach::names_partitions(&parse(&branch.expression)?).then_some((index, WITHOUT_PARTITION))
         };
-        let Some((_, dead)) = self.branches.iter().enumerate().find(|(index, _)| is_dead(*index)) else {
-            return Ok(());
-        };
+        let Some((index, remedy)) = self.branches.iter().enumerate().find_map(remedy) else { return Ok(()) };
+        let dead = &self.branches[index];
         let subject = if self.branches.len() == 1 {
             "it".to_owned()
         } else {
             format!("its branch {:.200?}", dead.expression)
         };
-        let reason = format!(
-            "{subject} can match no topic; a pattern is a regular expression for the whole of tenant/namespace/topic, \
-             such as public/default/.* or public/default/(orders|refunds)"
-        );
+        let reason = format!("{subject} can match no topic; {remedy}");
         Err(BindingError::BadPattern { pattern: self.text.chars().take(200).collect(), reason })
     }
 
@@ -189,6 +198,11 @@ mod tests {
             "a$/b/x",
             "[^/]+/[^/]+",
             "persistent://a/b/x|http://c/d/y",
+            "persistent:/a/b/.*",
+            "persistent://a/b/x-partition-.*",
+            r"^a/b/(x|y)-partition-\d+$",
+            "a/b/x|(a/b/y-partition-(0|10))",
+            ".*-partition-0",
         ] {
             assert!(check(pattern).unwrap_err().to_string().contains("can match no topic"), "{pattern}");
         }
@@ -204,6 +218,8 @@ mod tests {
             "([^/]+/){2}orders",
             r"\w+/\w+/a\*b",
             "a/b/c/d",
+            r"a/b/x(-partition-\d+)?",
+            "a/b/x-partition-.*-DLQ",
             "(?-u:[a-z/]+)",
         ] {
             assert_eq!(check(pattern), Ok(()), "{pattern}");

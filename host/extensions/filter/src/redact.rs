@@ -1,5 +1,6 @@
 //! `weir.Redact`, the built-in transform that hides fields of payloads, and properties.
 
+pub(crate) mod comparisons;
 mod config;
 mod hash;
 mod schemas;
@@ -10,12 +11,12 @@ use std::sync::Arc;
 use serde_json::Value;
 use weir_registry::Builtin;
 use weir_runtime::log_failure;
-use weir_schema::decode::{Format, FormatSpec, Hasher, Mark, Redactor, Undecodable};
+use weir_schema::decode::{Action, Format, FormatSpec, Hasher, Mark, Redactor, Undecodable};
 use weir_text::Reason;
 use weir_types::message::ColumnMapping;
 use weir_types::{
-    CallFailure, CallFailureKind, ClassName, Field, MessagePart, MessageTransform, Messages, Rewrite,
-    RuleCounts, RuleMatches, TopicSchemas,
+    CallFailure, CallFailureKind, ClassName, ComparedPart, Field, MessagePart, MessageTransform, Messages,
+    Rewrite, RuleCounts, RuleMatches, TopicSchemas,
 };
 
 use self::config::Rules;
@@ -206,6 +207,15 @@ impl MessageTransform for Redact {
         match part {
             MessagePart::Payload(read) => self.rules.payload.masks(read),
             MessagePart::Property(name) => self.rules.may_apply(name, |action| !action.is_removal()),
+        }
+    }
+
+    fn action_on(&self, part: &ComparedPart) -> Option<Action> {
+        match part {
+            ComparedPart::Payload(read) => self.rules.payload.action_on(read),
+            ComparedPart::Property(name) => {
+                self.rules.property_rule(name, |_| false).map(|(_, it)| it.clone())
+            }
         }
     }
 

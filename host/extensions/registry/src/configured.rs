@@ -7,15 +7,16 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use weir_model::Explanation;
 use weir_runtime::{Limits, LoadedArtifact, Strain, log_about_version, log_failure, take_last_warning};
-use weir_schema::decode::{Format, PayloadRead};
+use weir_schema::decode::{Action, Format, PayloadRead};
 use weir_table::TableName;
 use weir_table::scope::{self, Declarations, Tables};
 use weir_text::Reason;
 use weir_types::clock::Stopwatch;
 use weir_types::message::Decoding;
 use weir_types::{
-    Backtrace, CallFailure, CallFailureKind, ClassName, Field, Kind, ListRequest, MessageFilter, MessagePart,
-    Messages, Rewrite, RuleMatches, TopicLister, TopicSchemas, TopicSet, Topics, Transforming, Verdict,
+    Backtrace, CallFailure, CallFailureKind, ClassName, ComparedPart, Comparison, Field, Kind, ListRequest,
+    MessageFilter, MessagePart, Messages, Rewrite, RuleMatches, TopicLister, TopicSchemas, TopicSet, Topics,
+    Transforming, Verdict,
 };
 
 use crate::stats::{BatchStats, VersionCounters};
@@ -194,6 +195,14 @@ impl MessageFilter for CountedInstance<dyn MessageFilter> {
 
     fn masks(&self, part: MessagePart<'_>) -> bool {
         self.instance.masks(part)
+    }
+
+    fn action_on(&self, part: &ComparedPart) -> Option<Action> {
+        self.instance.action_on(part)
+    }
+
+    fn comparisons(&self) -> Vec<(ComparedPart, Comparison)> {
+        self.instance.comparisons()
     }
 
     fn payload_reads(&self) -> Vec<PayloadRead> {

@@ -137,8 +137,7 @@ impl Table {
         }
         if readings.iter().any(|key| self.has_zero_filled(key)) {
             return Err(
-                "the key is a number that the table has only with leading zeros; export the keys without them, or look \
-                 up a string",
+                "the key is a number that the table has only with leading zeros; export the keys without them",
             );
         }
         match readings.last() {

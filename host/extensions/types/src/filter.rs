@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use weir_model::Explanation;
-use weir_schema::decode::{Format, PayloadRead};
+use weir_schema::decode::{Action, Format, PayloadRead};
 use weir_text::{Reason, reason};
 
 use crate::message::Messages;
-use crate::{MessagePart, Rewrite, RuleMatches, TopicSchemas};
+use crate::{ComparedPart, Comparison, MessagePart, Rewrite, RuleMatches, TopicSchemas};
 
 /// A filter's decision about one message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,6 +81,16 @@ pub trait MessageFilter: Send {
     /// Returns whether this is a transform that is known to hash, mask or replace a part of a message.
     fn masks(&self, _part: MessagePart<'_>) -> bool {
         false
+    }
+
+    /// Returns the action that is known to apply to a value, if this is `weir.Redact`.
+    fn action_on(&self, _part: &ComparedPart) -> Option<Action> {
+        None
+    }
+
+    /// Returns the comparisons with literals that a built-in filter is known to make.
+    fn comparisons(&self) -> Vec<(ComparedPart, Comparison)> {
+        Vec::new()
     }
 
     /// Returns the parts of the payload that a built-in filter reads.

@@ -67,6 +67,32 @@ pub enum MessagePart<'a> {
     Property(Option<&'a str>),
 }
 
+/// A part of a message that a built-in filter compares with a literal.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ComparedPart {
+    /// A value in the payload.
+    Payload(PayloadRead),
+    /// The property with this name.
+    Property(Arc<str>),
+}
+
+/// What a built-in filter expects of a value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Comparison {
+    /// It may equal this text.
+    Equals(String),
+    /// It may start with this text, or sort before or after it.
+    Prefix(String),
+    /// It may end with this text.
+    Suffix(String),
+    /// It may contain this text.
+    Substring(String),
+    /// It may match this regular expression.
+    Pattern(String),
+    /// It is a number or a time.
+    Quantity,
+}
+
 /// What is known of the payloads of a topic.
 #[derive(Clone, Debug)]
 pub struct TopicSchemas {

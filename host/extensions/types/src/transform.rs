@@ -1,9 +1,11 @@
 //! The transform trait, and what a transform changes in a message.
 
 use bytes::Bytes;
-use weir_schema::decode::Format;
+use weir_schema::decode::{Action, Format};
 
-use crate::{CallFailure, MessageFilter, MessagePart, Messages, RuleMatches, TopicSchemas, Verdict};
+use crate::{
+    CallFailure, ComparedPart, MessageFilter, MessagePart, Messages, RuleMatches, TopicSchemas, Verdict,
+};
 
 /// Changes the payloads and properties of messages. An instance belongs to one worker.
 ///
@@ -38,6 +40,11 @@ pub trait MessageTransform: Send {
     /// See [`MessageFilter::masks`].
     fn masks(&self, _part: MessagePart<'_>) -> bool {
         false
+    }
+
+    /// See [`MessageFilter::action_on`].
+    fn action_on(&self, _part: &ComparedPart) -> Option<Action> {
+        None
     }
 
     /// See [`MessageFilter::check_schemas`].
@@ -152,6 +159,10 @@ impl MessageFilter for Transforming {
 
     fn masks(&self, part: MessagePart<'_>) -> bool {
         self.transform.masks(part)
+    }
+
+    fn action_on(&self, part: &ComparedPart) -> Option<Action> {
+        self.transform.action_on(part)
     }
 
     fn check_schemas(&self, topics: &[TopicSchemas]) -> Result<(), String> {

@@ -58,11 +58,8 @@ fn class_that_a_consumer_of_any_instance_uses_is_removed_only_by_force() {
     for class in ["demo.A", "demo.B", "demo.Unused"] {
         let _ = weir.register(class, &artifacts::accepting(class)).ok();
     }
-    let [own, _remote] = [(&weir, "demo.A"), (&other, "demo.B")].map(|(weir, class)| {
-        let mut consumer = subscribe(weir, class, "weir.filter", class).unwrap();
-        consumer.send(kind::FLOW, Fields::new().int(1, 1).int(2, 10));
-        consumer
-    });
+    let [own, _remote] = [(&weir, "demo.A"), (&other, "demo.B")]
+        .map(|(weir, class)| subscribe(weir, class, "weir.filter", class).unwrap());
     std::fs::write(manifest.path().join("all.toml"), "bindings = []\n").unwrap();
     let prune = format!("{} --prune", manifest.path().display());
     let wait_for_use = |class: &str| {

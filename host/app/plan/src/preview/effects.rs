@@ -25,6 +25,8 @@ pub(super) struct Side {
     /// Why a filter reads what a redaction hides, or may do so.
     hidden_reads: Vec<String>,
     masked_reads: Vec<MaskedRead>,
+    /// Whether it is paused because a filter takes a hashed or masked value for the original.
+    misreads_mask: bool,
     chain: Option<Arc<Chain>>,
     /// Set by [`Self::pin`], if there are filters to call.
     pub(super) pinned: Option<Pinned>,
@@ -83,10 +85,19 @@ impl Side {
         let paused = pinned.paused().map(|paused| paused.reason.to_string());
         let certain =
             pinned.paused().filter(|paused| matches!(paused.reason, PauseReason::ReadsHidden { .. }));
-        let masked_reads = pinned.masked_reads();
+        let misreads_mask = certain
+            .is_some_and(|paused| matches!(paused.reason, PauseReason::ReadsHidden { is_masked: true, .. }));
+        let masked_reads = if misreads_mask { Vec::new() } else { pinned.masked_reads() };
         let mut hidden_reads = pinned.hidden_reads().to_vec();
         hidden_reads.extend(certain.map(|paused| format!("delivery would pause: {}", paused.reason)));
-        Self { pinned: paused.is_none().then_some(pinned), paused, hidden_reads, masked_reads, ..self }
+        Self {
+            pinned: paused.is_none().then_some(pinned),
+            paused,
+            hidden_reads,
+            masked_reads,
+            misreads_mask,
+            ..self
+        }
     }
 
     pub(super) fn reads_consumer(&self) -> bool {
@@ -302,7 +313,10 @@ pub(super) fn summarize<'a>(
     warnings.extend(futile_lookups(sides, &row));
     warnings.extend(row.refused.iter().cloned());
     let steps = sides.iter().flat_map(|side| &side.steps).filter(|step| changes.owns(step));
-    let unintended_rejects = misled.describe(|count| format!("would newly reject {count} {recent}"));
+    let stops_delivery = representative && row.exists && row.before.accepted > 0;
+    let unintended_rejects = misled
+        .describe(|count| format!("would newly reject {count} {recent}"))
+        .or_else(|| sides[1].paused.clone().filter(|_| sides[1].misreads_mask && stops_delivery));
     Summary {
         row,
         warnings,

@@ -12,7 +12,8 @@ use crate::PlanResult;
 use crate::manifest::Options;
 use crate::preview::{self, PreviewParams};
 
-const OF_SHOP: &str = "payload.email.endsWith('@shop')";
+/// Only a preview shows that it needs the original address.
+const OF_SHOP: &str = "payload.email.indexOf('@shop') > 0";
 const IN_EU: &str = "properties.region == 'eu'";
 
 /// Fails on the third order.
@@ -83,7 +84,12 @@ fn likely_mistake_gets_a_warning() {
         (None, mask("emial", 2), Some("matches none")),
         (Some(bound(cel(IN_EU))), pii(), None),
         (Some(bound(cel(OF_SHOP))), pii(), Some("newly reject 2 ")),
-        (Some(bound(cel("payload.email != 'ann@shop'"))), pii(), Some("newly accept 1 ")),
+        (Some(bound(cel("payload.email.indexOf('ann') < 0"))), pii(), Some("newly accept 1 ")),
+        (
+            Some(pii()),
+            bound(cel("payload.email.endsWith('@shop')")),
+            Some("would pause: weir.Cel compares email"),
+        ),
         (Some(bound(cel(OF_SHOP))), pii(), Some("hashes or masks")),
         (Some(pii()), bound(cel("payload.email != 'x'")), Some("hashes or masks")),
         (Some(pii()), bound(cel("has(payload.email)")), None),
@@ -123,6 +129,7 @@ fn mask_that_makes_an_unchanged_filter_reject_is_applied_only_if_that_is_allowed
     let of_mask = "payload.email == '******op'";
     for (present, planned, is_refused) in [
         (OF_SHOP, OF_SHOP, true),
+        (OF_SHOP, "payload.email.endsWith('@shop')", true),
         (IN_EU, IN_EU, false),
         (OF_SHOP, of_mask, false),
         // It is the new expression that rejects.
@@ -132,7 +139,12 @@ fn mask_that_makes_an_unchanged_filter_reject_is_applied_only_if_that_is_allowed
         let manifest = json!({ "bindings": [bound(cel(planned)), mask("email", 2)] });
         let mut applied = site.apply(&with_preview(), &manifest);
         if is_refused {
-            assert_refused(applied, Precondition, "would newly reject 2 of the recent messages (3)");
+            let reason = if planned == OF_SHOP {
+                "would newly reject 2 of the recent messages (3)"
+            } else {
+                "compares email"
+            };
+            assert_refused(applied, Precondition, reason);
             assert_eq!(site.instance().bindings.list().len(), 1);
             let allowing = serde_json::from_value(json!({ "preview": true, "allow-rejects": true })).unwrap();
             applied = site.apply(&allowing, &manifest);
@@ -180,7 +192,7 @@ fn each_subscription_is_compared_with_its_whole_chain() {
     let of = |name, expression| with(bound(cel(expression)), "subscription", name);
     let site = Site::with_orders(&[of("bound", OF_SHOP), of("missing", OF_SHOP)]);
     site.cluster.topic(TOPIC).subscription("bound");
-    site.cluster.topic(TOPIC).subscription("stated").filter = Some("cel:payload.email == 'ann@shop'");
+    site.cluster.topic(TOPIC).subscription("stated").filter = Some("cel:payload.email.indexOf('ann') == 0");
     let preview = site.preview(&mask("email", 2));
     for (name, exists, lost) in [
         ("s", true, &[][..]),

@@ -44,6 +44,8 @@ impl Consumer {
         let (name, batches) = (options.consumer_name.clone(), options.partial_batches);
         let last_seek = Mutex::new(options.last_seek);
         let (id, deliveries) = subscription.add_consumer(options, admitted)?;
+        // Its class counts as in use from now on, and not only from the first message.
+        drop(subscription.chain());
         let (topic, subscription) = (Arc::clone(topic), Arc::clone(subscription));
         Ok((Self { topic, subscription, id, name, batches, last_seek }, deliveries))
     }

@@ -42,11 +42,14 @@ impl Bindings {
     }
 
     /// Returns a required binding of `source` that a copy of its messages in `target` would escape. Another binding can
-    /// stand in for it, if that has the same filters and exempts no further role.
+    /// stand in for it, if that has the same filters, exempts no further role, and gives no further tenant's admins access.
     pub fn required_only_of(&self, source: &TopicName, target: &TopicName) -> Option<BindingId> {
         let (source, target) = (self.policy(source, None), self.policy(target, None));
         let stands_in = |other: &Binding, own: &Binding| {
-            other.filters == own.filters && other.except_roles.iter().all(|role| own.exempts(Some(role)))
+            let [theirs, ours] = [other, own].map(|it| it.required.as_ref().and_then(|name| name.tenant()));
+            (theirs.is_none() || theirs == ours)
+                && other.filters == own.filters
+                && other.except_roles.iter().all(|role| own.exempts(Some(role)))
         };
         let escaped =
             source.restricting().find(|own| !target.own_applied().any(|other| stands_in(other, own)));

@@ -64,6 +64,18 @@ fn check(table: &Bindings, name: &str, subscription: &str, expected: Option<&str
 }
 
 #[test]
+fn tenants_binding_does_not_stand_in_for_a_superusers() {
+    let table = table();
+    for (name, target) in [("pii", "a/b/source"), ("copy", "a/b/guarded"), ("pii@a", "a/b/own")] {
+        let required = Some(name.to_owned().try_into().unwrap());
+        table.put(Binding { required, ..binding(exact(target), None, "test.A") }, []).unwrap();
+    }
+    let escapes = |source, target| table.required_only_of(&topic(source), &topic(target)).is_some();
+    assert!(escapes("a/b/source", "a/b/own") && escapes("a/b/source", "a/b/unbound"));
+    assert!(!escapes("a/b/source", "a/b/guarded") && !escapes("a/b/own", "a/b/guarded"));
+}
+
+#[test]
 fn most_specific_binding_wins() {
     let table = table();
     for (target, subscription, name) in [

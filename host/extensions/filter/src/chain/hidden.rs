@@ -5,8 +5,9 @@ use std::sync::Arc;
 use weir_registry::ConfiguredExtension;
 use weir_schema::decode::{PayloadRead, ReadExtent};
 use weir_text::{Reason, Remedy, reason};
-use weir_types::{ClassName, Field, MessageFilter, MessagePart};
+use weir_types::{ClassName, ComparedPart, Field, MessageFilter, MessagePart};
 
+use crate::redact::comparisons::needs_original;
 use crate::required::RequiredName;
 
 const PATH_REMEDY: &str = "change the filter, or allow that path and drop any rule that removes or replaces it. In a \
@@ -17,6 +18,8 @@ pub(super) struct HiddenRead {
     pub(super) text: Reason,
     /// Whether that is known, because the filter is built in.
     pub(super) is_certain: bool,
+    /// Whether the value is hashed or masked, and not gone.
+    pub(super) is_masked: bool,
 }
 
 /// Takes the steps of a chain that are called, each with its required binding. Blocks.
@@ -32,7 +35,8 @@ pub(super) fn find<'a>(
             (false, _) => {
                 found.extend(lists.iter().find_map(|(list, name)| {
                     let redaction = list.filter().ok()?;
-                    check_allow_list(step, &*redaction, name).or_else(|| check_rules(step, &*redaction, name))
+                    let checks = [check_allow_list, check_rules, check_comparisons];
+                    checks.iter().find_map(|check| check(step, &*redaction, name))
                 }));
             }
         }
@@ -74,7 +78,30 @@ fn check_rules(
         filter.class(),
         Remedy::RequiredBinding(name.to_string())
     );
-    Some(HiddenRead { text, is_certain: true })
+    Some(HiddenRead { text, is_certain: true, is_masked: false })
+}
+
+/// Finds a hashed or masked value that a built-in filter treats as the original.
+fn check_comparisons(
+    filter: &Arc<ConfiguredExtension>,
+    redaction: &dyn MessageFilter,
+    name: &RequiredName,
+) -> Option<HiddenRead> {
+    let comparisons = filter.is_built_in().then(|| filter.filter().ok())??.comparisons();
+    let (part, _) = comparisons.iter().find(|(part, comparison)| {
+        redaction.action_on(part).is_some_and(|action| needs_original(&action, comparison))
+    })?;
+    let part = match part {
+        ComparedPart::Payload(read) => format!("{read} in the payload"),
+        ComparedPart::Property(name) => format!("the property {name:?}"),
+    };
+    let text = reason!(
+        "{} compares {part} with an original value, but a rule of {} hashes or masks it first, so it could reject wanted \
+         messages; change the filter or the rule, or exempt the role",
+        filter.class(),
+        Remedy::RequiredBinding(name.to_string())
+    );
+    Some(HiddenRead { text, is_certain: true, is_masked: true })
 }
 
 fn check_allow_list(
@@ -88,6 +115,7 @@ fn check_allow_list(
             Remedy::RequiredBinding(name.to_string())
         ),
         is_certain: filter.is_built_in(),
+        is_masked: false,
     };
     let whole = PayloadRead { path: Vec::new(), extent: ReadExtent::Whole };
     let reads_payload = filter.reads().contains(&Field::Payload) && list.hides(MessagePart::Payload(&whole));

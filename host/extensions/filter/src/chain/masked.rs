@@ -1,5 +1,5 @@
-//! Steps that read what an earlier redaction has hashed or masked. They get a warning and still run, because a table or an
-//! expression may hold the hashes.
+//! Steps that read what an earlier redaction has hashed or masked. Unless `hidden` finds that they expect the original,
+//! they get a warning and still run, because a table or an expression may hold the hashes.
 
 use std::sync::Arc;
 

@@ -135,7 +135,7 @@ pub enum PauseReason {
     Required { reason: String },
     /// A built-in filter reads what an earlier redaction hides.
     #[error("{reason}")]
-    ReadsHidden { reason: Reason },
+    ReadsHidden { reason: Reason, is_masked: bool },
     /// The subscription's stored `weir.filter` cannot be used.
     #[error("{reason}")]
     BadConsumerFilter { reason: String },
@@ -321,7 +321,7 @@ mod tests {
             Outdated {},
             NoSchema { reason: String::new() },
             Required { reason: String::new() },
-            ReadsHidden { reason: "".into() },
+            ReadsHidden { reason: "".into(), is_masked: false },
             BadConsumerFilter { reason: String::new() },
             Stopped { message: message(), cause: String::new() },
             Temporary { message: message(), cause: String::new() },

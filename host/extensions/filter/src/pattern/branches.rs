@@ -65,9 +65,10 @@ fn has_literal_to(branch: &Ast, offset: usize) -> bool {
 fn check_first(branches: Vec<Branch>) -> Result<Vec<Branch>, String> {
     let first = branches.first().filter(|first| first.domain.is_none());
     match first.and_then(|first| first.expression.trim_start_matches('^').split_once("://")) {
-        Some((other, _)) => {
-            Err(format!("its domain is {other:?}; expected persistent, non-persistent or no domain"))
-        }
+        Some((other, _)) => Err(format!(
+            "its domain is {other:?}; start a branch with persistent:// or non-persistent:// as plain text, outside any \
+                 parentheses, or with neither to cover both"
+        )),
         None => Ok(branches),
     }
 }

@@ -79,3 +79,24 @@ impl Moves {
 pub(super) fn may_match_a_topic(expression: &Hir) -> bool {
     Moves::of(expression).0[0] & (1 << LAST) != 0
 }
+
+/// Returns whether the expression is written for partitions, as `orders-partition-.*` is. A binding never sees their names.
+pub(super) fn names_partitions(expression: &Hir) -> bool {
+    match expression.kind() {
+        HirKind::Literal(literal) => {
+            let digits = literal.0.iter().rev().take_while(|byte| byte.is_ascii_digit()).count();
+            literal.0[..literal.0.len() - digits].ends_with(b"-partition-")
+        }
+        HirKind::Concat(parts) => parts.iter().rfind(|part| has_text(part)).is_some_and(names_partitions),
+        HirKind::Capture(capture) => names_partitions(&capture.sub),
+        _ => false,
+    }
+}
+
+/// Returns whether the expression has a literal other than digits.
+fn has_text(expression: &Hir) -> bool {
+    match expression.kind() {
+        HirKind::Literal(literal) => !literal.0.iter().all(u8::is_ascii_digit),
+        other => other.subs().iter().any(has_text),
+    }
+}

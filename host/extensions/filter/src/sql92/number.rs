@@ -26,8 +26,12 @@ impl Number {
 
     fn parse_other(text: &str) -> Option<Self> {
         let number = double(text).ok().filter(|number| !number.is_nan())?;
-        // A double would round a large integer that has white space around it, or zeros after its point.
         let text = text.trim_ascii();
+        // Java reads `7d` and `7F` too, but those are more likely a duration and a seat.
+        if text.ends_with(['d', 'D', 'f', 'F']) && !text.contains('.') {
+            return None;
+        }
+        // A double would round a large integer that has white space around it, or zeros after its point.
         let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
         let exact = integer(whole).filter(|_| fraction.bytes().all(|digit| digit == b'0'));
         Some(exact.map_or(Self::Double(number), Self::Integer))

@@ -198,16 +198,23 @@ impl Redaction {
 
     /// Returns whether a rule puts another value in the place of something that is read.
     pub fn masks(&self, read: &PayloadRead) -> bool {
-        let mut place = self.root();
-        for name in &read.path {
-            place = self
-                .step(&place, true, |rule, own| name.as_ref().is_some_and(|name| rule.selects(own, name)));
-        }
+        let place = self.place_of(read);
         match (read.extent, self.action(&place)) {
             (ReadExtent::Presence, _) | (ReadExtent::Size, None) => false,
             (_, Some((_, action))) => !action.is_removal(),
             (ReadExtent::Whole, None) => self.acts_inside(&place, |action| !action.is_removal()),
         }
+    }
+
+    /// Returns the action for exactly the value that is read.
+    pub fn action_on(&self, read: &PayloadRead) -> Option<Action> {
+        self.action(&self.place_of(read)).map(|(_, action)| action.clone())
+    }
+
+    fn place_of(&self, read: &PayloadRead) -> Place {
+        read.path.iter().fold(self.root(), |place, name| {
+            self.step(&place, true, |rule, own| name.as_ref().is_some_and(|name| rule.selects(own, name)))
+        })
     }
 
     /// Returns whether a rule is known to remove or replace something that is read. A search with `..` counts only

@@ -12,7 +12,8 @@ use super::shop::{ANALYST, BILLING, Shop, TENANT_ADMIN, VIEWER, redact, token};
 use crate::driver::Driver;
 
 const ORDERS: [&str; 3] = [r#"{"email":"ann@shop"}"#, r#"{"email":"bob@shop"}"#, r#"{"email":"eve@else"}"#];
-const OF_SHOP: &str = "payload.email.endsWith('@shop')";
+/// Only a preview shows that it needs the original address.
+const OF_SHOP: &str = "payload.email.indexOf('@shop') > 0";
 
 fn cel(expression: &str) -> Value {
     json!({ "class": "weir.Cel", "config": { "expression": expression } })
