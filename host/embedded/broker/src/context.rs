@@ -49,7 +49,7 @@ pub(crate) struct BrokerContext {
     /// The number of times that this store has been opened. It is part of generated names.
     pub(crate) incarnation: u64,
     pub(crate) next_producer: AtomicU64,
-    /// The number of messages that readers have skipped.
+    /// The number of failed messages that subscriptions without a quarantine have skipped.
     pub(crate) skipped: AtomicU64,
     /// Tracks failing cursor writes across all subscriptions.
     pub(crate) cursor_failures: Arc<RecurringFailure>,

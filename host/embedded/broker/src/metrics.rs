@@ -30,7 +30,7 @@ pub struct BrokerMetrics {
     pub pending_delivery_bytes: u64,
     /// Deleted topics whose disk space has not been reclaimed yet.
     pub topics_to_remove: u64,
-    /// Messages that readers have skipped since start-up, because a filter failed on them.
+    /// Failed messages that subscriptions without a quarantine have skipped since start-up.
     pub skipped_messages: u64,
     /// Ledgers offloaded since start-up.
     pub ledgers_offloaded: u64,

@@ -11,16 +11,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use weir_registry::{Reader, Registry, Unavailable, check_config_limits};
 use weir_text::nearest;
+use weir_types::consumer_properties::ALL as PROPERTIES;
+pub use weir_types::consumer_properties::FILTER as PROPERTY;
 use weir_types::{ClassName, Key, Kind, TopicName};
 
 use crate::binding::FilterRef;
 use crate::tenant::tenant_of;
-
-/// The name of the subscription or consumer property.
-pub const PROPERTY: &str = "weir.filter";
-
-/// All properties of consumers and subscriptions that weir defines.
-const PROPERTIES: [&str; 3] = [PROPERTY, "weir.batch-index-ack", "weir.filter-stated-by"];
 
 /// Maximum length of the property's value.
 pub const MAX_FILTER_BYTES: usize = 16 * 1024;

@@ -6,11 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 use serde_json::{Value, json};
+use weir_types::consumer_properties::ALL as WEIR_KEYS;
 
 type Properties = BTreeMap<String, String>;
-
-/// The properties of consumers and subscriptions that weir defines. They concern delivery.
-const WEIR_KEYS: [&str; 3] = ["weir.batch-index-ack", "weir.filter", "weir.filter-stated-by"];
 
 /// The properties that Pulsar's runtime gives the consumers of functions, sinks and sources, and the values of
 /// `application`. It leaves out `instance_hostname` if the host's name does not resolve.

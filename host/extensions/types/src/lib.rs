@@ -11,6 +11,7 @@
 pub mod access;
 mod class;
 pub mod clock;
+pub mod consumer_properties;
 mod cpu_yield;
 pub mod filter;
 mod histogram;

@@ -8,7 +8,7 @@ use weir_wire::pulsar::command::{CommandConnect, FeatureFlags};
 use super::errors::RequestError;
 
 /// The consumer property by which an application declares whether it has enabled batch index acknowledgement.
-const INDEX_ACK_PROPERTY: &str = "weir.batch-index-ack";
+const INDEX_ACK_PROPERTY: &str = weir_types::consumer_properties::BATCH_INDEX_ACK;
 
 /// A client library and its version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

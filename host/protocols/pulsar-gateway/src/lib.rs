@@ -316,7 +316,7 @@ impl Gateway {
         self.subscriptions.all().iter().map(|subscription| subscription.filter_stats()).collect()
     }
 
-    /// Returns the number of messages that readers have skipped on this instance because a filter failed on them.
+    /// Returns the number of failed messages that subscriptions without a quarantine have skipped on this instance.
     pub fn skipped_messages(&self) -> u64 {
         self.skipped.load(Ordering::Relaxed) as u64
     }

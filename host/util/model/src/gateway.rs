@@ -90,7 +90,7 @@ pub struct GatewaySubscription {
     /// The last filter failure.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_failure: Option<String>,
-    /// Messages that readers skipped because a filter failed on them.
+    /// Messages that were skipped because a filter failed on them, and the subscription has no quarantine.
     pub skipped: u64,
     /// A problem that does not pause delivery, and its remedy.
     #[serde(skip_serializing_if = "Option::is_none")]

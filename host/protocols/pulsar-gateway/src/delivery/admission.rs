@@ -31,7 +31,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Marks a stored filter that only a consumer has stated. Its owner may not know that it outlives that consumer, so no
 /// other consumer inherits it.
-const STATED_BY_CONSUMER: (&str, &str) = ("weir.filter-stated-by", "consumer");
+const STATED_BY_CONSUMER: (&str, &str) = (weir_types::consumer_properties::FILTER_STATED_BY, "consumer");
 
 type Filter = Option<Arc<SubscriptionFilter>>;
 

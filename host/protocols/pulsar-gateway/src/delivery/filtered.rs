@@ -527,7 +527,7 @@ impl Filtered {
             let messages: usize = letters.iter().map(|letters| letters.messages.len()).sum();
             if !has_quarantine {
                 let Position { ledger, entry } = letters[0].entry.position();
-                warn!(%topic, subscription, messages, ledger, entry, "a reader skipped messages that its filter fails on");
+                warn!(%topic, subscription, messages, ledger, entry, "skipped failed messages, because there is no quarantine");
                 shared.skipped.fetch_add(messages as u64, Ordering::Relaxed);
                 gateway.skipped.fetch_add(messages, Ordering::Relaxed);
                 return Ok(());

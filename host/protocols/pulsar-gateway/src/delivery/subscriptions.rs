@@ -33,7 +33,7 @@ pub(crate) struct Subscription {
     pub(crate) stats: Mutex<FilterStats>,
     /// The status of each connected consumer, by its serial number.
     pub(crate) consumers: Mutex<HashMap<u64, ConsumerStatus>>,
-    /// The number of failed messages that a reader has skipped.
+    /// The number of failed messages that were skipped, because there is no quarantine.
     pub(crate) skipped: AtomicU64,
     /// Whether a consumer has turned on index acknowledgements. The record can lag behind this.
     pub(crate) has_index_acks: AtomicBool,
