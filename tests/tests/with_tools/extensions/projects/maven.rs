@@ -24,6 +24,10 @@ mod full {
         <version>3.12.0</version></artifactItem></artifactItems><includes>**/BitField.class</includes>
         <outputDirectory>${project.build.outputDirectory}</outputDirectory>
         </configuration></execution></executions></plugin></plugins></build>";
+    const SHADE: &str = "<build><plugins><plugin><artifactId>maven-shade-plugin</artifactId><version>3.6.0</version>
+        <executions><execution><goals><goal>shade</goal></goals><configuration><relocations><relocation>
+        <pattern>shop</pattern><shadedPattern>shaded</shadedPattern></relocation></relocations></configuration>
+        </execution></executions></plugin></plugins></build>";
     const UNPACKED: &str = "../rules/target/classes/org/apache/commons/lang3/BitField.class";
     const LIMITS: &str = "../libraries/limits/src/main/java/Limits.java";
 
@@ -130,6 +134,19 @@ mod full {
             !failed.status.success() && String::from_utf8_lossy(&failed.stderr).contains("Limits"),
             "{failed:?}"
         );
+    }
+
+    #[test]
+    fn module_is_built_with_the_current_code_of_a_shaded_sibling() {
+        let project = create();
+        write_top(&project, "<modules><module>libraries</module><module>shaded</module><module>large</module></modules>");
+        let shaded = format!("<dependencies>{}</dependencies>{SHADE}", sibling("rules", ""));
+        write_module(&project, "../shaded", "shaded", &shaded);
+        write_module(&project, ".", "large", &format!("<dependencies>{}{ROCKETMQ}</dependencies>", sibling("shaded", "")));
+        write(&project, "src/main/java/my/Large.java", &FILTER.replace("shop.", "shaded."));
+        assert_eq!(build(&project).0, "reject");
+        write_limit(&project, 10);
+        assert_eq!(build(&project).0, "accept");
     }
 
     #[test]

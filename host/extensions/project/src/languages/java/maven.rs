@@ -17,6 +17,10 @@ const WITHOUT_THE_BROKER: &str = "-DexcludeArtifactIds=pulsar-broker,pulsar-brok
 /// Compiles no tests. Without this phase, Maven would look for a sibling's `test-jar` in the repository.
 const MODULE_PHASE: [&str; 2] = ["test-compile", "-Dmaven.test.skip=true"];
 
+/// Relocated classes exist only in a jar, and no `test-jar` can be packaged without compiling its tests. Unless the jars
+/// are created anew, the old one is shaded again. The default plugin of Maven 3.8 reads only the first name of that option.
+const SHADED_PHASE: [&str; 4] = ["package", "-DskipTests", "-Djar.forceCreation", "-Dmaven.jar.forceCreation"];
+
 /// How Maven is run for one project.
 pub(super) struct Maven<'a> {
     build: &'a Build<'a>,
@@ -34,6 +38,7 @@ struct Reactor {
     selection: Vec<OsString>,
     /// The canonical directories of its modules.
     modules: Vec<PathBuf>,
+    has_shaded_sibling: bool,
 }
 
 impl<'a> Maven<'a> {
@@ -68,7 +73,8 @@ impl<'a> Maven<'a> {
             build.step(&format!("Compiling with Maven, as a module of {}", reactor.root.path.display()));
             reactor.prepare(build)?;
             // A sibling resolves to its classes only in a run that compiles it.
-            (&MODULE_PHASE[..], &MODULE_PHASE[..])
+            let phase = if reactor.has_shaded_sibling { &SHADED_PHASE[..] } else { &MODULE_PHASE[..] };
+            (phase, phase)
         } else {
             build.step("Compiling with Maven");
             (&["compile"][..], &[][..])
@@ -130,7 +136,7 @@ impl Reactor {
         let relative = Path::new(".").join(own.path.strip_prefix(&root.dir).unwrap_or(&own.path));
         let selection =
             vec!["-f".into(), root.path.clone().into(), "-pl".into(), relative.into(), "-am".into()];
-        let mut reactor = Self { root, selection, modules: Vec::new() };
+        let mut reactor = Self { root, selection, modules: Vec::new(), has_shaded_sibling: false };
         let mut plan = reactor.plan(build, program);
         if plan.is_err() && !own.profiles.is_empty() {
             reactor.selection.extend(["-P".into(), own.profiles.join(",").into()]);
@@ -144,6 +150,7 @@ impl Reactor {
                     _ => true,
                 };
                 reactor.modules = poms.iter().filter(is_needed).map(|pom| pom.dir.clone()).collect();
+                reactor.has_shaded_sibling = poms.iter().filter(is_needed).any(|pom| pom.shades && pom.dir != own.dir);
                 Some(reactor)
             }
             Err(reason) => {

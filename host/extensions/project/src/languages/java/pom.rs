@@ -23,6 +23,8 @@ pub(super) struct Pom {
     pub(super) path: PathBuf,
     /// The profiles that must be active for Maven to find it.
     pub(super) profiles: Vec<String>,
+    /// Whether it runs the shade plugin, or lets its children do so.
+    pub(super) shades: bool,
     project: Project,
 }
 
@@ -34,7 +36,9 @@ impl Pom {
         let xml = files::searchable(&bytes);
         let project =
             Project::deserialize(&mut Deserializer::from_str_with_resolver(&xml, AnyEntity)).ok()?;
-        Some(Self { dir: path.parent()?.canonicalize().ok()?, path, profiles: Vec::new(), project })
+        // Managing a plugin does not run it.
+        let shades = xml.split("pluginManagement>").step_by(2).any(|part| part.contains("maven-shade-plugin"));
+        Some(Self { dir: path.parent()?.canonicalize().ok()?, path, profiles: Vec::new(), shades, project })
     }
 
     /// Returns the POMs in a canonical directory and above it, and their parents.
@@ -228,6 +232,18 @@ mod tests {
 
         let around = Pom::around(&root.join("flat/child"));
         assert_eq!(Vec::from_iter(around.iter().take(3).map(relative)), ["flat/child", "flat/parent", ""]);
+    }
+
+    #[test]
+    fn only_a_shade_plugin_that_runs_counts() {
+        let root = tempfile::tempdir().unwrap();
+        let plugin = "<plugins><plugin><artifactId>maven-shade-plugin</artifactId></plugin></plugins>";
+        let managed = format!("<pluginManagement>{plugin}</pluginManagement>");
+        for (build, shades) in [("", false), (&managed, false), (&format!("{managed}{plugin}"), true)] {
+            let xml = format!("<project><build>{build}</build></project>");
+            files::write(&root.path().join("pom.xml"), xml.as_bytes()).unwrap();
+            assert_eq!(Pom::read(root.path()).unwrap().shades, shades, "{build}");
+        }
     }
 
     #[test]
