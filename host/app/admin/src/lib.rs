@@ -331,6 +331,7 @@ fn all_routes() -> Api {
                 .merge(message_search::routes())
                 .merge(subscription_tools::routes())
                 .merge(rewind::routes())
+                .merge(weir::objects::routes())
                 .merge(status::routes())
                 .merge(gateway::routes())
                 .merge(rocketmq::routes())

@@ -16,6 +16,7 @@ pub(crate) mod logs;
 pub(crate) mod manifest;
 pub(crate) mod message_diagnosis;
 pub(crate) mod message_search;
+pub(crate) mod objects;
 pub(crate) mod preview;
 pub(crate) mod quarantine;
 pub(crate) mod recovery;

@@ -131,7 +131,7 @@ enum Command {
     Produce(produce::Produce),
     /// Receive and print messages.
     Consume(consume::Consume),
-    /// Inspect offloaded ledgers.
+    /// Inspect offloaded ledgers, or claim them after a restore.
     #[command(subcommand)]
     Object(offload_object::Object),
     /// Create keys and tokens for authentication.
@@ -203,7 +203,7 @@ pub fn main(version: &'static str) -> ExitCode {
         Command::Java(java) => java.run(&global),
         Command::Try(command) => on_runtime(command.run(&global)),
         Command::Config(config) => config.run(&global),
-        Command::Object(object) => object.run(&global),
+        Command::Object(object) => on_runtime(object.run(&global)),
         Command::Token(token) => token.run(&global),
         Command::Audit(audit) => on_runtime(audit.run(&global)),
         Command::Extension(extension) => on_runtime(extension.run(&global)),

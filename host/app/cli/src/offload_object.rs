@@ -1,4 +1,4 @@
-//! `weir object`: inspects and verifies an offloaded ledger.
+//! `weir object`: inspects offloaded ledgers, and claims those of a restored data directory.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -20,12 +20,22 @@ pub(super) enum Object {
         /// Local copy of the object.
         file: PathBuf,
     },
+    /// Let a server whose data directory was restored or moved delete the objects that were offloaded before.
+    ///
+    /// No other copy of that directory may run again, because it would lose those ledgers.
+    #[command(after_help = "Example:\n  weir object claim")]
+    Claim,
 }
 
 impl Object {
-    pub(super) fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
-        let Self::Inspect { file } = self;
-        print(&inspect(&file)?, global.output)
+    pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
+        match self {
+            Self::Inspect { file } => print(&inspect(&file)?, global.output),
+            Self::Claim => {
+                global.admin()?.claim_objects().await?;
+                output::confirm(global.output, "the server now deletes the objects that it no longer needs")
+            }
+        }
     }
 }
 

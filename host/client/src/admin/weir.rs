@@ -96,6 +96,14 @@ impl Admin {
         self.fetch_json(self.call(Method::GET, &["weir", "v1", "gateway"], &[])).await
     }
 
+    /// Lets a server whose data directory was restored or moved delete the objects that were offloaded before.
+    ///
+    /// # Errors
+    /// Fails if the server does not offload. See [`AdminError`].
+    pub async fn claim_objects(&self) -> Result<(), AdminError> {
+        self.execute(self.call(Method::POST, &["weir", "v1", "objects", "claim"], &[])).await
+    }
+
     /// Creates the shared state in the server's `gateway.state`, unless it exists.
     ///
     /// # Errors

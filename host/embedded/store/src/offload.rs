@@ -40,6 +40,7 @@ use crate::layout::ObjectId;
 use crate::log::Log;
 use crate::object::Compression;
 use crate::remote::attempts::Attempts;
+use crate::remote::ownership::Ownership;
 use crate::remote::reader::OffloadReader;
 use crate::remote::{Objects, ReadPriority, rows};
 use crate::store::Store;
@@ -155,6 +156,7 @@ impl Store {
             reader: Arc::new(OffloadReader::new(backend, options.cache_bytes)),
             compression: options.compression,
             attempts: Attempts::new()?,
+            ownership: Ownership::open(&self.log.disk, self.identity)?,
             uploading: Mutex::default(),
         };
         let already_configured = || io::Error::other("an object store is already configured").into();
@@ -210,6 +212,14 @@ impl Offload {
         if let Some(objects) = self.log.objects.get() {
             objects.reader.until_free().await;
         }
+    }
+
+    /// Lets this data directory delete the objects that it has inherited from the one that it is a copy of.
+    ///
+    /// # Errors
+    /// Fails if no object store is configured, or the disk cannot be written.
+    pub fn claim(&self) -> Result<(), StoreError> {
+        self.objects()?.ownership.claim(&self.log.disk)
     }
 
     fn objects(&self) -> Result<&Objects, StoreError> {

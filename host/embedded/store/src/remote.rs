@@ -5,8 +5,10 @@
 //! | `source`, `reader` | Reading entries from objects, with caching and prefetching |
 //! | `rows` | Stored rows of offloaded ledgers |
 //! | `attempts` | Tracking of the objects written from this data directory |
+//! | `ownership` | Which objects a copy of the data directory may delete |
 
 pub(crate) mod attempts;
+pub(crate) mod ownership;
 pub(crate) mod reader;
 pub(crate) mod rows;
 pub(crate) mod source;
@@ -29,6 +31,7 @@ use crate::layout::{LocalCopy, ObjectId};
 use crate::object::Compression;
 
 use attempts::Attempts;
+use ownership::Ownership;
 use reader::OffloadReader;
 
 /// How long local disk is preferred after an object read has failed. An object store that hangs costs each
@@ -53,6 +56,7 @@ pub(crate) struct Objects {
     pub(crate) reader: Arc<OffloadReader>,
     pub(crate) compression: Compression,
     pub(crate) attempts: Attempts,
+    pub(crate) ownership: Ownership,
     /// Objects that are being uploaded. They must not be deleted, although no ledger references them yet.
     pub(crate) uploading: Mutex<HashSet<ObjectId>>,
 }

@@ -21,6 +21,7 @@ use crate::layout::{FORMAT, LOCK_FILE};
 use crate::ledgers::{Clock, RolloverPolicy, system_clock};
 use crate::log::{Log, Options};
 use crate::records::Records;
+use crate::remote::ownership::Identity;
 use crate::write_budget::WriteBudget;
 
 /// The oldest readable format. Opening upgrades a directory to [`FORMAT`], after which older weir versions
@@ -47,6 +48,7 @@ pub struct RecoveryReport {
 /// written.
 pub struct Store {
     pub(crate) log: Arc<Log>,
+    pub(crate) identity: Identity,
     write_budget: Arc<WriteBudget>,
 }
 
@@ -113,7 +115,7 @@ impl Store {
         let topics = disk.topics()?;
         let report = RecoveryReport { topics: topics.live.len(), repairs };
         let log = Arc::new(Log::start(disk, options, topics, clock)?);
-        Ok((Self { log, write_budget: Arc::default() }, report))
+        Ok((Self { log, identity: Identity::of(dir)?, write_budget: Arc::default() }, report))
     }
 
     /// Sets the rollover policy, effective from the next entry. The initial policy is

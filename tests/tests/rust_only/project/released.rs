@@ -102,6 +102,7 @@ pub(crate) fn check_pulsar_topics(release: &str, client: &PulsarClient) {
     let topics = "/admin/v2/persistent/public/default";
     assert_eq!(weir.get(&format!("{topics}/orders/properties")), json!({ "env": "prod" }));
     assert_eq!(weir.get(&format!("{topics}/orders/internalStats"))["ledgers"][0]["offloaded"], true);
+    assert!(weir.get("/weir/v1/overview").to_string().contains("weir object claim"), "the archive is a copy");
     assert_eq!(weir.get(&format!("{topics}/parts/partitions"))["partitions"], 3);
     for (topic, subscription, expected) in [
         ("orders", "new", Vec::from_iter(0..300)),

@@ -101,6 +101,7 @@ const WEIR: &[Row] = &[
     ("POST", "/quarantine/drop", TopicOwner),
     ("GET", "/topics", OwnTenants),
     ("GET", "/topics/{tenant}/{namespace}", TenantAdmin),
+    ("POST", "/objects/claim", Superuser),
     ("GET", "/gateway", Superuser),
     ("POST", "/gateway/init", Superuser),
     ("DELETE", "/gateway/instances", Superuser),

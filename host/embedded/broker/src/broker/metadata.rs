@@ -44,6 +44,14 @@ impl Broker {
         .await
     }
 
+    /// See [`weir_store::Offload::claim`]. Blocks.
+    ///
+    /// # Errors
+    /// Fails if no object store is configured, or the store cannot be written.
+    pub fn claim_objects(&self) -> Result<(), BrokerError> {
+        Ok(self.inner.context.offloads.store.claim()?)
+    }
+
     /// Returns the namespaces of a tenant, sorted.
     ///
     /// # Errors

@@ -83,7 +83,8 @@ impl Objects {
 impl Offload {
     /// Deletes the objects that are marked for deletion, which come from deleted ledgers and from failed or
     /// interrupted offloads. Calls `should_continue` before each object, and returns the number deleted. An
-    /// object that cannot be deleted is left for the next call and does not block the others.
+    /// object that cannot be deleted is left for the next call and does not block the others. So is one that is
+    /// inherited and not [claimed](Self::claim).
     ///
     /// # Errors
     /// Fails if the object store or the disk fails. The next call deletes the remaining objects.
@@ -102,7 +103,7 @@ impl Offload {
                 if !should_continue() {
                     return Ok(deleted);
                 }
-                if objects.is_uploading(object) {
+                if objects.is_uploading(object) || !objects.ownership.may_delete(disk, object)? {
                     continue;
                 }
                 let Some(upload) = self.pending_deletion(object)? else { continue };
@@ -154,7 +155,7 @@ impl Offload {
             {
                 if disk.is_recorded(object)? {
                     offloaded += 1;
-                } else if !attempts::is_ours(disk, object)? {
+                } else if !attempts::is_ours(disk, object)? || !objects.ownership.may_delete(disk, object)? {
                     if report.foreign.len() < MAX_REPORTED_NAMES {
                         report.foreign.push(name.to_owned());
                     }
@@ -184,7 +185,7 @@ impl Offload {
         Ok(backend.list_incomplete_uploads(&mut |name, upload| {
             let Ok(object) = name.parse::<ObjectId>() else { return Ok(()) };
             // The upload may have finished since it was listed.
-            if !objects.is_uploading(object) && !disk.is_recorded(object)? {
+            if !objects.is_uploading(object) && !disk.is_recorded(object)? && objects.ownership.may_delete(disk, object)? {
                 backend.abort_upload(name, upload)?;
                 report.add_orphan(name);
             }

@@ -79,7 +79,7 @@ impl OffloadFixture {
         let offload = self.offload();
         let attempts = &offload.objects().unwrap().attempts;
         let object = attempts.next(A, self.at[0].ledger);
-        attempts.begin(&offload.log.disk, object).unwrap();
+        attempts.begin(&offload.log.disk, &offload.objects().unwrap().ownership, object).unwrap();
         offload.delete_pending(CONTINUE).unwrap();
         object.to_string()
     }

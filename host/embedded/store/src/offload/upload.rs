@@ -117,7 +117,7 @@ impl Offload {
         // Check only after registering, because another offload may just have finished.
         let row = self.offloadable_row(topic, ledger, replaces)?;
         let disk = &self.log.disk;
-        objects.attempts.begin(disk, object)?;
+        objects.attempts.begin(disk, &objects.ownership, object)?;
         disk.offload_fault_point(OffloadStep::Begun)?;
         let mut pacer = self.log.queue.throttle.pacer();
         let object_bytes = run_low_priority(|| {

@@ -5,12 +5,13 @@
 //! therefore consists of a random per-process prefix and a sequence number. It is persisted before the upload
 //! starts, and only objects with a persisted attempt ID are ever treated as orphans.
 //!
-//! Storage grows by one counter for each run of weir that offloads a ledger.
+//! Storage grows by two counters for each run of weir that offloads a ledger.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
+use super::ownership::Ownership;
 use super::random;
 use crate::disk::Disk;
 use crate::engine::Durability;
@@ -39,11 +40,12 @@ impl Attempts {
     }
 
     /// Durably records that an object belongs to this store and that no ledger references it yet.
-    pub(crate) fn begin(&self, disk: &Disk, object: ObjectId) -> Result<(), StoreError> {
+    pub(crate) fn begin(&self, disk: &Disk, ownership: &Ownership, object: ObjectId) -> Result<(), StoreError> {
         let mut persisted = self.persisted.lock();
         *persisted = object.attempt.max(*persisted);
         disk.commit(Durability::Machine, |engine, batch| {
             engine.put_counter(batch, &counter_name(object), persisted.saturating_add(1));
+            ownership.note_upload(engine, batch, object);
             engine.queue_deletion(batch, object, "");
             Ok(())
         })
@@ -56,5 +58,10 @@ pub(crate) fn is_ours(disk: &Disk, object: ObjectId) -> Result<bool, StoreError>
 }
 
 fn counter_name(object: ObjectId) -> String {
-    format!("attempts-{:08x}", object.attempt >> SEQUENCE_BITS)
+    format!("attempts-{:08x}", run_of(object))
+}
+
+/// Returns what the attempt IDs of one run of weir have in common.
+pub(super) fn run_of(object: ObjectId) -> u64 {
+    object.attempt >> SEQUENCE_BITS
 }

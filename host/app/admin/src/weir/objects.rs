@@ -1,0 +1,27 @@
+//! Admin route for the objects that a copy of a data directory has inherited.
+
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+use weir_model::AuditRecord;
+
+use crate::blocking::blocking;
+use crate::http::access::Access;
+use crate::http::errors::{ApiError, ApiResult};
+use crate::http::extractors::NoBody;
+use crate::http::route_builder::{Api, post};
+
+pub(crate) fn routes() -> Api {
+    let claim = post(claim, "Let a restored or moved data directory delete the objects that were offloaded before");
+    Api::new().route("/objects/claim", claim)
+}
+
+async fn claim(access: Access, _: NoBody) -> ApiResult<StatusCode> {
+    let broker = access.admin.backend().embedded().map(Arc::clone);
+    let broker = broker.ok_or_else(|| ApiError::conflict("a gateway offloads nothing"))?;
+    let announced = access.announce("objects.claim", AuditRecord::default()).await?;
+    let claimed = blocking(&access.admin, move |_| broker.claim_objects()).await?;
+    announced.finish(claimed.is_ok()).await;
+    claimed?;
+    Ok(StatusCode::NO_CONTENT)
+}
