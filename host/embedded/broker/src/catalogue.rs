@@ -65,7 +65,15 @@ impl TopicRecord {
     }
 }
 
-/// The stored record of a tenant or namespace. It is an empty object, so that fields can be added.
+/// The stored record of a tenant.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+struct TenantRecord {
+    /// In milliseconds since the Unix epoch, or 0 if it is unknown.
+    created_at: u64,
+}
+
+/// The stored record of a namespace. It is an empty object, so that fields can be added.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 struct EmptyRecord {}
 
@@ -146,9 +154,14 @@ impl Catalogue {
         if self.table.read().tenants.contains_key(tenant) {
             return Err(BrokerError::AlreadyExists(format!("tenant {tenant}")));
         }
-        self.records.put(TENANTS, tenant, &EmptyRecord {})?;
+        let created_at = weir_model::timestamp(std::time::SystemTime::now());
+        self.records.put(TENANTS, tenant, &TenantRecord { created_at })?;
         self.table.write().tenants.entry(tenant.to_owned()).or_default();
         Ok(())
+    }
+
+    pub(crate) fn tenant_created_at(&self, tenant: &str) -> Result<u64, BrokerError> {
+        Ok(self.records.get::<TenantRecord>(TENANTS, tenant)?.unwrap_or_default().created_at)
     }
 
     pub(crate) fn delete_tenant(&self, tenant: &str) -> Result<(), BrokerError> {

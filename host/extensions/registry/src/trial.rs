@@ -242,8 +242,8 @@ impl RunningTrial {
         let unit = if self.kind == Kind::Lister { "listings" } else { "messages" };
         let last = self.counts.last_failure.lock().as_ref().map_or("unknown".to_owned(), ToString::to_string);
         format!(
-            "{reset}failed on {} of its first {} {unit}, which {last_good} handled; last failure: {last}",
-            end.failures, end.evaluated
+            "{reset}failed on {} of its first {} {unit}, which {last_good} handled{}{last}",
+            end.failures, end.evaluated, weir_model::released::LAST_FAILURE
         )
     }
 

@@ -8,6 +8,9 @@ pub const MANUAL_ROLLBACK: &str = "manually rolled back";
 /// The start of [`Diff::state`](crate::Diff::state) for a candidate that has been stopped. The reason follows.
 pub const STOPPED_CANDIDATE: &str = "stopped: ";
 
+/// In the stored reason for a failed trial, this precedes the extension's error.
+pub const LAST_FAILURE: &str = "; last failure: ";
+
 /// The reason in a dead letter whose schema version may have been replaced.
 const REPLACED_SCHEMA: &str = "its schema version has been deleted and used again, and it may have the earlier \
     definition; restart the producers that were connected at the deletion, with another name if theirs ends like app-1-2";
@@ -34,4 +37,9 @@ pub fn candidate_stop(state: &str) -> Option<&str> {
 /// Returns whether the reason in a dead letter says that its schema version may have been replaced.
 pub fn has_doubtful_schema(reason: &str) -> bool {
     reason.contains(REPLACED_SCHEMA)
+}
+
+/// Removes an extension's error, which can quote a message, from a text that may have the reason for a failed trial.
+pub fn remove_last_failure(text: &mut String) {
+    text.truncate(text.find(LAST_FAILURE).unwrap_or(text.len()));
 }

@@ -153,7 +153,20 @@ fn tenant_is_deleted_only_when_it_leaves_nothing_to_inherit() {
         assert!(refused.status == 409 && refused.reason().contains(left), "{refused}");
         let _ = tenants.call("acme", removal, b"").ok();
     }
+    let records = |role: &str| {
+        ["GET /audit?role=acme", "GET /bindings/history?topic=acme/shop/t"]
+            .map(|request| tenants.call(role, request, b"").ok().json().as_array().unwrap().len())
+    };
+    let before = records("acme");
+    assert!(before[0] > 0 && before[1] == 2, "{before:?}");
     let _ = delete("tenants/acme").ok();
+
+    let info = json!({ "adminRoles": ["acme"], "allowedClusters": ["standalone"] });
+    let _ = tenants.weir.put("/admin/v2/tenants/acme", &info).ok();
+    assert_eq!([records("acme"), records("admin")], [[0, 0], before]);
+    assert_eq!(tenants.call("acme", "POST /bindings/rollback?topic=acme/shop/t&to=1", b"").status, 409);
+    let _ = tenants.bind("acme", &json!({ "topic": "acme/shop/t", "filters": ["demo.B@acme"] })).ok();
+    assert_eq!(records("acme"), [1, 1]);
 }
 
 #[test]

@@ -75,7 +75,11 @@ async fn list(
             let activity = access.admin.bindings.group_activity(topic, group);
             let own =
                 activity.as_ref().and_then(|activity| activity.paused.as_ref()).map(PauseReason::status);
-            let pause = own.map(|own| (own.reason, Some(own.code))).or_else(|| pauses.get(&name).cloned());
+            let pause = own.map(|mut own| {
+                access.screen_pause(Some(own.code), &mut own.reason);
+                (own.reason, Some(own.code))
+            });
+            let pause = pause.or_else(|| pauses.get(&name).cloned());
             Some(GroupRow {
                 topic: topic.to_owned(),
                 group: group.to_owned(),

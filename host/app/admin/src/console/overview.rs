@@ -49,7 +49,10 @@ struct Overview {
 async fn overview(access: Access) -> ApiResult<Json<Overview>> {
     let extensions = blocking(&access.admin, Registry::list).await?;
     let (scan, mut items) = attention::find(&access, |_| true).await?;
-    items.extend(extensions.iter().flat_map(rollbacks));
+    for mut rollback in extensions.iter().flat_map(rollbacks) {
+        access.screen(&mut rollback.reason);
+        items.push(rollback);
+    }
     let mut items = access.own(items, Attention::tenant).await?;
     let (mut counts, mut filtered_subscriptions) = (VerdictCounts::default(), 0);
     let tenants =

@@ -47,6 +47,31 @@ impl Access {
         }
     }
 
+    /// Removes an extension's error from a reason, unless the caller has proven its rights. It can quote a message.
+    pub(crate) fn screen(&self, reason: &mut String) {
+        if !self.may_bind {
+            weir_model::released::remove_last_failure(reason);
+        }
+    }
+
+    /// Like [`screen`](Self::screen), for the reason of a pause.
+    pub(crate) fn screen_pause(&self, code: Option<weir_model::ErrorCode>, reason: &mut String) {
+        use weir_model::ErrorCode::{MissingClass, MissingTable, Unavailable, UnusableChain};
+        if self.may_bind || matches!(code, Some(MissingClass | MissingTable | Unavailable | UnusableChain)) {
+            return self.screen(reason);
+        }
+        "delivery waits for a filter; the reason can quote a message, so only weir's own routes and commands show it, with \
+         the admin token"
+            .clone_into(reason);
+    }
+
+    /// Returns from when on the caller may read a tenant's records, in milliseconds since the Unix epoch. Earlier ones are
+    /// those of a deleted tenant of the same name. Blocks.
+    pub(crate) fn records_since(&self, tenant: &str) -> ApiResult<u64> {
+        let broker = self.admin.backend().embedded().filter(|_| !self.caller.is_superuser);
+        Ok(broker.map_or(Ok(0), |broker| broker.tenant_created_at(tenant))?)
+    }
+
     /// See [`Requester::require_originals`].
     pub(crate) async fn require_originals(&self, topic: &TopicName) -> ApiResult<()> {
         Ok(self.requester().require_originals(topic).await?)

@@ -224,6 +224,10 @@ pub(crate) async fn find(
         items.extend(others.into_iter().filter(is_wanted));
     }
     for item in &mut items {
+        match item.kind {
+            AttentionKind::Paused => access.screen_pause(item.code, &mut item.reason),
+            _ => access.screen(&mut item.reason),
+        }
         let is_own =
             access.caller.is_superuser || item.required.as_ref().is_some_and(|name| name.contains('@'));
         item.rule.take_if(|_| !(access.sees_configs && is_own));

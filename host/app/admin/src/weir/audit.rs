@@ -75,10 +75,14 @@ async fn list(
             foreign.lock().extend((!is_own).then(|| tenant.clone()));
             is_own
         };
+        let is_visible = |tenant: &String, time: u64| {
+            let since = || access.records_since(tenant).map_err(|error| *failure.lock() = Some(error));
+            is_own(tenant) && since().is_ok_and(|since| time >= since)
+        };
         let select = |record: &AuditRecord| {
             target.as_ref().is_none_or(|target| record.target == *target)
                 && (role.is_none() || record.role == role)
-                && (access.caller.is_superuser || record.tenant.as_ref().is_some_and(is_own))
+                && (access.caller.is_superuser || record.tenant.as_ref().is_some_and(|it| is_visible(it, record.time)))
         };
         let records = access.admin.audit.list(since, limit, select).map_err(|error| {
             ApiError::new(StatusCode::SERVICE_UNAVAILABLE, format!("cannot read the audit log: {error}"))

@@ -111,12 +111,21 @@ fn view(access: &Access, mut info: ExtensionInfo) -> ExtensionView {
         info.counts.last_failure = None;
         info.candidate.iter_mut().for_each(|candidate| candidate.config = None);
     }
+    let reasons = info.rolled_back.iter_mut().map(|it| &mut it.reason).chain(info.previous.iter_mut().map(|it| &mut it.reason));
+    let states = info.candidate.iter_mut().map(|it| &mut it.state).chain([&mut info.summary.state]);
+    reasons.chain(states).chain(&mut info.summary.last_error).for_each(|text| access.screen(text));
     ExtensionView::Full { info: Box::new(info), previous_config: None }
 }
 
 /// The plugin directory belongs to no tenant.
 async fn rejected_files(access: Access) -> ApiResult<Json<Vec<RejectedFile>>> {
-    access.own(blocking(&access.admin, Registry::rejected_files).await?, |_| None).await.map(Json)
+    let mut files = access.own(blocking(&access.admin, Registry::rejected_files).await?, |_| None).await?;
+    for file in &mut files {
+        let mut reason = file.reason.to_string();
+        access.screen(&mut reason);
+        file.reason = reason.into();
+    }
+    Ok(Json(files))
 }
 
 /// Lists the unregistered classes that `listing.class` or a binding references, with the consequence of each.

@@ -45,10 +45,15 @@ pub(crate) async fn report(access: Access) -> ApiResult<Json<GatewayStatus>> {
         report.instances = state.instances().await;
     }
     let (_, mut items) = attention::find(&access, |_| true).await?;
+    for reason in report.subscriptions.iter_mut().filter_map(|subscription| subscription.paused.as_mut()) {
+        let code = items.iter().find(|item| item.reason.starts_with(&**reason)).and_then(|item| item.code);
+        access.screen_pause(code, reason);
+    }
     items.retain(|item| outage.as_ref().is_none_or(|outage| outage.reason != item.reason));
     let unready =
         unready.filter(|item| report.cluster_error.as_ref().is_none_or(|error| !item.reason.contains(error)));
     for instance in &mut report.instances {
+        instance.last_error.iter_mut().for_each(|error| access.screen(error));
         let name = Some(instance.name.clone());
         instance.set_attention(
             items.extract_if(.., |item| item.instance == name).map(|item| json!(item)).collect(),

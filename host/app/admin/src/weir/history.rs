@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::http::StatusCode;
 use weir_auth::Revisions;
-use weir_filter::{Binding, BindingId, BindingRequest, Bindings, Change, FilterRef, Target, revision};
+use weir_filter::{Binding, BindingId, BindingRequest, Bindings, Change, FilterRef, Target, owner_of, revision};
 use weir_model::{BindingRevision, RestoredBinding};
 use weir_plan::bindings::details;
 use weir_plan::recovery::{Subject, Undone};
@@ -33,12 +33,17 @@ pub(crate) fn routes() -> Api {
     Api::new().route("/bindings/history", history).route("/bindings/rollback", rollback)
 }
 
-async fn read(admin: &Shared, change: &Change, wanted: Revisions) -> ApiResult<Vec<BindingRevision>> {
-    let (log, key) = (admin.audit.clone(), weir_commit::key(&change.id));
-    let entries = blocking(admin, move |_| log.history(&key, wanted));
-    entries.await?.map_err(|error| {
-        ApiError::new(StatusCode::SERVICE_UNAVAILABLE, format!("cannot read the history: {error}"))
-    })
+async fn read(access: &Access, change: &Change, wanted: Revisions) -> ApiResult<Vec<BindingRevision>> {
+    let (caller, id) = (access.clone(), change.id.clone());
+    let read = move |_: &_| -> ApiResult<_> {
+        let since = owner_of(&id).map_or(Ok(0), |tenant| caller.records_since(&tenant))?;
+        let mut entries = caller.admin.audit.history(&weir_commit::key(&id), wanted).map_err(|error| {
+            ApiError::new(StatusCode::SERVICE_UNAVAILABLE, format!("cannot read the history: {error}"))
+        })?;
+        entries.retain(|entry| entry.time >= since);
+        Ok(entries)
+    };
+    blocking(&access.admin, read).await?
 }
 
 async fn list(
@@ -46,7 +51,7 @@ async fn list(
     QueryParams(selector): QueryParams<BindingSelector>,
 ) -> ApiResult<Json<Vec<BindingRevision>>> {
     let newest = Revisions::Last(MAX_LISTED_CHANGES);
-    read(&access.admin, &selector.removal(&access).await?, newest).await.map(Json)
+    read(&access, &selector.removal(&access).await?, newest).await.map(Json)
 }
 
 async fn roll_back(
@@ -58,12 +63,12 @@ async fn roll_back(
     let mut change = selector.removal(&access).await?;
     admin.refresh().await?;
     let current = admin.bindings.find(&change.id);
-    let undone = first_to_undo(admin, &change, to, current.as_ref()).await?;
+    let undone = first_to_undo(&access, &change, to, current.as_ref()).await?;
     let undoes_rollback = undone.restores.filter(|_| to.is_none());
     if for_rewind && let Some(restored) = undoes_rollback {
         // If it has undone another rollback, the rewind must reach back as far as that one's.
         let before = undone.number.saturating_sub(1);
-        let earlier = read(admin, &change, Revisions::After(before.saturating_sub(1))).await?;
+        let earlier = read(&access, &change, Revisions::After(before.saturating_sub(1))).await?;
         let before =
             earlier.first().filter(|it| it.number == before).and_then(|it| it.restores).unwrap_or(before);
         return Err(repeated_rollback(&change.id, restored, before));
@@ -154,13 +159,13 @@ fn repeated_rollback(id: &BindingId, restored: u64, before: u64) -> ApiError {
 
 /// Returns the change after the one with the number `to`, or else the last.
 async fn first_to_undo(
-    admin: &Shared,
+    access: &Access,
     change: &Change,
     to: Option<u64>,
     current: Option<&Binding>,
 ) -> ApiResult<BindingRevision> {
     let wanted = to.map_or(Revisions::Last(1), Revisions::After);
-    match (read(admin, change, wanted).await?.into_iter().next(), to) {
+    match (read(access, change, wanted).await?.into_iter().next(), to) {
         (None, None) => Err(ApiError::conflict("the binding has no recorded change to undo")),
         (None, Some(to)) => {
             Err(ApiError::conflict(format!("the binding has no recorded change after number {to}")))

@@ -136,6 +136,7 @@ async fn list(
     }
     for (name, row) in &mut all {
         row.role = roles.remove(name);
+        row.summary.paused.iter_mut().for_each(|reason| access.screen_pause(row.paused_code, reason));
         let Some(activity) = admin.bindings.activity(&topic, name) else { continue };
         let required = activity.filters.iter().take(activity.required.len());
         let bound = required.chain(activity.binding.iter().flat_map(|binding| &binding.filters));

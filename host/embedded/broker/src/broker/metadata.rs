@@ -31,6 +31,14 @@ impl Broker {
         self.change(move |inner| inner.catalogue.create_tenant(&tenant)).await
     }
 
+    /// Returns when a tenant was created, in milliseconds since the Unix epoch, or 0 if that is unknown. Blocks.
+    ///
+    /// # Errors
+    /// Fails if the store cannot be read.
+    pub fn tenant_created_at(&self, tenant: &str) -> Result<u64, BrokerError> {
+        self.inner.catalogue.tenant_created_at(tenant)
+    }
+
     /// Deletes an empty tenant.
     ///
     /// # Errors
