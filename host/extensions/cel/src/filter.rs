@@ -57,6 +57,21 @@ impl CelFilter {
         self.program.converts_timestamp
     }
 
+    /// Returns whether the expression has `int` of a value that a schema could make a timestamp.
+    pub fn converts_unknown(&self) -> bool {
+        self.program.converts_unknown
+    }
+
+    /// Returns whether the expression has `int` of a field that is a timestamp in this format.
+    pub fn converts_timestamp_of(&self, format: &Format) -> bool {
+        lint(&self.expression, &self.program, format).converts_timestamp
+    }
+
+    /// Returns the literals that equal `topic` only if they are its full name, with the partition, as in `topic != "…"`.
+    pub fn exact_topics(&self) -> &[String] {
+        &self.program.exact_topics
+    }
+
     /// Declares the tables that the expression reads.
     ///
     /// # Errors

@@ -19,6 +19,8 @@ pub(crate) struct Findings {
     pub(crate) warnings: Vec<String>,
     /// Whether the expression reads a field that a later version of the schema could add.
     pub(crate) has_unknown_field: bool,
+    /// Whether it has `int` of a field that is a timestamp.
+    pub(crate) converts_timestamp: bool,
 }
 
 /// Checks a compiled expression.
@@ -29,9 +31,6 @@ pub(crate) fn lint(expression: &str, program: &Program, format: &Format) -> Find
         let typed = shapes.as_ref().map(|shapes| Typed { shapes, index: shapes.root, name: name.to_owned() });
         linter.variables.push((name.to_owned(), typed));
     }
-    if program.converts_timestamp {
-        linter.warn("int(timestamp) gives milliseconds in weir, and seconds in standard CEL".to_owned());
-    }
     let reads_payload =
         program.inputs.iter().any(|it| matches!(it, Input::Read { source: Source::Payload(_), .. }));
     if let Some(obstacle) = format.obstacle().filter(|_| reads_payload) {
@@ -39,6 +38,9 @@ pub(crate) fn lint(expression: &str, program: &Program, format: &Format) -> Find
     }
     if let Ok(tree) = parse(expression) {
         linter.visit(&tree.expr);
+    }
+    if program.converts_timestamp || linter.found.converts_timestamp {
+        linter.warn("int(timestamp) gives milliseconds in weir, and seconds in standard CEL".to_owned());
     }
     linter.found
 }
@@ -68,7 +70,7 @@ impl<'a> Typed<'a> {
             Shape::Number => "a number",
             Shape::Text => "a string",
             Shape::Bytes => "bytes",
-            Shape::Time => "a time",
+            Shape::Time | Shape::Timestamp => "a time",
             Shape::Enum { .. } => "an enum",
             Shape::List(_) => "a list",
             Shape::Map(_) | Shape::Record(_) => "an object",
@@ -143,6 +145,7 @@ impl<'a> Linter<'a> {
         match (call.func_name.as_str(), &types[..], &call.args[..]) {
             (name, [Some(container), _], _) if is_lookup(name) => return container.item(),
             ("orValue" | "value", ..) => return target,
+            ("int", [Some(typed)], _) => self.found.converts_timestamp |= matches!(typed.shape(), Shape::Timestamp),
             (
                 EQUALS | NOT_EQUALS | LESS | LESS_EQUALS | GREATER | GREATER_EQUALS,
                 [Some(typed), None],
@@ -208,11 +211,11 @@ impl<'a> Linter<'a> {
                 }
                 return;
             }
-            (Shape::Number | Shape::Time | Shape::Enum { has_numbers: true, .. }, _) if is_number => return,
+            (Shape::Number | Shape::Time | Shape::Timestamp | Shape::Enum { has_numbers: true, .. }, _) if is_number => return,
             (Shape::Unknown, _)
             | (_, LiteralValue::Null)
             | (Shape::Bool, LiteralValue::Boolean(_))
-            | (Shape::Text | Shape::Time, LiteralValue::String(_))
+            | (Shape::Text | Shape::Time | Shape::Timestamp, LiteralValue::String(_))
             | (Shape::Bytes, LiteralValue::Bytes(_)) => return,
             (_, LiteralValue::String(_)) => "a string",
             (_, LiteralValue::Bytes(_)) => "bytes",

@@ -25,6 +25,10 @@ pub(crate) struct Program {
     pub(crate) tables: Declarations,
     /// Whether the expression has `int(timestamp)`, which is not standard.
     pub(crate) converts_timestamp: bool,
+    /// Whether it has `int` of a value that a schema could make a timestamp.
+    pub(crate) converts_unknown: bool,
+    /// The literals that are compared with nothing but the full name of the topic or partition.
+    pub(crate) exact_topics: Vec<String>,
 }
 
 #[derive(Debug)]

@@ -131,7 +131,12 @@ impl Rewriter {
             }
             Expr::Ident(name) => self.variable(name, usage),
             Expr::Select(select) => self.select(select, usage),
-            Expr::Call(call) => self.call(call, usage),
+            Expr::Call(call) => {
+                if !self.locals.iter().any(|local| local == "topic") {
+                    self.program.exact_topics.extend(topic::literals(&call));
+                }
+                self.call(call, usage)
+            }
             Expr::List(list) => self.list(list),
             Expr::Map(map) => self.map(map),
             Expr::Comprehension(comprehension) => self.comprehension(comprehension),

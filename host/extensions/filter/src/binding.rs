@@ -290,11 +290,19 @@ impl Binding {
                 if self.all_consumers && topic.starts_with("%LMQ%") {
                     return Err(format!("{topic} is a light message queue, which weir cannot filter"));
                 }
-                check_rocketmq_name("topic", topic, MAX_ROCKETMQ_TOPIC_BYTES)?;
+                check_rocketmq_topic(topic)?;
                 check_rocketmq_name("group", group, MAX_ROCKETMQ_GROUP_BYTES)
             }
         }
     }
+}
+
+/// Checks that RocketMQ allows a topic's name.
+///
+/// # Errors
+/// Returns the cause.
+pub fn check_rocketmq_topic(name: &str) -> Result<(), String> {
+    check_rocketmq_name("topic", name, MAX_ROCKETMQ_TOPIC_BYTES)
 }
 
 fn check_rocketmq_name(kind: &str, name: &str, max_bytes: usize) -> Result<(), String> {

@@ -23,6 +23,7 @@ use crate::binding::{
 };
 use crate::chain::{Chain, LinkedBinding, LiveChains, PauseReason};
 use crate::consumer_filter::ConsumerFilter;
+use crate::new_expression::NewExpression;
 use crate::observations::Observations;
 use crate::pattern::TopicPattern;
 use crate::payload_rules::PayloadRules;
@@ -190,7 +191,19 @@ impl Bindings {
         let entry = Entry::new(binding)?;
         entry.binding.check_new()?;
         entry.pattern.as_ref().map_or(Ok(()), TopicPattern::check_new)?;
+        for (class, new) in self.new_expressions(&entry.binding) {
+            let is_group = matches!(entry.binding.target, Target::Group(_));
+            let checked = if is_group { new.check() } else { new.check_for_pulsar() };
+            checked.map_err(|reason| BindingError::BadConfig { class, reason })?;
+        }
         self.validate_filters(entry)
+    }
+
+    /// Returns the expressions of a binding that the one it replaces does not have. Blocks briefly.
+    pub fn new_expressions(&self, binding: &Binding) -> Vec<(ClassName, NewExpression)> {
+        let stored = self.find(&binding.id()).map(|old| old.filters).unwrap_or_default();
+        let new = binding.filters.iter().filter(|filter| !stored.contains(filter));
+        new.filter_map(|it| Some((it.class.clone(), NewExpression::of(&it.class, it.config.as_ref())?))).collect()
     }
 
     /// Checks that the filters of a binding accept their configurations.

@@ -14,7 +14,6 @@ use weir_types::{
     Verdict,
 };
 
-use crate::binding::FilterRef;
 use crate::redact::{self, HashKey};
 use crate::sql92::{MAX_SQL92_EXPRESSION, Sql92};
 use crate::tag::TagExpression;
@@ -29,7 +28,7 @@ pub fn builtins_with(key: Option<HashKey>) -> Vec<Builtin> {
     vec![tag(), sql92(), cel(), redact::builtin(key)]
 }
 
-const CEL: &str = "weir.Cel";
+pub(crate) const CEL: &str = "weir.Cel";
 
 /// Default name of the property that holds a message's tag.
 const TAGS: &str = "TAGS";
@@ -127,19 +126,6 @@ fn cel() -> Builtin {
                 .map_err(error)?;
         filter.declare_tables().map_err(error).map(|()| filter)
     })
-}
-
-/// Refuses an expression that only works because stored ones must keep their meaning. An invalid one passes.
-pub fn check_new_expression(filter: &FilterRef) -> Result<(), &'static str> {
-    let config = filter.config.as_ref().filter(|_| filter.class.as_str() == CEL);
-    let expression = config.and_then(|config| config["expression"].as_str());
-    match expression.map(|text| CelFilter::new(text, |_| {})) {
-        Some(Ok(compiled)) if compiled.converts_timestamp() => Err(
-            "int(timestamp) gives milliseconds in weir, and seconds in standard CEL; compare the times directly, or \
-             write (TIME - timestamp(0)).getSeconds() for seconds, or TIME * 1 for milliseconds",
-        ),
-        _ => Ok(()),
-    }
 }
 
 fn builtin<Config: DeserializeOwned + 'static, F: MessageFilter + 'static>(

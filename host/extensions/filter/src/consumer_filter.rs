@@ -16,6 +16,7 @@ pub use weir_types::consumer_properties::FILTER as PROPERTY;
 use weir_types::{ClassName, Key, Kind, TopicName};
 
 use crate::binding::FilterRef;
+use crate::new_expression::NewExpression;
 use crate::tenant::tenant_of;
 
 /// Maximum length of the property's value.
@@ -102,6 +103,17 @@ pub fn check_new(properties: &Properties) -> Result<(), Refusal> {
         Some(text) => parse_with(text, weir_text::json::from_slice).map(drop).map_err(Refusal),
         None => Ok(()),
     }
+}
+
+/// Checks the expression of a filter that the subscription does not store yet. Blocks briefly.
+///
+/// # Errors
+/// Fails if it would not mean what it says on this topic or partition.
+pub fn check_new_expression(topic: &TopicName, text: &str) -> Result<(), Refusal> {
+    let new = parse(text).ok().and_then(|it| NewExpression::of(&it.class, it.config.as_ref()));
+    let Some(new) = new else { return Ok(()) };
+    new.check_for_pulsar().map_err(Refusal)?;
+    topic.partition().map_or(Ok(()), |_| new.check_partitioned(&topic.base()).map_err(Refusal))
 }
 
 /// Returns the filter that a subscribe request states in either set of properties.

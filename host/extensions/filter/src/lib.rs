@@ -22,6 +22,7 @@
 pub mod binding;
 mod breaker;
 mod kept_subscriptions;
+mod new_expression;
 mod payload_rules;
 
 mod refusals;
@@ -61,7 +62,8 @@ pub use bindings::change::{Change, revision};
 pub use bindings::groups::{GroupSelection, MEMBER_TIMEOUT};
 pub use bindings::shared::{BindingStore, Coverage};
 pub use bindings::{Bindings, DEFAULT_SHADOW_CPU_PPM, usage_in};
-pub use builtins::{builtins, builtins_with, check_new_expression};
+pub use builtins::{builtins, builtins_with};
+pub use new_expression::NewExpression;
 pub use chain::trends::{StepReport, Stop};
 pub use chain::{
     Chain, ChainRevision, Evaluation, Failure, FilterVersion, MaskedRead, Outcome, PauseReason, PauseStatus,

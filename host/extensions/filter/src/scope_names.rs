@@ -4,6 +4,8 @@
 
 use weir_types::TopicName;
 
+pub use crate::binding::check_rocketmq_topic;
+
 /// Checks that a topic is not meant as a wildcard or a variable.
 ///
 /// # Errors

@@ -31,6 +31,18 @@ impl Reference {
     /// # Errors
     /// Returns a message if the prefix, class name or configuration is invalid, or the class is a tenant's.
     pub fn parse(text: &str) -> Result<Self, String> {
+        Self::parse_with(text, |json| serde_json::from_slice(json))
+    }
+
+    /// Like [`parse`](Self::parse), for a reference that is not stored yet.
+    ///
+    /// # Errors
+    /// Also fails if a part of the configuration would be ignored or rounded.
+    pub fn parse_new(text: &str) -> Result<Self, String> {
+        Self::parse_with(text, weir_text::json::from_slice)
+    }
+
+    fn parse_with(text: &str, read_json: fn(&[u8]) -> serde_json::Result<Value>) -> Result<Self, String> {
         let expected = || format!("expected {PREFIX}NAME, optionally followed by a JSON configuration");
         let rest = text.trim().strip_prefix(PREFIX).ok_or_else(expected)?;
         let (class, config) = rest.split_once(char::is_whitespace).unwrap_or((rest, ""));
@@ -42,7 +54,7 @@ impl Reference {
         }
         let config = match config.trim() {
             "" => None,
-            json => Some(serde_json::from_str(json).map_err(|error| {
+            json => Some(read_json(json.as_bytes()).map_err(|error| {
                 format!("the configuration of {class} is not valid JSON: {error}; {}", expected())
             })?),
         };

@@ -17,6 +17,7 @@ mod cursor;
 mod diagnosis;
 pub(crate) mod grants;
 pub(crate) mod quarantine;
+mod new_filter;
 mod roles;
 mod stored;
 

@@ -166,6 +166,9 @@ pub enum GroupError {
     /// The class name is invalid.
     #[error("{0}")]
     Class(String),
+    /// A new reference would not mean what it says.
+    #[error("{0}")]
+    Reference(String),
     /// The body has no supported format.
     #[error(transparent)]
     Body(#[from] BodyError),
@@ -353,7 +356,8 @@ impl GroupFilters {
             return Ok(UploadOutcome::Superseded);
         }
         self.check_not_rejected(name, &version)?;
-        let is_resent = active.as_ref().is_some_and(|active| members::name(active) == version)
+        let is_active = active.as_ref().is_some_and(|active| members::name(active) == version);
+        let is_resent = is_active
             || self.rejections.lock().get(name).is_some_and(|rejection| rejection.version == version);
         if !is_resent {
             admit().map_err(GroupError::Limited)?;
@@ -361,6 +365,7 @@ impl GroupFilters {
         let _suspension = (!is_resent && read.is_ok()).then(|| self.grace_periods.suspend());
         let outcome = read.and_then(|content| {
             let bytes = match (content, &ticket) {
+                (Content::Artifact(bytes), _) if is_reference && !is_active => check_new_reference(&bytes).map(|()| bytes)?,
                 (Content::Artifact(bytes), _) => bytes,
                 (Content::Source(text), Some(ticket)) => {
                     if active.is_none() {
@@ -543,6 +548,17 @@ fn check_no_tenant_class(class: &ClassName, bytes: &[u8]) -> Result<(), GroupErr
         Some(class) => Err(GroupError::Class(tenant_class_reason(class))),
         None => Ok(()),
     }
+}
+
+/// Refuses a reference that would not mean what it says. The registry reports a malformed one.
+fn check_new_reference(bytes: &[u8]) -> Result<(), GroupError> {
+    let text = String::from_utf8_lossy(bytes);
+    if Reference::parse(&text).is_err() {
+        return Ok(());
+    }
+    let Reference { class, config } = Reference::parse_new(&text).map_err(GroupError::Reference)?;
+    let expression = weir_filter::NewExpression::of(&class, config.as_ref());
+    expression.map_or(Ok(()), |new| new.check().map_err(GroupError::Reference))
 }
 
 fn tenant_class_reason(class: &ClassName) -> String {

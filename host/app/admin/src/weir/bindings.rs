@@ -115,7 +115,7 @@ pub(crate) async fn check(access: &Access, binding: &Binding) -> ApiResult<()> {
 pub(crate) async fn read(access: &Access, body: &[u8]) -> ApiResult<Binding> {
     let binding = from_json::<BindingRequest>(body, BODY)?.into_binding()?;
     check(access, &binding).await?;
-    weir_plan::expressions::check(&access.requester().instance, &binding)?;
+    weir_plan::expressions::check(&access.requester().instance, &binding).await?;
     Ok(binding)
 }
 

@@ -371,7 +371,14 @@ async fn set_config(
     class: ClassName,
     RequestBody(body): RequestBody,
 ) -> ApiResult<StatusCode> {
-    configure(&access, class, Some(from_json(&body, "a JSON configuration")?), Some(&body)).await?;
+    let config: Value = from_json(&body, "a JSON configuration")?;
+    let (name, new) = (class.clone(), config.clone());
+    let checked = blocking(&access.admin, move |extensions| {
+        let is_stored = extensions.config(&name).is_some_and(|set| set.config == new);
+        weir_filter::NewExpression::check_class_config(&name, (!is_stored).then_some(&new))
+    });
+    checked.await?.map_err(|reason| ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, reason))?;
+    configure(&access, class, Some(config), Some(&body)).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

@@ -9,7 +9,6 @@ use super::problems::Problems;
 use super::wanted::Wanted;
 use crate::context::Requester;
 use crate::error::{PlanError, PlanResult};
-use crate::expressions;
 use crate::recovery::{self, Checkpoint};
 
 /// Commits a draft of `wanted`. If someone else has committed since it was made, the manifest is applied to their state
@@ -28,9 +27,6 @@ pub fn commit(
         return Ok(Err(PlanError::needs_force(reason)));
     }
     let instance = &requester.instance;
-    if let Err(error) = wanted.bindings.iter().try_for_each(|binding| expressions::check(instance, binding)) {
-        return Ok(Err(error));
-    }
     let mut checkpoint = Checkpoint::default();
     checkpoint.prepare(instance, &proposal);
     if instance.committer.try_commit(proposal, &recorder)? {

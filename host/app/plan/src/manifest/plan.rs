@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use weir_auth::Announcer;
 use weir_commit::{ChosenLister, Proposal};
-use weir_filter::{BindingError, BindingId, Change, Origin};
+use weir_filter::{BindingError, BindingId, Change, NewExpression, Origin};
 use weir_model::Problem;
 use weir_model::{AuditRecord, Plan};
 use weir_registry::Registry;
@@ -19,7 +19,7 @@ use crate::bindings::{check_filters, check_tenant_quota};
 use crate::context::{Instance, Requester};
 use crate::error::{PlanError, PlanResult};
 use crate::ownership::{check_ownership, check_use, owner_of};
-use crate::{audit, lister, preview, table_uses};
+use crate::{audit, expressions, lister, preview, table_uses};
 
 /// A valid manifest.
 pub struct Drafted {
@@ -73,9 +73,13 @@ pub async fn draft(requester: &Requester, options: Options, wanted: Wanted) -> P
         let is_new = requester.instance.bindings.find(&binding.id()).as_ref() != Some(binding);
         // The planner refuses a binding of someone else's topics, whose schemas must not be revealed.
         let is_own = options.covers(owner_of(&binding.id()).as_deref()) && check_ownership(binding).is_ok();
+        let check = async {
+            check_filters(requester, binding).await?;
+            expressions::check(&requester.instance, binding).await
+        };
         if is_new
             && is_own
-            && let Err(error) = check_filters(requester, binding).await
+            && let Err(error) = check.await
         {
             problems.add(&format!("bindings[{i}]"), error.reason);
         }
@@ -169,6 +173,7 @@ impl Planner<'_> {
                 "the server does not have this version of {class}, and the manifest has no artifact"
             ));
         }
+        NewExpression::check_class_config(&class, config.as_ref().filter(|_| changes_config))?;
         let classes = &mut self.proposal.classes;
         classes.put(&class, upload, config.as_ref(), accepts_rollback).map_err(|error| error.to_string())?;
         if let Some(index) = new_version {

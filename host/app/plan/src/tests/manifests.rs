@@ -276,17 +276,20 @@ fn warning_prevents_only_a_strict_apply() {
 }
 
 #[test]
-fn int_of_a_timestamp_is_refused_unless_it_is_stored() {
+fn expression_that_misleads_is_refused_unless_it_is_stored() {
     let manifest = |binding: &Value| json!({ "bindings": [binding] });
-    let (site, converting) = (Site::new(), bound(cel("int(timestamp(5)) == 5000")));
-    assert_refused(
-        site.apply(&Options::default(), &manifest(&converting)),
-        Invalid,
-        "seconds in standard CEL",
-    );
+    let site = Site::new();
+    for (expression, reason) in [("int(timestamp(5)) == 5000", "seconds in standard CEL"), ("topic != 'orders'", "topic.matches")] {
+        let misleading = bound(cel(expression));
+        assert_refused(site.apply(&Options::default(), &manifest(&misleading)), Invalid, reason);
+        let of_class = json!({ "extensions": [configured("weir.Cel", expression)] });
+        assert_refused(site.apply(&Options::default(), &of_class), Invalid, reason);
+        let stored = Site::with_bindings(&[binding(&misleading)]);
+        stored.apply(&Options::default(), &manifest(&with(misleading, "on-failure", "pause"))).unwrap();
+    }
+    site.bind(&json!({ "group": "Orders@g", "filters": [cel("topic != 'Refunds'")] }));
     for advised in ["timestamp(5) * 1 == 5000", "(timestamp(5) - timestamp(0)).getSeconds() == 5"] {
         site.apply(&Options::default(), &manifest(&bound(cel(advised)))).unwrap();
     }
-    site.bind(&converting);
-    site.apply(&Options::default(), &manifest(&with(converting, "on-failure", "pause"))).unwrap();
+
 }

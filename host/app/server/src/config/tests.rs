@@ -426,6 +426,7 @@ fn invalid_payload_settings_are_rejected() {
         ("topic = 'a'", "payloads[0] needs both descriptor-set and message-type, or byte-order"),
         ("topic = 'ord*'\nbyte-order = 'big'", "use a pattern"),
         ("pattern = 'public/default/*'\nbyte-order = 'big'", "can match no topic"),
+        ("rocketmq-topic = 'Ord*'\nbyte-order = 'big'", "letters, digits and % | _ - are allowed"),
         ("byte-order = 'big'", "needs exactly one of topic, pattern and rocketmq-topic"),
         ("topic = 'a'\nbyte-order = 'middle'", "line 3: payloads[0].byte-order"),
         ("topic = 'a'\nbyteorder = 'big'", "did you mean `byte-order`?"),

@@ -552,7 +552,7 @@ fn limits(limits: &Limits, findings: &mut Findings) {
     findings.duration("limits.drain-timeout", limits.drain_timeout, Duration::ZERO);
 }
 
-/// Validates each binding on its own, then against the preceding ones.
+/// Validates the expressions of classes, and each binding on its own, then against the preceding ones.
 fn bindings(config: &Config, findings: &mut Findings) {
     // Validate with the same table that `serve` uses. Only built-in classes are known here, because the
     // plugin directory has not been read yet.
@@ -561,6 +561,11 @@ fn bindings(config: &Config, findings: &mut Findings) {
         None
     });
     let table = Bindings::new(Registry::with_builtins(builtins(key)));
+    for (class, section) in &config.extensions {
+        if let Err(reason) = weir_filter::NewExpression::check_class_config(class, section.config.as_ref()) {
+            findings.add(&format!("extensions.\"{class}\".config"), format!("is invalid: {reason}"));
+        }
+    }
     let mut check = table.checker();
     let mut seen = HashMap::new();
     for (i, entry) in config.bindings.iter().enumerate() {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tokio::time::Instant;
-use weir_filter::consumer_filter::{ConsumerFilter, Refusal, check_stored};
+use weir_filter::consumer_filter::{ConsumerFilter, Refusal, check_new_expression, check_stored};
 
 use super::Subscription;
 use super::dispatch_state::DispatchState;
@@ -64,13 +64,21 @@ impl Subscription {
 }
 
 impl TopicCore {
-    /// Checks the filter that a client states, if any.
+    /// Checks the filter that a client states, if any. `stored` is that of the subscription's properties.
     pub(crate) async fn admit_filter(
         self: &Arc<Self>,
         text: Option<&str>,
+        stored: Option<&str>,
     ) -> Result<Option<Arc<ConsumerFilter>>, BrokerError> {
+        let is_new = text != stored;
         let Some(text) = text.map(str::to_owned) else { return Ok(None) };
-        let admit = move |core: &Arc<Self>| Ok(Some(core.context.consumer_filters.admit(&core.name, &text)?));
+        let admit = move |core: &Arc<Self>| {
+            let filter = core.context.consumer_filters.admit(&core.name, &text)?;
+            if is_new {
+                check_new_expression(&core.name, &text)?;
+            }
+            Ok(Some(filter))
+        };
         self.blocking("checking a consumer filter", admit).await
     }
 }

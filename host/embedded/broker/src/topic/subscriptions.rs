@@ -66,8 +66,9 @@ impl Topic {
         check_subscription_name(&options.subscription)?;
         check_client("consumer", &options.consumer_name, &options.metadata)?;
         check_properties_of("subscription", &options.subscription_properties)?;
-        let filter =
-            self.core.admit_filter(stated(&options.subscription_properties, &options.metadata)?).await?;
+        let stored = self.subscription_properties(&options.subscription).unwrap_or_default();
+        let text = stated(&options.subscription_properties, &options.metadata)?;
+        let filter = self.core.admit_filter(text, text_in(&stored)).await?;
         let role = options.origin.role.clone();
         let audience =
             Audience { policy: self.core.context.bindings.policy(self.name(), role.as_deref()), role };
@@ -129,7 +130,7 @@ impl Topic {
         check_subscription_name(name)?;
         check_properties_of("subscription", &properties)?;
         check_new(&properties)?;
-        let _counted = self.core.admit_filter(text_in(&properties)).await?;
+        let _counted = self.core.admit_filter(text_in(&properties), None).await?;
         if !self.is_persistent() {
             let reason = format!(
                 "cannot create a durable subscription on the non-persistent topic {}; its \
@@ -250,7 +251,8 @@ impl Topic {
     ) -> Result<(), BrokerError> {
         check_properties_of("subscription", &properties)?;
         check_new(&properties)?;
-        let _counted = self.core.admit_filter(text_in(&properties)).await?;
+        let stored = self.subscription_properties(subscription).unwrap_or_default();
+        let _counted = self.core.admit_filter(text_in(&properties), text_in(&stored)).await?;
         let set = move |it: &Subscription| it.set_properties(properties);
         self.change_subscription("writing the properties of a subscription", subscription, set).await
     }

@@ -84,6 +84,7 @@ impl Rewriter {
         let types: Vec<_> =
             operands.iter_mut().map(|it| self.visit_as(it, usage)).collect::<Result<_, _>>()?;
         self.program.converts_timestamp |= name == "int" && types == [StaticType::Time] && !is_duration;
+        self.program.converts_unknown |= name == "int" && types == [StaticType::Unknown];
         if types.first() == Some(&StaticType::Unknown) && check::takes_text(name) {
             operands[0].expr = call(functions::TEXT, [take(&mut operands[0].expr)]);
         }

@@ -26,12 +26,12 @@ fn replace(call: &mut CallExpr) {
     let is_text = |item: &IdedExpr| string_literal(item).is_some();
     let (topic, names) = match (call.func_name.as_str(), &call.args[..]) {
         (operators::EQUALS, [topic, name] | [name, topic])
-            if variable(topic) == Some("topic") && is_text(name) =>
+            if is_topic(topic) && is_text(name) =>
         {
             (topic, vec![name.clone()])
         }
         (operators::IN, [topic, IdedExpr { expr: Expr::List(list), .. }])
-            if variable(topic) == Some("topic")
+            if is_topic(topic)
                 && list.optional_indices.is_empty()
                 && list.elements.iter().all(is_text) =>
         {
@@ -41,4 +41,20 @@ fn replace(call: &mut CallExpr) {
     };
     call.args = vec![topic.clone(), node(Expr::List(ListExpr::new(names)))];
     functions::NAMES_TOPIC.clone_into(&mut call.func_name);
+}
+
+/// Returns the literals with which a call compares `topic`, unless it has been widened.
+pub(super) fn literals(call: &CallExpr) -> Vec<String> {
+    let others = match (call.func_name.as_str(), &call.args[..]) {
+        (operators::EQUALS | operators::NOT_EQUALS, [topic, other] | [other, topic]) if is_topic(topic) => {
+            std::slice::from_ref(other)
+        }
+        (operators::IN, [topic, IdedExpr { expr: Expr::List(list), .. }]) if is_topic(topic) => &list.elements[..],
+        _ => &[],
+    };
+    others.iter().filter_map(string_literal).map(str::to_owned).collect()
+}
+
+fn is_topic(node: &IdedExpr) -> bool {
+    variable(node) == Some("topic")
 }

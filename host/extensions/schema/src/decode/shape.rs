@@ -28,8 +28,10 @@ pub enum Shape {
     Text,
     /// Bytes.
     Bytes,
-    /// A point in time or a length of time.
+    /// A length of time, or a point in time that is read as a number.
     Time,
+    /// A point in time that has no number of its own.
+    Timestamp,
     /// An enum with these symbols.
     Enum {
         /// The symbols.
@@ -130,7 +132,8 @@ impl Shapes {
             let record = Shape::Record(fields.collect());
             all[index] = match message.special {
                 None => record,
-                Some(Special::Timestamp | Special::Duration) => Shape::Time,
+                Some(Special::Timestamp) => Shape::Timestamp,
+                Some(Special::Duration) => Shape::Time,
                 Some(Special::Wrapper | Special::Choice) => Shape::Unknown,
             };
         }
