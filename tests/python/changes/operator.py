@@ -78,10 +78,13 @@ class Operator:
             check(self.cli(weir, "extension", "register", self.artifact(state)))
         elif key in CONFIGURED:
             weir.call("PUT", f"/weir/v1/extensions/{key}/config", state[key].config())
-        elif state[key]:
-            weir.call("PUT", "/weir/v1/bindings", self.binding(state, key))
         else:
-            weir.call("DELETE", f"/weir/v1/bindings?{urllib.parse.urlencode(self.selector(key))}")
+            # Some states change a mask and keep a filter that reads it.
+            query = {"allow-rejects": "true"}
+            if state[key]:
+                weir.call("PUT", f"/weir/v1/bindings?{urllib.parse.urlencode(query)}", self.binding(state, key))
+            else:
+                weir.call("DELETE", f"/weir/v1/bindings?{urllib.parse.urlencode(self.selector(key) | query)}")
 
     def reload(self, weir: Weir, state: State) -> None:
         extensions = {name: {"config": state[name].config()} for name in CONFIGURED}

@@ -180,7 +180,8 @@ fn broker(admin: &Admin, registry: &mut Registry) {
     weir.register("gateway_buffered_bytes", help, gauge(buffered_bytes));
     let help = "Messages that the Pulsar gateway has quarantined in dead-letter topics";
     weir.register("gateway_quarantined_messages", help, counter(dead_letters));
-    let help = "Failed messages that subscriptions without a quarantine have skipped, as on a non-persistent topic";
+    let help =
+        "Failed messages that subscriptions without a quarantine have skipped, as on a non-persistent topic";
     weir.register("skipped_messages", help, counter(skipped_messages));
     let help = "Filter worker threads blocked by a hung extension";
     weir.register("filter_threads_blocked", help, gauge(blocked_threads));

@@ -9,7 +9,7 @@ use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use serde_json::json;
 use weir_client::admin::model::ErrorCode;
 use weir_client::admin::model::{
-    Binding, BindingPreview, Extension, Filter as FilterSpec, PreviewFailure, VerdictCounts,
+    Binding, BindingPreview, Extension, Filter as FilterSpec, Overrides, PreviewFailure, VerdictCounts,
 };
 use weir_text::{ShellCommand, nearest};
 
@@ -129,7 +129,7 @@ pub(super) struct Bind {
     /// With --required: a role to which the binding does not apply. May be repeated.
     #[arg(long, value_name = "ROLE", requires = "required", value_parser = one_role)]
     except_role: Vec<String>,
-    /// Replace an existing binding even if the new classes are not registered yet.
+    /// Replace an existing binding even if the new classes are not registered yet, and set a required binding whose field or topic looks mistaken.
     #[arg(long)]
     force: bool,
     /// Set the binding only if the preview is complete and has no warnings.
@@ -203,8 +203,7 @@ impl Unbind {
                 "the binding was not removed, because of --strict".to_owned()
             ));
         }
-        self.rejects.check(&preview)?;
-        admin.remove_binding(&binding).await?;
+        admin.remove_binding(&binding, self.rejects.allow_rejects).await?;
         confirm(global.output, &format!("{}: binding removed", describe_id(&binding)))?;
         preview::note(&preview);
         Ok(())
@@ -282,8 +281,13 @@ impl Bind {
                 "the binding was not set, because of --strict".to_owned()
             ));
         }
-        self.rejects.check(&preview)?;
-        let change = admin.put_binding(&binding, None).await?;
+        let allow_rejects = self.rejects.allow_rejects;
+        // An older server refuses the parameter, and never asks for it.
+        let put = |force| admin.put_binding(&binding, None, Overrides { force, allow_rejects });
+        let change = match put(false).await {
+            Err(refusal) if self.force && refusal.code() == Some(ErrorCode::NeedsForce) => put(true).await?,
+            result => result?,
+        };
         let scope = match &binding.group {
             Some(group) if binding.all_consumers => format!("all consumers of {group}"),
             Some(group) => format!("class filter consumers of {group}"),

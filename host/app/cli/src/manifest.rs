@@ -51,7 +51,7 @@ pub(super) struct Apply {
     #[arg(long)]
     strict: bool,
     /// Activate new versions without a trial, even if they were rolled back or reject a binding's present configuration,
-    /// accept tables as weir table put --force does, and prune classes that consumers use.
+    /// accept tables as weir table put --force does, prune classes that consumers use, and set required bindings whose field or topic looks mistaken.
     #[arg(long)]
     force: bool,
     #[command(flatten)]

@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use clap::Args;
 use weir_client::Admin;
-use weir_client::admin::model::{Binding, ChangePreview, ErrorCode, LookupCounts, SubscriptionChange};
+use weir_client::admin::model::{Binding, ChangePreview, LookupCounts, SubscriptionChange};
 
-use super::failure::Coded;
 use super::output::{self, pluralize};
 
 /// Time for which a change waits for its preview, unless it depends on the result.
@@ -21,21 +20,12 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of subscriptions in text output.
 const MAX_PRINTED: usize = 50;
 
-/// The override of [`ChangePreview::refusal`].
+/// The override of [`ChangePreview::unintended_rejects`].
 #[derive(Debug, Args)]
 pub(super) struct Rejects {
     /// Make the change even if the preview shows that a redaction makes an unchanged filter reject messages.
     #[arg(long)]
     pub(super) allow_rejects: bool,
-}
-
-impl Rejects {
-    pub(super) fn check(&self, preview: &ChangePreview) -> anyhow::Result<()> {
-        match preview.refusal() {
-            Some(reason) if !self.allow_rejects => Err(Coded(ErrorCode::NeedsForce, reason).into()),
-            _ => Ok(()),
-        }
-    }
 }
 
 /// Previews a change of bindings. A failure must prevent only a strict change, so it is otherwise part of the result.
@@ -80,7 +70,7 @@ pub(super) fn note(preview: &ChangePreview) {
             describe_lookups(*counts)
         ));
     }
-    warn(preview.objections());
+    warn(preview.misdirected.iter().chain(preview.objections()));
     advise(&preview.advice);
 }
 

@@ -15,7 +15,9 @@ use crate::topics::{MAX_PATTERN_TOPICS, matching_topics};
 pub async fn check(instance: &Instance, binding: &Binding) -> PlanResult<()> {
     // Setting the binding reports an invalid scope.
     let coverage = Coverage::new(binding.target.clone(), None).ok();
-    let Some(coverage) = coverage.filter(|_| !matches!(binding.target, Target::Group(_))) else { return Ok(()) };
+    let Some(coverage) = coverage.filter(|_| !matches!(binding.target, Target::Group(_))) else {
+        return Ok(());
+    };
     let (table, new) = (Arc::clone(&instance.bindings), binding.clone());
     for (_, expression) in instance.blocking(move |_| table.new_expressions(&new)).await? {
         let mut named = expression.unpartitioned_topics();

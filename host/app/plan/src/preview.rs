@@ -9,6 +9,7 @@
 //! | `compare`, `groups` | Evaluation of a Pulsar topic's messages, and of a RocketMQ group's |
 //! | `effects`, `reveal` | What happens to each message, and which of that deserves a warning |
 //! | `binding`, `gateway`, `absent`, `retention` | Likely mistakes in a binding, and advice |
+//! | `misdirected` | The mistakes in a required binding that refuse it |
 //! | `report` | The result |
 
 mod absent;
@@ -21,6 +22,7 @@ mod effects;
 pub(crate) mod extent;
 mod gateway;
 mod groups;
+mod misdirected;
 mod report;
 mod retention;
 mod reveal;
@@ -34,14 +36,14 @@ use futures_util::{FutureExt as _, StreamExt as _, stream};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::time::Instant;
-use weir_filter::{Binding, Bindings, Change, OnFailure, Target, owner_of};
-use weir_model::{BindingPreview, ChangePreview};
+use weir_filter::{Binding, BindingId, Bindings, Change, OnFailure, Target, owner_of};
+use weir_model::{BindingPreview, ChangePreview, Overrides};
 use weir_registry::Unavailable;
 use weir_types::{Domain, TopicName};
 
 use self::changes::Changes;
 use self::comparison::Comparison;
-use self::extent::{CONCURRENCY, Extent, MAX_PREVIEW_RESULTS, MAX_PREVIEW_TOPICS};
+use self::extent::{CONCURRENCY, Extent, GUARD_SECONDS, MAX_PREVIEW_RESULTS, MAX_PREVIEW_TOPICS};
 use self::report::Report;
 use crate::context::Requester;
 use crate::error::{ErrorKind, PlanError, PlanResult};
@@ -65,6 +67,22 @@ pub async fn of_bindings(
     Ok(preview(requester, changes, params).await?.preview)
 }
 
+/// Refuses the change of a required binding if a short preview shows that it would lose messages or leave data visible.
+/// A preview that fails is no obstacle.
+pub async fn guard(requester: &Requester, change: &Change, overrides: Overrides) -> PlanResult<()> {
+    if !matches!(change.id, BindingId::Required(_))
+        || requester.instance.bindings.find(&change.id) == change.binding
+    {
+        return Ok(());
+    }
+    let params = PreviewParams { count: None, timeout: Some(GUARD_SECONDS) };
+    let found = of_bindings(requester, vec![change.clone()], params).await;
+    found
+        .ok()
+        .and_then(|it| it.refusal(overrides))
+        .map_or(Ok(()), |reason| Err(PlanError::needs_force(reason)))
+}
+
 /// Evaluates recent messages with a binding that the caller may set.
 pub async fn dry_run(
     requester: &Requester,
@@ -79,7 +97,8 @@ pub async fn dry_run(
     if let Some(error) = failure.or_else(pause).filter(|_| tally.counts.messages == 0) {
         return Err(error);
     }
-    let warnings = preview.objections().chain(&preview.overrides).cloned().collect();
+    let warnings =
+        preview.misdirected.iter().chain(preview.objections()).chain(&preview.overrides).cloned().collect();
     Ok(BindingPreview {
         counts: tally.counts,
         filters: tally.into_filters(&binding),
@@ -154,6 +173,8 @@ pub(crate) fn run(
         let (mut report, reviews) =
             tokio::join!(examine(&comparison).boxed(), binding::review_all(&comparison).boxed());
         report.finish(&comparison.changes, reviews);
+        let missing = report.missing.keys().cloned().collect();
+        report.preview.misdirected.extend(misdirected::in_rocketmq(&comparison, missing).boxed().await);
         let census = std::mem::take(&mut report.census);
         report.preview.advice = comparison.blocking(move |it| Ok(census.advice(&it.changes))).await?;
         let retention = retention::advice(&comparison, &report.preview.subscriptions).boxed().await;

@@ -2,7 +2,7 @@
 
 use reqwest::Method;
 
-use super::model::{Binding, BindingChange, BindingRevision};
+use super::model::{Binding, BindingChange, BindingRevision, Overrides};
 use super::weir::selector;
 use super::{Admin, AdminError};
 
@@ -11,14 +11,18 @@ impl Admin {
     /// existing binding must have that revision, or not exist if it is `none`.
     ///
     /// # Errors
-    /// 409 if the server's configuration file defines that binding. 412 for another revision. 422 if the binding is
+    /// 409 if the server's configuration file defines that binding. 412 for another revision, or for a finding of its preview that is not overridden.
+    /// 422 if the binding is
     /// invalid. See [`AdminError`].
     pub async fn put_binding(
         &self,
         binding: &Binding,
         expected: Option<&str>,
+        overrides: Overrides,
     ) -> Result<BindingChange, AdminError> {
-        let query = Vec::from_iter(expected.map(|revision| ("expect", revision)));
+        let mut query = Vec::from_iter(expected.map(|revision| ("expect", revision)));
+        query.extend(overrides.force.then_some(("force", "true")));
+        query.extend(overrides.allow_rejects.then_some(("allow-rejects", "true")));
         self.fetch_json(self.call(Method::POST, &["weir", "v1", "bindings"], &query).json(binding)).await
     }
 

@@ -177,8 +177,10 @@ async fn bindings_round_trip() {
         on_failure: Some("withhold".into()),
         ..Binding::default()
     };
-    let (put, (line, _, body)) =
-        join!(admin.put_binding(&binding, None), server.response("200 OK", r#"{"outcome":"created"}"#));
+    let (put, (line, _, body)) = join!(
+        admin.put_binding(&binding, None, weir_model::Overrides::default()),
+        server.response("200 OK", r#"{"outcome":"created"}"#)
+    );
     assert_eq!(put.unwrap().outcome, "created");
     assert_eq!(line, "POST /weir/v1/bindings HTTP/1.1");
     assert_eq!(
@@ -193,7 +195,8 @@ async fn bindings_round_trip() {
     assert_eq!(list.unwrap(), std::slice::from_ref(&binding));
 
     let (server, admin) = MockServer::start().await;
-    let (removed, (line, ..)) = join!(admin.remove_binding(&binding), server.response("204 No Content", ""));
+    let (removed, (line, ..)) =
+        join!(admin.remove_binding(&binding, false), server.response("204 No Content", ""));
     removed.unwrap();
     assert_eq!(
         line,
@@ -202,7 +205,8 @@ async fn bindings_round_trip() {
 
     let (server, admin) = MockServer::start().await;
     let required = Binding { required: Some("pii".into()), ..binding };
-    let (_, (line, ..)) = join!(admin.remove_binding(&required), server.response("204 No Content", ""));
+    let (_, (line, ..)) =
+        join!(admin.remove_binding(&required, false), server.response("204 No Content", ""));
     assert_eq!(line, "DELETE /weir/v1/bindings?required=pii HTTP/1.1");
 }
 

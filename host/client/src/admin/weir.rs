@@ -261,13 +261,15 @@ impl Admin {
     }
 
     /// Removes the binding that has the same topic, pattern or group and the same subscription as `binding`, or the
-    /// required binding of the same name.
+    /// required binding of the same name. Without `allow_rejects`, that is refused if it makes a filter reject recent messages.
     ///
     /// # Errors
     /// 404 if there is no such binding. 409 if the server's configuration file defines it. See
     /// [`AdminError`].
-    pub async fn remove_binding(&self, binding: &Binding) -> Result<(), AdminError> {
-        self.execute(self.call(Method::DELETE, &["weir", "v1", "bindings"], &selector(binding))).await
+    pub async fn remove_binding(&self, binding: &Binding, allow_rejects: bool) -> Result<(), AdminError> {
+        let mut query = selector(binding);
+        query.extend(allow_rejects.then_some(("allow-rejects", "true")));
+        self.execute(self.call(Method::DELETE, &["weir", "v1", "bindings"], &query)).await
     }
 }
 

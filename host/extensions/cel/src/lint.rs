@@ -145,7 +145,9 @@ impl<'a> Linter<'a> {
         match (call.func_name.as_str(), &types[..], &call.args[..]) {
             (name, [Some(container), _], _) if is_lookup(name) => return container.item(),
             ("orValue" | "value", ..) => return target,
-            ("int", [Some(typed)], _) => self.found.converts_timestamp |= matches!(typed.shape(), Shape::Timestamp),
+            ("int", [Some(typed)], _) => {
+                self.found.converts_timestamp |= matches!(typed.shape(), Shape::Timestamp)
+            }
             (
                 EQUALS | NOT_EQUALS | LESS | LESS_EQUALS | GREATER | GREATER_EQUALS,
                 [Some(typed), None],
@@ -211,7 +213,11 @@ impl<'a> Linter<'a> {
                 }
                 return;
             }
-            (Shape::Number | Shape::Time | Shape::Timestamp | Shape::Enum { has_numbers: true, .. }, _) if is_number => return,
+            (Shape::Number | Shape::Time | Shape::Timestamp | Shape::Enum { has_numbers: true, .. }, _)
+                if is_number =>
+            {
+                return;
+            }
             (Shape::Unknown, _)
             | (_, LiteralValue::Null)
             | (Shape::Bool, LiteralValue::Boolean(_))

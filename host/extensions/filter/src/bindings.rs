@@ -203,7 +203,8 @@ impl Bindings {
     pub fn new_expressions(&self, binding: &Binding) -> Vec<(ClassName, NewExpression)> {
         let stored = self.find(&binding.id()).map(|old| old.filters).unwrap_or_default();
         let new = binding.filters.iter().filter(|filter| !stored.contains(filter));
-        new.filter_map(|it| Some((it.class.clone(), NewExpression::of(&it.class, it.config.as_ref())?))).collect()
+        new.filter_map(|it| Some((it.class.clone(), NewExpression::of(&it.class, it.config.as_ref())?)))
+            .collect()
     }
 
     /// Checks that the filters of a binding accept their configurations.

@@ -63,7 +63,6 @@ pub use bindings::groups::{GroupSelection, MEMBER_TIMEOUT};
 pub use bindings::shared::{BindingStore, Coverage};
 pub use bindings::{Bindings, DEFAULT_SHADOW_CPU_PPM, usage_in};
 pub use builtins::{builtins, builtins_with};
-pub use new_expression::NewExpression;
 pub use chain::trends::{StepReport, Stop};
 pub use chain::{
     Chain, ChainRevision, Evaluation, Failure, FilterVersion, MaskedRead, Outcome, PauseReason, PauseStatus,
@@ -71,6 +70,7 @@ pub use chain::{
 };
 pub use evaluate::{StepVerdict, Worker};
 pub use kept_subscriptions::{KeptSubscription, KeptSubscriptions};
+pub use new_expression::NewExpression;
 pub use pattern::{literal, pattern_covers};
 pub use payload_rules::{PayloadRule, PayloadRules};
 pub use redact::HashKey;

@@ -243,7 +243,9 @@ impl RunningTrial {
         let last = self.counts.last_failure.lock().as_ref().map_or("unknown".to_owned(), ToString::to_string);
         format!(
             "{reset}failed on {} of its first {} {unit}, which {last_good} handled{}{last}",
-            end.failures, end.evaluated, weir_model::released::LAST_FAILURE
+            end.failures,
+            end.evaluated,
+            weir_model::released::LAST_FAILURE
         )
     }
 

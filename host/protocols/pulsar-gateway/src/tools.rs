@@ -16,8 +16,8 @@ pub(crate) mod broker_advice;
 mod cursor;
 mod diagnosis;
 pub(crate) mod grants;
-pub(crate) mod quarantine;
 mod new_filter;
+pub(crate) mod quarantine;
 mod roles;
 mod stored;
 

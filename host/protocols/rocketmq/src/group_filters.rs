@@ -103,6 +103,7 @@ impl RetryRule {
     fn for_error(error: &GroupError, took: Duration, now: Instant) -> Self {
         match error {
             GroupError::Class(_)
+            | GroupError::Reference(_)
             | GroupError::Body(_)
             | GroupError::Build(BuildError::Invalid(_))
             | GroupError::PreviouslyRejected(_)
@@ -365,7 +366,9 @@ impl GroupFilters {
         let _suspension = (!is_resent && read.is_ok()).then(|| self.grace_periods.suspend());
         let outcome = read.and_then(|content| {
             let bytes = match (content, &ticket) {
-                (Content::Artifact(bytes), _) if is_reference && !is_active => check_new_reference(&bytes).map(|()| bytes)?,
+                (Content::Artifact(bytes), _) if is_reference && !is_active => {
+                    check_new_reference(&bytes).map(|()| bytes)?
+                }
                 (Content::Artifact(bytes), _) => bytes,
                 (Content::Source(text), Some(ticket)) => {
                     if active.is_none() {

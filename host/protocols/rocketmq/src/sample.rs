@@ -21,6 +21,8 @@ pub struct Sample {
     pub(crate) selection: Option<Selection>,
     pub(crate) messages: Vec<Bytes>,
     max_decompressed_size: usize,
+    /// Whether a broker has the topic.
+    pub has_topic: bool,
     /// False if the group is known to have neither consumers nor offsets on the topic.
     pub exists: bool,
     /// Whether the brokers behind a gateway list it with neither. A broadcasting group may still have a backlog.
@@ -48,6 +50,7 @@ impl Sample {
             selection: None,
             messages: Vec::new(),
             max_decompressed_size,
+            has_topic: false,
             exists: false,
             is_unlisted: false,
         }

@@ -54,8 +54,8 @@ pub use manifest::{
 };
 pub use message::{MessageSchema, PayloadSettings, StoredMessage, StoredMessages};
 pub use preview::{
-    BindingPreview, ChangePreview, FilterPreview, MessageSample, PreviewFailure, SubscriptionChange,
-    VerdictCounts,
+    BindingPreview, ChangePreview, FilterPreview, MessageSample, Overrides, PreviewFailure,
+    SubscriptionChange, VerdictCounts,
 };
 pub use progress::{PROGRESS_HEADER, RequestProgress};
 pub use quarantine::{MessageView, QuarantineChanged, QuarantinePage, Quarantined, QuarantinedMessage};

@@ -18,6 +18,8 @@ pub struct ChangePreview {
     pub warnings: Vec<String>,
     /// The unchanged filters that would reject messages because transforms give them other content.
     pub unintended_rejects: Vec<String>,
+    /// The required bindings that would leave data visible, because they name another field or topic.
+    pub misdirected: Vec<String>,
     /// What could not be examined, and why.
     pub unexamined: Vec<String>,
     /// Which less specific bindings would no longer apply.
@@ -32,16 +34,32 @@ impl ChangePreview {
         self.unexamined.iter().chain(&self.warnings)
     }
 
-    /// Returns why the change is refused unless its rejects are allowed.
-    pub fn refusal(&self) -> Option<String> {
-        (!self.unintended_rejects.is_empty()).then(|| {
+    /// Returns why the change is refused, and what overrides that.
+    pub fn refusal(&self, overrides: Overrides) -> Option<String> {
+        let rejects = (!overrides.allow_rejects && !self.unintended_rejects.is_empty()).then(|| {
             format!(
-                "nothing was changed, because a filter would see other values and lose messages: {}; change that \
-                 filter first, or use --allow-rejects",
+                "a filter would see other values and lose messages: {}; change that filter first, or use --allow-rejects",
                 self.unintended_rejects.join("; ")
             )
-        })
+        });
+        let leaks = (!overrides.force && !self.misdirected.is_empty()).then(|| {
+            format!(
+                "data would stay visible: {}; correct the binding, or use --force",
+                self.misdirected.join("; ")
+            )
+        });
+        let reasons = Vec::from_iter(rejects.into_iter().chain(leaks));
+        (!reasons.is_empty()).then(|| format!("nothing was changed, because {}", reasons.join(". Also, ")))
     }
+}
+
+/// The findings of its preview despite which a change is made.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Overrides {
+    /// Allows [`ChangePreview::misdirected`].
+    pub force: bool,
+    /// Allows [`ChangePreview::unintended_rejects`].
+    pub allow_rejects: bool,
 }
 
 /// What a change would do to the recent messages of a subscription, for the roles that required bindings treat alike.

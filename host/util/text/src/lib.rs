@@ -26,4 +26,4 @@ pub use lines::Lines;
 pub use reason::Reason;
 pub use remedy::{Remedy, TableOption};
 pub use shell::ShellCommand;
-pub use suggest::nearest;
+pub use suggest::{is_misspelling, nearest};

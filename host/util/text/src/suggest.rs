@@ -7,3 +7,14 @@ pub fn nearest<'k>(unknown: &str, known: &[&'k str]) -> Option<&'k str> {
     // A suggestion that differs in more than half its length is unhelpful.
     best.filter(|best| distance(best) <= best.len().div_ceil(2))
 }
+
+/// Returns whether two different names are probably meant as the same. Numbered ones, such as `phone2`, are not.
+pub fn is_misspelling(one: &str, other: &str) -> bool {
+    let [one, other] = [one, other].map(|name| name.to_lowercase().replace(['_', '-'], ""));
+    let [stem, other_stem] = [&one, &other].map(|name| name.replace(|c: char| c.is_ascii_digit(), ""));
+    let slips = (one.len().min(other.len()) / 4).min(2);
+    one == other
+        || (stem != other_stem
+            && one.len().abs_diff(other.len()) <= slips
+            && strsim::osa_distance(&one, &other) <= slips)
+}

@@ -227,7 +227,12 @@ fn responses_of_the_embedded_broker_match() {
     api.get_all("/admin/");
     api.run(
         "/weir/v1",
-        &["POST /subscriptions/assign", "POST /subscriptions/rewind", "DELETE /subscriptions", "POST /objects/claim"],
+        &[
+            "POST /subscriptions/assign",
+            "POST /subscriptions/rewind",
+            "DELETE /subscriptions",
+            "POST /objects/claim",
+        ],
     );
     api.run(SCHEMAS, &["DELETE /schema"]);
     api.seen.append(&mut sign_in());

@@ -1,6 +1,6 @@
 // The editor of a binding, with a preview on recent messages.
 
-import { call, get, sendJson } from "../lib/api.js";
+import { ApiError, call, get, sendJson } from "../lib/api.js";
 import { fill, h } from "../lib/dom.js";
 import { keepDraft, takeDraft } from "../lib/draft.js";
 import { count, plural, reasonOf } from "../lib/format.js";
@@ -8,7 +8,7 @@ import { go, href, targetOf } from "../lib/links.js";
 import { isViewer, lacksToken } from "../lib/session.js";
 import { chainDiagram, describeTarget, groupRule } from "../ui/chain.js";
 import { card, draftNotice, failure, heading, needsToken, notice, padded } from "../ui/content.js";
-import { actionForm, button, field, select, submit } from "../ui/controls.js";
+import { actionForm, button, checkbox, field, select, submit } from "../ui/controls.js";
 import { confirm } from "../ui/dialogs.js";
 import { loading } from "../ui/live.js";
 import { conflictGuard } from "./binding/conflict.js";
@@ -127,6 +127,19 @@ async function guarded(guard, target, send) {
   }
 }
 
+/** Returns a checkbox that appears once weir has refused a change for what its preview shows. */
+function override() {
+  const [node, box] = [h("div"), checkbox("Do it anyway")];
+  /** @template T
+   * @param {(isOverridden: boolean) => Promise<T>} request */
+  const send = (request) =>
+    request(box.read()).catch((error) => {
+      if (error instanceof ApiError && error.code === "needs-force") fill(node, box.node);
+      throw error;
+    });
+  return { node, send };
+}
+
 /** @param {Page} page
  * @param {Guard} guard
  * @param {Binding} binding */
@@ -137,6 +150,7 @@ async function save(page, guard, binding) {
     findings: notice("warn", `No preview: ${reasonOf(error)}`),
   }));
   if (page.signal.aborted) return;
+  const anyway = override();
   const body = [
     h(
       "p",
@@ -145,11 +159,14 @@ async function save(page, guard, binding) {
     ),
     binding.group ? notice("plain", groupRule(binding)) : !binding.required && h("small", "", PRECEDENCE),
     findings,
+    anyway.node,
   ];
   const title = guard.seenAt(binding) ? "Replace the existing binding?" : "Save this binding?";
   confirm({ title, body, label: "Save", style: "primary" }, () =>
     guarded(guard, binding, async (expect) => {
-      const saved = await sendJson("POST", "bindings", binding, { expect });
+      const saved = await anyway.send((force) =>
+        sendJson("POST", "bindings", binding, { expect, force, "allow-rejects": force }),
+      );
       const { topic, from } = page.params;
       go(
         topic && topic === binding.topic && from !== "bindings" ? href("topic", { topic }) : href("bindings"),
@@ -166,10 +183,13 @@ function remove(guard, binding) {
     ? "Every role can then read what it has hidden, also in stored messages."
     : "Unless another binding matches, consumers get every message.";
   const text = `Its filters no longer apply to ${describeTarget(binding)}. ${effect} You can restore it from its history.`;
-  const body = [h("p", "", text), removalPreview(binding)];
+  const anyway = override();
+  const body = [h("p", "", text), removalPreview(binding), anyway.node];
   confirm({ title: "Delete this binding?", body, label: "Delete" }, () =>
     guarded(guard, binding, async (expect) => {
-      await call("DELETE", "bindings", { ...targetOf(binding), expect });
+      await anyway.send((isAllowed) =>
+        call("DELETE", "bindings", { ...targetOf(binding), expect, "allow-rejects": isAllowed }),
+      );
       go(href("bindings"));
       return "Binding deleted";
     }),

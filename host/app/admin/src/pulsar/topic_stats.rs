@@ -51,7 +51,8 @@ impl StatsParams {
         if self.exclude_consumers {
             stats.subscriptions.values_mut().for_each(|subscription| subscription.consumers.clear());
         }
-        for pause in stats.subscriptions.values_mut().filter_map(|subscription| subscription.paused.as_mut()) {
+        for pause in stats.subscriptions.values_mut().filter_map(|subscription| subscription.paused.as_mut())
+        {
             admin.access.screen_pause(Some(pause.code), &mut pause.reason);
         }
         Ok(stats)

@@ -82,7 +82,8 @@ async fn list(
         let select = |record: &AuditRecord| {
             target.as_ref().is_none_or(|target| record.target == *target)
                 && (role.is_none() || record.role == role)
-                && (access.caller.is_superuser || record.tenant.as_ref().is_some_and(|it| is_visible(it, record.time)))
+                && (access.caller.is_superuser
+                    || record.tenant.as_ref().is_some_and(|it| is_visible(it, record.time)))
         };
         let records = access.admin.audit.list(since, limit, select).map_err(|error| {
             ApiError::new(StatusCode::SERVICE_UNAVAILABLE, format!("cannot read the audit log: {error}"))

@@ -6,9 +6,10 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use weir_commit::Proposal;
 use weir_filter::{Binding, BindingId, BindingRequest, Change, RequiredName, Target, owner_of, revision};
-use weir_model::BindingChange;
+use weir_model::{BindingChange, Overrides};
 use weir_plan::audit;
 use weir_plan::bindings::{details, overridden};
+use weir_plan::preview::guard;
 use weir_types::TopicName;
 
 use super::commit::in_turn;
@@ -24,6 +25,7 @@ pub(crate) fn routes() -> Api {
     let methods = get(list, "List bindings")
         .put(put, "Create or replace a binding")
         .body::<BindingRequest>(BODY)
+        .without(&["expect"])
         .post(post, "Create or replace a binding, and report what has changed")
         .body::<BindingRequest>(BODY)
         .delete(remove, "Delete a binding")
@@ -49,6 +51,9 @@ pub(crate) struct BindingSelector {
     /// Returns the rewinds even if the binding is in the state `to`. Without `to`, refuses to undo a rollback.
     #[serde(default)]
     pub(crate) for_rewind: bool,
+    /// Removes it even if that makes an unchanged filter reject recent messages.
+    #[serde(default)]
+    allow_rejects: bool,
 }
 
 impl BindingSelector {
@@ -65,11 +70,25 @@ impl BindingSelector {
     }
 }
 
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct Condition {
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+struct Conditions {
     /// The revision that the existing binding must have, or `none`.
     expect: Option<String>,
+    /// Sets a required binding even if its field or topic looks mistaken.
+    force: bool,
+    /// Sets a required binding even if it makes an unchanged filter reject recent messages.
+    allow_rejects: bool,
+}
+
+impl Conditions {
+    /// Returns the change that sets a binding, unless its preview refuses that.
+    async fn change(self, access: &Access, binding: Binding) -> ApiResult<Change> {
+        let Self { expect, force, allow_rejects } = self;
+        let change = Change { expected: expect, ..Change::set(binding) };
+        guard(&access.requester(), &change, Overrides { force, allow_rejects }).await?;
+        Ok(change)
+    }
 }
 
 async fn list(access: Access) -> ApiResult<Json<Vec<weir_model::Binding>>> {
@@ -140,14 +159,19 @@ pub(crate) async fn commit(
 
 /// Creates a binding, or replaces the one with the same target and subscription. The binding is active and
 /// persisted before the response is sent.
-async fn put(access: Access, RequestBody(body): RequestBody) -> ApiResult<StatusCode> {
-    commit(&access, vec![Change::set(read(&access, &body).await?)], Some(&body)).await?;
+async fn put(
+    access: Access,
+    QueryParams(conditions): QueryParams<Conditions>,
+    RequestBody(body): RequestBody,
+) -> ApiResult<StatusCode> {
+    let change = conditions.change(&access, read(&access, &body).await?).await?;
+    commit(&access, vec![change], Some(&body)).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 async fn post(
     access: Access,
-    QueryParams(Condition { expect }): QueryParams<Condition>,
+    QueryParams(conditions): QueryParams<Conditions>,
     RequestBody(body): RequestBody,
 ) -> ApiResult<Json<BindingChange>> {
     let binding = read(&access, &body).await?;
@@ -155,7 +179,7 @@ async fn post(
     let (caller, new) = (access.requester(), binding.clone());
     let others = blocking(&access.admin, move |_| overridden(&caller, &caller.instance.bindings, &new));
     report.overrides = others.await?.iter().map(details).collect();
-    let change = Change { expected: expect, ..Change::set(binding.clone()) };
+    let change = conditions.change(&access, binding.clone()).await?;
     let before = commit(&access, vec![change], Some(&body)).await?.remove(0);
     let outcome = match &before {
         None => "created",
@@ -171,7 +195,9 @@ async fn remove(
     QueryParams(selector): QueryParams<BindingSelector>,
     _: NoBody,
 ) -> ApiResult<StatusCode> {
+    let overrides = Overrides { allow_rejects: selector.allow_rejects, force: false };
     let change = selector.removal(&access).await?;
+    guard(&access.requester(), &change, overrides).await?;
     let missing = ApiError::not_found(format!("no such binding for {}", change.id));
     commit(&access, vec![change], None).await?.remove(0).map(|_| StatusCode::NO_CONTENT).ok_or(missing)
 }

@@ -111,7 +111,11 @@ fn view(access: &Access, mut info: ExtensionInfo) -> ExtensionView {
         info.counts.last_failure = None;
         info.candidate.iter_mut().for_each(|candidate| candidate.config = None);
     }
-    let reasons = info.rolled_back.iter_mut().map(|it| &mut it.reason).chain(info.previous.iter_mut().map(|it| &mut it.reason));
+    let reasons = info
+        .rolled_back
+        .iter_mut()
+        .map(|it| &mut it.reason)
+        .chain(info.previous.iter_mut().map(|it| &mut it.reason));
     let states = info.candidate.iter_mut().map(|it| &mut it.state).chain([&mut info.summary.state]);
     reasons.chain(states).chain(&mut info.summary.last_error).for_each(|text| access.screen(text));
     ExtensionView::Full { info: Box::new(info), previous_config: None }

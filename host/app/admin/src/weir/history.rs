@@ -3,7 +3,9 @@
 use axum::Json;
 use axum::http::StatusCode;
 use weir_auth::Revisions;
-use weir_filter::{Binding, BindingId, BindingRequest, Bindings, Change, FilterRef, Target, owner_of, revision};
+use weir_filter::{
+    Binding, BindingId, BindingRequest, Bindings, Change, FilterRef, Target, owner_of, revision,
+};
 use weir_model::{BindingRevision, RestoredBinding};
 use weir_plan::bindings::details;
 use weir_plan::recovery::{Subject, Undone};
@@ -25,11 +27,12 @@ const MAX_LISTED_CHANGES: usize = 100;
 
 pub(crate) fn routes() -> Api {
     let history = get(list, "List the last changes of a binding, oldest first").without(&[
+        "allow-rejects",
         "expect",
         "for-rewind",
         "to",
     ]);
-    let rollback = post(roll_back, "Restore an earlier state of a binding");
+    let rollback = post(roll_back, "Restore an earlier state of a binding").without(&["allow-rejects"]);
     Api::new().route("/bindings/history", history).route("/bindings/rollback", rollback)
 }
 

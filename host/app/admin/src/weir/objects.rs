@@ -12,7 +12,8 @@ use crate::http::extractors::NoBody;
 use crate::http::route_builder::{Api, post};
 
 pub(crate) fn routes() -> Api {
-    let claim = post(claim, "Let a restored or moved data directory delete the objects that were offloaded before");
+    let claim =
+        post(claim, "Let a restored or moved data directory delete the objects that were offloaded before");
     Api::new().route("/objects/claim", claim)
 }
 

@@ -60,11 +60,19 @@ pub(super) async fn create(admin: &Admin) -> anyhow::Result<()> {
         ("shipments", "notifications", json!([filter("weir.Cel", "payload.status != 'in-transit'")])),
     ] {
         let binding = json!({ "topic": topic, "subscription": subscription, "filters": filters });
-        admin.put_binding(&serde_json::from_value(binding)?, None).await?;
+        admin
+            .put_binding(
+                &serde_json::from_value(binding)?,
+                None,
+                weir_client::admin::model::Overrides::default(),
+            )
+            .await?;
     }
     let redaction = json!({ "class": "weir.Redact", "config": { "fields": [{ "path": "card", "action": "keep-last", "count": 4 }] } });
     let binding = json!({ "topic": "payments", "required": "cards", "filters": [redaction] });
-    admin.put_binding(&serde_json::from_value(binding)?, None).await?;
+    admin
+        .put_binding(&serde_json::from_value(binding)?, None, weir_client::admin::model::Overrides::default())
+        .await?;
     Ok(())
 }
 

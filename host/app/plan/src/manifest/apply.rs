@@ -1,7 +1,7 @@
 //! Commits a validated manifest.
 
 use weir_commit::Proposal;
-use weir_model::{ChangePreview, Plan};
+use weir_model::Plan;
 
 use super::options::Options;
 use super::plan::{self, Drafted};
@@ -20,10 +20,8 @@ pub fn commit(
     wanted: &Wanted,
     drafted: Drafted,
 ) -> std::io::Result<PlanResult<Plan>> {
-    let Drafted { plan, proposal, recorder } = drafted;
-    if let Some(reason) =
-        plan.preview.as_ref().and_then(ChangePreview::refusal).filter(|_| !options.allow_rejects)
-    {
+    let Drafted { plan, proposal, recorder, refusal } = drafted;
+    if let Some(reason) = refusal {
         return Ok(Err(PlanError::needs_force(reason)));
     }
     let instance = &requester.instance;

@@ -19,7 +19,7 @@ pub struct Options {
     /// Removes what the manifest lacks.
     pub(super) prune: bool,
     /// Activates new versions without a trial, even if they were rolled back, and accepts tables that look incomplete.
-    /// Also prunes classes that consumers use.
+    /// Also prunes classes that consumers use, and accepts a required binding whose field or topic looks mistaken.
     pub force: bool,
     /// The number of recent messages of each topic that the preview compares.
     pub(super) count: Option<usize>,

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use weir_auth::Announcer;
 use weir_commit::{ChosenLister, Proposal};
-use weir_filter::{BindingError, BindingId, Change, NewExpression, Origin};
+use weir_filter::{BindingError, BindingId, Bindings, Change, NewExpression, Origin};
 use weir_model::Problem;
-use weir_model::{AuditRecord, Plan};
+use weir_model::{AuditRecord, Overrides, Plan};
 use weir_registry::Registry;
 use weir_types::ClassName;
 
@@ -19,6 +19,7 @@ use crate::bindings::{check_filters, check_tenant_quota};
 use crate::context::{Instance, Requester};
 use crate::error::{PlanError, PlanResult};
 use crate::ownership::{check_ownership, check_use, owner_of};
+use crate::preview::extent::GUARD_SECONDS;
 use crate::{audit, expressions, lister, preview, table_uses};
 
 /// A valid manifest.
@@ -28,6 +29,8 @@ pub struct Drafted {
     /// The state afterwards.
     pub(super) proposal: Proposal,
     pub(super) recorder: Announcer,
+    /// Why its preview forbids it.
+    pub(super) refusal: Option<String>,
 }
 
 impl Drafted {
@@ -36,13 +39,23 @@ impl Drafted {
         self.proposal.classes.registry().form_of(class).is_some()
     }
 
-    /// Adds the preview to the plan, if the options ask for one. Fails if `strict` forbids the change.
+    /// Adds the preview to the plan, if the options ask for one. A change of required bindings is checked by one in any case.
+    /// Fails if `strict` forbids the change.
     pub async fn add_preview(&mut self, requester: &Requester, options: &Options) -> PlanResult<()> {
-        if !options.preview && !options.strict {
+        let (is_asked, planned) = (options.preview || options.strict, self.proposal.bindings().draft(None));
+        let required =
+            |table: &Bindings| Vec::from_iter(table.list().into_iter().filter(|it| it.required.is_some()));
+        if !is_asked && required(&requester.instance.bindings) == required(&planned) {
             return Ok(());
         }
+        let timeout = options.timeout.or((!is_asked).then_some(GUARD_SECONDS));
         let mut report =
-            preview::run(requester, self.proposal.bindings().draft(None), options.extent()?).await?;
+            preview::run(requester, planned, Options { timeout, ..options.clone() }.extent()?).await?;
+        self.refusal =
+            report.preview.refusal(Overrides { force: options.force, allow_rejects: options.allow_rejects });
+        if !is_asked {
+            return Ok(());
+        }
         // In the preview, they prevent a strict apply.
         let of_classes = self.proposal.classes.warnings();
         self.plan.warnings.retain(|warning| !of_classes.contains(warning));
@@ -88,7 +101,7 @@ pub async fn draft(requester: &Requester, options: Options, wanted: Wanted) -> P
     let work = move |_: &Registry| {
         let mut proposal = caller.instance.committer.propose();
         let (plan, recorder) = change(&caller, &options, wanted, &mut proposal, problems)?;
-        Ok(Drafted { plan, proposal, recorder })
+        Ok(Drafted { plan, proposal, recorder, refusal: None })
     };
     requester.instance.blocking(work).await?
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use weir_filter::{
     BindingId, MessageLocation, Pinned, Policy, Rewrites, StepVerdict, Target, Viewable as _, Worker,
+    holds_copies,
 };
 use weir_inspect::{ReplayBatch, ToolError};
 use weir_table::scope::{self, Lookups};
@@ -16,6 +17,7 @@ use super::audiences::{Audience, Finder, Subscription, survey};
 use super::binding::{Observation, Tally, find_properties, properties_read, schema_warnings};
 use super::comparison::Comparison;
 use super::effects::{Effect, Side, summarize};
+use super::misdirected::Names;
 use super::report::Examined;
 use super::reveal::{hidden_in_keys, reveals};
 use crate::error::PlanResult;
@@ -41,6 +43,8 @@ struct Probe {
     properties: BTreeSet<Arc<str>>,
     /// The matches of its redaction rules in all batches that have been read, by the index of their step in the binding.
     matches: Mutex<BTreeMap<usize, RuleMatches>>,
+    /// Those of the batches in which a rule has found nothing, if the rules are new to the topic.
+    names: Option<Mutex<Names>>,
 }
 
 /// What is kept of a message.
@@ -121,6 +125,9 @@ impl Chains {
                     let before = side.policy.clone().lifting(|other| name.is_some_and(|name| other >= name));
                     let through = side.policy.clone().lifting(|other| name.is_some_and(|name| other > name));
                     let steps = first..first + affected.binding.filters.len();
+                    let is_stored = comparison.tables[0].find(id).is_some_and(|old| {
+                        (&old.filters, &old.target) == (&affected.binding.filters, &affected.binding.target)
+                    });
                     probes.push(Probe {
                         id: id.clone(),
                         audience: index,
@@ -128,6 +135,7 @@ impl Chains {
                         around: [before, through].map(pin),
                         properties: properties_read(own),
                         matches: Mutex::default(),
+                        names: (!is_stored && !holds_copies(topic)).then(Mutex::default),
                     });
                     examined
                         .tallies
@@ -179,6 +187,14 @@ impl Chains {
                     probe.matches.lock().entry(step - probe.steps.start).or_default().add(matches);
                 }
                 let (input, output) = (run(&probe.around[0])?.1, run(&probe.around[1])?.1);
+                let lacks_match = |matches: &RuleMatches| {
+                    matches.iter().any(|(rule, counts)| !rule.is_optional && counts.matches == 0)
+                };
+                if let Some(names) =
+                    probe.names.as_ref().filter(|_| probe.matches.lock().values().any(lacks_match))
+                {
+                    names.lock().add(batch, &input)?;
+                }
                 let hidden_in_keys = hidden_in_keys(batch, &input, &output)?;
                 for (row, presence) in
                     find_properties(&probe.properties, batch, &input)?.into_iter().enumerate()
@@ -229,6 +245,11 @@ impl Chains {
                 !reads_consumer || target.consumer.is_some(),
                 effects,
             ));
+        }
+        for Probe { names, matches, .. } in &self.probes {
+            examined
+                .misdirected
+                .extend(names.iter().flat_map(|names| names.lock().misspelt(matches.lock().values())));
         }
         for Evaluated { location, observations, .. } in messages {
             for (probe, observation) in observations {

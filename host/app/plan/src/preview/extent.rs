@@ -12,6 +12,9 @@ const DEFAULT_COUNT: usize = 1000;
 /// The default and maximum time of a preview.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(300);
 
+/// The time of the preview that checks a change of required bindings unasked.
+pub(crate) const GUARD_SECONDS: u64 = 10;
+
 /// Maximum number of Pulsar topics, and of RocketMQ groups, whose messages a preview reads.
 pub(super) const MAX_PREVIEW_TOPICS: usize = 1000;
 

@@ -23,6 +23,8 @@ const MAX_SUBJECTS: usize = 5;
 pub(super) struct Examined {
     pub(super) summaries: Vec<Summary>,
     pub(super) tallies: Vec<(BindingId, Tally)>,
+    /// See [`ChangePreview::misdirected`].
+    pub(super) misdirected: Vec<String>,
     /// Why they are incomplete.
     pub(super) gaps: BTreeSet<String>,
     /// Why no message could be read.
@@ -40,9 +42,10 @@ pub(crate) struct Report {
     /// The number of topics and groups that have results or do not exist.
     pub(super) examined: usize,
     pub(super) census: Census,
-    missing: BTreeMap<TopicName, PlanError>,
+    pub(super) missing: BTreeMap<TopicName, PlanError>,
     warnings: Remarks,
     unintended_rejects: Remarks,
+    misdirected: Remarks,
     gaps: Remarks,
 }
 
@@ -71,6 +74,7 @@ impl Report {
         for (id, tally) in examined.tallies {
             self.tallies.entry(id).or_default().merge(tally);
         }
+        examined.misdirected.into_iter().for_each(|text| self.misdirected.add(subject, text));
         examined.gaps.into_iter().for_each(|gap| self.gaps.add(&format!("part of {subject}"), gap));
         if let Some(error) = examined.failure {
             self.add_failure(subject, error);
@@ -141,6 +145,7 @@ impl Report {
         self.preview.warnings =
             [self.warnings.lines(named), mistakes.lines(of_binding), absent.lines(of_binding)].concat();
         self.preview.unintended_rejects = self.unintended_rejects.lines(named);
+        self.preview.misdirected = self.misdirected.lines(named);
         self.preview.overrides = overrides.lines(of_binding);
         self.preview.unexamined = [
             self.gaps.lines(|subjects, reason| {

@@ -279,7 +279,9 @@ fn warning_prevents_only_a_strict_apply() {
 fn expression_that_misleads_is_refused_unless_it_is_stored() {
     let manifest = |binding: &Value| json!({ "bindings": [binding] });
     let site = Site::new();
-    for (expression, reason) in [("int(timestamp(5)) == 5000", "seconds in standard CEL"), ("topic != 'orders'", "topic.matches")] {
+    for (expression, reason) in
+        [("int(timestamp(5)) == 5000", "seconds in standard CEL"), ("topic != 'orders'", "topic.matches")]
+    {
         let misleading = bound(cel(expression));
         assert_refused(site.apply(&Options::default(), &manifest(&misleading)), Invalid, reason);
         let of_class = json!({ "extensions": [configured("weir.Cel", expression)] });
@@ -291,5 +293,4 @@ fn expression_that_misleads_is_refused_unless_it_is_stored() {
     for advised in ["timestamp(5) * 1 == 5000", "(timestamp(5) - timestamp(0)).getSeconds() == 5"] {
         site.apply(&Options::default(), &manifest(&bound(cel(advised)))).unwrap();
     }
-
 }

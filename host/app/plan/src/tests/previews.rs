@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 use weir_filter::Change;
-use weir_model::{BindingPreview, ChangePreview, SubscriptionChange, VerdictCounts};
+use weir_model::{BindingPreview, ChangePreview, Overrides, SubscriptionChange, VerdictCounts};
 
 use super::{
     Site, TOPIC, assert_mentions, assert_refused, binding, bound, cel, mask, redact, required, with,
@@ -120,7 +120,11 @@ fn built_in_filter_pauses_if_a_rule_removes_or_replaces_what_it_reads() {
         let preview = Site::with_orders(&[bound(filter.clone())]).preview(&required(redact(rule.clone())));
         let SubscriptionChange { paused, newly_rejected, .. } = row(&preview, "s");
         assert_mentions(paused.as_slice(), pauses.then_some("removes or replaces"));
-        assert_eq!((newly_rejected.messages, preview.refusal()), (0, None), "{filter} after {rule}");
+        assert_eq!(
+            (newly_rejected.messages, preview.refusal(Overrides::default())),
+            (0, None),
+            "{filter} after {rule}"
+        );
     }
 }
 
@@ -137,7 +141,7 @@ fn mask_that_makes_an_unchanged_filter_reject_is_applied_only_if_that_is_allowed
     ] {
         let site = Site::with_orders(&[bound(cel(present))]);
         let manifest = json!({ "bindings": [bound(cel(planned)), mask("email", 2)] });
-        let mut applied = site.apply(&with_preview(), &manifest);
+        let mut applied = site.apply(&Options::default(), &manifest);
         if is_refused {
             let reason = if planned == OF_SHOP {
                 "would newly reject 2 of the recent messages (3)"
@@ -146,11 +150,33 @@ fn mask_that_makes_an_unchanged_filter_reject_is_applied_only_if_that_is_allowed
             };
             assert_refused(applied, Precondition, reason);
             assert_eq!(site.instance().bindings.list().len(), 1);
-            let allowing = serde_json::from_value(json!({ "preview": true, "allow-rejects": true })).unwrap();
+            let allowing = serde_json::from_value(json!({ "allow-rejects": true })).unwrap();
             applied = site.apply(&allowing, &manifest);
         }
         applied.unwrap();
         assert_eq!(site.instance().bindings.list().len(), 2);
+    }
+}
+
+#[test]
+fn rule_whose_name_the_messages_have_in_another_spelling_needs_force() {
+    let remove = |key: &str, name: &str| json!({ key: name, "action": "remove" });
+    for (rules, similar) in [
+        (vec![remove("path", "emial")], Some("there is \"email\"")),
+        (vec![remove("property", "regoin")], Some("there is \"property region\"")),
+        (vec![with(remove("path", "emial"), "optional", true)], None),
+        (vec![remove("path", "emails"), remove("path", "email")], None),
+        (vec![remove("path", "passport")], None),
+    ] {
+        let site = Site::with_orders(&[]);
+        let pii = required(json!({ "class": "weir.Redact", "config": { "fields": rules } }));
+        let apply =
+            |options: &Options, binding: &Value| site.apply(options, &json!({ "bindings": [binding] }));
+        if let Some(similar) = similar {
+            assert_refused(apply(&Options::default(), &pii), Precondition, similar);
+        }
+        apply(&serde_json::from_value(json!({ "force": similar.is_some() })).unwrap(), &pii).unwrap();
+        apply(&Options::default(), &with(pii, "except-roles", json!(["audit"]))).unwrap();
     }
 }
 

@@ -59,7 +59,8 @@ impl PayloadEntry {
                 PayloadRule::for_pattern(pattern, settings).map_err(|error| format!("is invalid: {error}"))
             }
             (None, None, Some(topic)) if !topic.is_empty() => {
-                weir_filter::scope_names::check_rocketmq_topic(topic).map_err(|reason| format!("is invalid: {reason}"))?;
+                weir_filter::scope_names::check_rocketmq_topic(topic)
+                    .map_err(|reason| format!("is invalid: {reason}"))?;
                 Ok(PayloadRule::for_rocketmq(topic, settings))
             }
             _ => Err("needs exactly one of topic, pattern and rocketmq-topic".to_owned()),

@@ -185,7 +185,10 @@ impl Offload {
         Ok(backend.list_incomplete_uploads(&mut |name, upload| {
             let Ok(object) = name.parse::<ObjectId>() else { return Ok(()) };
             // The upload may have finished since it was listed.
-            if !objects.is_uploading(object) && !disk.is_recorded(object)? && objects.ownership.may_delete(disk, object)? {
+            if !objects.is_uploading(object)
+                && !disk.is_recorded(object)?
+                && objects.ownership.may_delete(disk, object)?
+            {
                 backend.abort_upload(name, upload)?;
                 report.add_orphan(name);
             }

@@ -40,7 +40,12 @@ impl Attempts {
     }
 
     /// Durably records that an object belongs to this store and that no ledger references it yet.
-    pub(crate) fn begin(&self, disk: &Disk, ownership: &Ownership, object: ObjectId) -> Result<(), StoreError> {
+    pub(crate) fn begin(
+        &self,
+        disk: &Disk,
+        ownership: &Ownership,
+        object: ObjectId,
+    ) -> Result<(), StoreError> {
         let mut persisted = self.persisted.lock();
         *persisted = object.attempt.max(*persisted);
         disk.commit(Durability::Machine, |engine, batch| {

@@ -42,9 +42,9 @@ impl Identity {
         let lock = fs::metadata(dir.join(LOCK_FILE))?;
         let age = lock.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
         let created_at = age.map(|age| age.as_millis() as u64);
-        let file = [lock.ino(), created_at.unwrap_or(0)].map(u64::to_be_bytes).concat();
-        let place = crc32c::crc32c(dir.canonicalize()?.as_os_str().as_bytes());
-        Ok(Self { digest: u64::from(crc32c::crc32c(&file)) << 32 | u64::from(place), created_at })
+        let mut identity = [lock.ino(), created_at.unwrap_or(0)].map(u64::to_be_bytes).concat();
+        identity.extend(dir.canonicalize()?.as_os_str().as_bytes());
+        Ok(Self { digest: xxhash_rust::xxh3::xxh3_64(&identity), created_at })
     }
 }
 
@@ -84,7 +84,8 @@ impl Ownership {
 
     pub(crate) fn may_delete(&self, disk: &Disk, object: ObjectId) -> Result<bool, StoreError> {
         disk.read(|engine| {
-            let is_own = |counter: &str| Ok::<_, StoreError>(engine.counter(counter)? == self.identity.digest);
+            let is_own =
+                |counter: &str| Ok::<_, StoreError>(engine.counter(counter)? == self.identity.digest);
             Ok(is_own(OWNER_COUNTER)? || is_own(&writer_counter(object))?)
         })
     }

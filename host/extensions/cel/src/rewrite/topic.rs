@@ -25,15 +25,11 @@ pub(super) fn widen(condition: &mut IdedExpr, depth: u16) {
 fn replace(call: &mut CallExpr) {
     let is_text = |item: &IdedExpr| string_literal(item).is_some();
     let (topic, names) = match (call.func_name.as_str(), &call.args[..]) {
-        (operators::EQUALS, [topic, name] | [name, topic])
-            if is_topic(topic) && is_text(name) =>
-        {
+        (operators::EQUALS, [topic, name] | [name, topic]) if is_topic(topic) && is_text(name) => {
             (topic, vec![name.clone()])
         }
         (operators::IN, [topic, IdedExpr { expr: Expr::List(list), .. }])
-            if is_topic(topic)
-                && list.optional_indices.is_empty()
-                && list.elements.iter().all(is_text) =>
+            if is_topic(topic) && list.optional_indices.is_empty() && list.elements.iter().all(is_text) =>
         {
             (topic, list.elements.clone())
         }
@@ -49,7 +45,9 @@ pub(super) fn literals(call: &CallExpr) -> Vec<String> {
         (operators::EQUALS | operators::NOT_EQUALS, [topic, other] | [other, topic]) if is_topic(topic) => {
             std::slice::from_ref(other)
         }
-        (operators::IN, [topic, IdedExpr { expr: Expr::List(list), .. }]) if is_topic(topic) => &list.elements[..],
+        (operators::IN, [topic, IdedExpr { expr: Expr::List(list), .. }]) if is_topic(topic) => {
+            &list.elements[..]
+        }
         _ => &[],
     };
     others.iter().filter_map(string_literal).map(str::to_owned).collect()

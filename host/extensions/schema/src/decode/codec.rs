@@ -102,7 +102,9 @@ impl Codec {
             Self::Primitive(kind, _) if kind.number() < SchemaKind::Date.number() => {
                 Shapes::single(Shape::Number)
             }
-            Self::Primitive(SchemaKind::Instant | SchemaKind::LocalDateTime, _) => Shapes::single(Shape::Timestamp),
+            Self::Primitive(SchemaKind::Instant | SchemaKind::LocalDateTime, _) => {
+                Shapes::single(Shape::Timestamp)
+            }
             Self::Primitive(..) => Shapes::single(Shape::Time),
             Self::Text(_) | Self::Unusable(_) => return None,
         })

@@ -67,9 +67,11 @@ impl Relay {
             Ok(consumer) if consumer.admission.states_filter() && self.has_room_for_request() => {
                 let permitted = self.ask_permission(&consumer.topic);
                 let check = consumer.admission.clone().before_subscribe(Arc::clone(&self.gateway), permitted);
-                let (gateway, topic, name) = (Arc::clone(&self.gateway), consumer.topic.clone(), request.subscription.clone());
+                let (gateway, topic, name) =
+                    (Arc::clone(&self.gateway), consumer.topic.clone(), request.subscription.clone());
                 let stated = [&request.subscription_properties, &request.metadata].into_iter().flatten();
-                let text = stated.filter(|it| it.key == PROPERTY).map(|it| it.value.trim()).max().map(str::to_owned);
+                let text =
+                    stated.filter(|it| it.key == PROPERTY).map(|it| it.value.trim()).max().map(str::to_owned);
                 let check = async move {
                     let admitted = check.await?;
                     gateway.check_new_filter(&topic, &name, &text.unwrap_or_default()).await?;

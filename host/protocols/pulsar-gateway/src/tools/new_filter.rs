@@ -11,7 +11,12 @@ impl Gateway {
     ///
     /// # Errors
     /// Fails as [`check_new_expression`], but not while the stored filter is unknown.
-    pub async fn check_new_filter(&self, topic: &TopicName, subscription: &str, text: &str) -> Result<(), Refusal> {
+    pub async fn check_new_filter(
+        &self,
+        topic: &TopicName,
+        subscription: &str,
+        text: &str,
+    ) -> Result<(), Refusal> {
         let (name, new) = (topic.clone(), text.to_owned());
         let checked = tokio::task::spawn_blocking(move || check_new_expression(&name, &new)).await;
         let Ok(Err(refusal)) = checked else { return Ok(()) };

@@ -151,6 +151,7 @@ impl Gateway {
             let (share, bytes) = sample.share(count, queues.len() - index);
             sample.messages.extend(self.read_last(topic, queue, share, bytes).await?);
         }
+        sample.has_topic = true;
         // A group whose consumers are stopped may still have a backlog.
         sample.exists = true;
         sample.is_unlisted = subscription.is_none() && is_unlisted(&connections, topic, group).await;

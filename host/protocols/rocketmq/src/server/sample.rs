@@ -50,6 +50,7 @@ impl Service {
                 Selection::Expression
             }
         });
+        sample.has_topic = stored.is_some();
         sample.exists = sample.has_consumers() || self.queues.topics_of(group).contains(topic);
         Ok(sample)
     }

@@ -70,13 +70,13 @@ fn copy_of_the_data_directory_deletes_inherited_objects_only_after_a_claim() {
     publish(&weir, TOPIC, 25..45);
     wait::until("an object of the copy", || match files(&archive(weir.home())) {
         all if all.len() > inherited.len() => Ok(()),
-        all => Err(all),
+        all => Err(format!("{all:?}")),
     });
     assert!(run_cli(&weir, &["topic", "delete", "old"]).0);
     let until_left = |weir: &Weir, expected: &[PathBuf]| {
         wait::until("the deletions", || match files(&archive(weir.home())) {
             left if left.len() == expected.len() && left.iter().all(|it| expected.contains(it)) => Ok(()),
-            left => Err(left),
+            left => Err(format!("{left:?}")),
         });
     };
     until_left(&weir, &inherited);

@@ -139,10 +139,18 @@ mod full {
     #[test]
     fn module_is_built_with_the_current_code_of_a_shaded_sibling() {
         let project = create();
-        write_top(&project, "<modules><module>libraries</module><module>shaded</module><module>large</module></modules>");
+        write_top(
+            &project,
+            "<modules><module>libraries</module><module>shaded</module><module>large</module></modules>",
+        );
         let shaded = format!("<dependencies>{}</dependencies>{SHADE}", sibling("rules", ""));
         write_module(&project, "../shaded", "shaded", &shaded);
-        write_module(&project, ".", "large", &format!("<dependencies>{}{ROCKETMQ}</dependencies>", sibling("shaded", "")));
+        write_module(
+            &project,
+            ".",
+            "large",
+            &format!("<dependencies>{}{ROCKETMQ}</dependencies>", sibling("shaded", "")),
+        );
         write(&project, "src/main/java/my/Large.java", &FILTER.replace("shop.", "shaded."));
         assert_eq!(build(&project).0, "reject");
         write_limit(&project, 10);

@@ -19,7 +19,8 @@ const MODULE_PHASE: [&str; 2] = ["test-compile", "-Dmaven.test.skip=true"];
 
 /// Relocated classes exist only in a jar, and no `test-jar` can be packaged without compiling its tests. Unless the jars
 /// are created anew, the old one is shaded again. The default plugin of Maven 3.8 reads only the first name of that option.
-const SHADED_PHASE: [&str; 4] = ["package", "-DskipTests", "-Djar.forceCreation", "-Dmaven.jar.forceCreation"];
+const SHADED_PHASE: [&str; 4] =
+    ["package", "-DskipTests", "-Djar.forceCreation", "-Dmaven.jar.forceCreation"];
 
 /// How Maven is run for one project.
 pub(super) struct Maven<'a> {
@@ -150,7 +151,8 @@ impl Reactor {
                     _ => true,
                 };
                 reactor.modules = poms.iter().filter(is_needed).map(|pom| pom.dir.clone()).collect();
-                reactor.has_shaded_sibling = poms.iter().filter(is_needed).any(|pom| pom.shades && pom.dir != own.dir);
+                reactor.has_shaded_sibling =
+                    poms.iter().filter(is_needed).any(|pom| pom.shades && pom.dir != own.dir);
                 Some(reactor)
             }
             Err(reason) => {

@@ -37,7 +37,8 @@ impl Pom {
         let project =
             Project::deserialize(&mut Deserializer::from_str_with_resolver(&xml, AnyEntity)).ok()?;
         // Managing a plugin does not run it.
-        let shades = xml.split("pluginManagement>").step_by(2).any(|part| part.contains("maven-shade-plugin"));
+        let shades =
+            xml.split("pluginManagement>").step_by(2).any(|part| part.contains("maven-shade-plugin"));
         Some(Self { dir: path.parent()?.canonicalize().ok()?, path, profiles: Vec::new(), shades, project })
     }
 
