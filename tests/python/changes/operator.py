@@ -79,12 +79,15 @@ class Operator:
         elif key in CONFIGURED:
             weir.call("PUT", f"/weir/v1/extensions/{key}/config", state[key].config())
         else:
-            # Some states change a mask and keep a filter that reads it.
-            query = {"allow-rejects": "true"}
-            if state[key]:
-                weir.call("PUT", f"/weir/v1/bindings?{urllib.parse.urlencode(query)}", self.binding(state, key))
-            else:
-                weir.call("DELETE", f"/weir/v1/bindings?{urllib.parse.urlencode(self.selector(key) | query)}")
+            body = self.binding(state, key) if state[key] else None
+            method, query = ("PUT", {}) if body else ("DELETE", self.selector(key))
+            path = f"/weir/v1/bindings?{urllib.parse.urlencode(query)}"
+            try:
+                weir.call(method, path, body)
+            except StepError as refusal:
+                if "a filter would see other values" not in str(refusal):
+                    raise
+                weir.call(method, f"{path}&allow-rejects=true", body)
 
     def reload(self, weir: Weir, state: State) -> None:
         extensions = {name: {"config": state[name].config()} for name in CONFIGURED}

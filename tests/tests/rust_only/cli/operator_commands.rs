@@ -1,7 +1,10 @@
 //! Who may use `weir message` and `weir subscription`.
 
 use serde_json::{Value, json};
+use weir_tests::artifacts::{self, Form};
+use weir_tests::pulsar::{Connection, Fields, entry, kind};
 use weir_tests::security::Secrets;
+use weir_tests::wait;
 use weir_tests::weir::Home;
 
 #[test]
@@ -69,5 +72,37 @@ fn admin_token_guards_stored_messages() {
     }
     for path in ["/weir/v1/ready", "/metrics", "/admin/v2/persistent/public/default"] {
         assert_eq!(status("wrong", path), 200, "{path}");
+    }
+}
+
+#[test]
+fn reason_for_a_pause_quotes_a_message_only_with_the_admin_token() {
+    const CLASS: &str = "demo.Misbehaving";
+    let token = "made-up-token-of-this-test";
+    let home = Home::new().set(&format!("listen.token={token}")).acting_with(token);
+    home.install_plugin("f.wasm", &artifacts::read("misbehaving", Form::Component));
+    let weir = home.start();
+    let _ = weir
+        .put("/weir/v1/bindings", &json!({ "topic": "t", "filters": [CLASS], "on-failure": "pause" }))
+        .ok();
+    let mut connection = Connection::open(weir.pulsar);
+    let _ = connection.producer("persistent://public/default/t", 1, 1);
+    let _ = connection.publish(1, 0, &entry("p", 0, &[("do", "error-with-text"), ("text", "ann@shop")], b""));
+    let _ = connection.subscribe("persistent://public/default/t", "s", 1, 2);
+    connection.send(kind::FLOW, Fields::new().int(1, 1).int(2, 1));
+    let read = |token: &str, path: &str| weir.call_as(token, "GET", path, b"").ok().json().to_string();
+    for path in ["/weir/v1/subscriptions?topic=t", "/weir/v1/overview"] {
+        wait::until("the pause", || match read(token, path) {
+            text if text.contains("ann@shop") => Ok(()),
+            text => Err(text),
+        });
+    }
+    let stats = "/admin/v2/persistent/public/default/t/stats";
+    for path in ["/weir/v1/subscriptions?topic=t", "/weir/v1/overview", "/weir/v1/extensions", stats] {
+        let text = read("wrong", path);
+        assert!(
+            !text.contains("ann@shop") && (path.ends_with("extensions") || text.contains("admin token")),
+            "{text}"
+        );
     }
 }

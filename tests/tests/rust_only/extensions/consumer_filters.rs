@@ -100,3 +100,38 @@ fn input_that_weir_would_ignore_is_refused() {
     }
     let _ = upload("X-Weir-Config").ok();
 }
+
+#[test]
+fn misleading_filter_is_refused_from_a_consumer_a_group_and_a_class_configuration() {
+    let weir = with_messages(Home::new(), 1);
+    let (mut group, converting) = (connect(&weir), r#"{"expression": "int(timestamp(5)) > 0"}"#);
+    let mut upload = |reference: &str| register(&mut group, "g", "p.F", reference.as_bytes()).remark;
+    for (refusal, remedy) in [
+        (subscribe(&weir, "s", "weir.filter", "cel:topic != 'u'").err().unwrap(), "topic.matches"),
+        (upload(&format!("weir:class=weir.Cel {converting}")), "getSeconds"),
+        (upload(r#"weir:class=weir.Tag {"expression": "a", "expression": "b"}"#), "twice"),
+        (
+            weir.call("PUT", "/weir/v1/extensions/weir.Cel/config", converting.as_bytes()).reason(),
+            "getSeconds",
+        ),
+    ] {
+        assert!(refusal.contains(remedy), "{refusal}");
+    }
+    drop(subscribe(&weir, "s", "weir.filter", "cel:topic != 'persistent://public/default/u'").unwrap());
+    check_registered(&mut group, "g", "p.F", br#"weir:class=weir.Cel {"expression": "topic != 'U'"}"#);
+}
+
+#[test]
+fn required_binding_of_a_topic_that_only_rocketmq_has_needs_force() {
+    let weir = with_messages(Home::new(), 1);
+    let bind = |topic: &str, flags: &str| {
+        let config = r#"{"fields":[{"path":"email","action":"remove"}]}"#;
+        run(
+            &weir,
+            &format!("filter bind --required pii --topic {topic} weir.Redact --config {config}{flags}"),
+        )
+    };
+    assert!(bind("T", "").unwrap_err().contains("T exists only in RocketMQ"));
+    bind("later", "").unwrap();
+    bind("T", " --force").unwrap();
+}

@@ -227,15 +227,11 @@ fn responses_of_the_embedded_broker_match() {
     api.get_all("/admin/");
     api.run(
         "/weir/v1",
-        &[
-            "POST /subscriptions/assign",
-            "POST /subscriptions/rewind",
-            "DELETE /subscriptions",
-            "POST /objects/claim",
-        ],
+        &["POST /subscriptions/assign", "POST /subscriptions/rewind", "DELETE /subscriptions"],
     );
     api.run(SCHEMAS, &["DELETE /schema"]);
     api.seen.append(&mut sign_in());
+    api.seen.append(&mut with_an_object_store());
     api.seen.append(&mut after_a_crash());
     let mut unseen = api.unseen();
     unseen.sort();
@@ -255,6 +251,15 @@ fn after_a_crash() -> BTreeSet<String> {
     connection.send(kind::FLOW, Fields::new().int(1, 1).int(2, 1));
     let mut api = Checker::new(weir.wait_for_crash().start());
     api.run("/weir/v1/extensions/{class}", &["GET", "POST /activate"]);
+    api.seen
+}
+
+/// Checks the route that needs an object store, and returns the responses seen.
+fn with_an_object_store() -> BTreeSet<String> {
+    let home = Home::new();
+    let objects = format!("offload.to={}", home.directory().join("objects").display());
+    let mut api = Checker::new(home.set(&objects).start());
+    api.run("/weir/v1", &["POST /objects/claim"]);
     api.seen
 }
 

@@ -55,7 +55,7 @@ impl Access {
     }
 
     /// Like [`screen`](Self::screen), for the reason of a pause.
-    pub(crate) fn screen_pause(&self, code: Option<weir_model::ErrorCode>, reason: &mut String) {
+    pub(crate) fn screen_pause(&self, code: Option<ErrorCode>, reason: &mut String) {
         use weir_model::ErrorCode::{MissingClass, MissingTable, Unavailable, UnusableChain};
         if self.may_bind || matches!(code, Some(MissingClass | MissingTable | Unavailable | UnusableChain)) {
             return self.screen(reason);

@@ -37,3 +37,23 @@ fn binding_that_cannot_hold_is_refused() {
     assert_eq!(site.instance().bindings.list(), []);
     site.bind(&valid());
 }
+
+#[test]
+fn expression_is_checked_against_the_partitions_and_the_schema_of_its_topics() {
+    let site = Site::new();
+    drop(site.cluster.topic("acme/shop/orders"));
+    drop(site.cluster.topic("acme/shop/parts-partition-0"));
+    let check = |expression: &str| {
+        let binding =
+            super::binding(&json!({ "pattern": "acme/shop/.*", "filters": [super::cel(expression)] }));
+        site.runtime.block_on(crate::expressions::check(site.instance(), &binding))
+    };
+    assert_refused(check("topic != 'persistent://acme/shop/parts'"), Invalid, "topic.matches");
+    check("topic != 'persistent://acme/shop/orders'").unwrap();
+    for (kind, is_refused) in
+        [(SchemaKind::Instant, true), (SchemaKind::Timestamp, false), (SchemaKind::Int64, false)]
+    {
+        *site.cluster.schema.lock() = Some(Arc::new(Schema { kind, ..Schema::default() }));
+        assert_eq!(check("int(payload) > 5").is_err(), is_refused, "{kind}");
+    }
+}

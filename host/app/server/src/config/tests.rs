@@ -440,6 +440,17 @@ fn invalid_payload_settings_are_rejected() {
 }
 
 #[test]
+fn misleading_expressions_are_rejected() {
+    for (expression, remedy) in [("int(timestamp(5)) > 0", "getSeconds()"), ("topic != 'a'", "topic.matches")]
+    {
+        let config = format!("config = {{ expression = {expression:?} }}");
+        let binding = format!("[[bindings]]\ntopic = 't'\nfilters = [{{ class = 'weir.Cel', {config} }}]");
+        assert_rejected(&binding, &[], &["bindings[0]", remedy]);
+        assert_rejected(&format!("[extensions.'weir.Cel']\n{config}"), &[], &["weir.Cel", remedy]);
+    }
+}
+
+#[test]
 fn invalid_bindings_are_rejected() {
     let binding = |text: &str| format!("[[bindings]]\nfilters = ['demo.A']\n{text}\n");
     let pattern = binding("pattern = 'public/default/('");

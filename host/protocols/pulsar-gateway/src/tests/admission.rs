@@ -39,6 +39,23 @@ async fn invalid_filter_creates_no_subscription() {
 }
 
 #[tokio::test]
+async fn misleading_expression_is_refused_unless_the_subscription_stores_it() {
+    const MISLEADING: &str = "cel: topic != 'refunds'";
+    let script = Script::with(|_| {}).await;
+    for stored in [json!({}), json!({ "weir.filter": MISLEADING })] {
+        let mut connection = script.connect().await;
+        connection.client.send(stating(MISLEADING)).await;
+        connection.permit_lookup().await;
+        script.answer_admin(200, &stored.to_string()).await;
+        if stored == json!({}) {
+            assert!(receive!(connection.client, Error).message.contains("topic.matches"));
+        } else {
+            connection.accept().await;
+        }
+    }
+}
+
+#[tokio::test]
 async fn consumer_whose_filter_differs_from_the_stored_one_is_closed() {
     let script = Script::with(|_| {}).await;
     let mut connection = script.connect().await;
