@@ -194,7 +194,7 @@ impl Bindings {
         for (class, new) in self.new_expressions(&entry.binding) {
             let is_group = matches!(entry.binding.target, Target::Group(_));
             let checked = if is_group { new.check() } else { new.check_for_pulsar() };
-            checked.map_err(|reason| BindingError::BadConfig { class, reason })?;
+            checked.map_err(|reason| Unavailable::Rejected { class, reason: reason.into() })?;
         }
         self.validate_filters(entry)
     }

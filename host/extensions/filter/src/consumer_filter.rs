@@ -11,13 +11,15 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use weir_registry::{Reader, Registry, Unavailable, check_config_limits};
 use weir_text::nearest;
-use weir_types::consumer_properties::ALL as PROPERTIES;
-pub use weir_types::consumer_properties::FILTER as PROPERTY;
+use weir_types::consumer_properties::{ALL as PROPERTIES, FILTER};
 use weir_types::{ClassName, Key, Kind, TopicName};
 
 use crate::binding::FilterRef;
 use crate::new_expression::NewExpression;
 use crate::tenant::tenant_of;
+
+/// The name of the subscription or consumer property.
+pub const PROPERTY: &str = FILTER;
 
 /// Maximum length of the property's value.
 pub const MAX_FILTER_BYTES: usize = 16 * 1024;

@@ -51,9 +51,12 @@ impl StatsParams {
         if self.exclude_consumers {
             stats.subscriptions.values_mut().for_each(|subscription| subscription.consumers.clear());
         }
-        for pause in stats.subscriptions.values_mut().filter_map(|subscription| subscription.paused.as_mut())
-        {
-            admin.access.screen_pause(Some(pause.code), &mut pause.reason);
+        for subscription in stats.subscriptions.values_mut() {
+            subscription
+                .paused
+                .iter_mut()
+                .for_each(|it| admin.access.screen_pause(Some(it.code), &mut it.reason));
+            subscription.filter.last_failure.take_if(|_| !admin.access.may_bind);
         }
         Ok(stats)
     }
