@@ -6,6 +6,7 @@ use cel::parser::PrattParser;
 use cel::{IdedExpr, ParseErrors};
 
 use crate::program::Program;
+use crate::reach::narrow;
 use crate::rewrite::{Invalid, MAX_DEPTH, rewrite, too_deep};
 
 /// Maximum length of an expression, in bytes. The parser takes quadratic time on a chain of calls.
@@ -36,9 +37,11 @@ pub(crate) fn compile(text: &str) -> Result<Program, CelError> {
     }
     let work = || {
         let tree = parse(text).map_err(|errors| syntax_error(text, &errors))?;
-        rewrite(text, tree).map_err(|Invalid { node, reason }| {
+        let mut program = rewrite(text, tree.clone()).map_err(|Invalid { node, reason }| {
             error_at(text, node.and_then(|node| offset_of(text, node)).unwrap_or(0), reason)
-        })
+        })?;
+        narrow(&mut program.selection, &tree);
+        Ok(program)
     };
     let parser = thread::Builder::new().name("cel-parser".to_owned()).stack_size(PARSER_STACK_BYTES);
     thread::scope(|scope| parser.spawn_scoped(scope, work)?.join().unwrap_or(Err(CelError::Panicked)))

@@ -3,16 +3,15 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::OnceLock;
 
+use cel::ExecutionError;
 use cel::common::types::{CelBool, CelNull, CelOptional};
 use cel::common::value::CowVal;
 use cel::context::VariableResolver;
-use cel::{ExecutionError, IdedExpr};
 use weir_schema::decode::{Budget, Format, RawMessage, Selection, Undecodable, Value};
 use weir_text::{Reason, reason};
 use weir_types::message::ColumnMapping;
 use weir_types::{Cell, Field, Messages};
 
-use crate::functions::CONTEXT;
 use crate::moment::Moment;
 use crate::operand::Operand;
 use crate::payload::{Decoded, Found};
@@ -92,25 +91,14 @@ impl Inputs for MessageInputs<'_> {
     fn input(&self, index: usize) -> Evaluated<'_> {
         self.read(index).ok_or_else(|| ExecutionError::UndeclaredReference(format!("@{index}").into()))
     }
-
-    fn library<'b>(&'b self, tree: &'b IdedExpr) -> Evaluated<'b> {
-        let mut context = CONTEXT.new_inner_scope();
-        context.set_variable_resolver(self);
-        let value = cel::Value::resolve_val(tree, &context)?;
-        if value.is_borrowed() {
-            // It may be a container that has not been paid for, and must now be copied.
-            budget::charge_value(&*value)?;
-        }
-        Ok(CowVal::Owned(value.into_owned()).into())
-    }
 }
 
 impl<'a> MessageInputs<'a> {
     #[inline]
     fn read(&self, index: usize) -> Option<Operand<'_>> {
         let (source, access, is_metered) = match self.program.inputs.get(index)? {
-            Input::Constant(value) => {
-                return budget::charge_value(&**value).ok().map(|_| CowVal::Borrowed(&**value).into());
+            Input::Constant { value, steps } => {
+                return budget::charge(*steps).ok().map(|()| CowVal::Borrowed(&**value).into());
             }
             Input::Read { source, access, is_metered } => (source, *access, *is_metered),
         };

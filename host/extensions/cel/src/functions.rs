@@ -14,6 +14,7 @@ use cel::common::types::{CelInt, DYN_TYPE};
 use cel::common::value::{CowVal, Val};
 use cel::{Context, Env, ExecutionError};
 
+pub(crate) use self::compare::plain_order;
 pub(crate) use self::convert::{to_duration, to_int, to_timestamp};
 pub(crate) use self::strings::call_method;
 use crate::budget;
@@ -45,6 +46,8 @@ pub(crate) const TABLE_ROW: &str = "@table.row";
 pub(crate) const OPTIONAL_TABLE_ROW: &str = "@table.row?";
 /// `(topic, names)`: whether a list of strings has a name of the topic.
 pub(crate) const NAMES_TOPIC: &str = "@names_topic";
+/// `(item, list)`: `in` with a list that is sorted by [`plain_order`].
+pub(crate) const IN_SORTED: &str = "@in.sorted";
 /// `(value)`: the conversion `int`.
 pub(crate) const INT: &str = "@int";
 
@@ -62,6 +65,7 @@ const HELPERS: &[Definition] = &[
     (METER, &[1], meter),
     (LOOP, &[2], begin_loop),
     (HAS, &[2], lookup::has),
+    (IN_SORTED, &[2], lookup::sorted_member),
     (LOOKUP, &[2], lookup::lookup::<false>),
     (OPTIONAL_LOOKUP, &[2], lookup::lookup::<true>),
     (TEXT, &[1], strings::as_text),
@@ -170,7 +174,7 @@ fn library<'v>(name: &str, value: &(dyn Val + 'v)) -> Result<Box<dyn Val + 'v>, 
     function(args).map(CowVal::into_owned)
 }
 
-fn wrong_types(function: &str, args: &[&dyn Val]) -> ExecutionError {
+pub(crate) fn wrong_types(function: &str, args: &[&dyn Val]) -> ExecutionError {
     ExecutionError::no_such_overload(
         function,
         args.iter().map(|arg| arg.get_type().name().to_owned()).collect(),

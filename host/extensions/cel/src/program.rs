@@ -8,6 +8,7 @@ use weir_schema::decode::Selection;
 use weir_table::scope::Declarations;
 use weir_types::Field;
 
+use crate::budget;
 use crate::check::VARIABLES;
 use crate::plan::{Plan, input_variable};
 
@@ -33,7 +34,11 @@ pub(crate) struct Program {
 
 #[derive(Debug)]
 pub(crate) enum Input {
-    Constant(Box<dyn Val>),
+    Constant {
+        value: Box<dyn Val>,
+        /// The cost of reading it.
+        steps: usize,
+    },
     Read {
         source: Source,
         access: Access,
@@ -83,7 +88,9 @@ impl Program {
 
     /// Adds a constant, and returns its variable.
     pub(crate) fn constant(&mut self, value: Box<dyn Val>) -> Expr {
-        self.add(Input::Constant(value))
+        budget::reset();
+        let steps = budget::charge_value(&*value).unwrap_or(usize::MAX);
+        self.add(Input::Constant { value, steps })
     }
 
     /// Adds an input that reads from the message, and returns its variable.

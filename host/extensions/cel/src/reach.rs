@@ -2,7 +2,7 @@
 
 use cel::IdedExpr;
 use cel::common::ast::{CallExpr, ComprehensionExpr, EntryExpr, Expr, LiteralValue, operators};
-use weir_schema::decode::{PayloadRead, ReadExtent};
+use weir_schema::decode::{PayloadRead, ReadExtent, Selection};
 
 use crate::compile::parse;
 use crate::rewrite::tree::{is_lookup, literal, variable};
@@ -25,16 +25,50 @@ struct Tracer {
     /// Innermost last.
     variables: Vec<(String, Parts)>,
     reads: Vec<PayloadRead>,
+    /// What `in` reads of a container's items: whether a map has them, but the whole of a list's.
+    searched: ReadExtent,
 }
 
 /// Traces an expression that has been compiled.
 pub(crate) fn payload_reads(expression: &str) -> Vec<PayloadRead> {
+    parse(expression).map(|tree| trace(&tree, ReadExtent::Presence)).unwrap_or_default()
+}
+
+fn trace(tree: &IdedExpr, searched: ReadExtent) -> Vec<PayloadRead> {
     let root = |name: &str| (name.to_owned(), vec![Part { path: Vec::new(), lists: 0 }]);
-    let mut tracer = Tracer { variables: vec![root("payload"), root("payload_text")], reads: Vec::new() };
-    if let Ok(tree) = parse(expression) {
-        tracer.consume(&tree, ReadExtent::Whole);
-    }
+    let variables = vec![root("payload"), root("payload_text")];
+    let mut tracer = Tracer { variables, reads: Vec::new(), searched };
+    tracer.consume(tree, ReadExtent::Whole);
     tracer.reads
+}
+
+/// Reduces the objects in the lists that a valid tree selects to the members that it reads.
+pub(crate) fn narrow(selection: &mut Selection, tree: &IdedExpr) {
+    narrow_at(selection, &mut Vec::new(), &trace(tree, ReadExtent::Whole));
+}
+
+fn narrow_at(selection: &mut Selection, path: &mut Vec<Option<String>>, reads: &[PayloadRead]) {
+    if let Selection::Fields(fields) = selection {
+        for (name, part) in fields {
+            path.push(Some(name.clone()));
+            narrow_at(part, path, reads);
+            path.pop();
+        }
+        return;
+    }
+    let mut members = Vec::new();
+    for read in reads {
+        match (read.path.strip_prefix(path.as_slice()), read.extent) {
+            (None, _)
+            | (Some([]), ReadExtent::Size | ReadExtent::Presence)
+            | (Some([None]), ReadExtent::Presence) => {}
+            (Some([None, Some(name), ..]), _) => members.push(name.clone()),
+            _ => return,
+        }
+    }
+    members.sort();
+    members.dedup();
+    *selection = Selection::Items(Box::new(Selection::Members(members)));
 }
 
 /// Steps to the field or item with a name, or to any of them.
@@ -161,7 +195,7 @@ impl Tracer {
             (IN, _, [item, container]) => {
                 self.consume(item, ReadExtent::Whole);
                 let entry = inner(self.visit(container), key(item).as_deref());
-                self.read(entry, ReadExtent::Presence);
+                self.read(entry, self.searched);
             }
             (EQUALS | NOT_EQUALS, _, [value, null] | [null, value]) if is_null(null) => {
                 self.consume(value, ReadExtent::Presence);

@@ -16,10 +16,9 @@ use cel::IdedExpr;
 use cel::common::ast::{
     CallExpr, ComprehensionExpr, EntryExpr, Expr, ListExpr, LiteralValue, MapExpr, SelectExpr,
 };
-use cel::common::types::CelList;
 
 use self::literals::Literals;
-use self::tree::{call, literal, literal_type, metered, string};
+use self::tree::{call, literal_type, metered, string};
 use crate::budget::{BYTES_PER_STEP, own_cost};
 use crate::check::StaticType;
 use crate::functions;
@@ -52,7 +51,7 @@ pub(crate) fn rewrite(expression: &str, mut tree: IdedExpr) -> Result<Program, I
     let mut rewriter = Rewriter { literals: Literals::of(expression), ..Rewriter::default() };
     topic::widen(&mut tree, 0);
     rewriter.visit(&mut tree)?.expect_condition()?;
-    rewriter.program.plan = Plan::new(tree);
+    rewriter.program.plan = Plan::new(&tree);
     Ok(rewriter.program)
 }
 
@@ -137,6 +136,9 @@ impl Rewriter {
                 }
                 self.call(call, usage)
             }
+            Expr::List(_) | Expr::Map(_) if let Some(value) = self.literals.constant(&expr) => {
+                Ok((self.program.constant(value), StaticType::Collection))
+            }
             Expr::List(list) => self.list(list),
             Expr::Map(map) => self.map(map),
             Expr::Comprehension(comprehension) => self.comprehension(comprehension),
@@ -159,12 +161,6 @@ impl Rewriter {
     }
 
     fn list(&mut self, mut list: ListExpr) -> Rewritten {
-        let value = |item| Some(self.literals.value(literal(item)?));
-        if let Some(values) = list.elements.iter().map(value).collect::<Option<Vec<_>>>()
-            && list.optional_indices.is_empty()
-        {
-            return Ok((self.program.constant(Box::new(CelList::from(values))), StaticType::Collection));
-        }
         self.visit_all(&mut list.elements)?;
         Ok((metered(Expr::List(list)), StaticType::Collection))
     }

@@ -120,7 +120,7 @@ fn all(mut results: impl Iterator<Item = Result<bool, ExecutionError>>) -> Resul
 
 /// Orders two strings or two integers without notes, which is the usual case.
 #[inline]
-fn plain_order(left: &dyn Val, right: &dyn Val) -> Option<Ordering> {
+pub(crate) fn plain_order(left: &dyn Val, right: &dyn Val) -> Option<Ordering> {
     if left.as_indexer().is_some() || right.as_indexer().is_some() {
         return None;
     }
@@ -130,8 +130,18 @@ fn plain_order(left: &dyn Val, right: &dyn Val) -> Option<Ordering> {
     }
 }
 
+/// Orders a double without a note and a number that has at most the digits of a literal.
+#[inline]
+fn double_order(left: &dyn Val, right: &dyn Val) -> Option<Ordering> {
+    let is_plain = left.as_indexer().is_none()
+        && value::double(left).is_some()
+        && value::is_number(right)
+        && (right.as_indexer().is_none() || value::origin(right) == Some(Origin::Literal));
+    left.as_comparer().filter(|_| is_plain)?.compare(right).ok()
+}
+
 fn relate<'v>(left: &(dyn Val + 'v), right: &(dyn Val + 'v)) -> Result<Relation, ExecutionError> {
-    if let Some(order) = plain_order(left, right) {
+    if let Some(order) = plain_order(left, right).or_else(|| double_order(left, right)) {
         return Ok(Relation::Ordered(order));
     }
     let (left, right) = readings(left, right);

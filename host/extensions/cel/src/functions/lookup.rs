@@ -2,6 +2,7 @@
 
 #![expect(clippy::needless_pass_by_value, reason = "the library's signature")]
 
+use std::cmp::Ordering;
 use std::sync::Arc;
 
 use cel::ExecutionError;
@@ -9,7 +10,7 @@ use cel::common::types::{CelList, CelOptional, Kind};
 use cel::common::value::{CowVal, Val};
 use weir_types::TopicName;
 
-use super::compare::equal;
+use super::compare::{equal, plain_order};
 use super::{Args, CallResult, wrong_types};
 use crate::budget;
 use crate::failure::refused;
@@ -57,6 +58,17 @@ pub(super) fn member<'b, 'v>(args: Args<'b, 'v>) -> CallResult<'b, 'v> {
         }
     }
     result.map(boolean)
+}
+
+/// An item of another type, or with a note, may equal a value in another way, so it is compared with each.
+pub(super) fn sorted_member<'b, 'v>(args: Args<'b, 'v>) -> CallResult<'b, 'v> {
+    let item = &*args[0];
+    let has_same_type =
+        |list: &&CelList| list.first().is_some_and(|first| plain_order(&**first, item).is_some());
+    let Some(list) = args[1].downcast_ref::<CelList>().filter(has_same_type) else { return member(args) };
+    budget::charge_value(item)?;
+    let found = list.inner().binary_search_by(|it| plain_order(&**it, item).unwrap_or(Ordering::Less));
+    Ok(boolean(found.is_ok()))
 }
 
 /// A Pulsar topic is named in full, without its domain or by its last part, each with or without the partition.

@@ -9,7 +9,7 @@ use cel::common::types::{CelInt, CelString};
 use super::tree::{
     bind, call, common_item_type, is_lookup, metered, method, node, string, string_literal, variable,
 };
-use super::{ACCUMULATOR, Invalid, Rewriter, Rewritten, Use};
+use super::{ACCUMULATOR, Invalid, Rewriter, Rewritten, Use, literals};
 use crate::check::{self, NAMESPACES, StaticType};
 use crate::pattern::{MAX_PATTERN_BYTES, Pattern};
 use crate::{failure, functions};
@@ -46,6 +46,7 @@ impl Rewriter {
 
     fn operator(&mut self, mut expr: CallExpr, usage: Use) -> Rewritten {
         let name = expr.func_name.as_str();
+        let is_sorted = name == operators::IN && literals::sort(&mut expr.args[1]);
         let item_type = expr.args.last().map_or(StaticType::Unknown, common_item_type);
         let container = if name == operators::IN { Some(1) } else { is_lookup(name).then_some(0) };
         let visit = |(index, arg)| {
@@ -64,7 +65,7 @@ impl Rewriter {
                 _ => (call(functions::OPTIONAL_LOOKUP, args), static_type),
             });
         }
-        if let Some(own) = functions::replacement(name) {
+        if let Some(own) = if is_sorted { Some(functions::IN_SORTED) } else { functions::replacement(name) } {
             own.clone_into(&mut expr.func_name);
         }
         Ok((Expr::Call(expr), static_type))

@@ -1,4 +1,4 @@
-//! A plan agrees with the library, which evaluates everything below a conditional.
+//! A plan agrees with the library, which evaluates everything within `cel.bind`.
 
 use weir_fuzz::FuzzRng;
 
@@ -25,10 +25,17 @@ const OPERANDS: [&str; 17] = [
     "'eu'",
 ];
 
+/// No map has two keys, whose order would be random.
+const RANGES: [&str; 7] =
+    ["payload.a", "payload.b", "[]", "['eu', '7', '']", "[7, -7, 0]", "[payload.b, 7.0, 'eu']", "{'eu': 7}"];
+
 const PROPERTIES: [&str; 12] =
     ["7", "-7", "+7", "007", " 7", "7.0", "0x7", "", "eu", "٧", "9223372036854775807", "9223372036854775808"];
 
-const JSON_VALUES: [&str; 13] = [
+const JSON_VALUES: [&str; 16] = [
+    "[7, 7.5, -7]",
+    r#"["7", null, 7, "eu"]"#,
+    r#"[{"deeper": 7, "other": 1}, {}]"#,
     "7",
     "-7",
     "7.0",
@@ -49,11 +56,18 @@ fn pick<'a>(rng: &mut FuzzRng, choices: &[&'a str]) -> &'a str {
 }
 
 fn condition(rng: &mut FuzzRng, depth: usize) -> String {
-    match rng.below(if depth == 0 { 1 } else { 4 }) {
-        0 => [&OPERANDS[..], &["==", "!=", "<", "<=", ">", ">="], &OPERANDS]
-            .map(|choices| pick(rng, choices))
-            .join(" "),
-        1 => format!("!({})", condition(rng, depth - 1)),
+    let [left, right] = [(); 2].map(|()| pick(rng, &OPERANDS));
+    match rng.below(if depth == 0 { 4 } else { 10 }) {
+        0 | 1 => format!("{left} {} {right}", pick(rng, &["==", "!=", "<", "<=", ">", ">="])),
+        2 => format!("({left}).{}({right})", pick(rng, &["contains", "startsWith", "endsWith"])),
+        3 => format!("{left} in {}", pick(rng, &RANGES)),
+        4 => format!("!({})", condition(rng, depth - 1)),
+        5 | 6 => {
+            let (range, body) = (pick(rng, &RANGES), condition(rng, depth - 1).replace(left, "x"));
+            let (name, rest) = [("exists", ""), ("all", ""), ("filter", ".size() == 1")][rng.below(3)];
+            format!("{range}.{name}(x, {body} || x == {right}){rest}")
+        }
+        7 => format!("({} ? {left} : {right}) == {left}", condition(rng, depth - 1)),
         _ => format!(
             "({} {} {})",
             condition(rng, depth - 1),
@@ -90,7 +104,7 @@ fn fuzz_plan_and_library_give_the_same_verdicts_failures_and_costs() {
         let condition = condition(rng, 2);
         // Some comparisons are evident type errors.
         let Ok(mut planned) = compile(&condition) else { return };
-        let mut library = compile(&format!("{condition} ? true : false")).unwrap();
+        let mut library = compile(&format!("cel.bind(unused, 0, {condition})")).unwrap();
         for round in 0..16 {
             // A long text costs further steps.
             let properties = [1, 1 + 300 * rng.below(2)].map(|times| pick(rng, &PROPERTIES).repeat(times));
@@ -98,14 +112,33 @@ fn fuzz_plan_and_library_give_the_same_verdicts_failures_and_costs() {
             let payload = if round == 0 { damaged } else { json.as_bytes() };
             let (verdict, steps) = outcome(&mut planned, &properties, payload);
             seen[verdict.as_ref().map_or(2, |matches| usize::from(*matches))] += 1;
-            // The conditional's own result costs a step.
-            let expected = (verdict.clone(), steps + usize::from(verdict.is_ok()));
             assert_eq!(
                 outcome(&mut library, &properties, payload),
-                expected,
+                (verdict, steps),
                 "{condition}: {properties:?}, {json}"
             );
         }
     });
     assert!(seen.iter().all(|count| *count > 0), "{seen:?}");
+}
+
+#[test]
+fn literal_lists_and_maps_give_the_results_of_computed_ones() {
+    for value in JSON_VALUES {
+        let payload = format!(r#"{{"a": {value}}}"#);
+        for template in [
+            "payload.a in [@, 9, -7, 8]",
+            "payload.a in ['eu', 'x', '2025-01-01T00:00:00Z', string(@)]",
+            "publish_time in [@, 1735689600000]",
+            "{1: 'a', @: 'b'}[?payload.a].orValue('') == 'b'",
+            "payload.a in {'eu': [@], '7': []}",
+            "size({@: 1, 7: 2}) == 2",
+            "size({@: 1, 7u: 2}) == 2",
+        ] {
+            let literal = template.replace("string(@)", "'7'").replace('@', "7");
+            let [literal, computed] = [literal, template.replace('@', "(6 + 1)")]
+                .map(|text| outcome(&mut compile(&text).unwrap(), &Default::default(), payload.as_bytes()).0);
+            assert_eq!(literal, computed, "{template} with {value}");
+        }
+    }
 }

@@ -178,3 +178,47 @@ fn json_values_have_their_declared_types() {
         ],
     );
 }
+
+#[test]
+fn items_lose_only_the_members_that_nothing_reads() {
+    let note = json!({ "name": "note", "type": "string", "default": "none" });
+    let fields = json!([{ "name": "n", "type": "long" }, { "name": "m", "type": "long" }, note]);
+    let items = json!({ "type": "array", "items": { "type": "record", "name": "Item", "fields": fields } });
+    let definition = record(&[("a", items), ("b", json!({ "type": "array", "items": "Item" }))]);
+    let json = br#"{"a": [{"n": 1, "m": 2}, {"n": 3, "m": 4}], "b": [{"n": 1, "m": 5}]}"#;
+    let avro = b"\x04\x02\x04\x08none\x06\x08\x08none\x00\x02\x02\x0a\x08none\x00";
+    for (kind, payload) in [("JSON", &json[..]), ("AVRO", avro)] {
+        assert_true(
+            &format(kind, &definition),
+            payload,
+            &[
+                "payload.a.exists(x, x.n == 3 && x.note == 'none') && size(payload.b) == 1",
+                "payload.a.filter(x, x.n == 3)[0].m == 4 && payload.b.all(x, has(x.m) && x != null)",
+                "payload.a.map(x, x)[1]['m'] == 4 && (payload.a + payload.b)[2].m == 5",
+                "payload.a.all(x, size(x) == 3) && payload.b.all(x, x.exists(key, key == 'm'))",
+                "payload.a.all(x, 'm' in x) && payload.b.all(x, ['m'].all(key, x[key] == 5))",
+                "{'n': 1, 'm': 5, 'note': 'none'} in payload.b && !({} in payload.a)",
+                "[{'n': 1, 'm': 5, 'note': 'none'}] in [payload.b] && !({} in [payload.a[0]])",
+                "payload.a[0].n == payload.b[0].n && payload.a[0] != payload.b[0]",
+                "payload.?a.optMap(all, all[0].m).orValue(0) == 2 && cel.bind(x, payload.b[0], x.m == 5)",
+                "payload.a.exists(x, {'k': x}.k.m == 4) && payload.b.all(x, dyn(x).m == 5)",
+            ],
+        );
+    }
+    // Decoding the other member would exceed the budget.
+    let large = format!(r#"[{{"n": 1, "unread": [{}0]}}]"#, "0,".repeat(300_000));
+    assert_eq!(super::on_json("payload.all(x, x.n == 1)", large.as_bytes()), Ok(true));
+}
+
+#[test]
+fn wide_object_gets_the_defaults_of_exactly_its_absent_fields() {
+    let field =
+        |n| json!({ "name": format!("f{n}"), "aliases": [format!("old{n}")], "type": "long", "default": -1 });
+    let definition = json!({ "type": "record", "name": "R", "fields": Vec::from_iter((0..4000).map(field)) });
+    let members = Vec::from_iter((1..4000).rev().map(|n| format!(r#""f{n}": {n}"#)));
+    assert_true(
+        &format("JSON", &definition),
+        format!(r#"{{"old0": 5, {}}}"#, members.join(",")).as_bytes(),
+        &["size(payload) == 4001 && payload.f0 == -1 && payload.f1 == 1 && payload.f3999 == 3999"],
+    );
+}

@@ -11,6 +11,7 @@ pub(super) mod redact;
 
 use std::collections::HashSet;
 
+use super::budget::FIELDS_PER_STEP;
 use super::hints::{Definition, Meaning, Type};
 use super::{Budget, Decoded, Selection, Value, deeper, from_zigzag, take, take_array, take_varint, utf8};
 use crate::avro::{Field, NodeType, Primitive};
@@ -69,17 +70,17 @@ impl<'a> Input<'a, '_> {
             NodeType::Array(item) => {
                 let (mut items, depth) = (Vec::new(), deeper(depth)?);
                 self.blocks(|input| {
-                    items.push(input.value(writer.at(*item), read_items, selection, depth)?);
+                    items.push(input.value(writer.at(*item), read_items, selection.of_item(), depth)?);
                     Ok(())
                 })?;
                 Value::List(items)
             }
             NodeType::Map(item) => self.map(writer.at(*item), read_items, selection, deeper(depth)?)?,
             NodeType::Record { .. } => match selection {
-                Selection::Whole => self.whole_record(writer, reader, deeper(depth)?)?,
                 Selection::Fields(wanted) => {
                     self.record(writer, reader, (selection, wanted), deeper(depth)?)?
                 }
+                _ => self.whole_record(writer, reader, selection, deeper(depth)?)?,
             },
             NodeType::Union(_) => unreachable!("a union does not contain another"),
         };
@@ -152,7 +153,7 @@ impl<'a> Input<'a, '_> {
             let mut entries = Vec::new();
             self.blocks(|input| {
                 let key = Value::text(utf8(input.bytes()?)?);
-                entries.push((input.budget.keep(key)?, input.value(item, reader, selection, depth)?));
+                entries.push((input.budget.keep(key)?, input.value(item, reader, &Selection::Whole, depth)?));
                 Ok(())
             })?;
             return Ok(Value::Map(entries));
@@ -208,6 +209,7 @@ impl<'a> Input<'a, '_> {
         &mut self,
         writer: Type<'a>,
         reader: Option<Type<'a>>,
+        selection: &Selection,
         depth: usize,
     ) -> Decoded<Value<'a>> {
         let (mut entries, mut renamed) = (Vec::new(), HashSet::new());
@@ -219,15 +221,26 @@ impl<'a> Input<'a, '_> {
             }
             let (start, read) = (self.rest, Counterpart::of(field, writer, reader));
             renamed.extend(read.new_name);
-            for name in [Some(&field.name), read.new_name].into_iter().flatten() {
+            let names = [Some(&field.name), read.new_name].into_iter().flatten();
+            let mut names = names.filter(|name| selection.keeps(name)).peekable();
+            if names.peek().is_none() {
+                self.skip(writer.at(field.schema), depth)?;
+            }
+            for name in names {
                 self.rest = start;
                 let value = self.value(writer.at(field.schema), read.read_as, &Selection::Whole, depth)?;
                 entries.push((self.budget.keep(Value::text(name))?, value));
             }
         }
         let Some(reader) = reader else { return Ok(Value::Map(entries)) };
+        if let Selection::Members(_) = selection {
+            self.budget.charge(reader.fields().len() / FIELDS_PER_STEP)?;
+        }
         for field in reader.fields() {
-            if !has_field(writer, &field.name) && !renamed.contains(&field.name) {
+            if selection.keeps(&field.name)
+                && !has_field(writer, &field.name)
+                && !renamed.contains(&field.name)
+            {
                 let name = self.budget.keep(Value::text(&field.name))?;
                 entries.extend(reader.default_of(field, depth, self.budget)?.map(|default| (name, default)));
             }

@@ -8,6 +8,9 @@ pub const MAX_STEPS: usize = 250_000;
 /// See [`MAX_STEPS`].
 pub const BYTES_PER_STEP: usize = 64;
 
+/// The number of a schema's fields that one step can pass over.
+pub(super) const FIELDS_PER_STEP: usize = 16;
+
 /// The steps that a message has cost. Skipping a value that is not selected is free.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Budget {

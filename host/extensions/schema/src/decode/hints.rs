@@ -1,9 +1,9 @@
 //! What an Avro definition says about a value beyond its encoding. Both Avro and JSON schemas have such a definition.
 
 use std::borrow::Cow;
-use std::collections::HashMap;
 use std::f64::consts::LOG10_2;
 
+use hashbrown::HashMap;
 use serde_json::Value as Json;
 
 use super::value::NANOS_PER_DAY;
@@ -28,7 +28,7 @@ pub(super) struct Definition {
     meanings: Vec<Meaning>,
     /// For each record, the index of the field with a name or alias.
     fields: Vec<HashMap<String, usize>>,
-    type_aliases: HashMap<String, String>,
+    type_aliases: std::collections::HashMap<String, String>,
     /// Whether defaults are read as in Java. Its consumers apply none to JSON.
     has_java_defaults: bool,
 }
@@ -208,7 +208,12 @@ impl<'a> Type<'a> {
 
     /// Returns the field of a record that has this name or alias.
     pub(super) fn field(self, name: &str) -> Option<&'a Field> {
-        self.definition.fields[self.id].get(name).map(|index| &self.fields()[*index])
+        self.index_of(name).map(|index| &self.fields()[index])
+    }
+
+    /// Returns the index of that field.
+    pub(super) fn index_of(self, name: &str) -> Option<usize> {
+        self.definition.fields[self.id].get(name).copied()
     }
 
     /// Returns the name and the aliases of the field that has this name or alias.

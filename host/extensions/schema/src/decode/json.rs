@@ -17,6 +17,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 
 use self::scanner::Scanner;
+use super::budget::FIELDS_PER_STEP;
 use super::hints::{Definition, Meaning, Type};
 use super::{Budget, Decoded, NANOS_PER_SECOND, Selection, Time, Value, Written, deeper, utf8};
 use crate::avro::{NodeType, Primitive};
@@ -78,19 +79,19 @@ impl<'a> Input<'a, '_> {
         let first = self.scanner.peek();
         let hint = hint.map(|declared| declared.for_json(first));
         let value = match (first, selection) {
-            (b'{', Selection::Whole) => self.whole_object(hint, deeper(depth)?)?,
             (b'{', Selection::Fields(wanted)) => self.object(hint, (selection, wanted), deeper(depth)?)?,
+            (b'{', _) => self.whole_object(hint, selection, deeper(depth)?)?,
             (b'[' | b'"', Selection::Fields(_)) => self.scanner.skip().map(|()| Value::Skipped)?,
-            (b'[', Selection::Whole) => {
+            (b'[', _) => {
                 let (mut items, item, depth) = (Vec::new(), hint.map(Type::items), deeper(depth)?);
                 let mut has_more = self.scanner.open(b']');
                 while has_more {
-                    items.push(self.value(item, selection, depth)?);
+                    items.push(self.value(item, selection.of_item(), depth)?);
                     has_more = self.scanner.next(b']')?;
                 }
                 list(items, hint.writer)
             }
-            (b'"', Selection::Whole) => text(self.scanner.string()?, hint.writer)?,
+            (b'"', _) => text(self.scanner.string()?, hint.writer)?,
             _ => match self.scanner.word() {
                 Some(word) => word,
                 None => number(self.scanner.number()?, hint.writer)?,
@@ -125,26 +126,29 @@ impl<'a> Input<'a, '_> {
         Ok(Value::Selected(values))
     }
 
-    fn whole_object(&mut self, hint: Hint<'a>, depth: usize) -> Decoded<Value<'a>> {
+    fn whole_object(&mut self, hint: Hint<'a>, selection: &Selection, depth: usize) -> Decoded<Value<'a>> {
         let mut entries = Vec::new();
         let mut has_more = self.scanner.open(b'}');
         while has_more {
             let name = self.scanner.name()?;
-            let value = self.value(hint.member(&name), &Selection::Whole, depth)?;
-            entries.push((self.budget.keep(Value::Text(name))?, value));
+            if selection.keeps(&name) {
+                let value = self.value(hint.member(&name), &Selection::Whole, depth)?;
+                entries.push((self.budget.keep(Value::Text(name))?, value));
+            } else {
+                self.scanner.skip()?;
+            }
             has_more = self.scanner.next(b'}')?;
         }
         let Some(reader) = hint.reader else { return Ok(Value::Map(entries)) };
-        self.budget.charge(reader.fields().len() / 16)?;
+        self.budget.charge(reader.fields().len() / FIELDS_PER_STEP)?;
         let mut nulls = Vec::new();
-        for field in reader.fields() {
-            self.budget.charge(entries.len() / 16)?;
-            let name = Value::text(&field.name);
-            if entries.iter().all(|(key, _)| *key != name)
+        for (field, is_present) in reader.fields().iter().zip(present_fields(reader, &entries)) {
+            if !is_present
+                && selection.keeps(&field.name)
                 && let Some(default) = reader.default_of(field, depth, self.budget)?
             {
                 let added = if default == Value::Null { &mut nulls } else { &mut entries };
-                added.push((self.budget.keep(name)?, default));
+                added.push((self.budget.keep(Value::text(&field.name))?, default));
             }
         }
         // Java gives every reference a null default, and omits nulls. As entries, they would change `in` and `size`.
@@ -154,6 +158,22 @@ impl<'a> Input<'a, '_> {
             Value::both(Value::Map(entries), Value::Map(nulls))
         })
     }
+}
+
+/// Returns for each field of a record whether an entry has its name. An alias does not count.
+fn present_fields(record: Type<'_>, entries: &[(Value<'_>, Value<'_>)]) -> Vec<bool> {
+    let (fields, mut next) = (record.fields(), 0);
+    let mut is_present = vec![false; fields.len()];
+    for (key, _) in entries {
+        let Value::Text(name) = key else { continue };
+        let has_name = |index: &usize| fields.get(*index).is_some_and(|field| field.name == *name);
+        // Most producers keep the order of the schema.
+        if let Some(index) = Some(next).filter(has_name).or_else(|| record.index_of(name).filter(has_name)) {
+            is_present[index] = true;
+            next = index + 1;
+        }
+    }
+    is_present
 }
 
 fn list<'a>(items: Vec<Value<'a>>, declared: Option<Type<'a>>) -> Value<'a> {

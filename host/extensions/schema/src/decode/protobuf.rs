@@ -11,6 +11,7 @@ mod wire;
 
 use self::descriptors::{Content, Field, Message, Repetition, Special, Types};
 use self::wire::Wire;
+use super::budget::FIELDS_PER_STEP;
 use super::{BYTES_PER_STEP, Budget, Decoded, NANOS_PER_SECOND, Selection, Value, deeper, from_zigzag, utf8};
 
 /// Within a value that is decoded whole, unset messages show their defaults to this depth, and are null below it.
@@ -57,15 +58,21 @@ impl<'a> Input<'a, '_> {
     ) -> Decoded<Value<'a>> {
         let (message, depth) = (&self.types.messages[index], deeper(depth)?);
         let value = match (message.special, selection) {
-            (Some(special), _) => return self.special(special, message, parts, selection, depth),
-            (None, Selection::Whole) => {
+            (Some(special), _) => {
+                return self.special(special, message, parts, selection.unnarrowed(), depth);
+            }
+            (None, Selection::Whole | Selection::Items(_) | Selection::Members(_)) => {
+                if let Selection::Members(_) = selection {
+                    self.budget.charge(message.names.len() / FIELDS_PER_STEP)?;
+                }
                 let records = self.scan(message, parts, |_| true)?;
                 let entry = |(name, index): (&'a String, &usize)| {
-                    let value =
-                        self.field(&message.fields[*index], of_field(&records, *index), selection, depth)?;
+                    let own = of_field(&records, *index);
+                    let value = self.field(&message.fields[*index], own, &Selection::Whole, depth)?;
                     Ok((self.budget.keep(Value::text(name))?, value))
                 };
-                Value::Map(message.names.iter().map(entry).collect::<Decoded<_>>()?)
+                let names = message.names.iter().filter(|(name, _)| selection.keeps(name));
+                Value::Map(names.map(entry).collect::<Decoded<_>>()?)
             }
             (None, Selection::Fields(wanted)) => {
                 self.budget.charge(wanted.len() + message.fields.len() / BYTES_PER_STEP)?;
@@ -151,7 +158,7 @@ impl<'a> Input<'a, '_> {
         }
         let (value, is_set) = match (field.repetition, field.content, records.last()) {
             (Repetition::Map, Content::Message(entry), _) => (
-                self.map(&self.types.messages[entry], records, selection, deeper(depth)?)?,
+                self.map(&self.types.messages[entry], records, selection.unnarrowed(), deeper(depth)?)?,
                 !records.is_empty(),
             ),
             (Repetition::List, ..) if !selection.is_whole() => {
@@ -161,7 +168,7 @@ impl<'a> Input<'a, '_> {
                 (Value::Skipped, records.iter().any(is_item))
             }
             (Repetition::List, ..) => {
-                let items = self.list(field.content, records, deeper(depth)?)?;
+                let items = self.list(field.content, records, selection.of_item(), deeper(depth)?)?;
                 let is_set = !items.is_empty();
                 (Value::List(items), is_set)
             }
@@ -196,12 +203,18 @@ impl<'a> Input<'a, '_> {
         value
     }
 
-    fn list(&mut self, content: Content, records: &[Record<'a>], depth: usize) -> Decoded<Vec<Value<'a>>> {
+    fn list(
+        &mut self,
+        content: Content,
+        records: &[Record<'a>],
+        item: &Selection,
+        depth: usize,
+    ) -> Decoded<Vec<Value<'a>>> {
         let mut items = Vec::new();
         for record in records {
             match (content, record.wire) {
                 (Content::Message(index), _) => {
-                    items.push(self.message(index, &[*record], &Selection::Whole, depth)?);
+                    items.push(self.message(index, &[*record], item, depth)?);
                 }
                 (_, Wire::Bytes(mut rest)) if !record.wire.holds(content) => {
                     while !rest.is_empty() {

@@ -1,5 +1,8 @@
 //! The parts of a payload that a reader wants.
 
+/// A linear search compares lengths first, which is faster up to about this many fields.
+const MAX_LINEAR: usize = 8;
+
 /// The parts of a value to decode. A decoder may return more.
 #[derive(Debug)]
 pub enum Selection {
@@ -7,6 +10,10 @@ pub enum Selection {
     Whole,
     /// Some fields, sorted by name. Without fields, it only matters whether the value is present or null.
     Fields(Vec<(String, Selection)>),
+    /// Like `Whole`, but the items of a list need only this.
+    Items(Box<Selection>),
+    /// Like `Whole`, but an object needs only the members with these names, which are sorted.
+    Members(Vec<String>),
 }
 
 impl Default for Selection {
@@ -34,8 +41,6 @@ impl Selection {
     /// Returns the index and the selection of a selected field.
     #[inline]
     pub fn field(&self, name: &[u8]) -> Option<(usize, &Self)> {
-        /// A linear search compares lengths first, which is faster up to about this many fields.
-        const MAX_LINEAR: usize = 8;
         let Self::Fields(fields) = self else { return None };
         let index = match fields.len() {
             ..=MAX_LINEAR => fields.iter().position(|(field, _)| field.as_bytes() == name)?,
@@ -44,7 +49,28 @@ impl Selection {
         Some((index, &fields[index].1))
     }
 
+    /// Returns whether the value is decoded as itself, and not as [selected fields](super::Value::Selected).
     pub(super) fn is_whole(&self) -> bool {
-        matches!(self, Self::Whole)
+        !matches!(self, Self::Fields(_))
+    }
+
+    /// Returns the selection of each item of a list that is decoded.
+    pub(super) fn of_item(&self) -> &Self {
+        if let Self::Items(item) = self { item } else { &Self::Whole }
+    }
+
+    /// Returns whether an object that is decoded as itself needs a member.
+    #[inline]
+    pub(super) fn keeps(&self, member: &str) -> bool {
+        match self {
+            Self::Members(names) if names.len() <= MAX_LINEAR => names.iter().any(|name| name == member),
+            Self::Members(names) => names.binary_search_by(|name| name.as_str().cmp(member)).is_ok(),
+            _ => true,
+        }
+    }
+
+    /// Returns a selection that can be passed on to the parts of a value.
+    pub(super) fn unnarrowed(&self) -> &Self {
+        if self.is_whole() { &Self::Whole } else { self }
     }
 }

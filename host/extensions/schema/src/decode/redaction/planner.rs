@@ -1,5 +1,6 @@
 //! The work that the plans of all encodings share.
 
+use hashbrown::HashMap;
 use serde_json::Value as Json;
 
 use super::place::{Contradiction, Form, Place, Treatment};
@@ -149,6 +150,8 @@ impl<'a> Planner<'a> {
 pub(in crate::decode) struct ByName<T> {
     /// Sorted by length and name.
     exact: Vec<(String, T)>,
+    /// The index of each of those names.
+    indexes: HashMap<Box<[u8]>, usize>,
     /// For other names that equal these, apart from their case.
     folded: Vec<(String, T)>,
     pub(in crate::decode) other: T,
@@ -160,7 +163,9 @@ impl<T> ByName<T> {
     pub(in crate::decode) fn new(mut exact: Vec<(String, T)>, folded: Vec<(String, T)>, other: T) -> Self {
         exact.sort_by(|(a, _), (b, _)| (a.len(), a).cmp(&(b.len(), b)));
         exact.dedup_by(|a, b| a.0 == b.0);
-        Self { exact, folded, other, guarded: Vec::new() }
+        let indexes =
+            exact.iter().enumerate().map(|(index, (name, _))| (name.as_bytes().into(), index)).collect();
+        Self { exact, indexes, folded, other, guarded: Vec::new() }
     }
 
     pub(in crate::decode) fn guarding(self, guarded: Vec<String>) -> Self {
@@ -176,13 +181,10 @@ impl<T> ByName<T> {
     /// Returns the value of a name that is listed.
     #[inline]
     pub(in crate::decode) fn listed(&self, name: &[u8]) -> Option<&T> {
-        let found = self
-            .exact
-            .binary_search_by(|(own, _)| own.len().cmp(&name.len()).then_with(|| own.as_bytes().cmp(name)));
-        match found {
-            Ok(index) => Some(&self.exact[index].1),
-            Err(_) if self.folded.is_empty() => None,
-            Err(_) => {
+        match self.indexes.get(name) {
+            Some(index) => Some(&self.exact[*index].1),
+            None if self.folded.is_empty() => None,
+            None => {
                 let name = str::from_utf8(name).ok()?;
                 self.folded.iter().find(|(own, _)| equals_ignoring_case(own, name)).map(|(_, value)| value)
             }
@@ -210,6 +212,12 @@ impl<T> ByName<T> {
                 .map(|(name, value)| Ok((name, convert(value, true)?)))
                 .collect::<Decoded<Vec<_>>>()
         };
-        Ok(ByName { exact: list(self.exact)?, folded: list(self.folded)?, other, guarded: self.guarded })
+        Ok(ByName {
+            exact: list(self.exact)?,
+            indexes: self.indexes,
+            folded: list(self.folded)?,
+            other,
+            guarded: self.guarded,
+        })
     }
 }

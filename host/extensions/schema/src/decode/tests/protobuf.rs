@@ -7,10 +7,10 @@ use prost_reflect::prost_types::FileDescriptorSet;
 use prost_reflect::{DynamicMessage, MessageDescriptor, ReflectMessage as _, Value as Proto};
 use serde_json::{Value as Json, json};
 
-use super::{assert_fails, format, schema, selected, whole};
+use super::{assert_fails, format, raw, schema, selected, whole};
 use crate::SchemaKind;
 use crate::decode::protobuf::descriptors::root;
-use crate::decode::{Format, FormatSpec, PayloadSettings, check_descriptor_set};
+use crate::decode::{Budget, Format, FormatSpec, PayloadSettings, Selection, Value, check_descriptor_set};
 
 const ORDER: &str = r#"
     syntax = "proto3";
@@ -76,6 +76,23 @@ fn each_type_is_decoded_and_unset_fields_have_defaults() {
         ["i32", "status", "codes", "limit"].map(|name| &empty[name]),
         [&json!(0), &json!("NEW"), &json!([]), &Json::Null]
     );
+}
+
+#[test]
+fn only_the_items_of_a_list_are_narrowed() {
+    let (format, _, payload) = sample();
+    let narrowed = |name: &str| {
+        let mut selection = Selection::default();
+        *selection.add(&[name.to_owned()]) =
+            Selection::Items(Box::new(Selection::Members(vec!["sku".to_owned()])));
+        let decoded = format.payload(&raw(&payload), &selection, &mut Budget::default());
+        let Ok(Value::Selected(fields)) = decoded else { panic!("{decoded:?}") };
+        fields[0].as_ref().map(Value::to_string)
+    };
+    assert_eq!(narrowed("items").unwrap(), r#"[{"sku":"a"},{"sku":""}]"#);
+    for name in ["first", "codes", "stock", "extra", "at"] {
+        assert_eq!(narrowed(name), selected(&format, &payload, name).unwrap(), "{name}");
+    }
 }
 
 #[test]
