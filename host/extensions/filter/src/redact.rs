@@ -5,7 +5,8 @@ mod config;
 mod hash;
 mod schemas;
 
-use std::collections::BTreeMap;
+use std::cell::LazyCell;
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use serde_json::Value;
@@ -85,7 +86,8 @@ impl Redact {
             self.matched.split_at_mut(Mark::KINDS * self.rules.payload.paths().len());
         let mut rewrite = Rewrite::default();
         if self.rules.changes_properties() {
-            rewrite = all_properties(&self.rules, text(1).unwrap_or("{}"), &hash, of_properties)?;
+            let properties = messages.all_properties(row).unwrap_or_default();
+            rewrite = all_properties(&self.rules, properties, &hash, of_properties);
         }
         if self.rules.payload.is_empty() {
             return Ok((rewrite, true));
@@ -145,24 +147,26 @@ impl Redact {
     }
 }
 
-/// Applies the rules and the allow list to a JSON object of properties.
+/// Applies the rules and the allow list to a message's properties.
 fn all_properties(
     rules: &Rules,
-    json: &str,
+    properties: &[(&str, &str)],
     hash: Hasher<'_>,
     matched: &mut [bool],
-) -> Result<Rewrite, Undecodable> {
-    let properties: BTreeMap<String, String> =
-        serde_json::from_str(json).map_err(|_invalid| "the properties cannot be read")?;
-    let has = |name: &str| properties.contains_key(name);
-    let change = |(name, value): (&String, &String)| match rules.property_rule(name, has) {
+) -> Rewrite {
+    let names = LazyCell::new(|| properties.iter().map(|(name, _)| *name).collect::<HashSet<_>>());
+    let change = |&(name, value): &(&str, &str)| match rules.property_rule(name, |name| names.contains(name))
+    {
         Some((index, action)) => {
             matched[index] = true;
-            Some((name.clone(), action.apply(value, hash)))
+            Some((name.to_owned(), action.apply(value, hash)))
         }
-        None => rules.hides_property(name).then(|| (name.clone(), None)),
+        None => rules.hides_property(name).then(|| (name.to_owned(), None)),
     };
-    Ok(Rewrite { properties: properties.iter().filter_map(change).collect(), ..Rewrite::default() })
+    let mut changes =
+        Vec::with_capacity(if rules.allowed_properties.is_some() { properties.len() } else { 0 });
+    changes.extend(properties.iter().filter_map(change));
+    Rewrite { properties: changes, ..Rewrite::default() }
 }
 
 impl MessageTransform for Redact {
@@ -243,6 +247,8 @@ mod tests {
             (json!({ "fields": [remove("phone")] }), "phone PHONE phones _phone", "_phone=ab phones=ab"),
             (json!({ "fields": [remove("phone"), mask] }), "phone Phone", "Phone=*b"),
             (json!({ "fields": [remove("delayTime")] }), "delay_time DELAY_TIME", "DELAY_TIME=ab"),
+            (json!({ "allow-properties": ["id"] }), "phone id phone", "id=ab"),
+            (json!({ "fields": [mask] }), "Phone Phone", "Phone=*b"),
             (json!({ "fields": [mask], "allow-properties": ["id"] }), "phone Phone id", "Phone=*b id=ab"),
         ] {
             let mut redact = Redact::new(&config, None).unwrap();

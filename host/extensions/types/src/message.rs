@@ -7,8 +7,8 @@
 //! `projection.rs` extracts properties, `delivery_context.rs` adds subscription and consumer fields, and
 //! `column.rs` stores cells. `mapping.rs` locates a filter's columns, and `shared.rs` shares extracted
 //! columns between subscriptions. `encoded.rs` has what a payload's decoder needs, and `decoding.rs` passes
-//! decoded payloads to extensions. `built.rs` has the fields whose text is not in the message,
-//! and `rewritten.rs` applies the changes of transforms.
+//! decoded payloads to extensions. `built.rs` and `all_properties.rs` have the fields whose text is not in the
+//! message, and `rewritten.rs` applies the changes of transforms.
 
 use std::iter::once;
 use std::sync::Arc;
@@ -16,6 +16,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use weir_plugin_api::native::Slot;
 
+mod all_properties;
 mod built;
 mod column;
 mod decoding;
@@ -30,6 +31,7 @@ mod shared;
 #[cfg(test)]
 mod tests;
 
+pub use all_properties::PropertiesColumn;
 pub use column::{Column, MissingBitmap, NumberColumn, TextColumn, copy};
 pub use decoding::Decoding;
 pub use delivery_context::DeliveryContext;
@@ -111,8 +113,10 @@ pub struct Row<'m, 'a> {
 impl<'a> Messages<'a> {
     /// Creates an empty batch with borrowed cells. If a field occurs twice, only its first column is filled.
     pub fn new(fields: Arc<[Field]>) -> Self {
-        let column = |field: &Field| {
-            if field.is_built() { Column::Built(Vec::new()) } else { Column::Slots(Vec::new()) }
+        let column = |field: &Field| match field {
+            Field::Properties => Column::Properties(PropertiesColumn::default()),
+            _ if field.is_built() => Column::Built(Vec::new()),
+            _ => Column::Slots(Vec::new()),
         };
         let columns = fields.iter().map(column).collect();
         let projection = Box::new(Projection::new(&fields));
@@ -325,7 +329,7 @@ impl<'a> Messages<'a> {
         let (_, column) = self.projection.dense.iter().find(|(other, _)| other == field)?;
         match &mut self.columns[*column] {
             Column::Slots(slots) => Some(slots),
-            Column::Texts(_) | Column::Numbers(_) | Column::Built(_) => None,
+            Column::Texts(_) | Column::Numbers(_) | Column::Built(_) | Column::Properties(_) => None,
         }
     }
 }

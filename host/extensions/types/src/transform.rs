@@ -99,10 +99,13 @@ impl Rewrite {
         before: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Vec<(&'a str, &'a str)> {
         let changed = self.properties.iter().map(|(name, value)| (name.as_str(), value.as_deref()));
-        let changed = std::collections::BTreeMap::from_iter(changed);
-        let kept =
-            before.into_iter().filter(|(name, _)| !self.clears_properties && !changed.contains_key(name));
-        kept.chain(changed.iter().filter_map(|(name, value)| Some((*name, (*value)?)))).collect()
+        let changed: hashbrown::HashMap<_, _> = changed.collect();
+        let is_kept = |(name, _): &(&str, &str)| !self.clears_properties && !changed.contains_key(name);
+        let mut all = Vec::from_iter(before.into_iter().filter(is_kept));
+        let kept = all.len();
+        all.extend(changed.iter().filter_map(|(name, value)| Some((*name, (*value)?))));
+        all[kept..].sort_unstable();
+        all
     }
 
     /// Returns the memory that the changes take.

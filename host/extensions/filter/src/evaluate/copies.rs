@@ -66,9 +66,9 @@ impl Worker {
     ) {
         // The view has all properties in one field, and the chain may read each by its name.
         let with_properties = |row: u32| {
-            let json = text(messages, row, &Field::Properties).unwrap_or_default();
-            let all = serde_json::from_str::<BTreeMap<String, Option<String>>>(json).unwrap_or_default();
-            Rewrite { properties: all.into_iter().collect(), ..Rewrite::default() }
+            let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), Some((*value).to_owned()));
+            let properties = messages.all_properties(row).unwrap_or_default().iter().map(owned).collect();
+            Rewrite { properties, ..Rewrite::default() }
         };
         let inputs = Vec::from_iter(copies.iter().map(|(row, _)| (*row, with_properties(*row))));
         let view =

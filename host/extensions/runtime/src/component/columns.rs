@@ -157,7 +157,7 @@ impl Column {
         match cells {
             Cells::Texts(texts) if texts.ends().len() == n => column_size(n, texts.data().len()),
             Cells::Numbers(_) => presence_len(n) + 8 * n,
-            Cells::Texts(_) | Cells::Slots(_) | Cells::Built(_) => {
+            Cells::Texts(_) | Cells::Slots(_) | Cells::Built(_) | Cells::Properties(_) => {
                 column_size(n, n.saturating_mul(self.row_estimate.max(8)))
             }
         }
@@ -215,7 +215,7 @@ impl Column {
             (_, Cells::Numbers(numbers)) => {
                 write_numbers(buffer, at, n, rows.iter().map(|row| numbers.get(*row as usize)))
             }
-            (source, built @ Cells::Built(_)) => {
+            (source, built @ (Cells::Built(_) | Cells::Properties(_))) => {
                 let cells = rows.iter().map(|row| cell_bytes(built, *row));
                 match shared(cells.clone()).filter(|_| source == CellSource::Shared) {
                     Some(shared) => write_constant(buffer, at, shared)?,
@@ -306,6 +306,7 @@ fn cell_bytes<'c>(cells: &'c Cells<'c>, row: u32) -> Option<&'c [u8]> {
         Cells::Slots(slots) => slots.get(row as usize).and_then(bytes),
         Cells::Texts(texts) => texts.get(row as usize),
         Cells::Built(texts) => texts.get(row as usize)?.as_deref().map(str::as_bytes),
+        Cells::Properties(all) => all.json(row as usize).map(str::as_bytes),
         Cells::Numbers(_) => None,
     }
 }

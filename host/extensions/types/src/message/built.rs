@@ -1,8 +1,8 @@
-//! Fields whose text is built for a batch, such as all properties as JSON.
+//! Fields whose text is built for a batch, such as a consumer's properties as JSON.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
+use hashbrown::HashMap;
 use serde::Serializer as _;
 
 use super::{Column, Field, Messages};
@@ -21,14 +21,6 @@ impl Messages<'_> {
         if let Some(Column::Built(cells)) = column.map(|(_, column)| &mut self.columns[*column]) {
             cells[first..].iter_mut().zip(values).for_each(|(cell, value)| *cell = value);
         }
-    }
-
-    /// Sets [`Field::Properties`] in the rows from `first` on, one list per row.
-    pub fn fill_all_properties<'p, L>(&mut self, first: usize, lists: impl Iterator<Item = L>)
-    where
-        L: Iterator<Item = (&'p str, &'p str)>,
-    {
-        self.fill_built(&Field::Properties, first, lists.map(|list| Some(to_json(list))));
     }
 }
 

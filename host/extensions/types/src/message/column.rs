@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use weir_plugin_api::native::{Slot, Value};
 
-use super::Cell;
+use super::{Cell, PropertiesColumn};
 
 /// One field of all messages, in message order. A property column may be short; its remaining cells are
 /// missing.
@@ -21,6 +21,8 @@ pub enum Column<'a> {
     Numbers(NumberColumn),
     /// Text that was built for the batch. Rows may share it.
     Built(Vec<Option<Arc<str>>>),
+    /// All properties, whose cells are JSON objects.
+    Properties(PropertiesColumn<'a>),
 }
 
 /// Concatenated text values and their end offsets.
@@ -89,6 +91,7 @@ impl<'a> Column<'a> {
                 Column::Numbers(numbers)
             }
             Self::Built(_) => Column::Built(Vec::new()),
+            Self::Properties(_) => Column::Properties(PropertiesColumn::default()),
         }
     }
 
@@ -99,6 +102,7 @@ impl<'a> Column<'a> {
             Self::Texts(texts) => texts.ends.len(),
             Self::Numbers(numbers) => numbers.data.len(),
             Self::Built(texts) => texts.len(),
+            Self::Properties(all) => all.cells.len(),
         }
     }
 
@@ -108,6 +112,7 @@ impl<'a> Column<'a> {
             Self::Slots(slots) => slots.truncate(n),
             Self::Texts(texts) => texts.truncate(n),
             Self::Built(texts) => texts.truncate(n),
+            Self::Properties(all) => all.cells.truncate(n),
             Self::Numbers(numbers) => {
                 numbers.data.truncate(n);
                 numbers.absent.truncate(n);
@@ -123,6 +128,7 @@ impl<'a> Column<'a> {
             Self::Texts(texts) => texts.extend_to(n),
             Self::Numbers(numbers) => numbers.extend_to(n),
             Self::Built(texts) => texts.resize(n.max(texts.len()), None),
+            Self::Properties(all) => all.cells.resize(n.max(all.cells.len()), None),
         }
     }
 
@@ -136,6 +142,7 @@ impl<'a> Column<'a> {
             Self::Texts(texts) => texts.push(value),
             Self::Numbers(numbers) => numbers.push(parse_integer(value)),
             Self::Built(texts) => texts.push(Some(value.into())),
+            Self::Properties(_) => unreachable!("a property has a column of its own"),
         }
     }
 
@@ -148,7 +155,7 @@ impl<'a> Column<'a> {
                 Some(FrozenColumn::Texts { data, ends: texts.ends.clone(), absent: texts.absent.clone() })
             }
             Self::Numbers(numbers) => Some(FrozenColumn::Numbers(numbers.clone())),
-            Self::Texts(_) | Self::Slots(_) | Self::Built(_) => None,
+            Self::Texts(_) | Self::Slots(_) | Self::Built(_) | Self::Properties(_) => None,
         }
     }
 
@@ -174,7 +181,7 @@ impl<'a> Column<'a> {
             (Self::Numbers(numbers), FrozenColumn::Numbers(more)) => {
                 numbers.data.extend_from_slice(&more.data);
             }
-            (Self::Texts(_) | Self::Numbers(_) | Self::Built(_), _) => {
+            (Self::Texts(_) | Self::Numbers(_) | Self::Built(_) | Self::Properties(_), _) => {
                 unreachable!("all cells of a field have the same kind")
             }
         }
@@ -183,6 +190,7 @@ impl<'a> Column<'a> {
             match self {
                 Self::Slots(slots) => slots[row] = Slot::MISSING,
                 Self::Built(texts) => texts[row] = None,
+                Self::Properties(all) => all.cells[row] = None,
                 Self::Texts(TextColumn { absent, .. }) | Self::Numbers(NumberColumn { absent, .. }) => {
                     absent.add(row);
                 }
@@ -205,6 +213,7 @@ impl<'a> Column<'a> {
             }),
             Self::Numbers(numbers) => numbers.get(row).map_or(Cell::Missing, Cell::Number),
             Self::Built(texts) => texts.get(row).and_then(Option::as_deref).map_or(Cell::Missing, Cell::Text),
+            Self::Properties(all) => all.json(row).map_or(Cell::Missing, Cell::Text),
         }
     }
 }

@@ -148,8 +148,8 @@ impl Field {
 
     /// Returns whether the field's text is not in the message, and so has to be built.
     pub(super) fn is_built(&self) -> bool {
-        use Field::{ConsumerProperties, Properties, RocketmqMessageId, SubscriptionProperties};
-        matches!(self, Properties | SubscriptionProperties | ConsumerProperties | RocketmqMessageId)
+        use Field::{ConsumerProperties, RocketmqMessageId, SubscriptionProperties};
+        matches!(self, SubscriptionProperties | ConsumerProperties | RocketmqMessageId)
     }
 
     /// Returns whether the field describes the target consumer.

@@ -127,7 +127,7 @@ impl ProjectedProperty {
                 }
             }
             Column::Numbers(numbers) => self.fill_numbers::<N, WORDS, P>(numbers, n, lists),
-            Column::Built(_) => unreachable!("a property is not built"),
+            Column::Built(_) | Column::Properties(_) => unreachable!("a property is not built"),
         }
     }
 
@@ -157,7 +157,7 @@ impl ProjectedProperty {
                 _ => {}
             },
             Column::Numbers(numbers) => numbers.extend_uniform(n, lists, value),
-            Column::Built(_) => {}
+            Column::Built(_) | Column::Properties(_) => {}
         }
     }
 

@@ -1,13 +1,13 @@
 //! Views of messages as transforms have changed them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use weir_plugin_api::native::Slot;
 
-use super::built::to_json;
 use super::column::number_slot;
-use super::{Cell, Column, Field, Messages};
+use super::{Cell, Column, Field, Messages, PropertiesColumn};
 use crate::Rewrite;
 
 impl<'a> Cell<'a> {
@@ -51,17 +51,35 @@ impl Messages<'_> {
             }
         }
         for (index, (column, field)) in view.columns.iter_mut().zip(&**fields).enumerate() {
+            if let Column::Properties(all) = column {
+                *all = self.rewritten_properties(rows.clone());
+                continue;
+            }
             let is_same = self.fields.get(index) == Some(field);
             let source = if is_same { Some(index) } else { self.fields.iter().position(|own| own == field) };
             let cell =
                 |row: u32| source.map_or(Cell::Missing, |source| self.columns[source].cell(row as usize));
-            let cells = rows.clone().map(|(row, rewrite)| (cell(row), rewrite));
-            *column = match field {
-                Field::Properties => Column::Built(cells.map(all_properties).collect()),
-                _ => Column::Slots(cells.map(|(cell, rewrite)| slot(field, cell, rewrite)).collect()),
-            };
+            *column =
+                Column::Slots(rows.clone().map(|(row, rewrite)| slot(field, cell(row), rewrite)).collect());
         }
         view
+    }
+
+    fn rewritten_properties<'b>(
+        &'b self,
+        rows: impl Iterator<Item = (u32, &'b Rewrite)>,
+    ) -> PropertiesColumn<'b> {
+        let mut column = PropertiesColumn::default();
+        for (new, (row, rewrite)) in rows.enumerate() {
+            column.cells.push(None);
+            let Some(before) = self.all_properties(row).map(|pairs| pairs.iter().copied()) else { continue };
+            if rewrite.changes_properties() {
+                column.set(new, rewrite.all_properties(before.collect::<BTreeMap<_, _>>()));
+            } else {
+                column.set(new, before);
+            }
+        }
+        column
     }
 }
 
@@ -77,14 +95,4 @@ fn slot<'a>(field: &Field, before: Cell<'a>, rewrite: &'a Rewrite) -> Slot<'a> {
         }
         _ => before.slot(),
     }
-}
-
-fn all_properties((before, rewrite): (Cell<'_>, &Rewrite)) -> Option<Arc<str>> {
-    let Cell::Text(json) = before else { return None };
-    if !rewrite.changes_properties() {
-        return Some(json.into());
-    }
-    let before: std::collections::BTreeMap<String, String> = serde_json::from_str(json).ok()?;
-    let before = before.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-    Some(to_json(rewrite.all_properties(before).into_iter()))
 }
