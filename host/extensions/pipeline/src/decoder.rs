@@ -27,9 +27,21 @@ pub trait EntryDecoder: Send + Sync + 'static {
         None
     }
 
+    /// Decodes an entry of one message if that takes no decompression, for filters that neither read nor change its
+    /// payload. The result may [lack the payload](DecodedMessages::payload_error).
+    fn decode_metadata(&self, _entry: &Bytes) -> Option<Box<dyn DecodedMessages>> {
+        None
+    }
+
     /// Decodes the entries of a [`Run`](crate::Run), which are at these ranges of `bytes`. Returns `None` unless each
     /// would [`decode`](Self::decode) to one whole message with its payload, and all have the same schema version.
-    fn decode_run(&self, _bytes: &Bytes, _entries: &[Range<usize>]) -> Option<Box<dyn DecodedRows>> {
+    /// Without `needs_payloads`, it may leave them out.
+    fn decode_run(
+        &self,
+        _bytes: &Bytes,
+        _entries: &[Range<usize>],
+        _needs_payloads: bool,
+    ) -> Option<Box<dyn DecodedRows>> {
         None
     }
 

@@ -209,6 +209,13 @@ impl<'a, H: Hooks> Job<'a, H> {
     fn select(&self, chain: &Pinned, task: &mut EntryTask<H::Tag>) -> Result<SelectedMessages, DecodeError> {
         let decoded = match (task.decoded.take(), &task.chunks) {
             (Some(decoded), FollowingChunks::None) => decoded,
+            (None, FollowingChunks::None)
+                if task.messages == 1
+                    && !needs_payloads(chain)
+                    && let Some(decoded) = self.decoder.decode_metadata(&task.bytes) =>
+            {
+                EntryHandle::Owned(decoded)
+            }
             (None, FollowingChunks::None) => self.hooks.decode(self.decoder, task)?,
             (_, chunks) => EntryHandle::Owned(chunks.decode(self.decoder, &task.bytes)?),
         };
@@ -499,6 +506,11 @@ impl<'a, H: Hooks> Job<'a, H> {
             self.batch.evaluated.push(task.wait(&WaitReason::Withhold(cause)));
         }
     }
+}
+
+/// Returns whether a chain reads payloads, or may write an entry anew.
+fn needs_payloads(chain: &Pinned) -> bool {
+    chain.is_required() || chain.reads().contains(&Field::Payload)
 }
 
 /// Returns why a message with this outcome has to be evaluated again, if it has to.

@@ -29,7 +29,7 @@ impl EntryDecoder for TestDecoder {
         }
     }
 
-    fn decode_run(&self, bytes: &Bytes, entries: &[Range<usize>]) -> Option<Box<dyn DecodedRows>> {
+    fn decode_run(&self, bytes: &Bytes, entries: &[Range<usize>], _: bool) -> Option<Box<dyn DecodedRows>> {
         let text = |entry: &Range<usize>| String::from_utf8(bytes[entry.clone()].to_vec()).unwrap();
         let texts = Vec::from_iter(entries.iter().map(text));
         texts.iter().all(|text| text != "sealed").then(|| Box::new(TestEntry(texts)) as _)

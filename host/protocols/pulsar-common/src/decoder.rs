@@ -57,10 +57,29 @@ impl EntryDecoder for PulsarEntryDecoder {
         Some(Box::new(self.decoded(parsed.open(self.limit).ok()?)))
     }
 
-    fn decode_run(&self, bytes: &Bytes, entries: &[Range<usize>]) -> Option<Box<dyn DecodedRows>> {
+    fn decode_metadata(&self, entry: &Bytes) -> Option<Box<dyn DecodedMessages>> {
+        let parsed = Entry::parse(entry).ok()?;
+        // The metadata of a batch's message is in its payload.
+        if !parsed.is_single() || (parsed.is_batch() && parsed.is_compressed()) || self.is_damaged(entry) {
+            return None;
+        }
+        if !parsed.is_compressed() {
+            return Some(Box::new(self.decoded(parsed.open(self.limit).ok()?)));
+        }
+        let payload_error = Some(DecodeError("its payload was not decompressed".to_owned()));
+        Some(Box::new(DecodedEntry { payload_error, ..self.decoded(parsed.open_without_payload()?) }))
+    }
+
+    fn decode_run(
+        &self,
+        bytes: &Bytes,
+        entries: &[Range<usize>],
+        needs_payloads: bool,
+    ) -> Option<Box<dyn DecodedRows>> {
         let yielder = CpuYielder::default();
         let entries = entries.iter().cloned().inspect(|entry| yielder.record(entry.len()));
-        Some(Box::new(DecodedRun(OpenRun::open(bytes, entries)?)))
+        let open = if needs_payloads { OpenRun::open } else { OpenRun::open_without_payloads };
+        Some(Box::new(DecodedRun(open(bytes, entries)?)))
     }
 
     fn is_damaged(&self, entry: &Bytes) -> bool {
@@ -353,7 +372,7 @@ mod tests {
         let [first, second, third] = entries.each_ref().map(Bytes::len);
         let ranges = [0..first, first..first + second, first + second..first + second + third];
         let (decoder, topic) = (PulsarEntryDecoder::new(1 << 20), TopicName::new("t").unwrap());
-        let run = decoder.decode_run(&entries.concat().into(), &ranges).unwrap();
+        let run = decoder.decode_run(&entries.concat().into(), &ranges, true).unwrap();
         assert_eq!((run.len(), run.publish_time()), (3, 5));
         let decoded = entries.each_ref().map(|entry| decoder.decode(entry).unwrap());
         let fields: Arc<[Field]> = [
@@ -404,6 +423,27 @@ mod tests {
         );
     }
 
+    #[test]
+    fn properties_of_an_unbatched_message_need_no_decompression() {
+        let (decoder, topic) = (PulsarEntryDecoder::new(1 << 20), TopicName::new("t").unwrap());
+        let metadata = MessageMetadata { properties: vec![KeyValue::new("a", "1")], ..Default::default() };
+        let entry = entry::single(metadata, &"payload".into(), CompressionType::Zstd).unwrap();
+        let (alone, ranges) =
+            (decoder.decode_metadata(&entry).unwrap(), Vec::from_iter(Some(0..entry.len())));
+        assert!(alone.payload_error().is_some() && decoder.decode_run(&entry, &ranges, true).is_none());
+        let run = decoder.decode_run(&entry, &ranges, false).unwrap();
+        let mut view = Messages::new([Field::Property("a".into())].into());
+        alone.view(&topic, &mut view);
+        run.view(&topic, &mut view);
+        assert_eq!([view.cell(0, 0), view.cell(1, 0)], [Cell::Text("1"); 2]);
+
+        let mut batch = BatchBuilder::new();
+        batch.push(SingleMessageMetadata::default(), b"");
+        let batch = batch.finish(MessageMetadata::default(), CompressionType::Zstd).unwrap();
+        assert!(decoder.decode_metadata(&batch).is_none());
+        assert!(decoder.decode_run(&batch, &Vec::from_iter(Some(0..batch.len())), false).is_none());
+    }
+
     /// Returns copies of an entry, each with one bit changed.
     fn damaged(entry: &Bytes) -> impl Iterator<Item = Bytes> {
         (0..entry.len() * 8).map(|bit| {
@@ -433,10 +473,11 @@ mod tests {
             for entry in damaged(&intact) {
                 assert_eq!(readers(&entry), [false; 4], "{entry:?}");
                 assert!(decoder.decode_ahead(&entry).is_none(), "{entry:?}");
-                assert!(
-                    decoder.decode_run(&entry, &Vec::from_iter(Some(0..entry.len()))).is_none(),
-                    "{entry:?}"
-                );
+                assert!(decoder.decode_metadata(&entry).is_none(), "{entry:?}");
+                let ranges = Vec::from_iter(Some(0..entry.len()));
+                for needs_payloads in [true, false] {
+                    assert!(decoder.decode_run(&entry, &ranges, needs_payloads).is_none(), "{entry:?}");
+                }
             }
         }
     }

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use weir_filter::{Evaluation, Pinned};
 
-use super::{BatchResult, Job, wait_reason};
+use super::{BatchResult, Job, needs_payloads, wait_reason};
 use crate::clearance::Clearance;
 use crate::hooks::Hooks;
 use crate::indexes::Indexes;
@@ -25,7 +25,7 @@ impl<H: Hooks<Tag: Clone>> Job<'_, H> {
         }
         let (started, context) = (Instant::now(), self.context);
         let clearance = Clearance::unrestricted(Some(chain))?;
-        let decoded = self.decoder.decode_run(&run.common.bytes, &run.ranges)?;
+        let decoded = self.decoder.decode_run(&run.common.bytes, &run.ranges, needs_payloads(chain))?;
         let schemas = context.schemas_of(chain.reads(), [&*decoded]).ok()?;
         if !schemas.covers(&*decoded) {
             return None;

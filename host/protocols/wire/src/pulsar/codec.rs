@@ -5,12 +5,14 @@
 //!
 //! Source: Pulsar `org.apache.pulsar.common.compression`.
 
+use std::cell::RefCell;
 use std::io::{ErrorKind, Read, Write};
 
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::read::ZlibDecoder;
 use flate2::write::ZlibEncoder;
+use zstd::bulk::{Compressor, Decompressor};
 
 use super::command::CompressionType;
 
@@ -24,6 +26,13 @@ const MAX_BLOCK_GROWTH: usize = 256;
 
 /// ZSTD's level 3, the default of all clients.
 const ZSTD_LEVEL: i32 = 3;
+
+thread_local! {
+    // Creating a context takes longer than a small message does. Neither retains any data that affects the next.
+    static ZSTD_READER: RefCell<Decompressor<'static>> = RefCell::default();
+    static ZSTD_WRITER: RefCell<Compressor<'static>> =
+        RefCell::new(Compressor::new(ZSTD_LEVEL).expect("the level is valid"));
+}
 
 /// The reason why a payload cannot be compressed or decompressed.
 #[derive(Debug, thiserror::Error)]
@@ -55,7 +64,9 @@ pub fn decompress(
         CompressionType::Lz4 => lz4(&compressed, size)?,
         CompressionType::Snappy => snappy(&compressed, size)?,
         CompressionType::Zlib => zlib(&compressed, size)?,
-        CompressionType::Zstd => zstd::bulk::decompress(&compressed, size).map_err(corrupt(compression))?,
+        CompressionType::Zstd => ZSTD_READER
+            .with_borrow_mut(|reader| reader.decompress(&compressed, size))
+            .map_err(corrupt(compression))?,
     };
     match decompressed.len() {
         actual if actual == size => Ok(decompressed.into()),
@@ -99,9 +110,10 @@ pub fn compress(compression: CompressionType, payload: &Bytes) -> Result<Bytes, 
             let mut encoder = ZlibEncoder::new(Vec::new(), Compression::default());
             encoder.write_all(payload).and_then(|()| encoder.finish()).map_err(corrupt(compression))?.into()
         }
-        CompressionType::Zstd => {
-            zstd::bulk::compress(payload, ZSTD_LEVEL).map_err(corrupt(compression))?.into()
-        }
+        CompressionType::Zstd => ZSTD_WRITER
+            .with_borrow_mut(|writer| writer.compress(payload))
+            .map_err(corrupt(compression))?
+            .into(),
     })
 }
 
@@ -238,6 +250,20 @@ mod tests {
         for compression in CODECS {
             let error = decompress(compression, noise.clone(), 1000, 1 << 20).unwrap_err();
             assert!(matches!(error, CodecError::Corrupt { .. } | CodecError::Size { .. }), "{error:?}");
+        }
+    }
+
+    #[test]
+    fn payload_after_a_damaged_one_is_read() {
+        for compression in CODECS {
+            let (compressed, size) = (compress(compression, &text()).unwrap(), text().len());
+            for (damaged, declared) in
+                [(compressed.slice(..compressed.len() / 2), size), (compressed.clone(), 10)]
+            {
+                assert!(decompress(compression, damaged, declared, 1 << 20).is_err(), "{compression:?}");
+                assert_eq!(decompress(compression, compressed.clone(), size, 1 << 20).unwrap(), text());
+            }
+            assert_eq!(compress(compression, &text()).unwrap(), compressed, "{compression:?}");
         }
     }
 

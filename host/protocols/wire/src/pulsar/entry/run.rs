@@ -33,6 +33,19 @@ impl OpenRun {
     /// Returns `None` unless each is intact, is one whole message that is neither compressed nor encrypted, and has the
     /// schema version of the others. Open such entries [one by one](super::Entry::open), which also tells what is wrong.
     pub fn open(bytes: &Bytes, entries: impl Iterator<Item = Range<usize>>) -> Option<Self> {
+        Self::open_with(bytes, entries, true)
+    }
+
+    /// Like [`open`](Self::open), but each message has an empty payload, so it may be compressed.
+    pub fn open_without_payloads(bytes: &Bytes, entries: impl Iterator<Item = Range<usize>>) -> Option<Self> {
+        Self::open_with(bytes, entries, false)
+    }
+
+    fn open_with(
+        bytes: &Bytes,
+        entries: impl Iterator<Item = Range<usize>>,
+        has_payloads: bool,
+    ) -> Option<Self> {
         // Spans have 32 bits, and repaired strings follow the bytes.
         i32::try_from(bytes.len().checked_mul(2)?).ok()?;
         let mut run = Self {
@@ -42,12 +55,12 @@ impl OpenRun {
             schema_version: None,
         };
         for entry in entries {
-            run.push(entry)?;
+            run.push(entry, has_payloads)?;
         }
         Some(run)
     }
 
-    fn push(&mut self, entry: Range<usize>) -> Option<()> {
+    fn push(&mut self, entry: Range<usize>, has_payload: bool) -> Option<()> {
         let stored = self.bytes.get(entry.clone())?;
         verify_checksum(stored).ok()?;
         let Range { start, end } = Layout::parse(stored).ok()?.metadata;
@@ -57,14 +70,14 @@ impl OpenRun {
             self.schema_version = view.schema_version;
         }
         let is_plain = view.messages_in_batch.is_none()
-            && view.compression.is_none_or(|number| number == CompressionType::None as i32)
+            && (!has_payload || view.compression.is_none_or(|number| number == CompressionType::None as i32))
             && !(view.is_encrypted || view.is_marker)
             && view.uuid.is_none()
             && view.chunks <= 1;
         if !is_plain || view.schema_version != self.schema_version {
             return None;
         }
-        message.payload = end..entry.end;
+        message.payload = end..if has_payload { entry.end } else { end };
         let envelope = Envelope {
             producer_name: view.producer_name?.after(start),
             publish_time: view.publish_time?,
