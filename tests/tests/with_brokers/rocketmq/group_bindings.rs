@@ -6,7 +6,7 @@ use serde_json::json;
 use weir_tests::cluster::Cluster;
 use weir_tests::java::{NameServer, admin_tool, bodies, check_bodies, consume, receive_all, start_java};
 use weir_tests::python::Script;
-use weir_tests::rocketmq::{Remoting, send_header};
+use weir_tests::rocketmq::{self, Remoting, broker_of, pull_header, record, send_header, with};
 use weir_tests::wait::until;
 use weir_tests::weir::Weir;
 use weir_tests::workspace;
@@ -17,8 +17,11 @@ use crate::rust_only::extensions::instances::run;
 use crate::with_clients::rocketmq::group_bindings::{bind, check_pulls, is_said_to_be_absent};
 
 const CREATE_TOPIC: i64 = 17;
+const HEARTBEAT: i64 = 34;
+const PULL: i64 = 11;
 const QUERY_OFFSET: i64 = 14;
 const SEND: i64 = 310;
+const SEND_BATCH: i64 = 320;
 const SET_REQUEST_MODE: i64 = 401;
 const UPDATE_CONSUMER_OFFSET: i64 = 15;
 
@@ -61,6 +64,62 @@ fn check_offset_reset(weir: &Weir) {
     check_bodies(&receive_all(&consumer, 10), 0..10);
 }
 
+/// The broker returns 32 messages at a time, of which the binding accepts a few.
+fn check_continued_pulls(broker: &mut Remoting, weir: &Weir) {
+    create_topic(broker, "Many", "+message.type=NORMAL");
+    let message =
+        |n: usize| record(n.to_string().as_bytes(), &format!("TAGS\u{1}Tag{}\u{2}n\u{1}{n}\u{2}", n % 3));
+    let header = with(send_header("Many", "", ""), &json!({ "i": "", "m": "true" }));
+    assert_eq!(broker.request(SEND_BATCH, &header, &Vec::from_iter((0..300).flat_map(message))).code, 0);
+    until("the messages", || {
+        let end = broker.request(PULL, &pull_header("Many", 0), b"").number("maxOffset");
+        if end == 300 { Ok(()) } else { Err(end.to_string()) }
+    });
+    run(weir, "filter bind --group Many@G --all-consumers --cel int(properties.n)%20==0").unwrap();
+    let mut gateway = Remoting::connect(broker_of(weir.name_server(), "Many"));
+    // Returns the numbers of a scan, and how many pulls it took.
+    let scan = |gateway: &mut Remoting, fields: &serde_json::Value| {
+        let (mut offset, mut numbers, mut pulls) = (0, Vec::new(), 0);
+        while offset < 300 {
+            let response = gateway.request(PULL, &with(pull_header("Many", offset), fields), b"");
+            numbers.extend(rocketmq::bodies(&response).iter().map(|body| body.parse::<usize>().unwrap()));
+            (offset, pulls) = (response.number("nextBeginOffset"), pulls + 1);
+        }
+        (numbers, pulls)
+    };
+    let long = format!("n >= 100{}", " AND n <> 1".repeat(100));
+    for (version, (kind, expression, tags, first, step, is_known)) in (1..).zip([
+        ("TAG", "*", vec![], 0, 20, true),
+        // The number is Java's hash of the tag.
+        ("TAG", "Tag1", vec![2_598_903], 40, 60, true),
+        ("SQL92", "n >= 100", vec![], 100, 20, true),
+        ("SQL92", &long, vec![], 100, 20, false),
+    ]) {
+        let subscription = json!({
+            "topic": "Many", "subString": expression, "expressionType": kind, "codeSet": tags, "subVersion": version,
+        });
+        let consumer = json!({
+            "groupName": "G", "consumeType": "CONSUME_PASSIVELY", "messageModel": "CLUSTERING",
+            "consumeFromWhere": "CONSUME_FROM_FIRST_OFFSET", "subscriptionDataSet": [subscription],
+        });
+        let heartbeat = json!({ "clientID": "c", "consumerDataSet": [consumer] });
+        assert_eq!(gateway.request(HEARTBEAT, &json!({}), heartbeat.to_string().as_bytes()).code, 0);
+        let expected = Vec::from_iter((first..300).step_by(step));
+        for fields in [
+            json!({ "expressionType": kind, "subscription": expression }),
+            json!({ "expressionType": kind, "sysFlag": 0, "subscription": "", "subVersion": version }),
+        ] {
+            // A slow broker ends a pull early.
+            until("a scan in one pull", || {
+                let (numbers, pulls) = scan(&mut gateway, &fields);
+                assert_eq!(numbers, expected, "{fields}");
+                assert!(is_known || pulls > 1, "{fields}");
+                if pulls == 1 || !is_known { Ok(()) } else { Err(format!("{pulls} pulls with {fields}")) }
+            });
+        }
+    }
+}
+
 #[test]
 fn binding_covers_every_consumer_of_the_gateway() {
     let mut cluster = Cluster::start_with_lite_topics();
@@ -68,6 +127,7 @@ fn binding_covers_every_consumer_of_the_gateway() {
     create_topic(&mut broker, "T", "+message.type=NORMAL");
     damaged::store(&cluster);
     let weir = gateway_to(&cluster).config(damaged::BINDING).start();
+    check_continued_pulls(&mut broker, &weir);
     check_pulls(&weir);
     // A group whose consumers have stopped is known by its offsets.
     let offset = json!({ "consumerGroup": "tags", "topic": "T", "queueId": "0", "commitOffset": "1" });

@@ -45,7 +45,10 @@ impl Forwarded {
             .filter(is_short)
             .take(MAX_FIELDS)
             .for_each(|(name, value)| kept.fields.push(name, value));
-        if !["topic", "consumerGroup"].iter().all(|name| kept.fields.get(name) == request.fields.get(name)) {
+        if !["topic", "consumerGroup", "expressionType"]
+            .iter()
+            .all(|name| kept.fields.get(name) == request.fields.get(name))
+        {
             return Err("the request has too many header fields, or a name that is too long".to_owned());
         }
         let mut requests = self.0.lock();

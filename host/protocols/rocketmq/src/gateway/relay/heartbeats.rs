@@ -2,11 +2,13 @@
 //! that its expression is a class.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Instant;
 
 use parking_lot::Mutex;
 use weir_types::ClassName;
 use weir_wire::rocketmq::body::{ConsumeType, Heartbeat, MessageModel};
+use weir_wire::rocketmq::header::PullMessage;
 use weir_wire::rocketmq::json::from_body;
 use weir_wire::rocketmq::{Frame, ResponseCode};
 
@@ -15,8 +17,21 @@ use crate::inquiry::{HEARTBEAT_TIMEOUT, MAX_NAME_BYTES};
 /// Maximum number of subscriptions tracked per connection. Further ones are ignored.
 const MAX_SUBSCRIPTIONS_PER_CONNECTION: usize = 10_000;
 
+/// Maximum length of an expression that is kept.
+const MAX_EXPRESSION_BYTES: usize = 1024;
+
+/// Tags or SQL92, which the broker applies.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Expression {
+    pub(super) text: String,
+    /// `None` stands for `TAG`.
+    pub(super) kind: Option<String>,
+}
+
 #[derive(Clone, Default)]
 struct Subscription {
+    /// The expression with its version, unless it is a class or too long.
+    expression: Option<(Arc<Expression>, i64)>,
     /// The class, and the time when it first appeared.
     class: Option<(ClassName, Instant)>,
     /// `None` if only an upload has reported the subscription.
@@ -61,9 +76,15 @@ impl Heartbeats {
                     let class = ClassName::new(&subscription.sub_string)
                         .ok()
                         .filter(|_| subscription.class_filter_mode);
+                    let (text, kind) = (subscription.sub_string, subscription.expression_type);
+                    let is_kept = !subscription.class_filter_mode
+                        && !text.is_empty()
+                        && text.len() + kind.as_ref().map_or(0, String::len) <= MAX_EXPRESSION_BYTES;
                     all.insert(
                         key,
                         Subscription {
+                            expression: is_kept
+                                .then(|| (Arc::new(Expression { text, kind }), subscription.sub_version)),
                             class: class.map(|class| (class, since)),
                             kind: Some((group.consume_type, group.message_model)),
                         },
@@ -114,6 +135,18 @@ impl Heartbeats {
     /// Returns the class that a group's consumer names, and the time when it first appeared.
     pub(super) fn class(&self, topic: &str, group: &str) -> Option<(ClassName, Instant)> {
         self.get(topic, group)?.class
+    }
+
+    /// Returns the expression of a pull, if it is known. Most push consumers send it only in their heartbeats.
+    pub(super) fn expression(&self, pull: &PullMessage) -> Option<Arc<Expression>> {
+        if pull.has(PullMessage::SUBSCRIPTION) {
+            return Some(Arc::new(Expression {
+                text: pull.subscription.clone()?,
+                kind: pull.expression_type.clone(),
+            }));
+        }
+        let (expression, version) = self.get(&pull.topic, &pull.consumer_group)?.expression?;
+        (version >= pull.sub_version).then_some(expression)
     }
 
     pub(super) fn kind(&self, topic: &str, group: &str) -> Option<(ConsumeType, MessageModel)> {

@@ -6,6 +6,9 @@
 //! response. A pull that has found nothing waits: at the broker for messages, or in weir for a filter. If it
 //! has skipped any messages, it reports the new offset within a few seconds.
 //!
+//! A pull without a class is forwarded first, so that the broker checks the client's rights. If a binding for all consumers
+//! filters the response, weir continues the pull with the consumer's own expression, provided that it knows it.
+//!
 //! The offset passes a message without a verdict only when the broker has confirmed its copy. If that is slow, the pull ends
 //! before the client would give it up, and the next one continues with the [copy](super::copies) that it has left.
 
@@ -15,7 +18,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::SemaphorePermit;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout_at};
 use weir_filter::{Chain, PauseReason};
 use weir_net::GaugeGuard;
 use weir_net::memory::with_guard;
@@ -25,6 +28,7 @@ use weir_wire::rocketmq::{Frame, Message, ResponseCode};
 
 use super::consumer::RetryMode;
 use super::copies::{PendingCopy, wait_deadline};
+use super::heartbeats::Expression;
 use super::pulled::{OFFSET_DELTA, offset_after};
 use super::queue_hints::QueueHint;
 use super::{Relay, error_response};
@@ -70,6 +74,8 @@ struct Pull<'a> {
     class: Option<ClassName>,
     /// Whether the consumer subscribes by class. If not, the broker has applied its expression.
     is_by_class: bool,
+    /// What the broker applies to weir's own pulls. Without one, they get all messages.
+    expression: Option<Arc<Expression>>,
     max_messages: usize,
     /// The size limit of the response, except for its first message.
     max_bytes: usize,
@@ -226,9 +232,11 @@ impl Relay {
         };
         pull.offset_range = (result.min_offset, result.max_offset);
         pull.reservations.push(reservation);
+        let is_large = response.body.len() > MAX_BYTES;
         drop(response.body);
         let fetched = FetchedBatch { messages, next: result.next_begin_offset };
-        let filtered = match self.evaluate(&mut pull, &chain, fetched, proxy).await {
+        pull.batch_size = if is_large { 0 } else { fetched.next - pull.next };
+        let filtered = match self.evaluate_and_continue(&mut pull, chain, fetched, proxy).await {
             Err(ScanResult::Done(filtered)) => filtered,
             Err(ScanResult::Blocked(pause)) if !pull.has_scanned() && pull.deadline.is_some() => {
                 pull.reservations.clear();
@@ -241,8 +249,50 @@ impl Relay {
         };
         let mut fields = response.fields;
         fields.set("nextBeginOffset", pull.next);
+        fields.set("maxOffset", pull.offset_range.1);
         fields.remove(OFFSET_DELTA);
         Frame { fields, ..filtered }
+    }
+
+    /// Evaluates the messages of a forwarded pull, and then fetches further ones until the pull is complete. It waits for
+    /// no new message, and for the broker only until [`MAX_SCAN_TIME`].
+    async fn evaluate_and_continue<'a>(
+        &'a self,
+        pull: &mut Pull<'a>,
+        mut chain: Arc<Chain>,
+        mut fetched: FetchedBatch,
+        proxy: &BrokerProxy,
+    ) -> Result<(), ScanResult> {
+        let deadline = pull.start + MAX_SCAN_TIME;
+        pull.expression = self.heartbeats.expression(&pull.header);
+        loop {
+            let from = pull.next;
+            // Where the expression skips messages, the offsets of the next responses cannot be foreseen.
+            if usize::try_from(fetched.next - from) != Ok(fetched.messages.len()) {
+                pull.batch_size = 0;
+            }
+            self.evaluate(pull, &chain, fetched, proxy).await?;
+            let may_continue = pull.expression.is_some()
+                && pull.next > from
+                && !pull.is_at_end()
+                && !self.is_memory_short()
+                && Instant::now() < deadline;
+            if may_continue && pull.prefetch_permit.is_none() {
+                pull.prefetch_permit = self.prefetch_permits.try_acquire().ok();
+            }
+            if !may_continue || pull.prefetch_permit.is_none() || pull.is_complete() {
+                return Ok(());
+            }
+            let Ok(next) = timeout_at(deadline, self.fetch(pull, 0, Duration::ZERO)).await else {
+                return Ok(());
+            };
+            fetched = next.map_err(ScanResult::Done)?;
+            let PullMessage { topic, consumer_group: group, .. } = &pull.header;
+            let Some(current) = self.gateway.filters.chain_after_expression(topic, group) else {
+                return Ok(());
+            };
+            chain = current;
+        }
     }
 
     /// Evaluates fetched messages and applies their verdicts. Fails if the pull cannot go on after all of them.
@@ -316,7 +366,7 @@ impl Relay {
     /// Fetches the last known message of the queue and any newer ones, as probe messages. Returns `None` if
     /// the broker does not return them; the next attempt then proceeds without a probe.
     async fn fetch_newest(&self, pull: &Pull<'_>, proxy: &BrokerProxy) -> Option<Vec<Bytes>> {
-        let mut request = pull.upstream_request(GATEWAY_GROUP, Duration::ZERO);
+        let mut request = pull.upstream_request(GATEWAY_GROUP, None, Duration::ZERO);
         request.fields.set(PullMessage::QUEUE_OFFSET, pull.offset_range.1 - 1);
         let upstream = self.upstream_while_holding(proxy);
         let response =
@@ -341,12 +391,13 @@ impl Relay {
         // A broker of version 5 reports an offset reset once, to the group's next pull. So the request whose response
         // always reaches the client is made as its group, and no other.
         let group = if pull.has_scanned() { GATEWAY_GROUP } else { &pull.header.consumer_group };
-        let (mut pending, mut request) = (Vec::new(), pull.upstream_request(group, suspend));
+        let expression = pull.expression.as_deref();
+        let (mut pending, mut request) = (Vec::new(), pull.upstream_request(group, expression, suspend));
         // If memory is short, further responses would wait until the client has the first.
         let count = if self.is_memory_short() { 1 } else { pull.prefetch_count(enough) };
         for index in 0..count {
             if index == 1 {
-                request = pull.upstream_request(GATEWAY_GROUP, suspend);
+                request = pull.upstream_request(GATEWAY_GROUP, expression, suspend);
             }
             request.fields.set(PullMessage::QUEUE_OFFSET, offset + index * batch_size);
             pending.push(self.upstream.send_own(&mut request, index > 0).await);
@@ -529,6 +580,7 @@ impl<'a> Pull<'a> {
         Ok(Self {
             request,
             class: None,
+            expression: None,
             is_by_class: header.has(PullMessage::CLASS_FILTER),
             max_messages: max_messages(&header)?,
             max_bytes: header.max_bytes(MAX_BYTES),
@@ -618,18 +670,18 @@ impl<'a> Pull<'a> {
         enough.min((self.offset_range.1 - self.next) / self.batch_size).clamp(1, MAX_PREFETCH_PULLS)
     }
 
-    /// Builds the pull that a filter server would send: it subscribes to all messages and commits no offset.
-    /// The caller sets the start offset.
-    fn upstream_request(&self, group: &str, suspend: Duration) -> Frame {
+    /// Builds the pull that a filter server would send: it commits no offset, and without an expression it subscribes to
+    /// all messages. The caller sets the start offset.
+    fn upstream_request(&self, group: &str, expression: Option<&Expression>, suspend: Duration) -> Frame {
         let suspends = if suspend.is_zero() { 0 } else { PullMessage::SUSPEND };
         let header = PullMessage {
             consumer_group: group.to_owned(),
             sys_flag: PullMessage::SUBSCRIPTION | suspends,
             commit_offset: 0,
             suspend_timeout_millis: i64::try_from(suspend.as_millis()).unwrap_or(i64::MAX),
-            subscription: Some("*".to_owned()),
+            subscription: Some(expression.map_or("*", |it| &it.text).to_owned()),
             sub_version: 0,
-            expression_type: Some("TAG".to_owned()),
+            expression_type: Some(expression.and_then(|it| it.kind.as_deref()).unwrap_or("TAG").to_owned()),
             max_msg_bytes: self.header.max_msg_bytes.map(|_| i32::try_from(MAX_BYTES).unwrap_or(i32::MAX)),
             ..self.header.clone()
         };
