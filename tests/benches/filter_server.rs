@@ -3,7 +3,7 @@
 //! Both serve as filter servers for one broker, with the same topic and the same pull requests. The filter
 //! passes one message in ten. Both compile it from the same Java source, and weir also runs a Rust component. The
 //! benchmark also scans the same messages in weir's embedded broker, compares SQL92 filtering with RocketMQ's broker, and
-//! measures how soon a new version of a class takes effect.
+//! measures how soon a new version of a class takes effect. In a second topic, both filter servers parse each body with fastjson.
 //!
 //! Rounds alternate between the servers. The first round warms up the JVM and is not counted. Rates are
 //! medians over the rounds. CPU time is the server's own over all counted rounds, per million scanned
@@ -29,14 +29,14 @@ use weir_tests::weir::{Home, Weir};
 
 const ROUNDS: usize = 8;
 const QUEUES: i64 = 4;
-/// Batches per queue.
-const BATCHES: usize = 200;
 const BATCH: usize = 500;
 
 /// Maximum ratio of weir's CPU time to that of RocketMQ's filter server.
 const CPU_TARGET: f64 = 0.1;
 /// The same with the Java source.
 const JAVA_CPU_TARGET: f64 = 0.5;
+/// The same with a source that parses the body.
+const JAVA_BODY_CPU_TARGET: f64 = 1.0;
 /// Maximum memory of one instance of the Java filter, in MiB.
 const JAVA_MEMORY_TARGET: f64 = 10.0;
 /// Maximum ratio of the time from an upload of source until it is active, to the time of javac alone.
@@ -67,6 +67,54 @@ public class UrgentWest implements MessageFilter {
 }
 "#;
 
+/// The same condition on two fields of a JSON body.
+const BODY_SOURCE: &str = r#"package demo;
+import com.alibaba.fastjson.JSON;
+import com.alibaba.fastjson.JSONObject;
+import java.nio.charset.StandardCharsets;
+import org.apache.rocketmq.common.filter.FilterContext;
+import org.apache.rocketmq.common.filter.MessageFilter;
+import org.apache.rocketmq.common.message.MessageExt;
+public class UrgentOrders implements MessageFilter {
+    public boolean match(MessageExt message, FilterContext context) {
+        JSONObject order = JSON.parseObject(new String(message.getBody(), StandardCharsets.UTF_8));
+        return order.getIntValue("priority") > 3 && "us-west".equals(order.getString("region"));
+    }
+}
+"#;
+
+/// A backlog, and the class that filters it.
+#[derive(Clone, Copy)]
+struct Topic {
+    name: &'static str,
+    class: &'static str,
+    /// Batches per queue.
+    batches: usize,
+    /// Returns the body of a message from this region.
+    body: fn(&str) -> Vec<u8>,
+}
+
+const PLAIN: Topic = Topic { name: "T", class: "demo.UrgentWest", batches: 200, body: |_| vec![b'x'; 100] };
+const ORDERS: Topic = Topic { name: "Orders", class: "demo.UrgentOrders", batches: 50, body: order };
+
+impl Topic {
+    fn total(self) -> usize {
+        usize::try_from(QUEUES).expect("the queue count fits in usize") * self.batches * BATCH
+    }
+}
+
+/// Returns 580 bytes of JSON.
+fn order(region: &str) -> Vec<u8> {
+    let item = |n: u32| json!({ "sku": format!("SKU-1000{n}"), "name": "Garden chair, green", "quantity": n, "price": 19.99 });
+    let mut order = json!({
+        "id": "0b6f3c1e-8a52-4d7b-9c34-5e1f2a7d9b80", "region": region, "priority": 7, "created": 1_735_689_600_000_u64,
+        "customer": { "name": "Ada Lovelace", "email": "ada@example.com", "street": "12 St James's Square", "tier": "gold" },
+        "items": [item(1), item(2), item(3)], "gift": false, "note": "",
+    });
+    order["note"] = "x".repeat(580 - order.to_string().len()).into();
+    order.to_string().into()
+}
+
 /// The kind of filter that a pull request uses.
 #[derive(Clone, Copy)]
 enum FilterKind {
@@ -77,6 +125,7 @@ enum FilterKind {
 /// A filtering server under test.
 struct Server {
     name: &'static str,
+    topic: Topic,
     filter_kind: FilterKind,
     address: SocketAddr,
     process: u32,
@@ -87,27 +136,36 @@ struct Server {
 }
 
 impl Server {
-    fn new(name: &'static str, address: SocketAddr, process: u32, body: &[u8]) -> Self {
-        upload(address, body);
-        Self { filter_kind: FilterKind::Class, ..Self::by_expression(name, address, process) }
+    fn new(name: &'static str, address: SocketAddr, process: u32, topic: Topic, body: &[u8]) -> Self {
+        upload(address, topic, body);
+        Self { topic, filter_kind: FilterKind::Class, ..Self::by_expression(name, address, process) }
     }
 
     fn by_expression(name: &'static str, address: SocketAddr, process: u32) -> Self {
-        Self { name, filter_kind: FilterKind::Expression, address, process, rates: Vec::new(), cpu: 0.0 }
+        Self {
+            name,
+            topic: PLAIN,
+            filter_kind: FilterKind::Expression,
+            address,
+            process,
+            rates: Vec::new(),
+            cpu: 0.0,
+        }
     }
 
     /// Scans all messages, with one connection per queue.
     fn scan(&mut self, counted: bool) {
         let (start, cpu) = (Instant::now(), weir_tests::process::cpu(self.process));
-        let (address, filter_kind) = (self.address, self.filter_kind);
+        let Self { address, topic, filter_kind, .. } = *self;
         let passed: usize = thread::scope(|scope| {
-            let queues: Vec<_> =
-                (0..QUEUES).map(|queue| scope.spawn(move || pull_all(address, queue, filter_kind))).collect();
+            let queues: Vec<_> = (0..QUEUES)
+                .map(|queue| scope.spawn(move || pull_all(address, topic, queue, filter_kind)))
+                .collect();
             queues.into_iter().map(|queue| queue.join().expect("the pull thread succeeds")).sum()
         });
-        assert_eq!(passed, total() / 10, "{}: one message in ten should pass", self.name);
+        assert_eq!(passed, topic.total() / 10, "{}: one message in ten should pass", self.name);
         if counted {
-            self.rates.push(float(total()) / start.elapsed().as_secs_f64());
+            self.rates.push(float(topic.total()) / start.elapsed().as_secs_f64());
             self.cpu += weir_tests::process::cpu(self.process) - cpu;
         }
     }
@@ -118,14 +176,14 @@ impl Server {
     }
 
     fn cpu_per_million(&self) -> f64 {
-        self.cpu * 1e6 / float(total() * self.rates.len())
+        self.cpu * 1e6 / float(self.topic.total() * self.rates.len())
     }
 }
 
 /// Uploads a class filter, and waits until it is active.
-fn upload(server: SocketAddr, body: &[u8]) {
+fn upload(server: SocketAddr, topic: Topic, body: &[u8]) {
     let fields =
-        json!({ "consumerGroup": "G", "topic": "T", "className": "demo.UrgentWest", "classCRC": "1" });
+        json!({ "consumerGroup": "G", "topic": topic.name, "className": topic.class, "classCRC": "1" });
     let mut connection = Remoting::connect(server);
     until("the class to be compiled", || match connection.request(302, &fields, body) {
         registered if registered.code == 0 => Ok(()),
@@ -148,7 +206,7 @@ fn measure_builds(server: SocketAddr) -> [f64; 2] {
         assert!(javac.expect("javac starts").success());
         times[0].push(start.elapsed().as_secs_f64());
         let start = Instant::now();
-        upload(server, source.as_bytes());
+        upload(server, PLAIN, source.as_bytes());
         times[1].push(start.elapsed().as_secs_f64());
     }
     times.map(|mut times| {
@@ -164,10 +222,6 @@ fn instance_memory(weir: &Weir) -> f64 {
     value("memory") / value("instances") / f64::from(1 << 20)
 }
 
-fn total() -> usize {
-    usize::try_from(QUEUES).expect("the queue count fits in usize") * BATCHES * BATCH
-}
-
 #[expect(clippy::cast_precision_loss, reason = "benchmark counts are small")]
 fn float(n: usize) -> f64 {
     n as f64
@@ -177,13 +231,13 @@ fn float(n: usize) -> f64 {
 ///
 /// To keep client overhead out of the measurement, it reuses one request, patching only the offset, and
 /// parses only the next offset from each response header.
-fn pull_all(server: SocketAddr, queue: i64, filter_kind: FilterKind) -> usize {
+fn pull_all(server: SocketAddr, topic: Topic, queue: i64, filter_kind: FilterKind) -> usize {
     /// Offset placeholder, wide enough for any offset.
     const OFFSET: &str = "00000000000000000000";
     const NEXT: &str = "\"nextBeginOffset\":\"";
-    let end = i64::try_from(BATCHES * BATCH).expect("the message count fits in i64");
+    let end = i64::try_from(topic.batches * BATCH).expect("the message count fits in i64");
     let header = json!({
-        "code": 11, "flag": 0, "language": "JAVA", "opaque": 1, "version": 401, "extFields": pull_fields(queue, OFFSET, filter_kind),
+        "code": 11, "flag": 0, "language": "JAVA", "opaque": 1, "version": 401, "extFields": pull_fields(topic, queue, OFFSET, filter_kind),
     });
     let header = header.to_string();
     let mut request = frame(header.as_bytes(), b"");
@@ -215,9 +269,9 @@ fn pull_all(server: SocketAddr, queue: i64, filter_kind: FilterKind) -> usize {
 }
 
 /// Builds the header fields of a pull request.
-fn pull_fields(queue: i64, from: &str, filter_kind: FilterKind) -> Value {
+fn pull_fields(topic: Topic, queue: i64, from: &str, filter_kind: FilterKind) -> Value {
     let mut fields = json!({
-        "consumerGroup": "G", "topic": "T", "queueId": queue.to_string(), "queueOffset": from,
+        "consumerGroup": "G", "topic": topic.name, "queueId": queue.to_string(), "queueOffset": from,
         "maxMsgNums": "32", "sysFlag": "10", "commitOffset": "0", "suspendTimeoutMillis": "15000", "subVersion": "0",
     });
     if let FilterKind::Expression = filter_kind {
@@ -231,7 +285,7 @@ fn pull_fields(queue: i64, from: &str, filter_kind: FilterKind) -> Value {
 }
 
 fn pull(connection: &mut Remoting, queue: i64, from: i64, filter_kind: FilterKind) -> Response {
-    let pulled = connection.request(11, &pull_fields(queue, &from.to_string(), filter_kind), b"");
+    let pulled = connection.request(11, &pull_fields(PLAIN, queue, &from.to_string(), filter_kind), b"");
     assert!([0, 20].contains(&pulled.code), "{pulled:?}");
     pulled
 }
@@ -240,7 +294,7 @@ fn pull(connection: &mut Remoting, queue: i64, from: i64, filter_kind: FilterKin
 /// message. Every upload has unique bytes, so none is found in the compile cache.
 fn measure_update(server: SocketAddr, component: &[u8]) -> f64 {
     let register =
-        |artifact: &[u8]| upload(server, base64::prelude::BASE64_STANDARD.encode(artifact).as_bytes());
+        |artifact: &[u8]| upload(server, PLAIN, base64::prelude::BASE64_STANDARD.encode(artifact).as_bytes());
     let accepting = artifacts::accepting("demo.UrgentWest");
     let mut pull_connection = Remoting::connect(server);
     // One version passes every tenth message, starting with the first. The other passes all messages.
@@ -262,25 +316,25 @@ fn measure_update(server: SocketAddr, component: &[u8]) -> f64 {
     times[times.len() / 2]
 }
 
-/// Publishes all test messages, 100 bytes each.
-fn publish(broker: SocketAddr) {
+/// Creates a topic with its backlog.
+fn publish(broker: SocketAddr, topic: Topic) {
     let mut connection = Remoting::connect(broker);
-    let topic = json!({
-        "topic": "T", "defaultTopic": "TBW102", "readQueueNums": QUEUES.to_string(),
+    let settings = json!({
+        "topic": topic.name, "defaultTopic": "TBW102", "readQueueNums": QUEUES.to_string(),
         "writeQueueNums": QUEUES.to_string(), "perm": "6", "topicFilterType": "SINGLE_TAG", "topicSysFlag": "0",
         "order": "false",
     });
-    assert_eq!(connection.request(17, &topic, b"").code, 0);
+    assert_eq!(connection.request(17, &settings, b"").code, 0);
     let batch: Vec<u8> = (0..BATCH)
         .flat_map(|n| {
             let region = if n % 10 == 0 { "us-west" } else { "eu-west" };
-            record(&[b'x'; 100], &format!("region\u{1}{region}\u{2}priority\u{1}7\u{2}"))
+            record(&(topic.body)(region), &format!("region\u{1}{region}\u{2}priority\u{1}7\u{2}"))
         })
         .collect();
-    for n in 0..BATCHES {
+    for n in 0..topic.batches {
         for queue in 0..QUEUES {
             let fields = json!({
-                "a": "producers", "b": "T", "c": "TBW102", "d": "4", "e": queue.to_string(), "f": "0", "g": "1",
+                "a": "producers", "b": topic.name, "c": "TBW102", "d": "4", "e": queue.to_string(), "f": "0", "g": "1",
                 "h": "0", "i": "WAIT\u{1}true\u{2}", "j": "0", "k": "false", "m": "true",
             });
             let sent = connection.request(320, &fields, &batch);
@@ -318,7 +372,8 @@ fn main() -> ExitCode {
     let artifact = artifacts::read("urgent-west", Form::Component);
     let component = base64::prelude::BASE64_STANDARD.encode(&artifact);
     let mut cluster = Cluster::start_with("4.2.0", &["-Xms1g", "-Xmx1g"]);
-    publish(cluster.broker);
+    publish(cluster.broker, PLAIN);
+    publish(cluster.broker, ORDERS);
     cluster.start_filter_server();
     let (weir, at) = start_as_filter_server(&cluster);
     let (java, java_at) = start_as_filter_server(&cluster);
@@ -327,16 +382,18 @@ fn main() -> ExitCode {
     let rocketmq_address = rocketmq_address.expect("RocketMQ's filter server is registered");
     let embedded = Home::new().start();
     let broker = embedded_broker(&embedded);
-    publish(broker);
+    publish(broker, PLAIN);
 
     let [broker_pid, process] = cluster.pids();
     let mut servers = [
-        Server::new("RocketMQ's filter server", rocketmq_address, process, SOURCE.as_bytes()),
-        Server::new("weir as filter server, Java", java_at, java.pid(), SOURCE.as_bytes()),
-        Server::new("weir as filter server, Rust", at, weir.pid(), component.as_bytes()),
-        Server::new("weir's embedded broker", broker, embedded.pid(), component.as_bytes()),
+        Server::new("RocketMQ's filter server", rocketmq_address, process, PLAIN, SOURCE.as_bytes()),
+        Server::new("weir as filter server, Java", java_at, java.pid(), PLAIN, SOURCE.as_bytes()),
+        Server::new("weir as filter server, Rust", at, weir.pid(), PLAIN, component.as_bytes()),
+        Server::new("weir's embedded broker", broker, embedded.pid(), PLAIN, component.as_bytes()),
         Server::by_expression("RocketMQ's broker, SQL92", cluster.broker, broker_pid),
         Server::by_expression("weir's broker, SQL92", broker, embedded.pid()),
+        Server::new("RocketMQ's, with fastjson", rocketmq_address, process, ORDERS, BODY_SOURCE.as_bytes()),
+        Server::new("weir, with fastjson", java_at, java.pid(), ORDERS, BODY_SOURCE.as_bytes()),
     ];
     for round in 0..=ROUNDS {
         for server in &mut servers {
@@ -344,13 +401,26 @@ fn main() -> ExitCode {
         }
     }
 
-    println!("{} messages of 100 B, 10% pass; {ROUNDS} rounds\n", total());
+    println!(
+        "{} messages of 100 B, or {} of 580 B for fastjson; 10% pass; {ROUNDS} rounds\n",
+        PLAIN.total(),
+        ORDERS.total()
+    );
     println!("{:<28}{:>18}{:>18}", "", "scanned msg/s", "CPU s per 1M msg");
     for server in &mut servers {
         let (rate, cpu) = (server.rate(), server.cpu_per_million());
         println!("{:<28}{rate:>18.0}{cpu:>18.2}", server.name);
     }
-    let [rocketmq_server, java_server, weir_server, weir_broker, rocketmq_sql, weir_sql] = &mut servers;
+    let [
+        rocketmq_server,
+        java_server,
+        weir_server,
+        weir_broker,
+        rocketmq_sql,
+        weir_sql,
+        rocketmq_body,
+        weir_body,
+    ] = &mut servers;
     let (cpu, rate) = (
         weir_server.cpu_per_million() / rocketmq_server.cpu_per_million(),
         weir_broker.rate() / rocketmq_server.rate(),
@@ -376,8 +446,13 @@ fn main() -> ExitCode {
     let (java_cpu, memory) =
         (java_server.cpu_per_million() / rocketmq_server.cpu_per_million(), instance_memory(&java));
     let [javac, build] = measure_builds(java_at);
-    let java_met =
-        [java_cpu <= JAVA_CPU_TARGET, memory <= JAVA_MEMORY_TARGET, build / javac <= JAVA_BUILD_TARGET];
+    let body_cpu = weir_body.cpu_per_million() / rocketmq_body.cpu_per_million();
+    let java_met = [
+        java_cpu <= JAVA_CPU_TARGET,
+        memory <= JAVA_MEMORY_TARGET,
+        build / javac <= JAVA_BUILD_TARGET,
+        body_cpu <= JAVA_BODY_CPU_TARGET,
+    ];
     println!(
         "Java: CPU time as filter server {java_cpu:.2}x  target {JAVA_CPU_TARGET}x {}",
         outcome(java_met[0])
@@ -388,7 +463,11 @@ fn main() -> ExitCode {
         build / javac,
         outcome(java_met[2])
     );
-    if met == [true; 4] && java_met == [true; 3] { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    println!(
+        "Java: CPU time with fastjson {body_cpu:.2}x  target {JAVA_BODY_CPU_TARGET}x {}",
+        outcome(java_met[3])
+    );
+    if met == [true; 4] && java_met == [true; 4] { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// Queries weir's name server for the address of the embedded broker.

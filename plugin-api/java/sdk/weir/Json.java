@@ -1,9 +1,12 @@
 package weir;
 
 import java.math.BigDecimal;
+import java.util.ArrayList;
 import java.util.Collections;
+import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import weir.internal.JsonIndex;
 import weir.internal.JsonText;
 import weir.internal.Utf8;
 
@@ -17,13 +20,16 @@ public final class Json {
     /** The deepest nesting of arrays and objects that is parsed. */
     public static final int MAX_DEPTH = 256;
 
-    private static final Json ABSENT = new Json(Type.MISSING, null, null, null);
+    private static final Json ABSENT = new Json(Type.MISSING, null, JsonIndex.NONE);
 
     private final Type type;
     /** A string's content, or the source of a number, boolean or null. */
     private final String text;
-    private final List<Json> elements;
-    private final Map<String, Json> members;
+    private final JsonIndex index;
+    private final int token;
+    // These are built on first use.
+    private List<Json> elements;
+    private Map<String, Json> members;
 
     /** The types of JSON, and the result of looking up what does not exist. */
     public enum Type {
@@ -36,16 +42,34 @@ public final class Json {
         OBJECT
     }
 
-    Json(Type type, String text, List<Json> elements, Map<String, Json> members) {
+    private Json(Type type, JsonIndex index, int token) {
         this.type = type;
-        this.text = text;
-        this.elements = elements;
-        this.members = members;
+        this.index = index;
+        this.token = token;
+        text = index == null || type == Type.ARRAY || type == Type.OBJECT ? null : index.text(token);
+    }
+
+    private static Json at(JsonIndex index, int token) {
+        if (token == JsonIndex.NONE) {
+            return ABSENT;
+        }
+        if (index.built(token) instanceof Json known) {
+            return known;
+        }
+        Type type = switch (index.kind(token)) {
+            case '[' -> Type.ARRAY;
+            case '{' -> Type.OBJECT;
+            case JsonIndex.STRING, JsonIndex.ESCAPED -> Type.STRING;
+            case 't', 'f' -> Type.BOOLEAN;
+            case 'n' -> Type.NULL;
+            default -> Type.NUMBER;
+        };
+        return index.keep(token, new Json(type, index, token));
     }
 
     /** Parses JSON as RFC 8259 defines it. If an object has a name twice, the last value counts. */
     public static Json parse(String text) {
-        return new JsonParser(text).document();
+        return at(new JsonParser(text).document(), 0);
     }
 
     /** Parses JSON in UTF-8. */
@@ -73,7 +97,10 @@ public final class Json {
             return ABSENT;
         }
         require(Type.OBJECT);
-        Json member = members.get(name);
+        if (name != null && index.isSearchCheap()) {
+            return at(index, index.find(token, name));
+        }
+        Json member = members().get(name);
         return member == null ? ABSENT : member;
     }
 
@@ -83,19 +110,19 @@ public final class Json {
             return ABSENT;
         }
         require(Type.ARRAY);
-        return index >= 0 && index < elements.size() ? elements.get(index) : ABSENT;
+        return index >= 0 && index < elements().size() ? elements().get(index) : ABSENT;
     }
 
     /** Returns the elements of an array. */
     public List<Json> asList() {
         require(Type.ARRAY);
-        return Collections.unmodifiableList(elements);
+        return Collections.unmodifiableList(elements());
     }
 
     /** Returns the members of an object, in the order of the text. */
     public Map<String, Json> asMap() {
         require(Type.OBJECT);
-        return Collections.unmodifiableMap(members);
+        return Collections.unmodifiableMap(members());
     }
 
     /** Returns the content of a string. */
@@ -149,17 +176,17 @@ public final class Json {
 
     private StringBuilder write(StringBuilder out) {
         String separator = "";
-        if (elements != null) {
+        if (type == Type.ARRAY) {
             out.append('[');
-            for (Json element : elements) {
+            for (Json element : elements()) {
                 element.write(out.append(separator));
                 separator = ",";
             }
             return out.append(']');
         }
-        if (members != null) {
+        if (type == Type.OBJECT) {
             out.append('{');
-            for (Map.Entry<String, Json> member : members.entrySet()) {
+            for (Map.Entry<String, Json> member : members().entrySet()) {
                 member.getValue().write(out.append(separator).append(JsonText.quote(member.getKey())).append(':'));
                 separator = ",";
             }
@@ -169,6 +196,28 @@ public final class Json {
             return out.append("missing");
         }
         return out.append(type == Type.STRING ? JsonText.quote(text) : text);
+    }
+
+    private List<Json> elements() {
+        if (elements == null) {
+            List<Json> all = new ArrayList<>();
+            for (int element = token + 1; element < index.next(token); element = index.next(element)) {
+                all.add(at(index, element));
+            }
+            elements = all;
+        }
+        return elements;
+    }
+
+    private Map<String, Json> members() {
+        if (members == null) {
+            Map<String, Json> all = new LinkedHashMap<>();
+            for (int name = token + 1; name < index.next(token); name = index.next(name + 1)) {
+                all.put(index.text(name), at(index, name + 1));
+            }
+            members = all;
+        }
+        return members;
     }
 
     private void require(Type expected) {

@@ -1,118 +1,95 @@
 package weir;
 
-import java.util.ArrayList;
-import java.util.LinkedHashMap;
-import java.util.List;
-import java.util.Map;
+import weir.internal.JsonIndex;
 import weir.internal.JsonText;
 
-/** A strict parser for one JSON document. */
+/** A strict parser for one JSON document. It checks the whole text, and builds only an index. */
 final class JsonParser {
     private final String text;
+    private final char[] chars;
+    private final JsonIndex index;
     private int at;
 
     JsonParser(String text) {
         this.text = text;
+        chars = text.toCharArray();
+        index = new JsonIndex(text);
     }
 
-    Json document() {
-        Json value = value(0);
+    JsonIndex document() {
+        value(0);
         skipSpace();
-        if (at < text.length()) {
+        if (at < chars.length) {
             throw expected("the end");
         }
-        return value;
+        return index;
     }
 
-    private Json value(int depth) {
+    private void value(int depth) {
         skipSpace();
         int first = peek();
         if ((first == '[' || first == '{') && depth == Json.MAX_DEPTH) {
             throw expected("at most " + Json.MAX_DEPTH + " levels of nesting");
         }
-        return switch (first) {
-            case '[' -> array(depth + 1);
-            case '{' -> object(depth + 1);
-            case '"' -> new Json(Json.Type.STRING, string(), null, null);
-            case 't' -> word(Json.Type.BOOLEAN, "true");
-            case 'f' -> word(Json.Type.BOOLEAN, "false");
-            case 'n' -> word(Json.Type.NULL, "null");
-            default -> number();
-        };
+        switch (first) {
+            case '[' -> container(depth + 1, ']');
+            case '{' -> container(depth + 1, '}');
+            case '"' -> string();
+            case 't' -> word("true");
+            case 'f' -> word("false");
+            case 'n' -> word("null");
+            default -> scalar(JsonText.endOfNumber(text, at));
+        }
     }
 
-    private Json array(int depth) {
-        List<Json> elements = new ArrayList<>();
+    private void container(int depth, char close) {
+        int token = index.add(peek(), at, at);
         at++;
-        if (!skip(']')) {
+        if (!skip(close)) {
             do {
-                elements.add(value(depth));
+                if (close == '}') {
+                    string();
+                    require(':');
+                }
+                value(depth);
             } while (skip(','));
-            require(']');
+            require(close);
         }
-        return new Json(Json.Type.ARRAY, null, elements, null);
+        index.close(token);
     }
 
-    private Json object(int depth) {
-        Map<String, Json> members = new LinkedHashMap<>();
-        at++;
-        if (!skip('}')) {
-            do {
-                String name = string();
-                require(':');
-                members.put(name, value(depth));
-            } while (skip(','));
-            require('}');
-        }
-        return new Json(Json.Type.OBJECT, null, null, members);
+    private void word(String word) {
+        scalar(text.startsWith(word, at) ? at + word.length() : -1);
     }
 
-    private Json word(Json.Type type, String word) {
-        if (!text.startsWith(word, at)) {
-            throw expected("a value");
-        }
-        at += word.length();
-        return new Json(type, word, null, null);
-    }
-
-    private Json number() {
-        int start = at;
-        int end = JsonText.endOfNumber(text, start);
+    private void scalar(int end) {
         if (end < 0) {
             throw expected("a value");
         }
+        index.add(peek(), at, end);
         at = end;
-        return new Json(Json.Type.NUMBER, text.substring(start, end), null, null);
     }
 
-    private String string() {
+    private void string() {
         require('"');
-        StringBuilder unescaped = null;
         int start = at;
-        for (int c = peek(); c != '"'; c = peek()) {
-            if (c < ' ') {
+        int kind = JsonIndex.STRING;
+        for (at = JsonText.endOfPlain(chars, at, '"'); peek() != '"'; at = JsonText.endOfPlain(chars, at, '"')) {
+            if (peek() != '\\') {
                 throw expected("the end of the string");
             }
-            if (c != '\\') {
-                at++;
-                continue;
-            }
-            int escaped = JsonText.unescape(text, at);
-            if (escaped < 0) {
+            if (JsonText.unescape(text, at) < 0) {
                 throw expected("an escape sequence");
             }
-            unescaped = unescaped == null ? new StringBuilder() : unescaped;
-            unescaped.append(text.substring(start, at)).append((char) escaped);
+            kind = JsonIndex.ESCAPED;
             at += JsonText.escapeLength(text, at);
-            start = at;
         }
-        String rest = text.substring(start, at++);
-        return unescaped == null ? rest : unescaped.append(rest).toString();
+        index.add(kind, start, at++);
     }
 
     /** Returns the next character, or -1 at the end. */
     private int peek() {
-        return at < text.length() ? text.charAt(at) : -1;
+        return at < chars.length ? chars[at] : -1;
     }
 
     private void skipSpace() {

@@ -14,6 +14,18 @@ public final class JsonText {
         return c == ' ' || c == '\n' || c == '\r' || c == '\t';
     }
 
+    /** Returns the index of the first quote, backslash or control character from {@code start} on, or the length. */
+    public static int endOfPlain(char[] chars, int start, char quote) {
+        int length = chars.length;
+        for (int at = start; at < length; at++) {
+            char c = chars[at];
+            if (c == quote || c == '\\' || c < ' ') {
+                return at;
+            }
+        }
+        return length;
+    }
+
     /** Returns the index after the number that begins at {@code start}, or -1 if there is none. */
     public static int endOfNumber(String text, int start) {
         int at = has(text, start, '-') ? start + 1 : start;

@@ -7,10 +7,14 @@ import java.util.HashMap;
 import java.util.LinkedHashMap;
 import java.util.Map;
 import java.util.Set;
+import weir.internal.JsonIndex;
 
 /** weir's stand-in for the class of fastjson 1.2.29. */
 public final class JSONObject extends JSON implements Map<String, Object> {
-    private final Map<String, Object> members;
+    /** Null while a parsed object has only been asked for a few members by name. */
+    private Map<String, Object> members;
+    private JsonIndex index;
+    private int token;
 
     public JSONObject() {
         this(false);
@@ -22,6 +26,19 @@ public final class JSONObject extends JSON implements Map<String, Object> {
 
     public JSONObject(Map<String, Object> members) {
         this.members = members;
+    }
+
+    JSONObject(JsonIndex index, int token) {
+        this.index = index;
+        this.token = token;
+    }
+
+    private Map<String, Object> members() {
+        if (index != null) {
+            members = TreeBuilder.members(index, token);
+            index = null;
+        }
+        return members;
     }
 
     public JSONObject getJSONObject(String name) {
@@ -102,71 +119,77 @@ public final class JSONObject extends JSON implements Map<String, Object> {
 
     @Override
     public int size() {
-        return members.size();
+        return members().size();
     }
 
     @Override
     public boolean isEmpty() {
-        return members.isEmpty();
+        return members().isEmpty();
     }
 
     @Override
     public boolean containsKey(Object name) {
-        return members.containsKey(name);
+        if (index != null && index.isSearchCheap() && name instanceof String text) {
+            return index.find(token, text) != JsonIndex.NONE;
+        }
+        return members().containsKey(name);
     }
 
     @Override
     public boolean containsValue(Object value) {
-        return members.containsValue(value);
+        return members().containsValue(value);
     }
 
     @Override
     public Object get(Object name) {
-        return members.get(name);
+        if (index != null && index.isSearchCheap() && name instanceof String text) {
+            return TreeBuilder.value(index, index.find(token, text));
+        }
+        return members().get(name);
     }
 
     @Override
     public Object put(String name, Object value) {
-        return members.put(name, value);
+        return members().put(name, value);
     }
 
     @Override
     public Object remove(Object name) {
-        return members.remove(name);
+        return members().remove(name);
     }
 
     @Override
     public void putAll(Map<? extends String, ?> others) {
-        members.putAll(others);
+        members().putAll(others);
     }
 
     @Override
     public void clear() {
-        members.clear();
+        members().clear();
     }
 
     @Override
     public Set<String> keySet() {
-        return members.keySet();
+        return members().keySet();
     }
 
     @Override
     public Collection<Object> values() {
-        return members.values();
+        return members().values();
     }
 
     @Override
     public Set<Map.Entry<String, Object>> entrySet() {
-        return members.entrySet();
+        return members().entrySet();
     }
 
     @Override
     public boolean equals(Object other) {
-        return members.equals(other);
+        return members().equals(other);
     }
 
     @Override
     public int hashCode() {
-        return members.hashCode();
+        return members().hashCode();
     }
 }

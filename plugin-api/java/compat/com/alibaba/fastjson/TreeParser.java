@@ -1,13 +1,13 @@
 package com.alibaba.fastjson;
 
 import java.math.BigDecimal;
-import java.math.BigInteger;
 import weir.Json;
+import weir.internal.JsonIndex;
 import weir.internal.JsonText;
 import weir.runtime.Host;
 
 /**
- * Parses JSON into fastjson's tree, also with single quotes, bare names and surplus commas.
+ * Checks and indexes JSON, also with single quotes, bare names and surplus commas. {@link TreeBuilder} builds the values.
  *
  * <p>fastjson accepts much else that is not JSON, and a filter may catch JSONException and reject the message. So this
  * throws that exception only where fastjson is known to: on plain text, and on text that ends too soon or continues
@@ -16,22 +16,23 @@ import weir.runtime.Host;
 final class TreeParser {
     private static final int END = -1;
     private static final char END_OF_INPUT = 0x1a;
-    private static final int MAX_LONG_DIGITS = 18;
+    private static final int MAX_EXPONENT_DIGITS = 9;
 
     /** The characters that can continue one of fastjson's numbers where JSON's ends. */
     private static final String NUMBER_SUFFIXES = "0123456789BSLFD";
 
     private final String text;
+    private final char[] chars;
+    private final JsonIndex index;
     private int at;
 
     TreeParser(String text) {
         this.text = text;
+        chars = text.toCharArray();
+        index = new JsonIndex(text);
     }
 
     Object document() {
-        if (text.indexOf(END_OF_INPUT) >= 0) {
-            throw unsupported("the character U+001A");
-        }
         boolean hasByteOrderMark = text.startsWith("\ufeff");
         at = hasByteOrderMark ? 1 : 0;
         if (next() == END) {
@@ -41,9 +42,10 @@ final class TreeParser {
             return null;
         }
         if (isPlainText()) {
-            throw new JSONException("syntax error, pos " + at);
+            throw syntaxError("syntax error, pos " + at);
         }
-        Object value = value(0);
+        value(0);
+        Object value = TreeBuilder.value(index, 0);
         if (value instanceof Number && NUMBER_SUFFIXES.indexOf(peek()) >= 0) {
             throw invalid();
         }
@@ -52,131 +54,132 @@ final class TreeParser {
         }
         // fastjson skips comments and control characters, and has other exceptions for broken strings.
         boolean isCertain = peek() > ' ' && "/\"'\u007f".indexOf(peek()) < 0;
-        throw isCertain ? new JSONException("not close json text, pos " + at) : invalid();
+        throw isCertain ? syntaxError("not close json text, pos " + at) : invalid();
     }
 
     /** Returns whether the text starts with something that no value of fastjson starts with. */
     private boolean isPlainText() {
+        if (!isLetter(peek()) && peek() != '<' && peek() < 0xa0) {
+            return false;
+        }
         for (String word : new String[] {"true", "false", "null", "new", "undefined", "NaN", "Set", "TreeSet"}) {
             if (text.regionMatches(true, at, word, 0, word.length())) {
                 return false;
             }
         }
-        return isLetter(peek()) || peek() == '<' || peek() >= 0xa0;
+        return true;
     }
 
-    private Object value(int depth) {
+    private void value(int depth) {
         int first = next();
         if (depth > Json.MAX_DEPTH) {
             throw unsupported("more than " + Json.MAX_DEPTH + " levels of nesting");
         }
-        return switch (first) {
-            case '{' -> object(depth + 1);
-            case '[' -> array(depth + 1);
-            case '"', '\'' -> string();
-            case 't' -> word("true", Boolean.TRUE);
-            case 'f' -> word("false", Boolean.FALSE);
-            case 'n' -> word("null", null);
-            default -> number();
-        };
+        switch (first) {
+            case '{' -> container(depth + 1, '}');
+            case '[' -> container(depth + 1, ']');
+            case '"', '\'' -> string((char) first);
+            case 't' -> word("true");
+            case 'f' -> word("false");
+            case 'n' -> word("null");
+            default -> number(first);
+        }
     }
 
-    private JSONObject object(int depth) {
-        JSONObject object = new JSONObject();
+    private void container(int depth, char close) {
+        int token = index.add(peek(), at, at);
         at++;
-        while (hasMember('}')) {
-            String name = peek() == '"' || peek() == '\'' ? string() : bareName();
+        for (int first = afterCommas(); first != close; first = afterCommas()) {
+            if (close == '}') {
+                name(first);
+            }
+            value(depth);
+            int following = next();
+            if (following != ',' && following != close) {
+                throw invalid();
+            }
+        }
+        at++;
+        index.close(token);
+    }
+
+    private int afterCommas() {
+        int c = next();
+        for (; c == ','; c = next()) {
+            at++;
+        }
+        return c;
+    }
+
+    private void name(int first) {
+        int start = at;
+        int token = first == '"' || first == '\'' ? string((char) first) : bareName();
+        int initial = start + 1 < at ? chars[start + 1] : END;
+        if (initial == '@' || initial == '$' || initial == '\\') {
+            String name = index.text(token);
             if (name.equals("@type") || name.equals("$ref")) {
                 throw unsupported("the name " + name);
             }
-            if (next() != ':') {
-                throw invalid();
-            }
-            at++;
-            object.put(name, member(depth, '}'));
         }
-        return object;
-    }
-
-    private JSONArray array(int depth) {
-        JSONArray array = new JSONArray();
-        at++;
-        while (hasMember(']')) {
-            array.add(member(depth, ']'));
-        }
-        return array;
-    }
-
-    private boolean hasMember(char close) {
-        while (next() == ',') {
-            at++;
-        }
-        if (peek() != close) {
-            return true;
-        }
-        at++;
-        return false;
-    }
-
-    private Object member(int depth, char close) {
-        Object value = value(depth);
-        if (next() != ',' && peek() != close) {
+        if (next() != ':') {
             throw invalid();
         }
-        return value;
+        at++;
     }
 
-    private Object word(String word, Object value) {
+    private void word(String word) {
         if (!text.startsWith(word, at)) {
             throw word.startsWith(text.substring(at)) ? truncated() : invalid();
         }
+        index.add(peek(), at, at + word.length());
         at += word.length();
-        return value;
     }
 
-    private Object number() {
+    private void number(int first) {
         int end = JsonText.endOfNumber(text, at);
         if (end < 0) {
             throw invalid();
         }
-        String number = text.substring(at, end);
-        at = end;
-        if (number.indexOf('.') >= 0 || number.indexOf('e') >= 0 || number.indexOf('E') >= 0) {
+        int token = index.add(first, at, end);
+        // Only an exponent of ten digits can be out of range.
+        if (end - at > MAX_EXPONENT_DIGITS && hasExponent(end)) {
             try {
-                return new BigDecimal(number);
+                new BigDecimal(index.text(token));
             } catch (NumberFormatException error) {
-                throw unsupported("the exponent of " + number);
+                throw unsupported("the exponent of " + index.text(token));
             }
         }
-        if (number.length() > MAX_LONG_DIGITS && new BigInteger(number).bitLength() >= Long.SIZE) {
-            return new BigInteger(number);
-        }
-        long value = Long.parseLong(number);
-        return value == (int) value ? (Object) (int) value : (Object) value;
+        at = end;
     }
 
-    private String string() {
-        int quote = text.charAt(at++);
-        StringBuilder content = new StringBuilder();
-        for (int c = peek(); c != quote; c = peek()) {
-            if (c == END) {
-                throw truncated();
+    private boolean hasExponent(int end) {
+        for (int i = at; i < end; i++) {
+            if (isLetter(chars[i])) {
+                return true;
             }
-            int unescaped = c;
-            if (c == '\\') {
-                unescaped = text.startsWith("'", at + 1) ? '\'' : JsonText.unescape(text, at);
-                if (unescaped < 0) {
-                    throw invalid();
-                }
+        }
+        return false;
+    }
+
+    private int string(char quote) {
+        int start = ++at;
+        int kind = JsonIndex.STRING;
+        while (true) {
+            at = JsonText.endOfPlain(chars, at, quote);
+            int c = peek();
+            if (c == quote) {
+                return index.add(kind, start, at++);
             }
-            content.append((char) unescaped);
+            if (c == END || c == END_OF_INPUT
+                    || c == '\\' && !text.startsWith("'", at + 1) && JsonText.unescape(text, at) < 0) {
+                throw invalid();
+            }
+            kind = c == '\\' ? JsonIndex.ESCAPED : kind;
             at += c == '\\' ? JsonText.escapeLength(text, at) : 1;
         }
-        at++;
-        return content.toString();
     }
 
-    private String bareName() {
+    private int bareName() {
         int start = at;
         while (isLetter(peek()) || peek() == '_' || at > start && peek() >= '0' && peek() <= '9') {
             at++;
@@ -184,7 +187,7 @@ final class TreeParser {
         if (at == start) {
             throw invalid();
         }
-        return text.substring(start, at);
+        return index.add(JsonIndex.STRING, start, at);
     }
 
     private static boolean isLetter(int c) {
@@ -192,23 +195,29 @@ final class TreeParser {
     }
 
     private int peek() {
-        return at < text.length() ? text.charAt(at) : END;
+        return at < chars.length ? chars[at] : END;
     }
 
     /** Skips white space, and returns the character after it. */
     private int next() {
-        while (JsonText.isSpace(peek())) {
+        int c = peek();
+        for (; c <= ' ' && JsonText.isSpace(c); c = peek()) {
             at++;
         }
-        return peek();
+        return c;
     }
 
     private RuntimeException invalid() {
         return peek() == END ? truncated() : unsupported("the invalid JSON at character " + (at + 1));
     }
 
-    private static RuntimeException truncated() {
-        return new JSONException("syntax error, the text ends too soon");
+    private RuntimeException truncated() {
+        return syntaxError("syntax error, the text ends too soon");
+    }
+
+    /** fastjson takes U+001A for the end of the text, so it may see no error. */
+    private RuntimeException syntaxError(String message) {
+        return text.indexOf(END_OF_INPUT) >= 0 ? unsupported("the character U+001A") : new JSONException(message);
     }
 
     private static RuntimeException unsupported(String what) {

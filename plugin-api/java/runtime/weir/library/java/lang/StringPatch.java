@@ -103,6 +103,13 @@ public abstract class StringPatch implements CharSequence {
         copyCharsToArray(start, target, targetStart, end - start);
     }
 
+    /** See {@link String#toCharArray}. TeaVM would copy one character at a time. */
+    public char[] toCharArray() {
+        var chars = new char[length()];
+        copyCharsToArray(0, chars, 0, chars.length);
+        return chars;
+    }
+
     /** See {@link String#substring(int, int)}. */
     public String substring(int start, int end) {
         checkRange(start, end, length());
