@@ -1,7 +1,7 @@
 //! The outer levels of a rewritten tree, with their variables and functions resolved.
 //!
 //! The library looks both up by name for every message, which for a typical filter is most of the work, and copies each
-//! item of a loop. Most filters consist only of these levels. `map`, `exists_one`, bindings and most of the library's own
+//! item of a loop. Most filters consist only of these levels. `map`, bindings and most of the library's own
 //! functions are left to it. Comparisons, `int` and the Boolean operators allocate nothing for strings and integers.
 
 mod loops;
@@ -54,6 +54,7 @@ pub(crate) enum Plan {
         deciding: bool,
         each: Box<Loop>,
     },
+    ExistsOne(Box<Loop>),
     Filter(Box<Loop>),
     Library(IdedExpr),
 }
@@ -135,6 +136,7 @@ impl Plan {
             | Self::Search(..)
             | Self::Logic { .. }
             | Self::Not(_)
+            | Self::ExistsOne(_)
             | Self::Quantifier { .. } => Ok(boolean(self.condition(inputs)?).into()),
             Self::Filter(each) => each.filter(inputs),
             Self::Library(tree) => library(tree, inputs),
@@ -164,6 +166,7 @@ impl Plan {
             },
             Self::Not(operand) => operand.condition(inputs).map(|value| !value),
             Self::Quantifier { deciding, each } => each.quantify(*deciding, inputs),
+            Self::ExistsOne(each) => Ok(each.count(inputs)? == 1),
             _ => {
                 let value = self.evaluate(inputs)?;
                 let flag = value.downcast_ref::<CelBool>().map(|value| *value.inner());

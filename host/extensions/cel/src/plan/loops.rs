@@ -1,4 +1,4 @@
-//! The loops `exists`, `all` and `filter`, which borrow their items.
+//! The loops `exists`, `all`, `exists_one` and `filter`, which borrow their items.
 
 use cel::common::ast::{ComprehensionExpr, Expr, operators};
 use cel::common::types::CelList;
@@ -7,7 +7,7 @@ use cel::context::VariableResolver;
 use cel::{ExecutionError, IdedExpr};
 
 use super::{Evaluated, Inputs, Plan, unexpected_type};
-use crate::rewrite::tree::variable;
+use crate::rewrite::tree::{literal, variable};
 use crate::{budget, functions};
 
 #[derive(Debug)]
@@ -55,17 +55,22 @@ pub(super) fn plan(comprehension: &ComprehensionExpr) -> Option<Plan> {
         (name @ (operators::LOGICAL_AND | operators::LOGICAL_OR), [_result, condition]) => {
             Some(Plan::Quantifier { deciding: name == operators::LOGICAL_OR, each: each(condition) })
         }
-        (operators::CONDITIONAL, [condition, append, _result]) if appended(append) == Some(iter_var) => {
-            Some(Plan::Filter(each(condition)))
+        (operators::CONDITIONAL, [condition, sum, _result]) => {
+            // The sum is `@result + 1`, or `@result + [item]`.
+            let Expr::Call(sum) = &sum.expr else { return None };
+            match sum.args.get(1)? {
+                one if literal(one).is_some() => Some(Plan::ExistsOne(each(condition))),
+                list if only_item(list) == Some(iter_var) => Some(Plan::Filter(each(condition))),
+                _ => None,
+            }
         }
         _ => None,
     }
 }
 
-/// Returns the variable in `@result + [@meter(variable)]`.
-fn appended(step: &IdedExpr) -> Option<&str> {
-    let Expr::Call(add) = &step.expr else { return None };
-    let Expr::List(list) = &add.args.get(1)?.expr else { return None };
+/// Returns the variable in `[@meter(variable)]`.
+fn only_item(list: &IdedExpr) -> Option<&str> {
+    let Expr::List(list) = &list.expr else { return None };
     match &list.elements.first()?.expr {
         Expr::Call(meter) if meter.func_name == functions::METER => variable(&meter.args[0]),
         _ => None,
@@ -90,6 +95,16 @@ impl Loop {
             }
         }
         result
+    }
+
+    pub(super) fn count(&self, inputs: &impl Inputs) -> Result<usize, ExecutionError> {
+        let range = self.range.evaluate(inputs)?;
+        let mut items = range.as_iterable().ok_or_else(|| unexpected_type(&*range, "iterable"))?.iter();
+        let mut count = 0;
+        while let Some(item) = items.next() {
+            count += usize::from(self.test(item, inputs)?);
+        }
+        Ok(count)
     }
 
     pub(super) fn filter<'b>(&'b self, inputs: &'b impl Inputs) -> Evaluated<'b> {

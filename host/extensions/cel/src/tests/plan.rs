@@ -64,7 +64,8 @@ fn condition(rng: &mut FuzzRng, depth: usize) -> String {
         4 => format!("!({})", condition(rng, depth - 1)),
         5 | 6 => {
             let (range, body) = (pick(rng, &RANGES), condition(rng, depth - 1).replace(left, "x"));
-            let (name, rest) = [("exists", ""), ("all", ""), ("filter", ".size() == 1")][rng.below(3)];
+            let (name, rest) =
+                [("exists", ""), ("all", ""), ("exists_one", ""), ("filter", ".size() == 1")][rng.below(4)];
             format!("{range}.{name}(x, {body} || x == {right}){rest}")
         }
         7 => format!("({} ? {left} : {right}) == {left}", condition(rng, depth - 1)),

@@ -6,12 +6,11 @@
 //! Source: Pulsar `org.apache.pulsar.common.compression`.
 
 use std::cell::RefCell;
-use std::io::{ErrorKind, Read, Write};
+use std::io::{Read, Write};
 
 use bytes::Bytes;
-use flate2::Compression;
-use flate2::read::ZlibDecoder;
 use flate2::write::ZlibEncoder;
+use flate2::{Compression, Decompress, FlushDecompress, Status};
 use zstd::bulk::{Compressor, Decompressor};
 
 use super::command::CompressionType;
@@ -24,11 +23,15 @@ pub const MAX_UNCOMPRESSED_SIZE: usize = 64 * 1024 * 1024;
 /// LZ4 copies at most 255 bytes, and three bytes of Snappy copy 64, so a larger declared size must be wrong.
 const MAX_BLOCK_GROWTH: usize = 256;
 
+/// The same for ZLIB, in which two bits copy at most 258 bytes.
+const MAX_ZLIB_GROWTH: usize = 1032;
+
 /// ZSTD's level 3, the default of all clients.
 const ZSTD_LEVEL: i32 = 3;
 
 thread_local! {
-    // Creating a context takes longer than a small message does. Neither retains any data that affects the next.
+    // Creating a context takes longer than a small message does. None retains any data that affects the next.
+    static ZLIB_READER: RefCell<Decompress> = RefCell::new(Decompress::new(true));
     static ZSTD_READER: RefCell<Decompressor<'static>> = RefCell::default();
     static ZSTD_WRITER: RefCell<Compressor<'static>> =
         RefCell::new(Compressor::new(ZSTD_LEVEL).expect("the level is valid"));
@@ -63,7 +66,7 @@ pub fn decompress(
         _ if size > limit => return Err(CodecError::TooLarge { declared: size, limit }),
         CompressionType::Lz4 => lz4(&compressed, size)?,
         CompressionType::Snappy => snappy(&compressed, size)?,
-        CompressionType::Zlib => zlib(&compressed, size)?,
+        CompressionType::Zlib => ZLIB_READER.with_borrow_mut(|reader| zlib(reader, &compressed, size))?,
         CompressionType::Zstd => ZSTD_READER
             .with_borrow_mut(|reader| reader.decompress(&compressed, size))
             .map_err(corrupt(compression))?,
@@ -146,14 +149,22 @@ fn snappy(compressed: &[u8], size: usize) -> Result<Vec<u8>, CodecError> {
     snap::raw::Decoder::new().decompress_vec(compressed).map_err(corrupt(CompressionType::Snappy))
 }
 
-fn zlib(compressed: &[u8], size: usize) -> Result<Vec<u8>, CodecError> {
-    let mut decompressed = Vec::new();
-    // Read one byte more than declared, to detect excess data.
-    let end = size as u64 + 1;
-    match ZlibDecoder::new(compressed).take(end).read_to_end(&mut decompressed) {
+fn zlib(reader: &mut Decompress, compressed: &[u8], size: usize) -> Result<Vec<u8>, CodecError> {
+    reader.reset(true);
+    // One byte more than declared detects excess data.
+    let mut decompressed = vec![0; size.min(compressed.len().saturating_mul(MAX_ZLIB_GROWTH)) + 1];
+    let progress = |reader: &Decompress| (reader.total_in() as usize, reader.total_out() as usize);
+    loop {
+        let (read, written) = progress(reader);
+        let status = reader
+            .decompress(&compressed[read..], &mut decompressed[written..], FlushDecompress::None)
+            .map_err(corrupt(CompressionType::Zlib))?;
+        let after = progress(reader);
         // The Java client flushes its streams but never finishes them. The size check detects truncation.
-        Err(error) if error.kind() != ErrorKind::UnexpectedEof => Err(corrupt(CompressionType::Zlib)(error)),
-        _ => Ok(decompressed),
+        if status == Status::StreamEnd || after == (read, written) || after.1 == decompressed.len() {
+            decompressed.truncate(after.1);
+            return Ok(decompressed);
+        }
     }
 }
 
@@ -186,7 +197,7 @@ mod tests {
     #[test]
     fn compression_round_trips() {
         for compression in CODECS {
-            for payload in [Bytes::new(), text()] {
+            for payload in [Bytes::new(), text(), text().repeat(100).into(), vec![0; 1 << 20].into()] {
                 let compressed = compress(compression, &payload).unwrap();
                 let decompressed =
                     decompress(compression, compressed.clone(), payload.len(), 1 << 20).unwrap();
