@@ -493,6 +493,10 @@ go-orders:
 bench-replay: guest-components python haproxy pulsar-broker go-orders $(if $(WEIR_BIN),,release) ## measure the gateway's own cost of a message (ARGS="--only REGEX --previous BINARY --pulsar" [WEIR_BIN=…])
 	PYTHONPATH=tests/python:tests/benches $(TARGET)/python/bin/python -B -m scale.message_cost --weir $(or $(WEIR_BIN),$(TARGET)/release/weir) $(ARGS)
 
+.PHONY: bench-filters
+bench-filters: python $(if $(WEIR_BIN),,release) ## compare the cost of ordinary filters with that of simple ones (ARGS="--only REGEX --previous BINARY" [WEIR_BIN=…])
+	PYTHONPATH=tests/python:tests/benches $(TARGET)/python/bin/python -B -m scale.filter_cost --weir $(or $(WEIR_BIN),$(TARGET)/release/weir) $(ARGS)
+
 .PHONY: bench-gateway
 bench-gateway: release-guests python pulsar-broker pulsar-proxy go-orders $(if $(WEIR_BIN),,release) ## compare the gateway with Pulsar Proxy and a broker's entry filter
 	ulimit -n hard; status=0; cargo bench --locked -p weir-tests --bench gateway -- $(ARGS) || status=$$?; \

@@ -1,4 +1,4 @@
-//! Server CPU time per message for the same condition in Rust, Python, TypeScript and CEL.
+//! Server CPU time per message for the same condition in Rust, Python, TypeScript, Java, Go and CEL.
 //!
 //! All filters scan one backlog in turn, with optimised code, and accept a tenth of it. The time covers the whole
 //! server: reading, filtering, delivery and acknowledgement. This is done once for single messages and once for
@@ -41,7 +41,7 @@ struct Filter {
     target: Option<(usize, f64)>,
 }
 
-const FILTERS: [Filter; 5] = [
+const FILTERS: [Filter; 9] = [
     Filter { label: "Rust, properties", class: "bench.Rust", guest: Some(("rust", "bench")), target: None },
     Filter {
         label: "Python, properties",
@@ -62,6 +62,25 @@ const FILTERS: [Filter; 5] = [
         target: None,
     },
     Filter { label: "weir.Cel, JSON", class: "weir.Cel", guest: None, target: Some((3, 2.0)) },
+    Filter {
+        label: "Java, JSON",
+        class: "bench.JavaJson",
+        guest: Some(("java", "bench-json")),
+        target: None,
+    },
+    Filter { label: "Go, JSON", class: "bench.GoJson", guest: Some(("go", "bench-json")), target: None },
+    Filter {
+        label: "Python, JSON",
+        class: "bench.PythonJson",
+        guest: Some(("python", "bench-json")),
+        target: None,
+    },
+    Filter {
+        label: "TypeScript, JSON",
+        class: "bench.TypeScriptJson",
+        guest: Some(("typescript", "bench-json")),
+        target: None,
+    },
 ];
 
 /// Returns the properties and payload of a message. The last two of every twenty pass.

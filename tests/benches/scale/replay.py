@@ -17,6 +17,7 @@ from .stand_in import LEDGER, Broker, StandIn
 from .wire import Frame, Kind, encode, field
 
 CONSUMER = 1
+SCHEMA_VERSION = bytes(8)
 
 # Looking it up in the enum would take longer than counting the message.
 MESSAGE = int(Kind.MESSAGE)
@@ -49,6 +50,8 @@ class Replayer(StandIn):
     def __init__(self) -> None:
         super().__init__()
         self.backlog = Backlog([], 0)
+        # The type and the definition of a topic's only schema, by its full name.
+        self.schemas: dict[bytes, tuple[int, str]] = {}
 
     def accept(self) -> Peer:
         return _Connection(self)
@@ -58,6 +61,7 @@ class _Connection(Broker):
     def __init__(self, replayer: Replayer) -> None:
         super().__init__(replayer)
         self.backlog, self.permits, self.sent = replayer.backlog, 0, 0
+        self.schemas = replayer.schemas
 
     def data_received(self, data: bytes) -> None:
         self.buffer += data
@@ -80,7 +84,15 @@ class _Connection(Broker):
             case Kind.PARTITIONED_METADATA:
                 return wire.frame(Kind.PARTITIONED_METADATA_RESPONSE, encode({1: 0, 2: numbers[2], 3: 0}))
             case Kind.PRODUCER:
-                return wire.frame(Kind.PRODUCER_SUCCESS, encode({1: numbers[3], 2: "standalone-0-1"}))
+                version = field(4, SCHEMA_VERSION) if request.command.string(1) in self.schemas else b""
+                return wire.frame(
+                    Kind.PRODUCER_SUCCESS, encode({1: numbers[3], 2: "standalone-0-1"}) + version
+                )
+            case Kind.GET_SCHEMA if schema := self.schemas.get(request.command.string(2)):
+                found = encode(
+                    {1: numbers[1], 4: encode({1: "s", 3: schema[1], 4: schema[0]}), 5: SCHEMA_VERSION}
+                )
+                return wire.frame(Kind.GET_SCHEMA_RESPONSE, found)
             case Kind.SEND:
                 stored = encode({1: LEDGER, 2: len(self.stand_in.entries)})
                 self.stand_in.entries.append(request.entry)

@@ -35,15 +35,17 @@ class Standalone(servers.Server):
             stack.callback(broker.client.shutdown)
             yield broker
 
-    def publisher(self, topic: str, batch_size: int = 1) -> "Publisher":
+    def publisher(self, topic: str, batch_size: int = 1, compression: str | None = None) -> "Publisher":
+        compression = compression or ("LZ4" if batch_size > 1 else "NONE")
         producer = self.client.create_producer(
             topic,
             send_timeout_millis=servers.TIMEOUT_SECONDS * 1000,
             block_if_queue_full=True,
-            compression_type=pulsar.CompressionType.LZ4 if batch_size > 1 else pulsar.CompressionType.NONE,
+            compression_type=getattr(pulsar.CompressionType, compression),
             batching_enabled=batch_size > 1,
             # The client refuses 1, even without batching.
             batching_max_messages=max(batch_size, 2),
+            batching_max_allowed_size_in_bytes=4 << 20,
             # Batches end by size, so that every run has the same ones.
             batching_max_publish_delay_ms=60_000,
         )

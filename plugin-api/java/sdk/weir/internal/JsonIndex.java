@@ -3,15 +3,17 @@ package weir.internal;
 import java.util.Arrays;
 
 /**
- * The places of the values in a JSON text that a parser has checked. A filter usually reads few of them, so each is built
- * only on first use. This is not part of the API.
+ * The places of the values in a JSON text that a parser has checked. A filter usually reads few of them, so each is
+ * built only on first use. This is not part of the API.
  *
- * <p>Values and names are tokens, which are numbered in the order of the text. The tokens within an array or object follow
- * it, and each member's name precedes its value.
+ * <p>Values and names are tokens, which are numbered in the order of the text. The tokens within an array or object
+ * follow it, and each member's name precedes its value.
  */
 public final class JsonIndex {
-    /** The kind of a string or name with escapes. Without them it is {@link #STRING}. Other kinds are first characters. */
+    /** The kind of a string or name with escapes. The kind of a value that is no string is its first character. */
     public static final int ESCAPED = '\\';
+
+    /** The kind of a string or name without escapes. */
     public static final int STRING = '"';
 
     /** The result of a search that finds nothing. */

@@ -7,7 +7,7 @@ import weir.internal.JsonText;
 import weir.runtime.Host;
 
 /**
- * Checks and indexes JSON, also with single quotes, bare names and surplus commas. {@link TreeBuilder} builds the values.
+ * Checks and indexes JSON, also with single quotes, bare names and surplus commas.
  *
  * <p>fastjson accepts much else that is not JSON, and a filter may catch JSONException and reject the message. So this
  * throws that exception only where fastjson is known to: on plain text, and on text that ends too soon or continues
