@@ -1,8 +1,8 @@
 //! The outer levels of a rewritten tree, with their variables and functions resolved.
 //!
 //! The library looks both up by name for every message, which for a typical filter is most of the work, and copies each
-//! item of a loop. Most filters consist only of these levels. `map`, bindings and most of the library's own
-//! functions are left to it. Comparisons, `int` and the Boolean operators allocate nothing for strings and integers.
+//! item of a loop. Most filters consist only of these levels. Bindings and most of the library's own functions are left to
+//! it. Comparisons, `int` and the Boolean operators allocate nothing for strings and integers.
 
 mod loops;
 
@@ -13,7 +13,7 @@ use cel::common::value::{CowVal, Val};
 use cel::context::VariableResolver;
 use cel::{ExecutionError, IdedExpr};
 
-use self::loops::Loop;
+use self::loops::{Loop, Projection};
 use crate::budget;
 use crate::functions::{self, CONTEXT, Comparison};
 use crate::operand::Operand;
@@ -55,7 +55,8 @@ pub(crate) enum Plan {
         each: Box<Loop>,
     },
     ExistsOne(Box<Loop>),
-    Filter(Box<Loop>),
+    /// `map` or `filter`, with the result for an item that meets the condition.
+    Map(Box<Loop>, Projection),
     Library(IdedExpr),
 }
 
@@ -138,7 +139,7 @@ impl Plan {
             | Self::Not(_)
             | Self::ExistsOne(_)
             | Self::Quantifier { .. } => Ok(boolean(self.condition(inputs)?).into()),
-            Self::Filter(each) => each.filter(inputs),
+            Self::Map(each, result) => each.map(result, inputs),
             Self::Library(tree) => library(tree, inputs),
         }
     }

@@ -98,12 +98,25 @@ impl Rewrite {
         &'a self,
         before: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Vec<(&'a str, &'a str)> {
-        let changed = self.properties.iter().map(|(name, value)| (name.as_str(), value.as_deref()));
-        let changed: hashbrown::HashMap<_, _> = changed.collect();
-        let is_kept = |(name, _): &(&str, &str)| !self.clears_properties && !changed.contains_key(name);
-        let mut all = Vec::from_iter(before.into_iter().filter(is_kept));
+        self.all_properties_lazily(
+            before.into_iter().map(|property| (property.0.as_bytes(), move || property)),
+        )
+    }
+
+    /// Like [`all_properties`](Self::all_properties), but takes each name with a function that reads the property. It is
+    /// called only for those that stay.
+    pub fn all_properties_lazily<'a, 'n>(
+        &'a self,
+        before: impl Iterator<Item = (&'n [u8], impl FnOnce() -> (&'a str, &'a str))>,
+    ) -> Vec<(&'a str, &'a str)> {
+        let changed: hashbrown::HashMap<_, _> =
+            self.properties.iter().map(|it| (it.0.as_bytes(), it)).collect();
+        let kept = before.filter(|(name, _)| !self.clears_properties && !changed.contains_key(*name));
+        let mut all = Vec::from_iter(kept.map(|(_, read)| read()));
         let kept = all.len();
-        all.extend(changed.iter().filter_map(|(name, value)| Some((*name, (*value)?))));
+        all.extend(
+            changed.into_values().filter_map(|(name, value)| Some((name.as_str(), value.as_deref()?))),
+        );
         all[kept..].sort_unstable();
         all
     }

@@ -238,11 +238,14 @@ impl DecodedMessages for DecodedEntry {
 
     fn rewrite(&self, rewrites: &[Option<&Rewrite>]) -> Result<Bytes, DecodeError> {
         let edits = self.entry.messages().zip(rewrites).map(|(message, rewrite)| {
+            let message = &message;
+            let property = |index| {
+                (message.property_name(index).unwrap_or_default(), move || message.property_at(index))
+            };
+            let before = (0..message.property_count()).map(property);
             rewrite.map(|rewrite| Edit {
                 payload: rewrite.payload.as_deref(),
-                properties: rewrite
-                    .changes_properties()
-                    .then(|| rewrite.all_properties(message.properties())),
+                properties: rewrite.changes_properties().then(|| rewrite.all_properties_lazily(before)),
             })
         });
         self.entry.edit(&Vec::from_iter(edits)).map_err(|error| decode_error(&error))

@@ -64,9 +64,13 @@ fn condition(rng: &mut FuzzRng, depth: usize) -> String {
         4 => format!("!({})", condition(rng, depth - 1)),
         5 | 6 => {
             let (range, body) = (pick(rng, &RANGES), condition(rng, depth - 1).replace(left, "x"));
-            let (name, rest) =
-                [("exists", ""), ("all", ""), ("exists_one", ""), ("filter", ".size() == 1")][rng.below(4)];
-            format!("{range}.{name}(x, {body} || x == {right}){rest}")
+            let result = pick(rng, &["x", "x.deeper", "x + 1", "7", "payload.a"]);
+            match pick(rng, &["exists", "all", "exists_one", "filter", "map", "guarded map"]) {
+                "filter" => format!("{range}.filter(x, {body}).size() == 1"),
+                "map" => format!("{right} in {range}.map(x, {result})"),
+                "guarded map" => format!("{right} in {range}.map(x, {body}, {result})"),
+                name => format!("{range}.{name}(x, {body} || x == {right})"),
+            }
         }
         7 => format!("({} ? {left} : {right}) == {left}", condition(rng, depth - 1)),
         _ => format!(

@@ -104,12 +104,16 @@ impl Edit<'_> {
 
     /// Appends the message's new metadata.
     fn write(&self, message: &Message<'_>, original: &[u8], tags: &Tags, output: &mut BytesMut) {
-        let (mut before, mut after) =
-            (message.properties(), self.properties.iter().flatten().copied().peekable());
+        let (mut indexes, mut after) =
+            (0..message.property_count(), self.properties.iter().flatten().copied().peekable());
         for field in fields(original).flatten() {
             let is_kept = match field.tag {
                 tag if tag == tags.properties && self.properties.is_some() => {
-                    before.next().is_some_and(|property| after.next_if_eq(&property).is_some())
+                    let is_at = |index, (name, value): &(&str, &str)| {
+                        message.property_name(index) == Some(name.as_bytes())
+                            && message.property_value(index) == *value
+                    };
+                    indexes.next().is_some_and(|index| after.next_if(|next| is_at(index, next)).is_some())
                 }
                 tag if tag == tags.size => self.payload.is_none(),
                 tag if tag == tags.null_value => self.payload.is_none_or(<[u8]>::is_empty),

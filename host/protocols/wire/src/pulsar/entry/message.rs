@@ -310,6 +310,15 @@ impl<'a> Message<'a> {
         self.strings.get(self.text, value)
     }
 
+    /// Returns the name and the value of the property at `index`.
+    ///
+    /// # Panics
+    /// When the index is out of range.
+    pub fn property_at(&self, index: usize) -> (&'a str, &'a str) {
+        let (name, value) = self.strings.properties[self.parsed.properties.clone()][index];
+        (self.strings.get(self.text, name), self.strings.get(self.text, value))
+    }
+
     /// Returns the value of the named property, if present.
     pub fn property(&self, name: &str) -> Option<&'a str> {
         self.properties().filter(|(key, _)| *key == name).last().map(|(_, value)| value)
