@@ -3,7 +3,8 @@
 //! Both serve as filter servers for one broker, with the same topic and the same pull requests. The filter
 //! passes one message in ten. Both compile it from the same Java source, and weir also runs a Rust component. The
 //! benchmark also scans the same messages in weir's embedded broker, compares SQL92 filtering with RocketMQ's broker, and
-//! measures how soon a new version of a class takes effect. In a second topic, both filter servers parse each body with fastjson.
+//! measures how soon a new version of a class takes effect. In a second topic, both filter servers parse each body with
+//! fastjson, and a binding for all consumers is compared with a class filter, each with the broker's CPU time.
 //!
 //! Rounds alternate between the servers. The first round warms up the JVM and is not counted. Rates are
 //! medians over the rounds. CPU time is the server's own over all counted rounds, per million scanned
@@ -22,6 +23,7 @@ use serde_json::{Value, json};
 use weir_tests::artifacts::{self, Form};
 use weir_tests::cluster::Cluster;
 use weir_tests::java::{NameServer, compiler};
+use weir_tests::projects::succeeded;
 use weir_tests::rocketmq::{Remoting, Response, broker_of, frame, record};
 use weir_tests::security::setting;
 use weir_tests::wait::until;
@@ -37,6 +39,8 @@ const CPU_TARGET: f64 = 0.1;
 const JAVA_CPU_TARGET: f64 = 0.5;
 /// The same with a source that parses the body.
 const JAVA_BODY_CPU_TARGET: f64 = 1.0;
+/// Maximum ratio of the CPU time for a binding for all consumers to that for a class filter.
+const BINDING_CPU_TARGET: f64 = 2.0;
 /// Maximum memory of one instance of the Java filter, in MiB.
 const JAVA_MEMORY_TARGET: f64 = 10.0;
 /// Maximum ratio of the time from an upload of source until it is active, to the time of javac alone.
@@ -120,6 +124,8 @@ fn order(region: &str) -> Vec<u8> {
 enum FilterKind {
     Class,
     Expression,
+    /// The consumer asks for all messages, and its group has a binding.
+    Binding,
 }
 
 /// A filtering server under test.
@@ -128,7 +134,8 @@ struct Server {
     topic: Topic,
     filter_kind: FilterKind,
     address: SocketAddr,
-    process: u32,
+    /// Those whose CPU time counts.
+    processes: Vec<u32>,
     /// Messages per second in each round.
     rates: Vec<f64>,
     /// CPU seconds over all counted rounds.
@@ -147,15 +154,24 @@ impl Server {
             topic: PLAIN,
             filter_kind: FilterKind::Expression,
             address,
-            process,
+            processes: vec![process],
             rates: Vec::new(),
             cpu: 0.0,
         }
     }
 
+    fn with_broker(mut self, broker: u32) -> Self {
+        self.processes.push(broker);
+        self
+    }
+
+    fn cpu_so_far(&self) -> f64 {
+        self.processes.iter().map(|process| weir_tests::process::cpu(*process)).sum()
+    }
+
     /// Scans all messages, with one connection per queue.
     fn scan(&mut self, counted: bool) {
-        let (start, cpu) = (Instant::now(), weir_tests::process::cpu(self.process));
+        let (start, cpu) = (Instant::now(), self.cpu_so_far());
         let Self { address, topic, filter_kind, .. } = *self;
         let passed: usize = thread::scope(|scope| {
             let queues: Vec<_> = (0..QUEUES)
@@ -166,7 +182,7 @@ impl Server {
         assert_eq!(passed, topic.total() / 10, "{}: one message in ten should pass", self.name);
         if counted {
             self.rates.push(float(topic.total()) / start.elapsed().as_secs_f64());
-            self.cpu += weir_tests::process::cpu(self.process) - cpu;
+            self.cpu += self.cpu_so_far() - cpu;
         }
     }
 
@@ -281,6 +297,11 @@ fn pull_fields(topic: Topic, queue: i64, from: &str, filter_kind: FilterKind) ->
         fields["subscription"] = json!(EXPRESSION);
         fields["expressionType"] = json!("SQL92");
     }
+    if let FilterKind::Binding = filter_kind {
+        fields["consumerGroup"] = json!("B");
+        fields["sysFlag"] = json!("6");
+        fields["subscription"] = json!("*");
+    }
     fields
 }
 
@@ -384,6 +405,20 @@ fn main() -> ExitCode {
     let broker = embedded_broker(&embedded);
     publish(broker, PLAIN);
 
+    let config = json!({ "expression": EXPRESSION }).to_string();
+    succeeded(&weir.command(&[
+        "filter",
+        "bind",
+        "--group",
+        "Orders@B",
+        "--all-consumers",
+        "weir.Sql92",
+        "--config",
+        &config,
+    ]));
+    let binding = Server::by_expression("a binding, with the broker", at, weir.pid());
+    let sql_class = format!("sql92:{EXPRESSION}");
+
     let [broker_pid, process] = cluster.pids();
     let mut servers = [
         Server::new("RocketMQ's filter server", rocketmq_address, process, PLAIN, SOURCE.as_bytes()),
@@ -394,6 +429,9 @@ fn main() -> ExitCode {
         Server::by_expression("weir's broker, SQL92", broker, embedded.pid()),
         Server::new("RocketMQ's, with fastjson", rocketmq_address, process, ORDERS, BODY_SOURCE.as_bytes()),
         Server::new("weir, with fastjson", java_at, java.pid(), ORDERS, BODY_SOURCE.as_bytes()),
+        Server::new("a class, with the broker", at, weir.pid(), ORDERS, sql_class.as_bytes())
+            .with_broker(broker_pid),
+        Server { topic: ORDERS, filter_kind: FilterKind::Binding, ..binding }.with_broker(broker_pid),
     ];
     for round in 0..=ROUNDS {
         for server in &mut servers {
@@ -402,7 +440,7 @@ fn main() -> ExitCode {
     }
 
     println!(
-        "{} messages of 100 B, or {} of 580 B for fastjson; 10% pass; {ROUNDS} rounds\n",
+        "{} messages of 100 B, or {} of 580 B in the last four rows; 10% pass; {ROUNDS} rounds\n",
         PLAIN.total(),
         ORDERS.total()
     );
@@ -420,6 +458,8 @@ fn main() -> ExitCode {
         weir_sql,
         rocketmq_body,
         weir_body,
+        class,
+        binding,
     ] = &mut servers;
     let (cpu, rate) = (
         weir_server.cpu_per_million() / rocketmq_server.cpu_per_million(),
@@ -428,15 +468,18 @@ fn main() -> ExitCode {
     let outcome = |met: bool| if met { "met" } else { "MISSED" };
     let sql = weir_sql.rate() / rocketmq_sql.rate();
     let update_times = [at, broker].map(|server| measure_update(server, &artifact));
+    let binding_cpu = binding.cpu_per_million() / class.cpu_per_million();
     let met = [
         cpu <= CPU_TARGET,
         rate >= EMBEDDED_TARGET,
         sql >= SQL_TARGET,
         update_times.iter().all(|took| *took <= UPDATE_TARGET_MS),
+        binding_cpu <= BINDING_CPU_TARGET,
     ];
     println!("\nCPU time as filter server {cpu:.2}x  target {CPU_TARGET}x {}", outcome(met[0]));
     println!("scan rate of the embedded broker {rate:.1}x  target {EMBEDDED_TARGET}x {}", outcome(met[1]));
     println!("scan rate with SQL92 {sql:.1}x  target {SQL_TARGET}x {}", outcome(met[2]));
+    println!("CPU time for a binding {binding_cpu:.2}x  target {BINDING_CPU_TARGET}x {}", outcome(met[4]));
     let [as_filter_server, weir_broker] = update_times;
     println!(
         "time from upload to first evaluated message: {as_filter_server:.0} ms as filter server, {weir_broker:.0} ms \
@@ -467,7 +510,7 @@ fn main() -> ExitCode {
         "Java: CPU time with fastjson {body_cpu:.2}x  target {JAVA_BODY_CPU_TARGET}x {}",
         outcome(java_met[3])
     );
-    if met == [true; 4] && java_met == [true; 4] { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if met == [true; 5] && java_met == [true; 4] { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// Queries weir's name server for the address of the embedded broker.
