@@ -193,7 +193,7 @@ fn stored_filter_covers_all_consumers_and_changes_with_the_subscription() {
         let _ = server.store_filter(&topic, US).ok();
         client.publish(&topic, "", &flights("us3"));
         client.publish(&topic, "\tbatch=2", &flights("eu4 us4"));
-        let mut received = [(); 2].map(|()| client.receive("s")["payload"].as_str().unwrap().to_owned());
+        let mut received = [(); 2].map(|()| client.receive("s")["payload"].clone());
         received
             .iter()
             .for_each(|payload| drop(client.run(&format!("acknowledge\tas=s\tpayload={payload}"))));
