@@ -29,6 +29,7 @@ mod failure;
 mod filter;
 mod functions;
 mod lint;
+mod misread;
 mod moment;
 mod operand;
 mod pattern;

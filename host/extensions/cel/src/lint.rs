@@ -133,6 +133,9 @@ impl<'a> Linter<'a> {
 
     fn call(&mut self, call: &CallExpr) -> Option<Typed<'a>> {
         use operators::{EQUALS, GREATER, GREATER_EQUALS, IN, LESS, LESS_EQUALS, NOT_EQUALS};
+        if let Some(advice) = crate::misread::advice(call) {
+            self.warn(advice);
+        }
         let target = call.target.as_ref().and_then(|target| self.visit(&target.expr));
         if let ("bind" | "optMap" | "optFlatMap", [name, value @ .., result]) =
             (call.func_name.as_str(), &call.args[..])

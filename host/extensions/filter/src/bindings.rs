@@ -175,8 +175,16 @@ impl Bindings {
         }
     }
 
-    /// Takes the bindings of a draft, if they differ.
+    /// Takes the bindings of a draft, if they differ, and logs the advice on new ones.
     pub fn install(&self, draft: &Self) {
+        let present = self.table.load_full();
+        for (id, entry) in &draft.table.load_full().all {
+            if present.all.get(id).is_none_or(|old| old.binding != entry.binding) {
+                for advice in crate::advice::of_binding(&entry.binding) {
+                    tracing::warn!(binding = entry.binding.scope(), "{advice}");
+                }
+            }
+        }
         let (_guard, current, next) = (self.write_lock.lock(), self.table.load(), draft.table.load_full());
         let entries = |table: &BindingMap| {
             [&table.all, &table.overridden].map(|it| Vec::from_iter(it.values().map(Arc::as_ptr)))

@@ -29,6 +29,7 @@ pub fn builtins_with(key: Option<HashKey>) -> Vec<Builtin> {
 }
 
 pub(crate) const CEL: &str = "weir.Cel";
+pub(crate) const TAG: &str = "weir.Tag";
 
 /// Default name of the property that holds a message's tag.
 const TAGS: &str = "TAGS";
@@ -58,15 +59,15 @@ fn tag() -> Builtin {
         "required": ["expression"],
         "additionalProperties": false,
     });
-    builtin("weir.Tag", schema, PropertyFilter::fields, |TagConfig { expression, property }| {
+    builtin(TAG, schema, PropertyFilter::fields, |TagConfig { expression, property }| {
+        let advice = crate::advice::of_tags(&expression);
         let expression = TagExpression::new(&expression).map_err(error)?;
         let property = property.unwrap_or_else(|| TAGS.into());
         let compared =
             |tag: &str| (ComparedPart::Property(Arc::clone(&property)), Comparison::Equals(tag.to_owned()));
         let comparisons = expression.tags().map(compared).collect();
-        Ok(PropertyFilter::new(vec![Field::Property(property)], comparisons, move |row| {
-            expression.matches(row.text(0))
-        }))
+        let matches = move |row: &Row<'_>| expression.matches(row.text(0));
+        Ok(PropertyFilter { advice, ..PropertyFilter::new(vec![Field::Property(property)], comparisons, matches) })
     })
 }
 
@@ -151,6 +152,7 @@ struct PropertyFilter<F> {
     comparisons: Vec<(ComparedPart, Comparison)>,
     mapping: Option<ColumnMapping>,
     matches: F,
+    advice: Option<String>,
 }
 
 /// One message of a batch.
@@ -170,7 +172,7 @@ impl<'a> Row<'a> {
 
 impl<F: Fn(&Row<'_>) -> bool> PropertyFilter<F> {
     fn new(fields: Vec<Field>, comparisons: Vec<(ComparedPart, Comparison)>, matches: F) -> Self {
-        Self { fields, comparisons, mapping: None, matches }
+        Self { fields, comparisons, mapping: None, matches, advice: None }
     }
 
     fn fields(&self) -> &[Field] {
@@ -200,6 +202,10 @@ impl<F: Fn(&Row<'_>) -> bool + Send> MessageFilter for PropertyFilter<F> {
 
     fn comparisons(&self) -> Vec<(ComparedPart, Comparison)> {
         self.comparisons.clone()
+    }
+
+    fn warnings(&self, _format: &weir_schema::decode::Format) -> Vec<String> {
+        Vec::from_iter(self.advice.clone())
     }
 }
 

@@ -184,6 +184,12 @@ impl ConsumerFilters {
                 "the tenant's consumers have reached the limit of {limit} different {kind}"
             )));
         }
+        // Nobody else uses it yet.
+        if Arc::strong_count(&filter) == 1 {
+            for advice in filter.parsed.iter().flat_map(crate::advice::of_filter) {
+                tracing::warn!(%topic, "in a consumer filter, {advice}");
+            }
+        }
         let key = Key::installed(class);
         let allowed = self.extensions.snapshot().check_consumer_config(&key, config.as_ref());
         allowed

@@ -28,6 +28,7 @@ mod payload_rules;
 mod refusals;
 mod required;
 pub mod retry;
+pub mod advice;
 pub mod scope_names;
 mod tenant;
 

@@ -67,7 +67,10 @@ impl Review {
                 let affected = &changes.bindings[&id];
                 let own =
                     affected.pin(planned).filter(|_| !matches!(affected.binding.target, Target::Group(_)));
-                let general = own.map(|own| own.warnings(Format::schemaless())).unwrap_or_default();
+                let mut general = own.map(|own| own.warnings(Format::schemaless())).unwrap_or_default();
+                let advice = weir_filter::advice::of_binding(&affected.binding);
+                general.retain(|warning| !advice.contains(warning));
+                general.extend(advice);
                 Ok((
                     general,
                     own.is_some_and(reads_consumer),

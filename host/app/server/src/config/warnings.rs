@@ -15,9 +15,16 @@ impl std::fmt::Display for ConfigWarning {
 }
 
 impl Config {
-    /// Returns the warnings about open listeners and about listing rules.
+    /// Returns the warnings about open listeners, listing rules and bindings.
     pub fn warnings(&self) -> Vec<ConfigWarning> {
-        self.exposure_warnings().into_iter().chain(self.rule_warnings()).collect()
+        let mut warnings = Vec::from_iter(self.exposure_warnings().into_iter().chain(self.rule_warnings()));
+        for (index, binding) in self.bindings().unwrap_or_default().iter().enumerate() {
+            for advice in weir_filter::advice::of_binding(binding) {
+                let (problem, remedy) = advice.rsplit_once("; ").unwrap_or((&advice, "correct it"));
+                warnings.push(ConfigWarning { problem: format!("bindings[{index}]: {problem}"), remedy: remedy.to_owned() });
+            }
+        }
+        warnings
     }
 
     /// Returns a warning for each listing rule whose result depends on the instance that a client asks.

@@ -1,0 +1,104 @@
+//! Advice on text that is legal, but probably meant as another syntax. Each is a problem, `; ` and the remedy.
+
+use weir_cel::CelFilter;
+use weir_schema::decode::Format;
+use weir_types::MessageFilter as _;
+
+use crate::binding::{Binding, FilterRef, Target};
+use crate::builtins::{CEL, TAG};
+
+/// Returns the advice on a binding's scope and expressions. Blocks briefly.
+pub fn of_binding(binding: &Binding) -> Vec<String> {
+    let pattern = if let Target::Pattern(text) = &binding.target { of_pattern(text) } else { None };
+    let subscription = binding.subscription.iter().filter_map(|name| of_name("subscription", name));
+    let roles = binding.except_roles.iter().filter_map(|name| of_name("role", name));
+    pattern.into_iter().chain(subscription).chain(roles).chain(binding.filters.iter().flat_map(of_filter)).collect()
+}
+
+pub(crate) fn of_filter(FilterRef { class, config }: &FilterRef) -> Vec<String> {
+    match (class.as_str(), config.as_ref().and_then(|config| config["expression"].as_str())) {
+        (CEL, Some(text)) => {
+            CelFilter::new(text, |_| {}).map(|filter| filter.warnings(Format::schemaless())).unwrap_or_default()
+        }
+        (TAG, Some(text)) => Vec::from_iter(of_tags(text)),
+        _ => Vec::new(),
+    }
+}
+
+pub(crate) fn of_tags(expression: &str) -> Option<String> {
+    let mut tags = expression.split("||").map(str::trim).filter(|_| expression != "*");
+    tags.find_map(|tag| {
+        let remedy = match tag {
+            _ if tag.contains(['\'', '"']) => "write tags without quotes",
+            _ if tag.contains('*') => "* is a wildcard only as the whole expression, so use startsWith in CEL",
+            _ if tag.contains([',', '|', ' ']) => "separate tags with ||",
+            _ => return None,
+        };
+        Some(format!("{tag:.100?} is one tag, which must match exactly; {remedy}"))
+    })
+}
+
+fn of_pattern(pattern: &str) -> Option<String> {
+    pattern.match_indices('*').find_map(|(index, _)| {
+        let mut before = pattern[..index].chars().rev();
+        let repeated = before.next().filter(|c| c.is_alphanumeric() || "-_/".contains(*c))?;
+        (before.next() != Some('\\'))
+            .then(|| format!("in the pattern, {repeated}* only repeats {repeated:?}; for any text, write {repeated}.*"))
+    })
+}
+
+fn of_name(kind: &str, name: &str) -> Option<String> {
+    let remedy = match name {
+        _ if name.contains('*') => "* is no wildcard, so name each one",
+        _ if name.trim() != name => "remove the white space around it",
+        _ => return None,
+    };
+    Some(format!("the {kind} {name:.100?} must match exactly; {remedy}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use weir_types::ClassName;
+
+    use super::*;
+
+    #[track_caller]
+    fn assert_advice(text: &str, advice: Option<String>, remedy: Option<&str>) {
+        let found = advice.map(|it| it.split_once("; ").unwrap().1.to_owned());
+        assert!(found.is_some() == remedy.is_some(), "{text}: {found:?}");
+        assert!(found.unwrap_or_default().contains(remedy.unwrap_or_default()), "{text}");
+    }
+
+    #[test]
+    fn only_an_expression_that_is_probably_misread_gets_advice() {
+        for (class, text, remedy) in [
+            (CEL, "properties.priority > '7'", Some("int(")),
+            (CEL, "true && '0.5' <= properties.share", Some("double(")),
+            (CEL, r"payload_text.matches('\bERROR')", Some("raw string")),
+            (CEL, "payload.day > 2025-06-01", Some("\"2025-06-01\"")),
+            (CEL, "properties.priority == '7' && properties.name < 'm' && properties.id < '007'", None),
+            (CEL, "properties.day >= '2025-06-01' || properties.day >= '20250601'", None),
+            (CEL, r"payload_text.matches(r'\bERROR') && payload.n > 1024 - 1 - 1", None),
+            (TAG, "paid,shipped", Some("||")),
+            (TAG, "paid | shipped", Some("||")),
+            (TAG, "a || 'paid'", Some("quotes")),
+            (TAG, "paid*", Some("wildcard")),
+            (TAG, "paid || order.created||已付款", None),
+            (TAG, "*", None),
+        ] {
+            let filter = FilterRef { class: ClassName::new(class).unwrap(), config: Some(json!({ "expression": text })) };
+            assert_advice(text, of_filter(&filter).pop(), remedy);
+        }
+    }
+
+    #[test]
+    fn only_a_scope_that_is_probably_misread_gets_advice() {
+        for (pattern, remedy) in [("a/b/orders-*", Some("-.*")), (r"a/b/.*|a/c/x\d*[a-z]*(ab)*\*", None)] {
+            assert_advice(pattern, of_pattern(pattern), remedy);
+        }
+        for (name, remedy) in [("billing-*", Some("wildcard")), ("s ", Some("white space")), ("billing, eu", None)] {
+            assert_advice(name, of_name("role", name), remedy);
+        }
+    }
+}
