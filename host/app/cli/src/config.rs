@@ -121,7 +121,8 @@ fn check(file: &Path, settings: Vec<String>, file_only: bool, format: Format) ->
     }
     config::truncation::check_not_empty(&origins)?;
     let display_path = file.display().to_string();
-    let warnings = Vec::from_iter(config.warnings().iter().map(ToString::to_string));
+    let mut warnings = Vec::from_iter(config.warnings().iter().map(ToString::to_string));
+    warnings.extend(dry_run.iter().flat_map(|dry_run| dry_run.class_report.warnings.clone()));
     match format {
         Format::Json => {
             let extensions = dry_run.as_ref().map(|dry_run| {

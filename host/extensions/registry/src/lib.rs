@@ -46,6 +46,7 @@ mod retry;
 mod schema;
 mod shared;
 mod signatures;
+mod similar;
 mod snapshot;
 mod source;
 mod source_digest;

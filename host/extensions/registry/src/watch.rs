@@ -21,6 +21,7 @@ use crate::operations::relocate::relocate;
 use crate::operations::{files, recovery};
 use crate::registry::Registry;
 pub use inventory::Inventory;
+pub(crate) use listing::is_artifact;
 use listing::{ArtifactStamp, Listing, is_artifact, was_written};
 use load_tasks::{LoadOutcome, LoadResult, LoadTasks};
 use weir_tasks::{contain, spawn_essential};

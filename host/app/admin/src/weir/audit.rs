@@ -120,7 +120,10 @@ impl ClassRequests for Requests<'_> {
     ) -> io::Result<Result<T, E>> {
         let plan = |proposal: &mut Proposal| {
             let value = edit(&mut proposal.classes)?;
-            self.warning.replace(proposal.classes.warnings().first().cloned());
+            let sections = self.registry().sections();
+            let known = self.registry().misspelt_sections(&sections);
+            let misspelt = proposal.classes.registry().misspelt_sections(&sections).into_iter().find(|it| !known.contains(it));
+            self.warning.replace(proposal.classes.warnings().first().cloned().or(misspelt));
             Ok((value, proposal.classes.class_change().as_ref().map(self.recorder)))
         };
         if self.is_rollback {

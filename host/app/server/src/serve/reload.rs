@@ -115,6 +115,7 @@ impl Reloader {
                     "a stored binding is inactive while the configuration file overrides it"
                 );
             }
+            report.warnings.iter().for_each(|warning| warn!("{warning}"));
             config.rule_warnings().iter().for_each(|warning| warn!("{warning}"));
             // The others must know of the new rules before a client acts on a listing.
             if let Some(state) = &self.shared_state {

@@ -27,6 +27,8 @@ pub struct ClassReport {
     /// Distinct reasons why classes could not be checked. Their subscriptions wait, and everything else is
     /// served.
     pub unchecked: Vec<String>,
+    /// Sections that are probably meant for another class.
+    pub warnings: Vec<String>,
 }
 
 /// Whether the check saw all extensions that startup would find.
@@ -71,7 +73,8 @@ impl std::fmt::Debug for TemporaryHost {
 impl ClassReport {
     /// Validates every class that the configuration references. Calls into extensions.
     pub(crate) fn validate(config: &Config, extensions: &Registry, coverage: Coverage) -> Self {
-        let mut report = Self::default();
+        let sections = Vec::from_iter(config.extensions.keys().cloned());
+        let mut report = Self { warnings: extensions.misspelt_sections(&sections), ..Self::default() };
         let listing = &config.listing;
         let key = if listing.config.is_some() { "listing.config" } else { "listing.class" };
         let mut unusable = |note: &str, reason: String| {
@@ -85,7 +88,7 @@ impl ClassReport {
             ConfigCheck::Unknown(reason)
                 if coverage == Coverage::Complete && config.gateway.state.is_empty() =>
             {
-                unusable(" (the cause may be outside the configuration)", reason);
+                unusable(" (the cause may be outside the configuration)", reason + &extensions.suggestion(&listing.class));
             }
             ConfigCheck::Unknown(reason) => report.unchecked.push(reason),
         }

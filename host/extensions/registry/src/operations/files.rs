@@ -346,6 +346,7 @@ pub(crate) fn rejected_files(state: &State) -> Vec<RejectedFile> {
     let writer = state.lock();
     let mut files: Vec<_> = writer.files.rejections().map(|rejection| rejection.file.clone()).collect();
     let superseded = writer.files.superseded(&state.classes.load());
+    let directory = writer.files.directory().map(Path::to_owned);
     drop(writer);
     // The watcher will soon notice a deleted file. Check without the lock, so that a stalled disk blocks
     // only this caller.
@@ -357,6 +358,23 @@ pub(crate) fn rejected_files(state: &State) -> Vec<RejectedFile> {
                 .to_owned();
         RejectedFile { path, class: None, reason: reason.into(), since }
     }));
+    let links = directory.as_deref().map(dangling_links).unwrap_or_default();
+    files.retain(|file| links.iter().all(|link| link.path != file.path));
+    files.extend(links);
     files.sort_by(|a, b| a.path.cmp(&b.path));
     files
+}
+
+/// Returns the links with an artifact's name that lead nowhere. The watcher takes them for deleted files.
+fn dangling_links(directory: &Path) -> Vec<RejectedFile> {
+    let describe = |entry: std::fs::DirEntry| {
+        let path = entry.path();
+        let target = std::fs::read_link(&path).ok().filter(|_| crate::watch::is_artifact(&path) && !path.exists())?;
+        let reason = Reason::from(format!(
+            "it links to {}, which does not exist; a relative link starts in the plugin directory",
+            target.display()
+        ));
+        Some(RejectedFile { path, class: None, reason, since: entry.metadata().ok()?.modified().ok()? })
+    };
+    std::fs::read_dir(directory).into_iter().flatten().flatten().filter_map(describe).collect()
 }

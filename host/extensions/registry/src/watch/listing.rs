@@ -82,7 +82,7 @@ pub(super) fn was_written(path: &Path, before: Option<&ArtifactStamp>, now: &Art
 
 /// Returns whether a path has an artifact name: `*.so`, `*.wasm` or that of Java code, and not hidden. This excludes editor
 /// leftovers (`x.so~`, `.x.so.swp`) and temporary names.
-pub(super) fn is_artifact(path: &Path) -> bool {
+pub(crate) fn is_artifact(path: &Path) -> bool {
     let hidden = path.file_name().is_none_or(|name| name.as_encoded_bytes().starts_with(b"."));
     let is = |extension: &OsStr| ["so", "wasm"].iter().any(|one| extension.eq_ignore_ascii_case(one));
     !hidden && (path.extension().is_some_and(is) || is_java(path))
