@@ -19,6 +19,7 @@ pub(crate) mod reload;
 mod same_outcomes;
 pub(crate) mod shadow;
 pub(crate) mod shared_state;
-pub(crate) mod tables;
+pub(crate) mod slips;
+mod tables;
 #[cfg(target_arch = "x86_64")]
 mod tier_up;

@@ -82,6 +82,7 @@ fn hint(message: &str, rest: &str) -> Option<&'static str> {
     let word = rest.split(|c: char| !c.is_ascii_alphabetic()).next()?.to_ascii_lowercase();
     Some(match word.as_str() {
         _ if message.contains("has()") => "write has(payload.name), \"name\" in properties, or key != null",
+        _ if message.contains("unescape") => r#"for a backslash, write a raw string, as in r"\d+""#,
         "and" => "use && for AND",
         "or" => "use || for OR",
         "like" => "use startsWith, endsWith, contains or matches",

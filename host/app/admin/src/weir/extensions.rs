@@ -198,7 +198,7 @@ async fn show(
             (_, Some(group)) if may_see_groups => {
                 format!(" for everyone; a group has its own, in the scope {group}")
             }
-            _ => String::new(),
+            _ => admin.extensions.suggestion(&class),
         };
         return Err(ApiError::missing_class(format!("{class} is not registered{detail}")));
     };
@@ -399,9 +399,11 @@ pub(crate) async fn configure(
 ) -> ApiResult<()> {
     let sha256 = digest(config.as_ref(), request);
     let action = if config.is_some() { "config.set" } else { "config.remove" };
+    let suggestion = access.admin.extensions.suggestion(&class);
     let change = move |extensions: &audit::Requests<'_>| match config {
         Some(config) => extensions.set_config(&class, config),
         None => extensions.clear_config(&class),
     };
-    audit::change_class(access, action, move |_| (sha256.clone(), None), change).await
+    let changed = audit::change_class(access, action, move |_| (sha256.clone(), None), change).await;
+    changed.map_err(|error| ApiError { reason: format!("{}{suggestion}", error.reason), ..error })
 }

@@ -36,7 +36,8 @@ pub(crate) async fn read_upload<'a>(
             ApiError::bad_request(format!("X-Weir-Crc32 is {hex:?}, expected up to 8 hex digits: {error}"))
         })?),
     };
-    let sha256 = header_text(headers, "x-weir-sha256")?.map(str::to_ascii_lowercase);
+    // A line of `sha256sum` also has the file's name.
+    let sha256 = header_text(headers, "x-weir-sha256")?.map(|line| line.split(' ').next().unwrap_or(line).to_ascii_lowercase());
     let permit = admin.permits.uploads.acquire().await.map_err(|_never_closed| ApiError::unavailable())?;
     let max_body_len = usize::try_from(limit.0.saturating_add(prefix_len)).unwrap_or(usize::MAX);
     let mut bytes = to_bytes(body, max_body_len).await.map_err(|error| match declared_len {
@@ -52,6 +53,14 @@ pub(crate) async fn read_upload<'a>(
     if bytes.is_empty() && (config.is_some() || crc32.is_some() || sha256.is_some()) {
         let reason = "X-Weir-Config, X-Weir-Crc32 and X-Weir-Sha256 require a component in the request body";
         return Err(ApiError::bad_request(reason));
+    }
+    if header_text(headers, header::CONTENT_TYPE.as_str())?.is_some_and(|kind| kind.contains("form"))
+        && !bytes.is_empty()
+        && let Err(error) = weir_runtime::sniff(&bytes)
+    {
+        let error = ApiError::from(weir_registry::RegisterError::NotAnArtifact(error));
+        let reason = format!("{}; with curl, use --data-binary @FILE, because -d and -F change the body", error.reason);
+        return Err(ApiError { reason, ..error });
     }
     Ok((Upload { bytes, crc32, sha256, signature, config, force, from }, permit))
 }

@@ -251,7 +251,15 @@ pub(super) fn describe_error(path: &[String], message: &str) -> String {
     if let Some(hint) = path.iter().map(String::as_str).chain([*unknown]).find_map(foreign_key_hint) {
         return format!("is not a known key; {hint}");
     }
+    let is_in_class = path.len() == 3 && path[0] == "extensions";
     let suggestion = match nearest(unknown, known) {
+        _ if is_in_class && !path[1].contains('.') && unknown.starts_with(char::is_uppercase) => {
+            format!("a class name needs quotes, as in [extensions.\"{}.{unknown}\"]", path[1])
+        }
+        best if is_in_class => format!(
+            "{}a setting of the class itself belongs into config = {{ {unknown} = … }}",
+            best.map_or_else(|| format!("expected one of {}; ", known.join(", ")), |best| format!("did you mean `{best}`? Otherwise, "))
+        ),
         Some(best) => format!("did you mean `{best}`?"),
         None => format!("expected one of {}", known.join(", ")),
     };

@@ -440,6 +440,12 @@ fn invalid_payload_settings_are_rejected() {
 }
 
 #[test]
+fn misplaced_key_of_a_class_gets_its_remedy() {
+    assert_rejected("[extensions.demo.Late]\nconfig = { a = 1 }", &[], &["[extensions.\"demo.Late\"]"]);
+    assert_rejected("[extensions.'demo.Late']\nminutes = 5", &[], &["config = { minutes ="]);
+}
+
+#[test]
 fn misleading_expressions_are_rejected() {
     for (expression, remedy) in [("int(timestamp(5)) > 0", "getSeconds()"), ("topic != 'a'", "topic.matches")]
     {
