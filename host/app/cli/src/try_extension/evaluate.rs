@@ -107,6 +107,10 @@ impl Evaluator {
                 .chain(unmatched)
                 .collect()
         });
+        if !self.filter.is_component() {
+            let reason = "cannot create a second instance; a server needs several, and those of a native library share its statics";
+            drop(self.filter.filter().context(reason)?);
+        }
         let cost = self.evaluate_together(&mut outcomes);
         self.find_slow_messages(&mut outcomes)?;
         Ok(Evaluation { outcomes, cost, warnings: warnings.unwrap_or_default() })
