@@ -17,7 +17,10 @@ pub fn check_usable(proposal: &Proposal, class: &ClassName, config: Option<&Valu
     lister
         .and_then(|it| classes.snapshot().check_tables(&it, &Reader::Operator(None)))
         .map_err(PlanError::from)
-        .map_err(|error| PlanError { reason: format!("{}{}", error.reason, classes.suggestion(class)), ..error })
+        .map_err(|error| PlanError {
+            reason: format!("{}{}", error.reason, classes.suggestion(class)),
+            ..error
+        })
 }
 
 /// Returns the audit record of a switch.

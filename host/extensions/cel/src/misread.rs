@@ -19,12 +19,15 @@ pub(crate) fn advice(call: &CallExpr) -> Option<String> {
                  with int(…) or double(…)"
             ))
         }
-        ("matches", [.., pattern]) if string_literal(pattern)?.contains('\u{8}') => {
-            Some(r#"\b in a string is a backspace; for a word boundary, write a raw string, as in r"\bword\b""#.to_owned())
-        }
+        ("matches", [.., pattern]) if string_literal(pattern)?.contains('\u{8}') => Some(
+            r#"\b in a string is a backspace; for a word boundary, write a raw string, as in r"\bword\b""#
+                .to_owned(),
+        ),
         (SUBSTRACT, [IdedExpr { expr: Expr::Call(first), .. }, day]) if first.func_name == SUBSTRACT => {
             let [year, month] = &first.args[..] else { return None };
-            let [Some(year @ 1900..=2200), Some(month @ 1..=12), Some(day @ 1..=31)] = [year, month, day].map(integer) else {
+            let [Some(year @ 1900..=2200), Some(month @ 1..=12), Some(day @ 1..=31)] =
+                [year, month, day].map(integer)
+            else {
                 return None;
             };
             let date = format!("{year}-{month:02}-{day:02}");

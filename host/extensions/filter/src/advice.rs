@@ -12,14 +12,19 @@ pub fn of_binding(binding: &Binding) -> Vec<String> {
     let pattern = if let Target::Pattern(text) = &binding.target { of_pattern(text) } else { None };
     let subscription = binding.subscription.iter().filter_map(|name| of_name("subscription", name));
     let roles = binding.except_roles.iter().filter_map(|name| of_name("role", name));
-    pattern.into_iter().chain(subscription).chain(roles).chain(binding.filters.iter().flat_map(of_filter)).collect()
+    pattern
+        .into_iter()
+        .chain(subscription)
+        .chain(roles)
+        .chain(binding.filters.iter().flat_map(of_filter))
+        .collect()
 }
 
 pub(crate) fn of_filter(FilterRef { class, config }: &FilterRef) -> Vec<String> {
     match (class.as_str(), config.as_ref().and_then(|config| config["expression"].as_str())) {
-        (CEL, Some(text)) => {
-            CelFilter::new(text, |_| {}).map(|filter| filter.warnings(Format::schemaless())).unwrap_or_default()
-        }
+        (CEL, Some(text)) => CelFilter::new(text, |_| {})
+            .map(|filter| filter.warnings(Format::schemaless()))
+            .unwrap_or_default(),
         (TAG, Some(text)) => Vec::from_iter(of_tags(text)),
         _ => Vec::new(),
     }
@@ -30,7 +35,9 @@ pub(crate) fn of_tags(expression: &str) -> Option<String> {
     tags.find_map(|tag| {
         let remedy = match tag {
             _ if tag.contains(['\'', '"']) => "write tags without quotes",
-            _ if tag.contains('*') => "* is a wildcard only as the whole expression, so use startsWith in CEL",
+            _ if tag.contains('*') => {
+                "* is a wildcard only as the whole expression, so use startsWith in CEL"
+            }
             _ if tag.contains([',', '|', ' ']) => "separate tags with ||",
             _ => return None,
         };
@@ -42,8 +49,9 @@ fn of_pattern(pattern: &str) -> Option<String> {
     pattern.match_indices('*').find_map(|(index, _)| {
         let mut before = pattern[..index].chars().rev();
         let repeated = before.next().filter(|c| c.is_alphanumeric() || "-_/".contains(*c))?;
-        (before.next() != Some('\\'))
-            .then(|| format!("in the pattern, {repeated}* only repeats {repeated:?}; for any text, write {repeated}.*"))
+        (before.next() != Some('\\')).then(|| {
+            format!("in the pattern, {repeated}* only repeats {repeated:?}; for any text, write {repeated}.*")
+        })
     })
 }
 
@@ -87,7 +95,10 @@ mod tests {
             (TAG, "paid || order.created||已付款", None),
             (TAG, "*", None),
         ] {
-            let filter = FilterRef { class: ClassName::new(class).unwrap(), config: Some(json!({ "expression": text })) };
+            let filter = FilterRef {
+                class: ClassName::new(class).unwrap(),
+                config: Some(json!({ "expression": text })),
+            };
             assert_advice(text, of_filter(&filter).pop(), remedy);
         }
     }
@@ -97,7 +108,9 @@ mod tests {
         for (pattern, remedy) in [("a/b/orders-*", Some("-.*")), (r"a/b/.*|a/c/x\d*[a-z]*(ab)*\*", None)] {
             assert_advice(pattern, of_pattern(pattern), remedy);
         }
-        for (name, remedy) in [("billing-*", Some("wildcard")), ("s ", Some("white space")), ("billing, eu", None)] {
+        for (name, remedy) in
+            [("billing-*", Some("wildcard")), ("s ", Some("white space")), ("billing, eu", None)]
+        {
             assert_advice(name, of_name("role", name), remedy);
         }
     }

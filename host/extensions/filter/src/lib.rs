@@ -25,10 +25,10 @@ mod kept_subscriptions;
 mod new_expression;
 mod payload_rules;
 
+pub mod advice;
 mod refusals;
 mod required;
 pub mod retry;
-pub mod advice;
 pub mod scope_names;
 mod tenant;
 

@@ -34,9 +34,13 @@ impl Registry {
             return Vec::new();
         }
         let is_similar = |other: &&ClassName| {
-            other.tenant() == class.tenant() && is_misspelling(other.as_str(), class.as_str()) && self.form_of(other).is_some()
+            other.tenant() == class.tenant()
+                && is_misspelling(other.as_str(), class.as_str())
+                && self.form_of(other).is_some()
         };
-        let mut found = Vec::from_iter(self.state.classes.load().entries().map(|entry| entry.class()).filter(is_similar).cloned());
+        let mut found = Vec::from_iter(
+            self.state.classes.load().entries().map(|entry| entry.class()).filter(is_similar).cloned(),
+        );
         found.sort();
         found
     }

@@ -22,7 +22,7 @@ use crate::operations::{files, recovery};
 use crate::registry::Registry;
 pub use inventory::Inventory;
 pub(crate) use listing::is_artifact;
-use listing::{ArtifactStamp, Listing, is_artifact, was_written};
+use listing::{ArtifactStamp, Listing, was_written};
 use load_tasks::{LoadOutcome, LoadResult, LoadTasks};
 use weir_tasks::{contain, spawn_essential};
 use writers::Writers;

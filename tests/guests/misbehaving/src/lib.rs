@@ -44,6 +44,7 @@ enum ConstructorAction {
     Wait,
     Abort,
     Grow,
+    Once,
 }
 
 struct Misbehaving {
@@ -67,6 +68,10 @@ impl MessageFilter for Misbehaving {
             ConstructorAction::Wait => wait_forever(),
             ConstructorAction::Abort => std::process::abort(),
             ConstructorAction::Grow => new.grow(),
+            ConstructorAction::Once => {
+                static STARTED: std::sync::OnceLock<()> = std::sync::OnceLock::new();
+                STARTED.set(()).expect("told to start only once");
+            }
         }
         Ok(new)
     }

@@ -75,6 +75,15 @@ fn each_message_has_its_own_verdict_logs_and_failure() {
 }
 
 #[test]
+fn only_a_native_library_must_start_twice() {
+    let start = |form, code| {
+        run(&[&artifact("misbehaving", form), "--config", r#"{"new": "once"}"#], &[told("accept")], code)
+    };
+    start(Form::Component, 0);
+    assert_contains(&start(Form::Native, 1).stderr, &["second instance", "told to start only once"]);
+}
+
+#[test]
 fn limits_and_grants_apply_and_unmet_expectations_fail_the_command() {
     let filter = artifact("misbehaving", Form::Component);
     let expecting = |(action, verdict)| json!({ "properties": { "do": action }, "expect": verdict });

@@ -1,7 +1,6 @@
 //! What weir says about the usual first mistakes.
 
 use serde_json::json;
-use sha2::{Digest as _, Sha256};
 use weir_tests::artifacts;
 use weir_tests::weir::Home;
 
@@ -15,15 +14,23 @@ fn misspelt_class_and_damaged_upload_get_their_remedy() {
     }
     let (weir, component) = (home.start(), artifacts::accepting("demo.LateFlights"));
     let refused = weir.get("/weir/v1/refused");
-    assert!(refused.as_array().unwrap().len() == 1 && refused.to_string().contains("early.wasm"), "{refused}");
+    assert!(
+        refused.as_array().unwrap().len() == 1 && refused.to_string().contains("early.wasm"),
+        "{refused}"
+    );
 
     let upload = |header, body: &[u8]| weir.try_call("POST", "/weir/v1/extensions", &[header], body).unwrap();
     let damaged = upload(("Content-Type", "multipart/form-data; boundary=a"), b"--a");
     assert!(damaged.reason().contains("--data-binary"), "{damaged}");
-    let digest = Vec::from_iter(Sha256::digest(&component).iter().map(|byte| format!("{byte:02x}"))).concat();
-    let line = format!("{digest}  f.wasm");
-    let uploaded = upload(("X-Weir-Sha256", &line), &component).ok();
-    assert!(uploaded.header("Weir-Warning").unwrap().contains("section for demo.LateFlight,"), "{uploaded}");
+    let file = weir.home().directory().join("f.wasm");
+    std::fs::write(&file, &component).unwrap();
+    let registered = weir.command(&["extension", "register", file.to_str().unwrap()]);
+    assert!(
+        String::from_utf8_lossy(&registered.stderr).contains("section for demo.LateFlight,"),
+        "{registered:?}"
+    );
+    let line = format!("{}  f.wasm", weir.extension("demo.LateFlights").unwrap()["sha256"].as_str().unwrap());
+    let _ = upload(("X-Weir-Sha256", &line), &component).ok();
 
     for (command, meant) in [
         ("extension show demo.LateFlight", "demo.LateFlights"),

@@ -122,7 +122,12 @@ impl ClassRequests for Requests<'_> {
             let value = edit(&mut proposal.classes)?;
             let sections = self.registry().sections();
             let known = self.registry().misspelt_sections(&sections);
-            let misspelt = proposal.classes.registry().misspelt_sections(&sections).into_iter().find(|it| !known.contains(it));
+            let misspelt = proposal
+                .classes
+                .registry()
+                .misspelt_sections(&sections)
+                .into_iter()
+                .find(|it| !known.contains(it));
             self.warning.replace(proposal.classes.warnings().first().cloned().or(misspelt));
             Ok((value, proposal.classes.class_change().as_ref().map(self.recorder)))
         };

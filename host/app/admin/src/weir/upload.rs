@@ -37,7 +37,8 @@ pub(crate) async fn read_upload<'a>(
         })?),
     };
     // A line of `sha256sum` also has the file's name.
-    let sha256 = header_text(headers, "x-weir-sha256")?.map(|line| line.split(' ').next().unwrap_or(line).to_ascii_lowercase());
+    let sha256 = header_text(headers, "x-weir-sha256")?
+        .map(|line| line.split(' ').next().unwrap_or(line).to_ascii_lowercase());
     let permit = admin.permits.uploads.acquire().await.map_err(|_never_closed| ApiError::unavailable())?;
     let max_body_len = usize::try_from(limit.0.saturating_add(prefix_len)).unwrap_or(usize::MAX);
     let mut bytes = to_bytes(body, max_body_len).await.map_err(|error| match declared_len {
@@ -59,7 +60,10 @@ pub(crate) async fn read_upload<'a>(
         && let Err(error) = weir_runtime::sniff(&bytes)
     {
         let error = ApiError::from(weir_registry::RegisterError::NotAnArtifact(error));
-        let reason = format!("{}; with curl, use --data-binary @FILE, because -d and -F change the body", error.reason);
+        let reason = format!(
+            "{}; with curl, use --data-binary @FILE, because -d and -F change the body",
+            error.reason
+        );
         return Err(ApiError { reason, ..error });
     }
     Ok((Upload { bytes, crc32, sha256, signature, config, force, from }, permit))

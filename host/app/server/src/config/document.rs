@@ -258,7 +258,10 @@ pub(super) fn describe_error(path: &[String], message: &str) -> String {
         }
         best if is_in_class => format!(
             "{}a setting of the class itself belongs into config = {{ {unknown} = … }}",
-            best.map_or_else(|| format!("expected one of {}; ", known.join(", ")), |best| format!("did you mean `{best}`? Otherwise, "))
+            best.map_or_else(
+                || format!("expected one of {}; ", known.join(", ")),
+                |best| format!("did you mean `{best}`? Otherwise, ")
+            )
         ),
         Some(best) => format!("did you mean `{best}`?"),
         None => format!("expected one of {}", known.join(", ")),

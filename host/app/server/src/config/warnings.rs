@@ -21,7 +21,10 @@ impl Config {
         for (index, binding) in self.bindings().unwrap_or_default().iter().enumerate() {
             for advice in weir_filter::advice::of_binding(binding) {
                 let (problem, remedy) = advice.rsplit_once("; ").unwrap_or((&advice, "correct it"));
-                warnings.push(ConfigWarning { problem: format!("bindings[{index}]: {problem}"), remedy: remedy.to_owned() });
+                warnings.push(ConfigWarning {
+                    problem: format!("bindings[{index}]: {problem}"),
+                    remedy: remedy.to_owned(),
+                });
             }
         }
         warnings

@@ -164,7 +164,8 @@ impl Server {
         let loaded = watch(config, opening)?;
         progress.gate.step("loading the shared state (gateway.state)");
         let shared_state = shared_state::start(config, &committer, &progress.joined)?;
-        let ClassReport { invalid: issues, warnings, .. } = ClassReport::validate(config, &extensions, Coverage::Complete);
+        let ClassReport { invalid: issues, warnings, .. } =
+            ClassReport::validate(config, &extensions, Coverage::Complete);
         warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         if !issues.is_empty() {
             let issues = issues.into_iter().map(|(key, reason)| origins.issue(key, reason));

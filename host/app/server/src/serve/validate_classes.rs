@@ -88,7 +88,10 @@ impl ClassReport {
             ConfigCheck::Unknown(reason)
                 if coverage == Coverage::Complete && config.gateway.state.is_empty() =>
             {
-                unusable(" (the cause may be outside the configuration)", reason + &extensions.suggestion(&listing.class));
+                unusable(
+                    " (the cause may be outside the configuration)",
+                    reason + &extensions.suggestion(&listing.class),
+                );
             }
             ConfigCheck::Unknown(reason) => report.unchecked.push(reason),
         }

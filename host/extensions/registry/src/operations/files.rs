@@ -369,7 +369,8 @@ pub(crate) fn rejected_files(state: &State) -> Vec<RejectedFile> {
 fn dangling_links(directory: &Path) -> Vec<RejectedFile> {
     let describe = |entry: std::fs::DirEntry| {
         let path = entry.path();
-        let target = std::fs::read_link(&path).ok().filter(|_| crate::watch::is_artifact(&path) && !path.exists())?;
+        let target =
+            std::fs::read_link(&path).ok().filter(|_| crate::watch::is_artifact(&path) && !path.exists())?;
         let reason = Reason::from(format!(
             "it links to {}, which does not exist; a relative link starts in the plugin directory",
             target.display()

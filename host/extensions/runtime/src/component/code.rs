@@ -207,11 +207,15 @@ impl LinkedComponent {
             kind => reason!("describe failed ({kind}): {reason}"),
         };
         let remedy = match rustix::process::getrlimit(rustix::process::Resource::As).current {
-            Some(_) => "; each instance reserves 4 GiB of virtual memory, so remove the limit on that (ulimit -v, LimitAS)",
+            Some(_) => {
+                "; each instance reserves 4 GiB of virtual memory, so remove the limit on that (ulimit -v, LimitAS)"
+            }
             None => "",
         };
         let mut guest = self.instantiate(settings, Purpose::Evaluation).map_err(
-            |CallFailure { kind, reason, .. }| reason!("cannot instantiate the component ({kind}): {reason}{remedy}"),
+            |CallFailure { kind, reason, .. }| {
+                reason!("cannot instantiate the component ({kind}): {reason}{remedy}")
+            },
         )?;
         let describe =
             guest.function::<(), (String,)>(&self.exports.describe, "describe").map_err(failure)?;
