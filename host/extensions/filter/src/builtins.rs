@@ -67,7 +67,10 @@ fn tag() -> Builtin {
             |tag: &str| (ComparedPart::Property(Arc::clone(&property)), Comparison::Equals(tag.to_owned()));
         let comparisons = expression.tags().map(compared).collect();
         let matches = move |row: &Row<'_>| expression.matches(row.text(0));
-        Ok(PropertyFilter { advice, ..PropertyFilter::new(vec![Field::Property(property)], comparisons, matches) })
+        Ok(PropertyFilter {
+            advice,
+            ..PropertyFilter::new(vec![Field::Property(property)], comparisons, matches)
+        })
     })
 }
 

@@ -13,7 +13,6 @@ const CONVERTS_TIMESTAMP: &str = "int(timestamp) gives milliseconds in weir, and
 /// A valid expression that may not mean what it says. Each check fails with the cause and the remedy.
 pub struct NewExpression(CelFilter);
 
-#[expect(clippy::missing_errors_doc, reason = "the type describes them")]
 impl NewExpression {
     /// Returns `None` for another class, for an invalid expression, and for one that passes every check. Blocks briefly.
     pub fn of(class: &ClassName, config: Option<&Value>) -> Option<Self> {

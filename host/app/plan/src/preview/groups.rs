@@ -37,12 +37,13 @@ pub(super) async fn examine(comparison: &Arc<Comparison>, report: &mut Report) {
 /// Says what it means for some kinds of consumers, if a binding begins to cover all those of a group.
 pub(super) fn advice(Comparison { tables: [present, _], changes, .. }: &Comparison) -> Option<String> {
     let mut set = changes.bindings.iter().filter(|(_, it)| it.is_set && it.binding.all_consumers);
-    set.any(|(id, _)| present.find(id).is_none_or(|old| !old.all_consumers)).then(|| {
-        "a group's binding for all consumers gives POP, gRPC, pull and concurrent broadcasting consumers no retry, so \
-         their failed or rescheduled messages are dead-lettered at once; with the policy pause, POP is refused, and lite \
-         topics always are"
-            .to_owned()
-    })
+    let (_, first) = set.find(|(id, _)| present.find(id).is_none_or(|old| !old.all_consumers))?;
+    Some(format!(
+        "a binding for all consumers, as that of {}, gives POP, gRPC, pull and concurrent broadcasting consumers no retry, \
+         so their failed or rescheduled messages are dead-lettered at once; with the policy pause, POP is refused, and lite \
+         topics always are",
+        first.binding.scope()
+    ))
 }
 
 /// Returns `topic@group` for the groups whose binding is affected, or whose own filter is a class that changes.

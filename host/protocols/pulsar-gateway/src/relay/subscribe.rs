@@ -69,6 +69,7 @@ impl Relay {
                 let check = consumer.admission.clone().before_subscribe(Arc::clone(&self.gateway), permitted);
                 let (gateway, topic, name) =
                     (Arc::clone(&self.gateway), consumer.topic.clone(), request.subscription.clone());
+                // If both sets have a filter, it is the same, or one is empty.
                 let stated = [&request.subscription_properties, &request.metadata].into_iter().flatten();
                 let text =
                     stated.filter(|it| it.key == PROPERTY).map(|it| it.value.trim()).max().map(str::to_owned);
