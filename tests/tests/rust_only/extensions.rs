@@ -19,7 +19,7 @@ pub(crate) mod reload;
 mod same_outcomes;
 pub(crate) mod shadow;
 pub(crate) mod shared_state;
-pub(crate) mod slips;
-mod tables;
+mod slips;
+pub(crate) mod tables;
 #[cfg(target_arch = "x86_64")]
 mod tier_up;
