@@ -4,6 +4,10 @@
 //! latest masked batch once more, [aligned](crate::BatchForms::aligned), which every client can complete. If it acknowledges
 //! that, and nothing by index, the option is taken to be off. That conclusion can be wrong, because a client that completes
 //! the resend discards the index acknowledgements that it has not sent yet.
+//!
+//! For example, a consumer got `- B C` and stays silent. It then gets `B B C`, and acknowledges the whole entry. So it has
+//! the option off, and gets rewritten batches from then on. A slow one acknowledges index 1 of either copy, which is `B` in
+//! both, and keeps getting masked batches.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

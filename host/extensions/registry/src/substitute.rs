@@ -8,6 +8,9 @@
 //! commits may build on it.
 //!
 //! `mark` has what is stored, `marking` creates that, and this module decides.
+//!
+//! For example, one commit uploads version 2 and changes the configuration of subscription `eu`, but not that of `us`. After a
+//! failed trial, version 1 serves `us`. It has never run with the new configuration of `eu`, which therefore pauses.
 
 pub(crate) mod mark;
 pub(crate) mod marking;
