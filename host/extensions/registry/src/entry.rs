@@ -19,7 +19,6 @@ use crate::reference::Reference;
 use crate::trial::{LastGood, RunningTrial, Trial};
 use crate::version::Version;
 
-/// The reason in the entry of a group whose component comes from another instance, until it is loaded.
 pub(crate) const COMPILING: &str = "this instance is still compiling it";
 
 #[derive(Clone)]
@@ -33,6 +32,8 @@ pub(crate) struct Entry {
     pub last_error: Option<LastError>,
     pub trial: Option<Arc<RunningTrial>>,
     pub candidate: Option<Arc<Candidate>>,
+    /// Whether it is not loaded because it [waits](Self::compiling).
+    pub is_compiling: bool,
 }
 
 /// The last rejection of an artifact or configuration.
@@ -71,7 +72,21 @@ impl Entry {
             Ok(version) => version.configured_or_empty(config.as_deref()),
             Err(reason) => Err(ConfigRejection::whole(reason.clone())),
         };
-        Self { registration, opened, default, config, last_error: None, trial: None, candidate: None }
+        Self {
+            registration,
+            opened,
+            default,
+            config,
+            last_error: None,
+            trial: None,
+            candidate: None,
+            is_compiling: false,
+        }
+    }
+
+    /// Creates the entry of a group whose component comes from another instance, and is not loaded yet.
+    pub(crate) fn compiling(registration: Registration, config: Option<Arc<Value>>) -> Self {
+        Self { is_compiling: true, ..Self::new(registration, Err(COMPILING.into()), config) }
     }
 
     pub(crate) fn class(&self) -> &ClassName {
@@ -89,10 +104,6 @@ impl Entry {
         let last_good =
             self.trial.as_ref().map(|trial| &trial.last_good).filter(|good| good.sha256 == sha256);
         active.or(last_good.map(|good| &good.version)).cloned()
-    }
-
-    pub(crate) fn is_compiling(&self) -> bool {
-        self.opened.as_ref().is_err_and(|reason| reason.as_str() == COMPILING)
     }
 
     pub(crate) fn configured(
@@ -208,7 +219,7 @@ impl Entry {
     pub(crate) fn is_same_as(&self, other: &Self) -> bool {
         let same_version = match (&self.opened, &other.opened) {
             (Ok(one), Ok(other)) => Arc::ptr_eq(one, other),
-            (Err(_), Err(_)) => self.is_compiling() == other.is_compiling(),
+            (Err(_), Err(_)) => self.is_compiling == other.is_compiling,
             _ => false,
         };
         same_version && self.registration == other.registration && self.config == other.config

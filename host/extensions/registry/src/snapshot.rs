@@ -107,7 +107,7 @@ impl Snapshot {
         let class = &key.class;
         let Some(entry) = self.classes.get(key) else { return Ok(()) };
         let step = CheckedStep { classes: &self.classes, entry, config, chain };
-        let compiling = entry.is_compiling().then(|| COMPILING.to_owned());
+        let compiling = entry.is_compiling.then(|| COMPILING.to_owned());
         let unusable = compiling.or_else(|| entry.registration.revocation()).or_else(|| entry.crash());
         match unusable.or_else(|| step.pause_reason(place)) {
             Some(reason) => Err(Unavailable::Rejected { class: class.clone(), reason: reason.into() }),

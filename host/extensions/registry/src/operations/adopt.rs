@@ -22,7 +22,7 @@ use super::publish::{Sharing, local, local_keys};
 use super::restore::{load_entry, restore_candidate};
 use super::transaction::ClassChanges;
 use crate::checksums::{Checksums, digest_of};
-use crate::entry::{COMPILING, Entry};
+use crate::entry::Entry;
 use crate::loader::ArtifactLoader;
 use crate::records::{Registration, VersionRecord};
 use crate::shared::{Local, SharedExtensions, Target, shared_name};
@@ -183,7 +183,7 @@ impl Adoption<'_> {
         };
         let old = local.entry.as_deref().filter(|old| old.registration.key == registration.key);
         if self.postpones(old, &registration) {
-            let entry = Entry::new(registration, Err(COMPILING.into()), class_config);
+            let entry = Entry::compiling(registration, class_config);
             let is_new = old.is_none_or(|old| !old.is_same_as(&entry));
             return is_new.then_some(Change { local, entry: Some(entry), config });
         }
@@ -212,7 +212,7 @@ impl Adoption<'_> {
         let Registration { key, active, previous, last_good, .. } = registration;
         let Some(postponed) = self.postponed.as_ref().filter(|_| !key.is_installed()) else { return false };
         // A version that has failed keeps its reason while it is tried again.
-        if old.is_some_and(|old| old.sha256() == active.checksums.sha256 && !old.is_compiling()) {
+        if old.is_some_and(|old| old.sha256() == active.checksums.sha256 && !old.is_compiling) {
             return false;
         }
         let fallback = previous.iter().find(|record| Some(&record.checksums.sha256) == last_good.as_ref());

@@ -92,10 +92,10 @@ impl Change {
         let VersionRecord { version, checksums, origin, since, .. } = &new.active;
         let is_known = |old: &Arc<Entry>| {
             let active = &old.registration.active;
-            active.checksums == *checksums && active.since == *since && !old.is_compiling()
+            active.checksums == *checksums && active.since == *since && !old.is_compiling
         };
         if self.local.entry.as_ref().is_some_and(is_known)
-            || self.entry.as_ref().is_some_and(Entry::is_compiling)
+            || self.entry.as_ref().is_some_and(|entry| entry.is_compiling)
         {
             return;
         }

@@ -229,7 +229,7 @@ pub(crate) fn unchanged(
     let registered = &entry.registration.active.checksums;
     if registered.sha256 == checksums.sha256 {
         // Retry an artifact that failed to load or rejected its configuration.
-        let unchanged = (entry.opened.is_ok() && entry.is_configured()) || entry.is_compiling();
+        let unchanged = (entry.opened.is_ok() && entry.is_configured()) || entry.is_compiling;
         return Ok(unchanged.then(|| checksums.outcome(class, true, false)));
     }
     registered.check_distinct(checksums, class)?;

@@ -198,7 +198,16 @@ pub(crate) fn roll_back_to(
         draft.record = Some(audit::record("extension.rollback", "trial", &registration, detail));
     }
     let opened = Ok(Arc::clone(version));
-    draft.set(Entry { registration, opened, default, config, last_error: None, trial, candidate });
+    draft.set(Entry {
+        registration,
+        opened,
+        default,
+        config,
+        last_error: None,
+        trial,
+        candidate,
+        is_compiling: false,
+    });
     Ok(outcome)
 }
 

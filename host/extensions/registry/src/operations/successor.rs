@@ -64,7 +64,16 @@ pub(super) fn with_version(state: &State, old: Option<&Entry>, new: NewVersion) 
             ..registration
         };
     }
-    Entry { registration, opened: Ok(version), default, config, last_error: None, trial, candidate }
+    Entry {
+        registration,
+        opened: Ok(version),
+        default,
+        config,
+        last_error: None,
+        trial,
+        candidate,
+        is_compiling: false,
+    }
 }
 
 pub(super) fn with_config(
@@ -87,5 +96,5 @@ pub(super) fn with_config(
     registration.previous_config = trial.as_deref().and_then(RunningTrial::stored_previous_config);
     registration.substitution = registration.substitution.as_ref().and_then(Substitution::with_chosen_config);
     let candidate = old.candidate.as_ref().map(|candidate| candidate.restarted(config.as_ref()));
-    Entry { registration, opened: old.opened.clone(), default, config, last_error: None, trial, candidate }
+    Entry { registration, default, config, last_error: None, trial, candidate, ..old.clone() }
 }
