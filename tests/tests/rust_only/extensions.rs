@@ -9,6 +9,7 @@ mod hanging;
 pub(crate) mod instances;
 mod invalid_artifacts;
 mod limits;
+mod lister_changes;
 mod logs;
 mod native_vs_wasm;
 mod plugin_directory;

@@ -14,7 +14,7 @@ use weir_broker::usage::BrokerUsage;
 use weir_broker::{Broker, BrokerMetrics, Measured, Retention};
 use weir_filter::PauseStatus;
 use weir_inspect::{BacklogAnalysis, Diagnosis, Inspector, ToolError};
-use weir_listing::{AcceptedQuery, ListResponse, Listing};
+use weir_listing::Listing;
 use weir_model::GatewayStatus;
 use weir_pipeline::SubscriptionFilterStats;
 use weir_plan::Cluster;
@@ -66,9 +66,6 @@ pub(crate) trait Backend: Cluster {
 
     /// Checks that the topics of a bundle are all the topics of its namespace.
     fn check_bundle(&self, namespace: &NamespaceName, bundle: &str) -> ApiResult<()>;
-
-    /// Lists topics through the lister.
-    fn list(&self, query: AcceptedQuery) -> BoxFuture<'_, ApiResult<ListResponse>>;
 
     /// Returns what is known of a base topic without a request, and without loading it.
     fn topic_details<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Option<TopicDetails>>;

@@ -294,6 +294,7 @@ fn router(admin: Shared, budget: Pool) -> Router {
         .layer(DefaultBodyLimit::max(body_limit))
         .layer(middleware::from_fn_with_state(response_limits, responses::limit))
         .layer(middleware::from_fn_with_state(operations, query_validation::validate_query))
+        .layer(middleware::from_fn(lister::report_listings))
         .layer(middleware::from_fn(gateway::confirm_changes))
         .layer(middleware::from_fn_with_state(admin.clone(), embedded::guard))
         .layer(middleware::from_fn_with_state(admin.clone(), auth::guard))

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 use serde_json::Value;
+use weir_client::admin::ManifestOptions;
 use weir_client::admin::model::{self, build_label};
 use weir_registry::Inspection;
 use weir_text::ShellCommand;
@@ -16,7 +17,7 @@ use super::config_argument::read_config;
 use super::global_options::GlobalOptions;
 use super::output::{self, Format, Table, confirm, or_dash};
 use super::recovery::Recover;
-use super::{arguments, artifact, candidate};
+use super::{arguments, artifact, candidate, manifest};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Extension {
@@ -135,6 +136,9 @@ pub(super) enum Extension {
         /// Remove the configuration of the class.
         #[arg(long, conflicts_with = "config")]
         clear: bool,
+        /// Show how the verdicts on recent messages and topic listings would change, and change nothing.
+        #[arg(long, conflicts_with = "clear")]
+        dry_run: bool,
     },
     /// Show an artifact's metadata without registering it. This loads the artifact locally, so inspect only
     /// files that you trust.
@@ -188,6 +192,9 @@ impl Extension {
                 global.admin()?.activate_extension(&class).await?;
                 confirm(global.output, &format!("{class} is active again"))
             }
+            Self::Configure { class, config: Some(config), dry_run: true, .. } => {
+                preview_config(global, class, read_config(&config)?).await
+            }
             Self::Configure { class, config: Some(config), .. } => {
                 let config = read_config(&config)?;
                 global.admin()?.set_extension_config(&class, &config).await?;
@@ -212,6 +219,16 @@ impl Extension {
             }
         }
     }
+}
+
+/// Compares a manifest that has only this configuration.
+async fn preview_config(global: &GlobalOptions, class: String, config: Value) -> anyhow::Result<()> {
+    let (mut extension, mut wanted, mut options) =
+        (model::ManifestExtension::default(), model::Manifest::default(), ManifestOptions::default());
+    options.tenant = class.split_once('@').map(|(_, tenant)| tenant.to_owned());
+    (extension.class, extension.config) = (class, Some(config));
+    wanted.extensions.push(extension);
+    manifest::preview_part(&global.admin()?, global, &wanted, &[], &options).await
 }
 
 async fn list(global: &GlobalOptions) -> anyhow::Result<()> {

@@ -2,11 +2,11 @@
 
 use clap::{Args, Subcommand};
 use weir_client::admin::ListingQuery;
-use weir_client::admin::model::{ActiveLister, ListingPreview};
+use weir_client::admin::model::{ActiveLister, ListingChange, ListingPreview};
 
 use super::config_argument::read_config;
 use super::global_options::GlobalOptions;
-use super::{arguments, key_value, output};
+use super::{arguments, key_value, output, preview};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Listing {
@@ -24,10 +24,17 @@ pub(super) enum Listing {
         /// Configuration, overriding that of the class: inline JSON or the path of a JSON file.
         #[arg(long, value_name = "FILE|JSON")]
         config: Option<String>,
+        /// Show which topics clients would lose and gain, and change nothing.
+        #[arg(long)]
+        dry_run: bool,
     },
     /// Switch back to the lister in listing.class.
     #[command(after_help = "Example:\n  weir listing reset")]
-    Reset,
+    Reset {
+        /// Show which topics clients would lose and gain, and change nothing.
+        #[arg(long)]
+        dry_run: bool,
+    },
     /// Show the topics that a client with a given role and properties would see.
     #[command(after_help = "Example:\n  weir listing try acme/shop --role billing -p team=red")]
     Try(TryListing),
@@ -60,10 +67,17 @@ impl Listing {
         let admin = global.admin()?;
         let lister = match self {
             Self::Show => admin.lister().await?,
-            Self::Use { class, config } => {
-                admin.use_lister(&class, config.as_deref().map(read_config).transpose()?.as_ref()).await?
+            Self::Use { class, config, dry_run } => {
+                let config = config.as_deref().map(read_config).transpose()?;
+                if dry_run {
+                    return print_diff(global, &admin.diff_lister(Some(&class), config.as_ref()).await?);
+                }
+                admin.use_lister(&class, config.as_ref()).await?
             }
-            Self::Reset => admin.reset_lister().await?,
+            Self::Reset { dry_run: true } => {
+                return print_diff(global, &admin.diff_lister(None, None).await?);
+            }
+            Self::Reset { dry_run: false } => admin.reset_lister().await?,
             Self::Try(client) => {
                 key_value::map(&client.properties)?;
                 let mut query = ListingQuery::default();
@@ -72,21 +86,37 @@ impl Listing {
                 query.client_version = client.client_version.as_deref();
                 query.pattern = client.pattern.as_deref();
                 query.limit = Some(client.limit);
-                let preview = admin.preview_listing(&client.namespace, &query).await?;
-                return output::result(global.output, &preview, print_preview);
+                let listed = admin.preview_listing(&client.namespace, &query).await?;
+                return output::result(global.output, &listed, print_preview);
             }
         };
-        output::result(global.output, &lister, print_lister)
+        output::result(global.output, &lister, print_lister)?;
+        preview::warn(lister.listings.iter().flat_map(|it| &it.warnings));
+        Ok(())
     }
 }
 
-fn print_lister(ActiveLister { class, origin, configured }: &ActiveLister) {
+fn print_lister(ActiveLister { class, origin, configured, listings }: &ActiveLister) {
     output::line(&match origin.as_str() {
         "file" => format!("topics are listed by {class} (listing.class)"),
-        _ => format!(
-            "topics are listed by {class}; weir listing reset returns to {configured} (listing.class)"
-        ),
+        _ => format!("topics are listed by {class}, instead of {configured} (listing.class)"),
     });
+    listings.iter().for_each(|change| print_change(change, true));
+}
+
+fn print_diff(global: &GlobalOptions, change: &ListingChange) -> anyhow::Result<()> {
+    output::result(global.output, change, |change| print_change(change, false))?;
+    preview::warn(&change.warnings);
+    Ok(())
+}
+
+/// Prints what a change does to listings, and if it has been made, how to undo it.
+pub(super) fn print_change(change: &ListingChange, is_made: bool) {
+    output::line(&change.summary);
+    change.examples.iter().for_each(|example| output::line(&format!("  {example}")));
+    if let Some(command) = change.undo.as_ref().filter(|_| is_made) {
+        output::line(&format!("to undo that: {command}"));
+    }
 }
 
 fn print_preview(ListingPreview { lister, properties, topics, total, warnings }: &ListingPreview) {

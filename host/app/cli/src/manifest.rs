@@ -89,7 +89,7 @@ impl Apply {
     pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
         let plan = self.send(global, None).await?;
         output::result(global.output, &plan, |plan| {
-            print(plan);
+            print(plan, true);
             match plan.changes.len() as u64 {
                 0 => output::line("nothing changed"),
                 count => output::paragraph(&format!("applied {}", pluralize(count, "change", "changes"))),
@@ -160,9 +160,29 @@ impl Diff {
     }
 }
 
-pub(super) fn print_diff(global: &GlobalOptions, plan: &Plan) -> anyhow::Result<()> {
+/// Prints the differences for one item, which a command has put into a manifest.
+pub(super) async fn preview_part(
+    admin: &weir_client::Admin,
+    global: &GlobalOptions,
+    wanted: &weir_client::admin::model::Manifest,
+    files: &[bytes::Bytes],
+    options: &ManifestOptions,
+) -> anyhow::Result<()> {
+    let mut plan = match admin.diff_manifest(wanted, files, options).await {
+        // The user has written no manifest, so its items need no names.
+        Err(AdminError::Refused { code, problems, .. }) if !problems.is_empty() => {
+            let reasons = Vec::from_iter(problems.into_iter().map(|problem| problem.reason));
+            anyhow::bail!(Coded(code, reasons.join("; ")))
+        }
+        result => result?,
+    };
+    plan.kept.clear();
+    print_diff(global, &plan)
+}
+
+fn print_diff(global: &GlobalOptions, plan: &Plan) -> anyhow::Result<()> {
     output::result(global.output, plan, |plan| {
-        print(plan);
+        print(plan, false);
         if plan.changes.is_empty() {
             output::line("nothing would change");
         }
@@ -177,7 +197,7 @@ fn warn(plan: &Plan) {
     plan.preview.iter().for_each(|it| preview::advise(&it.advice));
 }
 
-fn print(Plan { changes, kept, preview, .. }: &Plan) {
+fn print(Plan { changes, kept, preview, .. }: &Plan, is_applied: bool) {
     for PlannedChange { kind, name, before, after, .. } in changes {
         let action = match (before, after) {
             (Value::Null, _) if kind != "lister" => "add",
@@ -201,6 +221,7 @@ fn print(Plan { changes, kept, preview, .. }: &Plan) {
     }
     if let Some(preview) = preview {
         preview::print(&preview.subscriptions);
+        preview.listings.iter().for_each(|change| super::listing::print_change(change, is_applied));
     }
     for item in kept {
         output::note(&format!("the manifest lacks {item}, which stays; --prune removes it"));

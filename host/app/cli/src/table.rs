@@ -2,18 +2,16 @@
 
 use std::path::PathBuf;
 
-use anyhow::bail;
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use serde_json::Value;
+use weir_client::Admin;
 use weir_client::admin::ManifestOptions;
 use weir_client::admin::model::{
     Manifest, ManifestTable, TableDetails, TableList, TableOptions, TableVersion, build_label,
 };
-use weir_client::{Admin, AdminError};
 
 use super::arguments::{self, format_max_age};
-use super::failure::Coded;
 use super::global_options::GlobalOptions;
 use super::output::{self, pluralize};
 use super::preview::{self, describe_lookups};
@@ -93,10 +91,11 @@ pub(super) struct Put {
     /// set to none.
     #[arg(long, value_name = "DURATION", value_parser = arguments::max_age)]
     max_age: Option<u64>,
-    /// Accept a file that is empty, drops more than half of the rows or a column, or has another key column.
+    /// Accept a file that is empty, drops more than half of the rows or a column, has another key column, or makes the
+    /// lister hide most topics.
     #[arg(long)]
     force: bool,
-    /// Show how the verdicts on recent messages would change, and change nothing.
+    /// Show how the verdicts on recent messages and topic listings would change, and change nothing.
     #[arg(long, conflicts_with = "expect_rows")]
     dry_run: bool,
 }
@@ -151,8 +150,9 @@ impl Put {
         let change = admin.put_table(&self.table.name, file, &options).await?;
         output::result(global.output, &change, |change| {
             output::line(&describe_change(&change.outcome, &change.table));
+            change.listings.iter().for_each(|listings| super::listing::print_change(listings, true));
         })?;
-        preview::warn(&change.warnings);
+        preview::warn(change.warnings.iter().chain(change.listings.iter().flat_map(|it| &it.warnings)));
         Ok(())
     }
 
@@ -168,16 +168,7 @@ impl Put {
         table.encoding = self.encoding;
         table.columns = self.columns;
         wanted.tables.push(table);
-        let mut plan = match admin.diff_manifest(&wanted, &[file], &options).await {
-            // The user has written no manifest, so its items need no names.
-            Err(AdminError::Refused { code, problems, .. }) if !problems.is_empty() => {
-                let reasons = Vec::from_iter(problems.into_iter().map(|problem| problem.reason));
-                bail!(Coded(code, reasons.join("; ")))
-            }
-            result => result?,
-        };
-        plan.kept.clear();
-        manifest::print_diff(global, &plan)
+        manifest::preview_part(admin, global, &wanted, &[file], &options).await
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use serde_json::Value;
 use weir_inspect::{NoRetention, Positions, Replay, Start, SubscriptionRoles, ToolError};
-use weir_listing::ListResponse;
+use weir_listing::{AcceptedQuery, ListResponse};
 use weir_pipeline::SchemaSource;
 use weir_pulsar_gateway::Gateway;
 use weir_rocketmq::sample::Sample;
@@ -32,6 +32,9 @@ pub trait Cluster: Send + Sync {
 
     /// Lists topics without the lister, including system topics.
     fn all_topics(&self, namespace: NamespaceName, mode: Mode) -> BoxFuture<'_, PlanResult<ListResponse>>;
+
+    /// Lists topics through the lister.
+    fn list(&self, query: AcceptedQuery) -> BoxFuture<'_, PlanResult<ListResponse>>;
 
     /// Returns the topics that are known without a request, on which two patterns must not overlap.
     fn known_topics(&self) -> Vec<TopicName>;

@@ -14,6 +14,7 @@ mod context;
 mod error;
 pub mod expressions;
 pub mod lister;
+pub mod listings;
 pub mod manifest;
 pub mod ownership;
 pub mod preview;

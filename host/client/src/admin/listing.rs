@@ -3,7 +3,7 @@
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::model::{ActiveLister, ListingPreview};
+use super::model::{ActiveLister, ListingChange, ListingPreview};
 use super::pulsar::{join, namespace};
 use super::{Admin, AdminError};
 
@@ -49,6 +49,21 @@ impl Admin {
     /// 422 if that lister cannot be used. See [`AdminError`].
     pub async fn reset_lister(&self) -> Result<ActiveLister, AdminError> {
         self.fetch_json(self.call(Method::DELETE, LISTER, &[])).await
+    }
+
+    /// Returns what [`use_lister`](Self::use_lister) would do to listings, or without a class
+    /// [`reset_lister`](Self::reset_lister). It changes nothing.
+    ///
+    /// # Errors
+    /// As for those.
+    pub async fn diff_lister(
+        &self,
+        class: Option<&str>,
+        config: Option<&Value>,
+    ) -> Result<ListingChange, AdminError> {
+        let body = class.map(|class| json!({ "class": class, "config": config }));
+        self.fetch_json(self.call(Method::POST, &["weir", "v1", "listing", "diff"], &[]).json(&json!(body)))
+            .await
     }
 
     /// Returns the persistent topics of the namespace `name` that a client would see.

@@ -7,6 +7,7 @@ mod history;
 mod lister;
 mod lister_result;
 mod memory_limiter;
+mod planned;
 mod selection;
 mod visibility;
 mod warnings;
@@ -32,6 +33,7 @@ use error::truncate;
 use lister::Lister;
 use lister_result::ListerResult;
 use memory_limiter::MemoryLimiter;
+use planned::RecentListings;
 use selection::Selection;
 use visibility::Tracked;
 use warnings::Warnings;
@@ -81,6 +83,8 @@ pub struct AcceptedQuery {
     is_watched_by_pulsar: bool,
     /// The client that gets the response. Only such a query raises warnings, and marks hidden topics.
     client: Option<Client>,
+    /// The query before the rules applied, unless it asks for one topic.
+    sent: Option<Query>,
 }
 
 impl AcceptedQuery {
@@ -194,6 +198,7 @@ struct Inner {
     memory: MemoryLimiter,
     clients: ClientRegistry,
     warnings: Warnings,
+    recent: Mutex<RecentListings>,
     tracked: Mutex<Tracked>,
     watches: Mutex<HashMap<WatchKey, Weak<watch::Sender<WatchState>>>>,
     /// Memory budget for watched lists, which are held as long as they have a watcher.
@@ -241,6 +246,7 @@ impl Listing {
             memory,
             clients: ClientRegistry::default(),
             warnings: Warnings::default(),
+            recent: Mutex::default(),
             tracked: Mutex::default(),
             watches: Mutex::default(),
             watch_memory,
@@ -291,9 +297,18 @@ impl Listing {
     ///
     /// # Errors
     /// If the query's properties exceed the limits, or the built-in lister has an invalid configuration.
-    pub fn accept(&self, client: Option<&Client>, mut query: Query) -> Result<AcceptedQuery, ListError> {
+    pub fn accept(&self, client: Option<&Client>, query: Query) -> Result<AcceptedQuery, ListError> {
+        self.accept_with(self.choice(), client, query)
+    }
+
+    fn accept_with(
+        &self,
+        choice: Arc<Choice>,
+        client: Option<&Client>,
+        mut query: Query,
+    ) -> Result<AcceptedQuery, ListError> {
         let Inner { config, clients, rules, lister, .. } = &*self.inner;
-        let choice = self.choice();
+        let sent = client.map(|_| query.clone());
         let mut ignored_keys = Vec::new();
         if !query.request.properties.is_empty()
             && let Some(keys) = lister.client_keys(&choice)?
@@ -305,7 +320,9 @@ impl Listing {
         }
         self.inner.check(&query.request)?;
         if let Some(client) = client {
-            clients.record_listing(client, &query);
+            if choice.draft.is_none() {
+                clients.record_listing(client, &query);
+            }
             query.request.role.clone_from(&client.role);
         }
         let named = client.and_then(|_| client_properties::named_topic(&query));
@@ -342,6 +359,7 @@ impl Listing {
             unwatchable,
             is_watched_by_pulsar,
             client: client.cloned(),
+            sent: sent.filter(|_| named.is_none()),
             query,
             named,
             choice,
@@ -378,6 +396,9 @@ impl Listing {
                 (result, pattern, warnings)
             }
         };
+        if let Some((client, sent)) = accepted.client.as_ref().zip(accepted.sent) {
+            inner.recent.lock().add(client, sent);
+        }
         Ok(PreparedListing { inner, lister_result, pattern, hash: accepted.query.hash, warnings })
     }
 

@@ -48,7 +48,7 @@ pub use gateway::{
     WARNING_HEADER,
 };
 pub use history::{BindingChange, BindingRevision};
-pub use listing::{ActiveLister, ListingPreview};
+pub use listing::{ActiveLister, ListingChange, ListingPreview};
 pub use manifest::{
     MANIFEST_BYTES_HEADER, Manifest, ManifestExtension, ManifestLister, Plan, PlannedChange, VerdictChange,
 };

@@ -15,6 +15,42 @@ pub struct ActiveLister {
     pub origin: String,
     /// The class in `listing.class`.
     pub configured: String,
+    /// After a switch, what it has done to listings.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub listings: Option<ListingChange>,
+}
+
+/// What a change of the lister, its configuration or its tables does to a sample of listings.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case", default)]
+#[non_exhaustive]
+pub struct ListingChange {
+    /// The number of listings that were compared, and that have a topic before or afterwards.
+    pub compared: u64,
+    /// Whether recent clients have asked for them. Otherwise the lister's tables and `listing.rules` suggested them.
+    pub of_clients: bool,
+    /// Their topics before the change. A topic counts once for each listing, whatever its partitions.
+    pub listed: u64,
+    /// Those that leave a listing.
+    pub lost: u64,
+    /// Those that enter one.
+    pub gained: u64,
+    /// These numbers in a sentence.
+    pub summary: String,
+    /// Some of those topics, each with its client.
+    pub examples: Vec<String>,
+    /// Likely mistakes, and what could not be compared.
+    pub warnings: Vec<String>,
+    /// The command that returns to the previous lister, configuration and tables.
+    pub undo: Option<String>,
+}
+
+impl ListingChange {
+    /// Returns whether the listings together lose more than half of their topics.
+    pub fn loses_most(&self) -> bool {
+        self.lost > self.listed / 2
+    }
 }
 
 /// What a client would get from a listing.

@@ -14,6 +14,9 @@ use crate::LookupCounts;
 pub struct ChangePreview {
     /// The subscriptions and RocketMQ groups whose chains change.
     pub subscriptions: Vec<SubscriptionChange>,
+    /// The effect on topic listings, if the lister changes. Its warnings are among `warnings`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub listings: Option<crate::ListingChange>,
     /// Likely mistakes.
     pub warnings: Vec<String>,
     /// The unchanged filters that would reject messages because transforms give them other content.

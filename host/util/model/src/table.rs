@@ -93,6 +93,9 @@ pub struct TableChange {
     pub table: TableDetails,
     /// Why the rows may not be those that were exported, or a lookup may miss them.
     pub warnings: Vec<String>,
+    /// The effect on topic listings, if the lister reads the table.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub listings: Option<crate::ListingChange>,
 }
 
 /// The options of a put.

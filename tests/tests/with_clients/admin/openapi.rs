@@ -214,7 +214,10 @@ fn responses_of_the_embedded_broker_match() {
         ],
     );
     let lister = json!({ "class": api.weir.get("/weir/v1/listing/lister")["class"] });
-    api.run("/weir/v1", &[&format!("PUT /listing/lister {lister}"), "DELETE /listing/lister"]);
+    api.run(
+        "/weir/v1",
+        &["POST /listing/diff null", &format!("PUT /listing/lister {lister}"), "DELETE /listing/lister"],
+    );
 
     // With this name, a GET of the topic itself lists the partitioned topics.
     api.values.insert("topic", "partitioned".to_owned());

@@ -63,6 +63,10 @@ impl Cluster for EmbeddedBackend {
         Box::pin(async move { Ok(self.listing.all(namespace, mode).await?) })
     }
 
+    fn list(&self, query: AcceptedQuery) -> BoxFuture<'_, PlanResult<ListResponse>> {
+        Box::pin(async move { Ok(self.listing.prepare(self.listing.index(), query).await?.finish().await?) })
+    }
+
     fn known_topics(&self) -> Vec<TopicName> {
         self.broker.topic_names()
     }
@@ -184,10 +188,6 @@ impl Backend for EmbeddedBackend {
         }
         let reason = format!("{namespace} has no bundle {bundle:?}; its only bundle is {BUNDLE}");
         Err(ApiError::new(StatusCode::PRECONDITION_FAILED, reason))
-    }
-
-    fn list(&self, query: AcceptedQuery) -> BoxFuture<'_, ApiResult<ListResponse>> {
-        Box::pin(async move { Ok(self.listing.prepare(self.listing.index(), query).await?.finish().await?) })
     }
 
     fn topic_details<'a>(&'a self, topic: &'a TopicName) -> BoxFuture<'a, Option<TopicDetails>> {

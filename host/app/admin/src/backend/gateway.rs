@@ -51,6 +51,10 @@ impl Cluster for GatewayBackend {
         Box::pin(async move { Ok(self.0.all_topics(namespace, mode).await?) })
     }
 
+    fn list(&self, query: AcceptedQuery) -> BoxFuture<'_, PlanResult<ListResponse>> {
+        Box::pin(async move { Ok(Gateway::list(&self.0, query).await?) })
+    }
+
     fn known_topics(&self) -> Vec<TopicName> {
         self.0.filtered_topics()
     }
@@ -150,10 +154,6 @@ impl Backend for GatewayBackend {
 
     fn check_bundle(&self, _: &NamespaceName, _: &str) -> ApiResult<()> {
         Err(ApiError::unsupported("a gateway cannot list one bundle; use the cluster's admin URL"))
-    }
-
-    fn list(&self, query: AcceptedQuery) -> BoxFuture<'_, ApiResult<ListResponse>> {
-        Box::pin(async move { Ok(Gateway::list(&self.0, query).await?) })
     }
 
     fn topic_details<'a>(&'a self, _: &'a TopicName) -> BoxFuture<'a, Option<TopicDetails>> {

@@ -87,6 +87,7 @@ const WEIR: &[Row] = &[
     ("POST", "/manifest/apply", OwnTenants),
     ("GET", "/listing/lister", Role),
     ("PUT DELETE", "/listing/lister", Superuser),
+    ("POST", "/listing/diff", Superuser),
     ("GET", "/listing/preview/{tenant}/{namespace}", TenantAdmin),
     ("GET", "/audit", OwnTenants),
     ("GET", "/filter/trace", TopicOwner),

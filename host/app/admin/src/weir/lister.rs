@@ -1,28 +1,38 @@
-//! Admin routes that choose the lister, and that preview a client's listing.
+//! Admin routes that choose the lister, and that preview a client's listing or a change of all.
 
 use axum::Json;
+use axum::extract::{MatchedPath, Request};
+use axum::middleware::Next;
+use axum::response::{IntoResponse as _, Response};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use weir_auth::Caller;
 use weir_commit::{ChosenLister, Proposal};
 use weir_listing::{Client, Query};
-use weir_model::{ActiveLister, ListingPreview};
-use weir_plan::audit;
+use weir_model::{ActiveLister, ListingChange, ListingPreview};
 use weir_plan::lister::{check_usable, record};
+use weir_plan::listings::{Compared, Side, compare};
 use weir_plan::ownership::check_use;
+use weir_plan::{Instance, audit};
 use weir_types::access::Permission;
 use weir_types::{ListRequest, Mode, NamespaceName};
 
 use super::commit::in_turn;
 use crate::Shared;
+use crate::blocking::blocking;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult, check_limit};
 use crate::http::extractors::{NoBody, QueryParams, RequestBody, from_json};
 use crate::http::properties;
-use crate::http::route_builder::{Api, get};
+use crate::http::route_builder::{Api, get, post};
+use crate::http::warned::Warned;
 use crate::pulsar::lookup::require_namespace;
 
 const BODY: &str = "a lister such as {\"class\": \"…\", \"config\": {…}}";
+const DIFF_BODY: &str =
+    "a lister such as {\"class\": \"…\", \"config\": {…}}, or null for that in listing.class";
+
+const COMPARING: &str = "comparing topic listings";
 
 const DEFAULT_LIMIT: usize = 1000;
 
@@ -35,7 +45,12 @@ pub(crate) fn routes() -> Api {
         .body::<ChosenLister>(BODY)
         .delete(reset, "Switch back to the lister in listing.class");
     let preview = get(preview, "List the topics that a client with a given role and properties would see");
-    Api::new().route("/listing/lister", lister).route("/listing/preview/{tenant}/{namespace}", preview)
+    let diff =
+        post(diff, "Compare listings with those of another lister").body::<Option<ChosenLister>>(DIFF_BODY);
+    Api::new()
+        .route("/listing/lister", lister)
+        .route("/listing/diff", diff)
+        .route("/listing/preview/{tenant}/{namespace}", preview)
 }
 
 async fn show(admin: Shared) -> Json<ActiveLister> {
@@ -44,34 +59,101 @@ async fn show(admin: Shared) -> Json<ActiveLister> {
         class: choice.class.to_string(),
         origin: if choice.is_configured { "file" } else { "rest" }.to_owned(),
         configured: admin.listing.config().class.to_string(),
+        listings: None,
     })
 }
 
 async fn choose(access: Access, RequestBody(body): RequestBody) -> ApiResult<Json<ActiveLister>> {
-    let chosen: ChosenLister = from_json(&body, BODY)?;
-    check_use(&chosen.class, None)?;
-    switch(&access, Some(chosen), Some(&body)).await?;
-    Ok(show(access.admin).await)
+    switch(access, Some(from_json(&body, BODY)?), Some(&body)).await
 }
 
 async fn reset(access: Access, _: NoBody) -> ApiResult<Json<ActiveLister>> {
-    switch(&access, None, None).await?;
-    Ok(show(access.admin).await)
+    switch(access, None, None).await
 }
 
-/// Validates, stores and activates a lister. `None` is the configured one. `request` is the body that asked for it.
-async fn switch(access: &Access, chosen: Option<ChosenLister>, request: Option<&[u8]>) -> ApiResult<()> {
+/// Validates a lister, and chooses it in a proposal. `None` is the configured one. Blocks.
+fn propose(instance: &Instance, proposal: &mut Proposal, chosen: Option<&ChosenLister>) -> ApiResult<()> {
+    let file = instance.listing.config();
+    let (class, config) = chosen.map_or((&file.class, &file.config), |it| (&it.class, &it.config));
+    chosen.map_or(Ok(()), |it| check_use(&it.class, None))?;
+    check_usable(proposal, class, config.as_ref())?;
+    proposal.lister = chosen.cloned();
+    Ok(())
+}
+
+/// Stores and activates a lister. `request` is the body that asked for it.
+async fn switch(
+    access: Access,
+    chosen: Option<ChosenLister>,
+    request: Option<&[u8]>,
+) -> ApiResult<Json<ActiveLister>> {
     let caller = access.requester();
     let record = record(&caller.instance, chosen.as_ref(), request);
     let plan = move |proposal: &mut Proposal| -> ApiResult<_> {
-        let file = caller.instance.listing.config();
-        let (class, config) =
-            chosen.as_ref().map_or((&file.class, &file.config), |it| (&it.class, &it.config));
-        check_usable(proposal, class, config.as_ref())?;
-        proposal.lister.clone_from(&chosen);
-        Ok(((), audit::of_commit(&caller, vec![record.clone()], proposal, None)))
+        let before = Side::planned(&caller.instance, proposal);
+        propose(&caller.instance, proposal, chosen.as_ref())?;
+        let sides = [before, Side::planned(&caller.instance, proposal)];
+        Ok((sides, audit::of_commit(&caller, vec![record.clone()], proposal, None)))
     };
-    in_turn(&access.admin, |instance| weir_plan::recovery::commit(instance, plan)).await?
+    let sides = in_turn(&access.admin, |instance| weir_plan::recovery::commit(instance, plan)).await??;
+    access.peer.activity.enter(COMPARING);
+    let listings = compare(&access.admin.instance(), sides).await.map(|it| it.change);
+    Ok(Json(ActiveLister { listings, ..show(access.admin).await.0 }))
+}
+
+/// Returns what a switch would do, and changes nothing.
+async fn diff(access: Access, RequestBody(body): RequestBody) -> ApiResult<Json<ListingChange>> {
+    let chosen: Option<ChosenLister> = from_json(&body, DIFF_BODY)?;
+    access.admin.refresh().await?;
+    let compared =
+        compare_with(&access, move |instance, proposal| propose(instance, proposal, chosen.as_ref()));
+    Ok(Json(compared.await?.map_or_else(
+        || {
+            let mut same = ListingChange::default();
+            "this lister is already in use".clone_into(&mut same.summary);
+            same
+        },
+        |it| it.change,
+    )))
+}
+
+/// Returns what an edit would do to listings, or `None` if it leaves the lister as it is.
+pub(super) async fn compare_with(
+    access: &Access,
+    edit: impl FnOnce(&Instance, &mut Proposal) -> ApiResult<()> + Send + 'static,
+) -> ApiResult<Option<Compared>> {
+    let instance = access.admin.instance();
+    let sides = blocking(&access.admin, move |_| {
+        let (before, mut proposal) = (Side::current(&instance), instance.committer.propose());
+        edit(&instance, &mut proposal).map(|()| [before, Side::planned(&instance, &proposal)])
+    });
+    let sides = sides.await??;
+    access.peer.activity.enter(COMPARING);
+    Ok(compare(&access.admin.instance(), sides).await)
+}
+
+/// Middleware that warns if a request for a class, or the rollback of a table, has changed some listings.
+pub(crate) async fn report_listings(request: Request, next: Next) -> Response {
+    let route = request.extensions().get::<MatchedPath>().map_or("", MatchedPath::as_str);
+    let may_change = route.starts_with("/weir/v1/extensions") || route == "/weir/v1/tables/{table}/rollback";
+    let access = request.extensions().get::<Access>().filter(|_| may_change && !request.method().is_safe());
+    // No tenant's class or table can concern the lister.
+    let Some(instance) = access.filter(|it| it.caller.is_superuser).map(|it| it.admin.instance()) else {
+        return next.run(request).await;
+    };
+    let before = Side::current(&instance);
+    let response = next.run(request).await;
+    if !response.status().is_success() {
+        return response;
+    }
+    let change = compare(&instance, [before, Side::current(&instance)]).await.map(|it| it.change);
+    let warning = change.filter(|it| it.lost + it.gained > 0).map(|it| {
+        let (example, undo) =
+            (it.examples.first(), it.undo.map(|command| format!("to undo that, run {command}")));
+        let parts = [it.summary].into_iter().chain(example.map(|it| format!("for example, {it}")));
+        Vec::from_iter(parts.chain(it.warnings).chain(undo)).join("; ")
+    });
+    Warned(response, warning).into_response()
 }
 
 #[derive(Default, Deserialize, JsonSchema)]

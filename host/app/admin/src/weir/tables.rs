@@ -14,10 +14,11 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 use weir_commit::Proposal;
 use weir_model::{ErrorCode, RestoredTable, TableChange, TableDetails, TableList, TableOptions};
+use weir_plan::listings::Compared;
 use weir_plan::recovery::{Subject, Undone};
 use weir_plan::tables::{FileSettings, check_size, parse, record, tenant_of};
 use weir_plan::{audit, table_uses};
-use weir_registry::{Registry, TableError};
+use weir_registry::{NewTable, Registry, TableError};
 use weir_table::{Table, TableName};
 
 use super::commit::in_turn;
@@ -132,6 +133,11 @@ async fn put(
         ))));
     }
     new.force = options.force;
+    let new = Arc::new(new);
+    let compared = compare_listings(&access, &name, Arc::clone(&new)).await.map_err(explain)?;
+    if let Some(compared) = compared.as_ref().filter(|_| !options.force) {
+        compared.check_tables().map_err(|error| explain(error.into()))?;
+    }
     let change = commit(&access, &name, "table.put", move |proposal, name| {
         let existed = proposal.classes.registry().table(name.as_str()).is_some();
         let differs = proposal.classes.put_table(name, &new)?;
@@ -146,8 +152,29 @@ async fn put(
     });
     let mut change = change.await.map_err(explain)?;
     change.warnings = warnings;
+    change.listings = compared.map(|it| it.change);
     drop(permit);
     confirm(&access, &[name], "has been stored").await.map(|()| Json(change))
+}
+
+/// Returns what new rows would do to listings, unless the lister is known not to read them.
+async fn compare_listings(
+    access: &Access,
+    name: &TableName,
+    new: Arc<NewTable>,
+) -> ApiResult<Option<Compared>> {
+    let listing = &access.admin.listing;
+    if name.tenant().is_some()
+        || listing.resolve(&listing.choice()).await.is_ok_and(|it| !it.tables().contains_key(name))
+    {
+        return Ok(None);
+    }
+    let name = name.clone();
+    super::lister::compare_with(access, move |instance, proposal| {
+        proposal.classes.put_table(&name, &new)?;
+        table_uses::check_change(instance, proposal, &name).map_err(ApiError::conflict)
+    })
+    .await
 }
 
 #[derive(Default, Deserialize, JsonSchema)]

@@ -124,7 +124,7 @@ fn client(access: &Access, headers: &HeaderMap) -> Client {
 /// listing rules for a role apply.
 async fn list(admin: &Admin, client: Option<Client>, request: ListRequest) -> ApiResult<TopicListResponse> {
     let query = Query { request, pattern: None, hash: None };
-    let listed = async { admin.backend().list(admin.listing.accept(client.as_ref(), query)?).await };
+    let listed = async { Ok(admin.backend().list(admin.listing.accept(client.as_ref(), query)?).await?) };
     listing_response(admin, listed.await)
 }
 

@@ -18,6 +18,7 @@ use super::wanted::Wanted;
 use crate::bindings::{check_filters, check_tenant_quota};
 use crate::context::{Instance, Requester};
 use crate::error::{PlanError, PlanResult};
+use crate::listings::{self, Compared, Side};
 use crate::ownership::{check_ownership, check_use, owner_of};
 use crate::preview::extent::GUARD_SECONDS;
 use crate::{audit, expressions, lister, preview, table_uses};
@@ -39,20 +40,36 @@ impl Drafted {
         self.proposal.classes.registry().form_of(class).is_some()
     }
 
-    /// Adds the preview to the plan, if the options ask for one. A change of required bindings is checked by one in any case.
+    /// Adds the preview to the plan, if the options ask for one. A change of required bindings or of the lister's tables is
+    /// checked by one in any case.
     /// Fails if `strict` forbids the change.
     pub async fn add_preview(&mut self, requester: &Requester, options: &Options) -> PlanResult<()> {
         let (is_asked, planned) = (options.preview || options.strict, self.proposal.bindings().draft(None));
         let required =
             |table: &Bindings| Vec::from_iter(table.list().into_iter().filter(|it| it.required.is_some()));
+        let instance = &requester.instance;
+        // No tenant's class or table can concern the lister.
+        let listings = match options.tenant {
+            Some(_) => None,
+            None => {
+                listings::compare(
+                    instance,
+                    [Side::current(instance), Side::planned(instance, &self.proposal)],
+                )
+                .await
+            }
+        };
+        if let Some(Err(error)) = listings.as_ref().filter(|_| !options.force).map(Compared::check_tables) {
+            self.refusal = Some(error.reason);
+        }
         if !is_asked && required(&requester.instance.bindings) == required(&planned) {
             return Ok(());
         }
         let timeout = options.timeout.or((!is_asked).then_some(GUARD_SECONDS));
         let mut report =
             preview::run(requester, planned, Options { timeout, ..options.clone() }.extent()?).await?;
-        self.refusal =
-            report.preview.refusal(Overrides { force: options.force, allow_rejects: options.allow_rejects });
+        let overrides = Overrides { force: options.force, allow_rejects: options.allow_rejects };
+        self.refusal = report.preview.refusal(overrides).or(self.refusal.take());
         if !is_asked {
             return Ok(());
         }
@@ -60,6 +77,8 @@ impl Drafted {
         let of_classes = self.proposal.classes.warnings();
         self.plan.warnings.retain(|warning| !of_classes.contains(warning));
         report.preview.warnings.splice(..0, of_classes.iter().cloned());
+        report.preview.listings = listings.map(|it| it.change);
+        report.preview.warnings.extend(report.preview.listings.iter().flat_map(|it| it.warnings.clone()));
         let objections = Vec::from_iter(report.preview.objections().map(|text| Problem::new(None, text)));
         if options.strict && !objections.is_empty() {
             return Err(PlanError::strict_refusal(objections));

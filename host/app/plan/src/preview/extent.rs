@@ -22,7 +22,7 @@ pub(super) const MAX_PREVIEW_TOPICS: usize = 1000;
 pub(super) const MAX_PREVIEW_RESULTS: usize = 5000;
 
 /// Number of topics or bindings that are examined at a time.
-pub(super) const CONCURRENCY: usize = 4;
+pub(crate) const CONCURRENCY: usize = 4;
 
 /// How much a preview examines.
 pub(crate) struct Extent {

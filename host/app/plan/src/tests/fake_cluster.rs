@@ -162,6 +162,10 @@ impl Cluster for FakeCluster {
         Box::pin(async move { Ok(self.listing.all(namespace, mode).await?) })
     }
 
+    fn list(&self, query: weir_listing::AcceptedQuery) -> BoxFuture<'_, PlanResult<ListResponse>> {
+        Box::pin(async move { Ok(self.listing.prepare(self.listing.index(), query).await?.finish().await?) })
+    }
+
     fn known_topics(&self) -> Vec<TopicName> {
         self.partitions.lock().keys().map(TopicName::base).collect()
     }

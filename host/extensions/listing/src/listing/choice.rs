@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use arc_swap::ArcSwapOption;
 use serde_json::Value;
 use weir_registry::{
-    ClassUsage, ConfiguredExtension, Outline, Revisions, Setting, Snapshot, Step, Trial, Use,
+    ClassUsage, ConfiguredExtension, Outline, Registry, Revisions, Setting, Snapshot, Step, Trial, Use,
 };
 use weir_types::{ClassName, Kind, ListRequest};
 
@@ -32,6 +32,8 @@ pub struct Choice {
     pub(super) resolved: ArcSwapOption<ActiveLister>,
     /// Once another lister has been chosen, the classes as they were until then.
     pub(super) last_classes: OnceLock<Snapshot>,
+    /// The classes of a lister that is only [planned](Listing::plan).
+    pub(super) draft: Option<Arc<Registry>>,
 }
 
 pub(super) struct ActiveLister {
@@ -46,6 +48,11 @@ pub(super) struct ActiveLister {
 }
 
 impl Choice {
+    /// Returns whether the class is the default lister, which takes every property as a condition.
+    pub fn is_builtin(&self) -> bool {
+        self.is_builtin
+    }
+
     /// Returns whether the result depends on the properties of topics, if that is known without a call.
     pub(super) fn needs_properties(&self, request: &ListRequest) -> bool {
         self.is_builtin && !request.properties.is_empty()
@@ -63,6 +70,7 @@ impl Choice {
             is_builtin,
             resolved: ArcSwapOption::empty(),
             last_classes: OnceLock::new(),
+            draft: None,
         }
     }
 

@@ -106,16 +106,20 @@ impl Lister {
         Ok(active.client_keys.clone())
     }
 
+    fn classes_of<'a>(&'a self, choice: &'a Choice) -> &'a Registry {
+        choice.draft.as_ref().unwrap_or(&self.extensions)
+    }
+
     /// Returns the version that was last resolved, unless it is out of date.
     fn resolved(&self, choice: &Choice) -> Option<Arc<ActiveLister>> {
         choice.resolved.load_full().filter(|resolved| {
-            resolved.generation == self.extensions.generation()
+            resolved.generation == self.classes_of(choice).generation()
                 && resolved.expires.is_none_or(|expires| Instant::now() < expires)
         })
     }
 
     fn resolve(&self, choice: &Choice) -> Result<Arc<ActiveLister>, ListError> {
-        let (current, last) = self.extensions.snapshot_with(|| choice.last_classes.get());
+        let (current, last) = self.classes_of(choice).snapshot_with(|| choice.last_classes.get());
         let (classes, generation) = (last.unwrap_or(&current), current.generation());
         let (key, config) = (Key::installed(choice.class.clone()), choice.config.as_ref());
         classes.check_chosen(&key, config, Place::Ordinary, choice)?;

@@ -1,0 +1,223 @@
+//! The preview of a change of the lister, its configuration or its tables. It serves a sample of listings in both states.
+
+mod suggested;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt as _, StreamExt as _, stream};
+use tokio::time::{Instant, timeout_at};
+use weir_commit::Proposal;
+use weir_listing::{Choice, Client, Query};
+use weir_model::{ListingChange, build_label};
+use weir_registry::{ConfiguredExtension, Registry};
+use weir_text::ShellCommand;
+use weir_types::TopicName;
+
+use crate::context::Instance;
+use crate::error::{PlanError, PlanResult};
+use crate::preview::extent::CONCURRENCY;
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The number of examples of lost topics, and of gained ones.
+const MAX_EXAMPLES: usize = 3;
+
+type Sample = Vec<(Client, Query)>;
+
+/// The lister in one state.
+pub struct Side {
+    choice: Arc<Choice>,
+    classes: Arc<Registry>,
+}
+
+/// The result of [`compare`].
+pub struct Compared {
+    /// The effect.
+    pub change: ListingChange,
+    changes_only_tables: bool,
+}
+
+impl Side {
+    /// Returns the lister in use, as it is now.
+    pub fn current(instance: &Instance) -> Self {
+        let (classes, choice) =
+            (Arc::clone(instance.extensions.draft().registry()), instance.listing.choice());
+        let chosen = (!choice.is_configured).then(|| (choice.class.clone(), choice.config.clone()));
+        Self { choice: instance.listing.plan(Arc::clone(&classes), chosen), classes }
+    }
+
+    /// Returns the lister of a proposal.
+    pub fn planned(instance: &Instance, proposal: &Proposal) -> Self {
+        let classes = Arc::clone(proposal.classes.registry());
+        let chosen = proposal.lister.clone().map(|it| (it.class, it.config));
+        Self { choice: instance.listing.plan(Arc::clone(&classes), chosen), classes }
+    }
+
+    /// Returns the names of the topics that a client gets.
+    async fn list(
+        &self,
+        instance: &Instance,
+        (client, query): &(Client, Query),
+    ) -> PlanResult<BTreeSet<TopicName>> {
+        let accepted = instance.listing.accept_planned(Arc::clone(&self.choice), client, query.clone())?;
+        let names = instance.cluster.list(accepted).await?.topics;
+        let bases = move |_: &Registry| {
+            names.iter().filter_map(|name| Some(TopicName::new(name).ok()?.base())).collect()
+        };
+        instance.blocking(bases).await
+    }
+}
+
+impl Compared {
+    /// Refuses tables that would hide most topics, as a table that lacks most rows is refused. Another lister or
+    /// configuration usually narrows the listings on purpose.
+    pub fn check_tables(&self) -> PlanResult<()> {
+        if !(self.changes_only_tables && self.change.loses_most()) {
+            return Ok(());
+        }
+        let ListingChange { summary, examples, .. } = &self.change;
+        Err(PlanError::needs_force(format!(
+            "nothing was changed, because the lister would hide most topics: {summary}; for example, {}. Check the file, \
+             or use --force",
+            examples.first().map_or("", String::as_str)
+        )))
+    }
+}
+
+/// Returns what the second state does to listings, or `None` if it has the same lister.
+pub fn compare(instance: &Instance, sides: [Side; 2]) -> BoxFuture<'_, Option<Compared>> {
+    Box::pin(async move {
+        let [old, new] = &sides;
+        let listers = [
+            instance.listing.resolve(&old.choice).await.ok(),
+            instance.listing.resolve(&new.choice).await.ok(),
+        ];
+        let settings = listers
+            .each_ref()
+            .map(|it| it.as_ref().map(|it| (it.class(), &it.identity().sha256, it.config())));
+        let changes_only_tables = settings[0] == settings[1];
+        let undo = undo(&sides, listers[0].as_deref());
+        if changes_only_tables && undo.is_none() {
+            return None;
+        }
+        let deadline = Instant::now() + TIMEOUT;
+        let mut change = tally(instance, &sides, instance.listing.recent(), deadline).await;
+        // An operator's own listing may be the only one, and be empty.
+        change.of_clients = change.listed > 0;
+        if !change.of_clients {
+            let sample = timeout_at(deadline, suggested::sample(instance, &sides, &listers)).await;
+            change = tally(instance, &sides, sample.unwrap_or_default(), deadline).await;
+        }
+        summarize(&mut change);
+        change.undo = undo;
+        Some(Compared { change, changes_only_tables })
+    })
+}
+
+async fn tally(
+    instance: &Instance,
+    [old, new]: &[Side; 2],
+    sample: Sample,
+    deadline: Instant,
+) -> ListingChange {
+    let work = sample.iter().map(|listing| {
+        async move { (listing, old.list(instance, listing).await, new.list(instance, listing).await) }.boxed()
+    });
+    let mut results = stream::iter(Vec::from_iter(work)).buffered(CONCURRENCY);
+    let (mut change, mut examples) = (ListingChange::default(), [Vec::new(), Vec::new()]);
+    let (mut failure, mut unexamined) = (None, None);
+    loop {
+        let Ok(result) = timeout_at(deadline, results.next()).await else {
+            unexamined = Some(format!("the preview stopped at the limit of {} s", TIMEOUT.as_secs()));
+            break;
+        };
+        let Some((listing, before, after)) = result else { break };
+        if let (Err(_), Err(error)) = (&before, &after) {
+            unexamined.get_or_insert_with(|| error.reason.clone());
+        } else if let Err(error) = &after {
+            failure.get_or_insert_with(|| {
+                format!("the listing of {} fails: {}", describe(listing), error.reason)
+            });
+        }
+        let [before, after] = [before, after].map(Result::unwrap_or_default);
+        change.compared += u64::from(!before.is_empty() || !after.is_empty());
+        change.listed += before.len() as u64;
+        let [lost, gained] = &mut examples;
+        for (only_in, other, total, examples, verb) in [
+            (&before, &after, &mut change.lost, lost, "loses"),
+            (&after, &before, &mut change.gained, gained, "gains"),
+        ] {
+            *total += only_in.difference(other).count() as u64;
+            let first = only_in.difference(other).next().filter(|_| examples.len() < MAX_EXAMPLES);
+            examples.extend(first.map(|topic| format!("{} {verb} {topic}", describe(listing))));
+        }
+    }
+    change.examples = examples.concat();
+    change.warnings.extend(failure);
+    change.warnings.extend(unexamined.map(|reason| format!("some listings could not be compared: {reason}")));
+    change
+}
+
+fn describe((client, query): &(Client, Query)) -> String {
+    let role = client.role.iter().map(|role| format!("the role {role:.100}"));
+    let properties =
+        query.request.properties.iter().take(3).map(|(key, value)| format!("{key:.100}={value:.100}"));
+    match Vec::from_iter(role.chain(properties)).join(", ") {
+        traits if traits.is_empty() => "a client without a role or properties".to_owned(),
+        traits => format!("a client with {traits}"),
+    }
+}
+
+fn summarize(change: &mut ListingChange) {
+    let ListingChange { compared, listed, lost, gained, .. } = *change;
+    let source = if change.of_clients { "of recent clients" } else { "that the lister's data suggests" };
+    change.summary = match compared {
+        0 => format!("no listing {source} has a topic, before or after the change"),
+        _ => format!(
+            "the listings {source} ({compared}) lose {lost} of their {listed} topics, and gain {gained}"
+        ),
+    };
+    if change.loses_most() {
+        change.warnings.insert(0, "the listings together lose most of their topics".to_owned());
+    } else if listed > 0 && gained > listed {
+        change.warnings.insert(0, "the listings together have more than twice as many topics".to_owned());
+    }
+}
+
+/// Returns the commands that restore what the first state's lister depends on.
+fn undo([old, new]: &[Side; 2], lister: Option<&ConfiguredExtension>) -> Option<String> {
+    let (Choice { class, config, is_configured, .. }, mut commands) = (&*old.choice, Vec::new());
+    for name in lister.iter().flat_map(|it| it.tables().keys()) {
+        if let [Some(before), Some(after)] =
+            [old, new].map(|side| Some(side.classes.table(name.as_str())?.active.sha256))
+            && before != after
+        {
+            commands.push(
+                ShellCommand::new("weir table rollback").arg(name).option("--to", build_label("", &before)),
+            );
+        }
+    }
+    if let [Some(before), Some(after)] = [old, new].map(|side| side.classes.info(class)) {
+        let rollback = || ShellCommand::new("weir extension rollback").arg(class);
+        if before.summary.sha256 != after.summary.sha256 {
+            commands.push(
+                rollback().option("--to", build_label(&before.summary.version, &before.summary.sha256)),
+            );
+        }
+        if before.config != after.config && config.is_none() {
+            commands.push(rollback().flags("--config"));
+        }
+    }
+    if (class, config, is_configured) != (&new.choice.class, &new.choice.config, &new.choice.is_configured) {
+        let choose = ShellCommand::new("weir listing use").arg(class);
+        commands.push(match config {
+            _ if *is_configured => ShellCommand::new("weir listing reset"),
+            Some(config) => choose.option("--config", config),
+            None => choose,
+        });
+    }
+    commands.iter().map(ToString::to_string).reduce(|all, next| format!("{all} && {next}"))
+}
