@@ -225,7 +225,7 @@ fn a_native_lister_reads_a_table() {
     let weir = weir.stop().0.try_listen().unwrap();
     weir_tests::wait::until("the table to expire", || {
         let listed = weir.call("GET", "/weir/v1/listing/preview/public/default?role=red", b"");
-        if listed.to_string().contains("expired") { Ok(()) } else { Err(listed) }
+        if listed.to_string().contains("maximum age") { Ok(()) } else { Err(listed) }
     });
     let _ = weir.call("GET", "/weir/v1/ready", b"").ok();
 }
