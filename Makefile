@@ -104,8 +104,8 @@ full-rocketmq: guests python rocketmq-matrix build ## compare what consumers obs
 	$(TARGET)/python/bin/python tests/python/gateway_rocketmq_differential.py --weir $(TARGET)/debug/weir --full $(ARGS)
 
 .PHONY: full-faults
-full-faults: for-brokers rocketmq-matrix ## break the network and the disk under stock clients, and slow their peers; the disk's faults need root (ARGS="--only REGEX")
-	status=0; for part in network load rocketmq_load disk; do \
+full-faults: for-brokers rocketmq-matrix ## break the network, the servers and the disk under stock clients, and slow their peers; the disk's faults need root (ARGS="--only REGEX")
+	status=0; for part in clients network load rocketmq_load disk; do \
 		$(TARGET)/python/bin/python -B tests/python/faults_$$part.py --weir $(TARGET)/debug/weir $(ARGS) || status=1; \
 	done; exit $$status
 
@@ -336,7 +336,7 @@ $(TOOLS)/kubernetes/.ready:
 # Stock Pulsar clients, each built once into a small driver program for the tests: Java 4.0 to 4.2 and an
 # old one, Go, and the Rust crate, which has its own lock file. Also `pulsar-admin`. The `python` target
 # installs the Python client.
-PULSAR_CLIENTS := $(patsubst %,java-%/.ready,4.2.4 4.1.1 4.0.9 2.10.6) go rust tools-4.0.8/.ready tools-5.0.1/.ready
+PULSAR_CLIENTS := $(patsubst %,java-%/.ready,4.2.4 4.1.1 4.0.9 2.10.6) go-newest rust tools-4.0.8/.ready tools-5.0.1/.ready
 
 .PHONY: pulsar-clients
 pulsar-clients: python payload-drivers $(PULSAR_CLIENTS:%=$(TARGET)/pulsar/%) ## install the stock Pulsar clients for all languages
@@ -355,8 +355,15 @@ $(TARGET)/pulsar/tools-%/.ready: tests/pulsar/tools/pom.xml tests/pulsar/tools/T
 	javac -nowarn -proc:none -cp '$(@D)/*' -d $(@D)/classes tests/pulsar/tools/Tool.java
 	touch $@
 
-$(TARGET)/pulsar/go: $(wildcard tests/pulsar/go/*.*)
+$(TARGET)/pulsar/go-newest: $(wildcard tests/pulsar/go/go.* tests/pulsar/go/*.go)
 	cd tests/pulsar/go && GOGC=400 CGO_ENABLED=0 go build -buildvcs=false -o $(abspath $@) .
+
+# The last Go client that can miss a close, and that retries almost every error.
+.PHONY: older-go
+older-go: $(TARGET)/pulsar/go-older
+
+$(TARGET)/pulsar/go-older: $(wildcard tests/pulsar/go/older.* tests/pulsar/go/*.go)
+	cd tests/pulsar/go && GOGC=400 CGO_ENABLED=0 go build -buildvcs=false -modfile=older.mod -o $(abspath $@) .
 
 # The drivers of the payload test, with the descriptor sets and sample orders that they share.
 .PHONY: payload-drivers

@@ -101,5 +101,5 @@ test-full: programs-tools ## run `make test-all`, then rustdoc and every full-* 
 	+@tests/steps $(ALL_STEPS) $(FULL_PARTS)
 
 .PHONY: full-repetitions
-full-repetitions: for-tools plugins pulsar-4.0 rocketmq-matrix ## run the modules named `full`: other versions, languages, sizes and modes ([FILTER=START_OF_NAME])
+full-repetitions: for-tools plugins older-go pulsar-4.0 rocketmq-matrix ## run the modules named `full`: other versions, languages, sizes and modes ([FILTER=START_OF_NAME])
 	$(TIERS) -- full::$(FILTER)

@@ -13,7 +13,7 @@ class Network:
     """
 
     def __init__(self, addresses):
-        self.addresses, self.sockets = addresses, []
+        self.addresses, self.sockets, self.clients = addresses, [], []
         self.generation, self.is_up = 0, threading.Event()
         self.is_up.set()
         # For each direction of each connection.
@@ -28,6 +28,13 @@ class Network:
         """Lets nothing pass on the current connections any more, not even their end. New ones work."""
         self.generation += 1
 
+    def disconnect(self):
+        """Ends the current connections for their clients. After `forget`, the servers do not learn of it."""
+        clients, self.clients = self.clients, []
+        for client in clients:
+            with contextlib.suppress(OSError):
+                client.shutdown(socket.SHUT_RDWR)
+
     @contextlib.contextmanager
     def black_hole(self):
         """Lets nothing pass during the block, on old connections or new ones. Afterwards, what was sent arrives."""
@@ -41,6 +48,7 @@ class Network:
 
     def relay(self, near, server):
         generation = self.generation
+        self.clients.append(near)
         self.is_up.wait()
         far = socket.create_connection(split(server))
         if self.bytes_per_second:

@@ -74,7 +74,8 @@ def main(arguments):
     plan = [(one, cases) for turn, one in enumerate(SCENARIOS) if (cases := select(arguments, turn, one))]
     cluster = servers.Cluster(arguments)
     libraries = {client.library for _, cases in plan for client, *_ in cases}
-    drivers = {library: Driver(library, arguments.target, cluster.url) for library in libraries}
+    built = {"go": "go-older"} if arguments.older_go else {}
+    drivers = {library: Driver(built.get(library, library), arguments.target, cluster.url) for library in libraries}
     with cluster.namespace("differential") as namespace:
 
         def perform(planned):
@@ -97,6 +98,7 @@ parser.add_argument("--full", action="store_true", help="run the whole matrix")
 parser.add_argument("--only", default="", help="run the cases of the matrix that match this regular expression")
 parser.add_argument("--skip", action="append", default=[], help="leave out the cases that match this expression")
 parser.add_argument("--gateway-only", action="store_true", help="leave out the embedded broker")
+parser.add_argument("--older-go", action="store_true", help="use the Go client of `make older-go`")
 parser.add_argument("--seed", type=int, default=1)
 parser.add_argument("--jobs", type=int, default=4, help="the number of scenarios that run at once")
 parser.add_argument("--previous", help="an earlier release, which runs until a scenario restarts weir")

@@ -17,6 +17,7 @@ import time
 import traceback
 
 import pulsar
+from differential.clients import Driver
 from servers import (
     TIMEOUT_SECONDS,
     Cluster,
@@ -178,6 +179,23 @@ def reader_outlasts_its_attempts():
                 expect(reader, "y2", "local")
 
 
+def own_filter_outlasts_a_restart_during_an_outage():
+    """The Go client would close its consumer for good at a final error."""
+    service, topic = Service(), "public/default/own"
+    with start() as weir, contextlib.ExitStack() as stack:
+        weir.call("PUT", f"{EXTENSION}/config", {"service": service.address, "checks": True})
+        go = Driver("go", arguments.target, weir.url)
+        stack.callback(go.process.kill)
+        go.request("consume", "s", topic=topic, subscription="s", **{".weir.filter": CLASS})
+        service.stop()
+        weir.stop(signal.SIGTERM)
+        weir.start(weir.binary)
+        until("the refusal", lambda: "was refused" in str(weir.call("GET", "/weir/v1/overview")["attention"]))
+        service.start()
+        send(weir, topic, "n1", "y2")
+        assert go.request("receive", "s", within=TIMEOUT_SECONDS * 1000)["payload"] == "y2"
+
+
 def outage_during_a_trial_loses_nothing():
     service = Service()
     with start(["plugins.trial-minimum=1"]) as weir:
@@ -305,6 +323,7 @@ cluster, failed = Cluster(arguments), False
 for scenario in (
     outage_on_two_gateways,
     reader_outlasts_its_attempts,
+    own_filter_outlasts_a_restart_during_an_outage,
     outage_during_a_trial_loses_nothing,
     crashes_do_not_repeat,
     crash_on_trial_is_rolled_back,

@@ -71,7 +71,9 @@ pub fn workspace() -> &'static Path {
 pub fn require(path: &Path, make: &str) {
     let tiers_without_it: &[&str] = match make {
         "python" | "java" | "go" | "pulsar-clients" | "payload-drivers" => &["rust_only"],
-        "rocketmq" | "pulsar-broker" | "pulsar-proxy" | "pulsar-4.0" => &["rust_only", "with_clients"],
+        "rocketmq" | "pulsar-broker" | "pulsar-proxy" | "pulsar-4.0" | "older-go" => {
+            &["rust_only", "with_clients"]
+        }
         _ => &["rust_only", "with_clients", "with_brokers"],
     };
     // A test's thread has the name of the test.

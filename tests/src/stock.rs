@@ -96,7 +96,7 @@ impl Client {
                 command.arg("-u").arg(crate::workspace().join("tests/python/stock.py"));
                 command
             }
-            Self::Go => Command::new(built("go")),
+            Self::Go => Command::new(built("go-newest")),
             Self::Rust => Command::new(built("rust")),
         };
         login.apply(command.arg(service_url));

@@ -55,16 +55,19 @@ class Driver:
     def __init__(self, library, target, url):
         built = target / "pulsar" / library
         java = [*JVM, "-Xmx512m", "-Dslf4j.internal.verbosity=ERROR"]
-        others = {"python": [sys.executable, WORKSPACE / "tests/python/stock.py"], "go": [built]}
+        others = {"python": [sys.executable, WORKSPACE / "tests/python/stock.py"], "rust": [built]}
+        others |= {"go": [built.with_name("go-newest")], "go-older": [built]}
         command = others.get(library, [*java, "-cp", f"{built}/classes:{built}/*", "Client"])
         self.process = subprocess.Popen([*command, url], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+        # The Rust driver takes one command at a time.
+        self.has_tags = library != "rust"
         self.tags, self.replies, self.lock = itertools.count(), {}, threading.Lock()
         threading.Thread(target=self.route_replies, daemon=True).start()
 
     def route_replies(self):
         for line in self.process.stdout:
-            tag, *reply = line.rstrip("\n").split("\t")
-            self.replies.pop(tag).put(reply)
+            reply = line.rstrip("\n").split("\t")
+            self.replies.pop(reply.pop(0) if self.has_tags else next(iter(self.replies))).put(reply)
 
     def request(self, verb, name, /, **fields):
         """Returns the fields of the reply, or None if it is `nothing`."""
@@ -72,7 +75,7 @@ class Driver:
         with self.lock:
             tag = f"@{next(self.tags)}"
             reply = self.replies[tag] = queue.SimpleQueue()
-            print(tag, *words, sep="\t", file=self.process.stdin, flush=True)
+            print(*[tag] * self.has_tags, *words, sep="\t", file=self.process.stdin, flush=True)
         try:
             kind, *rest = reply.get(timeout=2 * TIMEOUT_SECONDS)
         except queue.Empty:

@@ -14,3 +14,4 @@ pub(crate) mod restart;
 mod scale;
 mod stalled_clients;
 pub(crate) mod storage;
+mod stored_filters;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use weir_filter::consumer_filter::Refusal;
+use weir_filter::consumer_filter::{NotAdmitted, Refusal};
 use weir_inspect::ToolError;
 use weir_schema::SchemaError;
 use weir_store::StoreError;
@@ -73,6 +73,9 @@ pub enum BrokerError {
     /// A limit on the number of some resource has been reached.
     #[error("{0}")]
     TooMany(String),
+    /// A consumer filter cannot be used at the moment.
+    #[error("{0}")]
+    FilterUnavailable(String),
     /// The broker is draining, or the topic, producer or consumer was closed during the call.
     #[error("{0}")]
     Closing(String),
@@ -87,6 +90,12 @@ pub enum BrokerError {
 impl From<Refusal> for BrokerError {
     fn from(refusal: Refusal) -> Self {
         Self::Invalid(refusal.to_string())
+    }
+}
+
+impl From<NotAdmitted> for BrokerError {
+    fn from(error: NotAdmitted) -> Self {
+        if error.is_temporary { Self::FilterUnavailable(error.to_string()) } else { error.refusal.into() }
     }
 }
 

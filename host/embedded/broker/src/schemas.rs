@@ -211,7 +211,7 @@ impl SchemaRegistry {
         compatibility.check(&definitions, schema)?;
         let bytes: usize = definitions.iter().copied().chain([schema]).map(Schema::size).sum();
         if existing.len() >= MAX_VERSIONS || bytes > MAX_TOTAL_DEFINITION_BYTES {
-            return Err(BrokerError::TooMany(format!(
+            return Err(BrokerError::Invalid(format!(
                 "topic {} has reached the limit of {MAX_VERSIONS} schemas or {MAX_TOTAL_DEFINITION_BYTES} bytes \
                      in total; delete its schemas to register new ones",
                 topic.base()

@@ -81,6 +81,9 @@ pub struct ClientOrigin {
     /// The authenticated role, for filters.
     #[serde(skip)]
     pub role: Option<std::sync::Arc<str>>,
+    /// Identifies the client's connection.
+    #[serde(skip)]
+    pub connection: u64,
 }
 
 /// Statistics of a connected producer.

@@ -55,6 +55,22 @@ pub enum Allowed {
 #[error("cannot use {PROPERTY}: {0}")]
 pub struct Refusal(pub String);
 
+/// The reason why a filter cannot be used.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{refusal}")]
+pub struct NotAdmitted {
+    /// The cause.
+    pub refusal: Refusal,
+    /// Whether the cause can pass by itself, as an outage of its class or the tenant's limit can.
+    pub is_temporary: bool,
+}
+
+impl From<Refusal> for NotAdmitted {
+    fn from(refusal: Refusal) -> Self {
+        Self { refusal, is_temporary: false }
+    }
+}
+
 /// A value of the property. It counts towards its tenant's limit until it is dropped.
 #[derive(Debug, PartialEq)]
 pub struct ConsumerFilter {
@@ -172,7 +188,7 @@ impl ConsumerFilters {
     ///
     /// # Errors
     /// Fails if the filter is malformed or not allowed, its class cannot be used, or the tenant has too many.
-    pub fn admit(&self, topic: &TopicName, text: &str) -> Result<Arc<ConsumerFilter>, Refusal> {
+    pub fn admit(&self, topic: &TopicName, text: &str) -> Result<Arc<ConsumerFilter>, NotAdmitted> {
         let FilterRef { class, config } = self.parse(topic, text)?;
         let (filter, others) = self.share(topic, text);
         let (kind, limit) = match filter.is_expression() {
@@ -180,9 +196,8 @@ impl ConsumerFilters {
             false => ("class filters", MAX_TENANT_CLASS_FILTERS),
         };
         if others >= limit {
-            return Err(Refusal(format!(
-                "the tenant's consumers have reached the limit of {limit} different {kind}"
-            )));
+            let reason = format!("the tenant's consumers have reached the limit of {limit} different {kind}");
+            return Err(NotAdmitted { refusal: Refusal(reason), is_temporary: true });
         }
         // Nobody else uses it yet.
         if Arc::strong_count(&filter) == 1 {
@@ -190,13 +205,15 @@ impl ConsumerFilters {
                 tracing::warn!(%topic, "in a consumer filter, {advice}");
             }
         }
-        let key = Key::installed(class);
-        let allowed = self.extensions.snapshot().check_consumer_config(&key, config.as_ref());
-        allowed
-            .and_then(|()| self.extensions.configured(&key.class, Kind::Filter, config.as_ref()))
-            .and_then(|it| it.check_reader(&Reader::Consumer))
-            .map(|()| filter)
-            .map_err(|error| Refusal(error.to_string()))
+        let (key, config) = (Key::installed(class), config.as_ref());
+        let allowed = self.extensions.snapshot().check_consumer_config(&key, config);
+        allowed.map_err(|error| Refusal(error.to_string()))?;
+        let configured = self.extensions.configured(&key.class, Kind::Filter, config);
+        configured.and_then(|it| it.check_reader(&Reader::Consumer)).map_err(|error| NotAdmitted {
+            refusal: Refusal(error.to_string()),
+            is_temporary: self.extensions.is_outage(&error, config),
+        })?;
+        Ok(filter)
     }
 
     /// Returns the filter in a subscription's stored properties. Calls no extension.
@@ -310,8 +327,8 @@ mod tests {
             (Allowed::Expressions, "my.Urgent", "only cel: and sql92:"),
             (Allowed::Off, "sql92:a > 1", "turned off"),
         ] {
-            let refusal = filters(allowed).admit(&topic("a"), text).unwrap_err().to_string();
-            assert!(refusal.contains(reason), "{refusal}");
+            let refusal = filters(allowed).admit(&topic("a"), text).unwrap_err();
+            assert!(refusal.to_string().contains(reason) && !refusal.is_temporary, "{refusal}");
         }
     }
 
@@ -347,7 +364,8 @@ mod tests {
         let admit =
             |tenant, n| filters.admit(&topic(tenant), &format!(r#"weir.Tag:{{"expression": "t{n}"}}"#));
         let mut held: Vec<_> = (0..MAX_TENANT_CLASS_FILTERS).map(|n| admit("a", n).unwrap()).collect();
-        assert!(admit("a", 99).unwrap_err().0.contains("limit of 32"));
+        let full = admit("a", 99).unwrap_err();
+        assert!(full.to_string().contains("limit of 32") && full.is_temporary, "{full}");
         assert!(admit("a", 0).is_ok() && admit("b", 99).is_ok());
         assert!(filters.admit(&topic("a"), "sql92:a > 1").is_ok());
         held.pop();

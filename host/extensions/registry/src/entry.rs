@@ -156,11 +156,20 @@ impl Entry {
     }
 
     pub(crate) fn awaits_recovery(&self, config: Option<&Value>) -> bool {
-        let rejection = match (config, &self.opened) {
+        self.crash().is_some() || self.rejection(config).is_some_and(|rejection| rejection.is_temporary)
+    }
+
+    /// Returns whether the class is unusable for a reason that does not lie in this configuration.
+    pub(crate) fn has_outage(&self, config: Option<&Value>) -> bool {
+        let is_transient = |rejection: ConfigRejection| rejection.call_failed && rejection.may_pass;
+        self.opened.is_err() || self.crash().is_some() || self.rejection(config).is_some_and(is_transient)
+    }
+
+    fn rejection(&self, config: Option<&Value>) -> Option<ConfigRejection> {
+        match (config, &self.opened) {
             (Some(config), Ok(version)) => version.check_cached(config).err(),
             _ => self.default.clone().err(),
-        };
-        self.crash().is_some() || rejection.is_some_and(|rejection| rejection.is_temporary)
+        }
     }
 
     fn rejected(&self, reason: impl Into<Reason>) -> Unavailable {

@@ -266,7 +266,7 @@ pub struct ConfigRejection {
     pub(crate) call_failed: bool,
     /// Whether that failure was the crash of a native library.
     pub(crate) crashed: bool,
-    /// Whether it is an error of a native library's constructor, which may depend on something outside.
+    /// Whether it may depend on something outside, as a missed deadline or an error of a native library's constructor can.
     pub(crate) may_pass: bool,
     /// Whether that error is known to be temporary. It then counts as a failed call.
     pub(crate) is_temporary: bool,
@@ -430,6 +430,11 @@ impl Unavailable {
             }
             _ => None,
         }
+    }
+
+    /// Returns whether a table has passed its maximum age.
+    pub(crate) fn has_expired_table(&self) -> bool {
+        matches!(self, Self::Rejected { reason, .. } if reason.remedies().any(|it| matches!(it, Remedy::RenewTable(_))))
     }
 
     /// Returns the requested class.

@@ -130,7 +130,8 @@ impl Version {
                 };
             }
             let reason = reason!("the extension failed while applying its configuration: {failure}");
-            ConfigRejection { call_failed: true, crashed, ..ConfigRejection::whole(reason) }
+            let may_pass = failure.kind == CallFailureKind::Deadline;
+            ConfigRejection { call_failed: true, crashed, may_pass, ..ConfigRejection::whole(reason) }
         })?;
         Ok(Arc::new(ConfiguredExtension::new(self.code.clone(), text, fields.into(), tables)))
     }

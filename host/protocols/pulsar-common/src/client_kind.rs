@@ -93,6 +93,22 @@ impl ClientKind {
             .unwrap_or_default()
     }
 
+    /// Returns whether the client ignores a CLOSE_CONSUMER that directly follows SUCCESS, and must be told again at its first
+    /// FLOW. A later Go client would take the second one for a close of its next consumer.
+    pub fn misses_early_close(self) -> bool {
+        matches!(self, Self::Go(version) if version < [0, 20, 0])
+    }
+
+    /// Returns whether the client gives up at any error or close after its CONNECT, but tries again if it gets no answer.
+    pub fn retries_only_unanswered_connect(self) -> bool {
+        self == Self::Rust
+    }
+
+    /// Returns whether the client answers a CLOSE_CONSUMER with one of its own before it subscribes again.
+    pub fn echoes_close(self) -> bool {
+        self == Self::Rust
+    }
+
     /// Returns how a consumer of this client receives filtered batches from the embedded broker at first.
     ///
     /// # Errors
@@ -215,6 +231,21 @@ mod tests {
         }
         let error = is_masked("", false, Some("yes"), false).unwrap_err();
         assert_eq!(error.text, "the consumer property weir.batch-index-ack must be true or false");
+    }
+
+    #[test]
+    fn only_go_before_0_20_misses_an_early_close() {
+        for (version, misses) in [
+            ("Pulsar Go v0.9.0", true),
+            ("Pulsar-Go-v0.19.0", true),
+            ("Pulsar-Go-v0.20.0", false),
+            ("Pulsar-Go-v0.0.0", false),
+            ("Pulsar-Go-version-unknown", false),
+            ("Pulsar-Java-v4.2.4", false),
+        ] {
+            let connect = CommandConnect { client_version: version.to_owned(), ..Default::default() };
+            assert_eq!(ClientKind::of(&connect).misses_early_close(), misses, "{version}");
+        }
     }
 
     #[test]

@@ -1,6 +1,10 @@
 //! Error mapping for the Pulsar protocol. Only the embedded broker's own errors get their codes elsewhere.
+//!
+//! A running client gives up for good at most codes, and the clients disagree about which. After CONNECT, all of them retry
+//! `ServiceNotReady`, so [`RequestError::classified`] gives that code to every cause that can pass by itself. A failed
+//! listing or watch ends no client, and keeps Pulsar's code.
 
-use weir_filter::consumer_filter::Refusal;
+use weir_filter::consumer_filter::{NotAdmitted, Refusal};
 use weir_inspect::ToolError;
 use weir_listing::ListError;
 use weir_net::outbox::Closed;
@@ -10,6 +14,22 @@ use weir_wire::pulsar::ServerError;
 /// Maximum length of an error message. Messages quote the request, so they are truncated to fit a frame at
 /// the smallest `limits.max-message-size`.
 const MAX_TEXT_BYTES: usize = 10_000;
+
+/// The Go client looks for these words in the whole error, including its text, and gives up if it finds one.
+///
+/// Source: `nonRetriableSubscribeErrorMarkers` and `partitionProducer.reconnectToBroker` in pulsar-client-go 0.21.
+const FINAL_WORDS: [&str; 10] = [
+    "TopicNotFound",
+    "TopicTerminated",
+    "SubscriptionNotFound",
+    "AuthorizationError",
+    "ConsumerBusy",
+    "InvalidTopicName",
+    "IncompatibleSchema",
+    "ConsumerAssignError",
+    "NotAllowedError",
+    "ProducerFenced",
+];
 
 /// The reason why a connection ends.
 #[derive(Debug, thiserror::Error)]
@@ -47,6 +67,40 @@ impl RequestError {
             text = format!("{}…", &text[..text.floor_char_boundary(MAX_TEXT_BYTES)]);
         }
         Self { code, text, http_status: None }
+    }
+
+    /// Creates an error with the code that clients retry if its cause is temporary, and otherwise with `final_code`.
+    pub fn classified(is_temporary: bool, final_code: ServerError, text: impl Into<String>) -> Self {
+        if !is_temporary {
+            return Self::new(final_code, text);
+        }
+        let defuse = |text: String, word: &&str| text.replace(word, &word.to_ascii_lowercase());
+        Self::new(ServerError::ServiceNotReady, FINAL_WORDS.iter().fold(text.into(), defuse))
+    }
+
+    /// Returns the error for a cause that can pass by itself.
+    pub fn temporary(text: impl Into<String>) -> Self {
+        Self::classified(true, ServerError::UnknownError, text)
+    }
+
+    /// Returns whether every client retries the request.
+    pub fn is_temporary(&self) -> bool {
+        self.code == ServerError::ServiceNotReady
+    }
+
+    /// Maps a broker's refusal of a lookup that the gateway has made for a SUBSCRIBE. Some clients retry a code such as
+    /// `MetadataError` only for a lookup.
+    pub fn of_lookup(code: ServerError, text: &str) -> Self {
+        use ServerError as E;
+        let is_final = matches!(
+            code,
+            E::AuthenticationError
+                | E::AuthorizationError
+                | E::InvalidTopicName
+                | E::NotAllowedError
+                | E::TopicNotFound
+        );
+        Self::classified(!is_final, code, format!("cannot look up the topic: {text}"))
     }
 
     /// Returns the error for any transactional request.
@@ -97,6 +151,12 @@ impl From<Refusal> for RequestError {
     }
 }
 
+impl From<NotAdmitted> for RequestError {
+    fn from(error: NotAdmitted) -> Self {
+        Self::classified(error.is_temporary, ServerError::NotAllowedError, error.to_string())
+    }
+}
+
 impl From<ListError> for RequestError {
     fn from(error: ListError) -> Self {
         let code = match &error {
@@ -121,6 +181,35 @@ impl From<RequestError> for ToolError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_temporary_error_loses_the_words_that_end_a_go_client() {
+        let error = |is_temporary| {
+            RequestError::classified(
+                is_temporary,
+                ServerError::NotAllowedError,
+                "500: TopicNotFoundException",
+            )
+        };
+        assert_eq!(
+            error(true),
+            RequestError::new(ServerError::ServiceNotReady, "500: topicnotfoundException")
+        );
+        assert_eq!(error(false), RequestError::not_allowed("500: TopicNotFoundException"));
+    }
+
+    #[test]
+    fn failed_lookup_is_temporary_unless_the_client_is_at_fault() {
+        for (code, expected) in [
+            (ServerError::MetadataError, ServerError::ServiceNotReady),
+            (ServerError::TooManyRequests, ServerError::ServiceNotReady),
+            (ServerError::UnknownError, ServerError::ServiceNotReady),
+            (ServerError::AuthorizationError, ServerError::AuthorizationError),
+            (ServerError::TopicNotFound, ServerError::TopicNotFound),
+        ] {
+            assert_eq!(RequestError::of_lookup(code, "").code, expected);
+        }
+    }
 
     #[test]
     fn invalid_name_error_quotes_the_name() {

@@ -24,7 +24,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use weir_net::{Acceptor, Limits, Metrics};
-use weir_wire::pulsar::{NO_REQUEST, ServerError};
+use weir_wire::pulsar::NO_REQUEST;
 
 pub use client_kind::{BatchSupport, ClientKind, Masking};
 pub use decoder::PulsarEntryDecoder;
@@ -35,8 +35,8 @@ pub use unsubscribe::UnsubscribeGuard;
 
 /// Returns an acceptor that tells clients when it refuses them because of the connection limit.
 pub fn acceptor(limits: &Limits, metrics: &Metrics) -> Acceptor {
-    let reason = format!("too many connections; the limit is {}", limits.connections);
-    let rejection = frames::error(NO_REQUEST, ServerError::NotAllowedError, reason);
+    let error = RequestError::temporary(format!("too many connections; the limit is {}", limits.connections));
+    let rejection = frames::error(NO_REQUEST, error.code, error.text);
     Acceptor::new(limits.connections, metrics.pulsar.clone()).with_rejection(&rejection.head)
 }
 

@@ -39,7 +39,6 @@ use weir_model::GatewayBroker;
 use weir_net::Socket;
 use weir_net::tls::ClientTls;
 use weir_pulsar_common::RequestError;
-use weir_wire::pulsar::ServerError;
 
 use self::allow_list::{AddressError, AllowList, is_name, split_port};
 use self::credentials::{Credentials, OwnIdentity, Presenter};
@@ -273,7 +272,7 @@ async fn connect_to_first(addresses: Vec<SocketAddr>) -> io::Result<(TcpStream, 
 
 /// Returns an error that clients retry.
 pub(super) fn unavailable(text: impl Into<String>) -> RequestError {
-    RequestError::new(ServerError::ServiceNotReady, text)
+    RequestError::temporary(text)
 }
 
 /// Waits for work on the cluster until a deadline.
@@ -286,10 +285,8 @@ pub(super) async fn until<T>(
 
 impl From<AddressError> for RequestError {
     fn from(error: AddressError) -> Self {
-        match error {
-            AddressError::Malformed(_) | AddressError::NotAllowed(_) => Self::not_allowed(error.to_string()),
-            AddressError::Unresolved { .. } => unavailable(error.to_string()),
-        }
+        // Clients name only the brokers that lookups have given them, and a topic can move on.
+        unavailable(error.to_string())
     }
 }
 

@@ -9,14 +9,14 @@ use std::time::Duration;
 
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::SemaphorePermit;
-use tokio::time::{Instant, MissedTickBehavior, timeout};
+use tokio::time::{Instant, MissedTickBehavior, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 use weir_listing::Client;
 use weir_net::memory::SMALL_BUFFER_BYTES;
 use weir_net::watchdog::{Silence, Watchdog};
 use weir_net::{Incoming, ReadHalf, Socket, WriteHalf};
-use weir_pulsar_common::{ConnectionError, RequestError};
+use weir_pulsar_common::{ClientKind, ConnectionError, RequestError};
 use weir_state::SharedState;
 use weir_wire::pulsar::command::{Command, CommandConnect, CommandError, CommandPing};
 use weir_wire::pulsar::{Frame, Limits, NO_REQUEST, ServerError};
@@ -32,6 +32,13 @@ const HANDSHAKE_LIMITS: Limits = Limits { frame: SMALL_BUFFER_BYTES, fields: Lim
 
 /// Time allowed for the last frames of a closing connection.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Longest time for which a CONNECT is left unanswered. The Rust client waits for ten seconds by default.
+const MAX_SILENCE: Duration = Duration::from_secs(60);
+
+/// Longest time for which the gateway's own frames wait for the client to answer a broker's PING. A broker allows five
+/// seconds (`connectionLivenessCheckTimeoutMillis`).
+const MAX_PONG_WAIT: Duration = Duration::from_secs(6);
 
 /// Serves a connection until it ends.
 pub(super) async fn run(
@@ -68,10 +75,16 @@ async fn serve(
         peer: peer.ip().to_string(),
         version: connect.client_version.chars().take(100).collect(),
     };
+    let needs_silence = ClientKind::of(&connect).retries_only_unanswered_connect();
     let admitted = admit(gateway, connect, socket.peer_certificate(), peer).await;
     let mut client_socket = socket.into_split();
     let (login, broker) = match admitted {
         Ok(admitted) => admitted,
+        Err(error) if needs_silence && error.is_temporary() => {
+            info!(reason = error.text, "leaving a connection unanswered, so that its client tries again");
+            await_hang_up(&mut client_socket, &mut Outbound::default(), gateway, stop).await;
+            return Ok(());
+        }
         Err(error) => {
             let mut to_client = Outbound::default();
             refuse(&mut to_client, error);
@@ -82,6 +95,11 @@ async fn serve(
     let mut relay = Relay::new(Arc::clone(gateway), login, client, broker.address);
     let mut broker_socket = broker.socket.into_split();
     let ended = pump(&mut client_socket, &mut broker_socket, from_client, &mut relay, gateway, stop).await;
+    if needs_silence && relay.client_limits.is_none() {
+        drop(broker_socket);
+        await_hang_up(&mut client_socket, &mut relay.to_client, gateway, stop).await;
+        return ended;
+    }
     // The last acknowledgements, receipts and errors still matter to the side that remains.
     tokio::join!(
         close(&mut broker_socket, &mut relay.to_broker),
@@ -136,6 +154,27 @@ fn refuse(to_client: &mut Outbound, error: RequestError) {
     to_client.send(CommandError { request_id: NO_REQUEST, error: error.code.into(), message: error.text });
 }
 
+/// Writes the remaining frames, and leaves it to the client to close the connection.
+async fn await_hang_up(
+    (reader, writer): &mut (ReadHalf, WriteHalf),
+    outbound: &mut Outbound,
+    gateway: &Gateway,
+    stop: &CancellationToken,
+) {
+    let hang_up = async {
+        outbound.flush(writer).await?;
+        tokio::io::copy(reader, &mut tokio::io::sink()).await
+    };
+    let drained = async {
+        stop.cancelled().await;
+        sleep(gateway.limits.drain_timeout / 2).await;
+    };
+    tokio::select! {
+        _closed = timeout(MAX_SILENCE, hang_up) => {}
+        () = drained => {}
+    }
+}
+
 /// Relays frames until a peer disconnects. After `stop`, no further requests are read, and the connection ends
 /// once the broker has answered all sends.
 async fn pump(
@@ -173,18 +212,23 @@ async fn pump(
             true => !relay.to_client.is_writable() || to_client < BACKED_UP_BYTES,
             false => has_room(to_client, to_broker) && !relay.memory.must_wait(to_client),
         };
-        // A PING to the broker is among the frames that wait for the client to complete its own.
-        let waits_for_client = to_broker > 0 && !relay.to_broker.is_writable();
+        // A broker takes any frame for the answer to its PING, so the gateway's own would keep a dead client in its place.
+        let pinged_at = relay.pinged_at.filter(|_| reads_client && relay.to_broker.has_only_own());
+        let writes_broker = relay.to_broker.is_writable() && pinged_at.is_none();
+        // A PING to the broker is among the frames that wait for the client to answer, or to complete its own frame.
+        let waits_for_client = to_broker > 0 && !writes_broker;
         // A broker throttles producers by not reading, and the client's PONG is then stuck behind its sends.
         let is_throttled = reads_broker && !reads_client && to_broker >= BACKED_UP_BYTES;
         tokio::select! {
             written = relay.to_client.write(client_out), if relay.to_client.is_writable() => written?,
-            written = relay.to_broker.write(broker_out), if relay.to_broker.is_writable() => written?,
+            written = relay.to_broker.write(broker_out), if writes_broker => written?,
+            Some(()) = pong_overdue(pinged_at) => relay.pinged_at = None,
             is_open = from_client.read(client_in), if reads_client => {
                 if !is_open? {
                     return Ok(());
                 }
                 silent_intervals = 0;
+                relay.pinged_at = None;
                 from_client.set_limits(relay.client_limits.unwrap_or(HANDSHAKE_LIMITS));
                 relay.read_client(&mut from_client)?;
                 reserve(gateway, from_client.collecting(), &mut large_frame)?;
@@ -236,6 +280,12 @@ async fn pump(
             watchdog.postpone();
         }
     }
+}
+
+/// Waits until the client has had its time to answer a broker's PING. Returns `None` at once if there is no such PING.
+async fn pong_overdue(pinged_at: Option<Instant>) -> Option<()> {
+    sleep_until(pinged_at? + MAX_PONG_WAIT).await;
+    Some(())
 }
 
 /// Reserves memory for a large command that a client is sending. Entries need none, because they are streamed.

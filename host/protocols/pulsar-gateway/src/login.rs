@@ -253,9 +253,6 @@ fn text(data: &[u8]) -> String {
 }
 
 fn refusal(error: &AuthError) -> RequestError {
-    let code = match error {
-        AuthError::Unavailable(_) | AuthError::Limited(_) => ServerError::ServiceNotReady,
-        _ => ServerError::AuthenticationError,
-    };
-    RequestError::new(code, format!("Failed to authenticate: {error}"))
+    let text = format!("Failed to authenticate: {error}");
+    RequestError::classified(error.is_temporary(), ServerError::AuthenticationError, text)
 }

@@ -75,7 +75,8 @@ pub(super) struct Event {
 enum Request {
     Lookup(Box<CommandLookupTopic>),
     Listing(Box<PendingListing>),
-    Subscribe(Box<Consumer>),
+    /// With the frame, unless this is already its [repetition](Relay::subscribe_failed).
+    Subscribe(Box<Consumer>, Option<Bytes>),
     Unsubscribe(u64),
     Seek(PendingSeek),
     LastMessageId(u64),
@@ -90,6 +91,8 @@ pub(super) struct Relay {
     pub(super) broker: SocketAddr,
     /// The number of the gateway's own PINGs that the broker has yet to answer.
     own_pings: u32,
+    /// When the broker last sent a PING, unless the client has sent anything since.
+    pub(super) pinged_at: Option<Instant>,
     kind: ClientKind,
     /// It has a role only once the broker has accepted it.
     client: Client,
@@ -153,6 +156,7 @@ impl Relay {
             login,
             broker,
             own_pings: 0,
+            pinged_at: None,
             client,
             client_limits: None,
             requests: HashMap::new(),
@@ -272,7 +276,7 @@ impl Relay {
                 self.before_close(consumer_id);
                 self.seeks.forget(consumer_id);
                 self.close_consumer(consumer_id);
-                self.requests.retain(|_, request| !matches!(request, Request::Subscribe(consumer) if consumer.id == consumer_id));
+                self.requests.retain(|_, request| !matches!(request, Request::Subscribe(consumer, _) if consumer.id == consumer_id));
             }
             Command::Flow(flow) => return self.flow(flow.consumer_id, flow.message_permits, bytes),
             Command::Ack(ack) => return self.acknowledge(ack, bytes),
@@ -294,18 +298,18 @@ impl Relay {
             Ok(Request::Listing(listing)) => listing.own_id,
             _ => request_id,
         };
+        let is_lookup = matches!(request, Ok(Request::Lookup(_)));
         let error = match request {
-            Ok(Request::Subscribe(consumer)) if self.consumers.len() >= limit => {
+            Ok(Request::Subscribe(consumer, _)) if self.consumers.len() >= limit => {
                 let reason = format!(
                     "too many consumers on this connection; the limit is {limit} (limits.handles-per-connection)"
                 );
                 self.gateway.bindings.refusals().refused(consumer.admission.applicant(), &reason);
-                RequestError::not_allowed(reason)
+                RequestError::temporary(reason)
             }
-            Ok(_) if !self.has_room_for_request() => RequestError::new(
-                ServerError::TooManyRequests,
-                format!("too many pending requests; the limit is {limit}"),
-            ),
+            Ok(_) if !self.has_room_for_request() => {
+                RequestError::temporary(format!("too many pending requests; the limit is {limit}"))
+            }
             Ok(_) if self.requests.contains_key(&id_at_broker) => {
                 RequestError::not_allowed(format!("request id {id_at_broker} is in use"))
             }
@@ -315,6 +319,9 @@ impl Relay {
             }
             Err(error) => error,
         };
+        if is_lookup {
+            return self.to_client.send(lookup::failed(request_id, error));
+        }
         self.refuse(request_id, error);
     }
 
@@ -360,7 +367,7 @@ impl Relay {
             Command::Success(CommandSuccess { request_id: OWN_REQUEST, .. })
             | Command::Error(CommandError { request_id: OWN_REQUEST, .. }) => return,
             Command::Success(CommandSuccess { request_id, .. }) => match self.requests.remove(&request_id) {
-                Some(Request::Subscribe(consumer)) => return self.subscribed(*consumer, bytes),
+                Some(Request::Subscribe(consumer, _)) => return self.subscribed(*consumer, bytes),
                 Some(Request::Seek(pending)) => self.sought(pending),
                 Some(Request::Unsubscribe(id)) => {
                     if let Some(consumer) = self.consumers.remove(&id) {
@@ -374,9 +381,17 @@ impl Relay {
             },
             Command::Error(error) if self.client_limits.is_none() => {
                 info!(reason = error.message, "the broker refused the connection");
+                // A broker that is starting answers like this.
+                if error.error() == ServerError::ServiceNotReady
+                    && self.kind.retries_only_unanswered_connect()
+                {
+                    return;
+                }
             }
             Command::Error(error) => match self.requests.remove(&error.request_id) {
-                Some(Request::Subscribe(consumer)) => self.release_id(consumer.id),
+                Some(Request::Subscribe(consumer, frame)) => {
+                    return self.subscribe_failed(*consumer, frame, error);
+                }
                 Some(Request::Positions(..)) => return,
                 // Pulsar 3.0 and 4.0 follow the last id of a compacted topic with an error. The first answer counts.
                 None if self.held_answers.contains(&error.request_id)

@@ -216,6 +216,11 @@ impl Outbound {
         self.len() >= BACKED_UP_BYTES
     }
 
+    /// Returns whether no relayed bytes wait, and no write has begun.
+    pub(super) fn has_only_own(&self) -> bool {
+        self.queued_bytes == 0 && !self.is_unflushed && !self.is_inside_frame
+    }
+
     /// Returns whether there are bytes that can be written or flushed now.
     pub(super) fn is_writable(&self) -> bool {
         self.queued_bytes > 0 || self.is_unflushed || (self.len() > 0 && !self.is_inside_frame)

@@ -9,6 +9,7 @@ mod dead_letter;
 mod evaluation;
 mod keep_alive;
 mod login;
+mod reconnecting;
 mod relay;
 mod script;
 mod seeking;

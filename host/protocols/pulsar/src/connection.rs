@@ -11,6 +11,7 @@
 mod ack;
 mod consumer;
 mod handshake;
+mod liveness;
 mod lookup;
 mod panics;
 mod producer;
@@ -24,7 +25,6 @@ mod watch;
 use std::collections::{HashMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -36,8 +36,8 @@ use weir_listing::Client;
 use weir_net::{Incoming, ReadHalf};
 use weir_pulsar_common::watch_frames::unwatchable_error;
 use weir_pulsar_common::{ClientKind, ConnectionError, RequestError, frames, next_connection_id};
-use weir_wire::pulsar::command::{Command, CommandPing, CommandPong};
-use weir_wire::pulsar::{Frame, Limits, ServerError};
+use weir_wire::pulsar::command::{Command, CommandPong};
+use weir_wire::pulsar::{Frame, Limits};
 
 use super::Service;
 use super::memory::SharedMemory;
@@ -53,6 +53,7 @@ use watch::Watcher;
 use weir_net::eviction::EvictingSocket;
 use weir_net::memory::Pool;
 
+pub(crate) use liveness::{Liveness, Peers};
 pub use lookup::check_listener_name;
 pub use seek::last_batch_index;
 
@@ -67,6 +68,7 @@ const MAX_CLOSED_PRODUCERS: usize = 256;
 
 struct Connection<'s> {
     service: &'s Arc<Service>,
+    peers: &'s Peers,
     /// The local address that the peer connected to.
     local: SocketAddr,
     peer: SocketAddr,
@@ -116,16 +118,13 @@ pub(super) async fn run(
     peer: SocketAddr,
     service: &Arc<Service>,
     budget: Pool,
+    peers: &Peers,
     stop: CancellationToken,
 ) {
     let Some((socket, local)) = incoming.establish().await else { return };
-    let origin = ClientOrigin { address: format!("/{peer}"), client_version: String::new(), role: None };
-    let client = Client {
-        connection: next_connection_id(),
-        peer: peer.ip().to_string(),
-        version: String::new(),
-        role: None,
-    };
+    let id = next_connection_id();
+    let origin = ClientOrigin { address: format!("/{peer}"), connection: id, ..ClientOrigin::default() };
+    let client = Client { connection: id, peer: peer.ip().to_string(), version: String::new(), role: None };
     let limits = &service.limits;
     let (certificate, session) = (socket.peer_certificate().map(Vec::from), Session::default());
     let (reader, writer_half) = socket.into_split();
@@ -135,7 +134,8 @@ pub(super) async fn run(
     let (acks, ack_task) = ResponseQueue::new(limits.pending_requests, outbox.clone());
     let (last_messages, last_message_task) =
         ResponseQueue::unordered(limits.pending_requests, outbox.clone());
-    let liveness = Liveness::default();
+    let liveness = Arc::new(Liveness::default());
+    let registration = peers.register(id, Arc::clone(&liveness), outbox.clone());
     let publish_permits = limits.pending_publish.bytes().clamp(1, Semaphore::MAX_PERMITS);
 
     let (mut tasks, panics) = (JoinSet::new(), Panics::default());
@@ -148,6 +148,7 @@ pub(super) async fn run(
 
     let mut connection = Connection {
         service,
+        peers,
         local,
         peer,
         certificate,
@@ -200,6 +201,7 @@ pub(super) async fn run(
         }
     }
     connection.close().await;
+    drop(registration);
     if written.is_some() {
         return;
     }
@@ -220,15 +222,15 @@ pub(super) async fn run(
 }
 
 impl Connection<'_> {
-    async fn read(&mut self, socket: ReadHalf, liveness: &Liveness) -> Result<(), ConnectionError> {
+    async fn read(&mut self, socket: ReadHalf, liveness: &Arc<Liveness>) -> Result<(), ConnectionError> {
         let limits = Limits::server(self.service.limits.max_message_size.bytes());
         let first = Limits { frame: limits.frame.min(MAX_HANDSHAKE_FRAME), ..limits };
-        let mut reader = FrameReader::new(socket, first, Arc::clone(&self.memory));
+        let mut reader = FrameReader::new(socket, first, Arc::clone(&self.memory), Arc::clone(liveness));
         while let Some(frame) = reader.next().await? {
-            liveness.received.store(true, Ordering::Relaxed);
+            liveness.record_command();
             self.frame(frame).await?;
             if self.is_connected {
-                liveness.is_connected.store(true, Ordering::Relaxed);
+                liveness.record_handshake();
                 reader.set_limits(limits);
             }
         }
@@ -327,7 +329,7 @@ impl Connection<'_> {
              (limits.handles-per-connection)",
             self.service.limits.handles_per_connection
         );
-        Err(RequestError::new(ServerError::TooManyRequests, text))
+        Err(RequestError::temporary(text))
     }
 
     /// Records that a producer was closed, so that its in-flight SENDs are not treated as protocol
@@ -355,42 +357,4 @@ impl Connection<'_> {
 
 fn unexpected_command(command: &str) -> ConnectionError {
     ConnectionError::Violation(format!("{command} is not a valid command for a server"))
-}
-
-/// Keep-alive state of a connection.
-#[derive(Default)]
-struct Liveness {
-    /// A command was received since the last check.
-    received: AtomicBool,
-    /// The handshake is complete.
-    is_connected: AtomicBool,
-}
-
-impl Liveness {
-    /// Pings a silent peer. Returns the reason to close the connection when the peer does not respond or does
-    /// not complete the handshake in time. Only complete commands count as activity.
-    async fn watch(&self, limits: &weir_net::Limits, outbox: Outbox) -> &'static str {
-        tokio::time::sleep(limits.handshake_timeout).await;
-        if !self.is_connected.load(Ordering::Relaxed) {
-            return "no CONNECT within the handshake timeout";
-        }
-        loop {
-            let received = self.received.swap(false, Ordering::Relaxed);
-            let ping = async {
-                // If the peer is not reading, the ping blocks, and the keep-alive timer closes the
-                // connection.
-                if !received {
-                    let _closed = outbox.send(frames::simple(CommandPing {})).await;
-                }
-                std::future::pending::<()>().await;
-            };
-            tokio::select! {
-                () = ping => {}
-                () = tokio::time::sleep(limits.keep_alive) => {}
-            }
-            if !received && !self.received.load(Ordering::Relaxed) {
-                return "keep-alive timeout: the peer did not respond to PING";
-            }
-        }
-    }
 }

@@ -8,7 +8,7 @@ use weir_wire::pulsar::ServerError;
 /// Maps a failed request.
 #[expect(clippy::needless_pass_by_value, reason = "it is an argument of `map_err`")]
 pub(crate) fn refusal(error: BrokerError) -> RequestError {
-    RequestError::new(code(&error), error.to_string())
+    RequestError::classified(is_temporary(&error), code(&error), error.to_string())
 }
 
 /// Maps a failed SEND. Every storage error gets a code that makes the client resend the message.
@@ -19,7 +19,25 @@ pub(crate) fn send_refusal(error: BrokerError) -> RequestError {
     }
 }
 
-/// Maps a broker error to its Pulsar error code.
+/// Returns whether the cause of an error can pass by itself.
+fn is_temporary(error: &BrokerError) -> bool {
+    match error {
+        BrokerError::Storage(error) => !matches!(
+            error,
+            StoreError::Damaged(_)
+                | StoreError::Record { .. }
+                | StoreError::KeyTooLong { .. }
+                | StoreError::EntryTooLarge { .. }
+        ),
+        BrokerError::Closing(_)
+        | BrokerError::TooMany(_)
+        | BrokerError::TooSlow(_)
+        | BrokerError::FilterUnavailable(_) => true,
+        _ => false,
+    }
+}
+
+/// Maps a final error to its Pulsar error code.
 ///
 /// Source: Pulsar `BrokerServiceException.getClientErrorCode`.
 fn code(error: &BrokerError) -> ServerError {
@@ -38,9 +56,6 @@ fn code(error: &BrokerError) -> ServerError {
         BrokerError::NotAllowed(_) | BrokerError::Invalid(_) | BrokerError::TooLarge { .. } => {
             ServerError::NotAllowedError
         }
-        BrokerError::TooMany(_) => ServerError::TooManyRequests,
-        // Clients retry this code automatically, with backoff.
-        BrokerError::Closing(_) | BrokerError::Storage(StoreError::Paused(_)) => ServerError::ServiceNotReady,
         BrokerError::Storage(_) => ServerError::PersistenceError,
         _ => ServerError::UnknownError,
     }
@@ -70,7 +85,10 @@ mod tests {
             (BrokerError::NotAllowed(text()), ServerError::NotAllowedError),
             (BrokerError::Invalid(text()), ServerError::NotAllowedError),
             (BrokerError::TooLarge { size: 2, max: 1 }, ServerError::NotAllowedError),
-            (BrokerError::TooMany(text()), ServerError::TooManyRequests),
+            (BrokerError::Storage(StoreError::Damaged("".into())), ServerError::PersistenceError),
+            (BrokerError::Storage(StoreError::ObjectsBusy), ServerError::ServiceNotReady),
+            (BrokerError::TooMany(text()), ServerError::ServiceNotReady),
+            (BrokerError::FilterUnavailable(text()), ServerError::ServiceNotReady),
             (BrokerError::Closing(text()), ServerError::ServiceNotReady),
         ] {
             assert_eq!(refusal(error).code, code);

@@ -55,10 +55,11 @@ pub fn serve(
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let acceptor = acceptor(&service.limits, &service.metrics);
-        let pool = Pool::default();
+        let (pool, peers) = (Pool::default(), Arc::new(connection::Peers::default()));
         let serve = |incoming, peer| {
             let (service, pool, stop) = (Arc::clone(&service), pool.clone(), stop.clone());
-            async move { connection::run(incoming, peer, &service, pool, stop).await }
+            let peers = Arc::clone(&peers);
+            async move { connection::run(incoming, peer, &service, pool, &peers, stop).await }
                 .instrument(info_span!("pulsar", %peer))
         };
         acceptor.run(listeners, &stop, serve).await;

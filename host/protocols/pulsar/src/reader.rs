@@ -9,6 +9,7 @@ use tokio::time::{Instant, timeout_at};
 use weir_pulsar_common::ConnectionError;
 use weir_wire::pulsar::{Decoder, Frame, Limits};
 
+use super::connection::Liveness;
 use super::memory::{Reservation, SharedMemory};
 use weir_net::ReadHalf;
 use weir_net::eviction::STALL_TIMEOUT;
@@ -26,13 +27,26 @@ pub(super) struct FrameReader {
     decoder: Decoder,
     buffer: BytesMut,
     memory: Arc<SharedMemory>,
+    liveness: Arc<Liveness>,
     /// Covers the previous frame, if it was large, until the caller requests the next one.
     reservation: Option<Reservation>,
 }
 
 impl FrameReader {
-    pub(super) fn new(socket: ReadHalf, limits: Limits, memory: Arc<SharedMemory>) -> Self {
-        Self { socket, decoder: Decoder::new(limits), buffer: BytesMut::new(), memory, reservation: None }
+    pub(super) fn new(
+        socket: ReadHalf,
+        limits: Limits,
+        memory: Arc<SharedMemory>,
+        liveness: Arc<Liveness>,
+    ) -> Self {
+        Self {
+            socket,
+            decoder: Decoder::new(limits),
+            buffer: BytesMut::new(),
+            memory,
+            liveness,
+            reservation: None,
+        }
     }
 
     pub(super) fn set_limits(&mut self, limits: Limits) {
@@ -56,7 +70,7 @@ impl FrameReader {
                 continue;
             }
             self.buffer.reserve(READ_BUFFER);
-            if self.socket.read_buf(&mut self.buffer).await? == 0 {
+            if self.liveness.listen(self.socket.read_buf(&mut self.buffer)).await? == 0 {
                 return Ok(None);
             }
         }
@@ -72,7 +86,7 @@ impl FrameReader {
         self.buffer = frame;
         let (mut deadline, mut checked) = (Instant::now() + STALL_TIMEOUT, self.buffer.len());
         while self.buffer.len() < length {
-            match timeout_at(deadline, self.socket.read_buf(&mut self.buffer)).await {
+            match timeout_at(deadline, self.liveness.listen(self.socket.read_buf(&mut self.buffer))).await {
                 Ok(Ok(0)) => return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into()),
                 Ok(Ok(_)) => {}
                 Ok(Err(error)) => return Err(error.into()),

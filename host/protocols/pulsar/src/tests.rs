@@ -1,6 +1,7 @@
 //! Wire-level tests of the Pulsar listener, with a real broker and store on an ephemeral port.
 
 mod damage;
+mod dead_connection;
 mod options;
 mod resubscribe;
 mod slow_response;
@@ -89,8 +90,12 @@ impl Host {
     }
 
     async fn connect_with_handshake(&self) -> Peer {
+        self.connect_as("test").await
+    }
+
+    async fn connect_as(&self, version: &str) -> Peer {
         let mut peer = self.connect().await;
-        peer.send(connect()).await;
+        peer.send(CommandConnect { client_version: version.into(), ..connect() }).await;
         assert!(matches!(peer.command().await, Command::Connected(_)));
         peer
     }
@@ -480,7 +485,7 @@ async fn connection_over_limit_gets_an_error() {
     let mut first = host.connect_with_handshake().await;
     let mut second = host.connect().await;
     let Command::Error(error) = second.command().await else { panic!("expected an error") };
-    assert_eq!((error.request_id, error.error), (u64::MAX, ServerError::NotAllowedError as i32));
+    assert_eq!((error.request_id, error.error), (u64::MAX, ServerError::ServiceNotReady as i32));
     second.expect_closed().await;
     first.assert_alive().await;
 }

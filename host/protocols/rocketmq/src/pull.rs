@@ -23,12 +23,10 @@ pub(crate) const MAX_SCAN_TIME: Duration = Duration::from_secs(1);
 /// offset within five seconds.
 pub(crate) const MAX_PROGRESS_REPORT_DELAY: Duration = Duration::from_secs(4);
 
-/// Returns the maximum number of messages in the response, or the remark with which to reject the request.
-pub(crate) fn max_messages(header: &PullMessage) -> Result<usize, String> {
-    match usize::try_from(header.max_msg_nums) {
-        Ok(max @ 1..) => Ok(max.min(MAX_MESSAGES)),
-        _ => Err(format!("maxMsgNums is {}, expected at least 1", header.max_msg_nums)),
-    }
+/// Returns the maximum number of messages in the response. As on RocketMQ, it is at least one: the Go client's pull consumer
+/// asks for 0 by default.
+pub(crate) fn max_messages(header: &PullMessage) -> usize {
+    usize::try_from(header.max_msg_nums).unwrap_or(0).clamp(1, MAX_MESSAGES)
 }
 
 /// Returns the end of the long poll, at most `max_suspend` from now, or `None` if the pull may not wait.

@@ -75,6 +75,11 @@ pub enum AuthError {
 impl AuthError {
     const LABELS: [&str; 5] = ["missing", "invalid", "unacceptable", "unavailable", "limited"];
 
+    /// Returns whether the same credentials may be accepted later.
+    pub fn is_temporary(&self) -> bool {
+        matches!(self, Self::Unavailable(_) | Self::Limited(_))
+    }
+
     fn label(&self) -> &'static str {
         Self::LABELS[match self {
             Self::Missing => 0,

@@ -186,3 +186,16 @@ fn startup_log_counts_all_topics() {
     });
     assert!(opened.contains("topics=2"), "{opened}");
 }
+
+/// The Rust client tries again after a refused connection, but gives up at one that is accepted and then reset.
+#[test]
+fn killed_server_stops_listening_before_its_connections_end() {
+    let weir = Home::new().start();
+    let (address, mut connection) = (weir.pulsar, Connection::open(weir.pulsar));
+    let reconnecting = std::thread::spawn(move || {
+        connection.until_closed();
+        std::net::TcpStream::connect(address).map(drop).map_err(|error| error.kind())
+    });
+    let _home = weir.kill();
+    assert_eq!(reconnecting.join().unwrap(), Err(std::io::ErrorKind::ConnectionRefused));
+}

@@ -1,7 +1,7 @@
-//! Topic listings and subscription versions in weir's RocketMQ broker.
+//! Topic listings, pull sizes and subscription versions in weir's RocketMQ broker.
 
 use serde_json::json;
-use weir_tests::rocketmq::{Remoting, send_header};
+use weir_tests::rocketmq::{Remoting, bodies, pull_header, send_header, with};
 use weir_tests::weir::Home;
 
 #[test]
@@ -26,6 +26,20 @@ fn topic_listing_shows_queues_and_group_lag() {
     assert!(output.ends_with("T           2         5  G        3\n"), "{output:?}");
     let missing = weir.command(&["rocketmq", "topics", "none"]);
     assert!(String::from_utf8(missing.stderr).unwrap().contains("RocketMQ topic none does not exist"));
+}
+
+/// RocketMQ answers a size below 1 with one message.
+#[test]
+fn pull_without_a_size_gets_one_message() {
+    let weir = Home::new().start();
+    let mut connection = Remoting::connect(weir.rocketmq.unwrap());
+    for body in ["a", "b", "c"] {
+        assert_eq!(connection.request(310, &send_header("T", "A", body), body.as_bytes()).code, 0);
+    }
+    for (size, expected) in [(0, &["a"][..]), (-1, &["a"]), (2, &["a", "b"])] {
+        let pull = with(pull_header("T", 0), &json!({ "maxMsgNums": size }));
+        assert_eq!(bodies(&connection.request(11, &pull, b"")), expected, "{size}");
+    }
 }
 
 #[test]

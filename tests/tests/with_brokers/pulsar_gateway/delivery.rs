@@ -23,7 +23,7 @@ fn run_alone(script: &str, arguments: &[&str]) {
 
 #[test]
 fn consumers_observe_what_they_would_on_pulsar() {
-    let clients = ["java-4.0.9", "java-4.1.1", "java-4.2.4", "go"];
+    let clients = ["java-4.0.9", "java-4.1.1", "java-4.2.4", "go-newest"];
     for client in clients {
         require(&target().join("pulsar").join(client), "pulsar-clients");
     }
@@ -72,6 +72,12 @@ mod full {
     #[test]
     fn every_differential_case_holds() {
         run("gateway_differential.py", &["--full"]);
+    }
+
+    #[test]
+    fn differential_cases_hold_with_the_older_go_client() {
+        require(&target().join("pulsar/go-older"), "older-go");
+        run("gateway_differential.py", &["--older-go", "--only", "/go-.*/(none|selective)/"]);
     }
 
     #[test]

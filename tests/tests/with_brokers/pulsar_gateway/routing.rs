@@ -1,9 +1,9 @@
 //! Lookups, ownership moves and the list of allowed brokers.
 
 use serde_json::Value;
-use weir_tests::pulsar::kind;
+use weir_tests::pulsar::{Connection, Fields, error, kind};
 use weir_tests::pulsar_cluster::{self, PulsarCluster};
-use weir_tests::stock::{Client, DriverError};
+use weir_tests::stock::Client;
 use weir_tests::{process, wait};
 
 use super::{Gateway, JAVA, LATE, accepted, rejected};
@@ -93,8 +93,13 @@ fn broker_outside_the_allow_list_is_refused() {
         message.contains(&disallowed.pulsar.to_string()) && message.contains("gateway.pulsar-allowed-brokers")
     };
 
-    let reply = java.session.request(&format!("produce\tas=refused\ttopic={unreachable}"));
-    assert!(matches!(&reply, Err(DriverError::Error(message)) if names_the_cause(message)), "{reply:?}");
+    // The client would retry until it times out, so the log names the cause too.
+    let mut connection = Connection::open(weir.pulsar);
+    connection.send(kind::LOOKUP, Fields::new().bytes(1, &unreachable).int(2, 1));
+    let response = connection.read();
+    assert_eq!(response.body.int(6), Some(error::SERVICE_NOT_READY), "{response:?}");
+    assert!(names_the_cause(&response.body.text(7)), "{response:?}");
+    weir.wait_for_log("cannot complete a lookup");
 
     // A client can also name the broker without a lookup, for example after asking another instance.
     let (mut connection, response) = connect_through(&weir, disallowed.pulsar);

@@ -199,7 +199,9 @@ impl From<BrokerError> for ApiError {
             BrokerError::Schema(SchemaError::Invalid { .. }) => StatusCode::UNPROCESSABLE_ENTITY,
             BrokerError::InvalidName(error) => name_status(error),
             BrokerError::InUse(_) => StatusCode::PRECONDITION_FAILED,
-            BrokerError::Invalid(_) | BrokerError::TooMany(_) => StatusCode::UNPROCESSABLE_ENTITY,
+            BrokerError::Invalid(_) | BrokerError::TooMany(_) | BrokerError::FilterUnavailable(_) => {
+                StatusCode::UNPROCESSABLE_ENTITY
+            }
             BrokerError::TooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
             BrokerError::Closing(_)
             | BrokerError::Storage(StoreError::Paused(_) | StoreError::DirectoryMissing { .. }) => {

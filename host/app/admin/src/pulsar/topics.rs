@@ -111,6 +111,7 @@ async fn create(admin: Embedded, name: TopicName, RequestBody(body): RequestBody
 #[serde(untagged)]
 enum PartitionsRequest {
     Number(i64),
+    Quoted(String),
     Metadata {
         partitions: i64,
         #[serde(default)]
@@ -129,6 +130,7 @@ async fn create_partitioned(
     let expected = "a number of partitions, or {\"partitions\": 3, \"properties\": {…}}";
     let (partitions, properties) = match from_json(&body, expected)? {
         PartitionsRequest::Number(partitions) => (partitions, None),
+        PartitionsRequest::Quoted(text) => (from_json(text.as_bytes(), expected)?, None),
         PartitionsRequest::Metadata { deleted: true, .. } => {
             return Err(ApiError::bad_request("deleted must be false for a new topic"));
         }

@@ -1,8 +1,11 @@
 //! The plain and TLS listeners of one protocol.
 
+use std::io;
 use std::net::SocketAddr;
 
 use anyhow::Context as _;
+use rustix::io::fcntl_dupfd_cloexec;
+use rustix::process::{Resource, getrlimit};
 use tokio::net::TcpListener;
 use weir_net::tls::{Encryption, ServerTls};
 use weir_net::{Listener, TrustedProxies};
@@ -47,10 +50,25 @@ impl Endpoint {
 }
 
 async fn bind(key: &str, address: &str) -> anyhow::Result<TcpListener> {
-    TcpListener::bind(address).await.with_context(|| {
+    let tcp = TcpListener::bind(address).await.with_context(|| {
         format!(
             "{key}: cannot listen on {address}; is another weir running? (choose another address with \
              --set {key}=HOST:PORT)"
         )
-    })
+    })?;
+    // With too few descriptors, the listener still works where it is.
+    Ok(above_connections(&tcp).unwrap_or(tcp))
+}
+
+/// Returns the same socket under a descriptor above those that connections will get.
+///
+/// Linux closes the descriptors of a killed process from the highest down, and some take milliseconds. A listener that outlasts
+/// the connections accepts an immediate reconnect and then resets it, at which the Rust client gives up.
+fn above_connections(tcp: &TcpListener) -> io::Result<TcpListener> {
+    /// The kernel's table takes eight bytes for each lower number.
+    const MAX_DESCRIPTORS: u16 = u16::MAX;
+    const MAX_LISTENERS: u16 = 4;
+    let limit = getrlimit(Resource::Nofile).current.and_then(|limit| u16::try_from(limit).ok());
+    let lowest = limit.unwrap_or(MAX_DESCRIPTORS).saturating_sub(MAX_LISTENERS);
+    TcpListener::from_std(fcntl_dupfd_cloexec(tcp, lowest.into())?.into())
 }

@@ -205,6 +205,11 @@ impl Topic {
         }
     }
 
+    /// Returns the connection of the producer with this name.
+    pub fn producer_connection(&self, name: &str) -> Option<u64> {
+        self.state.lock().producers.connected.get(name).map(|info| info.origin.connection)
+    }
+
     /// Registers a producer. Also returns the new epoch, if any, which the caller must persist.
     fn register_producer(
         self: &Arc<Self>,

@@ -41,7 +41,7 @@ pub(crate) struct ProducerInfo {
     pub(crate) id: u64,
     pub(crate) name: String,
     metadata: BTreeMap<String, String>,
-    origin: ClientOrigin,
+    pub(super) origin: ClientOrigin,
     access: AccessMode,
     connected_at: SystemTime,
     pub(crate) incoming: IncomingCounters,

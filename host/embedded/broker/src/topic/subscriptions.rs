@@ -1,8 +1,9 @@
 //! Subscription management: creating, joining and deleting a topic's subscriptions.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use weir_filter::consumer_filter::{check_new, stated, text_in};
+use weir_filter::consumer_filter::{ConsumerFilter, check_new, stated, text_in};
 use weir_inspect::SubscriptionRoles;
 use weir_store::CursorFilterState;
 
@@ -66,9 +67,7 @@ impl Topic {
         check_subscription_name(&options.subscription)?;
         check_client("consumer", &options.consumer_name, &options.metadata)?;
         check_properties_of("subscription", &options.subscription_properties)?;
-        let stored = self.subscription_properties(&options.subscription).unwrap_or_default();
-        let text = stated(&options.subscription_properties, &options.metadata)?;
-        let filter = self.core.admit_filter(text, text_in(&stored)).await?;
+        let filter = self.stated_filter(&options).await?;
         let role = options.origin.role.clone();
         let audience =
             Audience { policy: self.core.context.bindings.policy(self.name(), role.as_deref()), role };
@@ -100,9 +99,34 @@ impl Topic {
         let state = self.state.lock();
         state.check_open(self.name())?;
         let Some(subscription) = state.subscriptions.get(&options.subscription) else {
-            return Err(BrokerError::SubscriptionNotFound(options.subscription));
+            return Err(match options.create {
+                true => BrokerError::Closing(format!("subscription {} has just ended", options.subscription)),
+                false => BrokerError::SubscriptionNotFound(options.subscription),
+            });
         };
         Consumer::attach(self, subscription, options, (filter, audience))
+    }
+
+    /// Checks the filter that a consumer states. To state the stored one is no mistake, so that pauses delivery instead while
+    /// it cannot be used.
+    async fn stated_filter(
+        &self,
+        options: &ConsumerOptions,
+    ) -> Result<Option<Arc<ConsumerFilter>>, BrokerError> {
+        let text = stated(&options.subscription_properties, &options.metadata)?;
+        let properties = self.subscription_properties(&options.subscription).unwrap_or_default();
+        self.core.admit_filter(text, text_in(&properties)).await.or_else(|error| {
+            let stored = self.core.context.consumer_filters.restore(self.name(), &properties);
+            stored.filter(|stored| Some(stored.text()) == text).map(Some).ok_or(error)
+        })
+    }
+
+    /// Returns the connections of the consumers that hold what a new one asks for: an Exclusive subscription, or hash ranges.
+    pub fn rival_connections(&self, options: &ConsumerOptions) -> BTreeSet<u64> {
+        let subscription = self.subscription(&options.subscription).ok();
+        let rivals =
+            subscription.map(|it| it.state.lock().consumers.rival_connections(options.key_ranges.as_ref()));
+        rivals.unwrap_or_default()
     }
 
     /// Creates a durable subscription without a consumer.

@@ -1,6 +1,7 @@
 //! Topic lookups. Every answer sends the client back to the gateway, and names the broker that it must ask for.
 
 use tokio::time::Instant;
+use tracing::warn;
 use weir_pulsar_common::RequestError;
 use weir_wire::pulsar::command::{CommandLookupTopic, CommandLookupTopicResponse, LookupType};
 
@@ -17,7 +18,7 @@ pub(crate) async fn complete(
     uses_alias: bool,
     deadline: Instant,
 ) -> CommandLookupTopicResponse {
-    let request_id = request.request_id;
+    let (request_id, topic) = (request.request_id, request.topic.clone());
     let follow = async {
         let response = follow_redirects(cluster, credentials, request, response).await?;
         if response.response() == LookupType::Connect {
@@ -38,12 +39,21 @@ pub(crate) async fn complete(
             );
             CommandLookupTopicResponse { proxy_through_service_url: Some(true), ..response }
         }
-        Err(error) => CommandLookupTopicResponse {
-            request_id,
-            response: Some(LookupType::Failed.into()),
-            error: Some(error.code.into()),
-            message: Some(error.text),
-            ..CommandLookupTopicResponse::default()
-        },
+        Err(error) => {
+            // The client retries, and then shows only a timeout.
+            warn!(topic, error = error.text, "cannot complete a lookup");
+            failed(request_id, error)
+        }
+    }
+}
+
+/// Returns the response to a lookup that has failed. The Rust client retries no other form.
+pub(crate) fn failed(request_id: u64, error: RequestError) -> CommandLookupTopicResponse {
+    CommandLookupTopicResponse {
+        request_id,
+        response: Some(LookupType::Failed.into()),
+        error: Some(error.code.into()),
+        message: Some(error.text),
+        ..CommandLookupTopicResponse::default()
     }
 }

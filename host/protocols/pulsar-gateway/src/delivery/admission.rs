@@ -19,7 +19,7 @@ use weir_text::ShellCommand;
 use weir_types::{Domain, TopicName};
 use weir_wire::pulsar::command::{CommandSubscribe, KeyValue, ServerError, SubType};
 
-use super::stored_filter::{StoredProperties, SubscriptionFilter, admit, is_denied};
+use super::stored_filter::{StoredProperties, SubscriptionFilter, admit, find_properties, is_denied};
 use crate::Gateway;
 use crate::cluster::{unavailable, until};
 
@@ -128,7 +128,29 @@ impl Admission {
             permitted.await.unwrap_or_else(|_| Err(unavailable("the broker did not answer the lookup")))
         };
         until(Instant::now() + TIMEOUT, permitted).await?;
-        Ok((Some(SubscriptionFilter::stated(admit(&gateway, &self.topic, text).await?)), None))
+        match admit(&gateway, &self.topic, text).await {
+            Ok(filter) => Ok((Some(SubscriptionFilter::stated(filter)), None)),
+            // To state the stored filter is no mistake. Its class may not have reached this instance yet.
+            Err(error) if !error.is_temporary() && self.may_be_stored(&gateway, text).await => {
+                Err(unavailable(error.text))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns whether the subscription has this filter, or an outage hides that.
+    async fn may_be_stored(&self, gateway: &Gateway, text: &str) -> bool {
+        if !self.reads_stored {
+            return false;
+        }
+        let find = async {
+            let _permit = gateway.filter_lookups.acquire().await;
+            find_properties(gateway, &self.topic, &self.subscription).await
+        };
+        match until(Instant::now() + TIMEOUT, find).await {
+            Ok(properties) => properties.as_ref().and_then(text_in) == Some(text),
+            Err(error) => error.is_temporary(),
+        }
     }
 
     /// Notes that the broker has accepted the consumer.
@@ -236,7 +258,11 @@ impl Admission {
             )).into()),
             Some(stored) => {
                 check_stored(stored, stated.as_ref().and_then(|stated| stated.current()).as_deref())?;
-                Ok(Some(SubscriptionFilter::stored(Some(Some(admit(gateway, topic, stored).await?)), true)))
+                // Without it, the consumer keeps trying, and its delivery pauses with the reason.
+                let filter = admit(gateway, topic, stored).await.inspect_err(|error| {
+                    warn!(%topic, subscription, error = error.text, "cannot use the stored filter");
+                });
+                Ok(Some(SubscriptionFilter::stored(filter.ok().map(Some), true)))
             }
             None if stated.is_none() || self.is_exclusive => Ok(stated),
             None => Err(not_stored(

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use weir_filter::Policy;
-use weir_pulsar_common::{ClientKind, ConnectionError};
+use weir_pulsar_common::ConnectionError;
 use weir_wire::pulsar::command::{
     AckType, CommandAck, CommandGetLastMessageId, CommandGetLastMessageIdResponse, CommandMessage,
 };
@@ -32,8 +32,7 @@ impl Relay {
             // The broker would ignore permits for a consumer that it has not accepted yet.
             consumer.relayed_permits = consumer.relayed_permits.saturating_add(permits.into());
             self.to_broker.forward(bytes);
-        } else if matches!(self.kind, ClientKind::Go(_)) && self.with_id(id).is_none() {
-            // The Go client ignores a CLOSE_CONSUMER that directly follows SUCCESS. It listens by the time it sends FLOW.
+        } else if self.kind.misses_early_close() && self.with_id(id).is_none() {
             self.notify_closed(id);
         }
     }

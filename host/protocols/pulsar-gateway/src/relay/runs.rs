@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use weir_pulsar_common::ConnectionError;
 use weir_wire::pulsar::command::{
-    Command, CommandMessage, CommandPong, CommandSendError, CommandSendReceipt,
+    Command, CommandMessage, CommandPing, CommandPong, CommandSendError, CommandSendReceipt,
 };
 use weir_wire::pulsar::frame::Header;
 use weir_wire::pulsar::{DecodeError, Frame, entry};
@@ -60,6 +60,10 @@ impl Relay {
                 }
                 CommandSendReceipt::TYPE | CommandSendError::TYPE => {
                     self.unconfirmed = self.unconfirmed.saturating_sub(1);
+                    Route::Relay
+                }
+                CommandPing::TYPE => {
+                    self.pinged_at = Some(tokio::time::Instant::now());
                     Route::Relay
                 }
                 CommandPong::TYPE if self.own_pings > 0 => Route::Decode,

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
@@ -11,7 +12,8 @@ use weir_filter::consumer_filter::PROPERTY;
 use weir_pulsar_common::RequestError;
 use weir_types::TopicName;
 use weir_wire::pulsar::command::{
-    Command, CommandCloseConsumer, CommandLookupTopic, CommandSubscribe, LookupType,
+    Command, CommandCloseConsumer, CommandError, CommandLookupTopic, CommandSubscribe, LookupType,
+    ServerError,
 };
 
 use super::{Event, OWN_REQUEST, Relay, Request, encode};
@@ -19,9 +21,13 @@ use crate::cluster::unavailable;
 use crate::delivery::admission::Admitted;
 use crate::delivery::consumer::Consumer;
 
+/// Time after which a SUBSCRIBE that another consumer was in the way of is repeated.
+const REPEAT_DELAY: Duration = Duration::from_secs(1);
+
 /// The frame that is forwarded when a step of the admission succeeds.
 pub(super) enum HeldFrame {
     Subscribe(Bytes),
+    RepeatedSubscribe(Bytes),
     Success(Bytes),
 }
 
@@ -90,8 +96,33 @@ impl Relay {
                 };
                 self.hold(consumer, HeldFrame::Subscribe(frame), check);
             }
-            consumer => self.request(request_id, consumer.map(Box::new).map(Request::Subscribe), bytes),
+            Ok(consumer) => self.forward_subscribe(consumer, &Bytes::copy_from_slice(bytes), true),
+            Err(error) => self.refuse(request_id, error),
         }
+    }
+
+    fn forward_subscribe(&mut self, consumer: Consumer, frame: &Bytes, may_repeat: bool) {
+        let request_id = consumer.request_id();
+        let request = Request::Subscribe(Box::new(consumer), may_repeat.then(|| frame.clone()));
+        self.request(request_id, Ok(request), frame);
+    }
+
+    /// Handles the broker's refusal.
+    ///
+    /// Before it refuses a rival, the broker pings the holder, and takes any frame for the answer. If that is the client's own
+    /// dead connection, its gateway sends nothing once it has seen the PING, but frames may have been on their way. The
+    /// request is therefore repeated once.
+    pub(super) fn subscribe_failed(&mut self, consumer: Consumer, frame: Option<Bytes>, error: CommandError) {
+        let has_rival = matches!(error.error(), ServerError::ConsumerBusy | ServerError::ConsumerAssignError);
+        let Some(frame) = frame.filter(|_| has_rival) else {
+            self.release_id(consumer.id);
+            return self.to_client.send(error);
+        };
+        let filter = consumer.filter.clone();
+        self.hold(consumer, HeldFrame::RepeatedSubscribe(frame), async move {
+            tokio::time::sleep(REPEAT_DELAY).await;
+            Ok((filter, None))
+        });
     }
 
     /// Looks up a topic on the client's connection. Any answer but a failure shows that the client may use it.
@@ -119,7 +150,7 @@ impl Relay {
             _ => return Some(command),
         };
         let Some(waiting) = self.permissions.remove(&request_id) else { return Some(command) };
-        let refuse = |(code, text)| Err(RequestError::new(code, format!("cannot look up the topic: {text}")));
+        let refuse = |(code, text)| Err(RequestError::of_lookup(code, text));
         let _timed_out = waiting.send(failure.map_or(Ok(()), refuse));
         None
     }
@@ -153,9 +184,8 @@ impl Relay {
         let Some((mut consumer, frame)) = self.admitting.remove(&serial) else { return };
         let (id, request_id) = (consumer.id, consumer.request_id());
         match (result.map(|(filter, record)| consumer.admit(filter, record)), frame) {
-            (Ok(()), HeldFrame::Subscribe(bytes)) => {
-                self.request(request_id, Ok(Request::Subscribe(Box::new(consumer))), &bytes);
-            }
+            (Ok(()), HeldFrame::Subscribe(bytes)) => self.forward_subscribe(consumer, &bytes, true),
+            (Ok(()), HeldFrame::RepeatedSubscribe(bytes)) => self.forward_subscribe(consumer, &bytes, false),
             (Ok(()), HeldFrame::Success(bytes)) => self.accept(consumer, &bytes),
             (Err(error), _) => {
                 self.gateway.bindings.refusals().refused(consumer.admission.applicant(), &error.text);
@@ -203,7 +233,7 @@ impl Relay {
     /// Returns the consumer that has this id or is asking for it.
     pub(super) fn with_id(&self, id: u64) -> Option<&Consumer> {
         let subscribing = self.requests.values().filter_map(|request| match request {
-            Request::Subscribe(consumer) => Some(&**consumer),
+            Request::Subscribe(consumer, _) => Some(&**consumer),
             _ => None,
         });
         let mut pending = subscribing.chain(self.admitting.values().map(|(consumer, _)| consumer));

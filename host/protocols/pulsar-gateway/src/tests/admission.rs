@@ -29,6 +29,7 @@ async fn invalid_filter_creates_no_subscription() {
     let mut connection = script.connect().await;
     connection.client.send(stating("cel: key ==")).await;
     connection.permit_lookup().await;
+    script.answer_admin(200, "{}").await;
     let error = receive!(connection.client, Error);
     assert!(
         error.error() == ServerError::NotAllowedError && error.message.contains("weir.filter"),
@@ -53,6 +54,37 @@ async fn misleading_expression_is_refused_unless_the_subscription_stores_it() {
             connection.accept().await;
         }
     }
+}
+
+#[tokio::test]
+async fn missing_class_is_final_only_if_it_is_known_not_to_be_the_stored_filter() {
+    let script = Script::with(|_| {}).await;
+    for (status, stored, code) in [
+        (200, "my.Late", ServerError::ServiceNotReady),
+        (503, "", ServerError::ServiceNotReady),
+        (200, "my.Other", ServerError::NotAllowedError),
+        (403, "", ServerError::NotAllowedError),
+    ] {
+        let mut connection = script.connect().await;
+        connection.client.send(stating("my.Late")).await;
+        connection.permit_lookup().await;
+        script.answer_admin(status, &storing(stored)).await;
+        let error = receive!(connection.client, Error);
+        assert!(error.error() == code && error.message.contains("my.Late is not registered"), "{error:?}");
+    }
+}
+
+#[tokio::test]
+async fn unusable_stored_filter_pauses_a_new_consumer() {
+    let (script, missing) = (Script::with(|_| {}).await, storing("my.Late"));
+    let mut connection = accepted(&script).await;
+    script.answer_admin(200, &missing).await;
+    connection.start(100).await;
+    connection.deliver(0, &["other", "wanted"]).await;
+    script.answer_admin(200, &missing).await;
+    assert!(script.pause_reason().await.contains("my.Late is not registered"));
+    connection.assert_quiet().await;
+    assert_eq!(script.with_admin(200, &storing(WANTED), connection.client.keys()).await, ["wanted"]);
 }
 
 #[tokio::test]

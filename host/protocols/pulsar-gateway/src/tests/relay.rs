@@ -82,6 +82,20 @@ async fn go_consumer_that_asks_for_messages_after_its_close_is_told_again() {
 }
 
 #[tokio::test]
+async fn current_go_consumer_is_told_of_its_close_once() {
+    let script = Script::new().await;
+    let go = CommandConnect { client_version: "Pulsar-Go-v0.20.0".into(), ..connect() };
+    let mut connection = script.login(go).await.0;
+    connection.subscribe(subscribe(SubType::Shared)).await;
+    connection.broker.send(CommandCloseConsumer { consumer_id: 1, ..Default::default() }).await;
+    receive!(connection.client, CloseConsumer);
+    connection.client.send(CommandFlow { consumer_id: 1, message_permits: 10 }).await;
+    connection.client.send(weir_wire::pulsar::command::CommandPing {}).await;
+    receive!(connection.broker, Ping);
+    connection.assert_quiet().await;
+}
+
+#[tokio::test]
 async fn consumer_id_cannot_be_reused_for_another_topic() {
     let script = Script::new().await;
     let mut connection = script.connect().await;

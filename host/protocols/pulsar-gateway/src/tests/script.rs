@@ -119,6 +119,11 @@ impl Peer {
         }
     }
 
+    /// Closes the sending direction.
+    pub(super) async fn hang_up(&mut self) {
+        self.socket.shutdown().await.unwrap();
+    }
+
     /// Returns the bytes of the next frame. No part of it may have been read.
     pub(super) async fn raw_frame(&mut self) -> Vec<u8> {
         assert!(self.buffer.is_empty());

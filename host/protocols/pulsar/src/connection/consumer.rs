@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard, WaitForCancellationFutureOwned};
 use weir_broker::{
     BrokerError, Consumer, ConsumerOptions, Deliveries, Delivery, KeyRanges, LastSeek, SubscriptionStart,
-    SubscriptionType,
+    SubscriptionType, Topic,
 };
 use weir_filter::Applicant;
 use weir_pipeline::KeyHash;
@@ -41,6 +41,9 @@ pub(super) struct ConsumerHandle {
     pub(super) topic: TopicName,
     pub(super) subscription: String,
     is_reader: bool,
+    /// Whether the handle must outlast the client's [echo](ClientKind::echoes_close) of a close. A non-durable subscription
+    /// would otherwise end there, and forget a seek.
+    outlasts_echo: bool,
     /// The client acknowledges messages below this position without passing them to the application. The Go
     /// client does this after a seek.
     pub(super) discards_below: Option<Position>,
@@ -96,7 +99,9 @@ impl Connection<'_> {
         match (applicant, &created) {
             (Ok(applicant), Ok(_)) => refusals.admitted(&applicant),
             // A busy subscription or a missing topic is ordinary.
-            (Ok(applicant), Err(error)) if error.code == ServerError::NotAllowedError => {
+            (Ok(applicant), Err(error))
+                if error.code == ServerError::NotAllowedError || error.is_temporary() =>
+            {
                 refusals.refused(applicant, &error.text);
             }
             _ => {}
@@ -210,7 +215,7 @@ impl Connection<'_> {
             origin: self.origin.clone(),
             budget: self.share.clone(),
         };
-        let (consumer, deliveries) = topic.subscribe(options).await.map_err(refusal)?;
+        let (consumer, deliveries) = self.join(&topic, options).await?;
         self.service.listing.record_subscription(&self.client, subscription_properties);
         let closed_by_client = Arc::new(AtomicBool::new(false));
         let is_close_sent = Arc::new(AtomicBool::new(false));
@@ -245,6 +250,7 @@ impl Connection<'_> {
             topic: topic.name().clone(),
             subscription: request.subscription,
             is_reader,
+            outlasts_echo: !durable && self.kind.echoes_close(),
             discards_below: previous.and_then(|previous| previous.discards_below),
             delivery_task,
             close_notified: notified,
@@ -253,6 +259,20 @@ impl Connection<'_> {
             is_close_sent,
             _lease: lease,
         })
+    }
+
+    /// Adds a consumer to its subscription, in the place of any whose connection is dead.
+    async fn join(
+        &self,
+        topic: &Arc<Topic>,
+        options: ConsumerOptions,
+    ) -> Result<(Consumer, Deliveries), RequestError> {
+        let mut joined = topic.subscribe(options.clone()).await;
+        if matches!(joined, Err(BrokerError::ConsumerBusy(_) | BrokerError::ConsumerAssign(_))) {
+            self.peers.evict_dead(self.client.connection, topic.rival_connections(&options)).await?;
+            joined = topic.subscribe(options).await;
+        }
+        joined.map_err(refusal)
     }
 
     pub(super) async fn flow(&self, request: &CommandFlow) -> Result<(), ConnectionError> {
@@ -265,8 +285,7 @@ impl Connection<'_> {
             return Ok(());
         }
         handle.consumer.flow(request.message_permits);
-        // The Go client ignores a CLOSE_CONSUMER that directly follows SUCCESS. It listens by the time it sends FLOW.
-        if matches!(self.kind, ClientKind::Go(_)) && handle.is_close_sent.load(Ordering::Acquire) {
+        if self.kind.misses_early_close() && handle.is_close_sent.load(Ordering::Acquire) {
             self.outbox.send(frames::simple(close_notice(request.consumer_id))).await?;
         }
         Ok(())
@@ -306,7 +325,10 @@ impl Connection<'_> {
         &mut self,
         request: CommandCloseConsumer,
     ) -> Result<(), ConnectionError> {
-        if let Some(handle) = self.consumers.remove(&request.consumer_id) {
+        let is_echo = self.consumers.get_mut(&request.consumer_id).is_some_and(|handle| {
+            handle.is_close_sent.load(Ordering::Acquire) && std::mem::take(&mut handle.outlasts_echo)
+        });
+        if !is_echo && let Some(handle) = self.consumers.remove(&request.consumer_id) {
             handle.consumer.mark_closed_by_client();
             handle.close().await;
         }

@@ -1,8 +1,8 @@
 //! Handlers for CONNECT and AUTH_RESPONSE.
 
 use tracing::{debug, info};
-use weir_auth::{AuthError, Caller, Credentials};
-use weir_pulsar_common::{ClientKind, ConnectionError, frames};
+use weir_auth::{Caller, Credentials};
+use weir_pulsar_common::{ClientKind, ConnectionError, RequestError, frames};
 use weir_wire::pulsar::command::{CommandAuthResponse, CommandConnect, CommandConnected, FeatureFlags};
 use weir_wire::pulsar::{NO_REQUEST, PROTOCOL_VERSION, ServerError};
 
@@ -77,11 +77,9 @@ impl Connection<'_> {
             Ok(caller) => return Ok(caller),
             Err(error) => error,
         };
-        let code = match error {
-            AuthError::Unavailable(_) | AuthError::Limited(_) => ServerError::ServiceNotReady,
-            _ => ServerError::AuthenticationError,
-        };
-        Err(self.refuse(code, format!("Failed to authenticate: {error}")).await)
+        let text = format!("Failed to authenticate: {error}");
+        let error = RequestError::classified(error.is_temporary(), ServerError::AuthenticationError, text);
+        Err(self.refuse(error.code, error.text).await)
     }
 
     /// Tells the client why its connection is about to be closed.

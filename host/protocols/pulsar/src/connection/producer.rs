@@ -9,10 +9,10 @@ use weir_broker::{AccessMode, Admission, BrokerError, Producer, ProducerOptions}
 use weir_pulsar_common::{ConnectionError, RequestError, frames};
 use weir_store::StoreError;
 use weir_types::{Domain, TopicName};
+use weir_wire::pulsar::NO_REQUEST;
 use weir_wire::pulsar::command::{
     CommandCloseProducer, CommandProducer, CommandProducerSuccess, ProducerAccessMode,
 };
-use weir_wire::pulsar::{NO_REQUEST, ServerError};
 
 use super::Connection;
 use super::session::Lease;
@@ -132,7 +132,7 @@ impl Connection<'_> {
             }
             if existing.is_waiting() {
                 let text = "Producer is already present on the connection";
-                return self.reject(request_id, RequestError::new(ServerError::ServiceNotReady, text)).await;
+                return self.reject(request_id, RequestError::temporary(text)).await;
             }
         }
         if let Some(stale) = self.producers.remove(&id) {
@@ -193,7 +193,12 @@ impl Connection<'_> {
             access,
             epoch: request.topic_epoch,
         };
-        Ok((topic.admit(options).await.map_err(refusal)?, schema_version))
+        let mut admitted = topic.admit(options.clone()).await;
+        if let (Err(BrokerError::ProducerBusy(_)), Some(name)) = (&admitted, &options.name) {
+            self.peers.evict_dead(self.client.connection, topic.producer_connection(name)).await?;
+            admitted = topic.admit(options).await;
+        }
+        Ok((admitted.map_err(refusal)?, schema_version))
     }
 
     /// Handles CLOSE_PRODUCER. Responds after the receipts for all earlier SENDs. An unknown producer is

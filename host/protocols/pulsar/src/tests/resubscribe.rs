@@ -1,7 +1,7 @@
 //! Tests of consumers that resubscribe after the broker has closed them.
 
 use weir_types::TopicName;
-use weir_wire::pulsar::command::{CommandCloseConsumer, CommandUnsubscribe, InitialPosition};
+use weir_wire::pulsar::command::{CommandCloseConsumer, CommandSeek, CommandUnsubscribe, InitialPosition};
 
 use super::*;
 
@@ -34,17 +34,47 @@ impl Peer {
 }
 
 #[tokio::test]
-async fn go_consumer_that_asks_for_messages_after_its_close_is_told_again() {
+async fn only_an_old_go_consumer_that_asks_for_messages_after_its_close_is_told_again() {
     let host = Host::start(Limits::default()).await;
-    let mut peer = host.connect().await;
-    peer.send(CommandConnect { client_version: "Pulsar-Go-v0.19.0".into(), ..connect() }).await;
-    assert!(matches!(peer.command().await, Command::Connected(_)));
-    peer.expect_success(CommandSubscribe { force_topic_creation: Some(true), ..subscribe(TOPIC, 1, 10) })
-        .await;
-    host.broker.delete_topic(&TopicName::new(TOPIC).unwrap(), true).await.unwrap();
+    for (version, is_told_again) in [("Pulsar-Go-v0.19.0", true), ("Pulsar-Go-v0.20.0", false)] {
+        let mut peer = host.connect_as(version).await;
+        peer.expect_success(CommandSubscribe { force_topic_creation: Some(true), ..subscribe(TOPIC, 1, 10) })
+            .await;
+        host.broker.delete_topic(&TopicName::new(TOPIC).unwrap(), true).await.unwrap();
+        peer.expect_close_consumer(1).await;
+        peer.send(CommandFlow { consumer_id: 1, message_permits: 10 }).await;
+        if is_told_again {
+            peer.expect_close_consumer(1).await;
+        }
+        peer.assert_alive().await;
+    }
+}
+
+#[tokio::test]
+async fn rust_reader_keeps_its_seek_until_it_closes_on_its_own() {
+    let host = Host::start(Limits::default()).await;
+    let mut peer = host.connect_as("pulsar-rs-v6.9.1").await;
+    let reader = || CommandSubscribe { durable: Some(false), ..subscribe(TOPIC, 1, 10) };
+    let close = || CommandCloseConsumer { consumer_id: 1, request_id: 11, ..Default::default() };
+    peer.expect_success(reader()).await;
+    peer.producer(TOPIC, 1).await;
+    let mut message_id = None;
+    for (sequence_id, payload) in (0..).zip([b"0", b"1"]) {
+        peer.publish(1, sequence_id, &message(payload)).await;
+        let Command::SendReceipt(receipt) = peer.command().await else { panic!("expected a receipt") };
+        message_id = receipt.message_id;
+    }
+    peer.send(CommandSeek { consumer_id: 1, request_id: 12, message_id, ..Default::default() }).await;
     peer.expect_close_consumer(1).await;
-    peer.send(CommandFlow { consumer_id: 1, message_permits: 10 }).await;
-    peer.expect_close_consumer(1).await;
+    assert!(matches!(peer.command().await, Command::Success(_)));
+    peer.expect_success(close()).await;
+    peer.expect_success(reader()).await;
+    peer.send(CommandFlow { consumer_id: 1, message_permits: 1 }).await;
+    assert!(matches!(peer.frame().await, Some(Frame::Payload(_, entry)) if entry.ends_with(b"1")));
+
+    peer.expect_success(close()).await;
+    let topic = host.broker.topic(&TopicName::new(TOPIC).unwrap(), false).await.unwrap();
+    assert!(topic.subscriptions().is_empty());
 }
 
 #[tokio::test]

@@ -224,7 +224,7 @@ impl Peer {
                 "queueId[{queue_id}] is illegal, topic:[{name}] topicConfig.readQueueNums:[{queues}] consumer:[/{remote}]"
             )));
         };
-        let max_messages = max_messages(&header).map_err(RequestError::invalid)?;
+        let max_messages = max_messages(&header);
         check_group_name(&header.consumer_group)?;
         let selector = self.selector(&header)?;
         if header.has(PullMessage::COMMIT_OFFSET) {

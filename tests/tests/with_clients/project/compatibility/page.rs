@@ -24,6 +24,25 @@ The tables show which features work with each unmodified Pulsar client, [through
 - *no\\**: the same test fails against Pulsar 4.2.4 without weir, so the limitation is in the client.
 - *–*: the client does not have this feature.
 
+## Temporary conditions
+
+A running client gives up for good at most error codes. weir answers with `ServiceNotReady`, which every client retries, if the cause
+can pass by itself: an outage of the cluster, the state, the disk or a [consumer's filter](consumer-filters.md#if-the-filter-cannot-be-used),
+a broker that `gateway.pulsar-allowed-brokers` lacks, or a limit on connections, producers or consumers. A new client may then show only a
+timeout, so look for the cause in weir's log or status. A mistake, such as a misspelt class, gets a final error at once.
+
+- If a client reconnects while its old connection still looks open, that connection is pinged, and closed after five seconds of silence.
+  The client then gets back its Exclusive subscription, hash ranges or producer name. A holder that answers keeps them.
+- The Rust client gives up at any error in response to its CONNECT. During an outage, a gateway therefore leaves it unanswered, and the
+  client tries again after its connection timeout, by default for about three minutes. It still gives up at `limits.connections`.
+
+## Other clients
+
+| Client | What was tried | Note |
+| --- | --- | --- |
+| Go 0.19.0 | `make test-full` compares its deliveries with those on Pulsar | |
+| DotPulsar 5.3.1 (.NET) | Filtered batches and their acknowledgements, in both modes, by hand. No test runs it | It can silently lose a consumer when the server closes several at once, also without weir |
+
 ## Gateway
 
 weir runs in front of two Pulsar 4.2.4 brokers. Cells marked *no\\** are not tested again through the gateway.

@@ -94,6 +94,15 @@ impl ConsumerSet {
         self.kind.is_some_and(SubscriptionType::is_shared)
     }
 
+    /// Returns the connections of the Exclusive consumer, or of those that own a part of `ranges`.
+    pub(crate) fn rival_connections(&self, ranges: Option<&KeyRanges>) -> BTreeSet<u64> {
+        let is_wanted = |owned| ranges.into_iter().flatten().any(|range| overlap(range, owned));
+        let rivals = self.by_id.values().filter(|consumer| {
+            self.kind == Some(SubscriptionType::Exclusive) || consumer.ranges.iter().flatten().any(is_wanted)
+        });
+        rivals.map(|consumer| consumer.origin.connection).collect()
+    }
+
     /// Validates a new consumer's key hash ranges against those of the connected consumers.
     ///
     /// # Errors

@@ -582,7 +582,7 @@ impl<'a> Pull<'a> {
             class: None,
             expression: None,
             is_by_class: header.has(PullMessage::CLASS_FILTER),
-            max_messages: max_messages(&header)?,
+            max_messages: max_messages(&header),
             max_bytes: header.max_bytes(MAX_BYTES),
             reservations: Vec::new(),
             start,
