@@ -49,11 +49,9 @@ impl Finder {
     }
 
     fn add(&mut self, path: Option<Path>, comparison: Comparison) {
-        let part = match path.as_deref() {
-            Some([Some(root), Some(name)]) if root == "properties" => {
-                ComparedPart::Property(name.as_str().into())
-            }
-            Some([Some(root), path @ ..]) if root == "payload" => {
+        let part = match &path.unwrap_or_default()[..] {
+            [Some(root), Some(name)] if root == "properties" => ComparedPart::Property(name.as_str().into()),
+            [Some(root), path @ ..] if root == "payload" => {
                 ComparedPart::Payload(PayloadRead { path: path.to_vec(), extent: ReadExtent::Whole })
             }
             _ => return,

@@ -149,7 +149,7 @@ impl<'a> Linter<'a> {
             (name, [Some(container), _], _) if is_lookup(name) => return container.item(),
             ("orValue" | "value", ..) => return target,
             ("int", [Some(typed)], _) => {
-                self.found.converts_timestamp |= matches!(typed.shape(), Shape::Timestamp)
+                self.found.converts_timestamp |= matches!(typed.shape(), Shape::Timestamp);
             }
             (
                 EQUALS | NOT_EQUALS | LESS | LESS_EQUALS | GREATER | GREATER_EQUALS,

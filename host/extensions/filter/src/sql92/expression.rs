@@ -124,7 +124,7 @@ impl Expression {
                 _ => {}
             },
             Self::In(index, texts, _) => {
-                texts.iter().for_each(|text| found(*index, Equals(text.to_string())))
+                texts.iter().for_each(|text| found(*index, Equals(text.to_string())));
             }
             Self::Search(search, value, text, _) if let Self::Property(index) = **value => {
                 let comparison = match search {
