@@ -8,13 +8,15 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
+use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
 use weir_commit::Proposal;
 use weir_listing::{Choice, Client, Query};
 use weir_model::{ListingChange, build_label};
 use weir_registry::{ConfiguredExtension, Registry};
+use weir_table::TableName;
 use weir_text::ShellCommand;
-use weir_types::TopicName;
+use weir_types::{ClassName, TopicName};
 
 use crate::context::Instance;
 use crate::error::{PlanError, PlanResult};
@@ -37,22 +39,36 @@ pub struct Side {
 pub struct Compared {
     /// The effect.
     pub change: ListingChange,
-    changes_only_tables: bool,
+    /// Whether only tables change, and would hide most topics.
+    has_bad_tables: bool,
 }
 
 impl Side {
     /// Returns the lister in use, as it is now.
     pub fn current(instance: &Instance) -> Self {
-        let (classes, choice) =
-            (Arc::clone(instance.extensions.draft().registry()), instance.listing.choice());
+        let choice = instance.listing.choice();
         let chosen = (!choice.is_configured).then(|| (choice.class.clone(), choice.config.clone()));
-        Self { choice: instance.listing.plan(Arc::clone(&classes), chosen), classes }
+        Self::new(instance, &instance.extensions, chosen)
     }
 
     /// Returns the lister of a proposal.
     pub fn planned(instance: &Instance, proposal: &Proposal) -> Self {
-        let classes = Arc::clone(proposal.classes.registry());
-        let chosen = proposal.lister.clone().map(|it| (it.class, it.config));
+        Self::new(
+            instance,
+            proposal.classes.registry(),
+            proposal.lister.clone().map(|it| (it.class, it.config)),
+        )
+    }
+
+    fn new(instance: &Instance, classes: &Arc<Registry>, chosen: Option<(ClassName, Option<Value>)>) -> Self {
+        let mut draft = classes.draft();
+        // The rows of a table that has expired still show what its next version would change.
+        for table in classes.tables().into_iter().filter(|it| it.max_age.is_some()) {
+            if let Ok(name) = TableName::new(&table.name) {
+                let _removed_meanwhile = draft.set_table_max_age(&name, None);
+            }
+        }
+        let classes = Arc::clone(draft.registry());
         Self { choice: instance.listing.plan(Arc::clone(&classes), chosen), classes }
     }
 
@@ -75,7 +91,7 @@ impl Compared {
     /// Refuses tables that would hide most topics, as a table that lacks most rows is refused. Another lister or
     /// configuration usually narrows the listings on purpose.
     pub fn check_tables(&self) -> PlanResult<()> {
-        if !(self.changes_only_tables && self.change.loses_most()) {
+        if !self.has_bad_tables {
             return Ok(());
         }
         let ListingChange { summary, examples, .. } = &self.change;
@@ -107,13 +123,20 @@ pub fn compare(instance: &Instance, sides: [Side; 2]) -> BoxFuture<'_, Option<Co
         let mut change = tally(instance, &sides, instance.listing.recent(), deadline).await;
         // An operator's own listing may be the only one, and be empty.
         change.of_clients = change.listed > 0;
-        if !change.of_clients {
+        let mut hides_most = change.loses_most();
+        if !change.of_clients || changes_only_tables {
             let sample = timeout_at(deadline, suggested::sample(instance, &sides, &listers)).await;
-            change = tally(instance, &sides, sample.unwrap_or_default(), deadline).await;
+            let all = tally(instance, &sides, sample.unwrap_or_default(), deadline).await;
+            // The recent clients may be few: their topics may only move to others, and those of the others may be lost.
+            let have_moved = all.lost > 0 && all.gained >= all.lost.div_ceil(2);
+            hides_most = all.loses_most() || (hides_most && !have_moved);
+            if !change.of_clients || (all.loses_most() && !change.loses_most()) {
+                change = all;
+            }
         }
         summarize(&mut change);
         change.undo = undo;
-        Some(Compared { change, changes_only_tables })
+        Some(Compared { change, has_bad_tables: changes_only_tables && hides_most })
     })
 }
 

@@ -1,7 +1,7 @@
 //! The comparisons of properties and payload fields with literals. One whose value is computed first is not found.
 
 use cel::IdedExpr;
-use cel::common::ast::{CallExpr, Expr, LiteralValue, operators};
+use cel::common::ast::{CallExpr, EntryExpr, Expr, LiteralValue, operators};
 use weir_schema::decode::{PayloadRead, ReadExtent};
 use weir_types::{ComparedPart, Comparison};
 
@@ -40,7 +40,9 @@ impl Finder {
                 (name, _, [container, key]) if is_lookup(name) => {
                     step(self.path(container), string_literal(key))
                 }
-                ("lowerAscii" | "trim" | "value" | "orValue", Some(value), _) => self.path(value),
+                ("lowerAscii" | "upperAscii" | "trim" | "value" | "orValue", Some(value), _) => {
+                    self.path(value)
+                }
                 ("string" | "dyn", None, [value]) => self.path(value),
                 _ => None,
             },
@@ -105,6 +107,12 @@ impl Finder {
             (IN, [item, container]) => match &container.expr {
                 Expr::List(list) => {
                     list.elements.iter().for_each(|it| self.compare(self.path(item), it, Comparison::Equals));
+                }
+                Expr::Map(map) => {
+                    for entry in &map.entries {
+                        let EntryExpr::MapEntry(entry) = &entry.expr else { continue };
+                        self.compare(self.path(item), &entry.key, Comparison::Equals);
+                    }
                 }
                 _ => self.compare(step(self.path(container), None), item, Comparison::Equals),
             },

@@ -4,7 +4,7 @@
 //! specifies RE2, whose syntax and case folding differ, so `re2` translates a pattern first. One that only `regex-lite`
 //! can read, such as with `(?x)`, stays as it is.
 //!
-//! `regex-automata` searches for a translation, with literal search and a lazy DFA. With either library, a search is at
+//! `regex-automata` searches for a translation, with a lazy DFA. With either library, a search is at
 //! worst linear in both the text and the compiled pattern.
 
 mod re2;
@@ -46,7 +46,9 @@ impl Engine {
         }
         // Those two engines only speed up the search for groups, and have memory limits of their own.
         let config = meta::Config::new().onepass(false).backtrack(false);
+        // No limit covers the search for literals, which can take 25 MB for a pattern of 100 bytes.
         let config = config
+            .auto_prefilter(false)
             .which_captures(WhichCaptures::Implicit)
             .nfa_size_limit(Some(max_bytes))
             .hybrid_cache_capacity(max_bytes);
@@ -149,6 +151,14 @@ mod tests {
                 "{text}"
             );
         }
+    }
+
+    #[test]
+    fn pattern_with_many_long_literals_stays_small() {
+        let literal = String::from_iter(('a'..='z').chain('A'..='Z').chain('0'..='9').cycle().take(96));
+        let pattern = Pattern::new(&format!("[0-9][a-e][f-j]{literal}"), MAX_PATTERN_BYTES).unwrap();
+        let Engine::Automata(regex) = pattern.engine else { panic!("it has the slow engine") };
+        assert!(regex.memory_usage() <= pattern.size * MAX_GROWTH, "{}", regex.memory_usage());
     }
 
     #[test]

@@ -220,6 +220,7 @@ mod tests {
             "a/b/c/d",
             r"a/b/x(-partition-\d+)?",
             "a/b/x-partition-.*-DLQ",
+            "a/b/disk-partition-[a-z]+",
             "(?-u:[a-z/]+)",
         ] {
             assert_eq!(check(pattern), Ok(()), "{pattern}");

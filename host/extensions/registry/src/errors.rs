@@ -432,11 +432,6 @@ impl Unavailable {
         }
     }
 
-    /// Returns whether a table has passed its maximum age.
-    pub(crate) fn has_expired_table(&self) -> bool {
-        matches!(self, Self::Rejected { reason, .. } if reason.remedies().any(|it| matches!(it, Remedy::RenewTable(_))))
-    }
-
     /// Returns the requested class.
     pub fn class(&self) -> &ClassName {
         match self {

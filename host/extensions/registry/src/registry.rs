@@ -222,10 +222,9 @@ impl Registry {
     }
 
     /// Returns whether an error of [`configured`](Self::configured) can pass while the caller keeps its class and `config`.
-    /// A missing class or table does not count, because it looks like a misspelt one.
+    /// A missing class does not count, because it looks like a misspelt one.
     pub fn is_outage(&self, error: &Unavailable, config: Option<&Value>) -> bool {
         matches!(error, Unavailable::Temporary { .. })
-            || error.has_expired_table()
             || self.state.classes.installed(error.class()).is_some_and(|entry| entry.has_outage(config))
     }
 

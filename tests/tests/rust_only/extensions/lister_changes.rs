@@ -65,6 +65,18 @@ fn change_of_listings_is_shown_and_can_be_undone() {
     // No client has listed yet.
     let empty = catalogue([""; 4]);
     assert_refused(put(&weir, &empty, ""), "suggests (2) lose 4 of their 4 topics");
+    // One client's listing does not decide.
+    assert_eq!(listed(&weir, "blue"), 2);
+    put(&weir, &catalogue(["red", "red", "green", "green"]), "").unwrap();
+    put(&weir, &catalogue(["red", "red", "red", "blue"]), "").unwrap();
+    assert_refused(put(&weir, &catalogue(["", "", "", "blue"]), ""), "lose 3 of their 4 topics");
+    put(&weir, &catalogue(["red", "red", "blue", "blue"]), " --max-age 1s").unwrap();
+    weir_tests::wait::until("the table to expire", || match weir.get("/weir/v1/tables/out") {
+        table if table["problem"].is_string() => Ok(()),
+        table => Err(table),
+    });
+    assert_refused(put(&weir, &empty, ""), "would hide most topics");
+    put(&weir, &catalogue(["red", "red", "blue", "blue"]), " --max-age none").unwrap();
     assert_eq!([listed(&weir, "red"), listed(&weir, "blue")], [2, 2]);
     assert_refused(put(&weir, &empty, ""), "team=blue loses persistent://public/default/t2");
     assert!(

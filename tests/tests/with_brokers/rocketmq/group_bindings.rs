@@ -87,13 +87,11 @@ fn check_continued_pulls(broker: &mut Remoting, weir: &Weir) {
         }
         (numbers, pulls)
     };
-    let long = format!("n >= 100{}", " AND n <> 1".repeat(100));
-    for (version, (kind, expression, tags, first, step, is_known)) in (1..).zip([
-        ("TAG", "*", vec![], 0, 20, true),
+    for (version, (kind, expression, tags, first, step)) in (1..).zip([
+        ("TAG", "*", vec![], 0, 20),
         // The number is Java's hash of the tag.
-        ("TAG", "Tag1", vec![2_598_903], 40, 60, true),
-        ("SQL92", "n >= 100", vec![], 100, 20, true),
-        ("SQL92", &long, vec![], 100, 20, false),
+        ("TAG", "Tag1", vec![2_598_903], 40, 60),
+        ("SQL92", "n >= 100", vec![], 100, 20),
     ]) {
         let subscription = json!({
             "topic": "Many", "subString": expression, "expressionType": kind, "codeSet": tags, "subVersion": version,
@@ -109,6 +107,8 @@ fn check_continued_pulls(broker: &mut Remoting, weir: &Weir) {
             json!({ "expressionType": kind, "subscription": expression }),
             json!({ "expressionType": kind, "sysFlag": 0, "subscription": "", "subVersion": version }),
         ] {
+            // For a pull without an expression, the broker may apply another member's SQL92.
+            let is_known = kind == "TAG" || fields["subscription"] != "";
             // A slow broker ends a pull early.
             until("a scan in one pull", || {
                 let (numbers, pulls) = scan(&mut gateway, &fields);

@@ -13,7 +13,10 @@ impl<T: IntoResponse> IntoResponse for Warned<T> {
     fn into_response(self) -> Response {
         let mut response = self.0.into_response();
         if let Some(warning) = self.1 {
-            let mut text = warning.escape_default().to_string();
+            let escape = |it: char| {
+                if matches!(it, ' '..='~') { it.to_string() } else { it.escape_default().to_string() }
+            };
+            let mut text = String::from_iter(warning.chars().map(escape));
             // Clients read one header, so a middleware's warning joins that of the handler.
             if let Some(Ok(earlier)) = response.headers().get(WARNING_HEADER).map(HeaderValue::to_str) {
                 text = format!("{earlier}; {text}");

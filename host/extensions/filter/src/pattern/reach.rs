@@ -93,10 +93,11 @@ pub(super) fn names_partitions(expression: &Hir) -> bool {
     }
 }
 
-/// Returns whether the expression has a literal other than digits.
+/// Returns whether the expression has a literal other than digits, or a class without one.
 fn has_text(expression: &Hir) -> bool {
     match expression.kind() {
         HirKind::Literal(literal) => !literal.0.iter().all(u8::is_ascii_digit),
+        HirKind::Class(Class::Unicode(class)) => !class.iter().any(|it| it.start() <= '9' && '0' <= it.end()),
         other => other.subs().iter().any(has_text),
     }
 }

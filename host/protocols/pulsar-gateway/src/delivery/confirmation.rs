@@ -22,9 +22,10 @@ use super::queue::Pause;
 /// Time for which rejections wait for a read if no delivery does.
 const DELAY: Duration = Duration::from_secs(2);
 
-/// The number of arriving messages that ends that delay. Rejected ones count towards the broker's limit of unacknowledged
-/// messages, which is 50,000 by default.
+/// The number of arriving messages that ends that delay, and the silence that does. Rejected messages count towards the
+/// broker's limit of unacknowledged ones, which is 50,000 by default, and at which it stops.
 const MAX_DELAYED: u64 = 5000;
+const MAX_SILENCE: Duration = Duration::from_millis(100);
 
 /// The unconfirmed rejections of one consumer. It does no I/O.
 #[derive(Default)]
@@ -35,12 +36,15 @@ pub(super) struct Confirmation {
     end: Option<(Position, Instant)>,
     /// The number of messages that have arrived since the last read began.
     arrived: u64,
+    last_arrival: Option<Instant>,
+    /// Since when the rejections have waited for a read to start.
+    waiting_since: Option<Instant>,
     rejected: Vec<MessageIdData>,
     /// Those that have become final, and are not yet sent.
     released: Vec<MessageIdData>,
     /// Whether a delivery waits.
     is_blocking: bool,
-    /// When the rejections have waited long enough.
+    /// When the next read starts, if nothing else happens.
     due: Option<Instant>,
     is_reading: bool,
     /// Why the last read has confirmed nothing, and when to try again.
@@ -51,6 +55,7 @@ impl Confirmation {
     /// Notes an entry that has arrived, or without messages the topic's end. One read thus covers a whole backlog.
     pub(super) fn exists(&mut self, entry: Position, messages: u32, now: Instant) {
         self.arrived += u64::from(messages);
+        self.last_arrival = self.last_arrival.max((messages > 0).then_some(now));
         if self.end.is_none_or(|(end, _)| end < entry) {
             self.end = Some((entry, now));
         }
@@ -75,7 +80,7 @@ impl Confirmation {
     /// Starts a read if one is due. Returns the last entry that it confirms, and the earliest time at which it may have begun.
     pub(super) fn start_read(&mut self, now: Instant) -> Option<(Position, Instant)> {
         if self.rejected.is_empty() && !self.is_blocking {
-            (self.due, self.failure) = (None, None);
+            (self.due, self.failure, self.waiting_since) = (None, None, None);
             return None;
         }
         if self.is_reading {
@@ -85,11 +90,12 @@ impl Confirmation {
         let due = match &self.failure {
             Some((_, retry)) => *retry,
             None if is_urgent => now,
-            None => self.due.unwrap_or(now + DELAY),
+            None => (*self.waiting_since.get_or_insert(now) + DELAY)
+                .min(self.last_arrival.unwrap_or(now) + MAX_SILENCE),
         };
         self.due = Some(due).filter(|due| now < *due);
         let end = self.end.filter(|_| self.due.is_none())?;
-        (self.is_reading, self.arrived) = (true, 0);
+        (self.is_reading, self.arrived, self.waiting_since) = (true, 0, None);
         Some(end)
     }
 
@@ -181,11 +187,23 @@ mod tests {
             if is_delayed {
                 assert_eq!(
                     (confirmation.start_read(now), confirmation.next_timer()),
-                    (None, Some(now + DELAY))
+                    (None, Some(now + MAX_SILENCE))
                 );
             }
-            assert_eq!(confirmation.start_read(if is_delayed { now + DELAY } else { now }), read);
+            assert_eq!(confirmation.start_read(if is_delayed { now + MAX_SILENCE } else { now }), read);
         }
+    }
+
+    #[test]
+    fn steady_rejections_share_one_read() {
+        let start = Instant::now();
+        let mut confirmation = confirmed_up_to(0, start);
+        let first = (0..100).find(|step| {
+            let now = start + MAX_SILENCE / 2 * *step;
+            reject(&mut confirmation, &[u64::from(*step) + 1], now);
+            confirmation.start_read(now).is_some()
+        });
+        assert_eq!(first.map(|step| MAX_SILENCE / 2 * step), Some(DELAY));
     }
 
     #[test]

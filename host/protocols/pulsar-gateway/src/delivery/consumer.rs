@@ -50,7 +50,7 @@ pub(crate) struct Consumer {
     /// Moves to `filtered` when that starts.
     acks: Acks,
     request: Box<CommandSubscribe>,
-    /// Whether the required bindings have changed since its admission. It then gets nothing until it is admitted again.
+    /// Whether the required bindings have changed since its admission, or a change of its filter needs that. It then gets nothing until it is admitted again.
     pub(crate) is_outdated: bool,
     /// Whether that [check](Self::recheck) is running.
     is_rechecking: bool,
@@ -287,7 +287,7 @@ impl Consumer {
                 filtered.chain = chain.map(|chain| filtered.evaluator.subscription.share(chain));
                 filtered.report(Event::Filtered(filtered.circumstances()));
                 if leaves_filter {
-                    filtered.leave_stored_filter();
+                    self.is_outdated |= filtered.leave_stored_filter();
                 } else if has_new_filter {
                     filtered.restart(Instant::now());
                 }

@@ -22,7 +22,7 @@ use super::batch_form::Circumstances;
 use super::confirmation::Confirmation;
 use super::evaluation::Evaluator;
 use super::memory::{Memory, Shortage};
-use super::queue::{DeadLetters, Evaluated, Form, Layout, Pause, Queue, Received, Rules};
+use super::queue::{DeadLetters, Dispatch, Evaluated, Form, Layout, Pause, Queue, Received, Rules};
 use super::subscriptions::ConsumerStatus;
 use super::surplus::Surplus;
 use super::tail::{Search, Tail};
@@ -162,15 +162,21 @@ impl Filtered {
         self.queue.receive(entry, chunk, form, now);
     }
 
-    /// Drops the verdicts of a stored filter that has changed, unless they have had their effect.
-    pub(crate) fn leave_stored_filter(&mut self) {
+    /// Drops the verdicts of a stored filter that has changed, unless they have had their effect. Returns whether the consumer
+    /// must subscribe again, because on a Key_Shared subscription nothing shows which entries have overtaken a redelivery.
+    pub(crate) fn leave_stored_filter(&mut self) -> bool {
         let rejected = self.confirmation.withdraw(self.queue.rejections());
         if !rejected.is_empty() {
-            let positions = if self.queue.is_ordered() { &[] } else { &rejected[..] };
+            let positions = match self.rules.dispatch {
+                Dispatch::ByKey => return true,
+                Dispatch::Single => &[],
+                Dispatch::Shared => &rejected[..],
+            };
             self.report(Event::RedeliveryRequested(positions));
             self.queue.take_back(&rejected, Instant::now());
         }
         self.evaluate_again();
+        false
     }
 
     /// Returns whether its rejections need a [`Confirmation`].

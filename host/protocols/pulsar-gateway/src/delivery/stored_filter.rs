@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use serde::Deserialize;
 use tokio::sync::watch;
+use tracing::warn;
 use weir_filter::Panicked;
 use weir_filter::consumer_filter::{ConsumerFilter, text_in};
 use weir_pulsar_common::RequestError;
@@ -38,6 +39,10 @@ const MAX_WAIT: Duration = Duration::from_secs(3);
 /// The least time between the reads that confirm rejections, for one subscription and for all.
 const PACE: Duration = Duration::from_millis(50);
 const TOTAL_PACE: Duration = Duration::from_millis(2);
+
+/// Time for which a confirmation waits for an answer, and tries again. From then on, the admin API counts as down.
+const OUTAGE_TIME: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 pub(crate) type Properties = BTreeMap<String, String>;
 type Answer = Result<Arc<Properties>, RequestError>;
@@ -69,6 +74,8 @@ struct Followed {
     answer: Option<(Answer, Instant, Instant)>,
     /// When the latest request began, while it is in progress.
     request: Option<Instant>,
+    /// Whether a confirmation has given up, and no request has succeeded since.
+    is_down: bool,
 }
 
 impl SubscriptionFilter {
@@ -155,8 +162,40 @@ impl StoredProperties {
         latest.unwrap_or_else(|| Err(failure(unavailable("the cluster's admin API has not answered"))))
     }
 
-    /// Waits for a request that began at `since` or later, whose answer [`get`](Self::get) returns from then on.
-    pub(crate) async fn refresh(self: &Arc<Self>, gateway: &Arc<Gateway>, since: Instant) {
+    /// Waits for the answer to a request that began at `since` or later, which [`get`](Self::get) returns from then on.
+    /// During an outage, the last known filter has to do.
+    pub(crate) async fn refresh(self: &Arc<Self>, gateway: &Arc<Gateway>, mut since: Instant) {
+        let mut followed = self.followed.subscribe();
+        if followed.borrow().is_down {
+            return;
+        }
+        self.request_in_turn(gateway, since).await;
+        let answered = async {
+            loop {
+                let is_answered = |it: &Followed| it.answer.as_ref().is_some_and(|(_, at, _)| *at >= since);
+                drop(followed.wait_for(is_answered).await);
+                let has_failed =
+                    |(answer, ..): &(Answer, _, _)| answer.as_ref().is_err_and(|it| !is_denied(it));
+                if !followed.borrow().answer.as_ref().is_some_and(has_failed) {
+                    break;
+                }
+                since = Instant::now();
+                tokio::time::sleep(RETRY_DELAY).await;
+                self.request_in_turn(gateway, since).await;
+            }
+        };
+        if tokio::time::timeout(OUTAGE_TIME, answered).await.is_err()
+            && self.followed.send_if_modified(|it| !std::mem::replace(&mut it.is_down, true))
+        {
+            warn!(
+                topic = %self.topic, subscription = self.name,
+                "the cluster's admin API does not answer, so the stored filter that was read last applies until it does"
+            );
+        }
+    }
+
+    /// Like [`request`](Self::request), at a limited rate.
+    async fn request_in_turn(self: &Arc<Self>, gateway: &Arc<Gateway>, since: Instant) {
         let last_began = || {
             let followed = self.followed.borrow();
             followed.request.max(followed.answer.as_ref().map(|(_, began, _)| *began))
@@ -174,7 +213,6 @@ impl StoredProperties {
                 *next_turn = self.request(gateway, since) + TOTAL_PACE;
             }
         }
-        drop(self.get(gateway, since).await);
     }
 
     /// Starts a request, unless one is in progress that began at `since` or later. Returns when it began.
@@ -196,6 +234,7 @@ impl StoredProperties {
                 let expiry = Instant::now() + if answer.is_ok() { LIFETIME } else { FAILURE_LIFETIME };
                 this.followed.send_modify(|followed| {
                     followed.request.take_if(|at| *at == began);
+                    followed.is_down &= answer.is_err();
                     if followed.answer.as_ref().is_none_or(|(_, at, _)| *at <= began) {
                         followed.answer = Some((answer, began, expiry));
                     }

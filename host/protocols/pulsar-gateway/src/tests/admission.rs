@@ -139,13 +139,20 @@ async fn entries_that_an_outdated_filter_has_rejected_are_evaluated_again() {
         // The batch must wait too, because its acknowledgement would complete its rejected message.
         connection.deliver(1, &["new"]).await;
         connection.deliver(2, &["new", "wanted"]).await;
+        // One failure confirms nothing.
+        script.answer_admin(503, "").await;
+        if kind == SubType::KeyShared {
+            script.with_admin(200, &new, async { receive!(connection.broker, CloseConsumer) }).await;
+            receive!(connection.client, CloseConsumer);
+            continue;
+        }
         let request = async { receive!(connection.broker, RedeliverUnacknowledgedMessages) };
         let request = script.with_admin(200, &new, request).await;
         let entries = Vec::from_iter(request.message_ids.iter().map(|id| id.entry_id));
         assert_eq!(entries, if kind == SubType::Shared { vec![1] } else { vec![] });
         if kind == SubType::Shared {
             assert_eq!(connection.client.keys().await, ["new", "wanted"]);
-        } else if kind == SubType::Exclusive {
+        } else {
             // It was on its way, and a cumulative acknowledgement of it would complete the others.
             connection.deliver(3, &["wanted"]).await;
         }

@@ -30,7 +30,7 @@ pub(super) struct Expression {
 
 #[derive(Clone, Default)]
 struct Subscription {
-    /// The expression with its version, unless it is a class or too long.
+    /// The tags with their version, unless they are too long.
     expression: Option<(Arc<Expression>, i64)>,
     /// The class, and the time when it first appeared.
     class: Option<(ClassName, Instant)>,
@@ -77,9 +77,11 @@ impl Heartbeats {
                         .ok()
                         .filter(|_| subscription.class_filter_mode);
                     let (text, kind) = (subscription.sub_string, subscription.expression_type);
+                    // The broker applies the expression of the group's newest member, which may use another instance. With
+                    // tags that makes no difference, because the client drops the others itself.
                     let is_kept = !subscription.class_filter_mode
-                        && !text.is_empty()
-                        && text.len() + kind.as_ref().map_or(0, String::len) <= MAX_EXPRESSION_BYTES;
+                        && kind.as_deref().is_none_or(|kind| kind == "TAG")
+                        && (1..=MAX_EXPRESSION_BYTES).contains(&text.len());
                     all.insert(
                         key,
                         Subscription {
