@@ -180,7 +180,7 @@ def reader_outlasts_its_attempts():
 
 
 def own_filter_outlasts_a_restart_during_an_outage():
-    """The Go client would close its consumer for good at a final error."""
+    """The Go client would close its consumer permanently at a final error."""
     service, topic = Service(), "public/default/own"
     with start() as weir, contextlib.ExitStack() as stack:
         weir.call("PUT", f"{EXTENSION}/config", {"service": service.address, "checks": True})

@@ -1,4 +1,4 @@
-//! The checks of a CEL expression that is entered anew. A stored one is exempt, and keeps its meaning.
+//! The checks of a CEL expression that is newly entered. A stored one is exempt, and keeps its meaning.
 
 use serde_json::Value;
 use weir_cel::CelFilter;

@@ -508,7 +508,7 @@ impl<'a, H: Hooks> Job<'a, H> {
     }
 }
 
-/// Returns whether a chain reads payloads, or may write an entry anew.
+/// Returns whether a chain reads payloads, or may rewrite an entry.
 fn needs_payloads(chain: &Pinned) -> bool {
     chain.is_required() || chain.reads().contains(&Field::Payload)
 }

@@ -1,6 +1,6 @@
 //! Error mapping for the Pulsar protocol. Only the embedded broker's own errors get their codes elsewhere.
 //!
-//! A running client gives up for good at most codes, and the clients disagree about which. After CONNECT, all of them retry
+//! A running client gives up permanently at most codes, and the clients disagree about which. After CONNECT, all of them retry
 //! `ServiceNotReady`, so [`RequestError::classified`] gives that code to every cause that can pass by itself. A failed
 //! listing or watch ends no client, and keeps Pulsar's code.
 

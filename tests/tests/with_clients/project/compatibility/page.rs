@@ -26,7 +26,7 @@ The tables show which features work with each unmodified Pulsar client, [through
 
 ## Temporary conditions
 
-A running client gives up for good at most error codes. weir answers with `ServiceNotReady`, which every client retries, if the cause
+A running client gives up permanently at most error codes. weir answers with `ServiceNotReady`, which every client retries, if the cause
 can pass by itself: an outage of the cluster, the state, the disk or a [consumer's filter](consumer-filters.md#if-the-filter-cannot-be-used),
 a broker that `gateway.pulsar-allowed-brokers` lacks, or a limit on connections, producers or consumers. A new client may then show only a
 timeout, so look for the cause in weir's log or status. A mistake, such as a misspelt class, gets a final error at once.
@@ -41,7 +41,7 @@ timeout, so look for the cause in weir's log or status. A mistake, such as a mis
 | Client | What was tried | Note |
 | --- | --- | --- |
 | Go 0.19.0 | `make test-full` compares its deliveries with those on Pulsar | |
-| DotPulsar 5.3.1 (.NET) | Filtered batches and their acknowledgements, in both modes, by hand. No test runs it | It can silently lose a consumer when the server closes several at once, also without weir |
+| DotPulsar 5.3.1 (.NET) | Filtered batches and their acknowledgements, in both modes, once. No test runs it | It can silently lose a consumer when the server closes several at once, also without weir |
 
 ## Gateway
 

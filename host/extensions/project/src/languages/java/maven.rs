@@ -18,7 +18,7 @@ const WITHOUT_THE_BROKER: &str = "-DexcludeArtifactIds=pulsar-broker,pulsar-brok
 const MODULE_PHASE: [&str; 2] = ["test-compile", "-Dmaven.test.skip=true"];
 
 /// Relocated classes exist only in a jar, and no `test-jar` can be packaged without compiling its tests. Unless the jars
-/// are created anew, the old one is shaded again. The default plugin of Maven 3.8 reads only the first name of that option.
+/// are created again, the old one is shaded again. The default plugin of Maven 3.8 reads only the first name of that option.
 const SHADED_PHASE: [&str; 4] =
     ["package", "-DskipTests", "-Djar.forceCreation", "-Dmaven.jar.forceCreation"];
 
