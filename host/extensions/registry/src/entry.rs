@@ -161,7 +161,7 @@ impl Entry {
 
     /// Returns whether the class is unusable for a reason that does not lie in this configuration.
     pub(crate) fn has_outage(&self, config: Option<&Value>) -> bool {
-        let is_transient = |rejection: ConfigRejection| rejection.call_failed && rejection.may_pass;
+        let is_transient = |rejection: ConfigRejection| rejection.is_temporary || rejection.is_late;
         self.opened.is_err() || self.crash().is_some() || self.rejection(config).is_some_and(is_transient)
     }
 

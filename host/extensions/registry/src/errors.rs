@@ -266,7 +266,9 @@ pub struct ConfigRejection {
     pub(crate) call_failed: bool,
     /// Whether that failure was the crash of a native library.
     pub(crate) crashed: bool,
-    /// Whether it may depend on something outside, as a missed deadline or an error of a native library's constructor can.
+    /// Whether that failure was a missed deadline.
+    pub(crate) is_late: bool,
+    /// Whether it is an error of a native library's constructor, which may depend on something outside.
     pub(crate) may_pass: bool,
     /// Whether that error is known to be temporary. It then counts as a failed call.
     pub(crate) is_temporary: bool,
@@ -280,6 +282,7 @@ impl ConfigRejection {
             reason: reason.into(),
             call_failed: false,
             crashed: false,
+            is_late: false,
             may_pass: false,
             is_temporary: false,
         }

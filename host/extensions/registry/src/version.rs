@@ -130,8 +130,8 @@ impl Version {
                 };
             }
             let reason = reason!("the extension failed while applying its configuration: {failure}");
-            let may_pass = failure.kind == CallFailureKind::Deadline;
-            ConfigRejection { call_failed: true, crashed, may_pass, ..ConfigRejection::whole(reason) }
+            let is_late = failure.kind == CallFailureKind::Deadline;
+            ConfigRejection { call_failed: true, crashed, is_late, ..ConfigRejection::whole(reason) }
         })?;
         Ok(Arc::new(ConfiguredExtension::new(self.code.clone(), text, fields.into(), tables)))
     }

@@ -331,7 +331,7 @@ fn hung_native_lister_blocks_listings_until_replaced() {
     assert_eq!(weir.extension(LISTER).unwrap()["counts"]["calls-away"], 4);
     let rejected = weir.call("GET", &path("all"), b"");
     assert!(rejected.status == 500 && rejected.reason().contains("another version"), "{rejected}");
-    assert_eq!(weir.call("GET", "/weir/v1/ready", b"").status, 503);
+    assert_eq!(weir.call("GET", "/weir/v1/ready", b"").status, 200, "named topics need no listing");
 
     // The same code with a different checksum.
     library.push(0);

@@ -12,7 +12,7 @@ use weir_types::Comparison;
 use super::hash::{CHECK_DIGITS, HEX_DIGITS, VALUE_DIGITS};
 
 /// Larger patterns and counts are not examined, because a consumer can choose the pattern.
-const MAX_PATTERN_BYTES: usize = 64 << 10;
+const MAX_AUTOMATON_BYTES: usize = 64 << 10;
 const MAX_SHOWN: usize = 16;
 
 /// The number of stars up to which a masked value is tried.
@@ -41,7 +41,7 @@ pub(crate) fn needs_original(action: &Action, comparison: &Comparison) -> bool {
 
 /// Returns whether a pattern finds the empty text or some result of the action, or `None` if that is unknown.
 fn may_match(pattern: &str, action: &Action) -> Option<bool> {
-    let config = thompson::Config::new().nfa_size_limit(Some(MAX_PATTERN_BYTES));
+    let config = thompson::Config::new().nfa_size_limit(Some(MAX_AUTOMATON_BYTES));
     let nfa = NFA::compiler().configure(config).build(pattern).ok()?;
     let follow = |states: &States, holds: &dyn Fn(Look) -> bool| closure(&nfa, states, holds);
     let read = |states: &States, bytes: &[u8]| {

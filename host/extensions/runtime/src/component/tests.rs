@@ -359,10 +359,12 @@ fn compiled_code_is_reused_from_the_cache() {
     let bytes = guest("even.wasm");
     fixture.component(&bytes, LIMITS).unwrap();
     let compiled = || std::fs::read_dir(fixture.directory.path().join("extensions/compiled")).unwrap();
-    let written = compiled().next().unwrap().unwrap().metadata().unwrap().modified().unwrap();
+    // A compilation would replace the file.
+    let inode = || std::os::unix::fs::DirEntryExt::ino(&compiled().next().unwrap().unwrap());
+    let written = inode();
     fixture.component(&bytes, LIMITS).unwrap();
     assert_eq!(compiled().count(), 1);
-    assert_eq!(compiled().next().unwrap().unwrap().metadata().unwrap().modified().unwrap(), written);
+    assert_eq!(inode(), written);
 }
 
 /// Loads a component as a host of the next minor version would: with one more import, and with exports looked
