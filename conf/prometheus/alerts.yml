@@ -146,17 +146,16 @@ groups:
           description: >-
             `weir extension list` shows missing classes. Register the class, or remove the binding.
       - alert: WeirFilterFailing
-        expr: |
-          sum without (version, outcome) (rate(weir_extension_messages_total{outcome="broke"}[5m]))
-            / sum without (version, outcome) (rate(weir_extension_messages_total[5m])) > 0.01
+        expr: rate(weir_step_failures_total[5m]) / rate(weir_step_evaluations_total[5m]) > 0.01
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.class }} fails on more than 1% of messages"
+          summary: "{{ $labels.class }} fails on more than 1% of the messages of {{ $labels.topic }} for {{ $labels.subscription }}{{ $labels.consumer_group }}"
           description: >-
-            `weir extension show CLASS` has the last failure. Fix the filter or the producer, or run `weir extension
-            rollback CLASS`. With the policy `discard`, these messages are being dropped.
+            `weir extension logs CLASS` has the reasons, with the topic and the subscription. For a RocketMQ group's own
+            class, use `weir extension show CLASS --scope TOPIC@GROUP`. Fix the expression, the filter or the producer, or
+            roll back. With the policy `discard`, these messages are being dropped.
       - alert: WeirMessagesSkipped
         expr: increase(weir_skipped_messages_total[30m]) > 0
         labels:

@@ -71,6 +71,17 @@ export async function signIn(token) {
   await page.keyboard.press("Enter");
 }
 
+/** Checks that the view has no button that changes something. */
+export async function assertNoOffers(view) {
+  const offers = await page.locator("main :is(button, a.button, .drop-zone)").allTextContents();
+  const reads = /^(Show(?! rewind).*|List topics|Look up a history|Consumers|Quarantine)$/;
+  assert.deepEqual(
+    offers.filter((label) => !reads.test(label)),
+    [],
+    view,
+  );
+}
+
 /** Checks that the view contains no injected markup, and fits both a narrow and a wide screen. */
 export async function look(name) {
   await page.waitForFunction(() => !document.querySelector(".loading"));

@@ -22,10 +22,23 @@ import {
   step,
 } from "./browser.js";
 import { dropFile, dropFromQuarantine, filterTopic } from "./tasks.js";
+import { changeClass } from "./classes.js";
+import { useForms } from "./forms.js";
 import { followLinks } from "./links.js";
 import { hideField } from "./required.js";
 import { undoMistake } from "./undo.js";
-import { MARKUP, guestPath, numbered, publish, register, rest, rocketmq, setup, subscribe } from "./weir.js";
+import {
+  MARKUP,
+  bindCel,
+  guestPath,
+  numbered,
+  publish,
+  register,
+  rest,
+  rocketmq,
+  setup,
+  subscribe,
+} from "./weir.js";
 
 const crcOf = (guest) =>
   crc32(readFileSync(guestPath(guest)))
@@ -147,9 +160,7 @@ await step(
     await see("minutes must be a number");
     await field("minutes").fill("1.5");
     await button("Save configuration").click();
-    await button("Save", dialog).click();
-    await see("minutes", dialog.getByRole("alert"));
-    await confirm("Cancel");
+    await see("/minutes", page.getByRole("alert"));
     assert.equal(await field("minutes").inputValue(), "1.5");
     await field("minutes").fill("9007199254740993");
     await button("Edit as JSON").click();
@@ -161,8 +172,10 @@ await step(
     );
     assert.equal(await field("minutes").inputValue(), "9007199254740993");
   },
-  /status of 4.*LateFlights\/config/,
+  /status of 422.*manifest\/diff/,
 );
+
+await changeClass();
 
 await step(
   "a refused upload says why",
@@ -186,7 +199,7 @@ await step("page and search topics", async () => {
       owner: n % 2 ? "bob" : "eve",
     });
   await follow("Topics");
-  await see("1–25 of 32");
+  await see("1–25 of 33");
   await look("topics");
   await button("Next").click();
   await row("sensor-39").waitFor();
@@ -200,7 +213,17 @@ await step("page and search topics", async () => {
 
 await step("configure a lister, and list as a client", async () => {
   await register("tenant-lister");
-  await rest("PUT", "/weir/v1/listing/lister", { class: "demo.TenantLister" });
+  await open("extension", { class: "demo.TenantLister" });
+  await see("not in use", region("Details"));
+  assert.equal(await page.getByRole("link", { name: "Candidate" }).count(), 0);
+  await follow("Listing");
+  await page.getByText("Choose another lister").click();
+  await field("Lister class").selectOption("demo.TenantLister");
+  await button("Use this lister").click();
+  await see(/lose \d+ of their \d+ topics/, dialog);
+  await look("lister");
+  await confirm("Switch");
+  await see("Instead of weir.PropertyEquality", region("Lister in use"));
   await open("extension", { class: "demo.TenantLister", tab: "config" });
   await field("role_property").fill("owner");
   await button("Add to rules").click();
@@ -227,8 +250,23 @@ await step("configure a lister, and list as a client", async () => {
   assert.equal(await row("lister in use").count(), 1);
 });
 
+await step("the lister's own configuration is shown, and the default returns", async () => {
+  await rest("PUT", "/weir/v1/listing/lister", {
+    class: "demo.TenantLister",
+    config: { role_property: "team" },
+  });
+  await open("extension", { class: "demo.TenantLister", tab: "config" });
+  await see("the lister in use");
+  await follow("Listing");
+  await see("role_property: team", region("Lister in use"));
+  await button("Return to the default").click();
+  await confirm("Switch");
+  await see("From the configuration file", region("Lister in use"));
+});
+
 await undoMistake("public/default");
 await hideField("public/default");
+await useForms("public/default");
 
 await step("a backtrace in the log has a line for each frame", async () => {
   await rest("PUT", "/weir/v1/bindings", { topic: "panics", filters: ["demo.Misbehaving"] });
@@ -271,6 +309,9 @@ await step("bind a RocketMQ group", async () => {
   assert.match((await consumer.line()) + (await consumer.line()), /body-2/);
   await follow("RocketMQ groups");
   await see("25% pass", region("Orders@billing"));
+  await page.getByRole("searchbox").fill("demo.swap");
+  await see("1–1 of 1");
+  await page.getByRole("searchbox").fill("");
   await look("groups");
 });
 
@@ -286,6 +327,18 @@ await step("open the class that a group has uploaded", async () => {
   await see(crcOf("odd"), fact("CRC"));
   await follow("Show group");
   await region("Orders@audit").waitFor();
+});
+
+await step("a group's card and the removal of its class name the binding that would take over", async () => {
+  await bindCel({ group: "Orders@audit" }, "true");
+  await see("takes the place of the group's binding (weir.Cel)", region("Orders@audit"));
+  await follow("demo.Swap", region("Orders@audit"));
+  await button("Remove").click();
+  await see("the group's binding (weir.Cel) takes the place of demo.Swap", dialog);
+  await confirm("Cancel");
+  await bindCel({ group: "Orders@idle", "all-consumers": true }, "true");
+  await follow("RocketMQ groups");
+  await see("applies to every consumer of the group", region("Orders@idle"));
 });
 
 await followLinks();

@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import {
+  assertNoOffers,
   button,
   confirm,
   field,
@@ -142,13 +143,7 @@ await step("a read-only role sees everything but messages, and is offered no cha
   ]) {
     await open(view, params);
     await see(text, page.getByRole("main"));
-    const offers = await page.locator("main :is(button, a.button, .drop-zone)").allTextContents();
-    const reads = /^(Show.*|List topics|Look up a history|Consumers|Quarantine)$/;
-    assert.deepEqual(
-      offers.filter((label) => !reads.test(label)),
-      [],
-      view,
-    );
+    await assertNoOffers(view);
   }
   await follow("Topics");
   await follow("orders");

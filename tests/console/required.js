@@ -33,25 +33,30 @@ export async function hideField(namespace) {
     await receives([{ payload: '{"email":"***@x"}' }]);
   });
 
-  await step("a mask that makes a filter reject is saved only on purpose", async () => {
-    const other = `${topic}-compared`;
-    await subscribe(other, "s");
-    await bindCel({ topic: other }, 'payload.email == "ann@x"');
-    await publish(other, [{ payload: '{"email":"ann@x"}' }]);
-    await open("binding", { kind: "topic" });
-    await field("Name").fill(other);
-    await field("Required binding").fill("masked");
-    await field("Class").selectOption("weir.Redact");
-    await button("Edit as JSON").click();
-    const config = { fields: [{ path: "email", action: "keep-last", count: 2 }] };
-    await page.locator("textarea:visible").fill(JSON.stringify(config));
-    await button("Save binding").click();
-    await button("Save", dialog).click();
-    await see("nothing was changed, because a filter would see other values", dialog);
-    await dialog.getByLabel("Do it anyway").check();
-    await confirm("Save");
-    await see("Binding created");
-  });
+  await step(
+    "a mask that makes a filter reject is saved only on purpose",
+    async () => {
+      const other = `${topic}-compared`;
+      await subscribe(other, "s");
+      await bindCel({ topic: other }, 'payload.email.indexOf("ann") == 0');
+      await publish(other, [{ payload: '{"email":"ann@x"}' }]);
+      await open("binding", { kind: "topic" });
+      await field("Name").fill(other);
+      await field("Required binding").fill("masked");
+      await field("Class").selectOption("weir.Redact");
+      await button("Edit as JSON").click();
+      const config = { fields: [{ path: "email", action: "keep-last", count: 2 }] };
+      await page.locator("textarea:visible").fill(JSON.stringify(config));
+      await button("Save binding").click();
+      await button("Save", dialog).click();
+      await see("nothing was changed, because a filter would see other values", dialog);
+      assert.doesNotMatch(await dialog.innerText(), /--allow-rejects/);
+      await dialog.getByLabel("Do it anyway").check();
+      await confirm("Save");
+      await see("Binding created");
+    },
+    /status of 412.*bindings\?/,
+  );
 
   await step("a message is shown before and after, and deleting leaves the ordinary binding", async () => {
     await open("messages", { topic, as: "support" });

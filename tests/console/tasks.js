@@ -144,11 +144,16 @@ export async function dropFromQuarantine(topic) {
   await rows.first().getByRole("button").first().click();
   await see(MARKUP, dialog);
   await confirm("Close");
+  await see("2 messages in all");
+  const message = await rows.first().getByRole("button").first().textContent();
   await button("Drop", rows.last()).click();
   await confirm("Cancel");
   await button("Drop", rows.first()).click();
   await confirm("Drop");
   await rows.nth(1).waitFor({ state: "detached" });
   assert.equal(await rows.count(), 1);
+  await open("messages/why", { topic, subscription: "billing", message });
+  await see("dropped from the quarantine", region("billing"));
+  await page.goBack();
   return receives;
 }

@@ -1,19 +1,39 @@
-// The admin of one tenant, with authentication on.
+// The admin of one tenant and then a read-only role, with authentication on.
 
 import assert from "node:assert/strict";
-import { button, field, finish, follow, look, open, page, row, see, signIn, step } from "./browser.js";
+import {
+  assertNoOffers,
+  button,
+  field,
+  finish,
+  follow,
+  look,
+  open,
+  page,
+  region,
+  row,
+  see,
+  signIn,
+  step,
+} from "./browser.js";
+import { useForms } from "./forms.js";
 import { followLinks } from "./links.js";
 import { searchLists } from "./lists.js";
 import { filterTopic } from "./tasks.js";
 import { rest, setup } from "./weir.js";
 
 const FOREIGN = "persistent://public/default/secret";
+const { tenant } = setup;
+const namespace = `${tenant}/shop`;
 
 await step(
   "a shared link survives signing in",
   async () => {
-    await rest("PUT", "/admin/v2/tenants/acme", { adminRoles: ["alice"], allowedClusters: ["standalone"] });
-    await rest("PUT", "/admin/v2/namespaces/acme/shop", {});
+    await rest("PUT", `/admin/v2/tenants/${tenant}`, {
+      adminRoles: ["alice"],
+      allowedClusters: [setup.cluster],
+    });
+    await rest("PUT", `/admin/v2/namespaces/${namespace}`, {});
     await rest("PUT", "/weir/v1/bindings", {
       topic: FOREIGN,
       filters: [{ class: "weir.Tag", config: { expression: "a" } }],
@@ -23,27 +43,33 @@ await step(
     await page.getByRole("alert").waitFor();
     await look("sign-in");
     await signIn(setup.alice);
-    await see("acme/shop has no topics");
-    assert.deepEqual(await field("Namespace").locator("option").allTextContents(), ["acme/shop"]);
+    await see(`${namespace} has no topics`);
+    assert.deepEqual(await field("Namespace").locator("option").allTextContents(), [namespace]);
     assert.equal(await page.evaluate(() => localStorage.length + document.cookie.length), 0);
   },
   /status of 401.*session|status of 404.*sign-in/,
 );
 
-await filterTopic("acme/shop", "demo.Swap@acme");
+await filterTopic(namespace, `demo.Swap@${tenant}`);
 
 await step("what belongs to others is left out or explained", async () => {
   await follow("Overview");
   await see("3 in total", page.getByRole("group", { name: "Accepted" }));
   await follow("Bindings");
-  await row("acme/shop").waitFor();
+  await row(namespace).waitFor();
   assert.equal(await row("").count(), 1);
-  for (const name of ["hidden", "plans@acme"])
-    await rest("PUT", `/weir/v1/tables/${name}?key=id`, Buffer.from("id,tier\n7,gold\n"));
+  for (const name of ["hidden", `plans@${tenant}`])
+    await rest("PUT", `/weir/v1/tables/${name}?key=id`, Buffer.from("id,tier\n7,gold\n8,free\n"));
   await follow("Tables");
-  await see("id, tier", row("plans@acme"));
+  await see("id, tier", row(`plans@${tenant}`));
   assert.equal(await row("").count(), 1);
   await look("tables");
+  await follow(`plans@${tenant}`);
+  await see("2 of 2 rows", region("First rows"));
+  await field("Key").fill("8 ");
+  await button("Look up").click();
+  await see("free", region("The row with this key"));
+  await look("rows");
   await follow("Audit log");
   await see(/^alice/, row("binding.set"));
   assert.equal(await row("secret").count(), 0);
@@ -55,7 +81,8 @@ await step("what belongs to others is left out or explained", async () => {
   await look("installed-class");
 });
 
-await searchLists("acme/shop");
+await useForms(namespace, `@${tenant}`);
+await searchLists(namespace);
 await followLinks();
 
 await step(
@@ -76,5 +103,22 @@ await step(
   },
   /status of 404.*sign-in/,
 );
+
+await step("a read-only role sees the tenant's work, and is offered no change", async () => {
+  await signIn(setup.viewer);
+  await see("Your role is read-only");
+  for (const [view, params, text] of [
+    ["topic", { topic: `persistent://${namespace}/parcels` }, "key != 'pasted'"],
+    ["binding/history", { required: `mail@${tenant}` }, "3 · rolled back"],
+    ["extension", { class: `demo.Swap@${tenant}` }, "Versions"],
+    ["extension", { class: `demo.Swap@${tenant}`, tab: "config" }, "Schema"],
+    ["tables/rows", { table: "hidden" }, "cannot see rows"],
+    ["listing", { namespace }, "This client gets"],
+  ]) {
+    await open(view, params);
+    await see(text, page.getByRole("main"));
+    await assertNoOffers(view);
+  }
+});
 
 await finish();

@@ -93,7 +93,7 @@ export async function undoMistake(namespace) {
       await confirm("Roll back");
       assert.equal(await expressionOf(target), GOOD);
       await see(/^retained$/, region("Rolled back"));
-      await row("6 · replaced").waitFor();
+      await row("6 · rolled back").waitFor();
       await look("history");
       await button("Rewind", region("Rolled back")).click();
       await look("rewind");

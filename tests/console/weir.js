@@ -12,11 +12,12 @@ export const setup = JSON.parse(process.argv[2]);
 export const guestPath = (name) => join(target, "guests", `${name}.wasm`);
 
 /** Calls the admin API as a superuser, and returns the response's text. */
-export async function rest(method, path, body) {
+export async function rest(method, path, body, headers) {
   const response = await fetch(setup.admin + path, {
     method,
     headers: {
       "Content-Type": "application/json",
+      ...headers,
       ...(setup.token && { Authorization: `Bearer ${setup.token}` }),
     },
     body: body instanceof Uint8Array ? body : JSON.stringify(body),

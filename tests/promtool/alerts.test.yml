@@ -132,24 +132,25 @@ tests:
 
   - interval: 1m
     input_series:
-      - series: 'weir_extension_messages_total{job="weir",instance="bad",class="demo.Filter",outcome="broke"}'
+      - series: 'weir_step_failures_total{job="weir",class="weir.Cel",topic="orders",subscription="bad"}'
         values: 0+2x60
-      - series: 'weir_extension_messages_total{job="weir",instance="good",class="demo.Filter",outcome="broke"}'
+      - series: 'weir_step_failures_total{job="weir",class="weir.Cel",topic="orders",subscription="good"}'
         values: 0+2x60
-      - series: 'weir_extension_messages_total{job="weir",instance="bad",class="demo.Filter",outcome="accepted"}'
+      - series: 'weir_step_evaluations_total{job="weir",class="weir.Cel",topic="orders",subscription="bad"}'
         values: 0+100x60
-      - series: 'weir_extension_messages_total{job="weir",instance="good",class="demo.Filter",outcome="accepted"}'
-        values: 0+300x60
+      - series: 'weir_step_evaluations_total{job="weir",class="weir.Cel",topic="orders",subscription="good"}'
+        values: 0+30000x60
     alert_rule_test:
       - alertname: WeirFilterFailing
         eval_time: 45m
         exp_alerts:
-          - exp_labels: {severity: warning, job: weir, instance: bad, class: demo.Filter}
+          - exp_labels: {severity: warning, job: weir, class: weir.Cel, topic: orders, subscription: bad}
             exp_annotations:
-              summary: "demo.Filter fails on more than 1% of messages"
+              summary: "weir.Cel fails on more than 1% of the messages of orders for bad"
               description: >-
-                `weir extension show CLASS` has the last failure. Fix the filter or the producer, or run `weir extension
-                rollback CLASS`. With the policy `discard`, these messages are being dropped.
+                `weir extension logs CLASS` has the reasons, with the topic and the subscription. For a RocketMQ group's own
+                class, use `weir extension show CLASS --scope TOPIC@GROUP`. Fix the expression, the filter or the producer, or
+                roll back. With the policy `discard`, these messages are being dropped.
 
   - interval: 1m
     input_series:

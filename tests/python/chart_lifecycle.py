@@ -119,7 +119,7 @@ def main(cluster):
     cluster.deploy()
     assert not cluster.initialises(), "an upgrade after a rollback"
     cluster.call("PATCH", f"{CONFIG_MAPS}/weir", {"data": {"weir.toml": '"state-required" = false'}})
-    cluster.deploy()
+    cluster.deploy("--force-conflicts")
     assert cluster.initialises(), "an upgrade of a release that needed no state"
     cluster.deploy()
     assert not cluster.initialises(), "the next upgrade"

@@ -1,6 +1,7 @@
 // Maps addresses to views, and moves the focus when the view changes.
 
 import { fill } from "./lib/dom.js";
+import { forgetForm, navigateDraft } from "./lib/draft.js";
 import { currentRoute, href } from "./lib/links.js";
 import { empty, failure, heading, link } from "./ui/content.js";
 import { loading } from "./ui/live.js";
@@ -62,6 +63,7 @@ export function route(main, session, lifetime, rates) {
     visit.abort();
     visit = new AbortController();
     const { signal } = visit;
+    navigateDraft();
     const focused = document.activeElement?.getAttribute("data-focus") ?? "";
     for (const dialog of document.querySelectorAll("dialog")) dialog.close();
     fill(main, loading());
@@ -76,6 +78,7 @@ export function route(main, session, lifetime, rates) {
   }
 
   lifetime.addEventListener("abort", () => visit.abort());
+  lifetime.addEventListener("abort", forgetForm);
   addEventListener("hashchange", show, { signal: lifetime });
   void show();
 }

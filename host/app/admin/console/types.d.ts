@@ -105,13 +105,28 @@ interface Build {
   sha256: string;
 }
 
+interface Artifact extends Build {
+  crc32: string;
+}
+
+interface Registered extends Record<"candidate" | "unchanged" | "reconfigured", boolean> {
+  class: string;
+}
+
+interface ClassPreview extends Record<"revision" | "version-before", string> {
+  version: string | null;
+  "changes-config": boolean;
+  config: unknown;
+  obstacle: string | null;
+  warnings: string[];
+}
+
 /** A tenant's admin gets none of the optional fields for an installed class. */
-interface Extension extends Build {
+interface Extension extends Artifact {
   class: string;
   scope: string | null;
   kinds: string[];
   form: string;
-  crc32: string;
   source: string;
   status: "active" | "unconfigured" | "misconfigured" | "not-loaded" | "waiting" | "failed";
   state: string;
@@ -121,14 +136,18 @@ interface Extension extends Build {
   reads?: string[];
   config?: unknown;
   "config-set-by"?: string | null;
+  revision?: string;
+  "previous-config"?: unknown;
+  "config-is-rolled-back"?: boolean;
+  "overridden-by"?: { user: string; lister: boolean; config: unknown }[];
   "refers-to"?: string | null;
   "deadline-micros"?: number | null;
   "memory-limit"?: number | null;
-  kept?: (Build & { since: number; until: number | null; reason: string })[];
-  "taken-back"?: (Build & { at: number; reason: string })[];
+  kept?: (Artifact & { since: number; until: number | null; reason: string })[];
+  "taken-back"?: (Artifact & { at: number; reason: string })[];
   "unaccepted-rollback"?: "version" | "configuration" | null;
   trial?: { judged: number; broke: number; messages: number; "of-configuration": boolean } | null;
-  candidate?: (Build & { since: number; state: string; source: string }) | null;
+  candidate?: (Artifact & { since: number; state: string; source: string; config: unknown }) | null;
   counts?: Omit<Counts, "failed"> & {
     calls: number;
     broke: number;
@@ -201,11 +220,13 @@ interface BindingChange {
   source: string;
   before: Binding | null;
   after: Binding | null;
+  restores?: number;
 }
 
 interface Rollback {
-  since: number;
-  rewinds: { topic: string; subscription: string; position: string; missing: string[] }[];
+  since?: number;
+  commands: string[];
+  rewinds: { topic: string; subscription: string; position: string; missing: string[]; busy: boolean }[];
   resets: { topic: string; group: string; to: number; command: string }[];
   unconfirmed: string | null;
   "may-reveal": boolean;
@@ -233,6 +254,7 @@ interface SubscriptionChange extends Record<"different" | "no-longer-accepted", 
 }
 
 interface ChangePreview extends Record<"warnings" | "unexamined", string[]> {
+  listings?: ListingChange | null;
   subscriptions: SubscriptionChange[];
 }
 
@@ -273,6 +295,7 @@ interface Group {
   topic: string;
   group: string;
   backlog: number | null;
+  "displaced-classes": string[];
   paused: string | null;
   "paused-code": string | null;
   chain: Chain | null;
@@ -311,7 +334,13 @@ interface Messages {
 interface Decision {
   at: number;
   outcome: string;
-  filters: (Build & { class: string; said: string })[];
+  filters: (Build & {
+    class: string;
+    said: string;
+    required?: string;
+    expression?: string;
+    replaced?: boolean;
+  })[];
   reason?: string;
 }
 
@@ -357,6 +386,15 @@ interface Quarantined extends Required<MessageRef> {
   reason: string;
 }
 
+interface ListingChange extends Record<"examples" | "warnings", string[]> {
+  summary: string;
+  undo: string | null;
+}
+
+interface Lister extends Record<"class" | "origin" | "configured", string> {
+  listings?: ListingChange;
+}
+
 interface Listing {
   lister: string;
   properties: Record<string, string>;
@@ -380,7 +418,7 @@ interface Responses {
   topics: { total: number; topics: Topic[] };
   subscriptions: Subscription[];
   "rocketmq/groups": { total: number; groups: Group[] };
-  "listing/lister": { class: string };
+  "listing/lister": Lister;
   messages: Messages;
   "message/why": Diagnosis;
   quarantine: { messages: Quarantined[]; next: string | null };

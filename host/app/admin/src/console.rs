@@ -3,6 +3,7 @@
 //! The routes are part of `/weir/v1` and have rows in the permission table, like all others.
 
 pub(super) mod chain;
+mod class_preview;
 pub(super) mod files;
 mod groups;
 mod overview;
@@ -29,4 +30,5 @@ pub(super) fn routes() -> Api {
         .merge(topics::routes())
         .merge(groups::routes())
         .merge(schema::routes())
+        .merge(class_preview::routes())
 }

@@ -87,8 +87,13 @@ pub(super) async fn promote(global: &GlobalOptions, class: &str, force: bool) ->
         return output::json(&registered);
     }
     let build = describe_build(&admin, &registered).await;
-    let promoted = if registered.unchanged { "configuration" } else { "version" };
-    output::line(&format!("the candidate's {promoted} of {class} is now active ({build})"));
+    let promoted = match (registered.unchanged, registered.reconfigured) {
+        (true, _) => "configuration",
+        (false, true) => "version and configuration",
+        (false, false) => "version",
+    };
+    let verb = if !registered.unchanged && registered.reconfigured { "are" } else { "is" };
+    output::line(&format!("the candidate's {promoted} of {class} {verb} now active ({build})"));
     Ok(())
 }
 

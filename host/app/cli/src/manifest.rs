@@ -2,6 +2,7 @@
 
 mod read;
 mod table_files;
+mod tenant;
 mod write;
 
 use std::path::PathBuf;
@@ -24,7 +25,7 @@ struct Location {
     /// Directory of the manifest, which consists of its *.toml files.
     #[arg(value_name = "DIR")]
     directory: PathBuf,
-    /// Manage only this tenant's classes, tables and bindings. A tenant's admin needs it.
+    /// Manage only this tenant's classes, tables and bindings. A tenant's admin needs it. The manifest may then omit @TENANT.
     #[arg(long)]
     tenant: Option<String>,
 }
@@ -105,6 +106,9 @@ impl Apply {
         let mut files = read::Files::read(&self.location.directory)?;
         (options.tenant, options.prune, options.force, options.count) =
             (self.location.tenant, self.prune, self.force, count);
+        if let Some(name) = &options.tenant {
+            tenant::complete(&mut files.manifest, name);
+        }
         let mut artifacts = files.load_artifacts(&admin, options.tenant.as_deref(), global.output).await?;
         let tables = files.load_tables(&admin, artifacts.iter().map(|it| it.len() as u64).sum()).await?;
         artifacts.extend(tables);

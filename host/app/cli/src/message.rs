@@ -1,7 +1,9 @@
 //! `weir message`: stored messages, and delivery diagnosis for one of them.
 
 use clap::Subcommand;
-use weir_client::admin::model::{Decision, Explanation, MessageDiagnosis, TableRead, build_label};
+use weir_client::admin::model::{
+    Decision, Explanation, FilterVerdict, MessageDiagnosis, TableRead, build_label,
+};
 
 use super::arguments;
 use super::global_options::GlobalOptions;
@@ -152,6 +154,21 @@ fn no_decision_hint(diagnosis: &MessageDiagnosis) -> String {
     format!("no decision is recorded for this message: {since}{again}")
 }
 
+/// Tells a step from others of its class. An expression that still applies has an explanation of its own, unless it is SQL92
+/// or a list of tags.
+fn step_name(FilterVerdict { class, required, expression, replaced, .. }: &FilterVerdict) -> String {
+    let expression = expression.as_deref().filter(|_| *replaced || class != "weir.Cel").map(one_line);
+    let notes = [
+        required.as_ref().map(|name| format!("required: {name}")),
+        expression,
+        replaced.then(|| "changed since".to_owned()),
+    ];
+    match Vec::from_iter(notes.into_iter().flatten()).join("; ") {
+        notes if notes.is_empty() => class.clone(),
+        notes => format!("{class} ({notes})"),
+    }
+}
+
 /// Adds a row for each filter of a decision. Shared columns appear only in the first row.
 fn add_decision_rows(table: &mut Table, when: &str, decision: &Decision) {
     let Decision { outcome, filters, reason, .. } = decision;
@@ -160,7 +177,7 @@ fn add_decision_rows(table: &mut Table, when: &str, decision: &Decision) {
         table.row([
             first(when),
             first(outcome),
-            filter.class.clone(),
+            step_name(filter),
             build_label(&filter.version, &filter.sha256),
             filter.said.clone(),
             first(reason.as_deref().unwrap_or("-")),

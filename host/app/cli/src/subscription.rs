@@ -70,8 +70,12 @@ impl Subscription {
             }
             Self::Rewind { which: Selector { topic, subscription }, to, force } => {
                 admin.rewind_subscription(&topic, &subscription, &to, force).await?;
+                let only = moved_partitions(&to).map(|it| format!(", only in {it}")).unwrap_or_default();
                 let to = to.parse().map_or(to, output::format_time);
-                confirm(global.output, &format!("subscription {subscription} of {topic}: moved to {to}"))
+                confirm(
+                    global.output,
+                    &format!("subscription {subscription} of {topic}: moved to {to}{only}"),
+                )
             }
             Self::Assign { which: Selector { topic, subscription }, role } => {
                 admin.assign_subscription(&topic, &subscription, &role).await?;
@@ -100,6 +104,14 @@ fn position(text: &str) -> Result<String, String> {
     position.ok_or_else(|| {
         "expected earliest, latest, an age such as 15m, a time such as 2026-01-31T08:00:00Z, or a message ID".to_owned()
     })
+}
+
+/// Names the partitions of some message IDs, if they have any.
+fn moved_partitions(position: &str) -> Option<String> {
+    let numbers =
+        Vec::from_iter(position.split(',').filter_map(|id| id.split(':').nth(2)).filter(|it| *it != "-1"));
+    let noun = if numbers.len() > 1 { "partitions" } else { "partition" };
+    (!numbers.is_empty()).then(|| format!("{noun} {}", numbers.join(", ")))
 }
 
 fn print(subscriptions: &[SubscriptionDetails]) {

@@ -42,6 +42,8 @@ pub struct PlanError {
     pub kind: ErrorKind,
     /// The text for the caller.
     pub reason: String,
+    /// That text without the command line's options, if it names any.
+    pub cause: Option<String>,
     /// Its code, if that says more than its kind.
     pub code: Option<ErrorCode>,
     /// The parts of the reason, if it lists several.
@@ -53,7 +55,7 @@ pub type PlanResult<T> = Result<T, PlanError>;
 
 impl PlanError {
     pub(crate) fn new(kind: ErrorKind, reason: impl Into<String>) -> Self {
-        Self { kind, reason: reason.into(), code: None, problems: Vec::new() }
+        Self { kind, reason: reason.into(), cause: None, code: None, problems: Vec::new() }
     }
 
     fn with_code(self, code: Option<ErrorCode>) -> Self {
@@ -72,6 +74,7 @@ impl PlanError {
         Self {
             kind: ErrorKind::Precondition,
             reason,
+            cause: None,
             code: Some(ErrorCode::StrictRefusal),
             problems: warnings,
         }

@@ -9,6 +9,7 @@
 
 pub mod audit;
 pub mod bindings;
+pub mod class_uses;
 mod cluster;
 mod context;
 mod error;

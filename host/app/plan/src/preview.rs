@@ -23,6 +23,7 @@ pub(crate) mod extent;
 mod gateway;
 mod groups;
 mod misdirected;
+mod names;
 mod report;
 mod retention;
 mod reveal;
@@ -76,11 +77,9 @@ pub async fn guard(requester: &Requester, change: &Change, overrides: Overrides)
         return Ok(());
     }
     let params = PreviewParams { count: None, timeout: Some(GUARD_SECONDS) };
-    let found = of_bindings(requester, vec![change.clone()], params).await;
-    found
-        .ok()
-        .and_then(|it| it.refusal(overrides))
-        .map_or(Ok(()), |reason| Err(PlanError::needs_force(reason)))
+    let Ok(found) = of_bindings(requester, vec![change.clone()], params).await else { return Ok(()) };
+    let Some(reason) = found.refusal(overrides) else { return Ok(()) };
+    Err(PlanError { cause: found.cause_of_refusal(overrides), ..PlanError::needs_force(reason) })
 }
 
 /// Evaluates recent messages with a binding that the caller may set.

@@ -11,20 +11,55 @@ use crate::rewrite::tree::{is_lookup, literal, string_literal, variable};
 /// The name of a variable of the message, and the steps from there. `None` is any item.
 type Path = Vec<Option<String>>;
 
+/// The type of a literal, or of a JSON value that can be compared with one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[expect(missing_docs, reason = "the names are those of JSON")]
+pub enum JsonType {
+    Bool,
+    Number,
+    String,
+}
+
+#[derive(Default)]
 struct Finder {
     /// What each variable stands for, if that is known. Innermost last.
     variables: Vec<(String, Option<Path>)>,
+    /// Whether a value that is converted to a string is no longer followed.
+    keeps_types: bool,
     found: Vec<(ComparedPart, Comparison)>,
+    types: Vec<(PayloadRead, JsonType)>,
+}
+
+fn search(expression: &str, keeps_types: bool) -> Finder {
+    let root = |name: &str| (name.to_owned(), Some(vec![Some(name.to_owned())]));
+    let variables = vec![root("payload"), root("properties")];
+    let mut finder = Finder { variables, keeps_types, ..Finder::default() };
+    if let Ok(tree) = parse(expression) {
+        finder.visit(&tree);
+    }
+    finder
 }
 
 /// Takes an expression that has been compiled.
 pub(crate) fn find(expression: &str) -> Vec<(ComparedPart, Comparison)> {
-    let root = |name: &str| (name.to_owned(), Some(vec![Some(name.to_owned())]));
-    let mut finder = Finder { variables: vec![root("payload"), root("properties")], found: Vec::new() };
-    if let Ok(tree) = parse(expression) {
-        finder.visit(&tree);
+    search(expression, false).found
+}
+
+/// Returns the fields of the payload that a valid expression compares with literals, each with the literal's type.
+pub fn compared_types(expression: &str) -> Vec<(PayloadRead, JsonType)> {
+    search(expression, true).types
+}
+
+fn part_at(path: Option<Path>) -> Option<ComparedPart> {
+    match &path?[..] {
+        [Some(root), Some(name)] if root == "properties" => {
+            Some(ComparedPart::Property(name.as_str().into()))
+        }
+        [Some(root), path @ ..] if root == "payload" => {
+            Some(ComparedPart::Payload(PayloadRead { path: path.to_vec(), extent: ReadExtent::Whole }))
+        }
+        _ => None,
     }
-    finder.found
 }
 
 fn step(path: Option<Path>, name: Option<&str>) -> Option<Path> {
@@ -43,6 +78,7 @@ impl Finder {
                 ("lowerAscii" | "upperAscii" | "trim" | "value" | "orValue", Some(value), _) => {
                     self.path(value)
                 }
+                ("string", ..) if self.keeps_types => None,
                 ("string" | "dyn", None, [value]) => self.path(value),
                 _ => None,
             },
@@ -50,25 +86,20 @@ impl Finder {
         }
     }
 
-    fn add(&mut self, path: Option<Path>, comparison: Comparison) {
-        let part = match &path.unwrap_or_default()[..] {
-            [Some(root), Some(name)] if root == "properties" => ComparedPart::Property(name.as_str().into()),
-            [Some(root), path @ ..] if root == "payload" => {
-                ComparedPart::Payload(PayloadRead { path: path.to_vec(), extent: ReadExtent::Whole })
+    fn compare(&mut self, path: Option<Path>, other: &IdedExpr, with_text: fn(String) -> Comparison) {
+        let Some(part) = part_at(path) else { return };
+        let (json_type, comparison) = match literal(other) {
+            Some(LiteralValue::String(text)) => (JsonType::String, Some(with_text(text.inner().to_owned()))),
+            Some(LiteralValue::Int(_) | LiteralValue::UInt(_) | LiteralValue::Double(_)) => {
+                (JsonType::Number, Some(Comparison::Quantity))
             }
+            Some(LiteralValue::Boolean(_)) => (JsonType::Bool, None),
             _ => return,
         };
-        self.found.push((part, comparison));
-    }
-
-    fn compare(&mut self, path: Option<Path>, other: &IdedExpr, with_text: fn(String) -> Comparison) {
-        match literal(other) {
-            Some(LiteralValue::String(text)) => self.add(path, with_text(text.inner().to_owned())),
-            Some(LiteralValue::Int(_) | LiteralValue::UInt(_) | LiteralValue::Double(_)) => {
-                self.add(path, Comparison::Quantity);
-            }
-            _ => {}
+        if let ComparedPart::Payload(read) = &part {
+            self.types.push((read.clone(), json_type));
         }
+        self.found.extend(comparison.map(|comparison| (part, comparison)));
     }
 
     fn visit_with(&mut self, name: &str, path: Option<Path>, node: &IdedExpr) {

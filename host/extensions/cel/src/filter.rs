@@ -8,7 +8,8 @@ use weir_text::Reason;
 use weir_types::clock::Stopwatch;
 use weir_types::message::ColumnMapping;
 use weir_types::{
-    CallFailure, CallFailureKind, Field, MessageFilter, Messages, Verdict, YIELD_INTERVAL, yield_cpu,
+    CallFailure, CallFailureKind, Field, MessageFilter, Messages, ReadName, Verdict, YIELD_INTERVAL,
+    yield_cpu,
 };
 
 use crate::budget;
@@ -139,6 +140,15 @@ impl MessageFilter for CelFilter {
 
     fn payload_reads(&self) -> Vec<PayloadRead> {
         payload_reads(&self.expression)
+    }
+
+    fn absent_names(&mut self, messages: &Messages<'_>, rows: &[u32], in_payload: bool) -> Vec<ReadName> {
+        let mapping = ColumnMapping::of(&mut self.mapping, &self.program.fields, messages.fields());
+        crate::absent::names(
+            &self.program,
+            rows.iter().map(|&row| Message { messages, mapping, row }),
+            in_payload,
+        )
     }
 
     fn warnings(&self, format: &Format) -> Vec<String> {

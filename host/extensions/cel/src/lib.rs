@@ -15,10 +15,11 @@
 //! | `plan`, `program`, `operand` | A compiled expression, its inputs, and their unboxed values |
 //! | `check`, `rewrite`, `compile` | Turn text into a program |
 //! | `evaluate` | Runs a program on one message |
-//! | `explain`, `lint` | Find the condition that is false, and mistakes that a schema reveals |
+//! | `explain`, `lint`, `absent` | Find the condition that is false, and mistakes that a schema or the messages reveal |
 //! | `reach`, `comparisons` | Find the parts of the payload on which the result depends, and what it expects of them |
 //! | `filter` | Runs a program on a batch |
 
+mod absent;
 mod budget;
 mod check;
 mod comparisons;
@@ -43,5 +44,6 @@ mod tests;
 mod time;
 mod value;
 
+pub use comparisons::{JsonType, compared_types};
 pub use compile::{CelError, MAX_CEL_EXPRESSION};
 pub use filter::CelFilter;

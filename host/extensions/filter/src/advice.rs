@@ -1,11 +1,14 @@
 //! Advice on text that is legal, but probably meant as another syntax. Each is a problem, `; ` and the remedy.
 
-use weir_cel::CelFilter;
-use weir_schema::decode::Format;
+use serde_json::Value;
+pub use weir_cel::JsonType;
+use weir_cel::{CelFilter, compared_types};
+use weir_schema::decode::{Format, PayloadRead};
 use weir_types::MessageFilter as _;
 
 use crate::binding::{Binding, FilterRef, Target};
 use crate::builtins::{CEL, TAG};
+use crate::redact;
 
 /// Returns the advice on a binding's scope and expressions. Blocks briefly.
 pub fn of_binding(binding: &Binding) -> Vec<String> {
@@ -18,6 +21,39 @@ pub fn of_binding(binding: &Binding) -> Vec<String> {
         .chain(roles)
         .chain(binding.filters.iter().flat_map(of_filter))
         .collect()
+}
+
+/// The names in a binding that nothing checks without a schema.
+#[derive(Default)]
+pub struct UncheckedNames {
+    /// The fields of the payload that its CEL expressions read.
+    pub fields: Vec<PayloadRead>,
+    /// Those that they compare with a literal, with its type.
+    pub compared: Vec<(PayloadRead, JsonType)>,
+    /// The entries of `allow-properties`, each with whether its case is ignored.
+    pub allowed_properties: Vec<(String, bool)>,
+}
+
+impl UncheckedNames {
+    /// Blocks briefly.
+    pub fn of(binding: &Binding) -> Self {
+        let mut names = Self::default();
+        for FilterRef { class, config } in &binding.filters {
+            let Some(config) = config else { continue };
+            if let (CEL, Some(text)) = (class.as_str(), config["expression"].as_str())
+                && let Ok(filter) = CelFilter::new(text, |_| {})
+            {
+                names.fields.extend(filter.payload_reads());
+                names.compared.extend(compared_types(text));
+            }
+            let allowed = config["allow-properties"].as_array().filter(|_| class.as_str() == redact::CLASS);
+            let allowed = allowed.into_iter().flatten().filter_map(Value::as_str);
+            names
+                .allowed_properties
+                .extend(allowed.map(|name| (name.to_owned(), config["ignore-case"] == true)));
+        }
+        names
+    }
 }
 
 pub(crate) fn of_filter(FilterRef { class, config }: &FilterRef) -> Vec<String> {

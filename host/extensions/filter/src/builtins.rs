@@ -11,7 +11,7 @@ use weir_runtime::log_failure;
 use weir_types::message::ColumnMapping;
 use weir_types::{
     CallFailure, CallFailureKind, ClassName, ComparedPart, Comparison, Field, MessageFilter, Messages,
-    Verdict,
+    ReadName, Verdict,
 };
 
 use crate::redact::{self, HashKey};
@@ -66,9 +66,11 @@ fn tag() -> Builtin {
         let compared =
             |tag: &str| (ComparedPart::Property(Arc::clone(&property)), Comparison::Equals(tag.to_owned()));
         let comparisons = expression.tags().map(compared).collect();
+        let accepts_all = expression.matches(None);
         let matches = move |row: &Row<'_>| expression.matches(row.text(0));
         Ok(PropertyFilter {
             advice,
+            accepts_all,
             ..PropertyFilter::new(vec![Field::Property(property)], comparisons, matches)
         })
     })
@@ -156,6 +158,7 @@ struct PropertyFilter<F> {
     mapping: Option<ColumnMapping>,
     matches: F,
     advice: Option<String>,
+    accepts_all: bool,
 }
 
 /// One message of a batch.
@@ -175,7 +178,7 @@ impl<'a> Row<'a> {
 
 impl<F: Fn(&Row<'_>) -> bool> PropertyFilter<F> {
     fn new(fields: Vec<Field>, comparisons: Vec<(ComparedPart, Comparison)>, matches: F) -> Self {
-        Self { fields, comparisons, mapping: None, matches, advice: None }
+        Self { fields, comparisons, mapping: None, matches, advice: None, accepts_all: false }
     }
 
     fn fields(&self) -> &[Field] {
@@ -205,6 +208,16 @@ impl<F: Fn(&Row<'_>) -> bool + Send> MessageFilter for PropertyFilter<F> {
 
     fn comparisons(&self) -> Vec<(ComparedPart, Comparison)> {
         self.comparisons.clone()
+    }
+
+    fn absent_names(&mut self, messages: &Messages<'_>, rows: &[u32], _in_payload: bool) -> Vec<ReadName> {
+        let mapping = ColumnMapping::of(&mut self.mapping, &self.fields, messages.fields());
+        let absent = |(index, field): (usize, &Field)| {
+            let Field::Property(name) = field else { return None };
+            let is_absent = rows.iter().all(|&row| Row { messages, mapping, row }.text(index).is_none());
+            is_absent.then(|| ReadName::Property(Arc::clone(name)))
+        };
+        self.fields.iter().enumerate().filter(|_| !self.accepts_all).filter_map(absent).collect()
     }
 
     fn warnings(&self, _format: &weir_schema::decode::Format) -> Vec<String> {

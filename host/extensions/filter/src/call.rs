@@ -10,9 +10,9 @@ mod row_result;
 use std::sync::Arc;
 use std::time::Duration;
 
-use weir_registry::{BatchStats, ConfiguredExtension, Unavailable};
+use weir_registry::{BatchStats, ConfiguredExtension, GroupCounters, Unavailable};
 use weir_runtime::LogContext;
-use weir_types::{Messages, RuleMatches};
+use weir_types::{Messages, ReadName, RuleMatches};
 
 pub(crate) use activity::CallActivity;
 use batch_size::BatchSizers;
@@ -57,11 +57,11 @@ impl FilterCaller {
         }
     }
 
-    /// Evaluates rows with one filter and updates its metrics. In a time slice, the results may cover only
-    /// the first rows.
+    /// Evaluates rows with one filter, and updates its metrics and those of the `group` that has registered it. In a time
+    /// slice, the results may cover only the first rows.
     pub(crate) fn evaluate(
         &mut self,
-        filter: &Arc<ConfiguredExtension>,
+        (filter, group): (&Arc<ConfiguredExtension>, Option<&GroupCounters>),
         messages: &Messages<'_>,
         rows: &[u32],
         time_sliced: bool,
@@ -80,12 +80,14 @@ impl FilterCaller {
             }
         }
         filter.count(&stats);
-        let mut results = results?;
-        if stats.failed > 0
-            && let Some(failure) = last_failure(&results)
-        {
+        let failure = results.as_deref().ok().filter(|_| stats.failed > 0).and_then(last_failure);
+        if let Some(failure) = failure {
             filter.record_failure(failure);
         }
+        if let Some(group) = group {
+            group.count(&stats, failure);
+        }
+        let mut results = results?;
         if !time_sliced && results.len() < rows.len() {
             tracing::warn!(
                 class = %filter.class(),
@@ -116,6 +118,20 @@ impl FilterCaller {
             .unwrap_or_else(|error| RowResult::fail_all(rows, error.to_string()));
         results.resize_with(rows.len(), || RowResult::NotEvaluated);
         (results, calls.budget.active)
+    }
+
+    /// Asks the instance that has just evaluated the rows which of its names they all lack, unless that call has failed.
+    pub(crate) fn absent_names(
+        &mut self,
+        filter: &Arc<ConfiguredExtension>,
+        messages: &Messages<'_>,
+        rows: &[u32],
+        in_payload: bool,
+    ) -> Option<Vec<ReadName>> {
+        let mut instance = self.instances.take(filter.id())?;
+        let absent = instance.absent_names(messages, rows, in_payload);
+        self.instances.put(filter, instance);
+        Some(absent)
     }
 
     fn begin_call(&self, filter: &ConfiguredExtension) {

@@ -1,5 +1,6 @@
 //! Filter chains: the ordered filters of a binding, and the versions that evaluate each batch.
 
+pub(crate) mod absent;
 mod copies;
 pub(crate) mod hidden;
 mod live;
@@ -10,15 +11,16 @@ mod revision;
 mod stopped_queues;
 mod tables;
 pub(crate) mod trends;
+mod versions;
 
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
 use serde_json::Value;
-use weir_registry::{ConfiguredExtension, Place, Registry, Snapshot, Trial, Unavailable, VersionIdentity};
+use weir_registry::{ConfiguredExtension, GroupCounters, Place, Registry, Snapshot, Trial, Unavailable};
 use weir_runtime::LogContext;
 use weir_schema::decode::Format;
 use weir_types::{ClassName, Field, Form, Key, Kind, Scope, TopicName};
@@ -39,6 +41,7 @@ pub use pinned::Pinned;
 pub(crate) use pinned::{FilterHealth, Step};
 pub use revision::ChainRevision;
 pub use stopped_queues::StoppedQueues;
+pub use versions::{FilterVersion, StepSetting};
 
 /// Delay before a subscription retries an extension that cannot be called.
 const UNAVAILABLE_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -129,21 +132,16 @@ struct ResolvedFilters {
     transforms: bool,
     /// When to resolve again even if the registry is unchanged. Set if configuring a filter failed, or a table can expire.
     expires: Option<Instant>,
-}
-
-/// A filter of a chain and its version, for reporting what evaluated a message.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FilterVersion {
-    /// The filter's class.
-    pub class: ClassName,
-    /// The version that was active, or `None` if none could be called.
-    pub identity: Option<Arc<VersionIdentity>>,
+    /// One bit for each step whose [search for names](absent) has ended.
+    settled_steps: AtomicU64,
 }
 
 pub(crate) struct CallableFilter {
     pub(crate) filter: Arc<ConfiguredExtension>,
     pub(crate) trial: Option<Trial>,
     pub(crate) shadow: Option<ShadowHandle>,
+    /// Set if a RocketMQ group has registered the filter.
+    pub(crate) group: Option<GroupCounters>,
     /// Whether every message passes without a call; see [`crate::retry_topic`].
     pub(crate) is_waived: bool,
 }
@@ -460,7 +458,9 @@ impl Chain {
                 Scope::Installed => self.shadows.handle_for(&key.class, config.as_ref()),
                 Scope::Group(_) => None,
             };
-            found.map(|(filter, trial)| CallableFilter { filter, trial, shadow, is_waived: false })
+            let own = Key { scope: self.scope.clone(), class: filter.class.clone() };
+            let group = (index == 0).then(|| self.extensions.group_counters(&own)).flatten();
+            found.map(|(filter, trial)| CallableFilter { filter, trial, shadow, group, is_waived: false })
         };
         let mut filters: Vec<_> = match obstacle {
             None => self.binding.filters.iter().enumerate().map(resolve_filter).collect(),
@@ -501,15 +501,13 @@ impl Chain {
         let own_reads = Field::union(called().map(|filter| &**filter.reads()).chain(payload));
         let reads = Field::union([&*own_reads, self.fields_for_copies()].into_iter());
         let all_components = !self.covers_copies() && called().all(|filter| filter.is_component());
-        let versions = self.binding.filters.iter().zip(&filters).map(|(filter, found)| FilterVersion {
-            class: filter.class.clone(),
-            identity: found.as_ref().ok().map(|called| Arc::clone(called.filter.identity())),
-        });
+        let revisions = self.step_revisions(&classes);
         let resolved = Arc::new(ResolvedFilters {
             generation: classes.generation(),
             obstacle,
-            versions: versions.collect(),
-            revisions: self.step_revisions(&classes),
+            versions: self.versions_of(&filters, &revisions),
+            revisions,
+            settled_steps: AtomicU64::new(0),
             reads,
             own_reads,
             hidden_reads: possible.into_iter().map(|read| read.text.to_string()).collect(),

@@ -242,6 +242,14 @@ impl Worker {
             match result {
                 Ok((mut results, lacks_fallback)) => {
                     self.matches.extend(self.caller.matches.take().map(|it| (filter_index.into(), it)));
+                    if filter.is_built_in() && pass != Pass::RetrySlice {
+                        chain.search_names(filter_index.into(), &results, |in_payload| {
+                            let find = |view: &Messages<'_>| {
+                                self.caller.absent_names(filter, view, &batch.rows, in_payload)
+                            };
+                            batch.rewrites.view(messages, find)
+                        });
+                    }
                     let policy = admission.record(filter, step.on_failure, breaker, &results, n_requested)?;
                     // Only the version on trial is at fault, so its messages are neither discarded nor let through.
                     let policy = if lacks_fallback && policy != OnFailure::Pause {

@@ -64,6 +64,7 @@ pub use bindings::groups::{GroupSelection, MEMBER_TIMEOUT};
 pub use bindings::shared::{BindingStore, Coverage};
 pub use bindings::{Bindings, DEFAULT_SHADOW_CPU_PPM, usage_in};
 pub use builtins::{builtins, builtins_with};
+pub use chain::absent::ABSENT_AFTER;
 pub use chain::trends::{StepReport, Stop};
 pub use chain::{
     Chain, ChainRevision, Evaluation, Failure, FilterVersion, MaskedRead, Outcome, PauseReason, PauseStatus,

@@ -23,6 +23,7 @@ use weir_types::{
 use self::config::Rules;
 use self::schemas::Fitted;
 
+pub(crate) use self::config::RETRY_PROPERTIES;
 pub use self::hash::HashKey;
 
 pub(crate) const CLASS: &str = "weir.Redact";

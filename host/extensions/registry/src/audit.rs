@@ -22,6 +22,8 @@ pub struct ClassChange {
     pub after: Option<String>,
     /// The digest of the candidate afterwards.
     pub candidate: Option<String>,
+    /// Whether it replaces or removes the class configuration.
+    pub changes_config: bool,
 }
 
 /// Returns the recorder for a change that no request causes.
@@ -59,6 +61,14 @@ pub(crate) fn fingerprint(registration: &Registration, config: Option<&Value>) -
 }
 
 impl Registry {
+    /// Returns a digest of all that decides what a promotion, a removal or a rollback of a class does.
+    pub fn class_revision(&self, key: &Key) -> Option<String> {
+        let entry = self.state.classes.get(key)?;
+        let present = fingerprint(&entry.registration, entry.config.as_deref());
+        let previous = entry.registration.previous.first().map(|it| &it.checksums.sha256);
+        Some(digest_of(json!([present, previous, entry.good_config().as_deref()]).to_string().as_bytes()))
+    }
+
     /// Returns a digest of the version, configuration and candidate of each class, by the text of its key.
     pub fn fingerprints(&self) -> HashMap<String, String> {
         let table = self.state.classes.load();

@@ -15,8 +15,8 @@ use weir_types::clock::Stopwatch;
 use weir_types::message::Decoding;
 use weir_types::{
     Backtrace, CallFailure, CallFailureKind, ClassName, ComparedPart, Comparison, Field, Kind, ListRequest,
-    MessageFilter, MessagePart, Messages, Rewrite, RuleMatches, TopicLister, TopicSchemas, TopicSet, Topics,
-    Transforming, Verdict,
+    MessageFilter, MessagePart, Messages, ReadName, Rewrite, RuleMatches, TopicLister, TopicSchemas,
+    TopicSet, Topics, Transforming, Verdict,
 };
 
 use crate::stats::{BatchStats, VersionCounters};
@@ -207,6 +207,10 @@ impl MessageFilter for CountedInstance<dyn MessageFilter> {
 
     fn payload_reads(&self) -> Vec<PayloadRead> {
         self.instance.payload_reads()
+    }
+
+    fn absent_names(&mut self, messages: &Messages<'_>, rows: &[u32], in_payload: bool) -> Vec<ReadName> {
+        self.instance.absent_names(messages, rows, in_payload)
     }
 
     fn check_schemas(&self, topics: &[TopicSchemas]) -> Result<(), String> {

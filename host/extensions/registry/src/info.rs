@@ -72,7 +72,7 @@ pub struct ExtensionInfo {
     pub unaccepted_rollback: Option<Substitute>,
     /// What its owner should know although it has loaded, such as imports that trap when they are called.
     pub notes: Vec<String>,
-    /// Call statistics since startup for all artifacts with this class and version.
+    /// Call statistics since startup for all artifacts with this class and version, or for this group and artifact.
     pub counts: CallStats,
 }
 
@@ -90,6 +90,8 @@ pub enum Substitute {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub struct PreviousVersion {
+    /// CRC32 of the artifact, as eight hex digits.
+    pub crc32: String,
     /// SHA-256 of the artifact, in lower-case hex.
     pub sha256: String,
     /// The version that the artifact declares.
@@ -160,6 +162,8 @@ pub struct CandidateInfo {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub struct RolledBackVersion {
+    /// CRC32 of the artifact, as eight hex digits.
+    pub crc32: String,
     /// SHA-256 of the artifact, in lower-case hex.
     pub sha256: String,
     /// The version that the artifact declares.

@@ -9,7 +9,7 @@
 //! 4. What lookups read: `candidate`, `trial`, `entry`, `class_map` and `snapshot`. `substitute` decides where a previous
 //!    version may run.
 //! 5. The parts that own state: `loader` (with `opener` and `load_permits`), `plugin_files`, `crashes`,
-//!    `trial_policy` and `version_metrics`. `state` joins them and holds the writer lock. `shared` is the
+//!    `trial_policy`, `version_metrics` and `group_counters`. `state` joins them and holds the writer lock. `shared` is the
 //!    part that several instances can share.
 //! 6. `operations`: one module for each kind of change. `lookup` has the tables that extensions read.
 //! 7. The entry points: [`Registry`], [`ClassRequests`], and [`Watcher`] for the plugin directory.
@@ -26,6 +26,7 @@ mod entry;
 mod errors;
 #[cfg(test)]
 mod fixture;
+mod group_counters;
 mod info;
 mod load_permits;
 mod loader;
@@ -69,6 +70,7 @@ pub use configured::{ConfiguredExtension, VersionIdentity};
 pub use errors::{
     ActivateError, ConfigError, ConfigRejection, RegisterError, RemoveError, RollbackError, Unavailable,
 };
+pub use group_counters::GroupCounters;
 pub use info::{
     CandidateInfo, ClassConfig, ExtensionInfo, GroupRegistration, Inspection, PreviousVersion, RejectedFile,
     RolledBackVersion, Substitute, TrialInfo,

@@ -294,6 +294,7 @@ impl VersionRecord {
     pub(crate) fn info(&self) -> PreviousVersion {
         let deactivation = self.deactivation.as_ref();
         PreviousVersion {
+            crc32: format!("{:08x}", self.checksums.crc32),
             sha256: self.checksums.sha256.clone(),
             version: self.version.clone(),
             source: self.origin.to_string(),
@@ -352,6 +353,7 @@ impl RollbackRecord {
 
     pub(crate) fn info(&self) -> RolledBackVersion {
         RolledBackVersion {
+            crc32: format!("{:08x}", self.checksums.crc32),
             sha256: self.checksums.sha256.clone(),
             version: self.version.clone(),
             reason: self.reason.clone(),

@@ -19,6 +19,7 @@ use crate::class_map::ClassMap;
 use crate::crashes::Crashes;
 use crate::entry::{Entry, LastError};
 use crate::errors::{RegisterError, Unavailable};
+use crate::group_counters::GroupDirectory;
 use crate::loader::ArtifactLoader;
 use crate::lookup::loading::TableCache;
 use crate::operations::publish::Sharing;
@@ -64,6 +65,7 @@ pub(crate) struct State {
     pub loader: Option<ArtifactLoader>,
     pub trials: TrialPolicy,
     pub totals: VersionMetrics,
+    pub groups: GroupDirectory,
     /// Never held across a call into an extension.
     writer: Mutex<WriterState>,
     precedence: ReentrantMutex<()>,
@@ -144,6 +146,7 @@ impl State {
             loader,
             trials: TrialPolicy::new(options, end_trial),
             totals: VersionMetrics::default(),
+            groups: GroupDirectory::default(),
             writer: Mutex::new(WriterState { configs, files, crashes: Crashes::default() }),
             precedence: ReentrantMutex::default(),
             gate: RwLock::default(),

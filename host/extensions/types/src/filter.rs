@@ -8,7 +8,7 @@ use weir_schema::decode::{Action, Format, PayloadRead};
 use weir_text::{Reason, reason};
 
 use crate::message::Messages;
-use crate::{ComparedPart, Comparison, MessagePart, Rewrite, RuleMatches, TopicSchemas};
+use crate::{ComparedPart, Comparison, MessagePart, ReadName, Rewrite, RuleMatches, TopicSchemas};
 
 /// A filter's decision about one message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,6 +95,12 @@ pub trait MessageFilter: Send {
 
     /// Returns the parts of the payload that a built-in filter reads.
     fn payload_reads(&self) -> Vec<PayloadRead> {
+        Vec::new()
+    }
+
+    /// Returns the properties that a built-in filter reads and that none of the rows has. `in_payload` adds such fields of
+    /// the payload, for which it decodes the rows again.
+    fn absent_names(&mut self, _messages: &Messages<'_>, _rows: &[u32], _in_payload: bool) -> Vec<ReadName> {
         Vec::new()
     }
 

@@ -39,5 +39,7 @@ pub use position::{MessagePosition, Position, SeekTo, StoredEntry};
 pub use quarantine::QuarantineRow;
 pub use recent::{ACTIVITY_WINDOW, Recent};
 pub use ref_counter::RefCounter;
-pub use rules::{ComparedPart, Comparison, MessagePart, RuleCounts, RuleMatches, RuleName, TopicSchemas};
+pub use rules::{
+    ComparedPart, Comparison, MessagePart, ReadName, RuleCounts, RuleMatches, RuleName, TopicSchemas,
+};
 pub use transform::{MessageTransform, Rewrite, Transforming};

@@ -1,4 +1,4 @@
-//! What the host can learn from `weir.Redact` about its rules.
+//! What the host can learn from the built-in classes about their rules and expressions.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -74,6 +74,15 @@ pub enum ComparedPart {
     Payload(PayloadRead),
     /// The property with this name.
     Property(Arc<str>),
+}
+
+/// A property, or a field of the payload, that a built-in filter reads.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ReadName {
+    /// The name of the property.
+    Property(Arc<str>),
+    /// The field as the expression names it.
+    Payload(String),
 }
 
 /// What a built-in filter expects of a value.

@@ -92,6 +92,15 @@ pub struct FilterVerdict {
     /// The verdict: `accepted`, `rejected`, `rescheduled`, `failed`, or `not-asked` if the filter was not
     /// called.
     pub said: String,
+    /// The required binding that the filter belongs to.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub required: Option<String>,
+    /// In a diagnosis, the start of the expression that a built-in filter had, if the caller may read it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expression: Option<String>,
+    /// In a diagnosis, whether the filter no longer applies with this version and configuration.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub replaced: bool,
 }
 
 /// A trace record: the decision on one message for one subscription.

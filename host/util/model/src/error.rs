@@ -94,6 +94,9 @@ impl fmt::Display for ErrorCode {
 pub struct Refusal {
     /// What went wrong.
     pub reason: String,
+    /// The reason without what concerns only a request's syntax or the command line's options, if it has such parts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<String>,
     /// The kind of the error. Pulsar's routes have it only in the header `Weir-Error-Code`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub code: Option<ErrorCode>,

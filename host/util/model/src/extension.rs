@@ -143,6 +143,8 @@ pub struct Registered {
     pub replaced: bool,
     /// Whether a configuration was sent with it and is now active.
     pub configured: bool,
+    /// Whether that differs from the configuration that the class had.
+    pub reconfigured: bool,
     /// Whether it was registered as a candidate, leaving the active version unchanged.
     pub candidate: bool,
 }

@@ -39,17 +39,23 @@ impl ChangePreview {
 
     /// Returns why the change is refused, and what overrides that.
     pub fn refusal(&self, overrides: Overrides) -> Option<String> {
+        self.describe_refusal(overrides, [", or use --allow-rejects", ", or use --force"])
+    }
+
+    /// Returns only why the change is refused.
+    pub fn cause_of_refusal(&self, overrides: Overrides) -> Option<String> {
+        self.describe_refusal(overrides, ["", ""])
+    }
+
+    fn describe_refusal(&self, overrides: Overrides, [or_allow, or_force]: [&str; 2]) -> Option<String> {
         let rejects = (!overrides.allow_rejects && !self.unintended_rejects.is_empty()).then(|| {
             format!(
-                "a filter would see other values and lose messages: {}; change that filter first, or use --allow-rejects",
+                "a filter would see other values and lose messages: {}; change that filter first{or_allow}",
                 self.unintended_rejects.join("; ")
             )
         });
         let leaks = (!overrides.force && !self.misdirected.is_empty()).then(|| {
-            format!(
-                "data would stay visible: {}; correct the binding, or use --force",
-                self.misdirected.join("; ")
-            )
+            format!("data would stay visible: {}; correct the binding{or_force}", self.misdirected.join("; "))
         });
         let reasons = Vec::from_iter(rejects.into_iter().chain(leaks));
         (!reasons.is_empty()).then(|| format!("nothing was changed, because {}", reasons.join(". Also, ")))

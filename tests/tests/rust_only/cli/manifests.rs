@@ -132,7 +132,7 @@ fn tenant_admin_manages_only_its_tenant() {
     fs::write(directory.path().join("a.wasm"), accepting("demo.A")).unwrap();
     let own = VALID.replace("demo.A", "demo.A@acme").replace("\"t\"", "\"acme/shop/t\"");
     let before = state(&weir);
-    write(VALID);
+    write(&own.replace("@acme", "@other"));
     assert_has(&as_boss("apply --prune --tenant acme", 1), &["whose classes are named CLASS@acme"]);
     write(&own);
     assert_has(&as_boss("apply", 1), &["--tenant TENANT"]);
@@ -146,6 +146,12 @@ fn tenant_admin_manages_only_its_tenant() {
     assert_has(&as_boss("apply --prune --tenant acme", 0), &["applied 2 changes"]);
     assert_has(&as_boss("export --tenant acme", 0), &["1 extension and 1 binding"]);
     assert_eq!(as_boss("diff --prune --tenant acme", 0), "nothing would change\n");
+    write(&VALID.replace("\"t\"", "\"shop/t\""));
+    assert_eq!(
+        as_boss("diff --prune --tenant acme", 0),
+        "nothing would change\n",
+        "without the tenant's name"
+    );
     write("bindings = []");
     as_boss("apply --prune --tenant acme", 0);
     assert_eq!(weir.get("/weir/v1/manifest"), before[0]);

@@ -1,8 +1,9 @@
 //! What weir says about the usual first mistakes.
 
 use serde_json::json;
-use weir_tests::artifacts;
+use weir_tests::pulsar::{Connection, Fields, batch_entry, kind};
 use weir_tests::weir::Home;
+use weir_tests::{artifacts, wait};
 
 use super::instances::run;
 
@@ -45,4 +46,67 @@ fn misspelt_class_and_damaged_upload_get_their_remedy() {
     let tags = json!({ "class": "weir.Tag", "config": { "expression": "paid,shipped" } });
     let _ = weir.put("/weir/v1/bindings", &json!({ "topic": "t", "filters": [tags] })).ok();
     weir.wait_for_log("separate tags with ||");
+}
+
+#[test]
+fn name_that_no_message_has_is_reported_and_failures_name_their_subscription() {
+    let weir = Home::new().start();
+    let expression = |class, text| json!({ "class": class, "config": { "expression": text } });
+    let rule = |path, optional| json!({ "class": "weir.Redact", "config": { "fields": [{ "path": path, "action": "remove", "optional": optional }] } });
+    let cases = [
+        (rule("emial", false), Some("emial")),
+        (expression("weir.Cel", "has(payload.priorty) && payload.priorty > 7"), Some("payload.priorty")),
+        (expression("weir.Cel", "has(properties.regoin)"), Some("property regoin")),
+        (expression("weir.Sql92", "region = europe"), Some("property europe")),
+        (rule("email", false), None),
+        (rule("fax", true), None),
+        (expression("weir.Sql92", "region = 'mars'"), None),
+        (expression("weir.Tag", "*"), None),
+        (expression("weir.Cel", "!has(payload.error)"), None),
+        (expression("weir.Cel", "payload.priority > 100"), None),
+        (expression("weir.Cel", "10 / payload.priority > 100"), None),
+    ];
+    let payloads =
+        Vec::from_iter((0..1200).map(|n| json!({ "email": "a@b", "priority": n.min(9) }).to_string()));
+    let batch = Vec::from_iter(payloads.iter().map(|it| (&[("region", "europe")][..], it.as_bytes())));
+    let mut connections = Vec::new();
+    for (index, (filter, _)) in cases.iter().enumerate() {
+        let (topic, mut connection) = (format!("t{index}"), Connection::open(weir.pulsar));
+        let binding = match filter["class"] == "weir.Redact" {
+            true => json!({ "topic": topic, "filters": [filter], "required": topic }),
+            false => json!({ "topic": topic, "filters": [filter] }),
+        };
+        let _ = weir.put("/weir/v1/bindings", &binding).ok();
+        assert_eq!(connection.producer(&topic, 1, 1).kind, kind::PRODUCER_SUCCESS);
+        assert_eq!(connection.publish(1, 0, &batch_entry("p", 0, &batch)).kind, kind::SEND_RECEIPT);
+        assert_eq!(connection.subscribe_shared(&topic, "s", 1, 2).kind, kind::SUCCESS);
+        connection.send(kind::FLOW, Fields::new().int(1, 1).int(2, 2000));
+        connections.push(connection);
+    }
+    let metric = |name: &str, index: usize| {
+        let text = weir.call("GET", "/metrics", b"").to_string();
+        let labels = format!("topic=\"persistent://public/default/t{index}\",subscription=\"s\",class=");
+        let line = text.lines().find(|line| line.starts_with(name) && line.contains(&labels));
+        line.map_or(0, |line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap())
+    };
+    for index in 0..cases.len() {
+        wait::until("the evaluation", || match metric("weir_step_evaluations_total", index) {
+            1200.. => Ok(()),
+            count => Err(count),
+        });
+        assert_eq!(metric("weir_step_failures_total", index) > 0, index + 1 == cases.len(), "{index}");
+    }
+    let expected = Vec::from_iter(cases.iter().filter_map(|(_, name)| *name));
+    wait::until("the reports", || {
+        let overview = weir.get("/weir/v1/overview");
+        let items = overview["attention"].as_array().unwrap().iter().filter(|it| it["kind"] == "absent-name");
+        let names = Vec::from_iter(items.map(|it| it["rule"].as_str().unwrap()));
+        if names == expected { Ok(()) } else { Err(overview.to_string()) }
+    });
+    assert!(
+        run(&weir, "subscription list t0").unwrap().contains("looks for emial, which none of the first 1000")
+    );
+    let preview =
+        weir.command(&["filter", "bind", "--topic", "t8", "--dry-run", "--cel", "!has(payload.emial)"]);
+    assert!(String::from_utf8_lossy(&preview.stderr).contains("but there is \"email\""), "{preview:?}");
 }

@@ -66,6 +66,25 @@ fn pull(weir: &Weir, group: &str) -> Response {
 }
 
 #[test]
+fn groups_with_the_same_upload_have_their_own_counters() {
+    let (weir, odd) = (Home::new().start(), artifacts::read("odd", Form::Component));
+    let mut producer = Remoting::connect(weir.rocketmq.unwrap());
+    for n in ["0", "1"] {
+        assert_eq!(producer.request(310, &send_header("T", "a", n), n.as_bytes()).code, 0);
+    }
+    for group in ["busy", "idle"] {
+        let mut fields = header(group);
+        fields["classCRC"] = json!("0");
+        assert_eq!(producer.request(302, &fields, &odd).code, 0);
+    }
+    assert_eq!(bodies(&pull(&weir, "busy")), ["1"]);
+    for (group, messages) in [("busy", 1), ("idle", 0)] {
+        let counts = &weir.get(&format!("/weir/v1/extensions/demo.Swap?scope=T@{group}"))["counts"];
+        assert_eq!([&counts["accepted"], &counts["rejected"]], [messages; 2], "{group}");
+    }
+}
+
+#[test]
 fn failed_first_upload_holds_its_group_on_every_instance_and_after_a_restart() {
     let with_class = |home: Home| {
         home.install_plugin("odd.wasm", &artifacts::read("odd", Form::Component));

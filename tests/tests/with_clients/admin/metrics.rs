@@ -33,8 +33,11 @@ fn check_conventions(scraped: &[Value]) {
     // These have Pulsar's and RocketMQ's names. `monitoring.rs` tests the limit on their series.
     let is_borrowed = |name: &str| name.starts_with("pulsar_") || name.starts_with("rocketmq_");
     // These have the same limit, and `weir_steps_left_out` counts what exceeds it.
-    let is_of_step =
-        |name: &str| name == "weir_filter_stopped_accepting" || name.starts_with("weir_redaction_rule_");
+    let is_of_step = |name: &str| {
+        ["weir_filter_stopped_accepting", "weir_step_", "weir_redaction_rule_"]
+            .iter()
+            .any(|it| name.starts_with(it))
+    };
     let is_limited =
         |name: &str| is_borrowed(name) || is_of_step(name) || name.starts_with("weir_subscription_");
     let mut names = BTreeSet::new();

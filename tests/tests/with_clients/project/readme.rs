@@ -117,11 +117,12 @@ fn readme_tutorial_works_as_written() {
         .unwrap();
     let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "a step failed\n--- stdout\n{out}\n--- stderr\n{err}");
-    // The tutorial binds its filter before the consumer has subscribed, and says so.
+    // The tutorial binds its filter before the consumer has subscribed, and its lister hides topics. It says both.
     let remarks =
         Vec::from_iter(err.lines().filter(|line| line.contains("warning") || line.contains("advice")));
     assert!(
-        matches!(remarks[..], [only] if only.contains("advice: subscription urgent does not exist")),
+        matches!(remarks[..], [early, hidden]
+            if early.contains("advice: subscription urgent does not exist") && hidden.contains("lose most of their topics")),
         "{err}"
     );
     let (mut real, mut shown) = (Vec::new(), Vec::new());

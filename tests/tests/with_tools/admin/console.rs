@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use parking_lot::Mutex;
 use serde_json::{Value, json};
-use weir_tests::pulsar_cluster::PulsarCluster;
+use weir_tests::pulsar_cluster::{PulsarCluster, TOKEN_KEY, sign};
 use weir_tests::security::{SUPERUSER, Secrets};
 use weir_tests::weir::Home;
 use weir_tests::{python, require, target, workspace};
@@ -51,8 +51,11 @@ fn an_operator_runs_the_embedded_broker() {
 }
 
 #[test]
-fn a_tenant_admin_sees_and_changes_only_its_tenant() {
-    run_tenant(Links::Skip);
+fn a_tenant_admin_changes_only_its_tenant_through_a_gateway() {
+    let (cluster, secrets) = (PulsarCluster::shared(), Secrets::new());
+    secrets.write("secret.key", TOKEN_KEY);
+    let home = cluster.certified_gateway("proxy").set("gateway.pulsar-proxy-role=true");
+    run_tenant(&secrets, home, ("test", &|role| sign(&json!({ "sub": role }))), Links::Skip);
 }
 
 #[test]
@@ -79,15 +82,24 @@ fn run_embedded(links: Links) {
     run("embedded", home, json!({ "token": TOKEN, "followsLinks": links == Links::Follow }));
 }
 
-fn run_tenant(links: Links) {
-    let secrets = Secrets::new();
+/// `token` signs for a role of the cluster.
+fn run_tenant(
+    secrets: &Secrets,
+    home: Home,
+    (cluster, token): (&str, &dyn Fn(&str) -> String),
+    links: Links,
+) {
     let setup = json!({
-        "token": secrets.token(SUPERUSER),
-        "alice": secrets.token("alice"),
-        "clientTokenFile": secrets.token_login("alice").token_file,
+        "cluster": cluster,
+        "tenant": format!("shop{}", std::process::id()),
+        "token": token(SUPERUSER),
+        "alice": token("alice"),
+        "viewer": token("viewer"),
+        "clientTokenFile": secrets.write("alice.token", token("alice")),
         "followsLinks": links == Links::Follow,
     });
-    run("tenant", secrets.secure(Home::new()), setup);
+    let home = secrets.secure(home).acting_with(&token(SUPERUSER)).set("auth.read-only-roles=[\"viewer\"]");
+    run("tenant", home, setup);
 }
 
 fn run_issuer(links: Links) {
@@ -148,7 +160,8 @@ mod full {
 
     #[test]
     fn every_link_opens_for_a_tenant_admin() {
-        run_tenant(Links::Follow);
+        let secrets = Secrets::new();
+        run_tenant(&secrets, Home::new(), ("standalone", &|role| secrets.token(role)), Links::Follow);
     }
 
     #[test]

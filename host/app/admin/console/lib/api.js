@@ -34,6 +34,20 @@ export const token = {
   clear: () => [TOKEN_KEY, RENEWABLE_KEY].forEach((key) => sessionStorage.removeItem(key)),
 };
 
+/** Returns the reason of an error without the names of a manifest's items, or the command line's options.
+ * @param {{ reason?: string, cause?: string, problems?: { reason: string }[] } | null} refusal */
+const causeOf = (refusal) =>
+  refusal?.cause ?? refusal?.problems?.map(({ reason }) => reason).join("; ") ?? refusal?.reason;
+
+/** Returns whether weir has refused a request for its content, so that repeating it cannot help.
+ * @param {unknown} error */
+export const isInvalid = (error) => error instanceof ApiError && [400, 403, 422].includes(error.status);
+
+/** Returns whether weir has refused a change because of `expect`.
+ * @param {unknown} error */
+export const isStale = (error) =>
+  error instanceof ApiError && error.status === 412 && error.code !== "needs-force";
+
 /** @param {string} path
  * @param {Query} query
  * @param {RequestInit} options */
@@ -53,7 +67,7 @@ async function request(path, query, options) {
   if (response.status === 401) events.dispatchEvent(new Event("unauthorized"));
   // A proxy's error page is not JSON.
   const body = await response.json().catch(() => null);
-  const reason = body?.reason ?? `The request failed with status ${response.status}.`;
+  const reason = causeOf(body) ?? `The request failed with status ${response.status}.`;
   throw new ApiError(response.status, reason, body?.code);
 }
 
@@ -95,7 +109,7 @@ export async function* lines(path, query, signal) {
       if (done) return;
       const complete = (rest + value).split("\n");
       rest = complete.pop() ?? "";
-      yield complete.filter((line) => line.trim()).map((line) => JSON.parse(line));
+      yield complete.filter((line) => line.trim()).map((line) => parse(line));
     }
   } finally {
     await reader?.cancel();

@@ -43,15 +43,23 @@ function stream(counts, total) {
   );
 }
 
+/** @param {unknown} config */
+function configText(config) {
+  if (!isObject(config)) return config == null ? "" : plain(config);
+  return Object.entries(config)
+    .map(([name, value]) => (name === "expression" ? plain(value) : `${name}: ${plain(value)}`))
+    .join(", ");
+}
+
+/** Returns what a view shows of some filters, for its search.
+ * @param {Filter[]} filters */
+export const filtersText = (filters) =>
+  filters.map((filter) => `${filter.class} ${configText(filter.config)}`).join(" ");
+
 /** @param {unknown} config
  * @param {"clamp" | "whole"} extent */
 export function configSummary(config, extent = "clamp") {
-  if (config == null) return null;
-  const text = isObject(config)
-    ? Object.entries(config)
-        .map(([name, value]) => (name === "expression" ? plain(value) : `${name}: ${plain(value)}`))
-        .join(", ")
-    : plain(config);
+  const text = configText(config);
   return text && h("code", extent === "clamp" ? { class: "clamp muted", title: text } : "muted", text);
 }
 
@@ -105,7 +113,7 @@ export function chainDiagram({ messages, accepted }, steps) {
   return h(
     "ol",
     { class: "chain", "aria-label": "Filter chain" },
-    end("Evaluated", messages, "messages"),
+    end("Evaluations", messages, "with retries"),
     steps.map(filter),
     end("Accepted", accepted, messages ? `${percent(accepted, messages)} of all` : "messages"),
   );
@@ -122,9 +130,10 @@ export function describeTarget({ topic, pattern, group, subscription, required }
  * @param {Session} session
  * @param {string} title
  * @param {Subscription | Group} consumer
- * @param {{ target: Target, badges?: Child, links: Child, attention?: Attention[] }} parts */
+ * @param {{ target: Target, badges?: Child, links: Child, displaced?: Child, attention?: Attention[] }} parts
+ *   `displaced` describes a binding of the target that is not in the chain. */
 export function chainCard(session, title, { backlog, paused, "paused-code": pausedCode, chain }, parts) {
-  const { target, badges, links, attention = [] } = parts;
+  const { target, badges, links, displaced, attention = [] } = parts;
   const binding = chain?.binding;
   const isShared = binding && !binding.group && (binding.pattern || !binding.subscription);
   const note = chain
@@ -132,7 +141,8 @@ export function chainCard(session, title, { backlog, paused, "paused-code": paus
     : target.group
       ? "No class filter."
       : "No filters. Consumers get every message.";
-  const action = isViewer(session) ? binding && "Show binding" : binding ? "Edit binding" : "Bind a filter";
+  const isBound = binding || displaced;
+  const action = isViewer(session) ? isBound && "Show binding" : isBound ? "Edit binding" : "Bind a filter";
   return card(
     title,
     [
@@ -144,6 +154,7 @@ export function chainCard(session, title, { backlog, paused, "paused-code": paus
       padded(
         paused && notice("warn", paused, remedy(pausedCode)),
         attention.map((item) => item.kind !== "paused" && notice("warn", attentionText(item))),
+        displaced,
         binding?.group && !chain?.messages && notice("plain", groupRule(binding)),
         chain && chainDiagram(chain, chain.steps),
       ),
@@ -155,6 +166,9 @@ export function chainCard(session, title, { backlog, paused, "paused-code": paus
         "div",
         "row",
         links,
+        isShared &&
+          !isViewer(session) &&
+          link("Bind a filter", href("binding", targetOf(target)), "button small"),
         action && link(action, href("binding", targetOf(binding ?? target)), "button small"),
       ),
     ),

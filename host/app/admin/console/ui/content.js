@@ -127,7 +127,6 @@ export const notice = (tone, ...content) =>
 /** What the user can do in the console, for each code of an error or a pause. A reason names only commands.
  * @type {Record<string, string>} */
 const REMEDIES = {
-  "needs-force": "To do it anyway, select the checkbox in this dialog.",
   "needs-permission": "Sign in with another role, or ask the tenant's admin for a grant.",
   "needs-superuser": "Sign in as a superuser.",
   "missing-class": "The Extensions page lists the classes, and takes uploads.",

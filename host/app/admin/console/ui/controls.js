@@ -1,5 +1,6 @@
 // Buttons, fields and forms.
 
+import { ApiError } from "../lib/api.js";
 import { fill, h } from "../lib/dom.js";
 import { go, href } from "../lib/links.js";
 import { failure } from "./content.js";
@@ -63,6 +64,24 @@ export function checkbox(label, checked = false) {
   return { node: h("label", "checkbox", box, label), read: () => box.checked };
 }
 
+/** Returns a checkbox that appears once weir has refused a change that can be forced. */
+export function override() {
+  const [node, box] = [h("div"), checkbox("Do it anyway")];
+  /** @template T
+   * @param {(isOverridden: boolean) => Promise<T>} request */
+  const send = (request) =>
+    request(box.read()).catch((error) => {
+      if (error instanceof ApiError && error.code === "needs-force") fill(node, box.node);
+      throw error;
+    });
+  return { node, send };
+}
+
+/** Returns a typed or pasted name without the white space around it. A name that a link has supplied stays as it is.
+ * @param {string} value
+ * @param {string} [initial] */
+export const typedName = (value, initial) => (value === initial ? value : value.trim());
+
 /** A form that runs one action at a time, and shows its error without losing the input.
  * @param {() => unknown} action
  * @param {Child} fields
@@ -91,7 +110,7 @@ export function actionForm(action, fields, ...buttons) {
  * @param {import("../lib/dom.js").Attributes} [attributes] */
 export const param = (page, name, attributes) => input({ name, value: page.params[name], ...attributes });
 
-/** A form whose named fields become the parameters of the view.
+/** A form whose named fields become the parameters of the view. All but `payload` are names.
  * @param {Page} page
  * @param {string} label
  * @param {Child[]} fields */
@@ -99,12 +118,11 @@ export function queryForm(page, label, ...fields) {
   const form = h("form", "card padded query", fields, submit(label));
   form.onsubmit = (event) => {
     event.preventDefault();
-    go(
-      href(
-        page.path,
-        Object.fromEntries([...new FormData(form)].map(([name, value]) => [name, String(value)])),
-      ),
-    );
+    const entries = [...new FormData(form)].map(([name, value]) => [
+      name,
+      name === "payload" ? value : typedName(String(value), page.params[name]),
+    ]);
+    go(href(page.path, Object.fromEntries(entries)));
   };
   return form;
 }

@@ -58,6 +58,8 @@ export function dialog(title, ...content) {
  * @param {() => Promise<Announcement | null>} action Makes the change. It returns null if it has shown why it did not. */
 export function confirm({ title, body, label, style = "destructive" }, action) {
   const run = async () => {
+    // The warning of an earlier change would look like one of this.
+    toasts.replaceChildren();
     const result = await action().catch((error) => {
       // The user may have closed the dialog while the request was under way. The sign-in page has no toasts.
       if (!node.open && toasts.isConnected) document.body.appendChild(node).showModal();

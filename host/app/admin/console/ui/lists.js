@@ -133,7 +133,7 @@ function listControls(page, { noun, render, none, tools, prefix = "" }, onchange
   let timer = 0;
   box.oninput = () => {
     clearTimeout(timer);
-    timer = setTimeout(() => change({ [searchKey]: box.value, [pageKey]: "" }), TYPING_PAUSE_MS);
+    timer = setTimeout(() => change({ [searchKey]: box.value.trim(), [pageKey]: "" }), TYPING_PAUSE_MS);
   };
   const toolbar = h("div", "row toolbar", h("div", "search", icon("search"), box), tools);
   return { toolbar, slice, retreat, content };

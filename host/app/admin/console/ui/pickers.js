@@ -28,7 +28,7 @@ export function suggesting(label, control, load) {
     timer = setTimeout(async () => {
       if (document.activeElement !== control) return;
       // A name can be typed without suggestions, and submitting it reports any error.
-      const names = await load(control.value).catch(() => []);
+      const names = await load(control.value.trim()).catch(() => []);
       fill(
         list,
         names.map((value) => h("option", { value })),
@@ -91,7 +91,7 @@ export function topicFields(page, needed) {
     suggesting(
       "Subscription",
       control("subscription"),
-      subscriptionSuggestions(() => topic.value),
+      subscriptionSuggestions(() => topic.value.trim()),
     ),
   ];
 }

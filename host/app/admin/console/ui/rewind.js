@@ -1,8 +1,9 @@
 // The dialog that rewinds a subscription.
 
 import { call } from "../lib/api.js";
-import { h } from "../lib/dom.js";
+import { fill, h } from "../lib/dom.js";
 import { shortTopic } from "../lib/format.js";
+import { notice } from "./content.js";
 import { checkbox, field, input, select } from "./controls.js";
 import { confirm } from "./dialogs.js";
 
@@ -17,8 +18,8 @@ const POSITIONS = [
 export function rewind({ topic, subscription }, proposed) {
   const kind = select(POSITIONS, { onchange: adapt });
   const time = input({ type: "datetime-local", step: "any", required: true });
-  // The pattern keeps out `latest` and times, which the same parameter accepts.
-  const id = input({ required: true, pattern: "\\d+:.+", placeholder: "ledger:entry:partition" });
+  const id = input({ required: true, placeholder: "ledger:entry:partition", oninput: adapt });
+  const extent = h("div");
   const [timeField, idField] = [field("Time", time, "In your time zone."), field("Message id", id)];
   const force = checkbox("Even if this skips unacknowledged messages");
 
@@ -26,11 +27,25 @@ export function rewind({ topic, subscription }, proposed) {
     timeField.hidden = time.disabled = kind.value !== "time";
     idField.hidden = id.disabled = kind.value !== "message";
     force.node.hidden = kind.value === "earliest";
+    fill(extent, partitions() && notice("plain", `It moves only in ${partitions()}.`));
+  }
+
+  /** A message id moves only its own partition. */
+  function partitions() {
+    const numbers = id.value.split(",").flatMap((part) => /^\s*\d+:\d+:(\d+)/.exec(part)?.[1] ?? []);
+    if (kind.value !== "message" || !numbers.length) return "";
+    return `${numbers.length > 1 ? "partitions" : "partition"} ${numbers.join(", ")}`;
   }
 
   function position() {
-    if (kind.value !== "time") return kind.value === "message" ? id.value : kind.value;
-    return String(Math.max(0, new Date(time.value).getTime()));
+    if (kind.value === "time") return String(Math.max(0, new Date(time.value).getTime()));
+    if (kind.value === "earliest") return kind.value;
+    // The same parameter also accepts `latest` and times.
+    if (!id.value.includes(":"))
+      throw new Error(
+        "Enter a message id as Peek shows it, such as 12:34:-1 for ledger, entry and partition.",
+      );
+    return id.value.replace(/\s/g, "");
   }
 
   if (proposed === "earliest") {
@@ -41,7 +56,7 @@ export function rewind({ topic, subscription }, proposed) {
   }
   adapt();
   const effect = `The subscription ${subscription} of ${shortTopic(topic)} gets the stored messages from this position again, including those that it has acknowledged. The active filters evaluate them, and its consumers reconnect.`;
-  const body = [h("p", "", effect), field("Rewind to", kind), timeField, idField, force.node];
+  const body = [h("p", "", effect), field("Rewind to", kind), timeField, idField, extent, force.node];
   confirm({ title: "Rewind this subscription?", body, label: "Rewind" }, async () => {
     await call("POST", "subscriptions/rewind", {
       topic,
@@ -49,6 +64,6 @@ export function rewind({ topic, subscription }, proposed) {
       position: position(),
       force: force.read(),
     });
-    return `Subscription ${subscription} rewound`;
+    return `Subscription ${subscription} rewound${partitions() && `, only in ${partitions()}`}`;
   });
 }

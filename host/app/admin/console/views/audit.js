@@ -66,7 +66,7 @@ export function auditView(page) {
   );
   if (lacksToken(session)) return [title, needsToken("read the audit log")];
   const days = PERIODS.some(([value]) => value === params.days) ? params.days : DEFAULT_DAYS;
-  const target = field("Target", param(page, "target", { placeholder: "A class, or a topic's full name" }));
+  const target = field("Target", param(page, "target", { placeholder: "A class, a table or a topic" }));
   target.classList.add("wide");
   const body = h("div", "stack", loading());
   void records(page, Number(days))

@@ -1,26 +1,26 @@
 // The editor of a binding, with a preview on recent messages.
 
-import { ApiError, call, get, sendJson } from "../lib/api.js";
+import { call, get, isInvalid, isStale, sendJson } from "../lib/api.js";
 import { fill, h } from "../lib/dom.js";
-import { keepDraft, takeDraft } from "../lib/draft.js";
-import { count, plural, reasonOf } from "../lib/format.js";
+import { keepDraft, keptForm, takeDraft } from "../lib/draft.js";
+import { count, plural } from "../lib/format.js";
 import { go, href, targetOf } from "../lib/links.js";
 import { isViewer, lacksToken } from "../lib/session.js";
 import { chainDiagram, describeTarget, groupRule } from "../ui/chain.js";
-import { card, draftNotice, failure, heading, needsToken, notice, padded } from "../ui/content.js";
-import { actionForm, button, checkbox, field, select, submit } from "../ui/controls.js";
+import { card, draftNotice, facts, failure, heading, needsToken, notice, padded } from "../ui/content.js";
+import { actionForm, button, field, override, select, submit } from "../ui/controls.js";
 import { confirm } from "../ui/dialogs.js";
+import { changePreview, effects, noPreview } from "../ui/effects.js";
 import { loading } from "../ui/live.js";
 import { conflictGuard } from "./binding/conflict.js";
-import { effects, removalPreview } from "./binding/effects.js";
 import { filtersEditor } from "./binding/filters.js";
 import { historyView } from "./binding/history.js";
 import {
   addressedTarget,
   bindingSummary,
   bindingTabs,
+  describeIdentity,
   findBinding,
-  isStale,
   revisionOf,
 } from "./binding/stored.js";
 import { targetEditor } from "./binding/target.js";
@@ -127,30 +127,20 @@ async function guarded(guard, target, send) {
   }
 }
 
-/** Returns a checkbox that appears once weir has refused a change for what its preview shows. */
-function override() {
-  const [node, box] = [h("div"), checkbox("Do it anyway")];
-  /** @template T
-   * @param {(isOverridden: boolean) => Promise<T>} request */
-  const send = (request) =>
-    request(box.read()).catch((error) => {
-      if (error instanceof ApiError && error.code === "needs-force") fill(node, box.node);
-      throw error;
-    });
-  return { node, send };
-}
-
 /** @param {Page} page
  * @param {Guard} guard
  * @param {Binding} binding */
 async function save(page, guard, binding) {
   if (!(await guard.check(binding))) return;
-  // A binding can be valid although its messages cannot be read.
-  const { findings } = await preview(binding).catch((error) => ({
-    findings: notice("warn", `No preview: ${reasonOf(error)}`),
-  }));
+  const { findings } = await preview(binding).catch(async (error) => {
+    // A binding can be valid although its messages cannot be read, which this request tells apart.
+    await sendJson("POST", "bindings/check", binding).catch((cause) => {
+      if (isInvalid(cause)) throw cause;
+    });
+    return { findings: noPreview(error) };
+  });
   if (page.signal.aborted) return;
-  const anyway = override();
+  const [anyway, replaced] = [override(), guard.seenAt(binding)];
   const body = [
     h(
       "p",
@@ -158,10 +148,11 @@ async function save(page, guard, binding) {
       `It applies at once to ${describeTarget(binding)}. Messages that it rejects are acknowledged permanently.`,
     ),
     binding.group ? notice("plain", groupRule(binding)) : !binding.required && h("small", "", PRECEDENCE),
+    replaced && facts({ Active: bindingSummary(replaced), Afterwards: bindingSummary(binding) }),
     findings,
     anyway.node,
   ];
-  const title = guard.seenAt(binding) ? "Replace the existing binding?" : "Save this binding?";
+  const title = replaced ? "Replace the existing binding?" : "Save this binding?";
   confirm({ title, body, label: "Save", style: "primary" }, () =>
     guarded(guard, binding, async (expect) => {
       const saved = await anyway.send((force) =>
@@ -184,7 +175,7 @@ function remove(guard, binding) {
     : "Unless another binding matches, consumers get every message.";
   const text = `Its filters no longer apply to ${describeTarget(binding)}. ${effect} You can restore it from its history.`;
   const anyway = override();
-  const body = [h("p", "", text), removalPreview(binding), anyway.node];
+  const body = [h("p", "", text), changePreview({ remove: [targetOf(binding)] }), anyway.node];
   confirm({ title: "Delete this binding?", body, label: "Delete" }, () =>
     guarded(guard, binding, async (expect) => {
       await anyway.send((isAllowed) =>
@@ -204,21 +195,12 @@ function editor(page, existing, extensions) {
   const draft = takeDraft(page);
   const initial = draft?.binding ?? existing;
   const guard = conflictGuard(page, draft ? draft.base : existing);
-  const target = targetEditor(initial ?? page.params, !!existing);
+  const target = targetEditor(initial ?? { ...page.params, "all-consumers": true }, !!existing);
   const filters = filtersEditor(extensions, initial?.filters);
   const policy = select(POLICIES, { value: initial?.["on-failure"] });
 
   function read() {
-    const chosen = target.read();
-    // The form has no field for it. A replacement keeps its value.
-    const replaced = guard.seenAt(chosen);
-    const coversAll = replaced ? replaced["all-consumers"] : !!chosen.group;
-    return {
-      ...chosen,
-      filters: filters.read(),
-      "on-failure": policy.value,
-      ...(coversAll && { "all-consumers": true }),
-    };
+    return { ...target.read(), filters: filters.read(), "on-failure": policy.value };
   }
 
   const isFixed = existing?.origin === "file";
@@ -262,7 +244,7 @@ export async function bindingView(page) {
   if (isViewer(page.session)) {
     const origin = existing?.origin === "file" && "From the configuration file";
     return [
-      heading("Binding", target && `For ${describeTarget(target)}.`),
+      heading("Binding", target && `For ${describeIdentity(target)}.`),
       sections,
       card("Filters", origin, padded(bindingSummary(existing))),
     ];
@@ -270,6 +252,6 @@ export async function bindingView(page) {
   return [
     heading(existing ? "Edit binding" : "New binding", "A message is delivered if every filter accepts it."),
     sections,
-    editor(page, existing, extensions),
+    keptForm(page, (own) => editor(own, existing, extensions)),
   ];
 }

@@ -5,13 +5,17 @@ import { h } from "../lib/dom.js";
 import { shortTopic } from "../lib/format.js";
 import { href, targetOf } from "../lib/links.js";
 import { isViewer } from "../lib/session.js";
-import { configSummary, describeTarget } from "../ui/chain.js";
+import { configSummary, filtersText } from "../ui/chain.js";
 import { badge, empty, heading, link } from "../ui/content.js";
 import { table, wholeList } from "../ui/lists.js";
 
 /** @param {Binding} binding */
 const searchText = (binding) =>
-  [...Object.values(targetOf(binding)), ...binding.filters.map((filter) => filter.class)].join(" ");
+  [
+    ...Object.values(targetOf(binding)),
+    ...(binding["except-roles"] ?? []),
+    filtersText(binding.filters),
+  ].join(" ");
 
 /** @param {Page} page */
 export const bindingsView = (page) => [
@@ -38,7 +42,7 @@ export const bindingsView = (page) => [
             ],
       ),
     render: (rows) =>
-      table(rows, describeTarget, [
+      table(rows, (row) => href("", targetOf(row)), [
         [
           "Target",
           (row) => [

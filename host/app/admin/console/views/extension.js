@@ -5,13 +5,12 @@ import { href } from "../lib/links.js";
 import { isViewer, lacksToken } from "../lib/session.js";
 import { heading, link, needsContent, needsToken, notice, tabs } from "../ui/content.js";
 import { live } from "../ui/live.js";
+import { recoveryPanel } from "../ui/recovery.js";
 import { candidateTab } from "./extension/candidate.js";
 import { configTab } from "./extension/config.js";
 import { logsTab } from "./extension/logs.js";
-import { describeKind, listerInUse, statusTab } from "./extension/status.js";
+import { describeKind, isStep, listerInUse, statusTab } from "./extension/status.js";
 import { dropZone } from "./extension/upload.js";
-
-const TABS = { status: "Status", config: "Configuration", candidate: "Candidate" };
 
 /** @param {Page} page */
 export async function extensionView(page) {
@@ -25,11 +24,11 @@ export async function extensionView(page) {
     describeKind(extension),
     scope
       ? link("Show group", href("groups", { search: scope }), "button")
-      : extension.kinds.some((kind) => kind !== "lister") &&
-          link("Show bindings", href("bindings", { search: name }), "button"),
+      : isStep(extension) && link("Show bindings", href("bindings", { search: name }), "button"),
   );
+  const panel = recoveryPanel(page);
   const status = () =>
-    live(page, async () => statusTab(page, ...(await Promise.all([load(), listerInUse(page)]))));
+    live(page, async () => statusTab(page, ...(await Promise.all([load(), listerInUse(page)])), panel));
   if (!extension.counts) {
     return [
       title,
@@ -43,16 +42,26 @@ export async function extensionView(page) {
   if (scope) return [title, status()];
 
   function content() {
-    if (tab === "config") return configTab(page, extension);
+    if (tab === "config") return configTab(page, extension, panel);
     if (tab === "logs" && lacksToken(page.session)) return needsToken("read the log");
     if (tab === "logs") return isViewer(page.session) ? needsContent("logs") : logsTab(page, name);
-    const upload = extension.form === "component" && dropZone(page, { name, shadow: tab === "candidate" });
-    return [
-      tab === "candidate" ? live(page, async () => candidateTab(page, await load())) : status(),
-      upload,
-    ];
+    // Listings cannot be compared message by message.
+    const shadow = tab === "candidate" && isStep(extension);
+    const upload =
+      extension.form === "component" && dropZone(page, { name, shadow, isLister: !isStep(extension) });
+    return [shadow ? live(page, async () => candidateTab(page, await load())) : status(), upload];
   }
 
-  const labels = isViewer(page.session) ? TABS : { ...TABS, logs: "Logs" };
-  return [title, tabs(labels, tab, (to) => href("extension", { class: name, tab: to })), await content()];
+  const labels = {
+    status: "Status",
+    config: "Configuration",
+    ...(isStep(extension) && { candidate: "Candidate" }),
+    ...(!isViewer(page.session) && { logs: "Logs" }),
+  };
+  return [
+    title,
+    tabs(labels, tab, (to) => href("extension", { class: name, tab: to })),
+    panel.node,
+    await content(),
+  ];
 }

@@ -25,7 +25,7 @@ export const extensionsView = (page) => [
     async load(slice) {
       const [extensions, lister] = await Promise.all([get("extensions"), listerInUse(page)]);
       const rows = extensions.map((extension) => ({ ...extension, lister }));
-      return sliceOf(rows, slice, (row) => `${identify(row)} ${row.crc32} ${row.sha256}`);
+      return sliceOf(rows, slice, (row) => `${identify(row)} ${buildLabel(row)} ${row.crc32} ${row.sha256}`);
     },
     none: () => empty("extensions", "No extensions yet", "Start one with ", code("weir new"), "."),
     render: (rows) =>
@@ -44,7 +44,7 @@ export const extensionsView = (page) => [
           "Accepted lately",
           ({ class: name, scope, counts }) => (counts ? recentShare(`${name} ${scope}`, counts) : "–"),
         ],
-        ["Messages", ({ counts }) => count(counts?.messages), "number"],
+        ["Evaluations", ({ counts }) => count(counts?.messages), "number"],
         ["Failed", ({ counts }) => count(counts?.broke), "number"],
         ["p99", ({ counts }) => micros(counts?.["p99-micros"]), "number"],
       ]),

@@ -4,7 +4,7 @@ import { get } from "../lib/api.js";
 import { href } from "../lib/links.js";
 import { isViewer } from "../lib/session.js";
 import { chainCard } from "../ui/chain.js";
-import { empty, heading, link } from "../ui/content.js";
+import { empty, heading, link, notice } from "../ui/content.js";
 import { pagedList } from "../ui/lists.js";
 
 /** @param {Session} session
@@ -14,6 +14,12 @@ function groupCard(session, row) {
   const decisions = href("messages/decisions", { topic: row.topic, subscription: row.group, rocketmq: true });
   return chainCard(session, group, row, {
     target: { group },
+    displaced:
+      row["displaced-classes"].length > 0 &&
+      notice(
+        "plain",
+        `The consumers' own class takes the place of the group's binding (${row["displaced-classes"].join(", ")}). That binding applies if the class is removed.`,
+      ),
     links: row.chain && !isViewer(session) && link("Live decisions", decisions, "button small"),
   });
 }

@@ -21,6 +21,7 @@ import { field, param, queryForm } from "../ui/controls.js";
 import { pagedList, sliceOf, table } from "../ui/lists.js";
 import { loading } from "../ui/live.js";
 import { namespacePicker } from "../ui/pickers.js";
+import { listerCard } from "./listing/lister.js";
 
 const MAX_TOPICS = 10_000;
 
@@ -41,8 +42,7 @@ async function result(page, namespace) {
       null,
       padded(
         facts({
-          Lister: link(listing.lister, href("extension", { class: listing.lister })),
-          "It received": chips(listing.properties),
+          [`${listing.lister} received`]: chips(listing.properties),
         }),
       ),
     ),
@@ -73,13 +73,13 @@ async function result(page, namespace) {
 
 /** @param {Page} page */
 export async function listingView(page) {
-  const picker = await namespacePicker(page);
+  const [picker, lister] = await Promise.all([namespacePicker(page), listerCard(page)]);
   const title = heading(
     "Listing",
     "See which topics a client gets when it lists a namespace or subscribes to a pattern.",
   );
   if (page.session.mode === "gateway" && lacksToken(page.session))
-    return [title, needsToken("list the cluster's topics")];
+    return [title, lister, needsToken("list the cluster's topics")];
   if (!picker.value)
     return [
       title,
@@ -91,6 +91,7 @@ export async function listingView(page) {
     .then((content) => fill(body, content));
   return [
     title,
+    lister,
     queryForm(
       page,
       "List topics",

@@ -4,7 +4,7 @@ import { get } from "../lib/api.js";
 import { count, fullTopic, plural, splitTopic } from "../lib/format.js";
 import { href } from "../lib/links.js";
 import { isViewer } from "../lib/session.js";
-import { chainCard } from "../ui/chain.js";
+import { chainCard, filtersText } from "../ui/chain.js";
 import { badge, empty, heading, link } from "../ui/content.js";
 import { button } from "../ui/controls.js";
 import { wholeList } from "../ui/lists.js";
@@ -54,7 +54,7 @@ export function topicView(page) {
     wholeList(page, {
       noun: "subscriptions",
       load: () => get("subscriptions", { topic }, page.signal),
-      text: ({ name }) => name,
+      text: ({ name, role, chain }) => `${name} ${role ?? ""} ${filtersText(chain?.steps ?? [])}`,
       none: () =>
         empty(
           "topics",

@@ -26,7 +26,7 @@ pub(super) fn routes() -> Api {
 
 #[derive(Deserialize, JsonSchema)]
 struct GroupSearch {
-    /// Text that `TOPIC@GROUP` contains, in any case.
+    /// Text that `TOPIC@GROUP` or the name of one of its classes contains, in any case.
     search: Option<String>,
     /// The number of groups to skip.
     offset: Option<usize>,
@@ -55,6 +55,9 @@ struct GroupRow {
     #[serde(rename = "paused-code")]
     paused_code: Option<ErrorCode>,
     chain: Option<ChainView>,
+    /// The classes of the group's binding, if the consumers' own class takes its place.
+    #[serde(rename = "displaced-classes")]
+    displaced_classes: Vec<String>,
 }
 
 async fn list(
@@ -69,10 +72,20 @@ async fn list(
         pauses.iter().filter_map(|it| Some((it.group.clone()?, (it.reason_on(&admin), it.code)))),
     );
     blocking(&admin, move |_| {
-        let (total, found) = page.select(backlogs(&access.admin).into_iter(), |(name, _)| name);
+        let bindings = &access.admin.bindings;
+        let bound = |name: &str| bindings.group_binding(name).map(|it| it.binding().filters.clone());
+        let text = |(name, _): &(String, _)| {
+            let activity =
+                name.split_once('@').and_then(|(topic, group)| bindings.group_activity(topic, group));
+            let filters =
+                activity.into_iter().flat_map(|it| it.filters).chain(bound(name).unwrap_or_default());
+            filters.fold(name.clone(), |text, filter| format!("{text} {}", filter.class))
+        };
+        let (total, found) = page.select(backlogs(&access.admin).into_iter(), text);
         let row = |(name, backlog): (String, _)| {
             let (topic, group) = name.split_once('@')?;
-            let activity = access.admin.bindings.group_activity(topic, group);
+            let activity = bindings.group_activity(topic, group);
+            let displaced = bound(&name).filter(|_| activity.as_ref().is_some_and(|it| it.binding.is_none()));
             let own =
                 activity.as_ref().and_then(|activity| activity.paused.as_ref()).map(PauseReason::status);
             let pause = own.map(|mut own| {
@@ -84,6 +97,7 @@ async fn list(
                 topic: topic.to_owned(),
                 group: group.to_owned(),
                 backlog,
+                displaced_classes: displaced.iter().flatten().map(|it| it.class.to_string()).collect(),
                 paused_code: pause.as_ref().and_then(|(_, code)| *code),
                 paused: pause.map(|(reason, _)| reason),
                 chain: activity

@@ -88,7 +88,7 @@ async fn overview(access: Access) -> ApiResult<Json<Overview>> {
 
 fn rollbacks(info: &ExtensionInfo) -> impl Iterator<Item = Attention> {
     let recent = info.rolled_back.iter().filter(|it| it.at.elapsed().unwrap_or_default() < ROLLBACK_NOTICE);
-    recent.map(|RolledBackVersion { sha256, version, reason, at }| Attention {
+    recent.map(|RolledBackVersion { sha256, version, reason, at, .. }| Attention {
         class: Some(info.summary.class.clone()),
         group: info.summary.scope.clone(),
         at: Some(timestamp(*at)),

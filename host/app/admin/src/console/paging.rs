@@ -23,15 +23,15 @@ impl Page {
         Ok(Self { search: search.unwrap_or_default().to_lowercase(), offset: offset.unwrap_or(0), limit })
     }
 
-    /// Returns the number of items whose name contains the search text, and those of them that are on the page.
+    /// Returns the number of items whose text contains the searched one, and those of them that are on the page.
     pub(super) fn select<T>(
         &self,
         items: impl Iterator<Item = T>,
-        name: impl Fn(&T) -> &str,
+        text: impl Fn(&T) -> String,
     ) -> (usize, Vec<T>) {
         let (mut total, mut page) = (0, Vec::new());
         for item in
-            items.filter(|it| self.search.is_empty() || name(it).to_lowercase().contains(&self.search))
+            items.filter(|it| self.search.is_empty() || text(it).to_lowercase().contains(&self.search))
         {
             if total >= self.offset && page.len() < self.limit {
                 page.push(item);

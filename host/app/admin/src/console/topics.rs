@@ -95,7 +95,7 @@ async fn list(access: Access, QueryParams(params): QueryParams<TopicSearch>) -> 
     require_namespace(admin, &namespace)?;
     let all = base_topics(admin, namespace).await?;
     let (total, found) =
-        blocking(admin, move |_| page.select(all.iter().cloned(), |it| it.0.local())).await?;
+        blocking(admin, move |_| page.select(all.iter().cloned(), |it| it.0.local().to_owned())).await?;
     let mut topics = Vec::new();
     for (name, partitions) in found {
         let details = admin.backend().topic_details(&name).await;

@@ -27,6 +27,8 @@ pub(crate) struct ApiError {
     pub(crate) status: StatusCode,
     pub(crate) code: ErrorCode,
     pub(crate) reason: String,
+    /// See [`Refusal::cause`].
+    pub(crate) cause: Option<String>,
     pub(crate) problems: Vec<Problem>,
     /// The value of `Retry-After`, in seconds.
     pub(crate) retry_after: Option<u64>,
@@ -37,7 +39,7 @@ pub(crate) type ApiResult<T> = Result<T, ApiError>;
 impl ApiError {
     pub(crate) fn new(status: StatusCode, reason: impl Into<String>) -> Self {
         let code = ErrorCode::of_status(status.as_u16());
-        Self { status, code, reason: reason.into(), problems: Vec::new(), retry_after: None }
+        Self { status, code, reason: reason.into(), cause: None, problems: Vec::new(), retry_after: None }
     }
 
     /// Replaces the code that follows from the status.
@@ -112,6 +114,7 @@ impl IntoResponse for ApiError {
         let code = [(ERROR_CODE_HEADER, self.code.to_string())];
         let mut response = (self.status, code, Json(&refusal)).into_response();
         refusal.code = Some(self.code);
+        refusal.cause = self.cause;
         refusal.problems = self.problems;
         response.extensions_mut().insert(refusal);
         if self.status == StatusCode::UNAUTHORIZED {
@@ -225,7 +228,7 @@ impl From<BrokerError> for ApiError {
 }
 
 impl From<PlanError> for ApiError {
-    fn from(PlanError { kind, reason, code, problems }: PlanError) -> Self {
+    fn from(PlanError { kind, reason, cause, code, problems }: PlanError) -> Self {
         let status = match kind {
             ErrorKind::Forbidden => StatusCode::FORBIDDEN,
             ErrorKind::TimedOut => StatusCode::GATEWAY_TIMEOUT,
@@ -239,7 +242,7 @@ impl From<PlanError> for ApiError {
             ErrorKind::Internal => StatusCode::INTERNAL_SERVER_ERROR,
             ErrorKind::Busy => StatusCode::TOO_MANY_REQUESTS,
         };
-        Self { problems, ..Self::new(status, reason).with_code(code) }
+        Self { cause, problems, ..Self::new(status, reason).with_code(code) }
     }
 }
 
@@ -304,7 +307,13 @@ impl From<RegisterError> for ApiError {
             }
             _ => None,
         };
-        Self::new(status, error.to_string()).with_code(code)
+        let cause = match &error {
+            RegisterError::RolledBack { class, version, reason, .. } => {
+                Some(format!("{class}: version {version} was rolled back: {reason}"))
+            }
+            _ => None,
+        };
+        Self { cause, ..Self::new(status, error.to_string()).with_code(code) }
     }
 }
 

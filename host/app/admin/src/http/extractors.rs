@@ -64,11 +64,16 @@ pub(crate) struct NoBody;
 /// Where an object is expected, `null` is treated as an empty object: Go's admin library sends it for an
 /// empty map.
 pub(crate) fn from_json<T: DeserializeOwned>(body: &[u8], expected: &str) -> ApiResult<T> {
-    parse_json(body).map_err(|error| ApiError::bad_request(format!("the body is not {expected}: {error}")))
+    parse_json(body).map_err(|error| {
+        let (text, place) =
+            (error.to_string(), format!(" at line {} column {}", error.line(), error.column()));
+        let cause = error.is_data().then(|| text.trim_end_matches(&place).to_owned());
+        ApiError { cause, ..ApiError::bad_request(format!("the body is not {expected}: {text}")) }
+    })
 }
 
 /// Like [`from_json`], for JSON that is not the whole body.
-pub(crate) fn parse_json<T: DeserializeOwned>(body: &[u8]) -> Result<T, impl std::fmt::Display + use<T>> {
+pub(crate) fn parse_json<T: DeserializeOwned>(body: &[u8]) -> serde_json::Result<T> {
     weir_text::json::from_slice(body).or_else(|error| match weir_text::json::from_slice::<()>(body) {
         Ok(()) => serde_json::from_slice(b"{}").or(Err(error)),
         Err(_) => Err(error),

@@ -66,6 +66,7 @@ const WEIR: &[Row] = &[
     ("GET", "/extensions/{class}/diff", ClassOwner),
     ("GET", "/extensions/{class}/logs", ClassOwner),
     ("POST", "/extensions/{class}/activate", ClassOwner),
+    ("POST", "/extensions/{class}/preview", ClassOwner),
     ("POST", "/extensions/{class}/promote", ClassOwner),
     ("POST", "/extensions/{class}/replay", ClassOwner),
     ("POST", "/extensions/{class}/rollback", ClassOwner),

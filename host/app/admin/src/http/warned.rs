@@ -9,6 +9,12 @@ use super::signature::{Describe, Signature};
 /// A response, and the text of its `Weir-Warning` header.
 pub(crate) struct Warned<T>(pub(crate) T, pub(crate) Option<String>);
 
+impl<T> Warned<T> {
+    pub(crate) fn map<U>(self, convert: impl FnOnce(T) -> U) -> Warned<U> {
+        Warned(convert(self.0), self.1)
+    }
+}
+
 impl<T: IntoResponse> IntoResponse for Warned<T> {
     fn into_response(self) -> Response {
         let mut response = self.0.into_response();

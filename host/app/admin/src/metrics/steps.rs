@@ -1,4 +1,5 @@
-//! Metrics of single steps of chains: filters that have stopped accepting or finding rows, and the matches of redaction rules.
+//! Metrics of single steps of chains: their failures, filters that have stopped accepting or finding rows, and the matches
+//! of redaction rules.
 
 use std::collections::BTreeMap;
 
@@ -16,6 +17,7 @@ struct Values {
     is_stopped: bool,
     messages: u64,
     matches: u64,
+    failures: u64,
 }
 
 /// Returns the labels of a step's subscription or group.
@@ -34,24 +36,29 @@ pub(super) fn register(admin: &Admin, registry: &mut Registry) {
     let [mut filters, mut rules, mut tables] = <[BTreeMap<Labels, Values>; 3]>::default();
     for step in admin.bindings.step_reports() {
         let with = |more: Labels| [labels(&admin.options.cluster, &step), more].concat();
-        if step.matches.rules.is_empty() {
-            filters.entry(with(vec![("class", Label::new(&step.class))])).or_default().is_stopped |=
-                step.stop.is_some();
-        }
+        let sums = filters.entry(with(vec![("class", Label::new(&step.class))])).or_default();
+        sums.messages += step.totals.messages;
+        sums.failures += step.totals.failed;
+        sums.is_stopped |= step.stop.is_some();
         for (table, stop) in &step.table_stops {
             tables.entry(with(vec![("table", Label::new(table))])).or_default().is_stopped |= stop.is_some();
         }
         let Some(BindingId::Required(required)) = &step.binding else { continue };
         for ((rule, counts), stop) in step.matches.iter().zip(&step.rule_stops) {
             let key = with(vec![("required", Label::new(required)), ("rule", Label::new(&rule.text))]);
-            let values =
-                Values { is_stopped: stop.is_some(), messages: counts.messages, matches: counts.matches };
+            let values = Values {
+                is_stopped: stop.is_some(),
+                messages: counts.messages,
+                matches: counts.matches,
+                failures: 0,
+            };
             rules.entry(key).or_insert(values);
         }
     }
     let [mut filters, mut rules, mut tables] = [filters, rules, tables].map(Vec::from_iter);
-    let limit =
-        |all: &mut Vec<(Labels, Values)>| retain_highest(all, &[|(_, values)| values.is_stopped.into()]);
+    let limit = |all: &mut Vec<(Labels, Values)>| {
+        retain_highest(all, &[|(_, values)| u64::from(values.is_stopped) + values.failures])
+    };
     let help = "Filters, lookups and redaction rules that have no series of their own because the series limit was reached";
     registry.register(
         "weir_steps_left_out",
@@ -62,6 +69,10 @@ pub(super) fn register(admin: &Admin, registry: &mut Registry) {
     let mut series = Series::new(registry, filters.iter().map(|(labels, values)| (labels.clone(), values)));
     let help = "1 while a filter that used to accept messages rejects all of them, 0 otherwise";
     series.gauge("weir_filter_stopped_accepting", help, |values| values.is_stopped.into());
+    let help = "Evaluations by one class for a subscription or RocketMQ group; a message that is retried counts each time";
+    series.counter("weir_step_evaluations", help, |values| values.messages);
+    let help = "Those of the evaluations that have failed";
+    series.counter("weir_step_failures", help, |values| values.failures);
 
     let mut series = Series::new(registry, tables.iter().map(|(labels, values)| (labels.clone(), values)));
     let help = "1 while lookups in a table have stopped finding rows, 0 otherwise";

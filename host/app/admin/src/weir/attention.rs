@@ -1,5 +1,7 @@
 //! What needs attention on this instance and on the others. Finding it reads no messages and loads no topic.
 
+mod steps;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
@@ -8,11 +10,11 @@ use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use weir_filter::chain::TenantActivity;
-use weir_filter::{Applicant, BindingId, ConsumerRefusal, PauseStatus, StepReport, Stop, Target};
+use weir_filter::{Applicant, ConsumerRefusal, PauseStatus, Target};
 use weir_model::{ErrorCode, timestamp};
-use weir_text::ShellCommand;
 use weir_types::TopicName;
 
+use self::steps::{absent, absent_names, stops, unmatched_rule};
 use super::gateway_status;
 use crate::Admin;
 use crate::backend::Findings;
@@ -33,6 +35,7 @@ pub(crate) enum AttentionKind {
     UnusableTable,
     RejectsAll,
     RuleUnmatched,
+    AbsentName,
     MissingClass,
     RefusedRole,
     RefusedConsumer,
@@ -66,8 +69,11 @@ pub(crate) struct Attention {
     pub(crate) instance: Option<String>,
     /// The required binding.
     pub(crate) required: Option<String>,
-    /// Its redaction rule, if the caller may see its configuration.
+    /// Its redaction rule, or the absent names, if the caller may see the configuration.
     pub(crate) rule: Option<String>,
+    /// Whether the admins of the topic's tenant can change that configuration.
+    #[serde(default, rename = "of-tenant")]
+    pub(crate) is_of_tenant: bool,
     /// The command that delivers the affected messages again.
     pub(crate) command: Option<String>,
 }
@@ -142,7 +148,9 @@ impl Scan {
         let (at, activity) = (timestamp(SystemTime::now()), admin.bindings.activity_by_tenant());
         let mut items = subscriptions(admin);
         items.extend(paused_groups(admin).chain(refused_files(admin)).chain(unusable_tables(admin)));
-        items.extend(admin.bindings.step_reports().iter().flat_map(stops));
+        items.extend(
+            admin.bindings.step_reports().iter().flat_map(|step| stops(step).into_iter().chain(absent(step))),
+        );
         items.extend(admin.bindings.refusals().recent().into_iter().map(refusal));
         items.extend(kept_subscriptions(admin));
         items.sort_by_key(|item| item.kind);
@@ -228,88 +236,20 @@ pub(crate) async fn find(
             AttentionKind::Paused => access.screen_pause(item.code, &mut item.reason),
             _ => access.screen(&mut item.reason),
         }
-        let is_own =
-            access.caller.is_superuser || item.required.as_ref().is_some_and(|name| name.contains('@'));
+        let is_own = access.caller.is_superuser
+            || item.is_of_tenant
+            || item.required.as_ref().is_some_and(|name| name.contains('@'));
         item.rule.take_if(|_| !(access.sees_configs && is_own));
-        if let (Some(rule), Some(messages)) = (&item.rule, item.count) {
-            item.reason = unmatched_rule(Some(rule), item.required.as_deref(), messages);
+        match (&item.rule, item.kind, item.count) {
+            (Some(names), AttentionKind::AbsentName, _) => item.reason = absent_names(Some(names), item),
+            (Some(rule), _, Some(messages)) => {
+                item.reason = unmatched_rule(Some(rule), item.required.as_deref(), messages)
+            }
+            _ => {}
         }
     }
     items.sort_by_key(|item| item.kind);
     Ok((scan, items))
-}
-
-/// Describes a rule that has stopped matching. It names the rule only for a caller who may know its path.
-fn unmatched_rule(rule: Option<&str>, required: Option<&str>, messages: u64) -> String {
-    let subject = rule.map_or_else(|| "a rule".to_owned(), |rule| format!("the rule for {rule}"));
-    format!(
-        "{subject}{} used to match, and has found nothing in the last {messages} messages; if its field has been renamed, \
-         that is now delivered, or hidden by an allow list. Correct the rule, and rewind if consumers need the field",
-        place_in(required)
-    )
-}
-
-fn place_in(required: Option<&str>) -> String {
-    required.map(|name| format!(" in the required binding {name}")).unwrap_or_default()
-}
-
-/// Returns the items for a filter that has stopped accepting, and for rules and lookups that have stopped matching.
-fn stops(step: &StepReport) -> Vec<Attention> {
-    let required =
-        if let Some(BindingId::Required(name)) = &step.binding { Some(name.to_string()) } else { None };
-    let place = place_in(required.as_deref());
-    let item = |kind, reason, Stop { messages, since }| {
-        let item = Attention::of_target(kind, reason, &step.target, &step.subscription);
-        let (class, command) = (Some(step.class.to_string()), rewind_command(step, since));
-        Attention {
-            class,
-            count: Some(messages),
-            at: Some(since),
-            required: required.clone(),
-            command,
-            ..item
-        }
-    };
-    let filter = step.stop.map(|stop| {
-        let reason = format!(
-            "{}{place} has rejected the last {} messages, although earlier ones were accepted. If the filter or its table was \
-             changed by mistake, roll that back with --rewind. If a producer has changed a field, copy the rewind command, correct the filter, and then run the command",
-            step.class, stop.messages
-        );
-        item(AttentionKind::RejectsAll, reason, stop)
-    });
-    let rules = step.matches.rules.iter().zip(&step.rule_stops).filter_map(|(rule, stop)| {
-        let reason = unmatched_rule(None, required.as_deref(), stop.as_ref()?.messages);
-        Some(Attention {
-            rule: Some(rule.text.clone()),
-            ..item(AttentionKind::RuleUnmatched, reason, (*stop)?)
-        })
-    });
-    let lookups = step.table_stops.iter().filter_map(|(table, stop)| {
-        let stop = (*stop)?;
-        let reason = format!(
-            "{}{place} used to find rows in the table {table}, and has found none in the last {} lookups; a producer, the \
-             export or an earlier transform may have changed the keys. `weir message why` shows the key of a message",
-            step.class, stop.messages
-        );
-        Some(Attention { table: Some(table.to_string()), ..item(AttentionKind::RuleUnmatched, reason, stop) })
-    });
-    filter.into_iter().chain(rules).chain(lookups).collect()
-}
-
-fn rewind_command(step: &StepReport, since: u64) -> Option<String> {
-    match &step.target {
-        Target::Topic(topic) => {
-            let time =
-                humantime::format_rfc3339_seconds(SystemTime::UNIX_EPOCH + Duration::from_millis(since));
-            let command = ShellCommand::new("weir subscription rewind").arg(topic.as_str());
-            Some(command.option("-s", &step.subscription).option("--to", time).to_string())
-        }
-        Target::Group(name) | Target::Pattern(name) => {
-            let (topic, group) = name.split_once('@')?;
-            Some(ShellCommand::reset_offset(topic, group, since).to_string())
-        }
-    }
 }
 
 fn refusal((applicant, refusal): (Applicant, ConsumerRefusal)) -> Attention {

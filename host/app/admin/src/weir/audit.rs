@@ -1,8 +1,6 @@
 //! Admin route for the audit log, and the subjects of its records.
 
-use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::io;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -11,24 +9,14 @@ use axum::http::StatusCode;
 use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::Deserialize;
-use weir_auth::Announcer;
-use weir_commit::Proposal;
 use weir_model::AuditRecord;
-use weir_plan::audit::of_class;
-use weir_plan::{Instance, recovery};
-use weir_registry::{ClassChange, ClassRequests, Draft, Registry};
 use weir_types::TopicName;
 use weir_types::access::Permission;
 
-use crate::blocking::blocking;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult, check_limit};
 use crate::http::extractors::QueryParams;
 use crate::http::route_builder::{Api, get};
-use crate::http::warned::Warned;
-
-/// The action of a rollback of a class or of its configuration.
-pub(crate) const ROLLBACK: &str = "extension.rollback";
 
 const DEFAULT_AGE: Duration = Duration::from_secs(30 * 24 * 3600);
 
@@ -49,6 +37,7 @@ struct AuditParams {
     since: Option<u64>,
     /// Only this many of the newest records are returned.
     limit: Option<usize>,
+    /// A class, a table, a required binding, a pattern, a group, or a topic in any form.
     target: Option<String>,
     role: Option<String>,
 }
@@ -59,6 +48,7 @@ async fn list(
 ) -> ApiResult<Json<Vec<AuditRecord>>> {
     let AuditParams { since, limit, target, role } = params;
     let limit = check_limit(limit, DEFAULT_LIMIT, MAX_LIMIT)?;
+    let topic = target.as_deref().and_then(|name| TopicName::new(name).ok()).map(|topic| topic.to_string());
     let now = SystemTime::now();
     let since = since.map_or(now - DEFAULT_AGE, |millis| {
         SystemTime::UNIX_EPOCH + Duration::from_millis(millis.min(weir_model::timestamp(now) + 1))
@@ -80,7 +70,9 @@ async fn list(
             is_own(tenant) && since().is_ok_and(|since| time >= since)
         };
         let select = |record: &AuditRecord| {
-            target.as_ref().is_none_or(|target| record.target == *target)
+            target
+                .as_ref()
+                .is_none_or(|target| record.target == *target || Some(&record.target) == topic.as_ref())
                 && (role.is_none() || record.role == role)
                 && (access.caller.is_superuser
                     || record.tenant.as_ref().is_some_and(|it| is_visible(it, record.time)))
@@ -91,76 +83,6 @@ async fn list(
         failure.into_inner().map_or(records, Err)
     });
     read.await.map_err(|_cancelled| ApiError::unavailable())?.map(Json)
-}
-
-/// Commits the caller's changes of one class.
-pub(crate) struct Requests<'a> {
-    instance: Instance,
-    recorder: &'a dyn Fn(&ClassChange) -> Announcer,
-    is_rollback: bool,
-    /// That of the latest draft.
-    warning: RefCell<Option<String>>,
-}
-
-impl Requests<'_> {
-    /// Adds the warning about the change that has just been committed to its result.
-    pub(crate) fn warned<T>(&self, result: T) -> Warned<T> {
-        Warned(result, self.warning.take())
-    }
-}
-
-impl ClassRequests for Requests<'_> {
-    fn registry(&self) -> &Registry {
-        &self.instance.extensions
-    }
-
-    fn commit_draft<T, E>(
-        &self,
-        mut edit: impl FnMut(&mut Draft) -> Result<T, E>,
-    ) -> io::Result<Result<T, E>> {
-        let plan = |proposal: &mut Proposal| {
-            let value = edit(&mut proposal.classes)?;
-            let sections = self.registry().sections();
-            let known = self.registry().misspelt_sections(&sections);
-            let misspelt = proposal
-                .classes
-                .registry()
-                .misspelt_sections(&sections)
-                .into_iter()
-                .find(|it| !known.contains(it));
-            self.warning.replace(proposal.classes.warnings().first().cloned().or(misspelt));
-            Ok((value, proposal.classes.class_change().as_ref().map(self.recorder)))
-        };
-        if self.is_rollback {
-            recovery::commit_rollback(&self.instance, plan)
-        } else {
-            recovery::commit(&self.instance, plan)
-        }
-    }
-}
-
-/// Commits the change of one class. `describe` returns the digest and the detail of its audit record.
-pub(crate) async fn change_class<T: Send + 'static, E: Into<ApiError>>(
-    access: &Access,
-    action: &'static str,
-    describe: impl Fn(&ClassChange) -> (Option<String>, Option<String>) + Send + 'static,
-    operation: impl FnOnce(&Requests<'_>) -> Result<T, E> + Send + 'static,
-) -> ApiResult<T> {
-    let caller = access.clone();
-    let committed = blocking(&access.admin, move |_| {
-        let recorder = |change: &ClassChange| {
-            let (sha256, detail) = describe(change);
-            caller.announcer(action, AuditRecord { sha256, detail, ..of_class(&change.key.class) })
-        };
-        operation(&Requests {
-            instance: caller.admin.instance(),
-            recorder: &recorder,
-            is_rollback: action == ROLLBACK,
-            warning: RefCell::default(),
-        })
-        .map_err(Into::into)
-    });
-    committed.await?
 }
 
 /// Returns a record about a topic.

@@ -3,15 +3,18 @@
 //! Candidates are registered and removed through the extension routes with `?shadow=true`.
 
 use axum::Json;
+use schemars::JsonSchema;
+use serde::Deserialize;
 use weir_model::{Diff, Registered, ReplayEvent};
-use weir_registry::ClassRequests as _;
-use weir_types::ClassName;
+use weir_registry::{ClassChange, ClassRequests as _};
+use weir_types::{ClassName, Key};
 
-use super::{audit, replay};
+use super::class_change::{Requests, change_class};
+use super::replay;
 use crate::Shared;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
-use crate::http::extractors::{ForceParams, NoBody, QueryParams};
+use crate::http::extractors::{NoBody, QueryParams};
 use crate::http::route_builder::{Api, get, post};
 use crate::http::signature::Content;
 use crate::http::warned::Warned;
@@ -33,16 +36,25 @@ async fn diff(admin: Shared, class: ClassName) -> ApiResult<Json<Diff>> {
     diff.map(Json).ok_or_else(|| ApiError::not_found(format!("{class} has no candidate")))
 }
 
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(default)]
+struct PromotionParams {
+    force: bool,
+    /// The revision that the extension must have.
+    expect: Option<String>,
+}
+
 /// Activates the candidate, like a PUT of its artifact. Returns 404 if there is no candidate.
 async fn promote(
     class: ClassName,
     access: Access,
-    QueryParams(ForceParams { force }): QueryParams<ForceParams>,
+    QueryParams(PromotionParams { force, expect }): QueryParams<PromotionParams>,
     _: NoBody,
 ) -> ApiResult<Warned<Json<Registered>>> {
     let requester = format!("a request from {}", access.peer);
-    let promote = move |extensions: &audit::Requests<'_>| {
-        extensions.promote(&class, &requester, force).map(|registered| extensions.warned(Json(registered)))
-    };
-    audit::change_class(&access, "candidate.promote", |it| (it.after.clone(), None), promote).await
+    let expected = expect.map(|revision| (Key::installed(class.clone()), revision));
+    let describe =
+        |it: &ClassChange| (it.after.clone(), it.changes_config.then(|| "with a configuration".to_owned()));
+    let promote = move |extensions: &Requests<'_>| extensions.promote(&class, &requester, force).map(Json);
+    change_class(&access, ("candidate.promote", expected), describe, promote).await
 }

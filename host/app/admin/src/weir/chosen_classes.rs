@@ -32,7 +32,7 @@ pub(super) fn of_instance(admin: &Admin) -> Vec<ChosenClass> {
 }
 
 /// Refuses a change that removes a class that a consumer of any instance uses.
-pub(super) async fn check_removal(access: &Access, is_removed: impl Fn(&ClassName) -> bool) -> ApiResult<()> {
+pub(crate) async fn check_removal(access: &Access, is_removed: impl Fn(&ClassName) -> bool) -> ApiResult<()> {
     let admin = access.admin.clone();
     let mut chosen = blocking(&access.admin, move |_| of_instance(&admin)).await?;
     // Without the store, a removal that concerns other instances fails anyway.
@@ -45,9 +45,10 @@ pub(super) async fn check_removal(access: &Access, is_removed: impl Fn(&ClassNam
     let Some(ChosenClass { chosen_class, by }) = chosen.iter().find(|it| is_removed(&it.chosen_class)) else {
         return Ok(());
     };
-    let reason = format!(
-        "{chosen_class} is in use as the consumers' own filter by {by}, and removing it would pause them; change their \
-         filter, or use --force (force=true)"
+    let cause = format!(
+        "{chosen_class} is in use as the consumers' own filter by {by}, and removing it would pause them; change their filter"
     );
-    Err(ApiError::conflict(reason).with_code(ErrorCode::NeedsForce))
+    let error =
+        ApiError::conflict(format!("{cause}, or use --force (force=true)")).with_code(ErrorCode::NeedsForce);
+    Err(ApiError { cause: Some(cause), ..error })
 }

@@ -8,9 +8,9 @@ use weir_plan::audit::{ACCEPTANCE, digest};
 use weir_plan::recovery::{PreviousConfig, Subject, Undone};
 use weir_registry::{ClassChange, ClassRequests as _, RollbackError};
 use weir_text::ShellCommand;
-use weir_types::ClassName;
+use weir_types::{ClassName, Key};
 
-use super::audit;
+use super::class_change::{Expected, ROLLBACK, Requests, change_class, stale};
 use super::gateway::{CONFIRM_TIMEOUT, confirm};
 use super::recovery::{RollbackResponse, Stored};
 use crate::blocking::blocking;
@@ -30,12 +30,14 @@ pub(super) struct RollbackParams {
     to: Option<String>,
     /// Restores the previous class configuration instead, and keeps the version. If that is active, nothing changes.
     config: bool,
+    /// The revision that the extension must have.
+    expect: Option<String>,
 }
 
 /// Rolls back to the previous version. Returns 409 if none is retained, or if there is nothing to accept.
 pub(super) async fn rollback(
     class: ClassName,
-    QueryParams(RollbackParams { force, accept, to, config }): QueryParams<RollbackParams>,
+    QueryParams(RollbackParams { force, accept, to, config, expect }): QueryParams<RollbackParams>,
     access: Access,
     _: NoBody,
 ) -> RollbackResponse<RolledBack> {
@@ -46,21 +48,23 @@ pub(super) async fn rollback(
         return Err(ApiError::bad_request("config cannot be combined with accept, force or to"));
     }
     refuse_upload_of_a_group(&access, &class)?;
+    let expected = expect.map(|revision| (Key::installed(class.clone()), revision));
     if config {
-        return roll_back_config(&access, class).await;
+        return roll_back_config(&access, class, expected).await;
     }
     let subject = Subject::Class(class.clone());
     let previous = access.admin.extensions.info(&class).map(|info| info.previous).unwrap_or_default();
     let requester = format!("a request from {}", access.peer);
     let describe = move |it: &ClassChange| {
-        let from = it.before.as_ref().map(|sha256| format!("from {sha256}"));
+        let config = if it.changes_config { ", and to the previous configuration" } else { "" };
+        let from = it.before.as_ref().map(|sha256| format!("from {sha256}{config}"));
         (it.after.clone(), if accept { Some(ACCEPTANCE.to_owned()) } else { from })
     };
-    let roll_back = move |extensions: &audit::Requests<'_>| match accept {
+    let roll_back = move |extensions: &Requests<'_>| match accept {
         true => extensions.accept_rollback(&class),
         false => extensions.rollback_to(&class, to.as_deref(), &requester, force),
     };
-    let restored = audit::change_class(&access, audit::ROLLBACK, describe, roll_back).await?;
+    let Warned(restored, _) = change_class(&access, (ROLLBACK, expected), describe, roll_back).await?;
     let replaced_at =
         previous.iter().find(|version| version.sha256 == restored.sha256).and_then(|version| version.until);
     let undone = Undone {
@@ -101,7 +105,11 @@ fn refuse_upload_of_a_group(access: &Access, class: &ClassName) -> ApiResult<()>
     )))
 }
 
-async fn roll_back_config(access: &Access, class: ClassName) -> RollbackResponse<RolledBack> {
+async fn roll_back_config(
+    access: &Access,
+    class: ClassName,
+    expected: Expected,
+) -> RollbackResponse<RolledBack> {
     let admin = &access.admin;
     admin.refresh().await?;
     let info = admin.extensions.info(&class).ok_or_else(|| RollbackError::Missing(class.clone()))?;
@@ -128,9 +136,12 @@ async fn roll_back_config(access: &Access, class: ClassName) -> RollbackResponse
         let sha256 = digest(previous.config.as_ref(), None);
         let describe =
             move |_: &ClassChange| (sha256.clone(), Some("to the previous configuration".to_owned()));
-        let restore =
-            move |extensions: &audit::Requests<'_>| extensions.restore_config(&class, previous.config);
-        audit::change_class(access, audit::ROLLBACK, describe, restore).await?;
+        let restore = move |extensions: &Requests<'_>| extensions.restore_config(&class, previous.config);
+        change_class(access, (ROLLBACK, expected), describe, restore).await?;
+    } else if let Some((key, revision)) = expected
+        && admin.extensions.class_revision(&key) != Some(revision)
+    {
+        return Err(stale(&key));
     }
     let restored = RolledBack {
         class: info.summary.class,

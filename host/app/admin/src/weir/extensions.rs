@@ -12,13 +12,15 @@ use serde_json::{Map, Value, json};
 use tracing::warn;
 use weir_model::{AuditRecord, Extension, ExtensionStatus, MissingClass, Registered};
 use weir_plan::audit::{digest, of_class};
+use weir_plan::class_uses::{ClassUses, OwnConfig};
 use weir_plan::recovery::PreviousConfig;
 use weir_registry::{ClassChange, ClassRequests as _, ExtensionInfo, Registry, RejectedFile, Upload};
-use weir_types::{ClassName, Scope};
+use weir_types::{ClassName, Key, Scope};
 
+use super::class_change::{Expected, Requests, change_class};
 use super::class_rollback::rollback;
 use super::upload::read_upload;
-use super::{audit, bindings, chosen_classes};
+use super::{bindings, chosen_classes};
 use crate::Shared;
 use crate::blocking::blocking;
 use crate::http::access::Access;
@@ -27,14 +29,17 @@ use crate::http::extractors::{NoBody, QueryParams, RequestBody, from_json};
 use crate::http::route_builder::{Api, get, post};
 use crate::http::warned::Warned;
 
+/// Maximum number of uses with their own configuration that an extension lists.
+const MAX_OVERRIDES: usize = 10;
+
 pub(crate) fn routes() -> Api {
     let extension = get(show, "Get an extension")
-        .without(&["force", "shadow", "tenant"])
+        .without(&["expect", "force", "shadow", "tenant"])
         .put(
             register,
             "Register a component as the active version of its class, or as a candidate in shadow mode",
         )
-        .without(&["scope", "tenant"])
+        .without(&["expect", "scope", "tenant"])
         .statuses(&[StatusCode::OK, StatusCode::CREATED])
         .component("the component")
         .delete(remove, "Remove an extension, its candidate, or a RocketMQ group's registration")
@@ -45,7 +50,7 @@ pub(crate) fn routes() -> Api {
         .delete(clear_config, "Remove the configuration of a class");
     let extensions = get(list, "List extensions")
         .post(register_declared, "Register a component under the class that it declares")
-        .without(&["scope"])
+        .without(&["expect", "scope"])
         .statuses(&[StatusCode::OK, StatusCode::CREATED])
         .component("the component");
     Api::new()
@@ -83,15 +88,32 @@ enum ExtensionView {
     Full {
         #[serde(flatten)]
         info: Box<ExtensionInfo>,
-        /// The class configuration that a rollback would restore. Lists leave it out.
-        #[serde(rename = "previous-config", skip_serializing_if = "Option::is_none")]
-        previous_config: Option<Value>,
+        #[serde(flatten)]
+        details: Details,
     },
     Summary {
         #[serde(flatten)]
         summary: Box<Extension>,
         status: ExtensionStatus,
     },
+}
+
+/// What lists leave out, and only a caller who may see configurations gets.
+#[derive(Default, Serialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+struct Details {
+    /// The value of `expect` with which a promotion, a removal or a rollback applies only to this state.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    revision: Option<String>,
+    /// The class configuration before this one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    previous_config: Option<Value>,
+    /// Set if the configuration has a predecessor: false if a rollback would restore that, and true if it has been undone.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    config_is_rolled_back: Option<bool>,
+    /// The first of the uses that have a configuration of their own.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    overridden_by: Vec<OwnConfig>,
 }
 
 /// Returns what the caller may see of an extension. The errors and statistics of an installed class can quote any
@@ -118,7 +140,7 @@ fn view(access: &Access, mut info: ExtensionInfo) -> ExtensionView {
         .chain(info.previous.iter_mut().map(|it| &mut it.reason));
     let states = info.candidate.iter_mut().map(|it| &mut it.state).chain([&mut info.summary.state]);
     reasons.chain(states).chain(&mut info.summary.last_error).for_each(|text| access.screen(text));
-    ExtensionView::Full { info: Box::new(info), previous_config: None }
+    ExtensionView::Full { info: Box::new(info), details: Details::default() }
 }
 
 /// The plugin directory belongs to no tenant.
@@ -170,6 +192,8 @@ struct ExtensionParams {
     scope: Option<String>,
     /// The owner of an upload that names no class.
     tenant: Option<String>,
+    /// The revision that the extension must have.
+    expect: Option<String>,
 }
 
 async fn show(
@@ -181,6 +205,8 @@ async fn show(
     if scope.is_some() || class.tenant().is_some() {
         access.require_owner(class.tenant().filter(|_| scope.is_none())).await?;
     }
+    // In this order, a change in between makes the revision stale, instead of the rest.
+    let revision = admin.extensions.class_revision(&key_of(class.clone(), scope.clone()));
     let info = match &scope {
         None => admin.extensions.info(&class),
         Some(_) => admin
@@ -203,25 +229,39 @@ async fn show(
         return Err(ApiError::missing_class(format!("{class} is not registered{detail}")));
     };
     let mut view = view(&access, info);
-    if let ExtensionView::Full { info, previous_config } = &mut view
+    if let ExtensionView::Full { info, details } = &mut view
         && access.sees_configs
-        && scope.is_none()
     {
-        *previous_config = read_previous_config(&admin, class)
-            .await
-            .filter(|previous| info.config.as_ref().unwrap_or(&json!({})) != previous);
+        details.revision = revision;
+        if scope.is_none() {
+            let (instance, name) = (admin.instance(), class.clone());
+            details.overridden_by =
+                blocking(&admin, move |_| ClassUses::of(&instance, &name).overrides).await?;
+            details.overridden_by.truncate(MAX_OVERRIDES);
+            let previous = read_previous_config(&admin, class).await;
+            let or_empty = |config: Option<Value>| config.unwrap_or_else(|| json!({}));
+            let target = previous.clone().map(|it| it.rollback_target(info.config.as_ref()));
+            details.config_is_rolled_back = target.map(|it| it.config == info.config);
+            details.previous_config =
+                previous.map(|it| or_empty(it.config)).filter(|it| *it != or_empty(info.config.clone()));
+        }
     }
     Ok(Json(view))
 }
 
+/// Returns the key of an installed class, or of a group's own registration.
+pub(crate) fn key_of(class: ClassName, group: Option<String>) -> Key {
+    Key { scope: group.map_or(Scope::Installed, Scope::Group), class }
+}
+
 /// Returns `None` also if the store does not answer, because the status of a class must not depend on it.
-async fn read_previous_config(admin: &Shared, class: ClassName) -> Option<Value> {
+async fn read_previous_config(admin: &Shared, class: ClassName) -> Option<PreviousConfig> {
     const TIMEOUT: Duration = Duration::from_secs(2);
     let instance = admin.instance();
     let read =
         tokio::time::timeout(TIMEOUT, blocking(admin, move |_| PreviousConfig::of(&instance, &class))).await;
-    let Ok(Ok(Ok(Some(previous)))) = read else { return None };
-    Some(previous.config.unwrap_or_else(|| json!({})))
+    let Ok(Ok(Ok(previous))) = read else { return None };
+    previous
 }
 
 /// Registers the component in the request body. Returns 201 for a new class, and 200 if a version was
@@ -304,14 +344,11 @@ async fn activate(
     let detail = upload.config.is_some().then(|| "with a configuration".to_owned());
     let describe =
         move |it: &ClassChange| (if shadow { &it.candidate } else { &it.after }.clone(), detail.clone());
-    let register = move |extensions: &audit::Requests<'_>| {
-        let registered = match shadow {
-            false => extensions.register(upload.into_source(class)),
-            true => extensions.put_candidate(upload.into_source(class)),
-        };
-        registered.map(|registered| extensions.warned(registered))
+    let register = move |extensions: &Requests<'_>| match shadow {
+        false => extensions.register(upload.into_source(class)),
+        true => extensions.put_candidate(upload.into_source(class)),
     };
-    audit::change_class(access, action, describe, register).await
+    change_class(access, (action, None), describe, register).await
 }
 
 /// Removes the mark of a crash on this instance. Returns 409 if the active version has none.
@@ -327,38 +364,40 @@ async fn clear_crash(access: Access, class: ClassName, _: NoBody) -> ApiResult<S
 async fn remove(
     access: Access,
     class: ClassName,
-    QueryParams(ExtensionParams { force, shadow, scope, .. }): QueryParams<ExtensionParams>,
+    QueryParams(ExtensionParams { force, shadow, scope, expect, .. }): QueryParams<ExtensionParams>,
     _: NoBody,
-) -> ApiResult<StatusCode> {
+) -> ApiResult<Warned<StatusCode>> {
     if shadow && scope.is_some() {
         return Err(ApiError::bad_request(
             "shadow and scope are mutually exclusive: a RocketMQ group cannot have a candidate",
         ));
     }
-    match scope {
+    let expected: Expected = expect.map(|revision| (key_of(class.clone(), scope.clone()), revision));
+    let removed = match scope {
         Some(group) => {
             access.require_owner(None).await?;
             let detail = Some(format!("of {group}"));
-            let remove = move |extensions: &audit::Requests<'_>| {
-                extensions.remove_from_group(&Scope::Group(group), &class)
-            };
-            audit::change_class(&access, "extension.remove", move |_| (None, detail.clone()), remove).await?;
+            let remove =
+                move |extensions: &Requests<'_>| extensions.remove_from_group(&Scope::Group(group), &class);
+            change_class(&access, ("extension.remove", expected), move |_| (None, detail.clone()), remove)
+                .await?
         }
         None if shadow => {
-            let remove = move |extensions: &audit::Requests<'_>| extensions.remove_candidate(&class);
-            audit::change_class(&access, "candidate.remove", |_| (None, None), remove).await?;
+            let remove = move |extensions: &Requests<'_>| extensions.remove_candidate(&class);
+            change_class(&access, ("candidate.remove", expected), |_| (None, None), remove).await?
         }
-        None => remove_installed(&access, class, force).await?,
-    }
-    Ok(StatusCode::NO_CONTENT)
-}
-
-pub(crate) async fn remove_installed(access: &Access, class: ClassName, force: bool) -> ApiResult<()> {
-    if !force {
-        chosen_classes::check_removal(access, |chosen| *chosen == class).await?;
-    }
-    let remove = move |extensions: &audit::Requests<'_>| extensions.remove(&class, force);
-    audit::change_class(access, "extension.remove", |it| (it.before.clone(), None), remove).await
+        None => {
+            if !force {
+                chosen_classes::check_removal(&access, |chosen| *chosen == class).await?;
+            }
+            let describe = |it: &ClassChange| {
+                (it.before.clone(), it.changes_config.then(|| "with its configuration".to_owned()))
+            };
+            let remove = move |extensions: &Requests<'_>| extensions.remove(&class, force);
+            change_class(&access, ("extension.remove", expected), describe, remove).await?
+        }
+    };
+    Ok(removed.map(|()| StatusCode::NO_CONTENT))
 }
 
 async fn config(admin: Shared, class: ClassName) -> ApiResult<Json<Value>> {
@@ -374,7 +413,7 @@ async fn set_config(
     access: Access,
     class: ClassName,
     RequestBody(body): RequestBody,
-) -> ApiResult<StatusCode> {
+) -> ApiResult<Warned<StatusCode>> {
     let config: Value = from_json(&body, "a JSON configuration")?;
     let (name, new) = (class.clone(), config.clone());
     let checked = blocking(&access.admin, move |extensions| {
@@ -382,28 +421,29 @@ async fn set_config(
         weir_filter::NewExpression::check_class_config(&name, (!is_stored).then_some(&new))
     });
     checked.await?.map_err(|reason| ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, reason))?;
-    configure(&access, class, Some(config), Some(&body)).await?;
-    Ok(StatusCode::NO_CONTENT)
+    configure(&access, class, Some(config), Some(&body)).await
 }
 
-async fn clear_config(access: Access, class: ClassName, _: NoBody) -> ApiResult<StatusCode> {
-    configure(&access, class, None, None).await.map(|()| StatusCode::NO_CONTENT)
+async fn clear_config(access: Access, class: ClassName, _: NoBody) -> ApiResult<Warned<StatusCode>> {
+    configure(&access, class, None, None).await
 }
 
 /// Sets or removes the configuration of a class. `request` is the body that asked for it, if there is one.
-pub(crate) async fn configure(
+async fn configure(
     access: &Access,
     class: ClassName,
     config: Option<Value>,
     request: Option<&[u8]>,
-) -> ApiResult<()> {
+) -> ApiResult<Warned<StatusCode>> {
     let sha256 = digest(config.as_ref(), request);
     let action = if config.is_some() { "config.set" } else { "config.remove" };
     let suggestion = access.admin.extensions.suggestion(&class);
-    let change = move |extensions: &audit::Requests<'_>| match config {
+    let change = move |extensions: &Requests<'_>| match config {
         Some(config) => extensions.set_config(&class, config),
         None => extensions.clear_config(&class),
     };
-    let changed = audit::change_class(access, action, move |_| (sha256.clone(), None), change).await;
-    changed.map_err(|error| ApiError { reason: format!("{}{suggestion}", error.reason), ..error })
+    let changed = change_class(access, (action, None), move |_| (sha256.clone(), None), change).await;
+    let changed =
+        changed.map_err(|error| ApiError { reason: format!("{}{suggestion}", error.reason), ..error })?;
+    Ok(changed.map(|()| StatusCode::NO_CONTENT))
 }

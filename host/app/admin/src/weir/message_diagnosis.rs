@@ -5,13 +5,14 @@ use std::collections::BTreeSet;
 use axum::Json;
 use schemars::JsonSchema;
 use serde::Deserialize;
+use weir_filter::{ChainActivity, FilterRef};
 use weir_inspect::{Decision, Diagnosis, Reevaluation};
 use weir_model::{FilterVerdict, MessageDiagnosis, TableRead};
 use weir_plan::tables::tenant_of;
 use weir_rocketmq::server::is_message_id as is_rocketmq_id;
 use weir_table::TableName;
-use weir_types::TopicName;
 use weir_types::access::Permission;
+use weir_types::{ClassName, TopicName};
 
 use super::quarantine::MessageId;
 use crate::http::access::Access;
@@ -59,6 +60,9 @@ async fn diagnose(
         || !access.has(&Permission::TenantAdmin(params.topic.namespace().tenant().to_owned())).await?
     {
         explanations.clear();
+        let decisions =
+            diagnosis.decisions.iter_mut().chain(diagnosis.again.iter_mut().flat_map(|it| &mut it.decision));
+        decisions.flat_map(|it| &mut it.filters).for_each(|filter| filter.expression = None);
     } else if !params.again && diagnosis.stored && can_explain {
         // The diagnosis is useful without them. With `again`, a failure is reported.
         explanations =
@@ -90,7 +94,8 @@ async fn find(
     let (topic, position, found) =
         admin.backend().diagnose(topic, subscription, &message, reevaluate).await?;
     let id = MessageId { position, partition: topic.partition(), index: found.index };
-    Ok(to_model(topic.to_string(), subscription.clone(), id.to_string(), found))
+    let steps = present_steps(admin, admin.bindings.activity(&topic, subscription));
+    Ok(to_model(topic.to_string(), subscription.clone(), id.to_string(), found, &steps))
 }
 
 async fn diagnose_rocketmq(
@@ -109,10 +114,47 @@ async fn diagnose_rocketmq(
     // A RocketMQ topic has no namespace, so its name arrives with the default one.
     let topic = topic.as_str().strip_prefix("persistent://public/default/").unwrap_or(topic.as_str());
     let found = service.diagnose(topic, &group, &id, reevaluate).await?;
-    Ok(to_model(topic.to_owned(), group, id, found))
+    let steps = present_steps(admin, admin.bindings.group_activity(topic, &group));
+    Ok(to_model(topic.to_owned(), group, id, found, &steps))
 }
 
-fn to_model(topic: String, subscription: String, id: String, mut diagnosis: Diagnosis) -> MessageDiagnosis {
+/// The class and the revision of each step that applies now.
+type Steps = Vec<(ClassName, String)>;
+
+fn present_steps(admin: &Admin, activity: Option<ChainActivity>) -> Steps {
+    let classes = admin.extensions.snapshot();
+    let step = |FilterRef { class, config }| {
+        let revision = classes.revision(&class, config.as_ref());
+        (class, revision)
+    };
+    activity.into_iter().flat_map(|it| it.filters).map(step).collect()
+}
+
+/// Adds the expression of each filter to a decision, and marks those that are not among the `present` ones.
+fn detailed(decision: &Decision, present: Option<&Steps>) -> weir_model::Decision {
+    let mut model = decision_model(decision);
+    for (verdict, filter) in model.filters.iter_mut().zip(decision.filters.iter()) {
+        let Some(setting) = &filter.setting else { continue };
+        verdict.expression.clone_from(&setting.expression);
+        verdict.replaced =
+            present.is_some_and(|it| !it.contains(&(filter.class.clone(), setting.revision.clone())));
+    }
+    model
+}
+
+fn to_model(
+    topic: String,
+    subscription: String,
+    id: String,
+    mut diagnosis: Diagnosis,
+    present: &Steps,
+) -> MessageDiagnosis {
+    let decisions = Vec::from_iter(diagnosis.decisions.iter().map(|it| detailed(it, Some(present))));
+    let decider = diagnosis.decisions.first().and_then(|it| decisions[0].filters.get(it.decided_by?));
+    if let Some(FilterVerdict { class, .. }) = decider.filter(|it| it.replaced) {
+        let note = format!("; the step that decided ({class}) has been changed or removed since");
+        diagnosis.reason.push_str(&note);
+    }
     let explanations = match &mut diagnosis.reevaluation {
         Some(Reevaluation::Evaluated(_, explanations)) => std::mem::take(explanations),
         _ => Vec::new(),
@@ -125,7 +167,7 @@ fn to_model(topic: String, subscription: String, id: String, mut diagnosis: Diag
         reason: diagnosis.reason,
         stored: diagnosis.is_stored,
         filters: diagnosis.filters.iter().map(ToString::to_string).collect(),
-        decisions: diagnosis.decisions.iter().map(decision_model).collect(),
+        decisions,
         remembered_since: diagnosis.oldest_decision_at,
         again: diagnosis.reevaluation.map(reevaluation_model),
         explanations,
@@ -151,6 +193,8 @@ pub(crate) fn decision_model(decision: &Decision) -> weir_model::Decision {
             version: identity.map(|identity| identity.version.clone()).unwrap_or_default(),
             sha256: identity.map(|identity| identity.sha256.clone()).unwrap_or_default(),
             said: verdict.to_owned(),
+            required: filter.setting.as_ref().and_then(|it| it.required.as_ref()).map(ToString::to_string),
+            ..FilterVerdict::default()
         }
     });
     weir_model::Decision {
@@ -163,7 +207,7 @@ pub(crate) fn decision_model(decision: &Decision) -> weir_model::Decision {
 
 fn reevaluation_model(reevaluation: Reevaluation) -> weir_model::Reevaluation {
     let (decision, reason) = match reevaluation {
-        Reevaluation::Evaluated(decision, _) => (Some(decision_model(&decision)), None),
+        Reevaluation::Evaluated(decision, _) => (Some(detailed(&decision, None)), None),
         Reevaluation::Paused(reason) => (None, Some(reason)),
         Reevaluation::Unfiltered => {
             (None, Some("no binding applies to the subscription, so it receives all messages".to_owned()))

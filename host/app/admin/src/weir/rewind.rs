@@ -9,8 +9,7 @@ use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use weir_inspect::ToolError;
-use weir_model::ErrorCode;
-use weir_model::timestamp;
+use weir_model::{ErrorCode, Rewind, timestamp};
 use weir_plan::Instance;
 use weir_plan::recovery::{RewindCheck, describe_missing, publish_time, record_rewind};
 use weir_types::{MessagePosition, Position, SeekTo, TopicName};
@@ -75,7 +74,12 @@ async fn rewind(
         ));
     }
 
-    let mut missing = Vec::from_iter(missing.into_iter().flatten());
+    // Pulsar does not tell whether it has deleted earlier ledgers, so only a topic without any message is worth a warning.
+    let is_unknown = position == Rewind::EARLIEST && instance.cluster.gateway().is_some();
+    if is_unknown && missing.iter().flatten().any(|it| it.has_messages) {
+        return Ok(Warned(status, None));
+    }
+    let mut missing = Vec::from_iter(missing.into_iter().flatten().map(|it| it.text));
     if missing.len() > MAX_DESCRIBED {
         let more = missing.split_off(MAX_DESCRIBED).len();
         missing.push(format!("Further partitions that may lack messages: {more}"));
@@ -129,13 +133,19 @@ fn parse_ids(
     Ok(moves)
 }
 
+/// Which of the requested messages a partition may no longer store.
+struct Gap {
+    text: String,
+    has_messages: bool,
+}
+
 /// Refuses a move that would skip messages. Returns which of the requested ones may no longer be stored.
 async fn check(
     instance: &Instance,
     params: &RewindParams,
     partition: &TopicName,
     to: SeekTo,
-) -> ApiResult<Option<String>> {
+) -> ApiResult<Option<Gap>> {
     let positions = match instance.cluster.positions(partition, from_ref(&params.subscription)).await {
         // Pulsar may create a partition only when it is first used.
         Err(ToolError::TopicNotFound(_)) => return Ok(None),
@@ -185,7 +195,8 @@ async fn check(
         Some(entry) => publish_time(instance, partition, entry).await.unwrap_or_default(),
         None => None,
     };
-    Ok(published
-        .is_none_or(|published| published > since)
-        .then(|| describe_missing(partition, oldest, published)))
+    Ok(published.is_none_or(|published| published > since).then(|| Gap {
+        text: describe_missing(partition, oldest, published),
+        has_messages: oldest.is_some(),
+    }))
 }

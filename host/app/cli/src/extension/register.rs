@@ -60,16 +60,16 @@ impl Register {
         let component = artifact::fetch(&self.file, self.signature.as_deref(), global.output).await?;
         let admin = global.admin()?;
         let config = self.config.as_deref().map(read_config).transpose()?;
-        // The response has neither the old checksum nor the old configuration. If this fails, the upload reports why.
+        // The response lacks the old checksum. If this fails, the upload reports why.
         let before = match global.output {
             Format::Table => admin.extensions().await.unwrap_or_default(),
             Format::Json => Vec::new(),
         };
-        let registered = self.upload(&admin, component, config.clone()).await?;
+        let registered = self.upload(&admin, component, config).await?;
         if global.output == Format::Json {
             return output::json(&registered);
         }
-        let Registered { class, unchanged, replaced, configured, .. } = &registered;
+        let Registered { class, unchanged, replaced, reconfigured, .. } = &registered;
         let before = before.iter().find(|old| old.class == *class && old.scope.is_none());
         let checksum = match before {
             Some(old) if *replaced && !unchanged && !self.shadow => {
@@ -97,10 +97,8 @@ impl Register {
             output::line(&super::configuration_note(class));
             return Ok(());
         }
-        let is_reconfigured =
-            *configured && before.is_none_or(|old| old.other.get("config") != config.as_ref());
         let status = match (unchanged, replaced) {
-            (true, _) if is_reconfigured => "was already active; its configuration was updated",
+            (true, _) if *reconfigured => "was already active; its configuration was updated",
             (true, _) => "was already active; nothing changed",
             (false, true) => "is now active and replaces the previous version",
             (false, false) => "is now active",

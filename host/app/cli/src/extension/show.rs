@@ -75,13 +75,16 @@ fn settings(details: &Value) -> Vec<Row> {
         micros(&details["deadline-micros"]).map(|time| format!("{time} per message or listing")),
         positive(&details["memory-limit"]).map(|bytes| format!("{} per instance", format_size(bytes))),
     ]);
-    vec![
-        ("configuration", config),
+    let overrides = items(&details["overridden-by"]).iter();
+    let overrides =
+        overrides.map(|it| ("overridden", format!("by {}: {}", text(&it["user"]), shown(&it["config"]))));
+    let rest = [
         ("previous configuration", details.get("previous-config").map(shown).unwrap_or_default()),
         ("reads", names("reads")),
         ("limits", limits),
         ("grants", names("grants")),
-    ]
+    ];
+    [("configuration", config)].into_iter().chain(overrides).chain(rest).collect()
 }
 
 fn usage(counts: &Value) -> Vec<Row> {

@@ -160,7 +160,8 @@ pub(super) struct Tally {
 /// What is known of a binding on one topic, which the other topics must not drown out.
 #[derive(Default)]
 struct TopicTally {
-    schema_warnings: Vec<String>,
+    /// About names and types that do not fit the schema or the messages.
+    name_warnings: Vec<String>,
     counts: VerdictCounts,
     last_failure: Option<String>,
     /// The messages whose key shows a hidden value, and the length of the longest.
@@ -173,14 +174,20 @@ struct TopicTally {
 impl Tally {
     pub(super) fn new(topic: &TopicName, schema_warnings: Vec<String>) -> Self {
         Self {
-            topics: [(topic.clone(), TopicTally { schema_warnings, ..TopicTally::default() })].into(),
+            topics: [(topic.clone(), TopicTally { name_warnings: schema_warnings, ..TopicTally::default() })]
+                .into(),
             ..Self::default()
         }
     }
 
     /// Completes the tally of one topic.
-    pub(super) fn finish(&mut self, matches: &BTreeMap<usize, RuleMatches>) {
+    pub(super) fn finish(
+        &mut self,
+        matches: &BTreeMap<usize, RuleMatches>,
+        name_warnings: &BTreeSet<String>,
+    ) {
         for topic in self.topics.values_mut() {
+            topic.name_warnings.extend(name_warnings.iter().cloned());
             (topic.counts, topic.last_failure, topic.matches) =
                 (self.counts, self.last_failure.clone(), matches.clone());
         }
@@ -243,7 +250,7 @@ impl Tally {
         let mut warnings = Vec::new();
         for (topic, tally) in &self.topics {
             let prefix = if self.topics.len() > 1 { format!("{topic}: ") } else { String::new() };
-            let found = tally.schema_warnings.iter().cloned().chain(self.topic_warnings(topic, tally));
+            let found = tally.name_warnings.iter().cloned().chain(self.topic_warnings(topic, tally));
             warnings.extend(found.map(|warning| format!("{prefix}{warning}")));
         }
         warnings.extend(self.unmatched_anywhere());

@@ -5,11 +5,13 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use weir_filter::advice::UncheckedNames;
 use weir_filter::{
     BindingId, MessageLocation, Pinned, Policy, Rewrites, StepVerdict, Target, Viewable as _, Worker,
     holds_copies,
 };
 use weir_inspect::{ReplayBatch, ToolError};
+use weir_schema::decode::Format;
 use weir_table::scope::{self, Lookups};
 use weir_types::{Domain, Field, RuleMatches, TopicName};
 
@@ -17,7 +19,7 @@ use super::audiences::{Audience, Finder, Subscription, survey};
 use super::binding::{Observation, Tally, find_properties, properties_read, schema_warnings};
 use super::comparison::Comparison;
 use super::effects::{Effect, Side, summarize};
-use super::misdirected::Names;
+use super::names::Names;
 use super::report::Examined;
 use super::reveal::{hidden_in_keys, reveals};
 use crate::error::PlanResult;
@@ -43,7 +45,8 @@ struct Probe {
     properties: BTreeSet<Arc<str>>,
     /// The matches of its redaction rules in all batches that have been read, by the index of their step in the binding.
     matches: Mutex<BTreeMap<usize, RuleMatches>>,
-    /// Those of the batches in which a rule has found nothing, if the rules are new to the topic.
+    unchecked: UncheckedNames,
+    /// Those of the batches that may show a mistake in a rule or an unchecked name, if the filters are new to the topic.
     names: Option<Mutex<Names>>,
 }
 
@@ -128,7 +131,12 @@ impl Chains {
                     let is_stored = comparison.tables[0].find(id).is_some_and(|old| {
                         (&old.filters, &old.target) == (&affected.binding.filters, &affected.binding.target)
                     });
+                    let mut unchecked = UncheckedNames::of(&affected.binding);
+                    if schemas.latest(topic).is_ok_and(|it| Format::cached(it).shapes()[0].is_some()) {
+                        (unchecked.fields, unchecked.compared) = Default::default();
+                    }
                     probes.push(Probe {
+                        unchecked,
                         id: id.clone(),
                         audience: index,
                         steps,
@@ -190,8 +198,10 @@ impl Chains {
                 let lacks_match = |matches: &RuleMatches| {
                     matches.iter().any(|(rule, counts)| !rule.is_optional && counts.matches == 0)
                 };
-                if let Some(names) =
-                    probe.names.as_ref().filter(|_| probe.matches.lock().values().any(lacks_match))
+                let has_unchecked =
+                    !probe.unchecked.fields.is_empty() || !probe.unchecked.allowed_properties.is_empty();
+                if let Some(names) = &probe.names
+                    && (has_unchecked || probe.matches.lock().values().any(lacks_match))
                 {
                     names.lock().add(batch, &input)?;
                 }
@@ -256,11 +266,10 @@ impl Chains {
                 examined.tallies[probe].1.add(&location.topic, &location.id, &observation);
             }
         }
-        examined
-            .tallies
-            .iter_mut()
-            .zip(&self.probes)
-            .for_each(|((_, tally), probe)| tally.finish(&probe.matches.lock()));
+        for ((_, tally), probe) in examined.tallies.iter_mut().zip(&self.probes) {
+            let warnings = probe.names.as_ref().map(|names| names.lock().warnings(&probe.unchecked));
+            tally.finish(&probe.matches.lock(), &warnings.unwrap_or_default());
+        }
     }
 }
 

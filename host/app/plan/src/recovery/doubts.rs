@@ -287,7 +287,7 @@ impl<'a> Review<'a> {
         };
         self.warnings.insert(format!(
             "the filters of subscription {subscription} of {topic} {problem}, so they may reject the messages again; if its \
-             binding, a class, a configuration or a table is still wrong, roll that back with --rewind too"
+             binding, a class, a configuration or a table is still wrong, roll that back and rewind too"
         ));
         rollbacks
     }

@@ -20,6 +20,8 @@ pub enum DeliveryState {
     Acknowledged,
     /// The message is acknowledged, but the cause is not recorded.
     Completed,
+    /// The message is acknowledged, although its last evaluation left it waiting.
+    Abandoned,
     /// The message precedes the subscription's initial position.
     BeforeInitialPosition,
     /// A seek moved the cursor past the message.
@@ -85,7 +87,7 @@ impl DeliveryState {
             Self::Rejected => "rejected",
             Self::Discarded => "discarded",
             Self::Acknowledged => "acknowledged",
-            Self::Completed => "done",
+            Self::Completed | Self::Abandoned => "done",
             Self::BeforeInitialPosition => "before-begin",
             Self::SkippedBySeek => "behind-seek",
             Self::Quarantined(_) => "quarantined",
@@ -122,10 +124,14 @@ impl fmt::Display for DeliveryState {
                 "caused a filter failure, and was discarded for this subscription by the binding's \
                      failure policy",
             ),
-            Self::Acknowledged => f.write_str("is acknowledged: it was delivered, skipped or expired"),
+            Self::Acknowledged => f.write_str("is acknowledged: it was delivered, skipped, expired or dropped from the quarantine"),
             Self::Completed => f.write_str(
-                "is acknowledged: it was consumed, skipped or expired, or a filter rejected it \
-                     before the oldest retained decision; a restart clears the decision log",
+                "is acknowledged: it was consumed, skipped, expired or dropped from the quarantine, or a filter \
+                     rejected it before the oldest retained decision; a restart clears the decision log",
+            ),
+            Self::Abandoned => f.write_str(
+                "is acknowledged, although no filter has accepted or rejected it: it was dropped from the quarantine, \
+                     skipped or expired, or delivered after its filter was removed",
             ),
             Self::BeforeInitialPosition => {
                 f.write_str("was published before this subscription's initial position")

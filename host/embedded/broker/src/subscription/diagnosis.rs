@@ -61,7 +61,8 @@ impl Subscription {
             Some(OutcomeKind::Discarded) => DeliveryState::Discarded,
             Some(OutcomeKind::Accepted | OutcomeKind::Delivered) => DeliveryState::Acknowledged,
             None if !is_filtered => DeliveryState::Acknowledged,
-            _ => DeliveryState::Completed,
+            None => DeliveryState::Completed,
+            Some(OutcomeKind::Withheld | OutcomeKind::Rescheduled) => DeliveryState::Abandoned,
         };
         let state = match row.map_or(state, DeliveryState::Quarantined) {
             DeliveryState::Completed => done,

@@ -9,8 +9,9 @@ use weir_registry::{ConfiguredExtension, Unavailable, VersionIdentity};
 use weir_runtime::LogContext;
 use weir_schema::decode::Format;
 use weir_table::scope::Lookups;
-use weir_types::{ClassName, Field, MessageFilter, Messages, RuleMatches, TopicSchemas};
+use weir_types::{ClassName, Field, MessageFilter, Messages, ReadName, RuleMatches, TopicSchemas};
 
+use super::absent::Wanted;
 use super::outcome::{PauseReason, Paused};
 use super::trends::Sample;
 use super::{
@@ -18,6 +19,7 @@ use super::{
 };
 use crate::binding::OnFailure;
 use crate::breaker::{RecentResults, SharedBreaker};
+use crate::call::RowResult;
 use crate::required::copies::SOURCE_PROPERTY;
 
 /// A chain with its filter versions pinned for one batch. The message view is built for the fields that these
@@ -410,6 +412,28 @@ impl Pinned {
             let matches = matches.iter().find(|(step, _)| *step == index).map(|(_, matches)| matches);
             let lookups = lookups.iter().find(|(step, _)| *step == index).map(|(_, lookups)| lookups);
             trend.lock().record(Sample { verdicts: *verdicts, matches, lookups, published, at });
+        }
+    }
+
+    /// Lets `find` look for the names of a built-in filter in a batch of new messages, until each has been seen. Its
+    /// argument says whether that includes the payload.
+    pub(crate) fn search_names(
+        &self,
+        step: usize,
+        results: &[RowResult],
+        find: impl FnOnce(bool) -> Option<Vec<ReadName>>,
+    ) {
+        let (settled, bit) = (&self.resolved.settled_steps, 1_u64.checked_shl(step as u32).unwrap_or(0));
+        if settled.load(Ordering::Relaxed) & bit != 0 || self.chain.has_copies {
+            return;
+        }
+        let Some(trend) = self.chain.trends().get(step) else { return };
+        let accepts = results.iter().any(|result| matches!(result, RowResult::Accept));
+        let wanted = trend.lock().names.next(&self.resolved.revisions[step], accepts);
+        if wanted == Wanted::Nothing {
+            settled.fetch_or(bit, Ordering::Relaxed);
+        } else if let Some(lacked) = find(wanted == Wanted::Everything) {
+            trend.lock().names.record(wanted, results.len(), lacked);
         }
     }
 

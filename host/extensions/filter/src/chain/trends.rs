@@ -12,8 +12,9 @@ use parking_lot::Mutex;
 use weir_model::VerdictCounts;
 use weir_table::TableName;
 use weir_table::scope::Lookups;
-use weir_types::{ClassName, RuleMatches};
+use weir_types::{ClassName, ReadName, RuleMatches};
 
+use super::absent::{ABSENT_AFTER, NameSearch};
 use super::add_counts;
 use super::live::Subscriber;
 use crate::binding::{BindingId, FilterRef, Target};
@@ -108,6 +109,8 @@ pub(crate) struct Trend {
     /// Whether the subscription's latest chain has the step.
     is_current: bool,
     verdicts: Streak,
+    totals: VerdictCounts,
+    pub(super) names: NameSearch,
     /// The current window and the one before, and when the current one began.
     windows: ([VerdictCounts; 2], Instant),
     matches: RuleMatches,
@@ -135,6 +138,7 @@ impl Trend {
             (*windows, *began) = ([VerdictCounts::default(), windows[0]], at);
         }
         add_counts(&mut windows[0], verdicts);
+        add_counts(&mut self.totals, verdicts);
         if let Some(matches) = matches {
             if matches.rules != self.matches.rules {
                 self.rules = vec![Streak::default(); matches.rules.len()];
@@ -165,6 +169,18 @@ impl Trend {
         }
     }
 
+    /// Describes the names and the rules that are not optional, if none of many messages has had them.
+    fn absent(&self) -> Vec<String> {
+        let rules = self.matches.rules.iter().zip(&self.rules);
+        let rules = rules
+            .filter(|(rule, streak)| !rule.is_optional && streak.hits == 0 && streak.run >= ABSENT_AFTER);
+        let names = self.names.absent().iter().map(|name| match name {
+            ReadName::Property(name) => format!("property {name}"),
+            ReadName::Payload(path) => path.clone(),
+        });
+        rules.map(|(rule, _)| rule.text.clone()).chain(names).collect()
+    }
+
     fn recent(&self) -> VerdictCounts {
         let [mut current, previous] = self.windows.0;
         if current.messages < MIN_RUN {
@@ -185,6 +201,10 @@ pub struct StepReport {
     pub binding: Option<BindingId>,
     /// The class.
     pub class: ClassName,
+    /// Its verdicts and failures. A message that is retried counts each time.
+    pub totals: VerdictCounts,
+    /// The names that it reads or has rules for, but that none of its first [`ABSENT_AFTER`] messages had.
+    pub absent: Vec<String>,
     /// Set if it rejects all messages, although it or its predecessor accepted some.
     pub stop: Option<Stop>,
     /// The matches of its redaction rules.
@@ -216,7 +236,9 @@ impl Directory {
             let (trend, is_idle) = (shared.lock(), Arc::strong_count(shared) == 1);
             let has_hits =
                 trend.tables.values().chain([&trend.verdicts]).any(|streak| streak.hits >= MIN_HITS);
-            let is_useful = trend.is_current && has_hits && trend.used.elapsed() < IDLE_LIFETIME;
+            let has_findings = trend.totals.failed > 0 || !trend.absent().is_empty();
+            let is_useful =
+                trend.is_current && (has_hits || has_findings) && trend.used.elapsed() < IDLE_LIFETIME;
             !is_idle || (is_useful && room.checked_sub(1).map(|rest| room = rest).is_some())
         };
         self.trends.retain(|_, trends| {
@@ -256,6 +278,8 @@ impl Trends {
                     filter: filter.clone(),
                     is_current: false,
                     verdicts: predecessor.map(Streak::passed_on).unwrap_or_default(),
+                    totals: VerdictCounts::default(),
+                    names: NameSearch::default(),
                     windows: (Default::default(), now),
                     matches: RuleMatches::default(),
                     rules: Vec::new(),
@@ -295,6 +319,8 @@ impl Trends {
                         subscription: subscription.clone(),
                         binding: trend.binding.clone(),
                         class: trend.filter.class.clone(),
+                        totals: trend.totals,
+                        absent: trend.absent(),
                         stop: trend.verdicts.stop(),
                         matches: trend.matches.clone(),
                         rule_stops: trend.rules.iter().map(|rule| rule.stop()).collect(),

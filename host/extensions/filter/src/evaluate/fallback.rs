@@ -23,12 +23,13 @@ pub(super) struct CallContext {
 /// must not be used.
 pub(super) fn evaluate_with_fallback(
     caller: &mut FilterCaller,
-    CallableFilter { filter, trial, .. }: &CallableFilter,
+    CallableFilter { filter, trial, group, .. }: &CallableFilter,
     messages: &Messages<'_>,
     rows: &[u32],
     CallContext { time_sliced, is_required }: CallContext,
     lacks_fallback: &mut bool,
 ) -> Result<Vec<RowResult>, Unavailable> {
+    let filter = (filter, group.as_ref());
     let mut evaluate = |filter, rows: &[u32]| caller.evaluate(filter, messages, rows, time_sliced);
     let Some(trial) = trial else { return evaluate(filter, rows) };
     // A version with a hung call cannot serve as the fallback.
@@ -53,7 +54,8 @@ pub(super) fn evaluate_with_fallback(
         |result: &RowResult| instantiation_error.is_some() || !(result.is_verdict() || result.is_temporary());
     let positions: Vec<usize> = (0..results.len()).filter(|at| falls_back(&results[*at])).collect();
     let fallback_rows: Vec<u32> = positions.iter().map(|at| rows[*at]).collect();
-    let fallback = if positions.is_empty() { Ok(Vec::new()) } else { evaluate(last_good, &fallback_rows) };
+    let fallback =
+        if positions.is_empty() { Ok(Vec::new()) } else { evaluate((last_good, None), &fallback_rows) };
     let fallback = match (fallback, instantiation_error) {
         (Ok(fallback), _) => fallback,
         // Neither version can be called.

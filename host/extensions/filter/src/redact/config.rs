@@ -14,7 +14,7 @@ const MAX_FIELDS: usize = 200;
 /// The properties with which stock clients count a message's retries, and find its origin.
 ///
 /// Sources: Pulsar's `RetryMessageUtil`, and `retry_router.go` in the Go client.
-const RETRY_PROPERTIES: [&str; 7] = [
+pub(crate) const RETRY_PROPERTIES: [&str; 7] = [
     "DELAY_TIME",
     "ORIGIN_MESSAGE_ID",
     "ORIGIN_MESSAGE_IDY_TIME",

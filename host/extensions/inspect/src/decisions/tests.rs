@@ -8,6 +8,7 @@ use super::*;
 pub(super) fn filters(classes: &[&str]) -> Arc<[FilterVersion]> {
     let of = |class: &&str| FilterVersion {
         class: ClassName::new(class).unwrap(),
+        setting: None,
         identity: Some(Arc::new(VersionIdentity {
             version: "1".to_owned(),
             sha256: String::new(),
@@ -22,7 +23,7 @@ fn at(ledger: u64, entry: u64) -> Position {
 }
 
 fn failure() -> Arc<Failure> {
-    let FilterVersion { class, identity } = filters(&["a.B"])[0].clone();
+    let FilterVersion { class, identity, .. } = filters(&["a.B"])[0].clone();
     let failure = CallFailure::new(CallFailureKind::Error, "test failure");
     Arc::new(Failure::Failed { class, identity: identity.unwrap(), cause: failure })
 }

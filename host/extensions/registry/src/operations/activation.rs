@@ -51,6 +51,7 @@ pub(super) fn activate(
     if old.as_ref().is_some_and(|old| state.lock().files.was_rejected_before(old, incoming)) {
         return Ok(checksums.outcome(class, true, false));
     }
+    let reconfigured = config != state.lock().class_config(&key);
     let new = NewVersion {
         key,
         record: incoming.record(version.description(), form),
@@ -76,7 +77,11 @@ pub(super) fn activate(
     }
     draft.add_artifact(incoming);
     draft.set(entry);
-    Ok(Registered { configured: incoming.config.is_some(), ..checksums.outcome(class, false, old.is_some()) })
+    Ok(Registered {
+        configured: incoming.config.is_some(),
+        reconfigured,
+        ..checksums.outcome(class, false, old.is_some())
+    })
 }
 
 /// Checks that a version may become active, and returns it with the class configuration. Calls into the extension.
@@ -145,8 +150,9 @@ pub(super) fn keep_active(
     if incoming.config.is_none() {
         return Ok(Some(registered));
     }
+    let reconfigured = incoming.config != state.lock().class_config(key);
     match change_config(state, draft, &key.class, incoming.config.clone()) {
-        Ok(()) => Ok(Some(Registered { configured: true, ..registered })),
+        Ok(()) => Ok(Some(Registered { configured: true, reconfigured, ..registered })),
         Err(ConfigError::Missing(_)) => Ok(None),
         Err(ConfigError::Rejected(class, rejection)) => Err(RegisterError::ConfigRejected(class, rejection)),
         Err(ConfigError::SetByFile(class)) => Err(RegisterError::ConfigSetByFile(class)),

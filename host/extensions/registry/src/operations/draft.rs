@@ -146,8 +146,9 @@ impl Draft {
 
     /// Describes the change, if it is that of one class or group and no table.
     pub fn class_change(&self) -> Option<ClassChange> {
-        let Change { local, entry, .. } = self.only_change()?;
+        let Change { local, entry, config } = self.only_change()?;
         Some(ClassChange {
+            changes_config: local.shares_config && local.config != *config,
             key: local.key.clone(),
             before: local.entry.as_ref().map(|old| old.sha256().to_owned()),
             after: entry.as_ref().map(|new| new.sha256().to_owned()),

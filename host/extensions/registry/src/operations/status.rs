@@ -17,7 +17,7 @@ use crate::trial::RunningTrial;
 pub(crate) fn info_of(state: &State, entry: &Entry) -> ExtensionInfo {
     let Registration { key, active, previous, rolled_back, .. } = &entry.registration;
     let counts = match (key.scope.group(), &entry.opened) {
-        (Some(_), Ok(version)) => version.counts(),
+        (Some(_), Ok(version)) => state.groups.read(key, entry.sha256(), &version.counts()),
         _ => state.totals.of(&key.class, &active.version),
     };
     let compiled = entry.opened.as_ref().ok().and_then(|version| version.code.loaded.compiled_by());

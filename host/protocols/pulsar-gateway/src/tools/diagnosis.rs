@@ -108,7 +108,9 @@ impl Gateway {
             return Ok(("backlog", "is in an entry that is still in the cluster's backlog".to_owned()));
         }
         quarantine.ensure_complete()?;
-        Ok(("done", "is not in the cluster's backlog, and the cluster does not record why".to_owned()))
+        let reason = "is not in the cluster's backlog, and the cluster does not record why: it was consumed, rejected, \
+                      skipped, expired or dropped from the quarantine";
+        Ok(("done", reason.to_owned()))
     }
 
     async fn reevaluate(

@@ -278,7 +278,7 @@ impl GroupFilters {
         if self.is_first_report(name, binding) {
             warn!(
                 group = name,
-                "a consumer bypasses the group's binding, because it {how}; bind with --all-consumers to cover it"
+                "a consumer bypasses the group's binding, because it {how}; set all-consumers in the binding to cover it"
             );
         }
     }

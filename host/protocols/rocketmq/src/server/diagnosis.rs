@@ -268,7 +268,8 @@ impl Service {
 /// Represents the result of an expression as a decision of the built-in filter for its language.
 fn decision_of(selection: &CompiledExpression, message: &[u8]) -> Decision {
     let class = ClassName::new(if selection.is_sql92() { "weir.Sql92" } else { "weir.Tag" });
-    let filter = FilterVersion { class: class.expect("both are valid class names"), identity: None };
+    let filter =
+        FilterVersion { class: class.expect("both are valid class names"), identity: None, setting: None };
     let (outcome, decided_by) = match selection.matches(message) {
         true => (Accepted, None),
         false => (Rejected, Some(0)),

@@ -12,7 +12,11 @@ function describe(seen, active) {
   if (!active) return "This binding was deleted after you opened it.";
   if (active.origin === "file")
     return "The configuration file has a binding for this target. Change it there.";
-  return seen ? "This binding was changed after you opened it." : "This target already has a binding.";
+  return seen
+    ? "This binding was changed after you opened it."
+    : active.required
+      ? "A required binding of this name exists."
+      : "This target already has a binding.";
 }
 
 /** @param {Page} page
@@ -30,7 +34,7 @@ export function conflictGuard(page, base) {
       fill(node);
       return true;
     }
-    const discard = () => go(href("binding", { ...targetOf(target), from: page.params.from }));
+    const discard = () => go(href("binding", { ...targetOf(active ?? target), from: page.params.from }));
     const keep = () => {
       base = active;
       fill(node);

@@ -1,44 +1,11 @@
 // The part of the binding editor that chooses, orders and configures filters.
 
-import { classPath, get } from "../../lib/api.js";
 import { edited, fill, h } from "../../lib/dom.js";
-import { card, failure, notice, padded } from "../../ui/content.js";
-import { button, checkbox, iconButton, select } from "../../ui/controls.js";
-import { loading } from "../../ui/live.js";
-import { configEditor } from "../../ui/schema-form.js";
+import { settingsEditor } from "../../ui/class-settings.js";
+import { card, padded } from "../../ui/content.js";
+import { button, iconButton, select } from "../../ui/controls.js";
 
 const DEFAULT_FILTER = { class: "weir.Cel", config: {} };
-
-/** @param {Filter} filter
- * @param {Extension | undefined} extension
- * @returns {Editor<Filter>} */
-function settingsEditor(filter, extension) {
-  const own = checkbox(
-    "Configure for this binding, instead of using the class's configuration",
-    filter.config != null,
-  );
-  const body = h("div", { class: "stack", hidden: !own.read() }, loading());
-  const initial = filter.config ?? extension?.config ?? {};
-  /** @type {Editor | undefined} */
-  let config;
-
-  /** @param {Schema} schema
-   * @param {Child} [problem] */
-  function show(schema, problem) {
-    config = configEditor(schema, initial);
-    fill(body, problem, config.node);
-  }
-
-  if (extension) get(`${classPath(filter.class)}/schema`).then(show, (error) => show({}, failure(error)));
-  else show({});
-  own.node.oninput = () => {
-    body.hidden = !own.read();
-  };
-  return {
-    node: padded(!extension && notice("warn", `${filter.class} is not registered.`), own.node, body),
-    read: () => ({ class: filter.class, config: own.read() ? (config?.read() ?? initial) : undefined }),
-  };
-}
 
 /** @param {Extension[]} extensions
  * @param {Filter[]} initial
@@ -72,7 +39,7 @@ export function filtersEditor(extensions, initial = [DEFAULT_FILTER]) {
 
     /** @param {Filter} chosen */
     function configure(chosen) {
-      const editor = settingsEditor(chosen, classes.get(chosen.class));
+      const editor = settingsEditor(chosen, classes.get(chosen.class), "this binding");
       editors.set(item, editor);
       fill(body, editor.node);
     }

@@ -1,80 +1,39 @@
 // The changes of a binding, with rollback and the rewind that follows it.
 
-import { call, get } from "../../lib/api.js";
-import { fill, h } from "../../lib/dom.js";
-import { plural, shortTopic, time } from "../../lib/format.js";
-import { go, href, remember, targetOf } from "../../lib/links.js";
+import { call, get, isStale } from "../../lib/api.js";
+import { h } from "../../lib/dom.js";
+import { plural, time } from "../../lib/format.js";
+import { go, href, targetOf } from "../../lib/links.js";
 import { lacksToken } from "../../lib/session.js";
-import { describeTarget } from "../../ui/chain.js";
-import { author, badge, card, empty, facts, heading, needsToken, notice, padded } from "../../ui/content.js";
+import { author, card, empty, facts, heading, needsToken, notice, padded } from "../../ui/content.js";
 import { actionForm, button, submit } from "../../ui/controls.js";
 import { confirm } from "../../ui/dialogs.js";
-import { localList, table } from "../../ui/lists.js";
+import { changePreview } from "../../ui/effects.js";
+import { table } from "../../ui/lists.js";
 import { live } from "../../ui/live.js";
-import { rewind } from "../../ui/rewind.js";
-import { addressedTarget, bindingSummary, bindingTabs, findBinding, isStale, revisionOf } from "./stored.js";
+import { recoveryPanel } from "../../ui/recovery.js";
+import {
+  addressedTarget,
+  bindingSummary,
+  bindingTabs,
+  describeIdentity,
+  findBinding,
+  isSameBinding,
+  revisionOf,
+} from "./stored.js";
 import { targetEditor } from "./target.js";
 
 const REFRESH_MS = 10_000;
 
-/** @param {Rollback["rewinds"][0]} subscription */
-function retention({ position, missing }) {
-  const parts = missing.map((text) => h("small", "", text));
-  if (!position) return [badge("not retained", "bad"), parts];
-  if (position === "earliest") return [badge("start unknown", "warn"), parts];
-  return missing.length ? [badge("may be incomplete", "warn"), parts] : badge("retained", "good");
-}
-
-/** @param {Page} page
- * @param {Rollback} rollback */
-function rewindList(page, { rewinds }) {
-  const identify = (/** @type {Rollback["rewinds"][0]} */ row) => `${row.topic} ${row.subscription}`;
-  // A search in the result of an earlier rollback must not hide subscriptions of this one.
-  remember(page, { search: "", page: "" });
-  const list = localList(page, {
-    noun: "subscriptions",
-    text: identify,
-    none: () => null,
-    render: (rows) =>
-      table(rows, identify, [
-        ["Subscription", (row) => row.subscription],
-        ["Topic", (row) => shortTopic(row.topic)],
-        ["Messages", (row) => retention(row)],
-        [
-          "Action",
-          (row) =>
-            row.position ? button("Rewind", () => rewind(row, row.position), { style: "small" }) : "–",
-          "fit",
-        ],
-      ]),
+/** Returns to the result of a change, if the active binding is still this one.
+ * @param {Target} target
+ * @param {Binding | undefined} active
+ * @param {Query} query */
+const restore = (target, active, query) =>
+  call("POST", "bindings/rollback", { ...target, ...query, expect: revisionOf(active) }).catch((cause) => {
+    if (!isStale(cause)) throw cause;
+    throw new Error("The binding has changed in the meantime. Check its history first.", { cause });
   });
-  list.show(rewinds);
-  return list;
-}
-
-/** @param {Page} page
- * @param {Rollback} rollback */
-const rollbackCard = (page, rollback) =>
-  card(
-    "Rolled back",
-    null,
-    padded(
-      h(
-        "p",
-        "",
-        `Messages that were rejected since ${time(rollback.since)} stay acknowledged. `,
-        rollback.rewinds.length
-          ? "Rewind a subscription to evaluate them again."
-          : "There is no Pulsar subscription to rewind.",
-      ),
-      rollback["may-reveal"] &&
-        notice("warn", "A required binding is affected, so a rewind could reveal hidden data."),
-      rollback.unconfirmed && notice("warn", "Do not rewind until every instance has the rollback."),
-      rollback.warnings.map((warning) => notice("warn", warning)),
-      rollback.resets.map(({ command }) => h("code", "command", command)),
-    ),
-    rollback.rewinds.length > 0 && rewindList(page, rollback),
-  );
 
 /** Undoes a change and all later ones.
  * @param {{ target: Target, active: Binding | undefined, change: BindingChange, later: number }} request
@@ -82,49 +41,51 @@ const rollbackCard = (page, rollback) =>
 function rollBack({ target, active, change, later }, report) {
   const undone = `change ${change.number}${later ? ` and ${plural(later, "later change")}` : ""}`;
   const body = [
-    h("p", "", `This undoes ${undone}, and applies at once to ${describeTarget(target)}.`),
+    h("p", "", `This undoes ${undone}, and applies at once.`),
     facts({ Active: bindingSummary(active), Afterwards: bindingSummary(change.before) }),
+    change.before
+      ? changePreview({ bindings: [change.before] })
+      : active && changePreview({ remove: [targetOf(active)] }),
   ];
   confirm({ title: "Roll back this binding?", body, label: "Roll back" }, async () => {
-    const query = { ...target, to: String(change.number - 1), expect: revisionOf(active) };
-    const result = await call("POST", "bindings/rollback", query).catch((cause) => {
-      if (!isStale(cause)) throw cause;
-      throw new Error("The binding has changed in the meantime. Cancel, and check its history first.", {
-        cause,
-      });
-    });
-    report(result);
+    report(await restore(target, active, { to: String(change.number - 1) }));
     return "Binding rolled back";
   });
 }
 
 /** @param {BindingChange} change */
-const kindOf = ({ before, after }) => (!after ? "deleted" : before ? "replaced" : "created");
+const kindOf = ({ before, after, restores }) =>
+  restores !== undefined ? "rolled back" : !after ? "deleted" : before ? "replaced" : "created";
 
 /** @param {Page} page
  * @param {Target} target
- * @param {(result: Rollback) => void} report */
-async function changes(page, target, report) {
+ * @param {import("../../ui/recovery.js").RecoveryPanel} panel */
+async function changes(page, target, panel) {
   // In this order, a change between the two requests makes a rollback fail, instead of being undone unseen.
   const active = await findBinding(target);
   const all = (await get("bindings/history", target, page.signal)).reverse();
   const isFixed = active?.origin === "file";
   const rollBackButton = (/** @type {BindingChange} */ change) =>
-    button("Roll back", () => rollBack({ target, active, change, later: all.indexOf(change) }, report), {
+    button("Roll back", () => rollBack({ target, active, change, later: all.indexOf(change) }, panel.show), {
       style: "small",
     });
+  const mayChange = !page.session["read-only"] && !isFixed;
+  const [last] = all;
+  // With a binding that has changed since, `expect` could make the request a second rollback.
+  const isRolledBack = last?.restores !== undefined && isSameBinding(last.after, active);
+  const showAgain = () => restore(target, active, { to: String(last.restores), "for-rewind": true });
   return [
     isFixed && notice("plain", "This binding is in the configuration file. Roll it back there."),
     all.length
       ? card(
           "Changes",
-          "Newest first",
+          ["Newest first", mayChange && isRolledBack && panel.showAgain(showAgain)],
           table(all, ({ number }) => String(number), [
             ["Change", (row) => [`${row.number} · ${kindOf(row)}`, h("small", "", time(row.time))], "fit"],
             ["By", author],
             ["Before", (row) => bindingSummary(row.before)],
             ["After", (row) => bindingSummary(row.after)],
-            !page.session["read-only"] && !isFixed && ["Action", rollBackButton, "fit"],
+            mayChange && ["Action", rollBackButton, "fit"],
           ]),
         )
       : empty(
@@ -139,11 +100,13 @@ async function changes(page, target, report) {
  * @param {Page} page */
 function targetForm(page) {
   const target = targetEditor(page.params, false);
-  const form = actionForm(
-    () => go(href(page.path, targetOf(target.read()))),
-    target.node,
-    submit("Show history"),
-  );
+  async function show() {
+    const wanted = targetOf(target.read());
+    // An error is shown here, beside the input.
+    await get("bindings/history", wanted);
+    go(href(page.path, wanted));
+  }
+  const form = actionForm(show, target.node, submit("Show history"));
   return h("div", "columns", card("Target", null, padded(form)));
 }
 
@@ -152,23 +115,15 @@ export function historyView(page) {
   const target = addressedTarget(page);
   const title = heading(
     "Binding history",
-    target ? `For ${describeTarget(target)}.` : "A deleted binding keeps its history, and can be restored.",
+    target ? `For ${describeIdentity(target)}.` : "A deleted binding keeps its history, and can be restored.",
   );
   if (lacksToken(page.session)) return [title, needsToken("see a binding's history")];
   if (!target) return [title, targetForm(page)];
-  const outcome = h("div");
-
-  /** @param {Rollback} result */
-  function report(result) {
-    fill(outcome, rollbackCard(page, result));
-    // Closing the dialog scrolls to the button that opened it.
-    requestAnimationFrame(() => outcome.scrollIntoView({ block: "nearest" }));
-  }
-
+  const panel = recoveryPanel(page);
   return [
     title,
     bindingTabs(page, target),
-    outcome,
-    live(page, () => changes(page, target, report), REFRESH_MS),
+    panel.node,
+    live(page, () => changes(page, target, panel), REFRESH_MS),
   ];
 }

@@ -1,10 +1,10 @@
 // A binding as weir stores it: how to find it, and how to show it.
 
-import { ApiError, get } from "../../lib/api.js";
+import { get } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { fullTopic } from "../../lib/format.js";
 import { href, targetOf } from "../../lib/links.js";
-import { configSummary } from "../../ui/chain.js";
+import { configSummary, describeTarget } from "../../ui/chain.js";
 import { tabs } from "../../ui/content.js";
 
 /** Returns the target that the address names, if any.
@@ -29,17 +29,27 @@ export const findBinding = async (target) =>
  * @param {Binding | undefined} binding */
 export const revisionOf = (binding) => binding?.revision ?? "none";
 
-/** Returns whether weir refused a change because of `expect`.
- * @param {unknown} error */
-export const isStale = (error) => error instanceof ApiError && error.status === 412;
+/** Compares a binding of a history with a listed one.
+ * @param {Binding | null | undefined} a
+ * @param {Binding | null | undefined} b */
+export function isSameBinding(a, b) {
+  const [one, other] = [a, b].map((it) => it && JSON.stringify({ ...it, revision: undefined }));
+  return (one ?? null) === (other ?? null);
+}
 
-/** The filters of a binding with their whole configurations.
+/** Describes what identifies a binding. The topics of a required one can change.
+ * @param {Target} target */
+export const describeIdentity = (target) =>
+  describeTarget(target.required ? { required: target.required } : target);
+
+/** The filters of a binding with their whole configurations, and its topics unless they identify it.
  * @param {Binding | null | undefined} binding */
 export const bindingSummary = (binding) =>
   binding
     ? h(
         "div",
         "",
+        binding.required && h("div", "", `On ${describeTarget(binding)}`),
         binding.filters.map((filter) => h("div", "row", filter.class, configSummary(filter.config, "whole"))),
         h(
           "small",

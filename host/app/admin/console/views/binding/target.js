@@ -2,7 +2,8 @@
 
 import { h } from "../../lib/dom.js";
 import { fullTopic } from "../../lib/format.js";
-import { field, input, select } from "../../ui/controls.js";
+import { groupRule } from "../../ui/chain.js";
+import { checkbox, field, input, select, typedName } from "../../ui/controls.js";
 import { subscriptionSuggestions, suggesting, topicSuggestions } from "../../ui/pickers.js";
 
 /** @type {[kind: "topic" | "pattern" | "group", label: string, example: string][]} */
@@ -15,13 +16,14 @@ const KINDS = [
 const PRECEDENCE =
   "A subscription uses one binding: a topic's before a pattern's, and then its own before one for all.";
 
-const GROUP = "A new binding applies to every consumer of the group. A replacement keeps its scope.";
 const REQUIRED =
   "A required binding applies to all subscriptions and readers, before their own binding. It may have transforms.";
 
-/** @param {Target & { kind?: string, "except-roles"?: string[] }} params The initial values.
+/** @typedef {Target & Pick<Binding, "except-roles" | "all-consumers">} Scope */
+
+/** @param {Scope & { kind?: string }} params The initial values.
  * @param {boolean} isFixed The target identifies a binding, so an existing one keeps it.
- * @returns {Editor<Target & { "except-roles"?: string[] }>} */
+ * @returns {Editor<Scope>} */
 export function targetEditor(params, isFixed) {
   const [initial] = KINDS.find(([name]) => params[name] || params.kind === name) ?? KINDS[0];
   const kind = select(KINDS, { value: initial, disabled: isFixed, onchange: adapt });
@@ -39,7 +41,9 @@ export function targetEditor(params, isFixed) {
   });
   const roles = input({ value: params["except-roles"]?.join(", "), placeholder: "role, …" });
   const [requiredField, rolesField] = [field("Required binding", required), field("Except for roles", roles)];
-  const isRequired = () => kind.value !== "group" && !!required.value;
+  const coversAll = checkbox("All consumers of the group", params["all-consumers"]);
+  coversAll.node.oninput = adapt;
+  const isRequired = () => kind.value !== "group" && !!required.value.trim();
   const topicNames = topicSuggestions();
   const hint = h("small");
   const isTopic = () => kind.value === "topic";
@@ -47,7 +51,7 @@ export function targetEditor(params, isFixed) {
   const subscriptionField = suggesting(
     "Subscription",
     subscription,
-    subscriptionSuggestions(() => (isTopic() ? name.value : "")),
+    subscriptionSuggestions(() => (isTopic() ? name.value.trim() : "")),
   );
 
   function adapt() {
@@ -55,7 +59,13 @@ export function targetEditor(params, isFixed) {
     subscriptionField.hidden = kind.value === "group" || isRequired();
     requiredField.hidden = kind.value === "group" || (isFixed && !required.value);
     rolesField.hidden = !isRequired();
-    hint.textContent = kind.value === "group" ? GROUP : isRequired() ? REQUIRED : PRECEDENCE;
+    coversAll.node.hidden = kind.value !== "group";
+    hint.textContent =
+      kind.value === "group"
+        ? groupRule({ "all-consumers": coversAll.read() })
+        : isRequired()
+          ? REQUIRED
+          : PRECEDENCE;
   }
 
   /** A role can have a comma, so the stored roles are kept unless the user has edited them. */
@@ -66,11 +76,14 @@ export function targetEditor(params, isFixed) {
   }
 
   function read() {
-    if (!name.value) throw new Error(`Enter the ${kind.value} first.`);
+    const typed = typedName(name.value, params[initial]);
+    if (!typed) throw new Error(`Enter the ${kind.value} first.`);
     return {
-      [kind.value]: isTopic() ? fullTopic(name.value) : name.value,
-      subscription: (!subscriptionField.hidden && subscription.value) || undefined,
-      ...(isRequired() && { required: required.value, "except-roles": exceptRoles() }),
+      [kind.value]: isTopic() ? fullTopic(typed) : typed,
+      subscription:
+        (!subscriptionField.hidden && typedName(subscription.value, params.subscription)) || undefined,
+      ...(isRequired() && { required: required.value.trim(), "except-roles": exceptRoles() }),
+      ...(kind.value === "group" && coversAll.read() && { "all-consumers": true }),
     };
   }
 
@@ -84,6 +97,7 @@ export function targetEditor(params, isFixed) {
       subscriptionField,
       requiredField,
       rolesField,
+      coversAll.node,
       hint,
     ),
     read,

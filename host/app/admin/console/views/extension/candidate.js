@@ -1,10 +1,11 @@
 // A shadow candidate, side by side with the active version.
 
-import { call, classPath, get } from "../../lib/api.js";
+import { classPath, get } from "../../lib/api.js";
 import { h, rolling } from "../../lib/dom.js";
 import { buildLabel, count, nanos, percent, plural, shortTopic, time } from "../../lib/format.js";
-import { go, href, whyHref } from "../../lib/links.js";
+import { whyHref } from "../../lib/links.js";
 import { isViewer, lacksToken } from "../../lib/session.js";
+import { configSummary } from "../../ui/chain.js";
 import {
   badge,
   card,
@@ -19,54 +20,17 @@ import {
   padded,
   stat,
 } from "../../ui/content.js";
-import { button, checkbox } from "../../ui/controls.js";
-import { confirm } from "../../ui/dialogs.js";
+import { button } from "../../ui/controls.js";
 import { table } from "../../ui/lists.js";
 import { payloadButton } from "../../ui/message.js";
+import { discard, promote } from "./changes.js";
 
 const RECENT = 10;
 
-/** @param {string} name
- * @param {Diff} diff */
-function promote(name, diff) {
-  const force = checkbox("Even if it was rolled back before, or rejects a binding's configuration");
-  const text = ` becomes active at once. Its verdict differed on ${count(diff.messages - diff.agreements)} of ${plural(diff.messages, "message")}.`;
-  confirm(
-    {
-      title: "Promote the candidate?",
-      body: [h("p", "", code(buildLabel(diff.candidate)), text), force.node],
-      label: "Promote",
-      style: "primary",
-    },
-    async () => {
-      const now = await call("GET", classPath(name));
-      if (now.candidate?.sha256 !== diff.candidate.sha256)
-        throw new Error("The candidate has changed. Cancel, and check it first.");
-      await call("POST", `${classPath(name)}/promote`, { force: force.read() });
-      go(href("extension", { class: name }));
-      return "Candidate promoted";
-    },
-  );
-}
-
-/** @param {string} name */
-function discard(name) {
-  confirm(
-    {
-      title: "Discard the candidate?",
-      body: "The candidate and its comparison are deleted. The active version stays.",
-      label: "Discard",
-    },
-    async () => {
-      await call("DELETE", classPath(name), { shadow: true });
-      return "Candidate discarded";
-    },
-  );
-}
-
 /** @param {Diff} diff
- * @param {"in-force" | "candidate"} side */
-function summary(diff, side) {
+ * @param {"in-force" | "candidate"} side
+ * @param {unknown} config */
+function summary(diff, side, config) {
   const cost = diff[`${side}-cost`];
   const accepted = diff.differences
     .filter((pair) => pair[side] === "accept")
@@ -74,6 +38,7 @@ function summary(diff, side) {
   return padded(
     facts({
       Version: code(buildLabel(diff[side])),
+      Configuration: configSummary(config, "whole"),
       "Mean time": `${nanos(cost["mean-ns"])} per message`,
       "p99 time": `${nanos(cost["p99-ns"])} per message`,
       "Only it accepts": plural(accepted, "message"),
@@ -83,7 +48,8 @@ function summary(diff, side) {
 
 /** @param {Page} page
  * @param {Extension} extension */
-export async function candidateTab(page, { class: name, candidate, form }) {
+export async function candidateTab(page, extension) {
+  const { class: name, candidate, form } = extension;
   if (!candidate) {
     return empty(
       "extensions",
@@ -98,6 +64,7 @@ export async function candidateTab(page, { class: name, candidate, form }) {
   if (page.session["read-only"]) {
     const details = {
       Version: code(buildLabel(candidate)),
+      Configuration: configSummary(candidate.config, "whole"),
       Since: time(candidate.since),
       Source: candidate.source,
     };
@@ -108,8 +75,8 @@ export async function candidateTab(page, { class: name, candidate, form }) {
     ];
   }
   const diff = await get(`${classPath(name)}/diff`);
-  const disabled = page.session["read-only"];
   const different = diff.messages - diff.agreements;
+  const comparison = `Its verdict differed on ${count(different)} of ${plural(diff.messages, "message")}.`;
   return [
     diff.state !== "judging" && notice("warn", diff.state),
     h(
@@ -123,14 +90,14 @@ export async function candidateTab(page, { class: name, candidate, form }) {
     h(
       "div",
       "columns",
-      card("Active version", badge("decides delivery", "good"), summary(diff, "in-force")),
+      card("Active version", badge("decides delivery", "good"), summary(diff, "in-force", extension.config)),
       card(
         "Candidate",
         [
-          button("Discard", () => discard(name), { style: "small danger", disabled }),
-          button("Promote", () => promote(name, diff), { style: "small primary", disabled }),
+          button("Discard", () => discard(extension, candidate), { style: "small danger" }),
+          button("Promote", () => promote(extension, comparison), { style: "small primary" }),
         ],
-        summary(diff, "candidate"),
+        summary(diff, "candidate", candidate.config ?? extension.config),
       ),
     ),
     diff.failures.map((it) =>

@@ -1,67 +1,164 @@
 // The configuration of a class.
 
-import { call, classPath, get, sendJson } from "../../lib/api.js";
+import { call, classPath, get, isInvalid, sendJson } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
-import { keepDraft, takeDraft } from "../../lib/draft.js";
-import { pretty } from "../../lib/json.js";
+import { keepDraft, keptForm, takeDraft } from "../../lib/draft.js";
 import { go } from "../../lib/links.js";
 import { isViewer, lacksToken } from "../../lib/session.js";
-import { card, draftNotice, needsToken, padded } from "../../ui/content.js";
+import { configSummary } from "../../ui/chain.js";
+import { card, draftNotice, facts, needsToken, notice, padded } from "../../ui/content.js";
 import { actionForm, button, submit } from "../../ui/controls.js";
 import { confirm } from "../../ui/dialogs.js";
+import { TIMEOUT_SECONDS, noPreview, previewFindings } from "../../ui/effects.js";
+import { live } from "../../ui/live.js";
 import { configEditor } from "../../ui/schema-form.js";
+import { configBlock, explainStale } from "./changes.js";
+
+/** @typedef {import("../../ui/recovery.js").RecoveryPanel} RecoveryPanel */
+
+/** Names the uses to which the configuration of the class does not apply.
+ * @param {Extension} extension */
+const overrides = ({ "overridden-by": uses = [] }) =>
+  uses.length > 0 &&
+  notice(
+    "warn",
+    "These have their own configuration, so that of the class does not apply to them:",
+    uses.map(({ user, config }) => h("div", "row", user, configSummary(config))),
+  );
 
 /** @param {Page} page
- * @param {Extension} extension */
-export async function configTab(page, { class: name, kinds, config, "config-set-by": origin }) {
-  if (lacksToken(page.session)) return needsToken("see and edit the configuration");
-  const path = classPath(name);
-  const schema = await get(`${path}/schema`);
+ * @param {string} name
+ * @param {unknown} config */
+async function save(page, name, config) {
+  const query = { tenant: name.split("@")[1], timeout: TIMEOUT_SECONDS };
+  const findings = await sendJson(
+    "POST",
+    "manifest/diff",
+    { extensions: [{ class: name, config }] },
+    query,
+  ).then(
+    ({ preview }) => preview && previewFindings(preview),
+    (error) => {
+      if (isInvalid(error)) throw error;
+      return noPreview(error);
+    },
+  );
+  const now = await call("GET", classPath(name));
+  if (page.signal.aborted) return;
+  const body = [
+    h("p", "", "This configuration applies at once:"),
+    configBlock(config),
+    overrides(now),
+    findings,
+  ];
+  confirm({ title: `Configure ${name}?`, body, label: "Save", style: "primary" }, async () => {
+    await sendJson("PUT", `${classPath(name)}/config`, config);
+    go(location.hash);
+    return "Configuration saved";
+  });
+}
+
+/** @param {string} name */
+function reset(name) {
+  const body = "The saved configuration is deleted at once, and the class then gets {}.";
+  confirm({ title: `Reset the configuration of ${name}?`, body, label: "Reset" }, async () => {
+    await call("DELETE", `${classPath(name)}/config`);
+    go(location.hash);
+    return "Configuration reset";
+  });
+}
+
+/** @param {Extension} extension */
+const restore = ({ class: name, revision }) =>
+  call("POST", `${classPath(name)}/rollback`, { config: true, expect: revision }).catch(
+    explainStale("extension"),
+  );
+
+/** @param {Extension} extension */
+function rollBack(extension) {
+  const body = [
+    h(
+      "p",
+      "",
+      "It applies at once, and the version stays. Messages that were already rejected stay acknowledged until you rewind.",
+    ),
+    facts({ Active: configBlock(extension.config), Afterwards: configBlock(extension["previous-config"]) }),
+  ];
+  confirm(
+    { title: `Roll back the configuration of ${extension.class}?`, body, label: "Roll back" },
+    async () => {
+      rolledBack = await restore(extension);
+      go(location.hash);
+      return "Configuration rolled back";
+    },
+  );
+}
+
+/** The result of a rollback, until the tab has been loaded again with the restored configuration.
+ * @type {Rollback | undefined} */
+let rolledBack;
+
+/** @param {Extension} extension
+ * @param {RecoveryPanel} panel */
+function previousCard(extension, panel) {
+  const isUndone = extension["config-is-rolled-back"];
+  if (isUndone === undefined) return null;
+  return isUndone
+    ? card(
+        "Previous configuration",
+        panel.showAgain(() => restore(extension)),
+        padded("The last change has been undone."),
+      )
+    : card(
+        "Previous configuration",
+        button("Roll back", () => rollBack(extension), { style: "small" }),
+        padded(configBlock(extension["previous-config"])),
+      );
+}
+
+/** @param {Page} page
+ * @param {Extension} extension
+ * @param {Schema} schema */
+function settingsForm(page, { class: name, config, "config-set-by": origin }, schema) {
   const draft = takeDraft(page);
   const editor = configEditor(schema, draft ?? config);
-
-  function save() {
-    const value = editor.read();
-    const body = [h("p", "", "This configuration applies at once:"), h("pre", "", pretty(value))];
-    confirm({ title: `Configure ${name}?`, body, label: "Save", style: "primary" }, async () => {
-      await sendJson("PUT", `${path}/config`, value);
-      go(location.hash);
-      return "Configuration saved";
-    });
-  }
-
-  function reset() {
-    confirm(
-      {
-        title: `Reset the configuration of ${name}?`,
-        body: "The saved configuration is deleted at once.",
-        label: "Reset",
-      },
-      async () => {
-        await call("DELETE", `${path}/config`);
-        go(location.hash);
-        return "Configuration reset";
-      },
-    );
-  }
-
   const form = actionForm(
-    save,
+    () => save(page, name, editor.read()),
     [draft !== undefined && draftNotice(), editor.node],
-    origin === "rest" && button("Reset", reset, { style: "danger" }),
+    origin === "rest" && button("Reset", () => reset(name), { style: "danger" }),
     submit("Save configuration"),
   );
   keepDraft(page, form, editor.read, draft !== undefined);
-  return h(
-    "div",
-    "columns settings",
-    card(
-      "Settings",
-      origin === "file"
-        ? "From the configuration file"
-        : kinds.some((kind) => kind !== "lister") && "Used unless a binding has its own",
-      padded(isViewer(page.session) ? h("pre", "", pretty(config ?? {})) : form),
+  return form;
+}
+
+/** @param {Page} page
+ * @param {Extension} extension
+ * @param {RecoveryPanel} panel */
+export async function configTab(page, extension, panel) {
+  if (lacksToken(page.session)) return needsToken("see and edit the configuration");
+  const path = classPath(extension.class);
+  const schema = await get(`${path}/schema`);
+  const isFromFile = extension["config-set-by"] === "file";
+  const isFixed = isFromFile || isViewer(page.session);
+  if (rolledBack) panel.show(rolledBack);
+  rolledBack = undefined;
+  return [
+    overrides(extension),
+    h(
+      "div",
+      "columns settings",
+      card(
+        "Settings",
+        isFromFile && "From the configuration file; change it there",
+        padded(
+          isFixed
+            ? configBlock(extension.config)
+            : keptForm(page, (own) => settingsForm(own, extension, schema)),
+        ),
+      ),
+      card("Schema", null, padded(configBlock(schema))),
     ),
-    card("Schema", null, padded(h("pre", "", pretty(schema)))),
-  );
+    !isFixed && live(page, async () => previousCard(await call("GET", path), panel)),
+  ];
 }

@@ -2,13 +2,19 @@
 
 import { call, classPath, get } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
-import { buildLabel, bytes, count, micros, percent, plural, time } from "../../lib/format.js";
-import { go, href } from "../../lib/links.js";
+import { bytes, count, micros, percent, plural, time } from "../../lib/format.js";
+import { href } from "../../lib/links.js";
 import { isViewer } from "../../lib/session.js";
 import { badge, card, code, facts, link, notice, padded, stat } from "../../ui/content.js";
-import { button, checkbox } from "../../ui/controls.js";
-import { confirm } from "../../ui/dialogs.js";
+import { button } from "../../ui/controls.js";
 import { table } from "../../ui/lists.js";
+import { acceptRollback, explainStale, remove, rollBack } from "./changes.js";
+
+/** @typedef {import("../../ui/recovery.js").RecoveryPanel} RecoveryPanel */
+
+/** Returns whether a class can be in a binding.
+ * @param {Extension} extension */
+export const isStep = ({ kinds }) => kinds.some((kind) => kind !== "lister");
 
 /** @param {Extension} extension */
 export const describeKind = ({ kinds, form, scope }) =>
@@ -20,77 +26,25 @@ export const listerInUse = async ({ signal }) => (await get("listing/lister", {}
 
 /** @param {Extension} extension
  * @param {string} lister The class of the lister in use. */
-export function stateBadges({ class: name, scope, status, trial, candidate }, lister) {
+export function stateBadges(extension, lister) {
+  const { class: name, scope, status, trial, candidate } = extension;
+  const isLister = name === lister && !scope;
+  const active = isStep(extension) || isLister ? badge("active", "good") : badge("not in use");
   const inactive = status === "unconfigured" ? badge("unconfigured") : badge("inactive", "bad");
   return h(
     "span",
     "chips",
-    status === "active" ? badge("active", "good") : inactive,
-    name === lister && !scope && badge("lister in use", "info"),
-    trial && badge(`trial ${percent(trial.judged, trial.messages)}`, "warn"),
+    status === "active" ? active : inactive,
+    isLister && badge("lister in use", "info"),
+    trial && badge(`on trial: ${count(trial.judged)} of ${count(trial.messages)}`, "warn"),
     candidate && badge("candidate", "info"),
   );
 }
 
-/** @param {Extension} extension */
-function acceptRollback(extension) {
-  const body = [
-    h(
-      "p",
-      "",
-      `A failed trial has restored this ${extension["unaccepted-rollback"]}. `,
-      "Subscriptions that may never have run with it are paused, and resume if you accept it.",
-    ),
-  ];
-  confirm({ title: `Accept the rollback of ${extension.class}?`, body, label: "Accept" }, async () => {
-    const active = await call("POST", `${classPath(extension.class)}/rollback`, { accept: true });
-    return `Accepted ${buildLabel(active)}`;
-  });
-}
-
-/** @param {Extension} extension */
-function rollBack(extension) {
-  const force = checkbox("Even if the previous version rejects a binding's configuration");
-  const body = [
-    h(
-      "p",
-      "",
-      "The previous version replaces ",
-      code(buildLabel(extension)),
-      " at once. Messages that were already rejected stay acknowledged.",
-    ),
-    force.node,
-  ];
-  confirm({ title: `Roll back ${extension.class}?`, body, label: "Roll back" }, async () => {
-    // A failed trial rolls back by itself, perhaps while this dialog is open.
-    const now = await call("GET", classPath(extension.class));
-    if (now.sha256 !== extension.sha256)
-      throw new Error(`The active version has changed to ${buildLabel(now)}. Cancel, and check it first.`);
-    const active = await call("POST", `${classPath(extension.class)}/rollback`, { force: force.read() });
-    return `Rolled back to ${buildLabel(active)}`;
-  });
-}
-
-/** @param {Extension} extension */
-function remove({ class: name, scope }) {
-  const force = checkbox("Even if it is in use, which can pause delivery or stop listings");
-  confirm(
-    {
-      title: `Remove ${name}?`,
-      body: [h("p", "", "To use it again, you must upload it again."), force.node],
-      label: "Remove",
-    },
-    async () => {
-      await call("DELETE", classPath(name), { scope, force: force.read() });
-      go(href("extensions"));
-      return `${name} removed`;
-    },
-  );
-}
-
 /** @param {Page} page
- * @param {Extension} extension */
-function versionsCard({ session }, extension) {
+ * @param {Extension} extension
+ * @param {RecoveryPanel} panel */
+function versionsCard({ session }, extension, panel) {
   const { candidate, kept = [], "taken-back": rolledBack = [] } = extension;
   const rows = [
     ...(candidate
@@ -101,13 +55,18 @@ function versionsCard({ session }, extension) {
     ...rolledBack.map((build) => ({ ...build, role: badge("rolled back", "bad") })),
   ];
   const disabled = session["read-only"];
+  const isRestored = !extension.scope && !disabled && rolledBack[0]?.at >= extension.since;
+  const again = { to: extension.sha256, expect: extension.revision };
+  const repeat = () =>
+    call("POST", `${classPath(extension.class)}/rollback`, again).catch(explainStale("extension"));
   return card(
     "Versions",
     !isViewer(session) && [
+      isRestored && panel.showAgain(repeat),
       Boolean(extension["unaccepted-rollback"]) &&
         button("Accept rollback", () => acceptRollback(extension), { style: "small", disabled }),
       !extension.scope &&
-        button("Roll back", () => rollBack(extension), {
+        button("Roll back", () => rollBack(extension, panel), {
           style: "small",
           disabled: disabled || !kept.length,
         }),
@@ -116,6 +75,7 @@ function versionsCard({ session }, extension) {
     table(rows, (row) => row.sha256 + row.at, [
       ["Role", (row) => row.role, "fit"],
       ["Version", (row) => row.version],
+      ["CRC", (row) => code(row.crc32), "fit"],
       ["SHA-256", (row) => h("code", { title: row.sha256 }, row.sha256.slice(0, 16)), "fit"],
       ["Since", (row) => time(row.at), "fit"],
       ["Note", (row) => h("span", "muted", row.reason)],
@@ -140,8 +100,9 @@ const trialCard = (trial) =>
 
 /** @param {Page} page
  * @param {Extension} extension
- * @param {string} lister The class of the lister in use. */
-export function statusTab(page, extension, lister) {
+ * @param {string} lister The class of the lister in use.
+ * @param {RecoveryPanel} panel */
+export function statusTab(page, extension, lister, panel) {
   const { counts, trial, state, size, "refers-to": target, "memory-limit": memoryLimit } = extension;
   return [
     extension["last-error"] && notice("warn", `Last refused change: ${extension["last-error"]}`),
@@ -149,9 +110,13 @@ export function statusTab(page, extension, lister) {
       h(
         "div",
         "stats",
-        extension.kinds.some((kind) => kind !== "lister")
+        isStep(extension)
           ? [
-              stat("Evaluated", count(counts.messages), `${count(counts.broke)} failed`),
+              stat(
+                "Evaluations",
+                count(counts.messages),
+                `${count(counts.broke)} failed; retries count again`,
+              ),
               stat(
                 "Accepted",
                 percent(counts.accepted, counts.messages),
@@ -166,7 +131,7 @@ export function statusTab(page, extension, lister) {
         stat("p99 latency", micros(counts["p99-micros"]), "per call"),
       ),
     trial && trialCard(trial),
-    counts && extension.form !== "built-in" && versionsCard(page, extension),
+    counts && extension.form !== "built-in" && versionsCard(page, extension, panel),
     card(
       "Details",
       stateBadges(extension, lister),

@@ -5,13 +5,13 @@ import { h } from "../../lib/dom.js";
 import { bytes } from "../../lib/format.js";
 import { go, href } from "../../lib/links.js";
 import { code, facts } from "../../ui/content.js";
-import { button, checkbox, field, input, select } from "../../ui/controls.js";
+import { button, field, input, override, select } from "../../ui/controls.js";
 import { confirm } from "../../ui/dialogs.js";
 import { icon } from "../../ui/icons.js";
 import { suggesting } from "../../ui/pickers.js";
 import { jsonEditor } from "../../ui/schema-form.js";
 
-/** @typedef {{ name?: string, shadow?: boolean }} Destination Without a name, the component names its class. */
+/** @typedef {{ name?: string, shadow?: boolean, isLister?: boolean }} Destination Without a name, the component names its class. */
 
 const MODES = [
   ["active", "Activate it now, replacing any active version"],
@@ -30,10 +30,17 @@ function uploadBody(file, config, signature) {
   return { headers, body: new Blob([json, signature ?? "", file]) };
 }
 
+/** @param {Registered} result */
+function announce({ class: name, candidate, unchanged, reconfigured }) {
+  if (candidate) return `${name} ${unchanged ? "already has this candidate" : "has a new candidate"}`;
+  if (!unchanged) return `${name} uploaded${reconfigured ? ", with a new configuration" : ""}`;
+  return `${name} already has this version${reconfigured ? ", but its configuration has changed" : ""}`;
+}
+
 /** @param {Session} session
  * @param {Destination} destination
  * @param {File} file */
-async function upload({ superuser }, { name, shadow }, file) {
+async function upload({ superuser }, { name, shadow, isLister }, file) {
   // Without the list, a tenant can still be typed.
   const tenants = async () => (await get("tenants").catch(() => [])).map((it) => it.name);
   const tenant = input(
@@ -44,27 +51,33 @@ async function upload({ superuser }, { name, shadow }, file) {
   const mode = select(MODES, { value: shadow ? "shadow" : "active" });
   const config = jsonEditor({ name: "Configuration", schema: {}, required: false });
   const signature = input({ type: "file" });
-  const force = checkbox("Activate it even if it was rolled back before");
+  const anyway = override();
   const body = [
     facts({ File: `${file.name} (${bytes(file.size)})`, Class: name }),
-    field("Mode", mode),
+    !isLister && field("Mode", mode),
     !name && suggesting("Tenant", tenant, tenants),
     h(
       "details",
       "",
       h("summary", "", "More options"),
-      h("div", "stack", config.node, field("Signature", signature), force.node),
+      h("div", "stack", config.node, field("Signature", signature)),
     ),
+    anyway.node,
   ];
   confirm({ title: "Upload an extension", body, label: "Upload", style: "primary" }, async () => {
-    const query = { shadow: mode.value === "shadow", force: force.read(), tenant: !name && tenant.value };
+    const query = { shadow: mode.value === "shadow", tenant: !name && tenant.value.trim() };
     const options = uploadBody(file, config.read(), signature.files?.[0]);
-    /** @type {{ class: string, candidate: boolean, unchanged: boolean }} */
-    const result = await (name
-      ? call("PUT", classPath(name), query, options)
-      : call("POST", "extensions", query, options));
+    /** @type {Registered} */
+    const result = await anyway.send((isForced) =>
+      call(
+        name ? "PUT" : "POST",
+        name ? classPath(name) : "extensions",
+        { ...query, force: isForced && !query.shadow },
+        options,
+      ),
+    );
     go(href("extension", { class: result.class, tab: result.candidate && "candidate" }));
-    return result.unchanged ? `${result.class} already has this version` : `${result.class} uploaded`;
+    return announce(result);
   });
 }
 

@@ -1,12 +1,12 @@
 // The filters' decisions as they are made.
 
-import { ApiError, lines } from "../../lib/api.js";
+import { ApiError, get, lines } from "../../lib/api.js";
 import { fill, h, isInUse, patch } from "../../lib/dom.js";
 import { count, shortTopic, time } from "../../lib/format.js";
 import { whyHref } from "../../lib/links.js";
 import { poll } from "../../lib/poll.js";
 import { legend } from "../../ui/charts.js";
-import { card, code, empty, failure, link, outcome } from "../../ui/content.js";
+import { card, code, empty, failure, link, notice, outcome } from "../../ui/content.js";
 import { button, field, queryForm, select } from "../../ui/controls.js";
 import { table } from "../../ui/lists.js";
 import { REFRESH_MS } from "../../ui/live.js";
@@ -16,6 +16,7 @@ import { topicFields } from "../../ui/pickers.js";
 /** @typedef {Decision & MessageRef} Trace */
 
 const MAX_ROWS = 50;
+const MAX_GROUPS = 500;
 const DRAW_MS = 500;
 const VERDICTS = [
   ["", "All"],
@@ -38,7 +39,10 @@ const verdictOf = (trace) =>
 /** @param {Trace} trace */
 function decidedBy({ filters }) {
   const objector = filters.find(({ said }) => said !== "accepted" && said !== "not-asked");
-  return objector?.class ?? filters.map((filter) => filter.class).join(" → ");
+  const names = (objector ? [objector] : filters).map(
+    (it) => it.class + (it.required ? ` (required: ${it.required})` : ""),
+  );
+  return names.join(" → ");
 }
 
 /** @param {Page} page
@@ -54,11 +58,34 @@ const traceTable = (page, rows) =>
     ["Payload", (row) => payloadButton(page, row), "fit"],
   ]);
 
+/** Says why no decision can come, if the topic or the subscription does not exist or has no filter.
+ * @param {Page} page */
+async function obstacle({ params: { topic, subscription }, session, signal }) {
+  if (!topic) return null;
+  const isMeant = (/** @type {string} */ name) => !subscription || name === subscription;
+  if (session["sees-all"]) {
+    const search = `${topic}@${subscription ?? ""}`;
+    const { groups } = await get("rocketmq/groups", { search, limit: MAX_GROUPS }, signal);
+    if (groups.some((row) => row.topic === topic && isMeant(row.group))) return null;
+  }
+  const all = await get("subscriptions", { topic }, signal).catch((error) => {
+    if (error instanceof ApiError && error.status === 404) return null;
+    throw error;
+  });
+  const found = all?.filter(({ name }) => isMeant(name));
+  if (!found) return notice("warn", `There is no topic ${topic}. Check its name.`);
+  if (!found.length)
+    return notice("warn", `The topic has no subscription${subscription ? ` ${subscription}` : ""}.`);
+  return (
+    found.every(({ chain }) => !chain) && notice("warn", "No filter applies here, so there are no decisions.")
+  );
+}
+
 /** @param {Page} page */
 function feed(page) {
   const { signal } = page;
   const { topic, subscription, sample, verdict } = page.params;
-  const [status, error, body] = [h("span", "row"), h("div"), h("div")];
+  const [status, error, hint, body] = [h("span", "row"), h("div"), h("div"), h("div")];
   /** @type {Trace[]} */
   let rows = [];
   let lost = 0;
@@ -103,6 +130,7 @@ function feed(page) {
       isHeld ? legend("warn", "Paused") : legend(state === "Live" ? "good" : "plain", state),
     );
     if (isHeld) return;
+    if (rows.length) fill(hint);
     patch(
       body,
       rows.length
@@ -115,7 +143,13 @@ function feed(page) {
     );
   });
 
-  return [error, card("Decisions", [status, pause], body)];
+  // The trace reports any error itself.
+  void obstacle(page).then(
+    (text) => rows.length || fill(hint, text),
+    () => {},
+  );
+
+  return [error, hint, card("Decisions", [status, pause], body)];
 }
 
 /** @param {Page} page */

@@ -15,6 +15,8 @@ import { messageContent } from "../../ui/message.js";
 import { topicFields } from "../../ui/pickers.js";
 
 const REFRESH_MS = 5000;
+/** The most that one request lists. */
+const MAX_COUNTED = 1000;
 
 const RELEASE = {
   path: "release",
@@ -79,6 +81,22 @@ function inspect(page, { topic, subscription, id, reason }) {
   dialog(`Message ${id}`, notice("warn", reason), content).addEventListener("close", () => visit.abort());
 }
 
+/** Counts the messages of a list that has several pages. A gateway has to read them.
+ * @param {Page} page */
+async function countAll({ params: { topic, subscription }, session, signal }) {
+  if (session.mode === "gateway") {
+    const { messages, next } = await get("quarantine", { topic, subscription, limit: MAX_COUNTED }, signal);
+    return `${next ? "At least " : ""}${plural(messages.length, "message")}`;
+  }
+  const rows = (await get("subscriptions", { topic }, signal)).filter(
+    (it) => !subscription || it.name === subscription,
+  );
+  return plural(
+    rows.reduce((sum, row) => sum + (row.quarantined ?? 0), 0),
+    "message",
+  );
+}
+
 /** @param {Page} page */
 async function list(page) {
   const { topic, subscription, after } = page.params;
@@ -88,15 +106,19 @@ async function list(page) {
     page.signal,
   );
   const address = (/** @type {Query} */ changes) => href(page.path, { topic, subscription, ...changes });
+  const total = after || next ? await countAll(page) : plural(messages.length, "message");
   const isOperator = !isViewer(page.session);
   return [
     messages.length
       ? card(
           "Quarantined messages",
-          isOperator &&
-            (subscription
-              ? actions(page.session, { topic, subscription })
-              : "Choose a subscription to act on all its messages"),
+          [
+            h("b", "", `${total} in all`),
+            isOperator &&
+              (subscription
+                ? actions(page.session, { topic, subscription })
+                : "Choose a subscription to act on all its messages"),
+          ],
           table(messages, whyHref, [
             [
               "Message",

@@ -4,7 +4,7 @@ import { get } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { buildLabel, time } from "../../lib/format.js";
 import { href } from "../../lib/links.js";
-import { card, code, empty, facts, failure, link, notice, outcome, padded } from "../../ui/content.js";
+import { badge, card, code, empty, facts, failure, link, notice, outcome, padded } from "../../ui/content.js";
 import { field, param, queryForm } from "../../ui/controls.js";
 import { table } from "../../ui/lists.js";
 import { live } from "../../ui/live.js";
@@ -43,6 +43,9 @@ const verdicts = ({ filters, reason }, first) => [
         }),
       ),
       h("code", "muted", buildLabel(filter)),
+      filter.required && badge(`required: ${filter.required}`),
+      filter.expression && code(filter.expression),
+      filter.replaced && badge("changed since", "warn"),
     ),
   ),
   h("small", "lines", reason),
@@ -52,6 +55,7 @@ const verdicts = ({ filters, reason }, first) => [
 const explained = ({ expression, result, condition, values }) =>
   facts({
     "Active expression": code(expression),
+    "Its result now": result,
     [result === "failed" ? "Condition that fails" : "Condition that is false"]: condition && code(condition),
     Values: values.length > 0 && values.map(([name, value]) => h("div", "", code(`${name} = ${value}`))),
   });
