@@ -54,7 +54,10 @@ fn an_operator_runs_the_embedded_broker() {
 fn a_tenant_admin_changes_only_its_tenant_through_a_gateway() {
     let (cluster, secrets) = (PulsarCluster::shared(), Secrets::new());
     secrets.write("secret.key", TOKEN_KEY);
-    let home = cluster.certified_gateway("proxy").set("gateway.pulsar-proxy-role=true");
+    let home = cluster
+        .certified_gateway("proxy")
+        .set("gateway.pulsar-proxy-role=true")
+        .set("gateway.pulsar-admin-relay=true");
     run_tenant(&secrets, home, ("test", &|role| sign(&json!({ "sub": role }))), Links::Skip);
 }
 

@@ -29,6 +29,7 @@ pub(crate) const KNOWN_PARAMS: &[&str] = &[
     "as",
     "brokerId",
     "bundle",
+    "change",
     "checkAllowAutoCreation",
     "class",
     "client-version",
