@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { launchBrowser } from "./tools.js";
 import { setup } from "./weir.js";
 
-const TIMEOUT_MS = Number(process.env.TMO ?? 60_000);
+const TIMEOUT_MS = 60_000;
 const WIDE = { width: 1280, height: 800 };
 const NARROW = { width: 390, height: 800 };
 
