@@ -102,7 +102,9 @@ async fn ledgers_are_deleted_when_consumed_and_past_retention() {
     topic.delete_subscription("slow", false).await.unwrap();
     let keep = Retention { size: None, time: None, ..KEEP_NOTHING };
     assert_eq!(run_maintenance(&topic, keep), 3);
+    assert_eq!(topic.floor(), Position::MIN, "nothing has been deleted");
     assert_eq!(run_maintenance(&topic, KEEP_NOTHING), 1);
+    assert_eq!(topic.floor(), positions[4]);
     let stats = topic.stats().await.unwrap();
     assert_eq!(stats.storage_size, 2 * single("m0").len() as u64);
     assert_eq!(client.read(1).await, ["m5"]);

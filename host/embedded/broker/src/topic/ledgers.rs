@@ -108,8 +108,11 @@ impl TopicCore {
         let mark_deletes = subscriptions.iter().map(|subscription| subscription.deletable_up_to());
         let mut mark_deletes: Vec<Option<Position>> = mark_deletes.collect::<Result<_, _>>()?;
         mark_deletes.extend(self.write_deduplication_snapshot()?);
-        let first_retained = retention.first_retained(&self.log.ledgers(self.id)?, &mark_deletes, now);
-        self.log.trim(self.id, first_retained, should_continue)?;
+        let ledgers = self.log.ledgers(self.id)?;
+        let first_retained = retention.first_retained(&ledgers, &mark_deletes, now);
+        // A floor tells a rewind that messages are gone. A call with 0 only resumes an interrupted one.
+        let deletes = ledgers.first().is_some_and(|first| first.ledger < first_retained);
+        self.log.trim(self.id, if deletes { first_retained } else { 0 }, should_continue)?;
         Ok(())
     }
 }
