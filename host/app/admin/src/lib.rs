@@ -170,6 +170,7 @@ impl Admin {
                 .embedded()
                 .and(self.shared_state.as_ref())
                 .map(|state| state.instance().name),
+            has_earlier_peers: self.shared_state.as_ref().is_some_and(SharedState::has_earlier_peers),
             groups,
             extensions: Arc::clone(&self.extensions),
             bindings: Arc::clone(&self.bindings),

@@ -59,6 +59,7 @@ impl Site {
         let instance = Instance {
             cluster: Arc::<FakeCluster>::clone(&cluster),
             own_broker: None,
+            has_earlier_peers: false,
             groups: Some(Arc::<FakeCluster>::clone(&cluster)),
             committer: Committer::open(Arc::clone(&bindings), Arc::clone(&listing), None, initial).unwrap(),
             extensions,

@@ -41,16 +41,19 @@ fn replace(call: &mut CallExpr) {
 
 /// Returns the literals with which a call compares `topic`, unless it has been widened.
 pub(super) fn literals(call: &CallExpr) -> Vec<String> {
-    let others = match (call.func_name.as_str(), &call.args[..]) {
+    match (call.func_name.as_str(), &call.args[..]) {
         (operators::EQUALS | operators::NOT_EQUALS, [topic, other] | [other, topic]) if is_topic(topic) => {
-            std::slice::from_ref(other)
+            Vec::from_iter(string_literal(other).map(str::to_owned))
         }
-        (operators::IN, [topic, IdedExpr { expr: Expr::List(list), .. }]) if is_topic(topic) => {
-            &list.elements[..]
-        }
-        _ => &[],
-    };
-    others.iter().filter_map(string_literal).map(str::to_owned).collect()
+        (operators::IN, [topic, list]) if is_topic(topic) => listed(list),
+        _ => Vec::new(),
+    }
+}
+
+/// Returns the string literals of a list.
+pub(super) fn listed(list: &IdedExpr) -> Vec<String> {
+    let Expr::List(list) = &list.expr else { return Vec::new() };
+    list.elements.iter().filter_map(string_literal).map(str::to_owned).collect()
 }
 
 fn is_topic(node: &IdedExpr) -> bool {
