@@ -236,6 +236,9 @@ await step("configure a lister, and list as a client", async () => {
     role_property: "owner",
     rules: [{ property: "team", required: false }],
   });
+  await button("Reset").click();
+  await see(/the listings .* topic/i, dialog);
+  await button("Cancel", dialog).click();
   await follow("Listing");
   await field("Role").fill("eve");
   await field("Properties").fill("team=red");

@@ -119,6 +119,7 @@ interface ClassPreview extends Record<"revision" | "version-before", string> {
   config: unknown;
   obstacle: string | null;
   warnings: string[];
+  listings: ListingChange | null;
 }
 
 /** A tenant's admin gets none of the optional fields for an installed class. */

@@ -12,7 +12,7 @@ use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
 use weir_commit::Proposal;
 use weir_listing::{Choice, Client, Query};
-use weir_model::{ListingChange, build_label};
+use weir_model::{Extension, ListingChange, build_label};
 use weir_registry::{ConfiguredExtension, Registry};
 use weir_table::TableName;
 use weir_text::ShellCommand;
@@ -116,7 +116,7 @@ pub fn compare(instance: &Instance, sides: [Side; 2]) -> BoxFuture<'_, Option<Co
             .map(|it| it.as_ref().map(|it| (it.class(), &it.identity().sha256, it.config())));
         let changes_only_tables = settings[0] == settings[1];
         let undo = undo(&sides, listers[0].as_deref());
-        if changes_only_tables && undo.is_none() {
+        if changes_only_tables && undo.is_empty() {
             return None;
         }
         let deadline = Instant::now() + TIMEOUT;
@@ -135,7 +135,9 @@ pub fn compare(instance: &Instance, sides: [Side; 2]) -> BoxFuture<'_, Option<Co
             }
         }
         summarize(&mut change);
-        change.undo = undo;
+        let commands = undo.into_iter().map(|step| step.map(|command| command.to_string()));
+        change.undo =
+            commands.collect::<Option<Vec<_>>>().filter(|it| !it.is_empty()).map(|it| it.join(" && "));
         Some(Compared { change, has_bad_tables: changes_only_tables && hides_most })
     })
 }
@@ -199,6 +201,9 @@ fn summarize(change: &mut ListingChange) {
     let source = if change.of_clients { "of recent clients" } else { "that the lister's data suggests" };
     change.summary = match compared {
         0 => format!("no listing {source} has a topic, before or after the change"),
+        _ if listed == 0 => {
+            format!("the listings {source} ({compared}) were empty, and gain {gained} topics")
+        }
         _ => format!(
             "the listings {source} ({compared}) lose {lost} of their {listed} topics, and gain {gained}"
         ),
@@ -210,37 +215,46 @@ fn summarize(change: &mut ListingChange) {
     }
 }
 
-/// Returns the commands that restore what the first state's lister depends on.
-fn undo([old, new]: &[Side; 2], lister: Option<&ConfiguredExtension>) -> Option<String> {
+/// Returns a command for each thing that the first state's lister depends on, and that has changed. It is `None` if the
+/// second state no longer has what the command would restore.
+fn undo([old, new]: &[Side; 2], lister: Option<&ConfiguredExtension>) -> Vec<Option<ShellCommand>> {
     let (Choice { class, config, is_configured, .. }, mut commands) = (&*old.choice, Vec::new());
     for name in lister.iter().flat_map(|it| it.tables().keys()) {
-        if let [Some(before), Some(after)] =
-            [old, new].map(|side| Some(side.classes.table(name.as_str())?.active.sha256))
-            && before != after
+        if let [Some(before), Some(after)] = [old, new].map(|side| side.classes.table(name.as_str()))
+            && before.active.sha256 != after.active.sha256
         {
-            commands.push(
-                ShellCommand::new("weir table rollback").arg(name).option("--to", build_label("", &before)),
-            );
+            let sha256 = &before.active.sha256;
+            let rollback =
+                ShellCommand::new("weir table rollback").arg(name).option("--to", build_label("", sha256));
+            commands.push(after.previous.iter().any(|it| it.sha256 == *sha256).then_some(rollback));
         }
     }
-    if let [Some(before), Some(after)] = [old, new].map(|side| side.classes.info(class)) {
-        let rollback = || ShellCommand::new("weir extension rollback").arg(class);
-        if before.summary.sha256 != after.summary.sha256 {
-            commands.push(
-                rollback().option("--to", build_label(&before.summary.version, &before.summary.sha256)),
-            );
+    match [old, new].map(|side| side.classes.info(class)) {
+        [Some(before), Some(after)] => {
+            let Extension { version, sha256, .. } = &before.summary;
+            if *sha256 != after.summary.sha256 {
+                let rollback = ShellCommand::new("weir extension rollback").arg(class);
+                let is_retained = after.previous.iter().any(|it| it.sha256 == *sha256);
+                commands.push(is_retained.then(|| rollback.option("--to", build_label(version, sha256))));
+            }
+            if before.config != after.config && config.is_none() {
+                let configure = ShellCommand::new("weir extension configure").arg(class);
+                commands.push(Some(match &before.config {
+                    Some(config) => configure.arg(config),
+                    None => configure.flags("--clear"),
+                }));
+            }
         }
-        if before.config != after.config && config.is_none() {
-            commands.push(rollback().flags("--config"));
-        }
+        [Some(_), None] => commands.push(None),
+        [None, _] => {}
     }
     if (class, config, is_configured) != (&new.choice.class, &new.choice.config, &new.choice.is_configured) {
         let choose = ShellCommand::new("weir listing use").arg(class);
-        commands.push(match config {
+        commands.push(Some(match config {
             _ if *is_configured => ShellCommand::new("weir listing reset"),
             Some(config) => choose.option("--config", config),
             None => choose,
-        });
+        }));
     }
-    commands.iter().map(ToString::to_string).reduce(|all, next| format!("{all} && {next}"))
+    commands
 }

@@ -63,6 +63,12 @@ fn change_of_listings_is_shown_and_can_be_undone() {
     assert!(output(&weir, &format!("listing use {LISTER}")).contains("to undo that: weir listing reset"));
 
     // No client has listed yet.
+    for config in [r#"{"table":"out","property":"teem"}"#, r#"{"table":"out"}"#] {
+        let done = output(&weir, &format!("extension configure {LISTER} {config}"));
+        assert!(done.contains("team=blue loses") && done.contains("lose most of their topics"), "{done}");
+        undo(&weir, &output(&weir, &format!("extension rollback {LISTER} --config")));
+        undo(&weir, &done);
+    }
     let empty = catalogue([""; 4]);
     assert_refused(put(&weir, &empty, ""), "suggests (2) lose 4 of their 4 topics");
     // One client's listing does not decide.
@@ -96,6 +102,10 @@ fn change_of_listings_is_shown_and_can_be_undone() {
     assert_eq!(listed(&weir, "red"), 0);
     undo(&weir, &forced);
     assert_eq!(listed(&weir, "red"), 3);
+    // A rollback discards the version that it replaces.
+    put(&weir, &catalogue(["red"; 4]), "").unwrap();
+    let rolled_back = output(&weir, "table rollback out");
+    assert!(rolled_back.contains("lose 1 of") && !rolled_back.contains("undo"), "{rolled_back}");
 
     let elsewhere = r#"{"table":"out","property":"team","namespaces":["acme/shop"]}"#;
     let configure = format!("extension configure {LISTER} {elsewhere}");

@@ -63,6 +63,7 @@ fn name_that_no_message_has_is_reported_and_failures_name_their_subscription() {
         (expression("weir.Sql92", "region = 'mars'"), None),
         (expression("weir.Tag", "*"), None),
         (expression("weir.Cel", "!has(payload.error)"), None),
+        (expression("weir.Sql92", "debug IS NULL"), None),
         (expression("weir.Cel", "payload.priority > 100"), None),
         (expression("weir.Cel", "10 / payload.priority > 100"), None),
     ];

@@ -43,12 +43,14 @@ export const previewFindings = ({ subscriptions, listings, unexamined, warnings 
 /** @param {unknown} error */
 export const noPreview = (error) => notice("warn", `No preview: ${reasonOf(error)}`);
 
-/** Returns an element that shows the preview of a change of bindings once it arrives.
- * @param {{ bindings?: Binding[], remove?: Target[] }} edits */
-export function changePreview(edits) {
+/** Returns an element that shows a preview once it arrives.
+ * @param {Promise<ChangePreview | null | undefined>} preview */
+export function pendingPreview(preview) {
   const node = h("div", "stack", loading());
-  void sendJson("POST", "bindings/diff", edits, { timeout: TIMEOUT_SECONDS })
-    .then(previewFindings, noPreview)
-    .then((content) => fill(node, content));
+  void preview.then((it) => it && previewFindings(it), noPreview).then((content) => fill(node, content));
   return node;
 }
+
+/** @param {{ bindings?: Binding[], remove?: Target[] }} edits */
+export const changePreview = (edits) =>
+  pendingPreview(sendJson("POST", "bindings/diff", edits, { timeout: TIMEOUT_SECONDS }));

@@ -7,8 +7,9 @@ use axum::Json;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use weir_model::build_label;
+use weir_model::{ListingChange, build_label};
 use weir_plan::Instance;
+use weir_plan::listings::{Side, compare};
 use weir_registry::{ClassRequests, Draft, Registry};
 use weir_types::{ClassName, Key};
 
@@ -59,6 +60,8 @@ struct ClassPreview {
     obstacle: Option<String>,
     /// Those that the change itself would give.
     warnings: Vec<String>,
+    /// What it does to topic listings, if it changes the lister in use.
+    listings: Option<ListingChange>,
 }
 
 /// Describes a draft instead of committing it.
@@ -66,6 +69,8 @@ struct DryRun {
     instance: Instance,
     key: Key,
     preview: RefCell<ClassPreview>,
+    /// The lister before and after the change.
+    sides: RefCell<Option<[Side; 2]>>,
 }
 
 impl ClassRequests for DryRun {
@@ -78,12 +83,15 @@ impl ClassRequests for DryRun {
         mut edit: impl FnMut(&mut Draft) -> Result<T, E>,
     ) -> io::Result<Result<T, E>> {
         let revision = self.registry().class_revision(&self.key).unwrap_or_default();
-        let mut draft = self.instance.committer.propose().classes;
+        let mut proposal = self.instance.committer.propose();
+        let lister = Side::planned(&self.instance, &proposal);
         let find = |registry: &Registry| registry.info(&self.key.class).filter(|_| self.key.is_installed());
         let label =
             |info: &weir_registry::ExtensionInfo| build_label(&info.summary.version, &info.summary.sha256);
         let before = find(self.registry());
-        Ok(edit(&mut draft).inspect(|_| {
+        Ok(edit(&mut proposal.classes).inspect(|_| {
+            self.sides.replace(Some([lister, Side::planned(&self.instance, &proposal)]));
+            let draft = &proposal.classes;
             let after = find(draft.registry());
             self.preview.replace(ClassPreview {
                 revision,
@@ -92,7 +100,8 @@ impl ClassRequests for DryRun {
                 changes_config: draft.class_change().is_some_and(|change| change.changes_config),
                 config: after.and_then(|info| info.config),
                 obstacle: None,
-                warnings: warnings(&self.instance, &draft),
+                warnings: warnings(&self.instance, draft),
+                listings: None,
             });
         }))
     }
@@ -128,15 +137,20 @@ async fn preview(
         true => check_removal(&access, |chosen| *chosen == class).await.err(),
         false => None,
     };
-    let dry_run =
-        DryRun { instance: access.admin.instance(), key: key_of(class, scope), preview: RefCell::default() };
-    let work = move |_: &_| {
+    let (instance, key) = (access.admin.instance(), key_of(class, scope));
+    let dry_run = DryRun { instance, key, preview: RefCell::default(), sides: RefCell::default() };
+    let work = move |_: &_| -> ApiResult<_> {
         let (preview, refusal) = match dry_run.run(change, false) {
             Ok(preview) => (preview, None),
             Err(refusal) => (dry_run.run(change, true)?, Some(refusal)),
         };
         let obstacle = of_consumers.or(refusal).map(|it| it.cause.unwrap_or(it.reason));
-        Ok(Json(ClassPreview { obstacle, ..preview }))
+        Ok((ClassPreview { obstacle, ..preview }, dry_run.sides.take()))
     };
-    blocking(&access.admin, work).await?
+    let (mut preview, sides) = blocking(&access.admin, work).await??;
+    // No tenant's class can concern the lister.
+    if let Some(sides) = sides.filter(|_| access.caller.is_superuser) {
+        preview.listings = compare(&access.admin.instance(), sides).await.map(|it| it.change);
+    }
+    Ok(Json(preview))
 }

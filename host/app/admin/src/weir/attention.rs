@@ -243,7 +243,7 @@ pub(crate) async fn find(
         match (&item.rule, item.kind, item.count) {
             (Some(names), AttentionKind::AbsentName, _) => item.reason = absent_names(Some(names), item),
             (Some(rule), _, Some(messages)) => {
-                item.reason = unmatched_rule(Some(rule), item.required.as_deref(), messages)
+                item.reason = unmatched_rule(Some(rule), item.required.as_deref(), messages);
             }
             _ => {}
         }

@@ -132,7 +132,7 @@ pub(super) async fn compare_with(
     Ok(compare(&access.admin.instance(), sides).await)
 }
 
-/// Middleware that warns if a request for a class, or the rollback of a table, has changed some listings.
+/// Middleware that warns if a request for a class, or the rollback of a table, has changed the lister in use.
 pub(crate) async fn report_listings(request: Request, next: Next) -> Response {
     let route = request.extensions().get::<MatchedPath>().map_or("", MatchedPath::as_str);
     let may_change = route.starts_with("/weir/v1/extensions") || route == "/weir/v1/tables/{table}/rollback";
@@ -147,7 +147,7 @@ pub(crate) async fn report_listings(request: Request, next: Next) -> Response {
         return response;
     }
     let change = compare(&instance, [before, Side::current(&instance)]).await.map(|it| it.change);
-    let warning = change.filter(|it| it.lost + it.gained > 0).map(|it| {
+    let warning = change.map(|it| {
         let (example, undo) =
             (it.examples.first(), it.undo.map(|command| format!("to undo that, run {command}")));
         let parts = [it.summary].into_iter().chain(example.map(|it| format!("for example, {it}")));

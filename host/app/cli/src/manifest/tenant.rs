@@ -11,7 +11,8 @@ use weir_client::admin::model::{Filter, Manifest};
 static CEL_TOKEN: LazyLock<Regex> = LazyLock::new(|| {
     let text =
         r#"(?s:""".*?"""|'''.*?''')|\b[rR](?:"[^"]*"|'[^']*')|"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*'|//.*"#;
-    Regex::new(&format!(r#"(\btable\s*\(\s*["'])([^"']+)(["'])|{text}"#)).expect("the pattern is valid")
+    Regex::new(&format!(r#"(\btable\s*\(\s*[rR]?["']+)([^"']+)(["']+)|{text}"#))
+        .expect("the pattern is valid")
 });
 
 /// Adds the tenant to the classes, tables and required bindings that the manifest declares, to its own uses of those, and
@@ -61,6 +62,7 @@ mod tests {
         let manifest = |suffix: &str, prefix: &str| -> Manifest {
             let expression = format!(
                 r#"key in table("plans{suffix}") && key in table( 'plans{suffix}') && key in table("shared")
+                   && key in table(r"plans{suffix}") && key in table('''plans{suffix}''')
                    && key != 'table("plans")' && key != r"\" && key in table("plans{suffix}") // table("plans")"#
             );
             let cel = json!({ "class": "weir.Cel", "config": { "expression": expression } });

@@ -29,8 +29,9 @@ pub(super) async fn sample(
     // If the cluster does not answer, nor will it list the topics, which is reported.
     let mut namespaces = instance.cluster.namespaces(None).await.unwrap_or_default();
     namespaces.truncate(MAX_NAMESPACES);
+    let [old_keys, new_keys] =
+        listers.each_ref().map(|it| it.as_deref().map(configured_names).unwrap_or_default());
     let listers = Vec::from_iter(listers.iter().flatten().cloned());
-    let configured = configured_names(&listers);
     let columns = instance.blocking(move |_| columns(&listers)).await.unwrap_or_default();
 
     let mut sample = Sample::new();
@@ -50,25 +51,34 @@ pub(super) async fn sample(
     // A lister takes the value from the role, or from a property that its configuration or the column names. The default
     // lister would take the last guess for a condition.
     let guesses_column = sides.iter().all(|side| !side.choice.is_builtin());
+    // A client that stated its value in every way would not notice that its lister now looks elsewhere.
+    let looks_elsewhere = sides[0].choice.class == sides[1].choice.class && old_keys != new_keys;
     for (column, audiences) in &columns {
-        let keys = Vec::from_iter(configured.iter().chain(guesses_column.then_some(column)));
+        let all = old_keys.iter().chain(&new_keys).chain(guesses_column.then_some(column));
+        // Each way has the client's properties, and whether it has the role.
+        let mut ways = vec![(Vec::from_iter(all.filter(|_| !looks_elsewhere)), true)];
+        let own = [&old_keys, &new_keys].into_iter().filter(|keys| looks_elsewhere && !keys.is_empty());
+        ways.extend(own.map(|keys| (Vec::from_iter(keys), false)));
         for (value, namespace) in audiences.iter().take(MAX_LISTINGS) {
-            let client = Client { role: Some(value.as_str().into()), ..Client::default() };
-            add(client, keys.iter().map(|key| ((*key).clone(), value.clone())).collect(), namespace.as_ref());
+            for (keys, has_role) in &ways {
+                let client = Client { role: has_role.then(|| value.as_str().into()), ..Client::default() };
+                add(
+                    client,
+                    keys.iter().map(|key| ((*key).clone(), value.clone())).collect(),
+                    namespace.as_ref(),
+                );
+            }
         }
     }
     sample.truncate(MAX_LISTINGS);
     sample
 }
 
-/// Returns the texts in the listers' configurations that may name a property.
-fn configured_names(listers: &[Arc<ConfiguredExtension>]) -> BTreeSet<String> {
-    let of_lister = |lister: &Arc<ConfiguredExtension>| {
-        let config: BTreeMap<String, Value> = serde_json::from_str(lister.config()).unwrap_or_default();
-        let texts = config.into_iter().filter(|(key, _)| key.contains("property"));
-        texts.filter_map(|(_, value)| value.as_str().map(str::to_owned))
-    };
-    listers.iter().flat_map(of_lister).collect()
+/// Returns the texts in a lister's configuration that may name a property.
+fn configured_names(lister: &ConfiguredExtension) -> BTreeSet<String> {
+    let config: BTreeMap<String, Value> = serde_json::from_str(lister.config()).unwrap_or_default();
+    let texts = config.into_iter().filter(|(key, _)| key.contains("property"));
+    texts.filter_map(|(_, value)| value.as_str().map(str::to_owned)).collect()
 }
 
 /// Returns the declared columns that hold no topics. The one with the fewest values comes first. Blocks.

@@ -174,7 +174,8 @@ impl Trend {
         let rules = self.matches.rules.iter().zip(&self.rules);
         let rules = rules
             .filter(|(rule, streak)| !rule.is_optional && streak.hits == 0 && streak.run >= ABSENT_AFTER);
-        let names = self.names.absent().iter().map(|name| match name {
+        // A filter that rejects nothing may only test that a name is absent.
+        let names = self.names.absent().iter().filter(|_| self.totals.rejected > 0).map(|name| match name {
             ReadName::Property(name) => format!("property {name}"),
             ReadName::Payload(path) => path.clone(),
         });

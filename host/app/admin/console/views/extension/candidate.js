@@ -76,7 +76,9 @@ export async function candidateTab(page, extension) {
   }
   const diff = await get(`${classPath(name)}/diff`);
   const different = diff.messages - diff.agreements;
-  const comparison = `Its verdict differed on ${count(different)} of ${plural(diff.messages, "message")}.`;
+  const comparison = diff.messages
+    ? `Its verdict differed on ${count(different)} of ${plural(diff.messages, "message")}.`
+    : "It has been compared on no message.";
   return [
     diff.state !== "judging" && notice("warn", diff.state),
     h(

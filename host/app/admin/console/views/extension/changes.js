@@ -9,6 +9,7 @@ import { go, href } from "../../lib/links.js";
 import { code, facts, failure, notice } from "../../ui/content.js";
 import { checkbox } from "../../ui/controls.js";
 import { confirm, dialog } from "../../ui/dialogs.js";
+import { listingEffects } from "../../ui/effects.js";
 
 /** @typedef {import("../../ui/recovery.js").RecoveryPanel} RecoveryPanel */
 
@@ -18,6 +19,13 @@ export const explainStale = (subject) => (/** @type {unknown} */ cause) => {
   if (!isStale(cause)) throw cause;
   throw new Error(`The ${subject} has changed in the meantime. Nothing was done; check it first.`, { cause });
 };
+
+/** Says what a rollback does not undo.
+ * @param {Extension} extension */
+export const afterRollback = ({ kinds }) =>
+  kinds.some((kind) => kind !== "lister")
+    ? " Messages that were already rejected stay acknowledged until you rewind."
+    : "";
 
 /** @param {unknown} config */
 export const configBlock = (config) => h("pre", "", pretty(config ?? {}));
@@ -42,6 +50,7 @@ async function ask({ class: name, scope }, { change, text, ...question }, action
         Version: version === before ? [code(version), " stays"] : [code(version), " replaces ", code(before)],
         "Configuration afterwards": preview["changes-config"] ? configBlock(preview.config) : "Unchanged",
       }),
+    preview.listings && listingEffects(preview.listings),
     [...preview.warnings, obstacle].map((warning) => warning && notice("warn", warning)),
     obstacle && force.node,
   ];
@@ -73,7 +82,7 @@ export function promote(extension, comparison) {
 /** @param {Extension} extension
  * @param {RecoveryPanel} panel */
 export function rollBack(extension, panel) {
-  const text = "It applies at once. Messages that were already rejected stay acknowledged until you rewind.";
+  const text = `It applies at once.${afterRollback(extension)}`;
   const question = { change: "rollback", title: `Roll back ${extension.class}?`, label: "Roll back", text };
   return ask(extension, question, async (query) => {
     const result = await call("POST", `${classPath(extension.class)}/rollback`, query);

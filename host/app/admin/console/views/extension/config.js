@@ -9,10 +9,10 @@ import { configSummary } from "../../ui/chain.js";
 import { card, draftNotice, facts, needsToken, notice, padded } from "../../ui/content.js";
 import { actionForm, button, submit } from "../../ui/controls.js";
 import { confirm } from "../../ui/dialogs.js";
-import { TIMEOUT_SECONDS, noPreview, previewFindings } from "../../ui/effects.js";
+import { TIMEOUT_SECONDS, noPreview, pendingPreview, previewFindings } from "../../ui/effects.js";
 import { live } from "../../ui/live.js";
 import { configEditor } from "../../ui/schema-form.js";
-import { configBlock, explainStale } from "./changes.js";
+import { afterRollback, configBlock, explainStale } from "./changes.js";
 
 /** @typedef {import("../../ui/recovery.js").RecoveryPanel} RecoveryPanel */
 
@@ -26,18 +26,20 @@ const overrides = ({ "overridden-by": uses = [] }) =>
     uses.map(({ user, config }) => h("div", "row", user, configSummary(config))),
   );
 
+/** @param {string} name
+ * @param {unknown} config
+ * @returns {Promise<ChangePreview | null>} */
+async function previewConfig(name, config) {
+  const query = { tenant: name.split("@")[1], timeout: TIMEOUT_SECONDS };
+  return (await sendJson("POST", "manifest/diff", { extensions: [{ class: name, config }] }, query)).preview;
+}
+
 /** @param {Page} page
  * @param {string} name
  * @param {unknown} config */
 async function save(page, name, config) {
-  const query = { tenant: name.split("@")[1], timeout: TIMEOUT_SECONDS };
-  const findings = await sendJson(
-    "POST",
-    "manifest/diff",
-    { extensions: [{ class: name, config }] },
-    query,
-  ).then(
-    ({ preview }) => preview && previewFindings(preview),
+  const findings = await previewConfig(name, config).then(
+    (preview) => preview && previewFindings(preview),
     (error) => {
       if (isInvalid(error)) throw error;
       return noPreview(error);
@@ -60,7 +62,10 @@ async function save(page, name, config) {
 
 /** @param {string} name */
 function reset(name) {
-  const body = "The saved configuration is deleted at once, and the class then gets {}.";
+  const body = [
+    h("p", "", "The saved configuration is deleted at once, and the class then gets {}."),
+    pendingPreview(previewConfig(name, {})),
+  ];
   confirm({ title: `Reset the configuration of ${name}?`, body, label: "Reset" }, async () => {
     await call("DELETE", `${classPath(name)}/config`);
     go(location.hash);
@@ -77,12 +82,9 @@ const restore = ({ class: name, revision }) =>
 /** @param {Extension} extension */
 function rollBack(extension) {
   const body = [
-    h(
-      "p",
-      "",
-      "It applies at once, and the version stays. Messages that were already rejected stay acknowledged until you rewind.",
-    ),
+    h("p", "", `It applies at once, and the version stays.${afterRollback(extension)}`),
     facts({ Active: configBlock(extension.config), Afterwards: configBlock(extension["previous-config"]) }),
+    pendingPreview(previewConfig(extension.class, extension["previous-config"] ?? {})),
   ];
   confirm(
     { title: `Roll back the configuration of ${extension.class}?`, body, label: "Roll back" },

@@ -135,11 +135,12 @@ function feed(page) {
       body,
       rows.length
         ? traceTable(page, rows.toReversed())
-        : empty(
-            "overview",
-            "Waiting for decisions",
-            "Publish to a topic whose subscription has a filter and a connected consumer.",
-          ),
+        : !hint.hasChildNodes() &&
+            empty(
+              "overview",
+              "Waiting for decisions",
+              "Publish to a topic whose subscription has a filter and a connected consumer.",
+            ),
     );
   });
 

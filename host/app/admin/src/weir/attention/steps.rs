@@ -104,8 +104,8 @@ pub(super) fn absent_names(names: Option<&str>, item: &Attention) -> String {
         _ => "correct the filter, and rewind to get what it has rejected",
     };
     format!(
-        "{class}{} looks for {}, which none of the first {ABSENT_AFTER} messages had. If that is misspelt, {remedy}",
+        "{class}{} looks for {} none of the first {ABSENT_AFTER} messages had. If that is misspelt, {remedy}",
         place_in(item.required.as_deref()),
-        names.unwrap_or("a name")
+        names.map_or_else(|| "a name that".to_owned(), |names| format!("{names}, which"))
     )
 }
