@@ -65,6 +65,10 @@ def backlog_index_acks(run, change):
         is_second = run.scenario.family == "resubscribe" and change.step == "redelivered twice"
         return is_second and run.entries[change.number].is_partial
     entry = run.entries[change.number]
+    settings = run.stage.servers["pulsar"].configuration
+    if run.scenario.family == "restart-cumulative" and settings["acknowledgmentAtBatchIndexLevelEnabled"] == "false":
+        # The broker has dropped the acknowledgement, and the client does not recognise the masked batch's indexes.
+        return change.number in run.observations["batch"].numbers
     if run.scenario.family in ("negative", "dead-letters") or switches_to_masking(run):
         return entry.is_partial and change.number < run.initial_backlog and change.step != "redelivered twice"
     if run.scenario.family in ("resubscribe-cumulative", "restart-cumulative"):
