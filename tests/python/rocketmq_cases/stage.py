@@ -210,10 +210,16 @@ class Stage:
         if embedded := self.servers.get("embedded"):
             embedded.kill()
             embedded.start()
+        lost = None
         if loses_data:
+            if self.scenario.has_shared_state:
+                lost = (gateway.home / "data/state/name").read_text()
             shutil.rmtree(gateway.home / "data")
         yield
         gateway.start()
+        if lost:
+            # The successor has another name, and its changes fail while the lost instance has not confirmed them.
+            gateway.call("DELETE", f"gateway/instances?instance={lost}")
 
 
 def attempt(action, consumer):
