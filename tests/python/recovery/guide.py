@@ -53,7 +53,7 @@ def wrong_changes(site, reader, weir, selector):
         site.publish(150)
         assert site.missing()
         if site.sent == 300:
-            until("a report", lambda: site.run(weir, "gateway", "status").stdout, lambda text: "--rewind" in text)
+            until("a report", lambda: site.run(weir, "gateway", "status").stdout, lambda text: "and rewind" in text)
         printed = reader.follow(weir)
         assert printed.index("will arrive again") < printed.index("done: weir"), printed
         assert not site.missing(), printed

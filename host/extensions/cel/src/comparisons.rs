@@ -3,22 +3,13 @@
 use cel::IdedExpr;
 use cel::common::ast::{CallExpr, EntryExpr, Expr, LiteralValue, operators};
 use weir_schema::decode::{PayloadRead, ReadExtent};
-use weir_types::{ComparedPart, Comparison};
+use weir_types::{ComparedPart, Comparison, JsonType};
 
 use crate::compile::parse;
 use crate::rewrite::tree::{is_lookup, literal, string_literal, variable};
 
 /// The name of a variable of the message, and the steps from there. `None` is any item.
 type Path = Vec<Option<String>>;
-
-/// The type of a literal, or of a JSON value that can be compared with one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[expect(missing_docs, reason = "the names are those of JSON")]
-pub enum JsonType {
-    Bool,
-    Number,
-    String,
-}
 
 #[derive(Default)]
 struct Finder {

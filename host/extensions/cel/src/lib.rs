@@ -44,6 +44,6 @@ mod tests;
 mod time;
 mod value;
 
-pub use comparisons::{JsonType, compared_types};
+pub use comparisons::compared_types;
 pub use compile::{CelError, MAX_CEL_EXPRESSION};
 pub use filter::CelFilter;

@@ -1,10 +1,9 @@
 //! Advice on text that is legal, but probably meant as another syntax. Each is a problem, `; ` and the remedy.
 
 use serde_json::Value;
-pub use weir_cel::JsonType;
 use weir_cel::{CelFilter, compared_types};
 use weir_schema::decode::{Format, PayloadRead};
-use weir_types::MessageFilter as _;
+use weir_types::{JsonType, MessageFilter as _};
 
 use crate::binding::{Binding, FilterRef, Target};
 use crate::builtins::{CEL, TAG};

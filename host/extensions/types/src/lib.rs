@@ -40,6 +40,7 @@ pub use quarantine::QuarantineRow;
 pub use recent::{ACTIVITY_WINDOW, Recent};
 pub use ref_counter::RefCounter;
 pub use rules::{
-    ComparedPart, Comparison, MessagePart, ReadName, RuleCounts, RuleMatches, RuleName, TopicSchemas,
+    ComparedPart, Comparison, JsonType, MessagePart, ReadName, RuleCounts, RuleMatches, RuleName,
+    TopicSchemas,
 };
 pub use transform::{MessageTransform, Rewrite, Transforming};

@@ -121,3 +121,12 @@ impl TopicSchemas {
         Self { name: name.into(), latest, versions: Vec::new(), seen: BTreeSet::new() }
     }
 }
+
+/// The type of a literal, or of a JSON value that can be compared with one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[expect(missing_docs, reason = "the names are those of JSON")]
+pub enum JsonType {
+    Bool,
+    Number,
+    String,
+}

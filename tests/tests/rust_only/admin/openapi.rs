@@ -39,6 +39,7 @@ impl Checker {
             ("subscription", "s"),
             ("role", "r"),
             ("position", "earliest"),
+            ("change", "promote"),
         ];
         Self {
             weir,

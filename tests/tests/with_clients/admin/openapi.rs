@@ -201,7 +201,7 @@ fn responses_of_the_embedded_broker_match() {
             "GET /rocketmq/topics?topic=T",
             "POST /quarantine/drop?all=true",
             "POST /quarantine/release?all=true",
-            "POST /extensions/{class}/preview?change=promote",
+            "POST /extensions/{class}/preview",
             "POST /extensions/{class}/promote?force=true",
             "DELETE /extensions/{class}/config",
             r#"POST /bindings {"topic":"t","filters":["a.Put"]}"#,

@@ -30,7 +30,7 @@ pub(crate) fn check_pulls(weir: &Weir) {
         check_bodies(&receive_all(&consumer, expected.len()), expected.into_iter());
         assert_eq!(settle(&mut consumer), [""; 0], "{group}");
     }
-    let warnings = Vec::from_iter(weir.log().into_iter().filter(|line| line.contains("--all-consumers")));
+    let warnings = Vec::from_iter(weir.log().into_iter().filter(|line| line.contains("set all-consumers")));
     assert!(matches!(&warnings[..], [only] if only.contains("T@bypassing")), "{warnings:?}");
 
     // A preview covers only the messages that the group's own tag selects.

@@ -57,7 +57,7 @@ pub(super) fn register(admin: &Admin, registry: &mut Registry) {
     }
     let [mut filters, mut rules, mut tables] = [filters, rules, tables].map(Vec::from_iter);
     let limit = |all: &mut Vec<(Labels, Values)>| {
-        retain_highest(all, &[|(_, values)| u64::from(values.is_stopped) + values.failures])
+        retain_highest(all, &[|(_, values)| values.is_stopped.into(), |(_, values)| values.failures])
     };
     let help = "Filters, lookups and redaction rules that have no series of their own because the series limit was reached";
     registry.register(

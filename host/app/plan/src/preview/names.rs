@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 use weir_filter::Rewrites;
-use weir_filter::advice::{JsonType, UncheckedNames};
+use weir_filter::advice::UncheckedNames;
 use weir_inspect::{ReplayBatch, ToolError};
 use weir_schema::decode::{PayloadRead, equals_ignoring_case};
 use weir_text::is_misspelling;
-use weir_types::{Field, RuleMatches};
+use weir_types::{Field, JsonType, RuleMatches};
 
 use crate::recent::with_view;
 

@@ -80,8 +80,9 @@ fn any_gateway_reports_a_filter_and_a_rule_that_stop_matching() {
         let line = metrics.lines().find(|line| line.starts_with(name) && line.contains(labels));
         line.and_then(|line| line.rsplit(' ').next()).unwrap_or_default()
     };
-    let values = ["late", "rare"]
-        .map(|name| value("weir_filter_stopped_accepting", &format!(r#"subscription="{name}""#)));
+    let values = ["late", "rare"].map(|name| {
+        value("weir_filter_stopped_accepting", &format!(r#"subscription="{name}",class="weir.Cel""#))
+    });
     assert_eq!(values, ["1", "0"]);
     let values = ["email", "id"]
         .map(|rule| value("weir_redaction_rule_stopped", &format!(r#""late",required="pii",rule="{rule}""#)));
