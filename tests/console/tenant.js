@@ -104,21 +104,26 @@ await step(
   /status of 404.*sign-in/,
 );
 
-await step("a read-only role sees the tenant's work, and is offered no change", async () => {
-  await signIn(setup.viewer);
-  await see("Your role is read-only");
-  for (const [view, params, text] of [
-    ["topic", { topic: `persistent://${namespace}/parcels` }, "key != 'pasted'"],
-    ["binding/history", { required: `mail@${tenant}` }, "3 · rolled back"],
-    ["extension", { class: `demo.Swap@${tenant}` }, "Versions"],
-    ["extension", { class: `demo.Swap@${tenant}`, tab: "config" }, "Schema"],
-    ["tables/rows", { table: "hidden" }, "cannot see rows"],
-    ["listing", { namespace }, "This client gets"],
-  ]) {
-    await open(view, params);
-    await see(text, page.getByRole("main"));
-    await assertNoOffers(view);
-  }
-});
+await step(
+  "a read-only role sees the tenant's work, and is offered no change",
+  async () => {
+    await signIn(setup.viewer);
+    await see("Your role is read-only");
+    for (const [view, params, text] of [
+      ["topic", { topic: `persistent://${namespace}/parcels` }, "key != 'pasted'"],
+      ["binding/history", { required: `mail@${tenant}` }, "3 · rolled back"],
+      ["extension", { class: `demo.Swap@${tenant}` }, "Versions"],
+      ["extension", { class: `demo.Swap@${tenant}`, tab: "config" }, "Schema"],
+      ["tables/rows", { table: "hidden" }, "cannot see rows"],
+      ["listing", { namespace }, "This client gets"],
+    ]) {
+      await open(view, params);
+      await see(text, page.getByRole("main"));
+      await assertNoOffers(view);
+    }
+    // It signs in at the link to the other tenant's topic, which does not exist.
+  },
+  /status of 404.*secret/,
+);
 
 await finish();

@@ -30,7 +30,9 @@ fn consumer_may_ask_why_but_learns_neither_the_expression_nor_the_values() {
     );
     let ask = |role: &str| weir.call_as(&secrets.token(role), "GET", &path, b"");
     let answer = ask("shop").ok().json();
-    assert_eq!(answer["decisions"], weir.get(&path)["decisions"]);
+    let mut decisions = weir.get(&path)["decisions"].take();
+    assert!(decisions[0]["filters"][0].as_object_mut().unwrap().remove("expression").is_some());
+    assert_eq!(answer["decisions"], decisions);
     assert!(weir.get(&path).to_string().contains("hidden"));
     assert!(["hidden", "wanted"].iter().all(|it| !answer.to_string().contains(it)), "{answer}");
     assert_eq!(ask("stranger").status, 403);
