@@ -215,7 +215,7 @@ impl<'w> Cell<'w> {
         assert_eq!(
             (backlog, discarded),
             (&json!(actions.len()), &json!(0)),
-            "{}: the backlog should remain",
+            "{}: the backlog should remain: {stats}",
             self.label
         );
         assert_eq!(stats["quarantinedMsgNow"], 0, "{}: no attempt should be counted: {stats}", self.label);
