@@ -248,19 +248,15 @@ fn check(form: Form) {
         let (kind, outcome) = if form == Form::Component { component } else { library };
         (mode, kind, outcome)
     };
-    // Run each cell on its own thread, since they spend most of their time in backoffs. A breaker must open before the
-    // first message has used its attempts, so its cells do not share the workers with those that loop.
-    for is_breaker in [false, true] {
+    // Run each cell on its own thread, since they spend most of their time in backoffs.
+    let check_cells = |weir: &Weir, is_wanted: fn(FailureMode) -> bool| {
         std::thread::scope(|scope| {
-            for n in
-                (0..TABLE.len()).filter(|n| row(*n).0 != CannotLoad && (row(*n).0 == Breaker) == is_breaker)
-            {
+            for n in (0..TABLE.len()).filter(|n| is_wanted(row(*n).0)) {
                 for (policy, outcome) in
                     POLICIES.into_iter().zip(row(n).2).filter(|(_, outcome)| *outcome != NotApplicable)
                 {
                     let (mode, kind, _) = row(n);
                     let label = format!("{form:?}, {mode:?}, {policy}, {outcome:?}");
-                    let weir = &weir;
                     scope.spawn(move || match mode {
                         OnMessage(component, library) => {
                             let action = if form == Form::Component { component } else { library };
@@ -284,7 +280,8 @@ fn check(form: Form) {
                 }
             }
         });
-    }
+    };
+    check_cells(&weir, |mode| !matches!(mode, CannotLoad | Breaker));
     let counts = weir.extension(CLASS).unwrap()["counts"].clone();
     let (failed, rejected) = (counts["broke"].as_u64(), counts["rejected"].as_u64());
     assert!(
@@ -308,6 +305,11 @@ fn check(form: Form) {
         let is_call = matches!(mode, OnMessage(action, _) if action != "error") && !kind.is_empty();
         assert!(!is_call || kinds.contains(&kind), "{kind} should have its own counter: {counts}");
     }
+
+    // Only first attempts open a breaker. On a busy machine, quick retries would crowd them out, and end in the quarantine.
+    let weir =
+        weir.kill().set("broker.withhold-initial-backoff=5m").set("broker.withhold-max-backoff=5m").start();
+    check_cells(&weir, |mode| mode == Breaker);
 
     // Bind the class while it is usable, then make it unloadable.
     let n = TABLE.iter().position(|(mode, ..)| *mode == CannotLoad).unwrap();
