@@ -161,6 +161,14 @@ impl Changes {
         (is_kept && !self.classes.contains(&step.class)).then_some(step)
     }
 
+    /// Returns whether the new chain may show more. A paused one shows nothing, but resuming it behind the same required
+    /// bindings reveals nothing that they hide.
+    fn may_reveal(&self, sides: &[Side; 2]) -> bool {
+        let is_changed =
+            |step: &Step| matches!(step.binding, Some(BindingId::Required(_))) && self.owns(step);
+        sides[0].paused.is_none() || sides.iter().flat_map(|side| &side.steps).any(is_changed)
+    }
+
     /// Returns whether a step is in a binding that the change is about.
     fn owns(&self, step: &Step) -> bool {
         step.binding.as_ref().is_some_and(|id| self.bindings.contains_key(id))
@@ -234,13 +242,14 @@ pub(super) fn summarize<'a>(
     effects: impl Iterator<Item = (&'a str, Effect)>,
 ) -> Summary {
     let [mut broken, mut collateral, mut discarding, mut loosened, mut misled] = <[Blame; 5]>::default();
+    let may_reveal = changes.may_reveal(sides);
     for (id, Effect { fates: [old, new], changes_content, reveals }) in effects {
         old.count(&mut row.before);
         new.count(&mut row.after);
         let policies = [sides[0].failure_policy(old), sides[1].failure_policy(new)];
         let is_rewritten = changes_content && sides[0].delivers(old) && sides[1].delivers(new);
         row.different += u64::from(old.verdict != new.verdict || is_rewritten || policies[0] != policies[1]);
-        if reveals {
+        if reveals && may_reveal {
             add(&mut row.revealed, id);
         }
         let is_lost = sides[0].delivers(old) && !sides[1].delivers(new);

@@ -205,6 +205,20 @@ fn messages_that_would_show_more_are_counted_without_their_values() {
 }
 
 #[test]
+fn ending_a_pause_reveals_only_if_a_required_binding_changes() {
+    let pii = required(redact(json!({ "path": "email", "action": "remove" })));
+    let paused = bound(cel(OF_SHOP));
+    for (change, revealed) in
+        [(Change::set(binding(&bound(cel(IN_EU)))), 0), (Change::remove(binding(&pii).id()), 2)]
+    {
+        let preview = Site::with_orders(&[paused.clone(), pii.clone()]).preview_changes(vec![change]);
+        let row = row(&preview, "s");
+        assert_eq!((row.before.accepted, row.after.accepted, row.revealed.messages), (0, 2, revealed));
+        assert_mentions(&preview.warnings, (revealed > 0).then_some("hidden now"));
+    }
+}
+
+#[test]
 fn key_that_shows_a_hidden_value_gets_a_warning() {
     for (key, warning) in [("order-4", None), ("eu/joe@example.com", Some("the key of 1 "))] {
         let site = Site::with_orders(&[]);
