@@ -154,10 +154,12 @@ fn no_decision_hint(diagnosis: &MessageDiagnosis) -> String {
     format!("no decision is recorded for this message: {since}{again}")
 }
 
-/// Tells a step from others of its class. An expression that still applies has an explanation of its own, unless it is SQL92
-/// or a list of tags.
-fn step_name(FilterVerdict { class, required, expression, replaced, .. }: &FilterVerdict) -> String {
-    let expression = expression.as_deref().filter(|_| *replaced || class != "weir.Cel").map(one_line);
+/// Tells a step from the others of its decision. An only CEL expression that still applies has an explanation of its own.
+fn step_name(step: &FilterVerdict, all: &[FilterVerdict]) -> String {
+    let FilterVerdict { class, required, expression, replaced, .. } = step;
+    let is_explained =
+        class == "weir.Cel" && !replaced && all.iter().filter(|it| it.class == *class).count() == 1;
+    let expression = expression.as_deref().filter(|_| !is_explained).map(one_line);
     let notes = [
         required.as_ref().map(|name| format!("required: {name}")),
         expression,
@@ -177,10 +179,29 @@ fn add_decision_rows(table: &mut Table, when: &str, decision: &Decision) {
         table.row([
             first(when),
             first(outcome),
-            step_name(filter),
+            step_name(filter, filters),
             build_label(&filter.version, &filter.sha256),
             filter.said.clone(),
             first(reason.as_deref().unwrap_or("-")),
         ]);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn steps_of_one_class_are_told_apart() {
+        let names = |expressions: &[&str]| {
+            let step =
+                |text| serde_json::from_value(json!({ "class": "weir.Cel", "expression": text })).unwrap();
+            let steps: Vec<FilterVerdict> = expressions.iter().map(step).collect();
+            Vec::from_iter(steps.iter().map(|it| step_name(it, &steps)))
+        };
+        assert_eq!(names(&["key == 'a'"]), ["weir.Cel"]);
+        assert_eq!(names(&["key != 'a'", "key != 'b'"]), ["weir.Cel (key != 'a')", "weir.Cel (key != 'b')"]);
     }
 }
