@@ -110,6 +110,27 @@ export async function changeClass() {
     /status of 412.*expect=|status of 404.*diff$/,
   );
 
+  await step(
+    "a configuration replaces only the one that its dialog has compared",
+    async () => {
+      await follow("Configuration");
+      for (const [opener, label, meanwhile] of [
+        ["Save configuration", "Save", 20],
+        ["Reset", "Reset", 21],
+      ]) {
+        await button(opener).click();
+        await dialog.waitFor();
+        await rest("PUT", `${PATH}/config`, { minutes: meanwhile });
+        await button(label, dialog).click();
+        await see("The extension has changed", dialog);
+        await confirm("Cancel");
+        assert.equal(await minutes(), meanwhile);
+      }
+      await follow("Status");
+    },
+    /status of 412.*expect=/,
+  );
+
   await step("a configuration without an effect names what overrides it", async () => {
     await bind({ minutes: 99 });
     await follow("Configuration");
@@ -126,7 +147,7 @@ export async function changeClass() {
     async () => {
       await follow("Status");
       await button("Remove").click();
-      await see("is in use as a filter", dialog);
+      await see(/is in use as a filter.* references to it$/, dialog);
       await see(`the configuration of ${CLASS} is removed with it`, dialog);
       await dialog.getByLabel("Do it anyway").check();
       await confirm("Remove");

@@ -253,19 +253,29 @@ await step("configure a lister, and list as a client", async () => {
   assert.equal(await row("lister in use").count(), 1);
 });
 
-await step("the lister's own configuration is shown, and the default returns", async () => {
-  await rest("PUT", "/weir/v1/listing/lister", {
-    class: "demo.TenantLister",
-    config: { role_property: "team" },
-  });
-  await open("extension", { class: "demo.TenantLister", tab: "config" });
-  await see("the lister in use");
-  await follow("Listing");
-  await see("role_property: team", region("Lister in use"));
-  await button("Return to the default").click();
-  await confirm("Switch");
-  await see("From the configuration file", region("Lister in use"));
-});
+await step(
+  "the lister's own configuration is shown, and the default returns",
+  async () => {
+    await rest("PUT", "/weir/v1/listing/lister", {
+      class: "demo.TenantLister",
+      config: { role_property: "team" },
+    });
+    await open("extension", { class: "demo.TenantLister", tab: "config" });
+    await see("the lister in use");
+    await follow("Listing");
+    await see("role_property: team", region("Lister in use"));
+    await button("Return to the default").click();
+    await dialog.waitFor();
+    await rest("PUT", "/weir/v1/listing/lister", { class: "demo.TenantLister" });
+    await button("Switch", dialog).click();
+    await see("The lister has changed", dialog);
+    await confirm("Cancel");
+    await button("Return to the default").click();
+    await confirm("Switch");
+    await see("From the configuration file", region("Lister in use"));
+  },
+  /status of 412.*expect=/,
+);
 
 await undoMistake("public/default");
 await hideField("public/default");

@@ -72,6 +72,11 @@ impl Side {
         Self { choice: instance.listing.plan(Arc::clone(&classes), chosen), classes }
     }
 
+    /// Returns a digest of the lister's version and configuration. Tables are left out, because jobs replace them at any time.
+    pub fn revision(&self) -> String {
+        self.classes.snapshot().revision(&self.choice.class, self.choice.config.as_ref())
+    }
+
     /// Returns the names of the topics that a client gets.
     async fn list(
         &self,

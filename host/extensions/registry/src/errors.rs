@@ -371,7 +371,7 @@ pub enum RemoveError {
     #[error("{0} is built into weir and cannot be removed")]
     BuiltIn(ClassName),
     /// A binding or the listing configuration uses the class.
-    #[error("{class} is in use as {}, or force the removal", describe_usage(*kind))]
+    #[error("{class} is in use as {} ({}), or force the removal", describe_usage(*kind).0, describe_usage(*kind).1)]
     InUse {
         /// The class.
         class: ClassName,
@@ -384,6 +384,14 @@ pub enum RemoveError {
     /// The removal could not be persisted, and nothing was removed.
     #[error("cannot persist the removal: {0}")]
     Store(#[source] io::Error),
+}
+
+impl RemoveError {
+    /// Returns the message without the commands that it advises, if it has any.
+    pub fn without_commands(&self) -> Option<String> {
+        let Self::InUse { class, kind } = self else { return None };
+        Some(format!("{class} is in use as {}", describe_usage(*kind).0))
+    }
 }
 
 /// The reason why an extension cannot be called at all. A call that fails is a
@@ -451,22 +459,23 @@ fn describe_set_by_file(class: &ClassName) -> String {
     format!("extensions.{class:?}.config is set in the configuration file and cannot be changed at run time")
 }
 
-/// Describes how a class is used, the effect of removing it, and how to stop using it.
-fn describe_usage(kind: Kind) -> &'static str {
+/// Describes how a class is used, the effect of removing it, and how to stop using it. The second part has the commands.
+fn describe_usage(kind: Kind) -> (&'static str, &'static str) {
     match kind {
-        Kind::Filter => {
-            "a filter, and removing it would pause its subscriptions; remove it from its bindings \
-                 (weir filter list, weir filter unbind) and remove group references to it (weir \
-                 extension list)"
-        }
-        Kind::Transform => {
+        Kind::Filter => (
+            "a filter, and removing it would pause its subscriptions; remove it from its bindings, and remove group \
+             references to it",
+            "weir filter list, weir filter unbind, weir extension list",
+        ),
+        Kind::Transform => (
             "a step of a required binding, and removing it would pause the subscriptions of its topics; remove it \
-                 from that binding (weir filter list, weir filter unbind --required)"
-        }
-        Kind::Lister => {
-            "the lister, and without it topics cannot be listed; choose another with weir listing use or \
-                 listing.class"
-        }
+             from that binding",
+            "weir filter list, weir filter unbind --required",
+        ),
+        Kind::Lister => (
+            "the lister, and without it topics cannot be listed; choose another",
+            "weir listing use, listing.class",
+        ),
     }
 }
 

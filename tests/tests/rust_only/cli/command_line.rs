@@ -432,7 +432,7 @@ fn errors_use_cli_terms() {
             1,
             "\"no.json\" is neither JSON, such as",
         ),
-        (&["extension", "remove", "weir.PropertyEquality"], 1, "choose another with weir listing use"),
+        (&["extension", "remove", "weir.PropertyEquality"], 1, "choose another (weir listing use"),
         (&["topic", "stats", "nowhere"], 1, "not found\nweir topic list public/default shows the topics"),
         (
             &["topic", "create", "none/at-all/x"],

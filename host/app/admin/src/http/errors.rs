@@ -364,7 +364,7 @@ impl From<RemoveError> for ApiError {
             RemoveError::InUse { .. } => Some(ErrorCode::NeedsForce),
             _ => None,
         };
-        Self::new(status, error.to_string()).with_code(code)
+        Self { cause: error.without_commands(), ..Self::new(status, error.to_string()).with_code(code) }
     }
 }
 

@@ -4,6 +4,8 @@ use std::cell::{Cell, RefCell};
 use std::io;
 
 use axum::http::StatusCode;
+use schemars::JsonSchema;
+use serde::Deserialize;
 use weir_auth::Announcer;
 use weir_commit::Proposal;
 use weir_model::AuditRecord;
@@ -23,6 +25,14 @@ pub(crate) const ROLLBACK: &str = "extension.rollback";
 
 /// A class, and the revision that it must have.
 pub(crate) type Expected = Option<(Key, String)>;
+
+/// The query of a change that has no other parameter.
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Condition {
+    /// The revision that was shown. The change fails if there is another one now.
+    pub(crate) expect: Option<String>,
+}
 
 /// Commits the caller's changes of one class.
 pub(crate) struct Requests<'a> {

@@ -17,7 +17,7 @@ use weir_plan::recovery::PreviousConfig;
 use weir_registry::{ClassChange, ClassRequests as _, ExtensionInfo, Registry, RejectedFile, Upload};
 use weir_types::{ClassName, Key, Scope};
 
-use super::class_change::{Expected, Requests, change_class};
+use super::class_change::{Condition, Expected, Requests, change_class};
 use super::class_rollback::rollback;
 use super::upload::read_upload;
 use super::{bindings, chosen_classes};
@@ -102,7 +102,7 @@ enum ExtensionView {
 #[derive(Default, Serialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 struct Details {
-    /// The value of `expect` with which a promotion, a removal or a rollback applies only to this state.
+    /// The value of `expect` with which a configuration, a promotion, a removal or a rollback applies only to this state.
     #[serde(skip_serializing_if = "Option::is_none")]
     revision: Option<String>,
     /// The class configuration before this one.
@@ -412,6 +412,7 @@ async fn config(admin: Shared, class: ClassName) -> ApiResult<Json<Value>> {
 async fn set_config(
     access: Access,
     class: ClassName,
+    QueryParams(Condition { expect }): QueryParams<Condition>,
     RequestBody(body): RequestBody,
 ) -> ApiResult<Warned<StatusCode>> {
     let config: Value = from_json(&body, "a JSON configuration")?;
@@ -421,28 +422,35 @@ async fn set_config(
         weir_filter::NewExpression::check_class_config(&name, (!is_stored).then_some(&new))
     });
     checked.await?.map_err(|reason| ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, reason))?;
-    configure(&access, class, Some(config), Some(&body)).await
+    configure(&access, class, expect, Some(config), Some(&body)).await
 }
 
-async fn clear_config(access: Access, class: ClassName, _: NoBody) -> ApiResult<Warned<StatusCode>> {
-    configure(&access, class, None, None).await
+async fn clear_config(
+    access: Access,
+    class: ClassName,
+    QueryParams(Condition { expect }): QueryParams<Condition>,
+    _: NoBody,
+) -> ApiResult<Warned<StatusCode>> {
+    configure(&access, class, expect, None, None).await
 }
 
 /// Sets or removes the configuration of a class. `request` is the body that asked for it, if there is one.
 async fn configure(
     access: &Access,
     class: ClassName,
+    expect: Option<String>,
     config: Option<Value>,
     request: Option<&[u8]>,
 ) -> ApiResult<Warned<StatusCode>> {
     let sha256 = digest(config.as_ref(), request);
     let action = if config.is_some() { "config.set" } else { "config.remove" };
     let suggestion = access.admin.extensions.suggestion(&class);
+    let expected = expect.map(|revision| (key_of(class.clone(), None), revision));
     let change = move |extensions: &Requests<'_>| match config {
         Some(config) => extensions.set_config(&class, config),
         None => extensions.clear_config(&class),
     };
-    let changed = change_class(access, (action, None), move |_| (sha256.clone(), None), change).await;
+    let changed = change_class(access, (action, expected), move |_| (sha256.clone(), None), change).await;
     let changed =
         changed.map_err(|error| ApiError { reason: format!("{}{suggestion}", error.reason), ..error })?;
     Ok(changed.map(|()| StatusCode::NO_CONTENT))

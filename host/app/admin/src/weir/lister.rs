@@ -2,21 +2,23 @@
 
 use axum::Json;
 use axum::extract::{MatchedPath, Request};
+use axum::http::StatusCode;
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use weir_auth::Caller;
 use weir_commit::{ChosenLister, Proposal};
 use weir_listing::{Client, Query};
 use weir_model::{ActiveLister, ListingChange, ListingPreview};
 use weir_plan::lister::{check_usable, record};
-use weir_plan::listings::{Compared, Side, compare};
+use weir_plan::listings::{Side, compare};
 use weir_plan::ownership::check_use;
 use weir_plan::{Instance, audit};
 use weir_types::access::Permission;
 use weir_types::{ListRequest, Mode, NamespaceName};
 
+use super::class_change::Condition;
 use super::commit::in_turn;
 use crate::Shared;
 use crate::blocking::blocking;
@@ -63,12 +65,20 @@ async fn show(admin: Shared) -> Json<ActiveLister> {
     })
 }
 
-async fn choose(access: Access, RequestBody(body): RequestBody) -> ApiResult<Json<ActiveLister>> {
-    switch(access, Some(from_json(&body, BODY)?), Some(&body)).await
+async fn choose(
+    access: Access,
+    QueryParams(condition): QueryParams<Condition>,
+    RequestBody(body): RequestBody,
+) -> ApiResult<Json<ActiveLister>> {
+    switch(access, condition, Some(from_json(&body, BODY)?), Some(&body)).await
 }
 
-async fn reset(access: Access, _: NoBody) -> ApiResult<Json<ActiveLister>> {
-    switch(access, None, None).await
+async fn reset(
+    access: Access,
+    QueryParams(condition): QueryParams<Condition>,
+    _: NoBody,
+) -> ApiResult<Json<ActiveLister>> {
+    switch(access, condition, None, None).await
 }
 
 /// Validates a lister, and chooses it in a proposal. `None` is the configured one. Blocks.
@@ -84,6 +94,7 @@ fn propose(instance: &Instance, proposal: &mut Proposal, chosen: Option<&ChosenL
 /// Stores and activates a lister. `request` is the body that asked for it.
 async fn switch(
     access: Access,
+    Condition { expect }: Condition,
     chosen: Option<ChosenLister>,
     request: Option<&[u8]>,
 ) -> ApiResult<Json<ActiveLister>> {
@@ -93,6 +104,11 @@ async fn switch(
         let before = Side::planned(&caller.instance, proposal);
         propose(&caller.instance, proposal, chosen.as_ref())?;
         let sides = [before, Side::planned(&caller.instance, proposal)];
+        if expect.as_ref().is_some_and(|expected| *expected != revision(&sides)) {
+            let reason =
+                "the lister in use or the chosen one has changed in the meantime; nothing was changed";
+            return Err(ApiError::new(StatusCode::PRECONDITION_FAILED, reason));
+        }
         Ok((sides, audit::of_commit(&caller, vec![record.clone()], proposal, None)))
     };
     let sides = in_turn(&access.admin, |instance| weir_plan::recovery::commit(instance, plan)).await??;
@@ -101,27 +117,44 @@ async fn switch(
     Ok(Json(ActiveLister { listings, ..show(access.admin).await.0 }))
 }
 
+/// Identifies the lister before and after a switch.
+fn revision(sides: &[Side; 2]) -> String {
+    let [old, new] = sides.each_ref().map(Side::revision);
+    format!("{old}-{new}")
+}
+
+/// What a switch would do.
+#[derive(Serialize, JsonSchema)]
+struct SwitchPreview {
+    /// The value of `expect` with which the switch does this, or nothing.
+    revision: String,
+    #[serde(flatten)]
+    change: ListingChange,
+}
+
 /// Returns what a switch would do, and changes nothing.
-async fn diff(access: Access, RequestBody(body): RequestBody) -> ApiResult<Json<ListingChange>> {
+async fn diff(access: Access, RequestBody(body): RequestBody) -> ApiResult<Json<SwitchPreview>> {
     let chosen: Option<ChosenLister> = from_json(&body, DIFF_BODY)?;
     access.admin.refresh().await?;
-    let compared =
-        compare_with(&access, move |instance, proposal| propose(instance, proposal, chosen.as_ref()));
-    Ok(Json(compared.await?.map_or_else(
+    let sides =
+        sides_of(&access, move |instance, proposal| propose(instance, proposal, chosen.as_ref())).await?;
+    let revision = revision(&sides);
+    let change = compare(&access.admin.instance(), sides).await.map_or_else(
         || {
             let mut same = ListingChange::default();
             "this lister is already in use".clone_into(&mut same.summary);
             same
         },
         |it| it.change,
-    )))
+    );
+    Ok(Json(SwitchPreview { revision, change }))
 }
 
-/// Returns what an edit would do to listings, or `None` if it leaves the lister as it is.
-pub(super) async fn compare_with(
+/// Returns the lister before and after an edit, for a comparison.
+pub(super) async fn sides_of(
     access: &Access,
     edit: impl FnOnce(&Instance, &mut Proposal) -> ApiResult<()> + Send + 'static,
-) -> ApiResult<Option<Compared>> {
+) -> ApiResult<[Side; 2]> {
     let instance = access.admin.instance();
     let sides = blocking(&access.admin, move |_| {
         let (before, mut proposal) = (Side::current(&instance), instance.committer.propose());
@@ -129,7 +162,7 @@ pub(super) async fn compare_with(
     });
     let sides = sides.await??;
     access.peer.activity.enter(COMPARING);
-    Ok(compare(&access.admin.instance(), sides).await)
+    Ok(sides)
 }
 
 /// Middleware that warns if a request for a class, or the rollback of a table, has changed the lister in use.

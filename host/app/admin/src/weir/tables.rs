@@ -170,11 +170,11 @@ async fn compare_listings(
         return Ok(None);
     }
     let name = name.clone();
-    super::lister::compare_with(access, move |instance, proposal| {
+    let sides = super::lister::sides_of(access, move |instance, proposal| {
         proposal.classes.put_table(&name, &new)?;
         table_uses::check_change(instance, proposal, &name).map_err(ApiError::conflict)
-    })
-    .await
+    });
+    Ok(weir_plan::listings::compare(&access.admin.instance(), sides.await?).await)
 }
 
 #[derive(Default, Deserialize, JsonSchema)]

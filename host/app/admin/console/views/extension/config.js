@@ -6,9 +6,9 @@ import { keepDraft, keptForm, takeDraft } from "../../lib/draft.js";
 import { go } from "../../lib/links.js";
 import { isViewer, lacksToken } from "../../lib/session.js";
 import { configSummary } from "../../ui/chain.js";
-import { card, draftNotice, facts, needsToken, notice, padded } from "../../ui/content.js";
+import { card, draftNotice, facts, failure, needsToken, notice, padded } from "../../ui/content.js";
 import { actionForm, button, submit } from "../../ui/controls.js";
-import { confirm } from "../../ui/dialogs.js";
+import { confirm, dialog } from "../../ui/dialogs.js";
 import { TIMEOUT_SECONDS, noPreview, pendingPreview, previewFindings } from "../../ui/effects.js";
 import { live } from "../../ui/live.js";
 import { configEditor } from "../../ui/schema-form.js";
@@ -38,6 +38,8 @@ async function previewConfig(name, config) {
  * @param {string} name
  * @param {unknown} config */
 async function save(page, name, config) {
+  // In this order, a change in between makes the revision stale, instead of the preview.
+  const now = await call("GET", classPath(name));
   const findings = await previewConfig(name, config).then(
     (preview) => preview && previewFindings(preview),
     (error) => {
@@ -45,7 +47,6 @@ async function save(page, name, config) {
       return noPreview(error);
     },
   );
-  const now = await call("GET", classPath(name));
   if (page.signal.aborted) return;
   const body = [
     h("p", "", "This configuration applies at once:"),
@@ -54,20 +55,33 @@ async function save(page, name, config) {
     findings,
   ];
   confirm({ title: `Configure ${name}?`, body, label: "Save", style: "primary" }, async () => {
-    await sendJson("PUT", `${classPath(name)}/config`, config);
+    await sendJson("PUT", `${classPath(name)}/config`, config, { expect: now.revision }).catch(
+      explainStale("extension"),
+    );
     go(location.hash);
     return "Configuration saved";
   });
 }
 
 /** @param {string} name */
-function reset(name) {
+async function reset(name) {
+  const title = `Reset the configuration of ${name}?`;
+  /** @type {Extension} */
+  let now;
+  try {
+    now = await call("GET", classPath(name));
+  } catch (error) {
+    return void dialog(title, failure(error));
+  }
   const body = [
-    h("p", "", "The saved configuration is deleted at once, and the class then gets {}."),
+    h("p", "", "This configuration is deleted at once, and the class then gets {}:"),
+    configBlock(now.config),
     pendingPreview(previewConfig(name, {})),
   ];
-  confirm({ title: `Reset the configuration of ${name}?`, body, label: "Reset" }, async () => {
-    await call("DELETE", `${classPath(name)}/config`);
+  confirm({ title, body, label: "Reset" }, async () => {
+    await call("DELETE", `${classPath(name)}/config`, { expect: now.revision }).catch(
+      explainStale("extension"),
+    );
     go(location.hash);
     return "Configuration reset";
   });

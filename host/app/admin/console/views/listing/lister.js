@@ -9,23 +9,30 @@ import { card, facts, link, padded } from "../../ui/content.js";
 import { actionForm, field, select, submit } from "../../ui/controls.js";
 import { confirm } from "../../ui/dialogs.js";
 import { listingEffects, noPreview } from "../../ui/effects.js";
+import { explainStale } from "../extension/changes.js";
 
 /** Previews a switch, and asks.
  * @param {string} name
  * @param {Filter | null} chosen Null for the lister of the configuration file. */
 async function switchTo(name, chosen) {
-  const findings = await sendJson("POST", "listing/diff", chosen).then(listingEffects, (error) => {
-    if (isInvalid(error)) throw error;
-    return noPreview(error);
-  });
+  const { findings, expect } = await sendJson("POST", "listing/diff", chosen).then(
+    (preview) => ({ findings: listingEffects(preview), expect: preview.revision }),
+    (error) => {
+      if (isInvalid(error)) throw error;
+      return { findings: noPreview(error), expect: undefined };
+    },
+  );
   const body = [
     h("p", "", "It applies at once to all clients. Pattern consumers leave the topics that they lose."),
     facts({ Configuration: configSummary(chosen?.config, "whole") }),
     findings,
   ];
   confirm({ title: `Use the lister ${name}?`, body, label: "Switch", style: "primary" }, async () => {
+    const request = chosen
+      ? sendJson("PUT", "listing/lister", chosen, { expect })
+      : call("DELETE", "listing/lister", { expect });
     /** @type {Lister} */
-    const now = await (chosen ? sendJson("PUT", "listing/lister", chosen) : call("DELETE", "listing/lister"));
+    const now = await request.catch(explainStale("lister"));
     go(location.hash);
     const { summary, undo } = now.listings ?? {};
     const parts = [`Topics are listed by ${now.class}`, summary, undo && `to undo that, run ${undo}`];
