@@ -161,12 +161,10 @@ impl Changes {
         (is_kept && !self.classes.contains(&step.class)).then_some(step)
     }
 
-    /// Returns whether the new chain may show more. A paused one shows nothing, but resuming it behind the same required
-    /// bindings reveals nothing that they hide.
-    fn may_reveal(&self, sides: &[Side; 2]) -> bool {
-        let is_changed =
-            |step: &Step| matches!(step.binding, Some(BindingId::Required(_))) && self.owns(step);
-        sides[0].paused.is_none() || sides.iter().flat_map(|side| &side.steps).any(is_changed)
+    /// Returns whether the successor of a chain may show more. A paused chain shows nothing, but resuming it reveals nothing
+    /// unless a required binding changes. Any of them counts, because copies follow the bindings of their source.
+    fn may_reveal(&self, old: &Side) -> bool {
+        old.paused.is_none() || self.bindings.values().any(|it| it.binding.required.is_some())
     }
 
     /// Returns whether a step is in a binding that the change is about.
@@ -242,7 +240,7 @@ pub(super) fn summarize<'a>(
     effects: impl Iterator<Item = (&'a str, Effect)>,
 ) -> Summary {
     let [mut broken, mut collateral, mut discarding, mut loosened, mut misled] = <[Blame; 5]>::default();
-    let may_reveal = changes.may_reveal(sides);
+    let may_reveal = changes.may_reveal(&sides[0]);
     for (id, Effect { fates: [old, new], changes_content, reveals }) in effects {
         old.count(&mut row.before);
         new.count(&mut row.after);

@@ -94,10 +94,14 @@ impl FakeCluster {
 impl Partition {
     /// Appends a message with a key and the property `region`. Entry `n` is published at `1000 + n`.
     pub(super) fn publish(&mut self, key: &str, region: &str, payload: &Value) {
+        self.publish_with(key, KeyValue::new("region", region), payload);
+    }
+
+    pub(super) fn publish_with(&mut self, key: &str, property: KeyValue, payload: &Value) {
         let metadata = MessageMetadata {
             publish_time: 1000 + self.end().entry,
             partition_key: Some(key.to_owned()),
-            properties: vec![KeyValue::new("region", region)],
+            properties: vec![property],
             ..MessageMetadata::default()
         };
         self.entries.push(entry::write(&metadata, payload.to_string().as_bytes()));

@@ -219,6 +219,21 @@ fn ending_a_pause_reveals_only_if_a_required_binding_changes() {
 }
 
 #[test]
+fn paused_retry_topic_reveals_what_the_binding_of_its_source_stops_hiding() {
+    const RETRY: &str = "persistent://acme/shop/app-s-RETRY";
+    let of_retries = |filter| with(bound(filter), "topic", RETRY);
+    let without = |path: &str| required(redact(json!({ "path": path, "action": "remove" })));
+    let site = Site::with_orders(&[without("phone"), of_retries(json!("demo.Missing"))]);
+    let mut topic = site.cluster.topic(RETRY);
+    let source = weir_wire::pulsar::command::KeyValue::new("REAL_TOPIC", TOPIC);
+    topic.publish_with("order-1", source, &json!({ "phone": "555-0101" }));
+    topic.subscription("retries");
+    drop(topic);
+    let changes = [without("email"), of_retries(cel("true"))].map(|it| Change::set(binding(&it)));
+    assert_eq!(row(&site.preview_changes(changes.into()), "retries").revealed.messages, 1);
+}
+
+#[test]
 fn key_that_shows_a_hidden_value_gets_a_warning() {
     for (key, warning) in [("order-4", None), ("eu/joe@example.com", Some("the key of 1 "))] {
         let site = Site::with_orders(&[]);
