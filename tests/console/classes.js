@@ -119,7 +119,7 @@ export async function changeClass() {
         ["Reset", "Reset", 21],
       ]) {
         await button(opener).click();
-        await dialog.waitFor();
+        await see(`"minutes": ${await minutes()}`, dialog);
         await rest("PUT", `${PATH}/config`, { minutes: meanwhile });
         await button(label, dialog).click();
         await see("The extension has changed", dialog);

@@ -262,6 +262,11 @@ await step(
     });
     await open("extension", { class: "demo.TenantLister", tab: "config" });
     await see("the lister in use");
+    await button("Roll back").click();
+    await see("the lister in use", dialog);
+    await confirm("Roll back");
+    await see("The last change has been undone");
+    assert.equal(await page.getByText(/rewind/i).count(), 0);
     await follow("Listing");
     await see("role_property: team", region("Lister in use"));
     await button("Return to the default").click();

@@ -154,7 +154,7 @@ fn no_decision_hint(diagnosis: &MessageDiagnosis) -> String {
     format!("no decision is recorded for this message: {since}{again}")
 }
 
-/// Tells a step from the others of its decision. An only CEL expression that still applies has an explanation of its own.
+/// Tells a step from the others of its decision. If there is one CEL step and it still applies, its expression is explained separately.
 fn step_name(step: &FilterVerdict, all: &[FilterVerdict]) -> String {
     let FilterVerdict { class, required, expression, replaced, .. } = step;
     let is_explained =

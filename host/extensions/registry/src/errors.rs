@@ -474,7 +474,7 @@ fn describe_usage(kind: Kind) -> (&'static str, &'static str) {
         ),
         Kind::Lister => (
             "the lister, and without it topics cannot be listed; choose another",
-            "weir listing use, listing.class",
+            "weir listing use, or the key listing.class",
         ),
     }
 }

@@ -37,6 +37,8 @@ export function changed(text) {
 /** @param {string} title
  * @param {Child[]} content */
 export function dialog(title, ...content) {
+  // A double click asks twice if the dialog waits for a request.
+  for (const open of document.querySelectorAll("dialog")) if (open.ariaLabel === title) open.close();
   const node = h("dialog", { "aria-label": title });
   node.onclose = () => node.remove();
   node.append(

@@ -72,13 +72,14 @@ const rollbackCard = (page, rollback) =>
   );
 
 /** Returns the place where a view shows the result of a rollback. It must be outside live regions.
- * @param {Page} page */
-export function recoveryPanel(page) {
+ * @param {Page} page
+ * @param {boolean} hasVerdicts False for a lister, whose rollback leaves nothing to rewind. */
+export function recoveryPanel(page, hasVerdicts = true) {
   const node = h("div");
 
   /** @param {Rollback} result */
   function show(result) {
-    fill(node, rollbackCard(page, result));
+    fill(node, hasVerdicts ? rollbackCard(page, result) : result.warnings.map((it) => notice("warn", it)));
     // Closing the dialog scrolls to the button that opened it.
     requestAnimationFrame(() => node.scrollIntoView({ block: "nearest" }));
   }
@@ -86,6 +87,7 @@ export function recoveryPanel(page) {
   /** Returns a button that shows the result of an earlier rollback again.
    * @param {() => Promise<Rollback>} repeat Must change nothing. */
   const showAgain = (repeat) =>
+    hasVerdicts &&
     button(
       "Show rewind",
       () => {

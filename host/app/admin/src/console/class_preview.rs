@@ -46,7 +46,7 @@ struct ClassPreviewParams {
 #[derive(Default, Serialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 struct ClassPreview {
-    /// The value of `expect` with which the change does this, or nothing.
+    /// Pass this as `expect` to make the change only if the class is still the same.
     revision: String,
     /// The active version now.
     version_before: String,

@@ -143,7 +143,7 @@ pub(crate) async fn change_class<T: Send + 'static, E: Into<ApiError>>(
 /// Returns the error for a class that no longer has the expected revision.
 pub(crate) fn stale(key: &Key) -> ApiError {
     let reason = format!(
-        "the version, configuration or candidate of {} has changed in the meantime; nothing was changed",
+        "the version, configuration, candidate or trial of {} has changed in the meantime; nothing was changed",
         key.class
     );
     ApiError::new(StatusCode::PRECONDITION_FAILED, reason)

@@ -126,7 +126,7 @@ fn revision(sides: &[Side; 2]) -> String {
 /// What a switch would do.
 #[derive(Serialize, JsonSchema)]
 struct SwitchPreview {
-    /// The value of `expect` with which the switch does this, or nothing.
+    /// Pass this as `expect` to switch only if neither lister has changed.
     revision: String,
     #[serde(flatten)]
     change: ListingChange,

@@ -20,12 +20,13 @@ export const explainStale = (subject) => (/** @type {unknown} */ cause) => {
   throw new Error(`The ${subject} has changed in the meantime. Nothing was done; check it first.`, { cause });
 };
 
+/** @param {Extension} extension */
+export const hasVerdicts = ({ kinds }) => kinds.some((kind) => kind !== "lister");
+
 /** Says what a rollback does not undo.
  * @param {Extension} extension */
-export const afterRollback = ({ kinds }) =>
-  kinds.some((kind) => kind !== "lister")
-    ? " Messages that were already rejected stay acknowledged until you rewind."
-    : "";
+export const afterRollback = (extension) =>
+  hasVerdicts(extension) ? " Messages that were already rejected stay acknowledged until you rewind." : "";
 
 /** @param {unknown} config */
 export const configBlock = (config) => h("pre", "", pretty(config ?? {}));

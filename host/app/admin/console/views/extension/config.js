@@ -49,8 +49,8 @@ async function save(page, name, config) {
   );
   if (page.signal.aborted) return;
   const body = [
-    h("p", "", "This configuration applies at once:"),
-    configBlock(config),
+    h("p", "", "It applies at once."),
+    facts({ Active: configBlock(now.config), Afterwards: configBlock(config) }),
     overrides(now),
     findings,
   ];
@@ -74,8 +74,9 @@ async function reset(name) {
     return void dialog(title, failure(error));
   }
   const body = [
-    h("p", "", "This configuration is deleted at once, and the class then gets {}:"),
+    h("p", "", "The class gets an empty configuration at once. This one is deleted:"),
     configBlock(now.config),
+    overrides(now),
     pendingPreview(previewConfig(name, {})),
   ];
   confirm({ title, body, label: "Reset" }, async () => {
@@ -98,6 +99,7 @@ function rollBack(extension) {
   const body = [
     h("p", "", `It applies at once, and the version stays.${afterRollback(extension)}`),
     facts({ Active: configBlock(extension.config), Afterwards: configBlock(extension["previous-config"]) }),
+    overrides(extension),
     pendingPreview(previewConfig(extension.class, extension["previous-config"] ?? {})),
   ];
   confirm(
