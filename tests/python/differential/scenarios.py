@@ -742,7 +742,7 @@ def first_filter_reconnecting(run):
 def rebind_grouped(run):
     """The client merges its acknowledgements of two deliveries, if it has not sent those of the first."""
     run.subscribe(group=600_000)
-    first, second, _ = batch = run.publish("-+++")
+    first, second, *_ = batch = run.publish("-+++")
     run.observe("delivered", run.receive(batch))
     run.acknowledge([first])
     run.bind(FILTERS["all"])
