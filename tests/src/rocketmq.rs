@@ -54,7 +54,10 @@ impl Response {
     #[track_caller]
     #[must_use]
     pub fn number(&self, name: &str) -> i64 {
-        self.fields[name].parse().unwrap_or_else(|error| panic!("{name} of {self:?}: {error}"))
+        let Some(number) = self.fields.get(name).and_then(|text| text.parse().ok()) else {
+            panic!("{name} is no number in {self:?}");
+        };
+        number
     }
 
     /// Parses the body as JSON.
