@@ -7,10 +7,10 @@ import { heading, link, needsContent, needsToken, notice, tabs } from "../ui/con
 import { live } from "../ui/live.js";
 import { recoveryPanel } from "../ui/recovery.js";
 import { candidateTab } from "./extension/candidate.js";
-import { hasVerdicts } from "./extension/changes.js";
+import { isStep } from "./extension/changes.js";
 import { configTab } from "./extension/config.js";
 import { logsTab } from "./extension/logs.js";
-import { describeKind, isStep, listerInUse, statusTab } from "./extension/status.js";
+import { describeKind, listerInUse, statusTab } from "./extension/status.js";
 import { dropZone } from "./extension/upload.js";
 
 /** @param {Page} page */
@@ -27,7 +27,7 @@ export async function extensionView(page) {
       ? link("Show group", href("groups", { search: scope }), "button")
       : isStep(extension) && link("Show bindings", href("bindings", { search: name }), "button"),
   );
-  const panel = recoveryPanel(page, hasVerdicts(extension));
+  const panel = recoveryPanel(page, isStep(extension));
   const status = () =>
     live(page, async () => statusTab(page, ...(await Promise.all([load(), listerInUse(page)])), panel));
   if (!extension.counts) {

@@ -20,13 +20,14 @@ export const explainStale = (subject) => (/** @type {unknown} */ cause) => {
   throw new Error(`The ${subject} has changed in the meantime. Nothing was done; check it first.`, { cause });
 };
 
-/** @param {Extension} extension */
-export const hasVerdicts = ({ kinds }) => kinds.some((kind) => kind !== "lister");
+/** Returns whether a class can be in a binding.
+ * @param {Extension} extension */
+export const isStep = ({ kinds }) => kinds.some((kind) => kind !== "lister");
 
 /** Says what a rollback does not undo.
  * @param {Extension} extension */
 export const afterRollback = (extension) =>
-  hasVerdicts(extension) ? " Messages that were already rejected stay acknowledged until you rewind." : "";
+  isStep(extension) ? " Messages that were already rejected stay acknowledged until you rewind." : "";
 
 /** @param {unknown} config */
 export const configBlock = (config) => h("pre", "", pretty(config ?? {}));

@@ -38,7 +38,7 @@ async function previewConfig(name, config) {
  * @param {string} name
  * @param {unknown} config */
 async function save(page, name, config) {
-  // In this order, a change in between makes the revision stale, instead of the preview.
+  // The revision is read first, so that a change during the preview makes the save fail.
   const now = await call("GET", classPath(name));
   const findings = await previewConfig(name, config).then(
     (preview) => preview && previewFindings(preview),

@@ -8,13 +8,9 @@ import { isViewer } from "../../lib/session.js";
 import { badge, card, code, facts, link, notice, padded, stat } from "../../ui/content.js";
 import { button } from "../../ui/controls.js";
 import { table } from "../../ui/lists.js";
-import { acceptRollback, explainStale, remove, rollBack } from "./changes.js";
+import { acceptRollback, explainStale, isStep, remove, rollBack } from "./changes.js";
 
 /** @typedef {import("../../ui/recovery.js").RecoveryPanel} RecoveryPanel */
-
-/** Returns whether a class can be in a binding.
- * @param {Extension} extension */
-export const isStep = ({ kinds }) => kinds.some((kind) => kind !== "lister");
 
 /** @param {Extension} extension */
 export const describeKind = ({ kinds, form, scope }) =>

@@ -1,6 +1,6 @@
 // The lister in use, and the choice of another.
 
-import { call, classPath, get, isInvalid, sendJson } from "../../lib/api.js";
+import { call, classPath, get, sendJson } from "../../lib/api.js";
 import { fill, h } from "../../lib/dom.js";
 import { go, href } from "../../lib/links.js";
 import { configSummary } from "../../ui/chain.js";
@@ -8,24 +8,19 @@ import { settingsEditor } from "../../ui/class-settings.js";
 import { card, facts, link, padded } from "../../ui/content.js";
 import { actionForm, field, select, submit } from "../../ui/controls.js";
 import { confirm } from "../../ui/dialogs.js";
-import { listingEffects, noPreview } from "../../ui/effects.js";
+import { listingEffects } from "../../ui/effects.js";
 import { explainStale } from "../extension/changes.js";
 
 /** Previews a switch, and asks.
  * @param {string} name
  * @param {Filter | null} chosen Null for the lister of the configuration file. */
 async function switchTo(name, chosen) {
-  const { findings, expect } = await sendJson("POST", "listing/diff", chosen).then(
-    (preview) => ({ findings: listingEffects(preview), expect: preview.revision }),
-    (error) => {
-      if (isInvalid(error)) throw error;
-      return { findings: noPreview(error), expect: undefined };
-    },
-  );
+  const preview = await sendJson("POST", "listing/diff", chosen);
+  const expect = preview.revision;
   const body = [
     h("p", "", "It applies at once to all clients. Pattern consumers leave the topics that they lose."),
     facts({ Configuration: configSummary(chosen?.config, "whole") }),
-    findings,
+    listingEffects(preview),
   ];
   confirm({ title: `Use the lister ${name}?`, body, label: "Switch", style: "primary" }, async () => {
     const request = chosen
