@@ -35,6 +35,10 @@ mkdir -p "$out"
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
+# Debian's own libraries. A compiler that is not Debian's can put its libgcc before them in the search path.
+# shellcheck disable=SC2034 # the callers use it
+system_libraries=/lib/$(uname -m)-linux-gnu
+
 # The samples that are packaged as components.
 COMPONENTS=(json-schema key-sample late-flights)
 

@@ -11,16 +11,25 @@ use std::sync::LazyLock;
 /// Set by the Makefile, whose targets build the guests beforehand.
 const ALREADY_BUILT: &str = "GUESTS_ARE_BUILT";
 
+/// Returns the directory of the profile that this test or benchmark was built with, such as `target/debug`.
+///
+/// # Panics
+/// Panics if it was built with another profile than `dev` or `release`.
+#[must_use]
+pub fn profile() -> PathBuf {
+    let test = env::current_exe().expect("the test binary has a path");
+    // The layout below that directory is Cargo's own, and changes between its versions.
+    let profile = test.ancestors().find(|dir| dir.ends_with("debug") || dir.ends_with("release"));
+    profile.expect("the test binary is below target/debug or target/release").to_owned()
+}
+
 /// Returns Cargo's target directory.
 ///
 /// # Panics
-/// Panics if the test binary is not in Cargo's usual location.
+/// Panics where [`profile`] does.
 #[must_use]
 pub fn target() -> PathBuf {
-    let test = env::current_exe().expect("the test binary has a path");
-    // target/debug/deps/it-0123
-    let target = test.ancestors().nth(3);
-    target.expect("Cargo puts test binaries three levels below the target directory").to_owned()
+    profile().parent().expect("a profile is in the target directory").to_owned()
 }
 
 /// Returns the path of a guest, such as `even.wasm` or `even.so`.

@@ -130,9 +130,7 @@ pub fn binary() -> PathBuf {
     if let Some(path) = std::env::var_os("WEIR_BIN") {
         return path.into();
     }
-    let test_binary = std::env::current_exe().expect("the test binary has a path");
-    // target/debug/deps/it-0123
-    let path = test_binary.ancestors().nth(2).expect("Cargo puts test binaries into deps").join("weir");
+    let path = weir_guests::profile().join("weir");
     let make = if cfg!(debug_assertions) { "build" } else { "release" };
     assert!(path.exists(), "{} is missing; run `make {make}`", path.display());
     path
