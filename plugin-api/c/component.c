@@ -1,7 +1,7 @@
 // The imports and exports of the world filter-guest, in the canonical ABI of the component model, and the
 // reader of its batches. weir.wit defines their layout, and guarantees that all offsets are in range.
 
-// For open_memstream and strdup, whichever standard the project selects.
+// For open_memstream, whichever version of POSIX the project selects.
 #undef _POSIX_C_SOURCE
 #define _POSIX_C_SOURCE 200809L // NOLINT(bugprone-reserved-identifier)
 
@@ -15,7 +15,7 @@
 #define IMPORT(name) __attribute__((import_module("weir:extension/host@1.0.0"), import_name(name)))
 #define EXPORT(name) __attribute__((export_name(name)))
 
-enum { LAYOUT_VERSION = 1, FLAG_CONSTANT = 1, FLAG_ALL_PRESENT = 2 };
+enum : unsigned { LAYOUT_VERSION = 1, FLAG_CONSTANT = 1, FLAG_ALL_PRESENT = 2 };
 
 /// A string or list<u8>.
 typedef struct {
@@ -95,7 +95,7 @@ static bool find_cell(const weir_row *row, const column_header *column, size_t *
     }
     *cell = column->flags & FLAG_CONSTANT ? 0 : row->index;
     const uint8_t *presence = section(row, column->presence);
-    return (column->flags & (FLAG_CONSTANT | FLAG_ALL_PRESENT)) || ((presence[*cell / 8] >> (*cell % 8)) & 1);
+    return (column->flags & (FLAG_CONSTANT | FLAG_ALL_PRESENT)) || (presence[*cell / 8] & (1U << (*cell % 8)));
 }
 
 weir_bytes weir_row_bytes(const weir_row *row, size_t slot) {
@@ -189,9 +189,7 @@ static const call_result *respond_with_json(void (*write_json)(FILE *)) {
 }
 
 /// Allocates one spare byte, so that text can be terminated.
-void *weir_export_allocate(void *old, size_t old_size, size_t alignment, size_t size) {
-    (void)old_size;
-    (void)alignment;
+void *weir_export_allocate(void *old, size_t, size_t, size_t size) {
     void *memory = realloc(old, size + 1);
     if (!memory) {
         // This function must not call the host, not even to log.

@@ -112,19 +112,19 @@ static bool parse_escape(char **at, uint32_t *code_point) {
         return *code_point != 0;
     }
     uint32_t low = 0;
-    if (*code_point >= 0xDC00 || !take(at, "\\u") || !parse_code_unit(at, &low) || (low & 0xFC00) != 0xDC00) {
+    if (*code_point >= 0xDC00 || !take(at, "\\u") || !parse_code_unit(at, &low) || (low & 0xFC00U) != 0xDC00) {
         return false;
     }
-    *code_point = 0x10000 + ((*code_point & 0x3FF) << 10) + (low & 0x3FF);
+    *code_point = 0x10000 + ((*code_point & 0x3FFU) << 10U) + (low & 0x3FFU);
     return true;
 }
 
 static char *put_utf8(char *out, uint32_t code_point) {
     static const uint32_t LEADS[] = {0, 0xC0, 0xE0, 0xF0};
-    int following = (code_point >= 0x80) + (code_point >= 0x800) + (code_point >= 0x10000);
+    unsigned following = (unsigned)((code_point >= 0x80) + (code_point >= 0x800) + (code_point >= 0x10000));
     *out++ = (char)(LEADS[following] | (code_point >> (6 * following)));
     while (following-- > 0) {
-        *out++ = (char)(0x80 | ((code_point >> (6 * following)) & 0x3F));
+        *out++ = (char)(0x80U | ((code_point >> (6 * following)) & 0x3FU));
     }
     return out;
 }
@@ -231,9 +231,8 @@ static const char *set_given_options(char *at) {
 /// Saves the defaults on the first call. Only unit tests configure a filter again.
 static void restore_defaults(void) {
     if (!states) {
-        static const weir_option NONE[] = {{0}};
-        options = weir_extension.options ? weir_extension.options : NONE;
-        while (options[option_count].key) {
+        options = weir_extension.options;
+        while (options && options[option_count].key) {
             option_count++;
         }
         states = weir_allocated(calloc(option_count + 1, sizeof *states));
@@ -251,8 +250,7 @@ const char *weir_set_options(const char *json) {
     restore_defaults();
     static char *copy;
     free(copy);
-    size_t size = strlen(json) + 1;
-    copy = memcpy(weir_allocated(malloc(size)), json, size);
+    copy = weir_allocated(strdup(json));
 
     const char *error = set_given_options(copy);
     for (size_t i = 0; !error && i < option_count; i++) {

@@ -18,7 +18,7 @@ size_t weir_field_count;
 static enum { UNCONFIGURED, CONFIGURING, CONFIGURED } state;
 static const char *declaration_error;
 
-static _Noreturn void abort_with(const char *reason) {
+[[noreturn]] static void abort_with(const char *reason) {
     weir_log(WEIR_ERROR, "%s", reason);
     abort();
 }
@@ -43,9 +43,9 @@ bool weir_equals(weir_text text, const char *string) {
     return text.data && string && strlen(string) == text.length && memcmp(text.data, string, text.length) == 0;
 }
 
-weir_verdict weir_accept(void) { return (weir_verdict){WEIR_ACCEPTED, 0}; }
+weir_verdict weir_accept() { return (weir_verdict){WEIR_ACCEPTED, 0}; }
 
-weir_verdict weir_reject(void) { return (weir_verdict){WEIR_REJECTED, 0}; }
+weir_verdict weir_reject() { return (weir_verdict){WEIR_REJECTED, 0}; }
 
 weir_verdict weir_accept_if(bool condition) { return condition ? weir_accept() : weir_reject(); }
 

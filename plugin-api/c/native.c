@@ -41,8 +41,7 @@ weir_integer weir_row_integer(const weir_row *row, size_t slot) {
     return (weir_integer){valid, valid ? value : 0};
 }
 
-bool weir_row_fetch_payload(weir_row *row, weir_bytes *result) {
-    (void)row;
+bool weir_row_fetch_payload(weir_row *, weir_bytes *result) {
     *result = (weir_bytes){(const uint8_t *)"", 0};
     return true;
 }
@@ -51,9 +50,7 @@ static const weir_test_cell *cells;
 
 void weir_test_tables(const weir_test_cell *all) { cells = all; }
 
-const char *weir_declare_table(const char *table, const char *columns) {
-    (void)table;
-    (void)columns;
+const char *weir_declare_table(const char *, const char *) {
     return cells ? NULL : "the filter declares a table: call weir_test_tables first";
 }
 
@@ -64,8 +61,7 @@ static bool is_in_column(const weir_test_cell *cell, const char *column) {
     return !*column || (cell->column && strcmp(cell->column, column) == 0);
 }
 
-bool weir_row_look_up(weir_row *row, const char *table, weir_text key, const char *column, weir_text *result) {
-    (void)row;
+bool weir_row_look_up(weir_row *, const char *table, weir_text key, const char *column, weir_text *result) {
     for (const weir_test_cell *cell = cells; cell && cell->table; cell++) {
         if (strcmp(cell->table, table) == 0 && weir_equals(key, cell->key) && is_in_column(cell, column)) {
             const char *text = column && !*column ? "" : cell->value;

@@ -12,12 +12,12 @@ static int character_length(const unsigned char *text) {
         return 0;
     }
     int length = 2 + (text[0] >= 0xE0) + (text[0] >= 0xF0);
-    uint32_t code_point = text[0] & (0x7FU >> length);
+    uint32_t code_point = text[0] & (0x7FU >> (unsigned)length);
     for (int i = 1; i < length; i++) {
-        if ((text[i] & 0xC0) != 0x80) {
+        if ((text[i] & 0xC0U) != 0x80) {
             return 0;
         }
-        code_point = (code_point << 6) | (text[i] & 0x3FU);
+        code_point = (code_point << 6U) | (text[i] & 0x3FU);
     }
     bool surrogate = code_point >= 0xD800 && code_point <= 0xDFFF;
     return code_point >= MINIMUM[length] && code_point <= 0x10FFFF && !surrogate ? length : 0;

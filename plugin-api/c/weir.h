@@ -3,7 +3,10 @@
 #ifndef WEIR_H
 #define WEIR_H
 
-#include <stdbool.h>
+#if __STDC_VERSION__ < 202311L
+#error "weir's SDK needs C23: compile with -std=gnu23, and GCC 15 or clang 19 or later"
+#endif
+
 #include <stddef.h>
 #include <stdint.h>
 
@@ -158,16 +161,16 @@ typedef struct {
 } weir_verdict;
 
 /// Delivers the message, unless another filter decides otherwise.
-weir_verdict weir_accept(void);
+[[nodiscard]] weir_verdict weir_accept();
 
 /// Acknowledges the message for this subscription without delivering it.
-weir_verdict weir_reject(void);
+[[nodiscard]] weir_verdict weir_reject();
 
 /// Accepts the message if the condition is true, and rejects it otherwise.
-weir_verdict weir_accept_if(bool condition);
+[[nodiscard]] weir_verdict weir_accept_if(bool condition);
 
 /// Evaluates the message again after a delay.
-weir_verdict weir_reschedule(uint32_t delay_ms);
+[[nodiscard]] weir_verdict weir_reschedule(uint32_t delay_ms);
 
 /// Fails the message and returns that verdict. It logs the reason, formatted as by printf, and the location.
 #define weir_fail(m, ...) weir_fail_at(m, WEIR_HERE, __VA_ARGS__)
@@ -216,8 +219,8 @@ typedef struct {
 
 // --- The filter ---
 
-#define WEIR_OPTIONS(...) ((const weir_option[]){__VA_ARGS__, {0}})
-#define WEIR_READS(...) ((const weir_field[]){__VA_ARGS__, {0}})
+#define WEIR_OPTIONS(...) ((const weir_option[]){__VA_ARGS__ __VA_OPT__(, ){}})
+#define WEIR_READS(...) ((const weir_field[]){__VA_ARGS__ __VA_OPT__(, ){}})
 
 typedef struct {
     /// The name by which bindings refer to the filter, such as "com.example.Urgent".

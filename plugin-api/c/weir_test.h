@@ -19,7 +19,7 @@ typedef struct {
     const char *table, *key, *column, *value;
 } weir_test_cell;
 
-/// Sets the cells of all tables. The array ends with `{0}`, and must stay valid.
+/// Sets the cells of all tables. The array ends with `{}`, and must stay valid.
 void weir_test_tables(const weir_test_cell *all);
 
 /// Restores the defaults and applies a configuration. Returns NULL, or the reason why it was refused.
@@ -27,7 +27,7 @@ const char *weir_test_configure(const char *json);
 
 /// Evaluates a message with the given `weir_sample` values, after `weir_test_configure`. Other fields are
 /// missing, except that the payload is empty.
-#define weir_test(...) weir_test_samples((const weir_sample[]){__VA_ARGS__, {0}})
+#define weir_test(...) weir_test_samples((const weir_sample[]){__VA_ARGS__ __VA_OPT__(, ){}})
 
 weir_verdict weir_test_samples(const weir_sample *samples);
 

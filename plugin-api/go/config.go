@@ -23,15 +23,14 @@ type setting struct {
 // settingsOf returns a struct's fields by their JSON keys, including those of embedded structs.
 func settingsOf(config reflect.Value) map[string]setting {
 	settings, own := map[string]setting{}, map[string]setting{}
-	for i := range config.NumField() {
-		field := config.Type().Field(i)
+	for field, value := range config.Fields() {
 		key, _, _ := strings.Cut(field.Tag.Get("json"), ",")
 		switch {
 		case key == "" && field.Anonymous && field.Type.Kind() == reflect.Struct:
-			maps.Copy(settings, settingsOf(config.Field(i)))
+			maps.Copy(settings, settingsOf(value))
 		case key != "-" && field.IsExported():
 			required := field.Tag.Get("weir") == "required"
-			own[cmp.Or(key, field.Name)] = setting{config.Field(i), field.Tag.Get("description"), required}
+			own[cmp.Or(key, field.Name)] = setting{value, field.Tag.Get("description"), required}
 		}
 	}
 	maps.Copy(settings, own)

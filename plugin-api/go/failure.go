@@ -26,8 +26,7 @@ func Errorf(format string, args ...any) error {
 
 // locate appends a source location to an error: its own, or else that of the function at entry.
 func locate(err error, entry uintptr) error {
-	var traced tracedError
-	if errors.As(err, &traced) {
+	if traced, ok := errors.AsType[tracedError](err); ok {
 		return withLocation(err, frames(traced.callers))
 	}
 	file, line := runtime.FuncForPC(entry).FileLine(entry)

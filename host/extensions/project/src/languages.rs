@@ -24,7 +24,7 @@ pub struct Language {
     pub(crate) source: &'static str,
     /// The shell command that runs a project's unit test. It may contain `{{kind}}`.
     pub(crate) test: &'static str,
-    /// What the author has to install, such as `Go 1.24 or later`.
+    /// What the author has to install, such as `Go 1.27 or later`.
     pub(crate) requires: &'static str,
     /// Additional lines for the project's `.gitignore`.
     pub(crate) ignore: &'static [&'static str],

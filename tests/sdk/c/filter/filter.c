@@ -187,9 +187,9 @@ static weir_verdict add_to_cache(weir_message *m, size_t size) {
     return weir_accept();
 }
 
-__attribute__((noinline)) static weir_verdict spin(volatile int64_t number) {
+__attribute__((noinline)) static weir_verdict spin(volatile uint64_t number) {
     while (number != 0) {
-        number |= 1;
+        number |= 1U;
     }
     return weir_accept();
 }
@@ -230,7 +230,7 @@ static weir_verdict judge(weir_message *m) {
         return add_to_cache(m, (size_t)number);
     }
     if (weir_equals(action, "spin")) {
-        return spin(number);
+        return spin((uint64_t)number);
     }
     if (weir_equals(action, "throw")) {
         return weir_fail(m, "thrown on purpose");

@@ -13,28 +13,32 @@ pub(super) const LANGUAGE: Language = Language {
     name: "c",
     source: "filter.c",
     test: "cc @compile_flags.txt *.c .weir/sdk/*.c -lm -o .weir/unit-test && .weir/unit-test",
-    requires: "clang with lld and wasi-libc, or wasi-sdk",
+    requires: "clang 19 or later for C23, with lld and wasi-libc, or wasi-sdk",
     ignore: &[],
     component,
     native: None,
 };
 
-const INSTALL: &str = "on Debian or Ubuntu, run `sudo apt-get install clang lld wasi-libc \
-    libclang-rt-dev-wasm32`; elsewhere, unpack a release from https://github.com/WebAssembly/wasi-sdk and set \
-    WASI_SDK_PATH to its directory";
+const INSTALL: &str = "on Debian or Ubuntu, run `sudo apt-get install clang-22 lld-22 wasi-libc \
+    libclang-rt-22-dev-wasm32`; elsewhere, unpack a release from https://github.com/WebAssembly/wasi-sdk and \
+    set WASI_SDK_PATH to its directory";
 
 /// The project's own compiler flags. Editors that use clangd read this file too.
 const FLAGS_FILE: &str = "compile_flags.txt";
 
-/// The current and the former name of the target. A sysroot may have either.
-const TARGETS: [&str; 2] = ["--target=wasm32-wasip1", "--target=wasm32-wasi"];
+/// The current and the former name of the target. A sysroot may have either. clang warns about the former
+/// one, which would fail a project that has `-Werror`.
+const TARGETS: [&[&str]; 2] =
+    [&["--target=wasm32-wasip1"], &["--target=wasm32-wasi", "-Wno-deprecated", "-Wdeprecated-declarations"]];
+
+const STANDARD: &str = "-std=gnu23";
 
 fn component(build: &Build<'_>) -> Result<PathBuf, Error> {
     let (clang, target) = toolchain(build)?;
     build.step("Compiling with clang");
     let module = build.scratch.join("module.wasm");
     let mut command = build.command(clang);
-    command.args([target, "-mexec-model=reactor", "-O2", "-Werror=implicit-function-declaration"]);
+    command.args(target).args(["-mexec-model=reactor", "-O2", "-Werror=implicit-function-declaration"]);
     // With the stack first in memory, an overflow traps instead of overwriting variables.
     // Function names stay, for backtraces.
     command.arg("-Wl,--strip-debug,--stack-first,-z,stack-size=1048576").arg("-I").arg(&build.sdk);
@@ -46,6 +50,8 @@ fn component(build: &Build<'_>) -> Result<PathBuf, Error> {
     if build.dir.join(FLAGS_FILE).exists() {
         command.arg(format!("@{FLAGS_FILE}"));
     }
+    // It follows the project's flags, because the SDK does not compile with an older standard.
+    command.arg(STANDARD);
     command.args(sources(build.dir)?).args(sources(&build.sdk)?.iter().map(|name| build.sdk.join(name)));
     build.run(command.arg("-o").arg(&module))?;
     componentize(build, &module, Sleep::Fails)
@@ -79,17 +85,17 @@ fn compilers() -> Vec<PathBuf> {
     ["clang".into()].into_iter().chain(versioned).collect()
 }
 
-/// Returns the first compiler and target that link a trivial program. This tells an incomplete toolchain from
-/// a mistake in the project.
-fn toolchain(build: &Build<'_>) -> Result<(PathBuf, &'static str), Error> {
-    let probe = b"#include <wasi/api.h>\nint main(void) { return 0; }\n";
+/// Returns the first compiler and target that link a trivial C23 program. This tells an old or incomplete
+/// toolchain from a mistake in the project.
+fn toolchain(build: &Build<'_>) -> Result<(PathBuf, &'static [&'static str]), Error> {
+    let probe = b"#include <wasi/api.h>\nconstexpr int status = 0;\nint main() { return status; }\n";
     files::write(&build.scratch.join("probe.c"), probe)?;
     let mut problems = Vec::new();
     for clang in compilers() {
         let mut problem = String::new();
         for target in TARGETS {
             let mut command = build.command(&clang);
-            command.current_dir(&build.scratch).args([target, "probe.c", "-o", "probe.wasm"]);
+            command.current_dir(&build.scratch).args(target).args([STANDARD, "probe.c", "-o", "probe.wasm"]);
             problem = match command.output() {
                 Ok(output) if output.status.success() => return Ok((clang, target)),
                 Ok(output) => String::from_utf8_lossy(&output.stderr).into_owned(),

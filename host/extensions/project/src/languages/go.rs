@@ -3,22 +3,26 @@
 use std::path::PathBuf;
 use std::process::Command;
 
+use serde_json::Value;
+
 use crate::componentize::{Sleep, componentize};
 use crate::{Build, Error, Language};
+
+/// The minor version in the SDK's `go.mod`.
+const MIN_GO: u32 = 27;
 
 pub(super) const LANGUAGE: Language = Language {
     name: "go",
     source: "filter.go",
     test: "go test ./...",
-    // The first version that can export WebAssembly functions.
-    requires: "Go 1.24 or later",
+    requires: "Go 1.27 or later",
     ignore: &[],
     component,
     native: None,
 };
 
 fn component(build: &Build<'_>) -> Result<PathBuf, Error> {
-    // In the project, Go 1.21 and later switch to the version that go.mod asks for, if they can.
+    // In the project, Go switches to the version that go.mod asks for, if it can.
     let version = build.probe("go", &["env", "GOVERSION"]);
     if !version.as_deref().is_some_and(is_supported) {
         let found = version.map_or("`go version` fails in the project".into(), |old| format!("found {old}"));
@@ -29,6 +33,7 @@ fn component(build: &Build<'_>) -> Result<PathBuf, Error> {
     if let Some(file) = build.probe("go", &["env", "GOWORK"]).filter(|file| !["", "off"].contains(&&**file)) {
         build.step(&format!("Ignoring {file}, so the dependencies are those of go.mod"));
     }
+    raise_go_line(build)?;
     build.step("Compiling with Go");
     let module = build.scratch.join("module.wasm");
     // With `-s`, the module would lose the function names for backtraces.
@@ -38,6 +43,19 @@ fn component(build: &Build<'_>) -> Result<PathBuf, Error> {
     componentize(build, &module, Sleep::Returns)
 }
 
+/// Makes `go.mod` ask for the SDK's version of Go if it names an older one. Go would refuse to build or test it.
+fn raise_go_line(build: &Build<'_>) -> Result<(), Error> {
+    let module = build.output(go(build).args(["mod", "edit", "-json"]))?;
+    let module: Value = module.parse().unwrap_or_default();
+    if let Some(old) = module["Go"].as_str()
+        && !is_supported(&format!("go{old}"))
+    {
+        build.step(&format!("Changing go.mod from Go {old} to 1.{MIN_GO}.0, which the SDK needs"));
+        build.run(go(build).args(["mod", "edit", &format!("-go=1.{MIN_GO}.0")]))?;
+    }
+    Ok(())
+}
+
 fn go(build: &Build<'_>) -> Command {
     let mut command = build.command("go");
     // A workspace in a parent directory would not list the project.
@@ -45,11 +63,11 @@ fn go(build: &Build<'_>) -> Command {
     command
 }
 
-/// Returns whether a version such as `go1.24.3` or `devel go1.27-abc` is recent enough.
+/// Returns whether a version such as `go1.27.3` or `devel go1.28-abc` is recent enough.
 fn is_supported(version: &str) -> bool {
     let minor =
         version.split_once("go1.").and_then(|(_, rest)| rest.split(|c: char| !c.is_ascii_digit()).next());
-    minor.and_then(|minor| minor.parse::<u32>().ok()).is_some_and(|minor| minor >= 24)
+    minor.and_then(|minor| minor.parse::<u32>().ok()).is_some_and(|minor| minor >= MIN_GO)
 }
 
 /// Returns the flag that embeds the time zones. It overrides `GOFLAGS`, so it repeats the tags from there.
@@ -69,8 +87,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn supports_go_from_1_24() {
-        let versions = ["", "go1.9", "go1.23.12", "go1.24rc1", "go1.26.8", "devel go1.100-abc"];
+    fn supports_go_from_1_27() {
+        let versions = ["", "go1.9", "go1.26.8", "go1.27rc1", "go1.27.5", "devel go1.100-abc"];
         assert_eq!(versions.map(is_supported), [false, false, false, true, true, true]);
     }
 

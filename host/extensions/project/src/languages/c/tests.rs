@@ -30,8 +30,7 @@ impl Driver {
         let sdk = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../plugin-api/c");
         let program = dir.join("driver");
         let mut cc = Command::new("cc");
-        // Older address sanitizers crash in position-independent programs on kernels that randomize more bits.
-        cc.args(["-fsanitize=address,undefined", "-fno-sanitize-recover=all", "-no-pie", "-I."]);
+        cc.args([STANDARD, "-fsanitize=address,undefined", "-fno-sanitize-recover=all", "-I."]);
         cc.args(sources(&sdk).unwrap()).args(["tests/driver.c", "-o"]).arg(&program);
         assert!(cc.current_dir(sdk).status().unwrap().success());
         let mut child = Command::new(program).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();

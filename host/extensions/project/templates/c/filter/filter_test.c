@@ -7,11 +7,11 @@ static weir_outcome outcome_for(const char *priority) {
     return weir_test({.kind = WEIR_PROPERTY, .name = "priority", .value = priority}).outcome;
 }
 
-int main(void) {
-    assert(weir_test_configure("{\"above\": 7}") == NULL);
+int main() {
+    assert(weir_test_configure("{\"above\": 7}") == nullptr);
     assert(outcome_for("8") == WEIR_ACCEPTED);
     assert(outcome_for("7") == WEIR_REJECTED);
     assert(outcome_for("high") == WEIR_REJECTED);
+    assert(weir_test().outcome == WEIR_REJECTED);
     puts("ok");
-    return 0;
 }

@@ -1,6 +1,6 @@
 module extension
 
-go 1.24.0
+go 1.27.0
 
 require weir v0.0.0
 
