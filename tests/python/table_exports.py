@@ -159,17 +159,14 @@ class Sqlite(Database):
         with contextlib.closing(sqlite3.connect(self.command[-1])) as link:
             frame = pd.read_sql(QUERY, link)
         as_csv = {"format": "csv"}
-        # Before Python 3.13, a carriage return is not quoted.
         for settings in (
             {},
             {"sep": "\t", "index": False},
             {"sep": ";", "quoting": csv.QUOTE_ALL},
             {"sep": "|"},
         ):
-            yield Export(
-                f"to_csv({settings})", frame.to_csv(**settings).encode(), as_csv, "\r"
-            )
-        yield Export("gzip", gzip.compress(frame.to_csv().encode()), as_csv, "\r")
+            yield Export(f"to_csv({settings})", frame.to_csv(**settings).encode(), as_csv)
+        yield Export("gzip", gzip.compress(frame.to_csv().encode()), as_csv)
         yield Export(
             "gbk", frame.to_csv().encode("gbk"), {"encoding": "gbk", **as_csv}, "\r"
         )
