@@ -7,14 +7,14 @@ from importlib.machinery import PathFinder
 from pathlib import Path
 
 # What the component's Python has, and this one may lack.
-GUEST_MODULES = {"annotationlib", "compression", "componentize_py_types", "poll_loop", "wit_world"}
+GUEST_MODULES = {"componentize_py_types", "poll_loop", "profiling", "wit_world"}
 
 
 def leading_imports(source: bytes) -> Iterator[tuple[str, int]]:
     """Yields the top-level package and line of each import that precedes all other code."""
     try:
         statements = ast.parse(source).body
-    except (SyntaxError, ValueError):
+    except SyntaxError, ValueError:
         # The component's Python may be newer, and reports the error otherwise.
         return
     for statement in statements:

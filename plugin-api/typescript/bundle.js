@@ -3,16 +3,15 @@
 import { writeFile } from "node:fs/promises";
 import { createRequire, SourceMap } from "node:module";
 import { join } from "node:path";
-import { fileURLToPath } from "node:url";
 
 const [tools = "", kind = "", libraries = "", output = ""] = process.argv.slice(2);
-const sdk = fileURLToPath(new URL("src", import.meta.url));
+const sdk = join(import.meta.dirname, "src");
 
 /** @type {(id: "esbuild") => typeof import("esbuild")} */
 const requireTool = createRequire(join(tools, "package.json"));
 const esbuild = requireTool("esbuild");
 
-const OPTIONS = /** @type {const} */ ({ bundle: true, target: "es2023", write: false, logLevel: "silent" });
+const OPTIONS = /** @type {const} */ ({ bundle: true, target: "es2025", write: false, logLevel: "silent" });
 
 /** Globals that come from libraries. These are large, so a component has only those that its code mentions. */
 const LIBRARY_GLOBALS = [
@@ -64,6 +63,12 @@ async function libraryGlobals(code) {
     ...OPTIONS,
     stdin: { contents: sources.map((source) => `{${source}}`).join("\n"), resolveDir: libraries },
     absWorkingDir: libraries,
+    // The variant of @exodus/bytes for browsers needs a TextDecoder for Latin-1.
+    platform: "neutral",
+    mainFields: ["main"],
+    format: "iife",
+    // `URL` uses only UTF-8, so it needs no tables of multi-byte encodings.
+    alias: { "@exodus/bytes/encoding.js": "@exodus/bytes/encoding-lite.js" },
     minifyWhitespace: true,
     minifySyntax: true,
   });
@@ -107,7 +112,7 @@ function sourceLines(code, json) {
     }
     return spans.join(" ");
   });
-  return { files, lines: ["", ...lines] };
+  return { files: files.map((file) => file ?? ""), lines: ["", ...lines] };
 }
 
 try {

@@ -20,11 +20,14 @@ class Rule:
     colour: Colour = Colour.RED
 
 
+type Mode = Literal["a", "b"]
+
+
 @dataclass
 class Config:
     name: str
     limit: Annotated[int, "The limit.", {"minimum": 0}] = 5
-    mode: Literal["a", "b"] | None = None
+    mode: Mode | None = None
     tags: frozenset[str] = frozenset({"x"})
     rules: dict[str, Rule] = field(default_factory=lambda: {"r": Rule()})
 

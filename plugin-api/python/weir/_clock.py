@@ -5,6 +5,7 @@ import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from sys import monitoring
 from traceback import walk_stack
 from types import BuiltinFunctionType, CodeType
 
@@ -56,7 +57,6 @@ def _note_reader(project: str) -> None:
 @contextmanager
 def watch_top_level(project_dir: str) -> Iterator[None]:
     """Fills `warnings`. The functions stay as they are, because modules keep references to them."""
-    monitoring = vars(sys)["monitoring"]
 
     def on_call(_code: CodeType, _offset: int, function: object, argument: object) -> object:
         if not _is_reader(function, argument is not monitoring.MISSING):

@@ -1,9 +1,7 @@
 """Columns of a batch, in the layout that `judge` in weir.wit describes."""
 
 from struct import Struct
-from typing import Any, Protocol, TypeVar
-
-T_co = TypeVar("T_co", covariant=True)
+from typing import Any, Protocol
 
 _HEADER = Struct("<HHI8x")
 _DESCRIPTOR = Struct("<HBBIII")
@@ -12,10 +10,10 @@ _TEXT, _NUMBER = 2, 3
 _CONSTANT, _ALL_PRESENT = 1, 2
 
 
-class Column(Protocol[T_co]):
+class Column[T](Protocol):
     """The values of one field, by row. A missing value is `None`."""
 
-    def __getitem__(self, row: int, /) -> T_co | None: ...
+    def __getitem__(self, row: int, /) -> T | None: ...
 
 
 class _Slices:

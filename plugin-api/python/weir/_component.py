@@ -7,7 +7,7 @@ import sys
 from typing import Any
 
 from componentize_py_types import Err
-from wit_world.imports import host
+from wit_world.imports.weir.extension_v1 import host
 
 from . import _clock, _columns, _files, _filter, _lister, _sandbox, _stacks, _table, _transform, _unavailable
 from ._extension import Extension
@@ -46,7 +46,10 @@ def load(kind: str) -> None:
         os._exit(1)
     _formatter = Formatter(_PROJECT_DIR)
     if kind == "lister":
-        _topics = importlib.import_module("wit_world.imports.topics")
+        _topics = importlib.import_module("wit_world.imports.weir.extension_v1.topics")
+    implementations = {"meta": Meta, "filter": Filter, "transform": Transform, "lister": Lister}
+    for name in "meta", kind:
+        importlib.import_module(f"wit_world.exports.weir.extension_v1.{name}").guest(implementations[name])
     _sandbox.finish_build()
 
 

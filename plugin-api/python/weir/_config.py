@@ -5,7 +5,7 @@ import enum
 import inspect
 import types
 from collections.abc import Callable
-from typing import Annotated, Any, Literal, NamedTuple, Union, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Literal, NamedTuple, TypeAliasType, get_args, get_origin, get_type_hints
 
 _SCALARS = {bool: "boolean", int: "integer", float: "number", str: "string"}
 
@@ -32,6 +32,8 @@ def of_function(function: Callable[..., object], leading: tuple[str, ...]) -> Co
 
 
 def _of_hint(hint: Any, path: str) -> ConfigType:
+    if isinstance(hint, TypeAliasType):
+        return _of_hint(hint.__value__, path)
     origin, args = get_origin(hint), get_args(hint)
     if origin is Annotated:
         inner = _of_hint(args[0], path)
@@ -72,7 +74,7 @@ def _of_hint(hint: Any, path: str) -> ConfigType:
 
 def _is_optional(hint: Any) -> bool:
     args = get_args(hint)
-    return get_origin(hint) in (Union, types.UnionType) and len(args) == 2 and types.NoneType in args
+    return isinstance(hint, types.UnionType) and len(args) == 2 and types.NoneType in args
 
 
 def _of_dataclass(cls: Any, path: str) -> ConfigType:

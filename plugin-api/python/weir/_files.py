@@ -17,7 +17,7 @@ from typing import Any
 
 from . import _unavailable
 
-# Where dateutil looks first.
+# Where dateutil 2 looks first.
 _SYSTEM_ZONES = "/usr/share/zoneinfo"
 
 # The contents of the files below each directory, by relative path.
@@ -91,6 +91,8 @@ def install(zones_dir: str) -> None:
     # With an empty search path, zoneinfo asks this function, which would import the package tzdata.
     zoneinfo.reset_tzpath(())
     vars(importlib.import_module("zoneinfo._common"))["load_tzdata"] = _load_zone
+    # Later versions of dateutil search this path. zoneinfo itself reads a private copy, which stays empty.
+    vars(zoneinfo)["TZPATH"] = (_SYSTEM_ZONES,)
     vars(zoneinfo)["available_timezones"] = lambda: set(_directories[_SYSTEM_ZONES])
 
     for module, name, serve in (

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from datetime import timedelta
-from typing import Any, Literal, TypeAlias, TypeVar, get_args
+from typing import Any, Literal, get_args
 
 from ._extension import Extension
 from ._message import SCHEMA_FIELDS, DecodedField, Field, Message, Slot
@@ -46,9 +46,8 @@ def to_verdict(result: object) -> Verdict:
     raise TypeError(f"the filter returned {result!r:.80}; expected True, False or a weir.Verdict")
 
 
-N = TypeVar("N", bound=str)
-Names: TypeAlias = Iterable[N] | Callable[[Any], Iterable[N]]
-Function: TypeAlias = Callable[[Message], bool | Verdict] | Callable[[Message, Any], bool | Verdict]
+type Names[N: str] = Iterable[N] | Callable[[Any], Iterable[N]]
+type Function = Callable[[Message], bool | Verdict] | Callable[[Message, Any], bool | Verdict]
 
 
 class Reading(Extension):

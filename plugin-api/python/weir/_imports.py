@@ -3,6 +3,8 @@
 import importlib
 import os
 import sys
+import types
+from contextlib import suppress
 from importlib.machinery import BuiltinImporter, FrozenImporter
 
 from . import _unavailable
@@ -35,9 +37,25 @@ def _list_modules(directory: str, prefix: str = "") -> None:
                 _list_modules(entry.path, f"{prefix}{name}.")
 
 
+def _resolve_lazy_imports() -> None:
+    """Runs the `lazy import` statements of all modules, including those that this imports."""
+    # A component's interpreter has this type, but the SDK is type-checked for Python 3.14.
+    lazy_import = vars(types)["LazyImportType"]
+    visited: set[str] = set()
+    while names := sorted(sys.modules.keys() - visited):
+        visited.update(names)
+        for module in map(sys.modules.get, names):
+            members = vars(module) if isinstance(module, types.ModuleType) else {}
+            for name in [name for name, value in members.items() if type(value) is lazy_import]:
+                # A module that WebAssembly lacks fails only the code that uses it.
+                with suppress(ImportError):
+                    getattr(module, name)
+
+
 def finish_build() -> None:
     for name in _LAZY_MODULES:
         importlib.import_module(name)
+    _resolve_lazy_imports()
     for directory in filter(os.path.isdir, sys.path):
         _list_modules(directory)
 

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from itertools import count
-from typing import Any, Literal, Protocol, Self, TypeAlias
+from typing import Any, Literal, Protocol, Self
 
 from ._extension import Extension
 from ._table import Table
@@ -52,13 +52,13 @@ class TopicSet:
         self._host = host
         self._handle = handle
 
-    def __or__(self, other: "TopicSet") -> "TopicSet":
+    def __or__(self, other: TopicSet) -> TopicSet:
         return TopicSet(self._host, self._handle.unite(handle_of(other)))
 
-    def __and__(self, other: "TopicSet") -> "TopicSet":
+    def __and__(self, other: TopicSet) -> TopicSet:
         return TopicSet(self._host, self._handle.intersect(handle_of(other)))
 
-    def __sub__(self, other: "TopicSet") -> "TopicSet":
+    def __sub__(self, other: TopicSet) -> TopicSet:
         return TopicSet(self._host, self._handle.without(handle_of(other)))
 
     def __bool__(self) -> bool:
@@ -145,7 +145,7 @@ class Lister(Extension):
         return handle_of(self.function(request, Topics(host), *optional))
 
 
-Function: TypeAlias = Callable[[Request, Topics], TopicSet] | Callable[[Request, Topics, Any], TopicSet]
+type Function = Callable[[Request, Topics], TopicSet] | Callable[[Request, Topics, Any], TopicSet]
 
 
 def lister(class_name: str, *, version: str = "0.1.0") -> Callable[[Function], Lister]:

@@ -7,7 +7,7 @@ import logging
 import sys
 from bisect import bisect
 
-from wit_world.imports import host
+from wit_world.imports.weir.extension_v1 import host
 
 from . import _clock, _files, _imports
 

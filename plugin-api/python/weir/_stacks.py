@@ -3,6 +3,7 @@
 import os
 import sys
 from collections import Counter
+from sys import monitoring
 from traceback import walk_stack
 from types import CodeType
 
@@ -19,8 +20,6 @@ def log_if_asked(project_dir: str) -> None:
     """From now on, logs the stack whenever a line of the project is about to run."""
     if "WEIR_LOG_STACKS" not in os.environ:
         return
-    # A component's interpreter has this attribute, but the SDK is type-checked for Python 3.11.
-    monitoring = vars(sys)["monitoring"]
     project = project_dir + "/"
     reports: Counter[tuple[str, int]] = Counter()
 

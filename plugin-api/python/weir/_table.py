@@ -2,11 +2,9 @@
 
 import json
 from collections.abc import Callable, Iterable
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from . import _unavailable
-
-_Result = TypeVar("_Result")
 
 
 class Host(Protocol):
@@ -29,7 +27,7 @@ def connect(host: Host) -> None:
         host.declare_table(*declaration)
 
 
-def _read(lookup: Callable[[Host], _Result]) -> _Result:
+def _read[T](lookup: Callable[[Host], T]) -> T:
     """Fails the message even inside `try`, where the failure could pass for a missing key."""
     if _host is None:
         raise RuntimeError("a table can be read only during a call from weir")

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Any, TypeAlias
+from typing import Any
 
 from ._filter import Names, Reading
 from ._message import DecodedField, Field, Message
@@ -55,7 +55,7 @@ def _string(value: bytes | str) -> bytes:
     return len(data).to_bytes(4, "little") + data
 
 
-Function: TypeAlias = Callable[[Message], Changes] | Callable[[Message, Any], Changes]
+type Function = Callable[[Message], Changes] | Callable[[Message, Any], Changes]
 
 
 class Transform(Reading):

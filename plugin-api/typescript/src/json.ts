@@ -1,6 +1,9 @@
 /** JSON whose large integers stay exact. */
 
-/** The only key of an object that stands for a `bigint` while the text is parsed or written. */
+/**
+ * The only key of an object that stands for a `bigint` while the text is parsed. A reviver's `context.source` cannot
+ * replace it, because in QuickJS that is wrong for a duplicate key.
+ */
 const BIGINT = "\u0000bigint";
 
 const STRING_OR_NUMBER = /"(?:[^"\\]|\\.)*"|-?\d[\d.eE+-]*/g;
@@ -21,7 +24,9 @@ export function parseExact(text: string): unknown {
 
 /** Like `JSON.stringify`, but it writes a `bigint` as an integer. */
 export function stringifyExact(value: unknown): string {
-  const mark = (_key: string, item: unknown) =>
-    typeof item === "bigint" ? { [BIGINT]: String(item) } : item;
-  return JSON.stringify(value, mark).replace(/\{"\\u0000bigint":"(-?\d+)"\}/g, "$1");
+  // The project's `lib` may lack the type of this function.
+  const { rawJSON } = JSON as unknown as { rawJSON: (text: string) => unknown };
+  return JSON.stringify(value, (_key, item: unknown) =>
+    typeof item === "bigint" ? rawJSON(String(item)) : item,
+  );
 }

@@ -71,10 +71,6 @@ await test("sets combine and iterate over several pages", () => {
 });
 
 await test("fuzz: TextDecoder agrees with that of Node.js", () => {
-  // QuickJS has this method, but Node.js 20 does not.
-  Uint8Array.prototype.toBase64 = function () {
-    return Buffer.from(this).toString("base64");
-  };
   const boundaries = Buffer.from("0025417f808f909fa0bbbfc0c2dfe0e1edeff0f1f4f5ff", "hex");
   let state = 31;
   const random = (limit: number) => (state = (state * 48271) % 0x7fffffff) % limit;

@@ -13,6 +13,7 @@ const INTL_CLASSES = [
   "Collator",
   "DateTimeFormat",
   "DisplayNames",
+  "DurationFormat",
   "ListFormat",
   "Locale",
   "NumberFormat",
@@ -62,7 +63,7 @@ function intlClass(name: string): object {
 
 export function guardLocales(): void {
   const failing = (name: string, remedy: string) => ({ [name]: () => unsupported(name, remedy) });
-  for (const name of ["toLocaleString", "toLocaleDateString", "toLocaleTimeString"]) {
+  for (const name of ["toLocaleString", "toLocaleDateString", "toLocaleTimeString", "toTemporalInstant"]) {
     defineMethods(Date.prototype, failing(name, DATE_REMEDY));
   }
   // Arrays call the method of their elements.

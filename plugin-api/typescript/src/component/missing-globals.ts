@@ -12,7 +12,7 @@ const NODE_GLOBAL = new RegExp(
   `^(${[
     "Atomics|Blob|Buffer|File|FormData|Headers|Request|Response|Temporal|WebAssembly|WebSocket|fetch|global|process",
     "(Subtle)?Crypto|CryptoKey|crypto|[Nn]avigator|(set|clear)(Immediate|Interval|Timeout)|structured.*",
-    "(Abort|Broadcast|Message)(Channel|Controller|Port|Signal)|(Close|Custom|Message)?Event|EventTarget",
+    "(Abort|Broadcast|Message)(Channel|Controller|Port|Signal)|(Close|Custom|Error|Message)?Event|EventTarget",
     "(UR[L]|Performance|(Readable|Transform|Writable)(Byte)?Stream).*|.*QueuingStrategy",
     "(Compression|Decompression|TextDecoder|TextEncoder)Stream",
   ].join("|")})$`,

@@ -71,7 +71,7 @@ mod full {
 
     #[test]
     fn python_filter_selects_what_python_does() {
-        let install = "python3 -m venv .venv; .venv/bin/pip install --quiet -r requirements.txt tzdata";
+        let install = "python3 -m venv .venv; .venv/bin/pip install --quiet -r requirements.txt";
         check("python", install, ".venv/bin/python outside.py");
     }
 
@@ -83,6 +83,6 @@ mod full {
 
     #[test]
     fn go_filter_selects_what_go_does() {
-        check("go", "go get github.com/golang-jwt/jwt/v5@v5.3.1", "go run ./outside");
+        check("go", "go get github.com/golang-jwt/jwt/v5@v5.5.0", "go run ./outside");
     }
 }

@@ -4,7 +4,8 @@
 mod cargo;
 mod maven;
 
-use std::fs;
+use std::os::unix::fs::{PermissionsExt as _, symlink};
+use std::{env, fs};
 
 use serde_json::{Value, json};
 use weir_tests::projects::{Project, succeeded};
@@ -178,6 +179,49 @@ fn c_filter_works() {
     assert_names_functions(&check_filter("c"), "dlmalloc");
 }
 
+/// Writes a shell script that stands for a tool into the project's directory `bin`.
+fn write_tool(project: &Project, name: &str, script: &str) {
+    let path = project.path("bin").join(name);
+    fs::create_dir_all(project.path("bin")).unwrap();
+    fs::write(&path, format!("#!/bin/sh\n{script}\n")).unwrap();
+    fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
+}
+
+/// Source: clang 14, which has no `-std=gnu23`. It does everything else.
+const OLD_CLANG: &str =
+    r#"case "$*" in *-std=gnu23*) echo "error: invalid value 'gnu23' in '-std=gnu23'" >&2; exit 1; esac"#;
+
+#[test]
+fn older_tool_gets_an_error_that_names_the_version_needed() {
+    for (language, tool, script, needed, found) in [
+        ("go", "go", "echo go1.26.8", "needs Go 1.27 or later", "found go1.26.8"),
+        ("typescript", "node", "echo v25.9.0", "needs Node.js 26 or later", "found v25.9.0"),
+        ("python", "python3", "echo Python 3.13.9", "needs Python 3.14 or later", "found Python 3.13.9"),
+        ("c", "clang", OLD_CLANG, "needs clang 19 or later for C23", "clang: error: invalid value 'gnu23'"),
+    ] {
+        let project = Project::new("older-tool", language, "filter");
+        write_tool(&project, tool, script);
+        let mut build = project.command(binary());
+        let output = build.arg("build").env_clear().env("PATH", project.path("bin")).output().unwrap();
+        assert_fails(&output, needed);
+        assert_fails(&output, found);
+    }
+}
+
+#[test]
+fn c_build_skips_an_older_clang_and_overrides_an_older_standard() {
+    let project = Project::new("older-c", "c", "filter");
+    fs::write(project.path("compile_flags.txt"), "-std=c11\n-Wall\n-Werror\n").unwrap();
+    write_tool(&project, "clang", OLD_CLANG);
+    symlink(weir_tests::target().join("tools/bin/clang"), project.path("bin/clang-22")).unwrap();
+    let inherited = env::var_os("PATH").unwrap();
+    let path =
+        env::join_paths([project.path("bin")].into_iter().chain(env::split_paths(&inherited))).unwrap();
+    let mut build = project.command(binary());
+    build.args(["build", "--strict"]).env("PATH", path).env_remove("WASI_SDK_PATH");
+    succeeded(&build.output().unwrap());
+}
+
 #[test]
 fn build_runs_the_samples_with_the_options_of_the_manifest() {
     let project = Project::new("samples", "c", "filter");
@@ -218,6 +262,10 @@ mod full {
     #[test]
     fn python_templates_work() {
         let project = check_filter("python");
+        // `.python-version` selects 3.14 only inside the checkout, where the SDK's lint runs the tools with it.
+        let mut python = project.command(project.path(".weir/tools/componentize-py/bin/python"));
+        let version = succeeded(&python.arg("--version").output().unwrap());
+        assert!(version.starts_with("Python 3.15."), "the tools were installed with {version}");
         fs::write(project.path("filter.py"), "import json\nimport dateutil.tz\n").unwrap();
         let advice = "filter.py:2: no module named 'dateutil': add its package to requirements.txt";
         assert_fails(&project.weir(&["build"]), advice);
@@ -227,10 +275,15 @@ mod full {
     #[test]
     fn python_build_prints_the_versions_that_it_has_chosen() {
         let project = Project::new("versions", "python", "filter");
-        append(&project, "requirements.txt", "pydantic\n");
+        // Older: dateutil 2 looks for time zones in another place than the current release does.
+        append(&project, "requirements.txt", "pydantic\npython-dateutil==2.9.0.post0\n");
+        let source = "import weir\nfrom dateutil import tz\n\n@weir.filter('my.Zone')\n\
+            def has_zone(message: weir.Message) -> bool:\n    return tz.gettz('Asia/Tokyo') is not None\n";
+        fs::write(project.path("filter.py"), source).unwrap();
+        fs::write(project.path("messages.jsonl"), r#"{"expect": "accept"}"#).unwrap();
         // The second build installs nothing.
-        for _ in 0..2 {
-            let built = project.weir(&["build", "--strict", "--no-samples"]);
+        for arguments in [["build", "--strict"], ["build", "--no-samples"]] {
+            let built = project.weir(&arguments);
             succeeded(&built);
             let progress = String::from_utf8_lossy(&built.stderr);
             assert!(
@@ -251,6 +304,17 @@ mod full {
         assert!(!progress().contains("go.work"));
         succeeded(&project.command("go").args(["work", "init", "."]).output().unwrap());
         assert!(progress().contains("go.work, so the dependencies are those of go.mod"));
+    }
+
+    #[test]
+    fn go_build_raises_the_go_version_of_an_older_project() {
+        let project = Project::new("older-go", "go", "filter");
+        let current = fs::read_to_string(project.path("go.mod")).unwrap();
+        succeeded(&project.command("go").args(["mod", "edit", "-go=1.24.0"]).output().unwrap());
+        let built = project.weir(&["build", "--strict", "--no-samples"]);
+        succeeded(&built);
+        assert!(String::from_utf8_lossy(&built.stderr).contains("from Go 1.24.0 to 1.27.0"), "{built:?}");
+        assert_eq!(fs::read_to_string(project.path("go.mod")).unwrap(), current);
     }
 
     #[test]

@@ -46,7 +46,9 @@ fn component(build: &Build<'_>) -> Result<PathBuf, Error> {
 /// Makes `go.mod` ask for the SDK's version of Go if it names an older one. Go would refuse to build or test it.
 fn raise_go_line(build: &Build<'_>) -> Result<(), Error> {
     let module = build.output(go(build).args(["mod", "edit", "-json"]))?;
-    let module: Value = module.parse().unwrap_or_default();
+    let module: Value = module
+        .parse()
+        .map_err(|error| Error::Invalid(format!("`go mod edit -json` printed no JSON: {error}")))?;
     if let Some(old) = module["Go"].as_str()
         && !is_supported(&format!("go{old}"))
     {

@@ -7,22 +7,27 @@ use std::{fs, io};
 use crate::snapshots::{Inputs, reuse_or_compile};
 use crate::{Build, Error, Language, files};
 
-const COMPONENTIZE_PY: &str = "0.25.1";
+const COMPONENTIZE_PY: &str = "0.26.0";
 
-/// The source of the time zone database. The package tzdata has "slim" files, which dateutil misreads.
+/// The source of the time zone database. The package tzdata has "slim" files, which dateutil 2 misreads.
 const PYTZ: &str = "2026.6";
 
 /// The database within the tools' directory.
 const ZONES_DIR: &str = "zones/pytz/zoneinfo";
 
 /// The version of Python that this version of componentize-py embeds.
-const GUEST_PYTHON: &str = "3.14";
+const GUEST_PYTHON: &str = "3.15";
+
+/// The oldest minor version of Python 3 that runs the tools and a project's unit test.
+const MIN_PYTHON: u32 = 14;
+
+const INSTALL: &str = "install it as `python3`, from your distribution or https://www.python.org/downloads";
 
 pub(super) const LANGUAGE: Language = Language {
     name: "python",
     source: "{{kind}}.py",
     test: "PYTHONPATH=.weir/sdk:.weir/build/packages python3 -m unittest",
-    requires: "Python 3.11 or later, with venv",
+    requires: "Python 3.14 or later, with venv",
     ignore: &["__pycache__/"],
     component,
     native: None,
@@ -38,11 +43,10 @@ fn component(build: &Build<'_>) -> Result<PathBuf, Error> {
     }
 
     let kind = build.manifest.kind.name();
-    let export = build.manifest.kind.title();
     // Python would take cached bytecode for current if a file changed within a second and kept its size.
     let entry = format!(
         "import sys\nsys.dont_write_bytecode = True\n\
-         from weir._component import {export}, Meta, load\nload({kind:?})\n"
+         from weir._component import load\nload({kind:?})\n"
     );
     let entry_file = build.scratch.join("weir_entry.py");
     files::write(&entry_file, entry.as_bytes())?;
@@ -63,6 +67,8 @@ fn component(build: &Build<'_>) -> Result<PathBuf, Error> {
         let mut command = python("componentize.py");
         // Without a virtual environment, the packages of this machine's Python would be importable.
         command.env("VIRTUAL_ENV", &environment);
+        // The default, `wit`, could hide a module of the project.
+        command.args(["--bindings-module", "wit_world"]);
         command.args(["--quiet", "--world", build.manifest.kind.world(), "--wit-path"]).arg(&build.wit);
         command.args(["componentize", "weir_entry", "--output"]).arg(output);
         // The SDK finds the project and the time zones by their positions.
@@ -82,14 +88,20 @@ fn is_generated(build: &Build<'_>, path: &Path) -> bool {
         || is_directory_of_tool()
 }
 
-fn install_tools(build: &Build<'_>, environment: &Path) -> Result<(), Error> {
-    let check = "import ensurepip, sys, venv; sys.exit(sys.version_info < (3, 11))";
-    if build.probe("python3", &["-I", "-c", check]).is_none() {
-        return Err(Error::missing_tool(
-            LANGUAGE.requires,
-            "install it as `python3`, on Debian or Ubuntu with `apt-get install python3 python3-venv`",
-        ));
+fn check_python(build: &Build<'_>) -> Result<(), Error> {
+    let missing = |install: String| Error::missing_tool(LANGUAGE.requires, install);
+    let version = build.probe("python3", &["--version"]).ok_or_else(|| missing(INSTALL.into()))?;
+    if version.split('.').nth(1).and_then(|minor| minor.parse().ok()) < Some(MIN_PYTHON) {
+        return Err(missing(format!("found {version}; {INSTALL}")));
     }
+    if build.probe("python3", &["-I", "-c", "import ensurepip, venv"]).is_none() {
+        return Err(missing(format!("{version} lacks venv; on Debian or Ubuntu, install python3-venv")));
+    }
+    Ok(())
+}
+
+fn install_tools(build: &Build<'_>, environment: &Path) -> Result<(), Error> {
+    check_python(build)?;
     build.run(build.command("python3").args(["-I", "-m", "venv"]).arg(environment))?;
     build.run(pip_install(build, environment).arg(format!("componentize-py=={COMPONENTIZE_PY}")))?;
     let mut pip = pip_install(build, environment);

@@ -11,13 +11,21 @@ use crate::{Build, Error, Language, files};
 /// The packages that determine the component: the compilers, and the libraries behind the globals that QuickJS
 /// lacks, with their dependencies.
 const COMPILERS: [&str; 2] = ["componentize-qjs@0.5.0", "esbuild@0.28.2"];
-const GLOBALS: [&str; 5] =
-    ["whatwg-url@14.2.0", "core-js@3.51.0", "punycode@2.3.1", "tr46@5.1.1", "webidl-conversions@7.0.0"];
+const GLOBALS: [&str; 6] = [
+    "whatwg-url@17.3.2",
+    "core-js@3.52.0",
+    "@exodus/bytes@1.16.0",
+    "punycode@2.3.1",
+    "tr46@7.0.0",
+    "webidl-conversions@8.0.1",
+];
 
 /// The versions that a new project's unit test uses.
-const TYPE_CHECKER: [&str; 2] = ["typescript@7.1.2", "@types/node@20.19.43"];
+const TYPE_CHECKER: [&str; 2] = ["typescript@7.1.2", "@types/node@26.6.13"];
 
-const MIN_NODE: u32 = 20;
+const MIN_NODE: u32 = 26;
+
+const INSTALL: &str = "install it from https://nodejs.org/en/download";
 
 /// The compiler options of a project that has no `tsconfig.json`.
 const DEFAULT_TSCONFIG: &[u8] = include_bytes!("../../templates/typescript/common/tsconfig.json");
@@ -26,16 +34,17 @@ pub(super) const LANGUAGE: Language = Language {
     name: "typescript",
     source: "{{kind}}.ts",
     test: "npm install && npm test",
-    requires: "Node.js 20 or later, with npm",
+    requires: "Node.js 26 or later, with npm",
     ignore: &["/node_modules/"],
     component,
     native: None,
 };
 
 fn component(build: &Build<'_>) -> Result<PathBuf, Error> {
-    let major = build.probe("node", &["--print", "parseInt(process.versions.node).toString()"]);
-    if major.and_then(|major| major.parse().ok()) < Some(MIN_NODE) {
-        return Err(missing_node());
+    let version = build.probe("node", &["--version"]).ok_or_else(missing_node)?;
+    let major = version.trim_start_matches('v').split('.').next().and_then(|major| major.parse().ok());
+    if major < Some(MIN_NODE) {
+        return Err(Error::missing_tool(LANGUAGE.requires, format!("found {version}; {INSTALL}")));
     }
     let (compilers, globals) = (install(build, &COMPILERS)?, install(build, &GLOBALS)?);
     let node = |script: &str| {
@@ -104,5 +113,5 @@ fn install(build: &Build<'_>, packages: &[&str]) -> Result<PathBuf, Error> {
 }
 
 fn missing_node() -> Error {
-    Error::missing_tool(LANGUAGE.requires, "install it from https://nodejs.org/en/download")
+    Error::missing_tool(LANGUAGE.requires, INSTALL)
 }
