@@ -75,7 +75,8 @@ fn component(build: &Build<'_>) -> Result<PathBuf, Error> {
         for path in [build.dir, &build.sdk, &packages, &build.scratch, &environment.join(ZONES_DIR)] {
             command.arg("--python-path").arg(path);
         }
-        build.run(&mut command)
+        build.run(&mut command)?;
+        build.run(python("remove_init_imports.py").arg(output))
     })
 }
 
