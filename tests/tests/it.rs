@@ -2,7 +2,5 @@
 //!
 //! `tiers.rs` has the others.
 
-#![expect(clippy::unwrap_used, reason = "tests and their helpers report failures by panicking")]
-
 mod issuer;
 mod rust_only;

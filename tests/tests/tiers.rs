@@ -3,8 +3,6 @@
 //! A tier has a directory for each part of the product, and may use the helpers of the tiers that need less. A module
 //! named `full` repeats a test with another version, language, size or mode, and runs only in `make test-full`.
 
-#![expect(clippy::unwrap_used, reason = "tests and their helpers report failures by panicking")]
-
 mod driver;
 mod full;
 mod issuer;

@@ -209,17 +209,10 @@ impl Admin {
             let bare = !url.contains(':');
             invalid(if bare { "it has neither a scheme nor a port".to_owned() } else { error.to_string() })
         })?;
-        // Redirects keep the method and body, as Pulsar's 307 requires. Proxy settings are ignored, so that a
-        // web proxy never sees admin requests or the token. Plain HTTP needs no root certificates, of which
-        // there are hundreds.
-        let http = reqwest::Client::builder()
-            .user_agent(concat!("weir/", env!("CARGO_PKG_VERSION")))
-            .timeout(TIMEOUT)
-            .no_proxy()
-            .tls_built_in_root_certs(false);
         let http = match base.scheme() {
-            "http" => http,
-            "https" => http.use_preconfigured_tls(security.tls_config()).https_only(true),
+            // Plain HTTP needs no root certificates, of which there are hundreds.
+            "http" => weir_tls::http(rustls::RootCertStore::empty()),
+            "https" => weir_tls::http_with(security.tls_config()).https_only(true),
             "pulsar" | "pulsar+ssl" => {
                 return Err(invalid(
                     "this is a Pulsar service URL, but admin calls use the HTTP port".to_owned(),
@@ -227,6 +220,9 @@ impl Admin {
             }
             _ => return Err(invalid("only HTTP and HTTPS are supported".to_owned())),
         };
+        // Redirects keep the method and body, as Pulsar's 307 requires. Proxy settings are ignored, so that a
+        // web proxy never sees admin requests or the token.
+        let http = http.user_agent(concat!("weir/", env!("CARGO_PKG_VERSION"))).timeout(TIMEOUT).no_proxy();
         let http = http.build().map_err(|error| invalid(error.to_string()))?;
         Ok(Self { base, token: security.token, http, on_warning: None, on_progress: None })
     }

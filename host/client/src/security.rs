@@ -4,7 +4,6 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -76,7 +75,7 @@ impl Security {
         let chain = certificates(chain.as_ref())?;
         let key = weir_text::decode(key.as_ref()).map_err(|_not_text| SecurityError::Key)?;
         let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|_may_quote| SecurityError::Key)?;
-        match CertifiedKey::from_der(chain, key, &provider()) {
+        match CertifiedKey::from_der(chain, key, &weir_tls::provider()) {
             Ok(certificate) => Ok(Self { certificate: Some(certificate.into()), ..self }),
             Err(rustls::Error::InconsistentKeys(_)) => Err(SecurityError::KeyMismatch),
             Err(rustls::Error::InvalidCertificate(_)) => Err(SecurityError::Certificate),
@@ -120,25 +119,13 @@ impl Security {
 
     /// Builds the TLS settings. Without own authorities, this reads the system's.
     pub(crate) fn tls_config(&self) -> ClientConfig {
-        let authorities = self.authorities.clone().unwrap_or_else(|| {
-            let mut store = RootCertStore::empty();
-            store.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-            store.into()
-        });
-        let builder = ClientConfig::builder_with_provider(provider().into())
-            .with_safe_default_protocol_versions()
-            .expect("ring supports the default protocol versions")
-            .with_root_certificates(authorities);
+        let authorities = self.authorities.clone().unwrap_or_else(|| weir_tls::system_authorities().into());
+        let builder = weir_tls::trusting(authorities);
         match self.certificate.clone() {
             Some(key) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key))),
             None => builder.with_no_client_auth(),
         }
     }
-}
-
-#[expect(deprecated, reason = "ring lacks post-quantum key exchange, but aws-lc takes minutes to compile")]
-fn provider() -> CryptoProvider {
-    rustls::crypto::ring::default_provider()
 }
 
 fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, SecurityError> {

@@ -40,7 +40,7 @@ use crate::backend::Totals;
 use crate::http::errors::{ApiError, ApiResult};
 use crate::weir::status::unready_reason;
 use crate::{MAX_FOLLOWERS, Shared};
-use format::{Format, Label};
+use format::Format;
 use series::{Labels, version_labels};
 
 /// Time after which an unfinished readiness check counts as failed. It is well below the usual scrape timeout.
@@ -248,7 +248,7 @@ fn extensions(extensions: &weir_registry::Registry, registry: &mut Registry) {
     let lines = Family::<Labels, Counter>::default();
     for LogMetrics { class, logged, dropped } in log_metrics() {
         for (outcome, count) in [("logged", logged), ("dropped", dropped)] {
-            let labels = vec![("class", Label::new(&class)), ("outcome", Label::new(outcome))];
+            let labels = vec![("class", class.to_string()), ("outcome", outcome.to_string())];
             lines.get_or_create(&labels).inc_by(count);
         }
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use data_encoding::HEXLOWER;
 use serde::Serialize;
 use sha2::{Digest as _, Sha256};
 use weir_auth::Announcer;
@@ -88,5 +89,5 @@ pub fn of_class(class: &ClassName) -> AuditRecord {
 /// Returns the SHA-256 of the request body that held a value, or else of the value as JSON, in hex. A removal has none.
 pub fn digest(value: Option<&impl Serialize>, request: Option<&[u8]>) -> Option<String> {
     let json = serde_json::to_vec(value?).ok()?;
-    Some(format!("{:x}", Sha256::digest(request.unwrap_or(&json))))
+    Some(HEXLOWER.encode(&Sha256::digest(request.unwrap_or(&json))))
 }

@@ -123,7 +123,7 @@ impl S3Client {
         let builder = builder.with_access_key_id(KEY).with_secret_access_key(SECRET);
         let signer = Box::new(builder.with_http_connector(NoRequests).build()?);
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
-        Ok(Self { signer, runtime, client: Client::new() })
+        Ok(Self { signer, runtime, client: weir_tls::http(weir_tls::system_authorities()).build()? })
     }
 
     fn request(&self, method: Method, name: &str, body: Bytes) -> Result<Bytes, Failure> {

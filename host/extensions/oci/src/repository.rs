@@ -84,7 +84,7 @@ impl<'a> Repository<'a> {
                 Ok(()) => attempt.follow(),
                 Err(error) => attempt.error(error),
             });
-        let builder = Client::builder()
+        let builder = weir_tls::http(weir_tls::system_authorities())
             .user_agent(concat!("weir/", env!("CARGO_PKG_VERSION")))
             .connect_timeout(REQUEST_TIMEOUT)
             .timeout(REQUEST_TIMEOUT)

@@ -35,7 +35,7 @@ pub(crate) fn encode(module: Vec<u8>, kind: Kind, sleep: Sleep) -> Result<Vec<u8
         .validate(true)
         .module(&with_world(module, WIT, kind.world()))
         .and_then(|encoder| encoder.adapter("wasi_snapshot_preview1", &adapter(sleep)))
-        .and_then(|mut encoder| encoder.encode())
+        .and_then(ComponentEncoder::encode)
         .map_err(|error| {
             Error::Invalid(format!(
                 "cannot link the component: {error:#}; the program must use weir's SDK, and can import only \
@@ -56,7 +56,7 @@ fn with_world(mut module: Vec<u8>, wit: &str, world: &str) -> Vec<u8> {
     resolve
         .push_str("embedded.wit", wit)
         .and_then(|package| resolve.select_world(&[package], Some(world)))
-        .and_then(|world| embed_component_metadata(&mut module, &resolve, world, StringEncoding::UTF8))
+        .and_then(|world| embed_component_metadata(&mut module, &resolve, world, StringEncoding::UTF8, false))
         .expect("the embedded WIT is valid and has the world");
     module
 }

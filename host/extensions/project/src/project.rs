@@ -6,6 +6,7 @@ use std::{fs, io};
 
 use crate::build::TOOLS_DIR;
 use crate::files::{self, Tree};
+use crate::languages::rust;
 use crate::languages::rust::workspace::Workspace;
 use crate::{Build, Error, Manifest, WIT, embedded, samples};
 
@@ -76,6 +77,7 @@ fn write_project(
     let dir = existing_dir(dir)?;
     let workspace = if manifest.language.is_rust() { Workspace::around(&dir)? } else { None };
     if let Some(workspace) = &workspace {
+        workspace.check_compiler(&dir)?;
         workspace.adapt(&mut template);
         created.extend(files::first_missing(&workspace.root.join(SDK_DIR)));
     }
@@ -127,6 +129,10 @@ pub fn build(dir: &Path, options: &BuildOptions, progress: &dyn Fn(&str)) -> Res
         cache_lock: OnceCell::new(),
     };
     let _lock = build.lock(&absolute.join(".weir/lock"))?;
+    if language.is_rust() {
+        // An older compiler may still build with the project's present SDK.
+        rust::check_compiler(&absolute)?;
+    }
     refresh_sdk(&absolute, &manifest, progress)?;
 
     let check = |artifact: &Path| match &options.sample_runner {
@@ -193,9 +199,6 @@ fn existing_dir(path: &Path) -> Result<PathBuf, Error> {
 pub(crate) fn refresh_sdk(dir: &Path, manifest: &Manifest, progress: &dyn Fn(&str)) -> Result<(), Error> {
     files::mirror(&dir.join(WIT_DIR), &Tree::from([("weir.wit".into(), WIT.into())]))?;
     let workspace = if manifest.language.is_rust() { Workspace::providing_sdk(dir)? } else { None };
-    if let Some(workspace) = &workspace {
-        workspace.check_compiler(dir)?;
-    }
     let sdk = match workspace {
         None => dir.join(SDK_DIR),
         Some(workspace) if workspace.has_own_sdk() => {

@@ -1,5 +1,6 @@
 //! Artifact checksums.
 
+use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use weir_model::Registered;
@@ -26,7 +27,11 @@ impl Checksums {
             crc32.update(chunk);
             sha256.update(chunk);
         }
-        Self { crc32: crc32.finalize(), sha256: format!("{:x}", sha256.finalize()), size: bytes.len() as u64 }
+        Self {
+            crc32: crc32.finalize(),
+            sha256: HEXLOWER.encode(&sha256.finalize()),
+            size: bytes.len() as u64,
+        }
     }
 
     /// Checks that a different artifact for `class` does not have the CRC32 of this registered one.

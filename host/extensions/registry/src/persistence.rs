@@ -22,6 +22,7 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use data_encoding::HEXLOWER;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -236,7 +237,7 @@ impl RegistryStore {
 /// Returns a readable file name that is unique to the class, even on case-insensitive file systems.
 fn file_name(class: &ClassName, scope: &str) -> String {
     const READABLE: usize = 80;
-    let digest = format!("{:x}", Sha256::digest(format!("{scope}\n{class}")));
+    let digest = HEXLOWER.encode(&Sha256::digest(format!("{scope}\n{class}")));
     let readable = class.as_str().get(..READABLE).unwrap_or(class.as_str()).trim_start_matches('.');
     format!("{readable}-{}.json", &digest[..16])
 }

@@ -244,7 +244,7 @@ impl Registration {
     ) -> Vec<VersionRecord> {
         let mut seen = HashSet::from([sha256]);
         let outgoing = VersionRecord { deactivation: Some(deactivation), ..self.active.clone() };
-        let all = Some(&outgoing).filter(|_| self.revocation().is_none()).into_iter().chain(&self.previous);
+        let all = self.revocation().is_none().then_some(&outgoing).into_iter().chain(&self.previous);
         let older = all.filter(|record| seen.insert(&record.checksums.sha256));
         let mut previous: Vec<VersionRecord> = older.cloned().collect();
         let evicted = previous.split_off(n.min(previous.len()));

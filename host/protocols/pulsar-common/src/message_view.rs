@@ -1,6 +1,7 @@
 //! Human-readable view of a stored message.
 
 use bytes::Bytes;
+use data_encoding::HEXLOWER;
 use weir_model::MessageView;
 use weir_wire::pulsar::entry::Entry;
 
@@ -32,7 +33,7 @@ pub fn view_message(entry: &Bytes, index: u32, max_message_size: usize) -> Resul
                 publish_time: metadata.publish_time,
                 event_time: metadata.event_time.filter(|time| *time != 0),
                 key: metadata.partition_key,
-                ordering_key: metadata.ordering_key.map(|key| hex(&key)),
+                ordering_key: metadata.ordering_key.map(|key| HEXLOWER.encode(&key)),
                 properties: pairs.collect(),
                 size: payload.len() as u64,
                 unreadable: Some(decode_error(&error).to_string()),
@@ -52,7 +53,7 @@ pub fn view_message(entry: &Bytes, index: u32, max_message_size: usize) -> Resul
         publish_time: message.publish_time(),
         event_time: message.event_time(),
         key: message.key().map(str::to_owned),
-        ordering_key: message.ordering_key().map(hex),
+        ordering_key: message.ordering_key().map(|key| HEXLOWER.encode(key)),
         properties: message.properties().map(|(key, value)| (key.to_owned(), value.to_owned())).collect(),
         size: payload.len() as u64,
         payload: preview,
@@ -71,12 +72,8 @@ fn preview(payload: &[u8]) -> (&'static str, String) {
         Err(error) if error.error_len().is_none() && payload.len() > prefix.len() => {
             ("text", String::from_utf8_lossy(&prefix[..error.valid_up_to()]).into_owned())
         }
-        Err(_) => ("hex", hex(prefix)),
+        Err(_) => ("hex", HEXLOWER.encode(prefix)),
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[cfg(test)]
@@ -98,7 +95,7 @@ mod tests {
         check(split.as_bytes(), "text", &"x".repeat(PREVIEW_BYTES - 1));
         let mut invalid = [b'x'; PREVIEW_BYTES].to_vec();
         invalid[PREVIEW_BYTES - 1] = 0xc3;
-        check(&invalid, "hex", &hex(&invalid));
+        check(&invalid, "hex", &("78".repeat(PREVIEW_BYTES - 1) + "c3"));
     }
 
     #[test]

@@ -8,6 +8,8 @@ use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use data_encoding::HEXLOWER;
+
 /// Where the token is configured. An empty value is not set.
 #[derive(Clone, Copy)]
 pub struct TokenSource<'a> {
@@ -132,7 +134,7 @@ impl std::fmt::Debug for Token {
 fn random() -> std::io::Result<String> {
     let mut bytes = [0; RANDOM_BYTES];
     getrandom::fill(&mut bytes).map_err(std::io::Error::other)?;
-    Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
+    Ok(HEXLOWER.encode(&bytes))
 }
 
 fn write(file: &Path, secret: &str) -> std::io::Result<()> {

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use jsonwebtoken::jwk::{Jwk, PublicKeyUse};
 use jsonwebtoken::{AlgorithmFamily, DecodingKey};
 use parking_lot::Mutex;
-use reqwest::{Certificate, Client, Url};
+use reqwest::{Client, Url};
 use serde_json::Value;
 use tracing::{info, warn};
 use weir_net::{FileError, KeyFile};
@@ -77,16 +77,14 @@ pub(crate) struct Issuer {
 
 /// Returns a client that also trusts the authorities in a file.
 fn client(key: &'static str, ca_file: &Path) -> Result<Client, FileError> {
-    let mut builder = Client::builder()
+    let mut authorities = weir_tls::system_authorities();
+    if let Some(file) = KeyFile::read(key, ca_file)? {
+        authorities.extend(weir_net::tls::authorities(&file)?.roots);
+    }
+    let builder = weir_tls::http(authorities)
         .user_agent(concat!("weir/", env!("CARGO_PKG_VERSION")))
         .timeout(TIMEOUT)
         .redirect(reqwest::redirect::Policy::none());
-    if let Some(file) = KeyFile::read(key, ca_file)? {
-        for der in weir_net::tls::certificates(&file)? {
-            builder =
-                builder.add_root_certificate(Certificate::from_der(&der).map_err(|error| file.error(error))?);
-        }
-    }
     builder.build().map_err(|error| FileError { key, path: ca_file.to_owned(), reason: with_causes(&error) })
 }
 

@@ -12,6 +12,7 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
+use weir_tls::{provider, system_authorities};
 
 use crate::expiry;
 use crate::reloading::{FileError, KeyFile, Reloading};
@@ -19,8 +20,6 @@ use crate::socket::{Socket, Transport};
 
 /// The first byte of a TLS handshake. As the first byte of a frame, it would declare 369 MB.
 const HANDSHAKE_RECORD: u8 = 0x16;
-
-const DEFAULT_VERSIONS: &str = "ring supports the default protocol versions";
 
 /// The `[tls]` section. An empty path is not set.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -62,15 +61,15 @@ impl ServerTls {
                 None => WebPkiClientVerifier::no_client_auth(),
                 // As in Pulsar, clients with tokens and with certificates share a port.
                 Some(file) => {
-                    WebPkiClientVerifier::builder_with_provider(authorities(file)?.into(), provider())
+                    WebPkiClientVerifier::builder_with_provider(authorities(file)?.into(), provider().into())
                         .allow_unauthenticated()
                         .build()
                         .map_err(|error| file.error(error))?
                 }
             };
-            ServerConfig::builder_with_provider(provider())
+            ServerConfig::builder_with_provider(provider().into())
                 .with_safe_default_protocol_versions()
-                .expect(DEFAULT_VERSIONS)
+                .expect("ring supports the default protocol versions")
                 .with_client_cert_verifier(verifier)
                 .with_single_cert(certificates(chain)?, private_key(key)?)
                 .map_err(|error| pair_error(&error, chain, key))
@@ -150,10 +149,7 @@ impl ClientTls {
             ("gateway.tls-key-file", key_file),
         ];
         let config = Reloading::open(files, |[trusted, chain, key]| {
-            let builder = ClientConfig::builder_with_provider(provider())
-                .with_safe_default_protocol_versions()
-                .expect(DEFAULT_VERSIONS)
-                .with_root_certificates(trusted.map_or_else(|| Ok(system_authorities()), authorities)?);
+            let builder = weir_tls::trusting(trusted.map_or_else(|| Ok(system_authorities()), authorities)?);
             let config = match chain.zip(key) {
                 None => builder.with_no_client_auth(),
                 Some((chain, key)) => builder
@@ -180,11 +176,6 @@ impl ClientTls {
             ServerName::try_from(host.trim_matches(['[', ']']).to_owned()).map_err(io::Error::other)?;
         TlsConnector::from(self.config()).connect(name, Transport(tcp)).await.map(Socket::encrypted)
     }
-}
-
-#[expect(deprecated, reason = "ring lacks post-quantum key exchange, but aws-lc takes minutes to compile")]
-fn provider() -> Arc<rustls::crypto::CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
 }
 
 /// Parses the PEM certificates of a file.
@@ -218,18 +209,16 @@ pub fn pem_text(file: &KeyFile) -> Result<String, FileError> {
     Ok(Vec::from_iter(text.lines().map(str::trim).filter(|line| !line.is_empty())).join("\n"))
 }
 
-fn authorities(file: &KeyFile) -> Result<RootCertStore, FileError> {
+/// Parses the PEM certificates of a file as authorities.
+///
+/// # Errors
+/// Fails if there is none, or one is malformed.
+pub fn authorities(file: &KeyFile) -> Result<RootCertStore, FileError> {
     let mut store = RootCertStore::empty();
     for certificate in certificates(file)? {
         store.add(certificate).map_err(|error| file.error(error))?;
     }
     Ok(store)
-}
-
-fn system_authorities() -> RootCertStore {
-    let mut store = RootCertStore::empty();
-    store.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    store
 }
 
 fn pair_error(error: &rustls::Error, chain: &KeyFile, key: &KeyFile) -> FileError {

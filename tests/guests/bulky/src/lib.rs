@@ -57,7 +57,9 @@ fn decompress(payload: &[u8]) -> Result<Cow<'_, [u8]>, Error> {
     let read = match payload {
         [0x1f, 0x8b, ..] => GzDecoder::new(payload).read_to_end(&mut out),
         [0x04, 0x22, 0x4d, 0x18, ..] => {
-            return lz4_flex::decompress_size_prepended(&payload[4..]).map(Cow::Owned).map_err(Error::new);
+            return lz4_flex::block::decompress_size_prepended(&payload[4..])
+                .map(Cow::Owned)
+                .map_err(Error::new);
         }
         [0xff, 0x06, ..] => snap::read::FrameDecoder::new(payload).read_to_end(&mut out),
         _ => return Ok(payload.into()),

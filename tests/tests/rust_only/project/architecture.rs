@@ -15,7 +15,15 @@ const CONFINED: &[(&str, &[&str])] = &[
     ("axum", &["weir-admin"]),
     (
         "reqwest",
-        &["weir-auth", "weir-bucket", "weir-client", "weir-oci", "weir-project", "weir-pulsar-gateway"],
+        &[
+            "weir-auth",
+            "weir-bucket",
+            "weir-client",
+            "weir-oci",
+            "weir-project",
+            "weir-pulsar-gateway",
+            "weir-tls",
+        ],
     ),
 ];
 

@@ -38,7 +38,7 @@ fn public_crates_match_the_released_requirements() {
     for (names, series) in [
         ("plugin-api", "1."),
         ("client model", "0.2."),
-        ("plugin-derive host text threshold units wire", "0.1."),
+        ("plugin-derive host text threshold tls units wire", "0.1."),
     ] {
         for name in names.split(' ').map(|name| format!("weir-{name}")) {
             let package = packages.iter().find(|package| package["name"].as_str() == Some(&name)).unwrap();

@@ -1,29 +1,12 @@
 //! Exposition formats of `/metrics`: Prometheus' classic text format and OpenMetrics 1.0.
 //!
-//! Both have the same samples. `prometheus_client` writes OpenMetrics only, and does not escape label values.
+//! Both have the same samples. The classic encoder of `prometheus_client` would spell the bounds of buckets in another
+//! way, which gives other series, and has no untyped form for Pulsar's `_count` gauges.
 
 use std::fmt::{self, Write as _};
 
 use axum::http::{HeaderMap, header};
-use prometheus_client::encoding::{EncodeLabelValue, LabelValueEncoder};
 use prometheus_client::registry::Registry;
-
-/// A label value that is escaped when encoded. Use it for every label that is not a constant.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub(super) struct Label(String);
-
-impl Label {
-    pub(super) fn new(text: impl fmt::Display) -> Self {
-        Self(text.to_string())
-    }
-}
-
-impl EncodeLabelValue for Label {
-    fn encode(&self, encoder: &mut LabelValueEncoder<'_>) -> fmt::Result {
-        // These are the only escape sequences in either format.
-        encoder.write_str(&self.0.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n"))
-    }
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Format {

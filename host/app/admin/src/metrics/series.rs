@@ -9,18 +9,16 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Metric, Registry};
 use weir_types::TopicName;
 
-use super::format::Label;
-
-pub(super) type Labels = Vec<(&'static str, Label)>;
+pub(super) type Labels = Vec<(&'static str, String)>;
 
 /// Returns Pulsar's labels for a topic, or for one of its subscriptions.
 pub(super) fn pulsar_labels(cluster: &str, topic: &TopicName, subscription: Option<&str>) -> Labels {
     let mut labels = vec![
-        ("cluster", Label::new(cluster)),
-        ("namespace", Label::new(topic.namespace())),
-        ("topic", Label::new(topic)),
+        ("cluster", cluster.to_string()),
+        ("namespace", topic.namespace().to_string()),
+        ("topic", topic.to_string()),
     ];
-    labels.extend(subscription.map(|name| ("subscription", Label::new(name))));
+    labels.extend(subscription.map(|name| ("subscription", name.to_string())));
     labels
 }
 
@@ -30,8 +28,8 @@ pub(super) fn version_labels(
     version: impl Display,
     extra: Option<(&'static str, &str)>,
 ) -> Labels {
-    let mut labels = vec![("class", Label::new(class)), ("version", Label::new(version))];
-    labels.extend(extra.map(|(name, value)| (name, Label::new(value))));
+    let mut labels = vec![("class", class.to_string()), ("version", version.to_string())];
+    labels.extend(extra.map(|(name, value)| (name, value.to_string())));
     labels
 }
 

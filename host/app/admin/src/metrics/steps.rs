@@ -7,7 +7,6 @@ use prometheus_client::registry::Registry;
 use weir_broker::retain_highest;
 use weir_filter::{BindingId, StepReport, Target};
 
-use super::format::Label;
 use super::series::{Labels, Series, pulsar_labels};
 use super::{Admin, gauge};
 
@@ -26,7 +25,7 @@ fn labels(cluster: &str, step: &StepReport) -> Labels {
         Target::Topic(topic) => pulsar_labels(cluster, topic, Some(&step.subscription)),
         Target::Group(name) | Target::Pattern(name) => {
             let (topic, group) = name.split_once('@').unwrap_or((name, ""));
-            vec![("topic", Label::new(topic)), ("consumer_group", Label::new(group))]
+            vec![("topic", topic.to_string()), ("consumer_group", group.to_string())]
         }
     }
 }
@@ -36,16 +35,16 @@ pub(super) fn register(admin: &Admin, registry: &mut Registry) {
     let [mut filters, mut rules, mut tables] = <[BTreeMap<Labels, Values>; 3]>::default();
     for step in admin.bindings.step_reports() {
         let with = |more: Labels| [labels(&admin.options.cluster, &step), more].concat();
-        let sums = filters.entry(with(vec![("class", Label::new(&step.class))])).or_default();
+        let sums = filters.entry(with(vec![("class", step.class.to_string())])).or_default();
         sums.messages += step.totals.messages;
         sums.failures += step.totals.failed;
         sums.is_stopped |= step.stop.is_some();
         for (table, stop) in &step.table_stops {
-            tables.entry(with(vec![("table", Label::new(table))])).or_default().is_stopped |= stop.is_some();
+            tables.entry(with(vec![("table", table.to_string())])).or_default().is_stopped |= stop.is_some();
         }
         let Some(BindingId::Required(required)) = &step.binding else { continue };
         for ((rule, counts), stop) in step.matches.iter().zip(&step.rule_stops) {
-            let key = with(vec![("required", Label::new(required)), ("rule", Label::new(&rule.text))]);
+            let key = with(vec![("required", required.to_string()), ("rule", rule.text.to_string())]);
             let values = Values {
                 is_stopped: stop.is_some(),
                 messages: counts.messages,

@@ -5,11 +5,10 @@ use std::time::SystemTime;
 use prometheus_client::registry::Registry;
 use weir_model::{TableDetails, timestamp};
 
-use super::format::Label;
 use super::series::Series;
 
 pub(super) fn register(tables: &[TableDetails], registry: &mut Registry) {
-    let labelled = tables.iter().map(|table| (vec![("table", Label::new(&table.name))], table));
+    let labelled = tables.iter().map(|table| (vec![("table", table.name.to_string())], table));
     let mut series = Series::new(registry, labelled);
     series
         .gauge("weir_table_rows", "Rows of the active version of a lookup table", |table| table.active.rows);

@@ -3,7 +3,6 @@
 use prometheus_client::registry::Registry;
 use weir_broker::usage::{BrokerUsage, GroupLag, QueueUsage};
 
-use super::format::Label;
 use super::gauge;
 use super::series::{Series, pulsar_labels};
 
@@ -20,7 +19,7 @@ pub(super) fn register_pulsar(usage: &BrokerUsage, cluster: &str, registry: &mut
 }
 
 fn totals(usage: &BrokerUsage, cluster: &str, registry: &mut Registry) {
-    let mut series = Series::new(registry, [(vec![("cluster", Label::new(cluster))], &usage.total)]);
+    let mut series = Series::new(registry, [(vec![("cluster", cluster.to_string())], &usage.total)]);
     let help = "Unacknowledged messages of all subscriptions";
     series.gauge("pulsar_broker_msg_backlog", help, |total| total.backlog);
     let help = "Age of the oldest unacknowledged message of any subscription, or -1";
@@ -102,7 +101,7 @@ fn subscriptions(usage: &BrokerUsage, cluster: &str, registry: &mut Registry) {
 
 pub(super) fn register_rocketmq(usage: &QueueUsage, registry: &mut Registry) {
     let labels =
-        |lag: &GroupLag| vec![("topic", Label::new(&lag.topic)), ("consumer_group", Label::new(&lag.group))];
+        |lag: &GroupLag| vec![("topic", lag.topic.to_string()), ("consumer_group", lag.group.to_string())];
     let mut series = Series::new(registry, usage.groups.iter().map(|lag| (labels(lag), lag)));
     let help = "Stored messages after the committed offsets of a group, before filtering";
     series.gauge("rocketmq_consumer_lag_messages", help, |lag| lag.messages);

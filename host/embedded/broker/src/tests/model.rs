@@ -352,7 +352,7 @@ impl World {
             unacked: None,
             batch_size: None,
         };
-        let Some(ack) = handle.ack().or(Some(before).filter(|_| id.entry > 0)) else { return };
+        let Some(ack) = handle.ack().or((id.entry > 0).then_some(before)) else { return };
         for other in self.handles.iter().filter(|other| other.id != id) {
             let is_earlier =
                 |text: &&String| self.published[*text].0 < named.0 || (is_alias(id) && other.id == named.0);

@@ -314,7 +314,7 @@ impl<'a> RunEntries<'a> {
     fn decode_next(&mut self) -> Result<RunEntry<'a>, StoreError> {
         let ((before, start), (through, end)) = (self.before, self.run.through(self.consumed + 1)?);
         let messages = through.checked_sub(before).ok_or_else(damaged)?;
-        let range = Some(start..end).filter(|_| start <= end && end <= self.body.len());
+        let range = (start <= end && end <= self.body.len()).then_some(start..end);
         let range = range.ok_or_else(damaged)?;
         let first = self.run.first();
         let position = Position { entry: first.entry + u64::from(self.consumed), ..first };

@@ -96,8 +96,7 @@ impl Share {
     pub(super) fn charge(&self, used: Duration, now: Instant) {
         let age = self.half_lives(now);
         let add = |bits| (((f64::from_bits(bits) - age).exp2() + used.as_secs_f64()).log2() + age).to_bits();
-        // The closure never declines.
-        _ = self.rank.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |bits| Some(add(bits)));
+        self.rank.update(Ordering::Relaxed, Ordering::Relaxed, add);
     }
 
     fn is_heavy(&self, now: Instant) -> bool {

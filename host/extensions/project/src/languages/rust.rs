@@ -40,6 +40,19 @@ fn native(build: &Build<'_>) -> Result<PathBuf, Error> {
     cargo::compile(build, Form::Native)
 }
 
+/// Fails if the compiler that Cargo uses in `dir` is too old for the SDK.
+pub(crate) fn check_compiler(dir: &Path) -> Result<(), Error> {
+    let needed = sdk::rust_version();
+    match compiler::version(dir) {
+        Some(version) if version < needed => Err(Error::Invalid(format!(
+            "the SDK needs Rust {needed} or later, but {} uses {version}: raise the channel in rust-toolchain.toml, or run \
+             `rustup update` if there is no such file",
+            dir.display()
+        ))),
+        _ => Ok(()),
+    }
+}
+
 fn ensure_toolchain(build: &Build<'_>) -> Result<(), Error> {
     // rustup downloads a pinned toolchain when it is first used.
     build.step("Preparing the Rust toolchain");

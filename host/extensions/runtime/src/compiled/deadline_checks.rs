@@ -1,6 +1,6 @@
 //! Insertion of deadline checks where the compilers omit them.
 //!
-//! Both compilers check the epoch at the start of each function and loop, and Cranelift also before bulk fill
+//! Both compilers check the epoch at the start of each function and loop, and Cranelift also after bulk fill
 //! and copy instructions. That leaves two ways to run for minutes without a check: a sequence of bulk
 //! instructions under Winch, and heavy work while unwinding a deep recursion. An empty loop has no effect and
 //! is valid anywhere, so this module inserts one wherever a check is missing.
@@ -111,7 +111,7 @@ fn function(mut from: BinaryReader<'_>, context: Context, to: &mut Vec<u8>) -> R
         let (operator, offset) = operators.read_with_offset()?;
         let may_take_long = may_collect(&operator) || (context.tier == Tier::Winch && is_bulk(&operator));
         if may_take_long || (is_long && may_return(&operator, depth)?) {
-            to.extend_from_slice(from.read_bytes(offset - from.original_position())?);
+            to.extend_from_slice(from.read_bytes((offset - from.original_position()).try_into()?)?);
             to.extend_from_slice(&CHECK);
         }
         match operator {

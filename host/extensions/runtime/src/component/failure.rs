@@ -66,6 +66,7 @@ fn cause(error: &wasmtime::Error, denial: Option<Reason>) -> (CallFailureKind, R
         Some(trap @ Trap::MemoryOutOfBounds) => {
             (CallFailureKind::Trap, reason!("{trap}; this may be a stack overflow from deep recursion"))
         }
+        Some(trap @ Trap::HostcallFuelExhausted) => (CallFailureKind::Memory, Reason::of(trap)),
         Some(trap) => (CallFailureKind::Trap, Reason::of(trap)),
         None if error.is::<TooManySets>() => (CallFailureKind::Memory, without_backtrace(error).into()),
         None => {

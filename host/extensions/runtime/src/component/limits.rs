@@ -215,7 +215,6 @@ pub(super) fn check(component: &Component, limits: &Limits) -> Result<(), String
 /// the text is matched.
 pub(super) fn is_limit(reason: &str) -> bool {
     [
-        "fuel allocated for hostcalls",
         "handle limit",
         "handle table",
         "resource limit exceeded",

@@ -220,7 +220,7 @@ impl<'a> Input<'a, '_> {
                     while !rest.is_empty() {
                         let wire = wire::packed(&mut rest, content)?;
                         let item = self.budget.keep(self.named(content, scalar(content, wire)?))?;
-                        items.extend(Some(item).filter(|_| !self.is_ignored(content, wire)));
+                        items.extend((!self.is_ignored(content, wire)).then_some(item));
                     }
                 }
                 (_, wire) => items.push(self.budget.keep(self.named(content, scalar(content, wire)?))?),

@@ -295,7 +295,7 @@ impl Rest {
             return Ok(client.clone());
         }
         // Redirects are followed here, so that the allow list applies. A web proxy must not see the token.
-        let mut builder = Client::builder()
+        let mut builder = weir_tls::http_with(ClientConfig::clone(&tls))
             .user_agent(concat!("weir/", env!("CARGO_PKG_VERSION")))
             .redirect(reqwest::redirect::Policy::none())
             .pool_idle_timeout(MAX_IDLE_TIME)
@@ -304,7 +304,7 @@ impl Rest {
         if let Some((host, address)) = &key.1 {
             builder = builder.resolve(host, *address);
         }
-        let client = builder.timeout(TIMEOUT).use_preconfigured_tls(ClientConfig::clone(&tls)).build()?;
+        let client = builder.timeout(TIMEOUT).build()?;
         if clients.len() >= MAX_CLIENTS {
             clients.clear();
         }

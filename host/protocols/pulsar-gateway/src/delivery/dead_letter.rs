@@ -15,6 +15,7 @@ use std::hash::BuildHasher as _;
 use std::time::SystemTime;
 
 use bytes::Bytes;
+use data_encoding::HEXLOWER;
 use parking_lot::Mutex;
 use weir_inspect::quarantine_row;
 use weir_model::timestamp;
@@ -193,10 +194,7 @@ fn entries(topic: &TopicName, subscription: &str, letters: &DeadLetters) -> Vec<
         all.map(|(entry, waiting)| (entry, None, waiting, parts_of(&entry.bytes))).collect()
     });
     let build = |(entry, index, waiting, (mut metadata, payload)): (&Received, _, &Waiting, EntryParts)| {
-        let schema = metadata
-            .schema_version
-            .take()
-            .map(|version| version.iter().map(|byte| format!("{byte:02x}")).collect::<String>());
+        let schema = metadata.schema_version.take().map(|version| HEXLOWER.encode(&version));
         let mut added = provenance(topic, subscription, entry.position(), index, waiting);
         added.extend(schema.map(|version| KeyValue::new(property::SCHEMA_VERSION, version)));
         // Only an intact batch is split.

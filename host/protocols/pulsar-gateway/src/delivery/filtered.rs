@@ -317,7 +317,7 @@ impl Filtered {
                 }
             }
             ConsumerEvent::Tail(Ok(tail), generations) => {
-                self.tail = Some(tail).filter(|_| generations == self.generations);
+                self.tail = (generations == self.generations).then_some(tail);
                 self.tail_warning = None;
             }
             ConsumerEvent::Tail(Err(warning), _) => self.tail_warning = Some(warning),

@@ -86,7 +86,7 @@ impl Memory {
         let freed = freed.min(self.own);
         let change =
             |total: usize| Some(total - freed + needed).filter(|new| needed <= freed || *new <= self.limit);
-        self.total.fetch_update(Ordering::Relaxed, Ordering::Relaxed, change).map_err(|_exceeded| {
+        self.total.try_update(Ordering::Relaxed, Ordering::Relaxed, change).map_err(|_exceeded| {
             format!(
                 "the listed topics need more than {} bytes; raise gateway.pulsar-index-memory",
                 self.limit

@@ -157,7 +157,7 @@ impl TopicCache {
         ListRequest { namespace, mode, .. }: &ListRequest,
         broker: SocketAddr,
     ) -> NamesRequest {
-        self.request_for((namespace.clone(), *mode, Some(broker).filter(|_| *mode != Mode::Persistent)))
+        self.request_for((namespace.clone(), *mode, (*mode != Mode::Persistent).then_some(broker)))
     }
 
     /// Returns the request for the topics of all brokers.

@@ -141,7 +141,10 @@ pub(super) mod tests {
         {
             assert!(verify(flags, &compressed, usize::MAX).is_ok(), "{flags:#x}");
             assert!(verify(flags, &compressed, 100).is_ok(), "{flags:#x}: the limit only ends the check");
-            for bad in [&compressed[..compressed.len() / 2], b"not compressed"] {
+            // The last four bytes of an LZ4 frame are its end mark, without which the Java client refuses it too.
+            let [half, unfinished] =
+                [compressed.len() / 2, compressed.len() - 4].map(|end| &compressed[..end]);
+            for bad in [half, unfinished, b"not compressed"] {
                 let error = verify(flags, bad, usize::MAX).unwrap_err();
                 assert!(matches!(error, CompressionError::Corrupt { .. }), "{flags:#x}: {error:?}");
             }

@@ -5,7 +5,10 @@ use std::time::Duration;
 
 use object_store::ClientConfigKey as Key;
 use reqwest::header::HeaderValue;
-use reqwest::{Certificate, Client, NoProxy, Proxy, Url};
+use reqwest::{Client, NoProxy, Proxy, Url};
+use rustls::RootCertStore;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, TrustAnchor};
 
 use crate::address::OffloadAddress;
 use crate::variables::{IDENTITY_ENDPOINT, IDENTITY_HEADER, Variable, VariableRole};
@@ -25,7 +28,7 @@ pub(super) struct HttpOptions {
     pool_max_idle: Option<usize>,
     allow_invalid_certificates: bool,
     no_system_certificates: bool,
-    certificates: Vec<Certificate>,
+    proxy_authorities: Vec<TrustAnchor<'static>>,
     proxy: Option<Proxy>,
     proxy_excludes: Option<NoProxy>,
     user_agent: Option<HeaderValue>,
@@ -87,10 +90,8 @@ impl HttpOptions {
             }
             Key::ProxyExcludes => self.proxy_excludes = NoProxy::from_string(value),
             Key::ProxyCaCertificate => {
-                let certificates = Certificate::from_pem_bundle(value.as_bytes()).ok();
-                self.certificates = certificates
-                    .filter(|certificates| !certificates.is_empty())
-                    .ok_or("expected the text of a PEM certificate")?;
+                self.proxy_authorities =
+                    authorities(value).ok_or("expected the text of a PEM certificate")?;
             }
             Key::UserAgent => self.user_agent = Some(header()?),
             // `object_store` adds this header to requests itself.
@@ -105,16 +106,18 @@ impl HttpOptions {
     }
 
     pub(super) fn client(&self) -> reqwest::Result<Client> {
-        let mut client = Client::builder()
+        let mut trusted =
+            if self.no_system_certificates { RootCertStore::empty() } else { weir_tls::system_authorities() };
+        trusted.extend(self.proxy_authorities.iter().cloned());
+        let builder = match self.allow_invalid_certificates {
+            true => weir_tls::http_without_verification(),
+            false => weir_tls::http(trusted),
+        };
+        let mut client = builder
             .user_agent(concat!("weir/", env!("CARGO_PKG_VERSION")))
             .https_only(self.https_only)
             .connect_timeout(self.connect_timeout.unwrap_or(CONNECT_TIMEOUT))
-            .danger_accept_invalid_certs(self.allow_invalid_certificates)
-            .tls_built_in_root_certs(!self.no_system_certificates)
             .pool_max_idle_per_host(self.pool_max_idle.unwrap_or(usize::MAX));
-        for certificate in &self.certificates {
-            client = client.add_root_certificate(certificate.clone());
-        }
         if let Some(timeout) = self.read_timeout {
             client = client.read_timeout(timeout);
         }
@@ -129,6 +132,15 @@ impl HttpOptions {
         }
         client.build()
     }
+}
+
+/// Parses one or more PEM certificates.
+fn authorities(pem: &str) -> Option<Vec<TrustAnchor<'static>>> {
+    let mut store = RootCertStore::empty();
+    for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
+        store.add(certificate.ok()?).ok()?;
+    }
+    (!store.is_empty()).then_some(store.roots)
 }
 
 /// Parses a boolean as `object_store` does.

@@ -72,7 +72,7 @@ fn expand(entry: &[u8]) -> Vec<u8> {
     let metadata = Message::read(metadata).unwrap();
     let plain = match metadata.int(8).unwrap_or(0) {
         0 => Vec::new(),
-        1 => lz4_flex::decompress(payload, metadata.int(9).unwrap() as usize).unwrap(),
+        1 => lz4_flex::block::decompress(payload, metadata.int(9).unwrap() as usize).unwrap(),
         2 => {
             let mut plain = Vec::new();
             // The Java client does not finish its stream.

@@ -87,9 +87,8 @@ fn repeated_panic_during_reopen_kills_no_thread() {
     let (dir, failing_writes) = (temp_dir(), Arc::new(AtomicUsize::new(0)));
     let remaining = failing_writes.clone();
     let store = open_failing(&dir, move |point| {
-        let take_one = || {
-            remaining.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |remaining| remaining.checked_sub(1))
-        };
+        let take_one =
+            || remaining.try_update(Ordering::SeqCst, Ordering::SeqCst, |remaining| remaining.checked_sub(1));
         assert!(point != FaultPoint::Write || take_one().is_err(), "injected panic");
         false
     });

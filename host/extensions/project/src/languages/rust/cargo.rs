@@ -11,7 +11,6 @@ use std::process::Command;
 
 use serde::Deserialize;
 
-use super::compiler::Compiler;
 use super::{TARGET, advice, wrapper};
 use crate::{Build, Error, files};
 
@@ -30,11 +29,10 @@ pub(super) enum Form {
 
 impl Form {
     /// Returns the value of `--target`. Without one, `build.target` would apply.
-    fn target(self, build: &Build<'_>) -> Result<String, Error> {
+    fn target(self) -> &'static str {
         match self {
-            Self::Component => Ok(TARGET.to_owned()),
-            // Cargo accepts `host-tuple` only from version 1.91.
-            Self::Native => Ok(Compiler::require(build.dir)?.host),
+            Self::Component => TARGET,
+            Self::Native => "host-tuple",
         }
     }
 
@@ -57,9 +55,8 @@ struct CompilerArtifact {
 #[derive(Deserialize)]
 pub(super) struct Metadata {
     pub(super) packages: Vec<Member>,
-    target_directory: PathBuf,
-    /// Cargo reports it from version 1.91.
-    build_directory: Option<PathBuf>,
+    /// The directory of Cargo's intermediate files.
+    build_directory: PathBuf,
 }
 
 #[derive(Deserialize)]
@@ -87,16 +84,12 @@ impl Metadata {
             .map_err(|error| Error::Invalid(format!("cannot read the output of cargo metadata: {error}")))
     }
 
-    /// Returns the directory of Cargo's intermediate files.
-    fn directory(&self) -> &Path {
-        self.build_directory.as_ref().unwrap_or(&self.target_directory)
-    }
-
     /// Returns a command that writes only to weir's subdirectory.
     fn cargo(&self, build: &Build<'_>) -> Command {
         let mut cargo = build.command("cargo");
         cargo.envs(
-            ["CARGO_TARGET_DIR", "CARGO_BUILD_BUILD_DIR"].map(|name| (name, self.directory().join("weir"))),
+            ["CARGO_TARGET_DIR", "CARGO_BUILD_BUILD_DIR"]
+                .map(|name| (name, self.build_directory.join("weir"))),
         );
         cargo
     }
@@ -119,7 +112,7 @@ pub(super) fn compile(build: &Build<'_>, form: Form) -> Result<PathBuf, Error> {
         cargo.env("CARGO_TERM_COLOR", "always");
     }
     cargo.args(["build", "--lib", "--message-format=json-render-diagnostics"]);
-    cargo.arg("--target").arg(form.target(build)?);
+    cargo.arg("--target").arg(form.target());
     cargo.args(PROFILE).arg("--manifest-path").arg(&manifest);
     if build.is_debug {
         build.step("This is a debug build, which is slow; build again without --debug before you deploy");
@@ -146,8 +139,8 @@ pub(super) fn compile(build: &Build<'_>, form: Form) -> Result<PathBuf, Error> {
 /// Locks weir's subdirectory, and removes the members that another checkout has compiled into it. Cargo tells
 /// checkouts apart only by file times, so it would take the newer one's output for this one's.
 fn claim_build_directory(build: &Build<'_>, metadata: &Metadata) -> Result<File, Error> {
-    let own = metadata.directory().join("weir");
-    for directory in [metadata.directory(), &own] {
+    let own = metadata.build_directory.join("weir");
+    for directory in [&metadata.build_directory, &own] {
         if !directory.exists() {
             files::write(&directory.join("CACHEDIR.TAG"), CACHE_TAG)?;
         }
@@ -166,7 +159,7 @@ fn claim_build_directory(build: &Build<'_>, metadata: &Metadata) -> Result<File,
         let mut cargo = metadata.cargo(build);
         cargo.args(["clean", "--quiet"]).args(PROFILE).args(foreign);
         for form in [Form::Component, Form::Native] {
-            cargo.arg("--target").arg(form.target(build)?);
+            cargo.arg("--target").arg(form.target());
         }
         build.run(&mut cargo)?;
     }

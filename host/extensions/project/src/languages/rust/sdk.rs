@@ -8,15 +8,11 @@ use crate::files::Tree;
 /// The manifest from which the SDK's crates inherit.
 const WORKSPACE_MANIFEST: &str = include_str!("../../../../../../Cargo.toml");
 
-const SDK_MANIFEST: &str = include_str!("../../../../../../plugin-api/Cargo.toml");
-
 /// Returns the oldest Rust that builds the SDK.
 pub(super) fn rust_version() -> Version {
-    let manifest: Table = SDK_MANIFEST.parse().expect("Cargo read this manifest to build weir");
-    manifest["package"]["rust-version"]
-        .as_str()
-        .and_then(Version::parse)
-        .expect("the SDK has its own version")
+    let manifest: Table = WORKSPACE_MANIFEST.parse().expect("Cargo read this manifest to build weir");
+    let version = manifest["workspace"]["package"]["rust-version"].as_str();
+    version.and_then(Version::parse).expect("the workspace has a Rust version")
 }
 
 /// Makes the SDK's files independent of weir's repository.

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use toml_edit::{Array, DocumentMut, InlineTable, Item, Table, value};
 
 use super::cargo::{Member, Metadata};
-use super::compiler::{Compiler, Version};
+use super::compiler::{self, Version};
 use super::sdk;
 use crate::Error;
 use crate::files::{self, Tree};
@@ -84,8 +84,8 @@ impl Workspace {
     /// Fails if the member in `dir` has a compiler that is too old for the SDK. Cargo would refuse the whole workspace.
     pub(crate) fn check_compiler(&self, dir: &Path) -> Result<(), Error> {
         let needed = sdk::rust_version();
-        match Compiler::find(dir) {
-            Some(Compiler { version, .. }) if version < needed => Err(Error::Invalid(format!(
+        match compiler::version(dir) {
+            Some(version) if version < needed => Err(Error::Invalid(format!(
                 "the SDK needs Rust {needed} or later, but the Cargo workspace in {} uses {version}: upgrade it, or \
                  list a directory in workspace.exclude and create the project there, with a toolchain of its own",
                 self.root.display()

@@ -109,7 +109,7 @@ impl Batch {
 
     /// Returns the layout that the next delivery has to fit. Other verdicts would renumber a rewritten batch anyway.
     pub(super) fn precedent(&self) -> Option<Layout> {
-        Some(self.layout).filter(|_| self.is_masked() || !self.has_new_filters)
+        (self.is_masked() || !self.has_new_filters).then_some(self.layout)
     }
 
     /// Records an index acknowledgement. Returns whether the client has now named every index.

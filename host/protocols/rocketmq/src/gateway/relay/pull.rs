@@ -124,6 +124,10 @@ enum ScanResult {
     Blocked(Duration),
 }
 
+#[expect(
+    clippy::result_large_err,
+    reason = "the error is the pull's response, and occurs once for each pull"
+)]
 impl Relay {
     pub(super) async fn pull(&self, proxy: &BrokerProxy, request: &Frame) -> Frame {
         let mut pull = match Pull::new(request, Instant::now()) {
@@ -548,7 +552,7 @@ impl Relay {
         let metrics = &self.gateway.options.metrics;
         metrics.delivered_messages.inc_by(pull.messages as u64);
         metrics.delivered_bytes.inc_by(pull.bytes as u64);
-        let reservations = Some(std::mem::take(&mut pull.reservations)).filter(|_| pull.messages > 0);
+        let reservations = (pull.messages > 0).then_some(std::mem::take(&mut pull.reservations));
         let result = PullResult {
             suggest_which_broker_id: 0,
             next_begin_offset: pull.next,

@@ -135,7 +135,7 @@ impl Peer {
             let EvaluatedBatch { messages, dispositions, verdicts } = match evaluated {
                 Ok(evaluated) => evaluated,
                 Err(paused) => {
-                    scan.blocked = Some(BlockReason::Paused(paused)).filter(|_| scan.messages == 0);
+                    scan.blocked = (scan.messages == 0).then_some(BlockReason::Paused(paused));
                     return Ok(scan);
                 }
             };

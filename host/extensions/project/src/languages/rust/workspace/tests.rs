@@ -38,7 +38,7 @@ fn new(root: &TempDir, dir: &str) -> Result<Option<PathBuf>, Error> {
     Ok(joined)
 }
 
-/// Gives a workspace a compiler that reports another release. `make full-oldest-rust` uses real ones.
+/// Gives a workspace a compiler that reports another release.
 fn use_release(root: &TempDir, release: &str) {
     // A program that this process had written could still be open in the child of another test.
     let script =
@@ -107,32 +107,35 @@ fn project_inherits_the_lints_and_an_sdk_that_the_workspace_already_has() {
 fn workspace_with_an_older_compiler_gets_no_sdk() {
     let manifest = "[workspace]\nmembers = ['crates/*']\nexclude = ['plugins']\n";
     let root = workspace(manifest);
-    for (release, version) in [("1.87.1", "1.87"), ("1.9.0", "1.9")] {
+    for (release, version) in [("1.99.1", "1.99"), ("1.9.0", "1.9")] {
         use_release(&root, release);
         let error = new(&root, "crates/a").unwrap_err().to_string();
-        assert!(error.contains("needs Rust 1.88") && error.contains(&format!("uses {version}:")), "{error}");
+        assert!(error.contains("needs Rust 1.100") && error.contains(&format!("uses {version}:")), "{error}");
         assert_eq!(text(&root, MANIFEST), manifest);
         assert!(!root.path().join("crates/a").exists() && !root.path().join(".weir").exists());
     }
     assert_eq!(new(&root, "plugins/a").unwrap(), None);
 
-    for (release, dir) in [("1.88.0", "crates/a"), ("1.100.0-nightly", "crates/b")] {
+    for (release, dir) in [("1.100.0", "crates/a"), ("1.102.0-nightly", "crates/b")] {
         use_release(&root, release);
         assert!(new(&root, dir).unwrap().is_some());
     }
 
-    // A build leaves an earlier SDK, which the workspace may still be able to compile.
-    use_release(&root, "1.87.0");
-    fs::write(root.path().join(".weir/sdk/src/lib.rs"), "// earlier").unwrap();
-    let error = build(&root.path().join("crates/a"), &BuildOptions::default(), &|_| {}).unwrap_err();
-    assert!(error.to_string().contains("needs Rust 1.88"), "{error}");
-    assert_eq!(text(&root, ".weir/sdk/src/lib.rs"), "// earlier");
+    // A build leaves an earlier SDK, which the workspace or a standalone project may still be able to compile.
+    use_release(&root, "1.99.0");
+    for (dir, sdk) in [("crates/a", ".weir/sdk/src/lib.rs"), ("plugins/a", "plugins/a/.weir/sdk/src/lib.rs")]
+    {
+        fs::write(root.path().join(sdk), "// earlier").unwrap();
+        let error = build(&root.path().join(dir), &BuildOptions::default(), &|_| {}).unwrap_err().to_string();
+        assert!(error.contains("needs Rust 1.100") && error.contains("rust-toolchain.toml"), "{error}");
+        assert_eq!(text(&root, sdk), "// earlier");
+    }
 }
 
 #[test]
 fn workspace_that_declares_an_older_rust_gets_a_warning() {
     for (shared, own, oldest) in
-        [("1.87", "1.90", Some("1.87")), ("1.90", "1.85.1", Some("1.85")), ("1.88", "1.88.0", None)]
+        [("1.99", "1.100", Some("1.99")), ("1.100", "1.85.1", Some("1.85")), ("1.100", "1.100.0", None)]
     {
         let root =
             workspace(&format!("[workspace]\nmembers = ['crates/*']\npackage.rust-version = '{shared}'\n"));
