@@ -89,8 +89,8 @@ public final class Setup {
     /** Compiles the sources below some directories, and copies their other files. */
     private static void compile(List<String> roots, List<Path> classPath, Path classes) throws IOException {
         String path = classPath.stream().map(Path::toString).collect(Collectors.joining(File.pathSeparator));
-        List<String> arguments = new ArrayList<>(List.of("--release", "17", "-proc:none", "-encoding", "UTF-8",
-                "-nowarn", "-cp", path, "-d", Files.createDirectories(classes).toString()));
+        List<String> arguments = new ArrayList<>(List.of("--release", "25", "-proc:none", "-nowarn",
+                "-cp", path, "-d", Files.createDirectories(classes).toString()));
         for (String root : roots) {
             for (Path file : files(Path.of(root))) {
                 if (file.toString().endsWith(".java")) {

@@ -18,6 +18,15 @@ public class Support {
 
     record Empty() { }
 
+    /** For cases about patterns. */
+    sealed interface Shape { }
+
+    record Circle(int radius) implements Shape { }
+
+    record Pair(Shape left, Shape right) implements Shape { }
+
+    enum Mark implements Shape { DOT, DASH { } }
+
     /** For cases about a class whose initializer throws. */
     static final class Broken {
         static final int VALUE = Integer.parseInt(s("x"));

@@ -1,9 +1,5 @@
 package fuzzing;
 
-import com.fasterxml.jackson.core.JsonFactory;
-import com.fasterxml.jackson.core.JsonParser;
-import com.fasterxml.jackson.core.JsonToken;
-import java.io.IOException;
 import java.math.BigDecimal;
 import java.nio.ByteBuffer;
 import java.nio.charset.CharacterCodingException;
@@ -15,6 +11,13 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.function.Supplier;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
+import tools.jackson.core.JacksonException;
+import tools.jackson.core.JsonParser;
+import tools.jackson.core.JsonToken;
+import tools.jackson.core.ObjectReadContext;
+import tools.jackson.core.json.JsonFactory;
 import weir.Json;
 import weir.JsonException;
 import weir.internal.JsonText;
@@ -23,6 +26,7 @@ import weir.internal.Utf8;
 /** Compares the SDK's JSON with Jackson's, and its numbers and UTF-8 with the JDK's. */
 final class JsonCheck {
     private static final JsonFactory JACKSON = new JsonFactory();
+    private static final Pattern ESCAPE = Pattern.compile("\\\\(?:u([dD][89a-fA-F]\\p{XDigit}{2})|.)");
     private static final Object INVALID = "an invalid value".toCharArray();
 
     private record Numeral(String text) {
@@ -60,7 +64,7 @@ final class JsonCheck {
         String expected;
         try {
             expected = StandardCharsets.UTF_8.newDecoder().decode(ByteBuffer.wrap(bytes)).toString();
-        } catch (CharacterCodingException error) {
+        } catch (CharacterCodingException _) {
             expected = null;
         }
         assertEqual(expected, Utf8.decode(bytes), Arrays.toString(bytes));
@@ -76,7 +80,7 @@ final class JsonCheck {
     private static Object orInvalid(Supplier<Object> conversion) {
         try {
             return conversion.get();
-        } catch (JsonException | ArithmeticException error) {
+        } catch (JsonException | ArithmeticException _) {
             return INVALID;
         }
     }
@@ -98,24 +102,31 @@ final class JsonCheck {
     }
 
     private static Object jackson(String text) {
-        try (JsonParser parser = JACKSON.createParser(text)) {
+        try (JsonParser parser = JACKSON.createParser(ObjectReadContext.empty(), withRawSurrogates(text))) {
             if (parser.nextToken() == null) {
                 return INVALID;
             }
             Object tree = tree(parser);
             return parser.nextToken() == null ? tree : INVALID;
-        } catch (IOException error) {
+        } catch (JacksonException _) {
             return INVALID;
         }
     }
 
-    private static Object tree(JsonParser parser) throws IOException {
+    /** Jackson refuses the escape of an unpaired surrogate, which JSON's grammar allows, but takes the character. */
+    private static String withRawSurrogates(String text) {
+        return ESCAPE.matcher(text).replaceAll(escape -> escape.group(1) == null
+                ? Matcher.quoteReplacement(escape.group())
+                : Character.toString(Integer.parseInt(escape.group(1), 16)));
+    }
+
+    private static Object tree(JsonParser parser) {
         List<Object> elements = new ArrayList<>();
         Map<String, Object> members = new LinkedHashMap<>();
         return switch (parser.currentToken()) {
             case VALUE_NULL -> null;
             case VALUE_TRUE, VALUE_FALSE -> parser.getBooleanValue();
-            case VALUE_STRING -> parser.getText();
+            case VALUE_STRING -> parser.getString();
             case START_ARRAY -> {
                 while (parser.nextToken() != JsonToken.END_ARRAY) {
                     elements.add(tree(parser));
@@ -123,13 +134,13 @@ final class JsonCheck {
                 yield elements;
             }
             case START_OBJECT -> {
-                for (String name = parser.nextFieldName(); name != null; name = parser.nextFieldName()) {
+                for (String name = parser.nextName(); name != null; name = parser.nextName()) {
                     parser.nextToken();
                     members.put(name, tree(parser));
                 }
                 yield members;
             }
-            default -> new Numeral(parser.getText());
+            default -> new Numeral(parser.getString());
         };
     }
 }

@@ -4,8 +4,7 @@
   <artifactId>provided</artifactId>
   <version>1</version>
   <properties>
-    <maven.compiler.source>17</maven.compiler.source>
-    <maven.compiler.target>17</maven.compiler.target>
+    <maven.compiler.release>25</maven.compiler.release>
   </properties>
   <dependencies>
     <dependency>
@@ -13,6 +12,7 @@
       <artifactId>rules</artifactId>
       <version>1</version>
     </dependency>
+    <!-- Older: the stand-ins imitate Pulsar 4.2. -->
     <dependency>
       <groupId>org.apache.pulsar</groupId>
       <artifactId>pulsar-broker</artifactId>

@@ -1,11 +1,6 @@
 package uploads;
 
-import java.math.BigDecimal;
-import java.util.List;
-import java.util.Map;
-import java.util.Optional;
-import java.util.Set;
-import java.util.regex.Pattern;
+import module java.base;
 import weir.Default;
 import weir.Field;
 import weir.Filter;
@@ -13,7 +8,7 @@ import weir.Json;
 import weir.Message;
 import weir.Verdict;
 
-/** A filter for the SDK, with each type of configuration. It compares a value with {@code want}. */
+/** A filter for the SDK, with each type of configuration, in Java 25. It compares a value with {@code want}. */
 public final class Configured implements Filter {
     private final Config config;
 
@@ -38,7 +33,8 @@ public final class Configured implements Filter {
     }
 
     public Configured(Config config) {
-        this.config = config;
+        this.config = Objects.requireNonNull(config);
+        super();
     }
 
     @Override
@@ -59,6 +55,8 @@ public final class Configured implements Filter {
             case "json" -> message.json();
             case "total" -> message.json().get("order").get("totals").get(1).asDecimal();
             case "number" -> message.number(message.text()).orElse(-1);
+            case "patterns" -> Stream.of(config.ranges().getLast(), new Range(0, 1), config.level(), Level.LOW, null)
+                    .map(Configured::describe).toList().reversed();
             case "declined" -> message.role();
             default -> throw new IllegalArgumentException(name);
         });
@@ -66,5 +64,15 @@ public final class Configured implements Filter {
             throw new IllegalStateException("got " + got);
         }
         return Verdict.ACCEPT;
+    }
+
+    private static String describe(Object value) {
+        return switch (value) {
+            case Range(long from, int to) when from > 0 -> from + ".." + to;
+            case Range(_, int to) -> ".." + to;
+            case Level.HIGH -> "high";
+            case Level _ -> "level";
+            case null, default -> "other";
+        };
     }
 }

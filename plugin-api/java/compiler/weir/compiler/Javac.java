@@ -31,15 +31,28 @@ import javax.tools.ToolProvider;
 
 /** Compiles one uploaded source file in memory. */
 final class Javac {
-    private static final List<String> OPTIONS =
-            List.of("-proc:none", "-implicit:none", "--release", "17", "-Xmaxerrs", "3", "-nowarn");
+    private static final String RELEASE = "25";
+    /**
+     * An upload does not name its release, and one that is valid in this one keeps its meaning. Later releases reserve
+     * {@code _}, and add methods such as {@code List.getFirst}, which can clash with a class's own or hide those of an
+     * enclosing class.
+     */
+    private static final String COMPATIBLE_RELEASE = "17";
     private static final int MAX_LINE_CHARS = 200;
 
     private Javac() {
     }
 
-    /** Returns the class files by their internal names. */
+    /** Returns the class files by their internal names. A refusal has the errors for the current release. */
     static Map<String, byte[]> compile(String text, List<File> classPath) throws IOException {
+        try {
+            return compile(text, classPath, COMPATIBLE_RELEASE);
+        } catch (Refusal _) {
+            return compile(text, classPath, RELEASE);
+        }
+    }
+
+    private static Map<String, byte[]> compile(String text, List<File> classPath, String release) throws IOException {
         JavaCompiler javac = ToolProvider.getSystemJavaCompiler();
         if (javac == null) {
             throw new IOException("this Java installation has no compiler; weir needs a JDK");
@@ -52,8 +65,9 @@ final class Javac {
             // Plug-ins that start by themselves are found on this path, even with -proc:none.
             files.setLocation(StandardLocation.ANNOTATION_PROCESSOR_PATH, List.of());
             Source source = new Source(text);
+            var options = List.of("-proc:none", "-implicit:none", "--release", release, "-Xmaxerrs", "3", "-nowarn");
             JavacTask task =
-                    (JavacTask) javac.getTask(new StringWriter(), output, diagnostics, OPTIONS, null, List.of(source));
+                    (JavacTask) javac.getTask(new StringWriter(), output, diagnostics, options, null, List.of(source));
             task.parse().forEach(source::nameAfter);
             requireNoErrors(diagnostics, source);
             task.generate();

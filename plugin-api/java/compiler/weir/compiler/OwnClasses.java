@@ -71,8 +71,8 @@ final class OwnClasses {
         ClassNode node = new ClassNode();
         try {
             new ClassReader(bytes).accept(node, ClassReader.SKIP_CODE);
-        } catch (IllegalArgumentException | IndexOutOfBoundsException error) {
-            throw new Refusal("cannot read the class " + javaName(name) + "; compile it for Java 17");
+        } catch (IllegalArgumentException | IndexOutOfBoundsException _) {
+            throw new Refusal("cannot read the class " + javaName(name) + "; compile it for Java 25");
         }
         if (!node.name.equals(name)) {
             throw new Refusal("the class file for " + javaName(name) + " contains " + javaName(node.name));

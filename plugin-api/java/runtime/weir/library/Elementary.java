@@ -1,7 +1,7 @@
 package weir.library;
 
 /**
- * The functions of {@link Math} that are native code in JDK 17.
+ * The logarithms, and the trigonometric and hyperbolic functions of {@link Math}.
  *
  * <p>They sum power series with twice the precision, so that the result is the nearest double almost always, and well
  * within the error that {@code Math} allows. Libraries are faster, but their tables would be part of every filter that

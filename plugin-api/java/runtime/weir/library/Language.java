@@ -96,6 +96,11 @@ public final class Language {
         return isInstance || value != null && value.getClass().isArray();
     }
 
+    /** Returns the first label from {@code start} on that matches, given that any array matches {@code arrayLabel}. */
+    static int orArrayLabel(Object value, int start, int matched, int arrayLabel) {
+        return start <= arrayLabel && arrayLabel < matched && orArray(value, false) ? arrayLabel : matched;
+    }
+
     /** An instance has one thread, so all that is left of {@code synchronized} is the check for null. */
     static void lock(Object monitor) {
         if (monitor == null) {

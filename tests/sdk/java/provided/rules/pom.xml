@@ -4,10 +4,10 @@
   <artifactId>rules</artifactId>
   <version>1</version>
   <properties>
-    <maven.compiler.source>17</maven.compiler.source>
-    <maven.compiler.target>17</maven.compiler.target>
+    <maven.compiler.release>25</maven.compiler.release>
   </properties>
   <dependencies>
+    <!-- Older: the test is about the last release of fastjson 1, which converts values that 1.2.29 refuses. -->
     <dependency>
       <groupId>com.alibaba</groupId>
       <artifactId>fastjson</artifactId>

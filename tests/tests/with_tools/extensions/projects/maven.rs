@@ -17,14 +17,14 @@ mod full {
         }";
     const ROCKETMQ: &str =
         "<dependency><groupId>org.apache.rocketmq</groupId><artifactId>rocketmq-common</artifactId>
-        <version>4.9.8</version><scope>provided</scope></dependency>";
+        <version>5.5.1</version><scope>provided</scope></dependency>";
     const UNPACK: &str = "<build><plugins><plugin><artifactId>maven-dependency-plugin</artifactId>
         <executions><execution><phase>generate-sources</phase><goals><goal>unpack</goal></goals><configuration>
         <artifactItems><artifactItem><groupId>org.apache.commons</groupId><artifactId>commons-lang3</artifactId>
-        <version>3.12.0</version></artifactItem></artifactItems><includes>**/BitField.class</includes>
+        <version>3.22.0</version></artifactItem></artifactItems><includes>**/BitField.class</includes>
         <outputDirectory>${project.build.outputDirectory}</outputDirectory>
         </configuration></execution></executions></plugin></plugins></build>";
-    const SHADE: &str = "<build><plugins><plugin><artifactId>maven-shade-plugin</artifactId><version>3.6.0</version>
+    const SHADE: &str = "<build><plugins><plugin><artifactId>maven-shade-plugin</artifactId><version>3.6.2</version>
         <executions><execution><goals><goal>shade</goal></goals><configuration><relocations><relocation>
         <pattern>shop</pattern><shadedPattern>shaded</shadedPattern></relocation></relocations></configuration>
         </execution></executions></plugin></plugins></build>";
@@ -52,7 +52,7 @@ mod full {
     }
 
     fn write_top(project: &Project, modules: &str) {
-        let java = "<maven.compiler.source>17</maven.compiler.source><maven.compiler.target>17</maven.compiler.target>";
+        let java = "<maven.compiler.release>25</maven.compiler.release>";
         let content = format!("{PARENT}<packaging>pom</packaging><properties>{java}</properties>{modules}");
         write_pom(project, "../pom.xml", &content);
     }

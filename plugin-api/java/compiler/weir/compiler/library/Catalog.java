@@ -23,9 +23,8 @@ final class Catalog {
             "jdk/internal/access/JavaNetUriAccess",
             "jdk/internal/math/\\w+",
             "jdk/internal/util/(ArraysSupport|DateTimeHelper|DecimalDigits|HexDigits|ImmutableBitSetPredicate)",
-            "jdk/internal/util/(NullableKeyValueHolder|random/\\w+|regex/EmojiData)",
+            "jdk/internal/util/(NullableKeyValueHolder|random/\\w+)",
             "sun/nio/cs/(ISO_8859_1|US_ASCII|UTF_\\w+|Unicode\\w*|Surrogate|HistoricallyNamedCharset)",
-            "sun/security/action/Get(Boolean|Integer|Property)Action",
             "sun/util/calendar/(?!LocalGregorian)\\w+");
 
     /** The classes that neither source supplies, because they need threads, files or data that a component lacks. */
@@ -38,7 +37,7 @@ final class Catalog {
             "java/time/chrono/(Hijrah|Japanese|Minguo|ThaiBuddhist)\\w+",
             "java/util/(ArrayPrefixHelpers|ArraysParallelSortHelpers|JapaneseImperialCalendar|Timer)",
             "java/util/(\\w*ResourceBundle|DualPivotQuicksort\\$(Sorter|\\w*Merger)|Locale\\$(?!Category)\\w+)",
-            "java/util/(random/RandomGeneratorFactory|regex/Grapheme|(stream/)?Tripwire)",
+            "java/util/(random/RandomGeneratorFactory|(stream/)?Tripwire)",
             "java/util/concurrent/(ArrayBlockingQueue|LinkedBlockingDeque)",
             "java/util/stream/[\\w$]*(Task|GathererOp|Gatherers)");
 
@@ -84,8 +83,8 @@ final class Catalog {
             "java/lang/Byte", "parseByte decode valueOf compare compareTo compareUnsigned toUnsignedInt toUnsignedLong",
             "java/lang/Short", "parseShort decode valueOf compare compareTo compareUnsigned toUnsignedInt "
                     + "toUnsignedLong reverseBytes",
-            "java/lang/Integer", "parseInt parseUnsignedInt decode",
-            "java/lang/Long", "parseLong parseUnsignedLong decode valueOf",
+            "java/lang/Integer", "parseInt parseUnsignedInt decode compress expand",
+            "java/lang/Long", "parseLong parseUnsignedLong decode valueOf compress expand",
             "java/lang/Float", "parseFloat toString toHexString compare sum min max",
             "java/lang/Double", "parseDouble toString toHexString compare",
             "java/lang/String", "indent stripIndent transform translateEscapes",
@@ -96,8 +95,6 @@ final class Catalog {
     static final Map<String, Object> CONSTANTS = Map.of(
             "java/lang/Math.negativeZeroFloatBits", (long) Float.floatToRawIntBits(-0f),
             "java/lang/Math.negativeZeroDoubleBits", Double.doubleToRawLongBits(-0d),
-            "java/lang/Math.twoToTheDoubleScaleUp", 0x1p512,
-            "java/lang/Math.twoToTheDoubleScaleDown", 0x1p-512,
             "java/lang/Throwable.jfrTracing", 0,
             "java/util/Tripwire.ENABLED", 0,
             "java/util/stream/Tripwire.ENABLED", 0);

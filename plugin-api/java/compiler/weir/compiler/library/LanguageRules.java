@@ -1,13 +1,16 @@
 package weir.compiler.library;
 
 import java.util.Map;
+import java.util.Set;
 import org.teavm.asm.Opcodes;
+import org.teavm.asm.Type;
 import org.teavm.asm.tree.AbstractInsnNode;
 import org.teavm.asm.tree.ClassNode;
 import org.teavm.asm.tree.FieldInsnNode;
 import org.teavm.asm.tree.InsnList;
 import org.teavm.asm.tree.InsnNode;
 import org.teavm.asm.tree.IntInsnNode;
+import org.teavm.asm.tree.InvokeDynamicInsnNode;
 import org.teavm.asm.tree.JumpInsnNode;
 import org.teavm.asm.tree.LabelNode;
 import org.teavm.asm.tree.LdcInsnNode;
@@ -22,6 +25,7 @@ import org.teavm.asm.tree.VarInsnNode;
 final class LanguageRules {
     private static final String LANGUAGE = "weir/library/Language";
     private static final String ASSERTIONS_DISABLED = "$assertionsDisabled";
+    private static final Set<String> ARRAY_INTERFACES = Set.of("java/io/Serializable", "java/lang/Cloneable");
     private static final Map<Integer, Member> ARITHMETIC = Map.of(
             Opcodes.IDIV, new Member(LANGUAGE, "divide", "(II)I"),
             Opcodes.LDIV, new Member(LANGUAGE, "divide", "(JJ)J"),
@@ -96,6 +100,7 @@ final class LanguageRules {
             case Opcodes.GETSTATIC -> readStatic((FieldInsnNode) instruction);
             case Opcodes.INVOKEVIRTUAL -> PlainSplits.rewrite(code, (MethodInsnNode) instruction);
             case Opcodes.INSTANCEOF -> includeArrays((TypeInsnNode) instruction);
+            case Opcodes.INVOKEDYNAMIC -> includeArrays((InvokeDynamicInsnNode) instruction);
             case Opcodes.INVOKESTATIC -> checkCopy((MethodInsnNode) instruction);
             default -> {
                 if (application && mayThrowImplicitly(instruction.getOpcode())) {
@@ -112,9 +117,24 @@ final class LanguageRules {
 
     /** TeaVM's arrays implement no interface. */
     private void includeArrays(TypeInsnNode test) {
-        if (application && (test.desc.equals("java/io/Serializable") || test.desc.equals("java/lang/Cloneable"))) {
+        if (application && ARRAY_INTERFACES.contains(test.desc)) {
             code.insertBefore(test, new InsnNode(Opcodes.DUP));
             code.insert(test, call("orArray", "(Ljava/lang/Object;Z)Z"));
+        }
+    }
+
+    /** A switch with patterns passes its value and the first label to try, and receives the label that matches. */
+    private void includeArrays(InvokeDynamicInsnNode choice) {
+        if (!application || !choice.bsm.getName().equals("typeSwitch")) {
+            return;
+        }
+        for (int label = 0; label < choice.bsmArgs.length; label++) {
+            if (choice.bsmArgs[label] instanceof Type type && ARRAY_INTERFACES.contains(type.getInternalName())) {
+                method.maxStack += 2;
+                code.insertBefore(choice, new InsnNode(Opcodes.DUP2));
+                code.insert(choice, call("orArrayLabel", "(Ljava/lang/Object;III)I"));
+                code.insert(choice, new LdcInsnNode(label));
+            }
         }
     }
 

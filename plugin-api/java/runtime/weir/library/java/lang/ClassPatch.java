@@ -1,6 +1,6 @@
 package weir.library.java.lang;
 
-/** Adds a method that later JDKs use themselves. */
+/** Adds a method that the JDK uses itself. */
 final class ClassPatch {
     public String getPackageName() {
         var type = (Class<?>) (Object) this;

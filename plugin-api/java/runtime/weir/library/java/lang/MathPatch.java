@@ -4,7 +4,7 @@ import weir.library.Elementary;
 import weir.library.Instructions;
 import weir.runtime.Host;
 
-/** Replaces the native methods of JDK 17, and uses instructions where WebAssembly has them. */
+/** Uses instructions where WebAssembly has them, and {@link Elementary} instead of {@link StrictMath}. */
 final class MathPatch {
     public static double sqrt(double x) {
         return Instructions.sqrt(x);

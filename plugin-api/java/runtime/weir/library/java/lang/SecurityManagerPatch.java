@@ -1,5 +1,5 @@
 package weir.library.java.lang;
 
-/** Names the class, which later JDKs deprecate. */
+/** Names the class, which is deprecated. */
 final class SecurityManagerPatch {
 }

@@ -1,6 +1,6 @@
 package weir.library.java.lang;
 
-/** Adds the order, and methods that later JDKs use themselves. */
+/** Adds the order, and {@code repeat}. */
 final class StringBuilderPatch implements Comparable<StringBuilder> {
     @Override
     public int compareTo(StringBuilder other) {

@@ -126,12 +126,18 @@ public abstract class StringPatch implements CharSequence {
         return Character.isValidCodePoint(codePoint) ? indexOfOriginal(codePoint, from) : -1;
     }
 
+    /** See {@link String#indexOf(int, int, int)}. */
+    public int indexOf(int codePoint, int start, int end) {
+        checkRange(start, end, length());
+        return substring(0, end).indexOf(codePoint, start);
+    }
+
     /** See {@link String#indexOf(String, int)}. */
     public int indexOf(String text, int from) {
         return indexOfOriginal(text, Math.min(from, length()));
     }
 
-    /** Searches a range. Later JDKs have this method, and use it themselves. */
+    /** See {@link String#indexOf(String, int, int)}. */
     public int indexOf(String text, int start, int end) {
         checkRange(start, end, length());
         return substring(0, end).indexOf(text, start);
@@ -224,6 +230,11 @@ public abstract class StringPatch implements CharSequence {
         return plain ? splitAt(pattern.charAt(0), limit) : Pattern.compile(pattern).split(this, limit);
     }
 
+    /** See {@link String#splitWithDelimiters}. */
+    public String[] splitWithDelimiters(String pattern, int limit) {
+        return Pattern.compile(pattern).splitWithDelimiters(this, limit);
+    }
+
     /** Splits at a character. The compiler calls this if the pattern is a suitable constant. */
     public String[] splitAt(char separator) {
         return splitAt(separator, 0);
@@ -292,7 +303,7 @@ public abstract class StringPatch implements CharSequence {
     private static Charset charset(String name) throws UnsupportedEncodingException {
         try {
             return Charset.forName(Objects.requireNonNull(name));
-        } catch (IllegalCharsetNameException error) {
+        } catch (IllegalCharsetNameException _) {
             throw new UnsupportedEncodingException(name);
         }
     }

@@ -32,7 +32,7 @@ final class SystemPatch {
         return switch (name) {
             case "file.encoding" -> "UTF-8";
             case "file.separator" -> "/";
-            case "java.specification.version", "java.version" -> "17";
+            case "java.specification.version", "java.version" -> "25";
             case "line.separator" -> "\n";
             case "path.separator" -> ":";
             default -> null;

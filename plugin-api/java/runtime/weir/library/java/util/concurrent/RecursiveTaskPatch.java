@@ -2,7 +2,7 @@ package weir.library.java.util.concurrent;
 
 import weir.library.StandIn;
 
-/** A task that cannot fork. {@code BigInteger} multiplies with these from JDK 19 on. */
+/** A task that cannot fork. {@code BigInteger} multiplies with these. */
 @StandIn
 abstract class RecursiveTaskPatch<V> {
     private V result;

@@ -3,7 +3,7 @@ package weir.library.jdk.internal.util;
 import weir.library.Messages;
 import weir.library.StandIn;
 
-/** With this class, JDK 25 keeps host names out of messages. Here they stay in. */
+/** With this class, the JDK keeps host names out of messages. Here they stay in. */
 @StandIn
 final class ExceptionsPatch {
     public static boolean enhancedNonSocketExceptions() {

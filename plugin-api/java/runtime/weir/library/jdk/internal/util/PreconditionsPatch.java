@@ -47,7 +47,7 @@ final class PreconditionsPatch {
 
     public static BiFunction<String, List<Number>, RuntimeException> outOfBoundsExceptionFormatter(
             Function<String, RuntimeException> constructor) {
-        return (message, unused) -> constructor.apply(message);
+        return (message, _) -> constructor.apply(message);
     }
 
     private static RuntimeException failure(

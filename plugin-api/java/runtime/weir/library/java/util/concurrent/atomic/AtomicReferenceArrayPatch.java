@@ -2,7 +2,7 @@ package weir.library.java.util.concurrent.atomic;
 
 import weir.library.StandIn;
 
-/** With one thread, this is a plain array. Later JDKs use it for caches. */
+/** With one thread, this is a plain array. The JDK uses it for caches. */
 @StandIn
 final class AtomicReferenceArrayPatch<E> {
     private final Object[] elements;
