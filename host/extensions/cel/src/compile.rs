@@ -8,6 +8,7 @@ use cel::{IdedExpr, ParseErrors};
 use crate::program::Program;
 use crate::reach::narrow;
 use crate::rewrite::{Invalid, MAX_DEPTH, rewrite, too_deep};
+use crate::syntax::Standard;
 
 /// Maximum length of an expression, in bytes. The parser takes quadratic time on a chain of calls.
 pub const MAX_CEL_EXPRESSION: usize = 4096;
@@ -50,13 +51,14 @@ pub(crate) fn compile(text: &str) -> Result<Program, CelError> {
 /// Parses an expression. Unless it has been compiled, this needs the parser's stack.
 pub(crate) fn parse(text: &str) -> Result<IdedExpr, ParseErrors> {
     let parser = PrattParser::new().max_recursion_depth(MAX_DEPTH);
-    parser.enable_ident_escape_syntax(true).enable_optional_syntax(true).parse(text)
+    parser.enable_ident_escape_syntax(true).enable_optional_syntax(true).parse(&Standard::new(text).text)
 }
 
 /// Returns the byte offset of a node. The parser reveals offsets only with an error, so this provokes one.
 fn offset_of(text: &str, node: u64) -> Option<usize> {
     let errors = parse(&format!("{text}\n)")).err()?.errors;
-    Some(errors.first()?.source_info.as_ref()?.offset_for(node)?.0 as usize)
+    let (offset, _) = errors.first()?.source_info.as_ref()?.offset_for(node)?;
+    Some(Standard::new(text).written_offset(offset as usize))
 }
 
 fn syntax_error(text: &str, ParseErrors { errors }: &ParseErrors) -> CelError {
@@ -65,15 +67,16 @@ fn syntax_error(text: &str, ParseErrors { errors }: &ParseErrors) -> CelError {
         return error_at(text, 0, too_deep());
     };
     let (line, column) = (first.pos.0.unsigned_abs(), first.pos.1.unsigned_abs());
-    let line_start: usize = text.split_inclusive('\n').take(line - 1).map(str::len).sum();
-    let offset = text.floor_char_boundary(line_start + column.saturating_sub(1));
+    let standard = Standard::new(text);
+    let line_start: usize = standard.text.split_inclusive('\n').take(line - 1).map(str::len).sum();
+    let offset = text.floor_char_boundary(standard.written_offset(line_start + column.saturating_sub(1)));
     if is_too_deep {
         return error_at(text, offset, too_deep());
     }
     let message = first.msg.trim_start_matches("Syntax error: ").replace("mismatched input", "unexpected");
     let message =
         message.replace(" expecting", ", expected").replace("'<EOF>'", "end").replace("<EOF>", "the end");
-    let hint = hint(&message, &text[offset..]).map(|hint| format!("; {hint}")).unwrap_or_default();
+    let hint = hint(&message, &text[offset..]).map_or_default(|hint| format!("; {hint}"));
     error_at(text, offset, format!("syntax error: {message}{hint}"))
 }
 

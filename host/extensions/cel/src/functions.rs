@@ -16,7 +16,6 @@ use cel::{Context, Env, ExecutionError};
 
 pub(crate) use self::compare::plain_order;
 pub(crate) use self::convert::{to_duration, to_int, to_timestamp};
-pub(crate) use self::strings::call_method;
 use crate::budget;
 use crate::value::boolean;
 
@@ -128,7 +127,7 @@ static ENV: LazyLock<Arc<Env>> = LazyLock::new(|| {
     }
     for &(name, arities, function) in HELPERS.iter().chain(REPLACEMENTS) {
         for &arity in arities {
-            let parameters = (0..arity).map(|_| DYN_TYPE).collect();
+            let parameters: Vec<_> = (0..arity).map(|_| DYN_TYPE).collect();
             env.add_overload(name, &format!("{name}/{arity}"), parameters, function)
                 .expect("function names are unique");
         }
@@ -172,6 +171,17 @@ fn library<'v>(name: &str, value: &(dyn Val + 'v)) -> Result<Box<dyn Val + 'v>, 
     let args = vec![CowVal::Borrowed(value)];
     let function = ENV.find_overload(name, &args).ok_or_else(|| wrong_types(name, &[value]))?;
     function(args).map(CowVal::into_owned)
+}
+
+/// Calls a method of the library on the first operand.
+pub(crate) fn call_method<'v>(
+    name: &str,
+    operands: &[&(dyn Val + 'v)],
+) -> Result<Box<dyn Val + 'v>, ExecutionError> {
+    let args: Vec<_> = operands.iter().copied().map(CowVal::Borrowed).collect();
+    let method = ENV.function(name).and_then(|overloads| overloads.find_overload(true, &args));
+    let method = method.ok_or_else(|| wrong_types(name, operands))?;
+    method(args).map(CowVal::into_owned)
 }
 
 pub(crate) fn wrong_types(function: &str, args: &[&dyn Val]) -> ExecutionError {

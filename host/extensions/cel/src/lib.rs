@@ -1,7 +1,8 @@
 //! CEL expressions over messages, for the built-in filter `weir.Cel`.
 //!
-//! The `cel` crate parses and evaluates, but has no limit on its work. Expressions can come from any consumer,
-//! and nothing interrupts native code, so this crate rewrites the syntax tree to pay for its work from a budget.
+//! The `cel` crate parses and evaluates, but can limit only the iterations of loops. Expressions can come from any
+//! consumer, and nothing interrupts native code, so this crate rewrites the syntax tree to pay for its work from a
+//! budget.
 //!
 //! Reading order, bottom-up:
 //!
@@ -13,7 +14,7 @@
 //! | `payload` | The decoded parts of a payload, as CEL values |
 //! | `functions`, `pattern` | The operations that the rewritten tree calls, which are metered and respect that meaning |
 //! | `plan`, `program`, `operand` | A compiled expression, its inputs, and their unboxed values |
-//! | `check`, `rewrite`, `compile` | Turn text into a program |
+//! | `syntax`, `check`, `rewrite`, `compile` | Turn text into a program |
 //! | `evaluate` | Runs a program on one message |
 //! | `explain`, `lint`, `absent` | Find the condition that is false, and mistakes that a schema or the messages reveal |
 //! | `reach`, `comparisons` | Find the parts of the payload on which the result depends, and what it expects of them |
@@ -39,6 +40,7 @@ mod plan;
 mod program;
 mod reach;
 mod rewrite;
+mod syntax;
 #[cfg(test)]
 mod tests;
 mod time;

@@ -50,8 +50,7 @@ impl Moment {
 
     /// Parses CEL's notation of a duration, and also days and longer units.
     pub(crate) fn parse_span(text: &str) -> Option<Self> {
-        let length =
-            humantime::parse_duration(text.strip_prefix(['-', '+']).unwrap_or(text)).ok()?.as_nanos();
+        let length = humantime::parse_duration(text.trim_prefix(['-', '+'])).ok()?.as_nanos();
         let sign = if text.starts_with('-') { -1 } else { 1 };
         Some(Self { role: Role::Span, ..Self::instant(sign * i128::try_from(length).ok()?) })
     }

@@ -82,7 +82,7 @@ impl Program {
                 Field::Property(name) => path_name("properties", &[name.to_string()]),
                 other => {
                     let variable = VARIABLES.into_iter().find(|(_, field, _)| field == other);
-                    variable.map(|(name, ..)| name).unwrap_or_default().to_owned()
+                    variable.map_or_default(|(name, ..)| name).to_owned()
                 }
             },
         }

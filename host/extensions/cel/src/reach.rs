@@ -31,7 +31,7 @@ struct Tracer {
 
 /// Traces an expression that has been compiled.
 pub(crate) fn payload_reads(expression: &str) -> Vec<PayloadRead> {
-    parse(expression).map(|tree| trace(&tree, ReadExtent::Presence)).unwrap_or_default()
+    parse(expression).map_or_default(|tree| trace(&tree, ReadExtent::Presence))
 }
 
 fn trace(tree: &IdedExpr, searched: ReadExtent) -> Vec<PayloadRead> {
@@ -126,7 +126,7 @@ impl Tracer {
         match &node.expr {
             Expr::Ident(name) => {
                 let found = self.variables.iter().rfind(|(known, _)| known == name);
-                return found.map(|(_, parts)| parts.clone()).unwrap_or_default();
+                return found.map_or_default(|(_, parts)| parts.clone());
             }
             Expr::Select(select) => {
                 let field = inner(self.visit(&select.operand), Some(&select.field));
@@ -281,7 +281,7 @@ mod tests {
             ("payload_text.contains('x')", "**"),
         ] {
             let found = payload_reads(expression).into_iter().find(|read| !rules.names(read));
-            assert_eq!(found.map(|read| read.to_string()).unwrap_or_default(), hidden, "{expression}");
+            assert_eq!(found.map_or_default(|read| read.to_string()), hidden, "{expression}");
         }
     }
 }

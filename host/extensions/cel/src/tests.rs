@@ -1,5 +1,6 @@
 mod plan;
 mod schemas;
+mod syntax;
 mod tables;
 mod tools;
 
@@ -227,9 +228,9 @@ fn invalid_expressions_are_refused_with_position_and_hint() {
         ("", 1, "syntax error"),
         ("has(key)", 5, "key != null"),
         ("key.startswith('a')", 15, "did you mean `startsWith`"),
-        ("_f(1)", 1, "unknown function"),
-        (".matches(key, key)", 1, "unknown function"),
-        ("contains(key, 'a')", 1, "write text.contains("),
+        ("_f(1)", 3, "unknown function"),
+        (".matches(key, key)", 9, "unknown function"),
+        ("contains(key, 'a')", 9, "write text.contains("),
         ("properties.n == 7", 14, "convert the string with int("),
         ("properties.n in [1, 2]", 14, "convert the string with int("),
         ("list == 'a'", 6, "a type and a string"),
@@ -238,11 +239,11 @@ fn invalid_expressions_are_refused_with_position_and_hint() {
         ("key.matches(payload.a)", 12, "needs a string literal"),
         ("key.matches('(')", 12, "invalid pattern"),
         ("key.matches('(a{999}){999}')", 12, "size limit"),
-        ("publish_time > timestamp('today')", 16, "expects an RFC 3339 time"),
-        ("duration('1 fortnight') > 0", 1, "expects a duration"),
+        ("publish_time > timestamp('today')", 25, "expects an RFC 3339 time"),
+        ("duration('1 fortnight') > 0", 9, "expects a duration"),
         ("publish_time.getHours('Mars') == 1", 22, "the time zone is neither"),
         ("math.floor() == 1", 11, "write math.floor(number)"),
-        ("A{b: 1} == 1", 1, "not supported"),
+        ("A{b: 1} == 1", 2, "not supported"),
     ] {
         let error = compile(expression).err().expect(expression).to_string();
         let is_located = error.starts_with(&format!("at character {position} of"));
@@ -259,7 +260,7 @@ fn nesting_is_refused_or_fits_half_a_worker_stack() {
             ("[", "]"),
             ("{1:", "}"),
             ("dyn(", ")"),
-            ("!-", ""),
+            ("-(", ")"),
             ("", "+1"),
             ("", ".a"),
             ("", "[0]"),

@@ -1,15 +1,14 @@
 //! The operands of `&&`, as the author wrote them. The syntax tree has no text, so this reads the tokens.
 
-use cel::parser::pratt_parser::{Lexer, TokenKind};
+use cel::parser::pratt_parser::TokenKind;
+
+use crate::syntax;
 
 /// Splits a valid expression into conditions that must all be true. If its outermost operator is not `&&`, that is
 /// the whole expression.
 pub(super) fn split(expression: &str) -> Vec<&str> {
-    let mut lexer = Lexer::new(expression);
-    let tokens = std::iter::repeat_with(|| lexer.lex());
-    let tokens: Vec<Token> = tokens
-        .take_while(|token| !matches!(token.kind, TokenKind::TokEnd | TokenKind::TokError))
-        .filter(|token| !matches!(token.kind, TokenKind::TokWhitespace | TokenKind::TokComment))
+    let tokens: Vec<Token> = syntax::tokens(expression)
+        .into_iter()
         .scan(0_usize, |depth, token| {
             let is_open = matches!(
                 token.kind,

@@ -2,13 +2,11 @@
 
 #![expect(clippy::needless_pass_by_value, reason = "the library's signature")]
 
-use cel::common::ast::{CallExpr, Expr};
 use cel::common::types::{CelList, CelMap};
 use cel::common::value::{CowVal, Val};
-use cel::{ExecutionError, IdedExpr, Value};
 
 use super::convert::all_digits;
-use super::{Args, CONTEXT, CallResult, wrong_types};
+use super::{Args, CallResult, call_method, wrong_types};
 use crate::budget::{self, BYTES_PER_STEP};
 use crate::failure::refused;
 use crate::pattern::Pattern;
@@ -54,7 +52,7 @@ pub(super) fn metered_method<'b, 'v>(mut args: Args<'b, 'v>) -> CallResult<'b, '
     if name == "format" && would_round(text(0), &*args[args.len() - 1]) {
         return Err(refused("format would round a long number; convert it with string(...) first"));
     }
-    let result = call_method(name, args.into_iter().map(CowVal::into_owned))?;
+    let result = call_method(name, &Vec::from_iter(args.iter().map(|arg| &**arg)))?;
     budget::charge_value(&*result)?;
     Ok(CowVal::Owned(result))
 }
@@ -75,19 +73,4 @@ fn has_long_number(value: &dyn Val) -> bool {
         (_, Some(map)) => map.values().any(|item| has_long_number(&**item)),
         _ => all_digits(value).is_some(),
     }
-}
-
-/// Calls a method of the library on the first operand. The library offers that only through an expression.
-pub(crate) fn call_method<'v>(
-    name: &str,
-    operands: impl IntoIterator<Item = Box<dyn Val + 'v>>,
-) -> Result<Box<dyn Val + 'v>, ExecutionError> {
-    let (mut scope, mut args) = (CONTEXT.new_inner_scope(), Vec::new());
-    for (variable, operand) in ["a", "b", "c", "d"].into_iter().zip(operands) {
-        scope.add_variable_as_val(variable, operand);
-        args.push(IdedExpr { id: 0, expr: Expr::Ident(variable.to_owned()) });
-    }
-    let target = Some(Box::new(args.remove(0)));
-    let call = IdedExpr { id: 0, expr: Expr::Call(CallExpr { func_name: name.to_owned(), target, args }) };
-    Value::resolve_val(&call, &scope).map(CowVal::into_owned)
 }

@@ -190,7 +190,7 @@ impl<'a> Translator<'a> {
             _ => {
                 let name = if self.eat("{") { self.until("}")?.to_owned() } else { self.next()?.to_string() };
                 is_negated ^= name.starts_with('^');
-                let name = name.strip_prefix('^').unwrap_or(&name);
+                let name = name.trim_prefix('^');
                 let of = |property: &str| table(&format!(r"\p{{{property}={name}}}"));
                 of("gc")
                     .or_else(|| of("sc"))
@@ -206,7 +206,7 @@ impl<'a> Translator<'a> {
         let (mut named, mut listed) = (ClassUnicode::empty(), Vec::new());
         while std::mem::take(&mut is_first) || !self.eat("]") {
             if let Some((name, rest)) = self.rest.strip_prefix("[:").and_then(|rest| rest.split_once(":]")) {
-                let plain = name.strip_prefix('^').unwrap_or(name);
+                let plain = name.trim_prefix('^');
                 // `regex-syntax` reads an unknown name as a list of characters.
                 regex_syntax::ast::ClassAsciiKind::from_name(plain)?;
                 named.union(&negated(self.folded(table(&format!("[[:{plain}:]]"))?), plain != name));

@@ -99,7 +99,7 @@ impl Rewriter {
             && check::takes_zone(name)
         {
             let epoch = functions::to_timestamp(&CelInt::from(0)).map_err(invalid)?;
-            functions::call_method(name, [epoch, Box::new(zone.clone())]).map_err(invalid)?;
+            functions::call_method(name, &[&*epoch, zone]).map_err(invalid)?;
         }
         let mut operands = operands.into_iter().map(|operand| operand.expr);
         let rewritten = match (name, literal) {
