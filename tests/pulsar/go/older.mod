@@ -1,7 +1,8 @@
 module weir/tests/pulsar
 
-go 1.24.0
+go 1.27.0
 
+// Older, because the tests are about this client, with the dependencies that it selects.
 require github.com/apache/pulsar-client-go v0.19.0
 
 require (
