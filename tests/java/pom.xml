@@ -21,7 +21,7 @@
   </dependencies>
   <profiles>
     <profile>
-      <!-- The hook that signs requests. The newest client includes it. -->
+      <!-- The hook that signs requests. The clients from 5.4.0 include it. -->
       <id>acl</id>
       <activation>
         <property>
@@ -44,7 +44,7 @@
         <plugin>
           <groupId>org.apache.maven.plugins</groupId>
           <artifactId>maven-dependency-plugin</artifactId>
-          <version>3.6.1</version>
+          <version>3.11.0</version>
         </plugin>
       </plugins>
     </pluginManagement>

@@ -372,7 +372,7 @@ def stored_filter_applies_on_every_instance(fixture):
 def run_java(fixture, *arguments):
     """Runs a program of tests/pulsar/versions with the release's jars, and returns its lines."""
     class_path = f"{fixture.release}/classes:{(fixture.release / 'classpath').read_text()}"
-    command = [fixture.release / "jdk/bin/java", "-XX:TieredStopAtLevel=1", "-cp", class_path, *arguments]
+    command = ["java", "-XX:TieredStopAtLevel=1", "-cp", class_path, *arguments]
     return subprocess.check_output(command, text=True, timeout=2 * TIMEOUT_SECONDS).splitlines()
 
 

@@ -70,7 +70,7 @@ pub fn workspace() -> &'static Path {
 #[track_caller]
 pub fn require(path: &Path, make: &str) {
     let tiers_without_it: &[&str] = match make {
-        "python" | "java" | "go" | "pulsar-clients" | "payload-drivers" => &["rust_only"],
+        "python" | "java" | "go" | "pulsar-clients" | "payload-drivers" | "newest-clients" => &["rust_only"],
         "rocketmq" | "pulsar-broker" | "pulsar-proxy" | "pulsar-4.0" | "older-go" => {
             &["rust_only", "with_clients"]
         }

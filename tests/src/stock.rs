@@ -42,7 +42,7 @@ use crate::wait::TEST_TIMEOUT;
 /// A stock client and its version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Client {
-    /// The Java client of this version: 4.2.4, 4.1.1, 4.0.9 or 2.10.6.
+    /// The Java client of this version: 5.0.2, 4.2.4, 4.1.1, 4.0.9 or 2.10.6.
     Java(&'static str),
     /// The Python client, which wraps the C++ client.
     Python,

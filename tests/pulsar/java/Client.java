@@ -37,7 +37,6 @@ import org.apache.pulsar.client.api.SubscriptionInitialPosition;
 import org.apache.pulsar.client.api.SubscriptionType;
 import org.apache.pulsar.client.api.TypedMessageBuilder;
 import org.apache.pulsar.client.api.transaction.Transaction;
-import org.apache.pulsar.client.impl.BatchMessageIdImpl;
 import org.bouncycastle.openssl.jcajce.JcaPEMWriter;
 
 /** The stock Java client, told what to do by lines: `tests/src/stock.rs` says which. */
@@ -198,7 +197,8 @@ public class Client {
                 return "ok\tid=" + RECEIVED.get(given.get("payload")).getMessageId();
             case "measure":
                 MessageId id = RECEIVED.get(given.get("payload")).getMessageId();
-                return "ok\tsize=" + ((BatchMessageIdImpl) id).getBatchSize();
+                // The class of the ID is in another package from 5.0, and 2.10 has no interface with this method.
+                return "ok\tsize=" + id.getClass().getMethod("getBatchSize").invoke(id);
             case "stamp":
                 Message<byte[]> stamped = RECEIVED.get(given.get("payload"));
                 return "ok\ttime=" + stamped.getBrokerPublishTime().orElse(null)

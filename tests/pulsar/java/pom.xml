@@ -15,11 +15,11 @@
     <dependency>
       <groupId>com.github.ben-manes.caffeine</groupId>
       <artifactId>caffeine</artifactId>
-      <version>3.2.4</version>
+      <version>3.3.1</version>
     </dependency>
   </dependencies>
   <profiles>
-    <!-- Only the newest admin client is tested. -->
+    <!-- Only this admin client is tested. -->
     <profile>
       <id>admin</id>
       <activation>
@@ -43,7 +43,7 @@
         <plugin>
           <groupId>org.apache.maven.plugins</groupId>
           <artifactId>maven-dependency-plugin</artifactId>
-          <version>3.6.1</version>
+          <version>3.11.0</version>
         </plugin>
       </plugins>
     </pluginManagement>

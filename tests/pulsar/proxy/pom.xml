@@ -6,6 +6,7 @@
   <version>1</version>
   <packaging>pom</packaging>
   <properties>
+    <!-- Older, because docs/performance.md compares the gateway with this release. -->
     <pulsar.version>4.0.8</pulsar.version>
   </properties>
   <dependencyManagement>
@@ -53,7 +54,7 @@
         <plugin>
           <groupId>org.apache.maven.plugins</groupId>
           <artifactId>maven-dependency-plugin</artifactId>
-          <version>3.6.1</version>
+          <version>3.11.0</version>
         </plugin>
       </plugins>
     </pluginManagement>

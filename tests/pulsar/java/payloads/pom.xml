@@ -6,6 +6,7 @@
   <version>1</version>
   <packaging>pom</packaging>
   <properties>
+    <!-- Older, because the Pulsar client is built against it. -->
     <protobuf>3.25.5</protobuf>
     <processor>x86_64</processor>
   </properties>
@@ -42,7 +43,7 @@
         <plugin>
           <groupId>org.apache.maven.plugins</groupId>
           <artifactId>maven-dependency-plugin</artifactId>
-          <version>3.6.1</version>
+          <version>3.11.0</version>
         </plugin>
       </plugins>
     </pluginManagement>

@@ -3,7 +3,7 @@
 use weir_tests::pulsar_cluster::PulsarCluster;
 
 use crate::with_clients::project::compatibility::page::{self, Section};
-use crate::with_clients::project::compatibility::{Server, columns, start};
+use crate::with_clients::project::compatibility::{Server, check_newest_java_client, columns, start};
 
 #[test]
 fn compatibility_page_matches_stock_clients_through_gateway() {
@@ -11,4 +11,15 @@ fn compatibility_page_matches_stock_clients_through_gateway() {
     let weir = start(cluster.gateway());
     let columns = columns(Server::of(&weir, Some(cluster)));
     page::check(&Section::Gateway, &columns);
+}
+
+mod full {
+    use super::*;
+
+    #[test]
+    fn newest_java_client_works_through_gateway() {
+        let cluster = PulsarCluster::shared();
+        let weir = start(cluster.gateway());
+        check_newest_java_client(Server::of(&weir, Some(cluster)));
+    }
 }

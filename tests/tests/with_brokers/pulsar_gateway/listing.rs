@@ -273,7 +273,7 @@ fn listing_follows_names_partitions_and_properties() {
     }
     let secrets = Secrets::new();
     let login = Login { token_file: Some(secrets.write("token", token("admin"))), ..Login::default() };
-    let mut tool = pulsar_admin_as("5.0.1", &format!("http://{}", relay.admin), &login);
+    let mut tool = pulsar_admin_as("5.0.2", &format!("http://{}", relay.admin), &login);
     let reply = tool.request(&format!("topics list {name}")).unwrap().unwrap();
     assert!(reply["printed"].contains(&idle), "{reply:?}");
     let with_properties = format!("/admin/v2/namespaces/{name}/topics?mode=ALL&properties=env=prod");

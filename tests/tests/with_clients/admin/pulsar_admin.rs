@@ -38,7 +38,7 @@ fn run_all(version: &str) {
 
 #[test]
 fn pulsar_admin_5_works_unchanged() {
-    run_all("5.0.1");
+    run_all("5.0.2");
 }
 
 mod full {

@@ -11,7 +11,7 @@ use weir_tests::pulsar_cluster::PulsarCluster;
 use weir_tests::reference::{self, BrokerAddresses};
 use weir_tests::stock::{CLIENTS, Client};
 use weir_tests::weir::{Home, Weir};
-use weir_tests::workspace;
+use weir_tests::{require, target, workspace};
 
 use features::FeatureFailure::{Unresponsive, Unsupported};
 use features::{FEATURES, FeatureFailure, Outcome, TestClient};
@@ -83,6 +83,19 @@ pub(crate) fn columns(server: Server) -> Vec<Column> {
     columns.into_iter().collect()
 }
 
+/// Checks that every feature that works with the first Java client of the table also works with the newest one.
+pub(crate) fn check_newest_java_client(server: Server) {
+    require(&target().join("pulsar/java-5.0.2/.ready"), "newest-clients");
+    let [listed, newest] = [CLIENTS[0], Client::Java("5.0.2")].map(|client| column(client, server));
+    let mut lost = Vec::new();
+    for (((feature, _), listed), newest) in FEATURES.iter().zip(listed).zip(newest) {
+        if let (Some(Ok(())), Some(Err(failure))) = (listed, newest) {
+            lost.push(format!("{feature}: {failure}"));
+        }
+    }
+    assert!(lost.is_empty(), "{lost:#?}");
+}
+
 /// Returns a label and the failure for each cell that did not succeed.
 fn exceptions(columns: &[Column]) -> Vec<(String, &FeatureFailure)> {
     let mut lines = Vec::new();
@@ -118,4 +131,14 @@ fn compatibility_page_matches_stock_clients_on_the_embedded_broker() {
     let weir = start(Home::new().set(&format!("limits.max-message-size={MAX_MESSAGE_SIZE}")));
     let columns = columns(Server::of(&weir, None));
     page::check(&Section::Embedded, &columns);
+}
+
+mod full {
+    use super::*;
+
+    #[test]
+    fn newest_java_client_works_on_the_embedded_broker() {
+        let weir = start(Home::new().set(&format!("limits.max-message-size={MAX_MESSAGE_SIZE}")));
+        check_newest_java_client(Server::of(&weir, None));
+    }
 }

@@ -218,6 +218,12 @@ mod full {
     }
 
     #[test]
+    fn newest_client_sends_and_receives_with_filters() {
+        weir_tests::require(&weir_tests::target().join("java/5.5.1/.ready"), "newest-clients");
+        check_version("5.5.1");
+    }
+
+    #[test]
     fn old_client_reads_messages_compressed_by_new_client() {
         let weir = Home::new().start();
         for (topic, codec) in [("L", "LZ4"), ("Z", "ZSTD")] {

@@ -40,6 +40,7 @@ timeout, so look for the cause in weir's log or status. A mistake, such as a mis
 
 | Client | What was tried | Note |
 | --- | --- | --- |
+| Java 5.0.2 | `make test-full` checks, in both modes, that it has every feature that the tables show for Java 4.2.4 | |
 | Go 0.19.0 | `make test-full` compares its deliveries with those on Pulsar | |
 | DotPulsar 5.3.1 (.NET) | Filtered batches and their acknowledgements, in both modes, once. No test runs it | It can silently lose a consumer when the server closes several at once, also without weir |
 
