@@ -3,8 +3,6 @@
 //! They are checked-in files, so that building an extension needs no tool other than cargo. Run with
 //! `WEIR_BLESS=1` to regenerate them.
 
-#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
-
 use std::path::Path;
 
 use wit_component::{StringEncoding, metadata};
@@ -31,7 +29,7 @@ fn check(wit: &str, world: &str, file: &str) {
     let mut resolve = Resolve::default();
     let package = resolve.push_str("weir.wit", wit).unwrap();
     let world = resolve.select_world(&[package], Some(world)).unwrap();
-    let encoded = metadata::encode(&resolve, world, StringEncoding::UTF8, None).unwrap();
+    let encoded = metadata::encode(&resolve, world, StringEncoding::UTF8, None, false).unwrap();
 
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/component").join(file);
     if std::env::var_os("WEIR_BLESS").is_some() {

@@ -3,8 +3,6 @@
 //! A message is valid, invalid, or fails. That does not depend on `select`, so two subscriptions with the same schema
 //! never both reject a message.
 
-mod multiple_of;
-
 use jsonschema::{PatternOptions, Retrieve, Uri, Validator};
 use serde::de::IgnoredAny;
 use serde_json::Value;
@@ -45,8 +43,7 @@ impl MessageFilter for JsonSchema {
         let options = jsonschema::options()
             .with_retriever(NoRetrieval)
             // The default engine backtracks, and reports a mismatch when it gives up.
-            .with_pattern_options(PatternOptions::regex())
-            .with_keyword("multipleOf", multiple_of::compile);
+            .with_pattern_options(PatternOptions::regex());
         let validator = options.build(&schema).map_err(|error| {
             Error::new(format_args!("cannot use schema{}: {error}", error.instance_path()))
         })?;
@@ -87,7 +84,7 @@ fn parse_payload(message: &Message<'_>) -> Result<Option<Value>, Error> {
     }
     let Some(text) = text else { return Ok(None) };
     // RFC 8259 lets a parser ignore a byte order mark, and weir's own does.
-    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+    let text = text.trim_prefix('\u{feff}');
     match serde_json::from_str(text) {
         Ok(value) => Ok(Some(value)),
         // Skipping a value checks only its syntax, at any depth.

@@ -51,7 +51,7 @@ pub(super) async fn handle(admin: &Shared, request: Request) -> ApiResult<Outcom
         ));
     }
     let relay = Relay { gateway, parts: &parts, peer };
-    let trimmed = path.strip_suffix('/').unwrap_or(path);
+    let trimmed = path.trim_suffix('/');
     if embedded::is_served_by_gateway(&parts.method, trimmed) {
         let permission = relay.send(&Method::GET, &same_right(trimmed), None, Bytes::new()).await?;
         return Ok(if permission.status().is_success() {
@@ -183,7 +183,7 @@ fn stays_in_place(path: &str) -> bool {
             .and_then(|hex| u8::from_str_radix(hex, 16).ok())
             .is_some_and(|byte| byte.is_ascii_alphanumeric())
     };
-    let inner = path.strip_suffix('/').unwrap_or(path).strip_prefix('/');
+    let inner = path.trim_suffix('/').strip_prefix('/');
     !path.contains(';')
         && !path.split('%').skip(1).any(is_letter)
         && inner.and_then(decode).is_some_and(|decoded| decoded.split(['/', '\\']).all(is_plain))

@@ -11,7 +11,7 @@ use super::output;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Java {
-    /// Fetch and verify the compiler's jars, and build it. This needs a JDK 17 or later. Repeat it after an upgrade.
+    /// Fetch and verify the compiler's jars, and build it. This needs a JDK 25 or later. Repeat it after an upgrade.
     #[command(after_help = "Example:\n  weir java install /opt/weir-java")]
     Install {
         /// The directory to name in `rocketmq.java-compiler`. Jars that are already in its `lib` are not fetched.

@@ -23,7 +23,7 @@ pub fn tenant_of_target(target: &Target) -> Option<String> {
     };
     let expression = branches::join(&branches::split(pattern).ok()?, |_, _| true);
     // The parsed form, because `a/.*|b/.*` and `a/?.*` also start with `a/`.
-    let parsed = regex_syntax::parse(expression.strip_prefix('^').unwrap_or(&expression)).ok()?;
+    let parsed = regex_syntax::parse(expression.trim_prefix('^')).ok()?;
     let first = if let HirKind::Concat(parts) = parsed.kind() { parts.first()? } else { &parsed };
     let HirKind::Literal(Literal(prefix)) = first.kind() else { return None };
     Some(str::from_utf8(prefix).ok()?.split_once('/')?.0.to_owned())

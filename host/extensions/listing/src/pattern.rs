@@ -235,7 +235,7 @@ fn without_domain(text: &str) -> Result<String, PatternError> {
 /// Extracts the message from the multi-line error text of `regex`.
 fn last_line(error: &str) -> String {
     let line = error.lines().last().unwrap_or(error);
-    line.strip_prefix("error: ").unwrap_or(line).to_owned()
+    line.trim_prefix("error: ").to_owned()
 }
 
 /// Characters that RE2 escapes with a backslash when quoting.
@@ -243,7 +243,7 @@ const ESCAPED_CHARS: &[char] = &['\\', '.', '+', '*', '?', '(', ')', '|', '[', '
 
 /// Returns the name that a pattern quotes, if the pattern is nothing but that name between `^` and `$`.
 pub(crate) fn quoted_name(pattern: &str) -> Option<String> {
-    let quoted = pattern.strip_prefix('^')?.strip_suffix('$')?;
+    let quoted = pattern.strip_circumfix('^', '$')?;
     if let Some(name) = quoted.strip_prefix(r"\Q").and_then(|rest| rest.strip_suffix(r"\E")) {
         return (!name.contains(r"\E")).then(|| name.to_owned());
     }

@@ -69,7 +69,7 @@ pub(crate) fn is_digits(text: &str) -> bool {
 }
 
 pub(crate) fn is_integer(text: &str) -> bool {
-    is_digits(text.strip_prefix('-').unwrap_or(text))
+    is_digits(text.trim_prefix('-'))
 }
 
 fn nanos(length: TimeDelta) -> i128 {

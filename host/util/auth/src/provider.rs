@@ -59,7 +59,7 @@ fn is_on_other_curve(algorithm: Algorithm, key: &DecodingKey) -> bool {
 /// Returns the size of an RSA key, rounded up to whole bytes as ring does.
 fn rsa_bits(key: &DecodingKey) -> Option<usize> {
     let modulus = match key.kind() {
-        DecodingKeyKind::RsaModulusExponent { n, .. } => n.strip_prefix(&[0]).unwrap_or(n),
+        DecodingKeyKind::RsaModulusExponent { n, .. } => n.trim_prefix(&[0]),
         DecodingKeyKind::SecretOrDer(der) if key.family() == AlgorithmFamily::Rsa => {
             Vec::<UintRef<'_>>::from_der(der).ok()?.first()?.as_bytes()
         }
@@ -125,7 +125,7 @@ impl WithAlgorithm<DecodingKey> {
             DecodingKeyKind::SecretOrDer(key) => key,
             DecodingKeyKind::RsaModulusExponent { n, e } => {
                 // Some issuers encode the modulus as a signed number.
-                let key = RsaPublicKeyComponents { n: n.strip_prefix(&[0]).unwrap_or(n), e: e.as_slice() };
+                let key = RsaPublicKeyComponents { n: n.trim_prefix(&[0]), e: e.as_slice() };
                 return rsa.is_some_and(|rsa| key.verify(rsa, message, signature).is_ok());
             }
         };
@@ -144,7 +144,7 @@ impl WithAlgorithm<DecodingKey> {
 
 impl Verifier<Vec<u8>> for WithAlgorithm<DecodingKey> {
     fn verify(&self, message: &[u8], signature: &Vec<u8>) -> std::result::Result<(), signature::Error> {
-        self.is_valid(message, signature).then_some(()).ok_or_else(signature::Error::new)
+        self.is_valid(message, signature).ok_or_else(signature::Error::new)
     }
 }
 

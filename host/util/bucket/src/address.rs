@@ -33,7 +33,7 @@ impl std::str::FromStr for OffloadAddress {
             if ["s3:", "gs:", "azure:"].iter().any(|scheme| text.starts_with(scheme)) {
                 return Err(reject("expected scheme://bucket/prefix".to_owned()));
             }
-            return Ok(address(AddressKind::Directory(text.strip_prefix("file://").unwrap_or(text).into())));
+            return Ok(address(AddressKind::Directory(text.trim_prefix("file://").into())));
         };
         let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         let prefix = prefix.trim_matches('/').to_owned();

@@ -50,7 +50,7 @@ pub fn from_stored<T: DeserializeOwned>(bytes: &[u8]) -> serde_json::Result<T> {
     let text = decode(bytes).map_err(serde_json::Error::custom)?;
     let value = serde_json::from_str(&text)?;
     let is_rounded = |token: &&str| {
-        let digits = token.strip_prefix('-').unwrap_or(token);
+        let digits = token.trim_prefix('-');
         digits.bytes().all(|byte| byte.is_ascii_digit())
             && token.parse::<i64>().is_err()
             && token.parse::<u64>().is_err()

@@ -80,9 +80,9 @@ impl<R: BufRead> Lines<R> {
         if text.contains('\0') {
             return Err(TextError::Nul { line: self.count }.into());
         }
-        let line = text.strip_suffix('\n').unwrap_or(text);
+        let line = text.trim_suffix('\n');
         let is_whole_input = self.count == 1 && line.len() == text.len();
-        let line = line.strip_suffix('\r').unwrap_or(line);
+        let line = line.trim_suffix('\r');
         if is_whole_input && line.contains('\r') {
             return Err(TextError::CarriageReturns.into());
         }

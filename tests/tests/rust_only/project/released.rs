@@ -3,6 +3,7 @@
 //!
 //! The files in `tests/released` were written by those releases and must not change.
 
+mod artifacts;
 pub(crate) mod rollbacks;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -61,7 +61,7 @@ fn check(
             Some(authority) == header("host") || name_of(authority).is_some_and(|name| is_listed(&name))
         }),
     };
-    is_same_site.then_some(()).ok_or("cross-site requests from web pages are refused")
+    is_same_site.ok_or("cross-site requests from web pages are refused")
 }
 
 #[cfg(test)]

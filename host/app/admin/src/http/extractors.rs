@@ -192,7 +192,7 @@ impl<T: DeserializeOwned + Send> FromRequestParts<Shared> for QueryParams<T> {
         query.map(|Query(params)| Self(params)).map_err(|rejection| {
             let text = rejection.body_text();
             // The text after the prefix describes the problem.
-            let reason = text.strip_prefix("Failed to deserialize query string: ").unwrap_or(&text);
+            let reason = text.trim_prefix("Failed to deserialize query string: ");
             ApiError::new(rejection.status(), reason)
         })
     }

@@ -112,7 +112,7 @@ async fn diagnose_rocketmq(
         )));
     };
     // A RocketMQ topic has no namespace, so its name arrives with the default one.
-    let topic = topic.as_str().strip_prefix("persistent://public/default/").unwrap_or(topic.as_str());
+    let topic = topic.as_str().trim_prefix("persistent://public/default/");
     let found = service.diagnose(topic, &group, &id, reevaluate).await?;
     let steps = present_steps(admin, admin.bindings.group_activity(topic, &group));
     Ok(to_model(topic.to_owned(), group, id, found, &steps))

@@ -107,7 +107,7 @@ impl Names {
             }
         }
         let is_allowed = |name: &str| {
-            let name = name.strip_prefix(PROPERTY).unwrap_or(name);
+            let name = name.trim_prefix(PROPERTY);
             own.allowed_properties
                 .iter()
                 .any(|(it, ignores_case)| it == name || (*ignores_case && equals_ignoring_case(it, name)))

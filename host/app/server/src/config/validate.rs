@@ -380,7 +380,7 @@ fn shared_state(config: &Config, findings: &mut Findings) {
 /// `~` is not expanded because it may name an existing directory, whose data the expansion would hide.
 fn paths(config: &Config, findings: &mut Findings) {
     let [objects, state] = [&config.offload.to, &config.gateway.state].map(|address| {
-        let path = address.strip_prefix("file://").unwrap_or(address);
+        let path = address.trim_prefix("file://");
         Path::new(if path.contains("://") { "" } else { path })
     });
     for (key, path) in [

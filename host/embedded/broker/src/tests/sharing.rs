@@ -199,6 +199,7 @@ async fn slow_consumer_blocks_only_its_own_keys() {
     let harness = Harness::new().await;
     let topic = harness.topic("t").await;
     let options_for = |keys: [char; 2]| {
+        #[expect(clippy::single_range_in_vec_init, reason = "a consumer has a list of ranges")]
         let ranges = vec![keys[0] as KeyHash..=keys[1] as KeyHash];
         ConsumerOptions { key_ranges: Some(ranges), ..options(SubscriptionType::KeyShared) }
     };
@@ -254,7 +255,7 @@ async fn reader_receives_only_the_keys_in_its_ranges() {
     let harness = Harness::new().await;
     let topic = harness.topic("t").await;
     let positions = publish(&topic, ["0a", "1b", "2c", "3a", "4b"].map(single)).await;
-    let key_ranges = Some([b'a', b'c'].map(|key| KeyHash::from(key)..=KeyHash::from(key)).to_vec());
+    let key_ranges = Some(b"ac".map(|key| KeyHash::from(key)..=KeyHash::from(key)).to_vec());
     let durable = ConsumerOptions { key_ranges, ..options(SubscriptionType::Exclusive) };
     let reader = ConsumerOptions { subscription: "r".to_owned(), durable: false, ..durable.clone() };
     assert!(matches!(topic.subscribe(durable).await, Err(BrokerError::NotAllowed(_))));

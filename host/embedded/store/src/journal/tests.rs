@@ -23,7 +23,7 @@ impl ClosedStore {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let (store, _) = Store::open(dir.path(), Options::default()).unwrap();
-        for digit in [b'0', b'1', b'2'] {
+        for digit in *b"012" {
             append(&store, digit);
         }
         drop(store);

@@ -49,7 +49,7 @@ pub(crate) fn join(branches: &[Branch], is_wanted: impl Fn(usize, &Branch) -> bo
 }
 
 fn strip_domain(text: &str) -> Option<(Domain, &str)> {
-    match text.strip_prefix('^').unwrap_or(text).split_once("://")? {
+    match text.trim_prefix('^').split_once("://")? {
         ("persistent", rest) => Some((Domain::Persistent, rest)),
         ("non-persistent", rest) => Some((Domain::NonPersistent, rest)),
         _ => None,

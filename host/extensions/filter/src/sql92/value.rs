@@ -131,7 +131,7 @@ fn integer_in_any_script(text: &str) -> Option<i64> {
 
 /// Returns whether a number is negative, and the text after its sign.
 fn split_sign(text: &str) -> (bool, &str) {
-    (text.starts_with('-'), text.strip_prefix(['-', '+']).unwrap_or(text))
+    (text.starts_with('-'), text.trim_prefix(['-', '+']))
 }
 
 /// The digit zero of each script in the Basic Multilingual Plane. The other nine digits follow it. Source:
@@ -164,7 +164,7 @@ pub(super) fn double(text: &str) -> Result<f64, Incomparable> {
 }
 
 fn strip_type_suffix(number: &str) -> &str {
-    number.strip_suffix(['d', 'D', 'f', 'F']).unwrap_or(number)
+    number.trim_suffix(['d', 'D', 'f', 'F'])
 }
 
 fn decimal_double(number: &str) -> Option<f64> {

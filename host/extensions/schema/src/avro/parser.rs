@@ -278,7 +278,7 @@ fn java_double(text: &str) -> Option<f64> {
     if matches!(text.trim_start_matches(['+', '-']), "NaN" | "Infinity") {
         return text.parse().ok();
     }
-    let digits = text.strip_suffix(['f', 'F', 'd', 'D']).unwrap_or(text);
+    let digits = text.trim_suffix(['f', 'F', 'd', 'D']);
     digits.parse().ok().filter(|_| digits.contains(|it: char| it.is_ascii_digit()))
 }
 

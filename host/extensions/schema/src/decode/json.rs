@@ -33,7 +33,7 @@ pub(super) fn decode<'a>(
     budget: &mut Budget,
 ) -> Decoded<Value<'a>> {
     let text = utf8(data)?;
-    let mut input = Input { scanner: Scanner::new(text.strip_prefix('\u{feff}').unwrap_or(text)), budget };
+    let mut input = Input { scanner: Scanner::new(text.trim_prefix('\u{feff}')), budget };
     let hint = Hint { writer: writer.map(Definition::root), reader: reader.or(writer).map(Definition::root) };
     let value = input.value(hint, selection, 0)?;
     input.scanner.end().map(|()| value)

@@ -128,7 +128,7 @@ pub(crate) fn is_name(text: &str) -> bool {
     let is_label = |label: &str| {
         !label.is_empty() && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
     };
-    let mut labels = text.strip_suffix('.').unwrap_or(text).rsplit('.');
+    let mut labels = text.trim_suffix('.').rsplit('.');
     let is_last = |label: &str| is_label(label) && !label.bytes().all(|byte| byte.is_ascii_digit());
     text.len() <= MAX_NAME_BYTES && labels.next().is_some_and(is_last) && labels.all(is_label)
 }

@@ -195,7 +195,7 @@ impl<'c> Settings<'c> {
 
 fn line_of(version: &str) -> Option<Line> {
     let is_other = |character: char| !character.is_ascii_digit();
-    let (major, rest) = version.strip_prefix("Pulsar Server").unwrap_or(version).trim().split_once('.')?;
+    let (major, rest) = version.trim_prefix("Pulsar Server").trim().split_once('.')?;
     Some((major.parse().ok()?, rest.split(is_other).next()?.parse().ok()?))
 }
 

@@ -121,7 +121,7 @@ impl Rest {
         body: Option<&Value>,
     ) -> Result<(), RequestError> {
         let is_found = self.change(Method::PUT, topic, path, None, body).await?;
-        is_found.then_some(()).ok_or_else(|| unavailable(format!("the admin API does not know {topic}")))
+        is_found.ok_or_else(|| unavailable(format!("the admin API does not know {topic}")))
     }
 
     /// Creates a subscription at the earliest position, unless it exists.

@@ -81,7 +81,7 @@ impl Gateway {
         let mut path = vec!["subscription", subscription, "resetcursor"];
         path.extend(time.as_deref());
         let exists = self.rest.change(Method::POST, topic, &path, None, body.as_ref()).await?;
-        exists.then_some(()).ok_or_else(|| ToolError::SubscriptionNotFound(subscription.to_owned()))
+        exists.ok_or_else(|| ToolError::SubscriptionNotFound(subscription.to_owned()))
     }
 
     /// Deletes a subscription of a non-partitioned topic or a partition. `force` disconnects its consumers.

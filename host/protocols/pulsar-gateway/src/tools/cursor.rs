@@ -94,7 +94,7 @@ impl Cursor {
             let (start, end) = text.trim().strip_prefix('(')?.strip_suffix(']')?.split_once("..")?;
             Some((position(start)?, position(end)?))
         };
-        let ranges = ranges.strip_prefix('[')?.strip_suffix(']')?.split_terminator(',');
+        let ranges = ranges.strip_circumfix('[', ']')?.split_terminator(',');
         let mut ranges: Vec<_> = ranges.map(range).collect::<Option<_>>()?;
         ranges.sort_unstable();
         Some(Self { mark_delete: position(mark_delete)?, ranges })

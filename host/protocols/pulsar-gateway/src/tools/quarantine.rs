@@ -267,9 +267,9 @@ impl Acknowledger {
 
 /// The inverse of [`topic_of`].
 fn subscription_of(topic: &TopicName, letters: &str) -> Option<String> {
-    let letters = letters.strip_suffix("-partition-0").unwrap_or(letters);
+    let letters = letters.trim_suffix("-partition-0");
     let name = letters.strip_prefix("persistent://")?.strip_prefix(topic.base().without_domain())?;
-    Some(name.strip_prefix('-')?.strip_suffix(SUFFIX)?.replace("%2F", "/").replace("%25", "%"))
+    Some(name.strip_circumfix('-', SUFFIX)?.replace("%2F", "/").replace("%25", "%"))
 }
 
 fn not_quarantined(topic: &TopicName, subscription: &str, message: Origin) -> ToolError {

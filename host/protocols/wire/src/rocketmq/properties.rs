@@ -66,7 +66,7 @@ fn pair(segment: &str) -> Option<(&str, &str)> {
 /// Filters call this for every message, so it searches from the end and rules out most other names by their
 /// length.
 pub fn get<'a>(text: &'a str, name: &str) -> Option<&'a str> {
-    let text = text.strip_suffix(VALUE_END).unwrap_or(text);
+    let text = text.trim_suffix(VALUE_END);
     let (bytes, mut end) = (text.as_bytes(), text.len());
     loop {
         let start = memchr::memrchr(VALUE_END as u8, &bytes[..end]).map_or(0, |at| at + 1);

@@ -282,6 +282,7 @@ impl KeyRouter {
 }
 
 #[cfg(test)]
+#[expect(clippy::single_range_in_vec_init, reason = "a consumer has a list of ranges")]
 mod tests {
     use super::*;
 

@@ -22,7 +22,7 @@ impl Plan {
         output: &mut Vec<u8>,
     ) -> Decoded<()> {
         let whole = utf8(data)?;
-        let text = whole.strip_prefix('\u{feff}').unwrap_or(whole);
+        let text = whole.trim_prefix('\u{feff}');
         output.extend_from_slice(&data[..whole.len() - text.len()]);
         let scanner = Scanner::new(text);
         let mut editor = Editor { scanner, text: text.as_bytes(), done: 0, nodes: &self.0, edits, output };

@@ -231,7 +231,7 @@ impl Service {
         let (message, text) = Message::decode_without_body(stored)?;
         let message = Message { properties: &text, ..message };
         let topic = properties::get(message.properties, EVALUATED_TOPIC).unwrap_or(message.topic);
-        let group = message.topic.strip_prefix(RETRY_PREFIX).unwrap_or(message.topic);
+        let group = message.topic.trim_prefix(RETRY_PREFIX);
         let class = self.groups.subscription(group, topic).ok().and_then(Subscription::class);
         // If the consumers have disconnected, use the class that was stored with the message.
         let stored_class = || ClassName::new(properties::get(message.properties, CLASS)?).ok();
