@@ -3,6 +3,8 @@
 //! They are checked-in files, so that building an extension needs no tool other than cargo. Run with
 //! `WEIR_BLESS=1` to regenerate them.
 
+#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
+
 use std::path::Path;
 
 use wit_component::{StringEncoding, metadata};

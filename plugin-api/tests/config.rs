@@ -1,5 +1,7 @@
 //! Tests that `#[derive(Config)]` generates a parser and a matching schema.
 
+#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
+
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};

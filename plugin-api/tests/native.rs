@@ -1,5 +1,6 @@
 //! Tests of the extension's side of the native ABI, called in the same way as by the host.
 
+#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 #![cfg(not(target_family = "wasm"))]
 
 use std::cell::RefCell;
