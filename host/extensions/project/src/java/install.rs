@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use data_encoding::HEXLOWER;
 use sha2::{Digest as _, Sha256};
 
 use super::Compiler;
@@ -36,7 +37,7 @@ impl Compiler {
     /// be called on an async thread.
     ///
     /// # Errors
-    /// Fails if there is no JDK, or a jar cannot be fetched or has another checksum.
+    /// Fails if the JDK is missing or too old, or a jar cannot be fetched or has another checksum.
     pub fn install(directory: &Path, repository: &str, progress: &dyn Fn(&str)) -> Result<Self, Error> {
         let compiler = Self::at(directory)?;
         let (lib, parent) = (compiler.own.with_file_name("lib"), compiler.own.with_file_name(""));
@@ -47,7 +48,7 @@ impl Compiler {
             jars.lines().filter(|line| !line.starts_with('#')).filter_map(|it| it.split_once(' '))
         {
             let (path, is_right) =
-                (path.trim(), |jar: &[u8]| format!("{:x}", Sha256::digest(jar)) == checksum);
+                (path.trim(), |jar: &[u8]| HEXLOWER.encode(&Sha256::digest(jar)) == checksum);
             let name = path.rsplit('/').next().unwrap_or(path);
             if fs::read(lib.join(name)).is_ok_and(|jar| is_right(&jar)) {
                 continue;
@@ -79,7 +80,7 @@ impl Compiler {
         if !status.success() {
             files::remove(&compiler.own)?;
             return Err(Error::ToolFailed {
-                program: "java, which must be from a JDK 17 or later,".to_owned(),
+                program: "java, which must be from a JDK 25 or later,".to_owned(),
                 status,
             });
         }
@@ -101,7 +102,7 @@ fn download(url: &str) -> Result<Vec<u8>, Error> {
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.map_err(|error| failed(error.to_string(), None))?.block_on(async {
-        let client = reqwest::Client::builder()
+        let client = weir_tls::http(weir_tls::system_authorities())
             .user_agent(concat!("weir/", env!("CARGO_PKG_VERSION")))
             .connect_timeout(STALL_TIMEOUT)
             .read_timeout(STALL_TIMEOUT)

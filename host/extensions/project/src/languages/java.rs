@@ -14,7 +14,7 @@ pub(crate) const LANGUAGE: Language = Language {
     name: "java",
     source: "src/main/java/my/My{{Kind}}.java",
     test: "mvn -q test",
-    requires: "a JDK 17 or later, and Maven",
+    requires: "a JDK 25 and Maven 3.10, or later versions",
     ignore: &["/target/"],
     component,
     native: None,

@@ -33,9 +33,8 @@ import javax.tools.ToolProvider;
 final class Javac {
     private static final String RELEASE = "25";
     /**
-     * An upload does not name its release, and one that is valid in this one keeps its meaning. Later releases reserve
-     * {@code _}, and add methods such as {@code List.getFirst}, which can clash with a class's own or hide those of an
-     * enclosing class.
+     * An upload does not name its release, and one that is valid in this one keeps its meaning. Later releases add
+     * methods such as {@code List.getFirst}, which can clash with a class's own or hide those of an enclosing class.
      */
     private static final String COMPATIBLE_RELEASE = "17";
     private static final int MAX_LINE_CHARS = 200;

@@ -18,7 +18,8 @@ const WITHOUT_THE_BROKER: &str = "-DexcludeArtifactIds=pulsar-broker,pulsar-brok
 const MODULE_PHASE: [&str; 2] = ["test-compile", "-Dmaven.test.skip=true"];
 
 /// Relocated classes exist only in a jar, and no `test-jar` can be packaged without compiling its tests. Unless the jars
-/// are created again, the old one is shaded again. The default plugin of Maven 3.8 reads only the first name of that option.
+/// are created again, the old one is shaded again. A project can pin maven-jar-plugin 2, which reads only the first name
+/// of that option.
 const SHADED_PHASE: [&str; 4] =
     ["package", "-DskipTests", "-Djar.forceCreation", "-Dmaven.jar.forceCreation"];
 
@@ -51,12 +52,12 @@ impl<'a> Maven<'a> {
         let neighbours = projects.concat();
         for poms in &projects {
             let Some(own) = poms[1..].iter().find(|pom| pom.dir == build.dir) else { continue };
-            let program = program(&[build.dir, &poms[0].dir])?;
+            let program = program(build, &[build.dir, &poms[0].dir])?;
             if let Some(reactor) = Reactor::select(build, &program, poms, own) {
                 return Ok(Self { build, program, reactor: Some(reactor), neighbours });
             }
         }
-        Ok(Self { build, program: program(&[build.dir])?, reactor: None, neighbours })
+        Ok(Self { build, program: program(build, &[build.dir])?, reactor: None, neighbours })
     }
 
     /// Excludes the builds of other modules, which write the same classes, until the returned file is dropped.
@@ -210,11 +211,47 @@ impl Reactor {
     }
 }
 
-/// Returns the first wrapper in these directories, or else `mvn`.
-fn program(dirs: &[&Path]) -> Result<PathBuf, Error> {
+/// Returns the first wrapper in these directories, or else `mvn`, unless it is known to be too old.
+fn program(build: &Build<'_>, dirs: &[&Path]) -> Result<PathBuf, Error> {
+    const INSTALL: &str = "install it from https://maven.apache.org/download.cgi and add its mvn to PATH";
+    let missing = |advice: &str| Error::missing_tool("Maven 3.10 or later", advice);
     let wrapper = dirs.iter().map(|dir| dir.join("mvnw")).find(|wrapper| wrapper.is_file());
-    wrapper.or_else(|| java::find_in_path("mvn").map(|_| "mvn".into())).ok_or_else(|| {
-        Error::missing_tool("Maven", "install it as `mvn`, on Debian or Ubuntu with `apt-get install maven`")
+    let advice = match wrapper {
+        Some(_) => "name a newer one in .mvn/wrapper/maven-wrapper.properties",
+        None => INSTALL,
+    };
+    let program = wrapper
+        .or_else(|| java::find_in_path("mvn").map(|_| "mvn".into()))
+        .ok_or_else(|| missing(INSTALL))?;
+    match version(build, &program) {
+        Some(version) if java::is_older(&version, &[3, 10]) => {
+            Err(missing(&format!("{} has version {version}; {advice}", program.display())))
+        }
+        // If Maven cannot start, the build shows why.
+        _ => Ok(program),
+    }
+}
+
+/// Returns a version such as `3.10.3`. Starting Maven takes a noticeable part of a build, so the name of a jar in its
+/// installation is preferred.
+fn version(build: &Build<'_>, program: &Path) -> Option<String> {
+    installed_version(program).or_else(|| {
+        let banner = build.probe(program, &["-B", "--version"])?;
+        let (_, rest) = banner.split_once("Apache Maven ")?;
+        rest.split(|c: char| c.is_whitespace() || c.is_control()).next().map(str::to_owned)
+    })
+}
+
+/// Returns `None` for a wrapper, and for Debian's Maven, whose jar has the version `3.x`.
+fn installed_version(program: &Path) -> Option<String> {
+    if program != "mvn" {
+        return None;
+    }
+    let lib = java::find_in_path("mvn")?.canonicalize().ok()?.with_file_name("../lib");
+    fs::read_dir(lib).ok()?.flatten().find_map(|jar| {
+        let name = jar.file_name();
+        let version = name.to_str()?.strip_circumfix("maven-core-", ".jar")?;
+        (!version.ends_with(".x")).then(|| version.to_owned())
     })
 }
 
