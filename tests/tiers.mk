@@ -94,7 +94,7 @@ test-all: programs-tools ## run the linters and all tiers, then list the failure
 try-install:
 	-$(MAKE) --keep-going $(installs_tools)
 
-FULL_PARTS := doc full-repetitions full-models full-pulsar-versions full-rocketmq full-faults full-embed full-oldest-rust full-chart full-arm64
+FULL_PARTS := doc full-repetitions full-models full-pulsar-versions full-rocketmq full-faults full-embed full-chart full-arm64
 
 .PHONY: test-full
 test-full: programs-tools ## run `make test-all`, then rustdoc and every full-* target

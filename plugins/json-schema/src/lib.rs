@@ -3,6 +3,8 @@
 //! A message is valid, invalid, or fails. That does not depend on `select`, so two subscriptions with the same schema
 //! never both reject a message.
 
+mod multiple_of;
+
 use jsonschema::{PatternOptions, Retrieve, Uri, Validator};
 use serde::de::IgnoredAny;
 use serde_json::Value;
@@ -43,7 +45,8 @@ impl MessageFilter for JsonSchema {
         let options = jsonschema::options()
             .with_retriever(NoRetrieval)
             // The default engine backtracks, and reports a mismatch when it gives up.
-            .with_pattern_options(PatternOptions::regex());
+            .with_pattern_options(PatternOptions::regex())
+            .with_keyword("multipleOf", multiple_of::compile);
         let validator = options.build(&schema).map_err(|error| {
             Error::new(format_args!("cannot use schema{}: {error}", error.instance_path()))
         })?;

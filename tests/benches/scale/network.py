@@ -22,10 +22,10 @@ class Counts:
     admin_connections: int = 0
     admin_requests: int = 0
 
-    def copy(self) -> "Counts":
+    def copy(self) -> Counts:
         return dataclasses.replace(self)
 
-    def since(self, earlier: "Counts") -> "Counts":
+    def since(self, earlier: Counts) -> Counts:
         pairs = zip(dataclasses.astuple(self), dataclasses.astuple(earlier), strict=True)
         return Counts(*(now - before for now, before in pairs))
 
@@ -40,7 +40,7 @@ class Network:
         self._thread = threading.Thread(target=self.loop.run_forever, daemon=True)
         self._thread.start()
 
-    def listen(self, accept: Callable[[], "Peer"]) -> str:
+    def listen(self, accept: Callable[[], Peer]) -> str:
         """Serves on a free loopback port, and returns the address."""
         listening = self.loop.create_server(accept, "127.0.0.1", 0, backlog=1024)
         self._listeners.append(asyncio.run_coroutine_threadsafe(listening, self.loop).result())

@@ -25,7 +25,7 @@ class Standalone(servers.Server):
 
     @classmethod
     @contextlib.contextmanager
-    def run(cls) -> Iterator["Standalone"]:
+    def run(cls) -> Iterator[Standalone]:
         target = pathlib.Path(os.getenv("CARGO_TARGET_DIR", servers.WORKSPACE / "target"))
         with tempfile.TemporaryDirectory(prefix="weir-pulsar-") as home, contextlib.ExitStack() as stack:
             shutil.copy(target / "pulsar/broker/classpath", home)
@@ -35,7 +35,7 @@ class Standalone(servers.Server):
             stack.callback(broker.client.shutdown)
             yield broker
 
-    def publisher(self, topic: str, batch_size: int = 1, compression: str | None = None) -> "Publisher":
+    def publisher(self, topic: str, batch_size: int = 1, compression: str | None = None) -> Publisher:
         compression = compression or ("LZ4" if batch_size > 1 else "NONE")
         producer = self.client.create_producer(
             topic,

@@ -118,8 +118,9 @@ pub(super) fn header(path: &Path) -> Result<&'static LibHeader, LibraryRejection
     // SAFETY: This runs the library's constructors. Native libraries are trusted: they come only from the
     // plugin directory, and weir loads one only after a child process has survived doing so.
     let library = unsafe { unix::Library::open(Some(path), RTLD_NOW | RTLD_LOCAL) }.map_err(|error| {
+        let cause = std::error::Error::source(&error).unwrap_or(&error);
         // The path of the private copy means nothing to the user, and could push the cause past the limit.
-        let cause = error.to_string().replace(&format!("{}: ", path.display()), "");
+        let cause = cause.to_string().replace(&format!("{}: ", path.display()), "");
         format!("the system cannot load the library: {}", first_line(&cause))
     })?;
     // SAFETY: `abi_stable` exports a static that starts with an `AbiHeader` under this name, and an

@@ -98,7 +98,7 @@ fn import_calls_without_a_loop_are_interrupted() {
             (instance $host (export "log" (func (param "level" u8) (param "text" string)))))
         (core module $text (memory (export "memory") 128))
         (core instance $text (instantiate $text))
-        (core func $log (canon lower (func $host "log") (memory $text "memory")))
+        (core func $log (canon lower (func $host "log") (memory (core memory $text "memory"))))
         (core module $m (import "host" "log" (func $log (param i32 i32 i32)))"#;
     let calls = "(call $log (i32.const 0) (i32.const 0) (i32.const 8000000))".repeat(1000);
     let wat = filter_wat(&calls).replace("(core module $m", imports).replace(

@@ -154,9 +154,14 @@ mod tests {
 
     #[test]
     fn a_conflict_does_not_mean_that_the_object_exists() {
-        for (statuses, expected) in
-            [(&[412, 200][..], Some(false)), (&[409, 404, 200], Some(true)), (&[409, 404].repeat(3), None)]
-        {
+        // The library repeats a write twice before it reports the conflict. The 404 answers weir's question.
+        let conflict = [409, 409, 409, 404];
+        for (statuses, expected) in [
+            (&[412, 200][..], Some(false)),
+            (&[409, 200], Some(true)),
+            (&[&conflict[..], &[200]].concat(), Some(true)),
+            (&conflict.repeat(3), None),
+        ] {
             let bucket = scripted(statuses.iter().map(|status| (*status, "")).collect());
             assert_eq!(bucket.write("claim", b"", false).ok(), expected, "{statuses:?}");
         }
