@@ -39,8 +39,8 @@ def _list_modules(directory: str, prefix: str = "") -> None:
 
 def _resolve_lazy_imports() -> None:
     """Runs the `lazy import` statements of all modules, including those that this imports."""
-    # A component's interpreter has this type, but the SDK is type-checked for Python 3.14.
-    lazy_import = vars(types)["LazyImportType"]
+    # A component's interpreter has these, but the SDK is type-checked for Python 3.14.
+    lazy_import, lazy_modules = vars(types)["LazyImportType"], vars(sys)["lazy_modules"]
     visited: set[str] = set()
     while names := sorted(sys.modules.keys() - visited):
         visited.update(names)
@@ -50,6 +50,10 @@ def _resolve_lazy_imports() -> None:
                 # A module that WebAssembly lacks fails only the code that uses it.
                 with suppress(ImportError):
                     getattr(module, name)
+        # The name that `lazy import a.b` binds stands only for `a`.
+        for name in sorted(lazy_modules):
+            with suppress(ImportError):
+                importlib.import_module(name)
 
 
 def finish_build() -> None:

@@ -267,9 +267,7 @@ impl TypedMetric for CallHistogram {
 impl EncodeMetric for CallHistogram {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> Result<(), std::fmt::Error> {
         let Some((times, sum)) = self.0.get() else { return Ok(()) };
-        // The encoder represents the `+Inf` bucket as `f64::MAX`.
-        let buckets = times.buckets().map(|(bound, n)| (if bound.is_finite() { bound } else { f64::MAX }, n));
-        let buckets: Vec<(f64, u64)> = buckets.collect();
+        let buckets = Vec::from_iter(times.buckets());
         let no_exemplars: Option<&HashMap<usize, Exemplar<Labels, f64>>> = None;
         encoder.encode_histogram(sum.as_secs_f64(), times.count(), &buckets, no_exemplars)
     }

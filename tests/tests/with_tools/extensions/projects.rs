@@ -179,11 +179,10 @@ fn c_filter_works() {
     assert_names_functions(&check_filter("c"), "dlmalloc");
 }
 
-/// Writes a shell script that stands for a tool into the project's directory `bin`.
-fn write_tool(project: &Project, name: &str, script: &str) {
-    let path = project.path("bin").join(name);
-    fs::create_dir_all(project.path("bin")).unwrap();
-    fs::write(&path, format!("#!/bin/sh\n{script}\n")).unwrap();
+/// Writes a shell script that stands for a tool.
+pub(super) fn write_tool(path: &std::path::Path, script: &str) {
+    fs::create_dir_all(path.parent().unwrap()).unwrap();
+    fs::write(path, format!("#!/bin/sh\n{script}\n")).unwrap();
     fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
 }
 
@@ -200,7 +199,7 @@ fn older_tool_gets_an_error_that_names_the_version_needed() {
         ("c", "clang", OLD_CLANG, "needs clang 19 or later for C23", "clang: error: invalid value 'gnu23'"),
     ] {
         let project = Project::new("older-tool", language, "filter");
-        write_tool(&project, tool, script);
+        write_tool(&project.path("bin").join(tool), script);
         let mut build = project.command(binary());
         let output = build.arg("build").env_clear().env("PATH", project.path("bin")).output().unwrap();
         assert_fails(&output, needed);
@@ -212,7 +211,7 @@ fn older_tool_gets_an_error_that_names_the_version_needed() {
 fn c_build_skips_an_older_clang_and_overrides_an_older_standard() {
     let project = Project::new("older-c", "c", "filter");
     fs::write(project.path("compile_flags.txt"), "-std=c11\n-Wall\n-Werror\n").unwrap();
-    write_tool(&project, "clang", OLD_CLANG);
+    write_tool(&project.path("bin/clang"), OLD_CLANG);
     symlink(weir_tests::target().join("tools/bin/clang"), project.path("bin/clang-22")).unwrap();
     let inherited = env::var_os("PATH").unwrap();
     let path =
@@ -277,8 +276,9 @@ mod full {
         let project = Project::new("versions", "python", "filter");
         // Older: dateutil 2 looks for time zones in another place than the current release does.
         append(&project, "requirements.txt", "pydantic\npython-dateutil==2.9.0.post0\n");
-        let source = "import weir\nfrom dateutil import tz\n\n@weir.filter('my.Zone')\n\
-            def has_zone(message: weir.Message) -> bool:\n    return tz.gettz('Asia/Tokyo') is not None\n";
+        let source = "import weir\nfrom dateutil import tz\nlazy import xml.etree.ElementTree\n\n@weir.filter('my.Zone')\n\
+            def has_zone(message: weir.Message) -> bool:\n    \
+            return tz.gettz(xml.etree.ElementTree.fromstring('<z>Asia/Tokyo</z>').text) is not None\n";
         fs::write(project.path("filter.py"), source).unwrap();
         fs::write(project.path("messages.jsonl"), r#"{"expect": "accept"}"#).unwrap();
         // The second build installs nothing.
@@ -307,14 +307,10 @@ mod full {
     }
 
     #[test]
-    fn go_build_raises_the_go_version_of_an_older_project() {
+    fn go_build_names_the_version_that_an_older_project_needs() {
         let project = Project::new("older-go", "go", "filter");
-        let current = fs::read_to_string(project.path("go.mod")).unwrap();
         succeeded(&project.command("go").args(["mod", "edit", "-go=1.24.0"]).output().unwrap());
-        let built = project.weir(&["build", "--strict", "--no-samples"]);
-        succeeded(&built);
-        assert!(String::from_utf8_lossy(&built.stderr).contains("from Go 1.24.0 to 1.27.0"), "{built:?}");
-        assert_eq!(fs::read_to_string(project.path("go.mod")).unwrap(), current);
+        assert_fails(&project.weir(&["build"]), "run `go mod edit -go=1.27.0`");
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use toml::de::{DeTable, DeValue, Error};
+use toml::value::Datetime;
 use toml::{Table, Value};
 use weir_text::nearest;
 
@@ -129,7 +130,23 @@ pub(super) fn parse(table: &Table) -> Result<Config, Error> {
     if table.values().any(has_non_finite) {
         return Err(serde::de::Error::custom("nan and inf are not supported; expected a finite number"));
     }
-    table.clone().try_into()
+    let mut document = Value::Table(table.clone());
+    unify_times(&mut document);
+    document.try_into()
+}
+
+/// Gives each time its seconds, and no fraction of zero. An extension gets a time as text, which then does not depend on
+/// how the file spells it.
+fn unify_times(value: &mut Value) {
+    match value {
+        Value::Datetime(Datetime { time: Some(time), .. }) => {
+            time.second.get_or_insert(0);
+            time.nanosecond.take_if(|fraction| *fraction == 0);
+        }
+        Value::Array(items) => items.iter_mut().for_each(unify_times),
+        Value::Table(table) => table.iter_mut().for_each(|(_, value)| unify_times(value)),
+        _ => {}
+    }
 }
 
 fn has_non_finite(value: &Value) -> bool {
@@ -277,4 +294,26 @@ pub(super) fn describe_error(path: &[String], message: &str) -> String {
 
 fn one_line(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Source: `weir config print` of c22b522e.
+    #[test]
+    fn extension_gets_a_time_in_one_spelling() {
+        let times = "[2027-01-01T10:00:00.000Z, 2027-01-01T10:00Z, 09:00, 10:00:00.500, 2027-01-01]";
+        let (table, _) = parse_toml(&format!("[extensions.'a.B']\nconfig = {{ at = {times} }}")).unwrap();
+        assert_eq!(
+            serde_json::json!(parse(&table).unwrap())["extensions"]["a.B"]["config"]["at"],
+            serde_json::json!([
+                "2027-01-01T10:00:00Z",
+                "2027-01-01T10:00:00Z",
+                "09:00:00",
+                "10:00:00.5",
+                "2027-01-01"
+            ])
+        );
+    }
 }

@@ -33,7 +33,7 @@ fn component(build: &Build<'_>) -> Result<PathBuf, Error> {
     if let Some(file) = build.probe("go", &["env", "GOWORK"]).filter(|file| !["", "off"].contains(&&**file)) {
         build.step(&format!("Ignoring {file}, so the dependencies are those of go.mod"));
     }
-    raise_go_line(build)?;
+    check_go_line(build)?;
     build.step("Compiling with Go");
     let module = build.scratch.join("module.wasm");
     // With `-s`, the module would lose the function names for backtraces.
@@ -43,8 +43,8 @@ fn component(build: &Build<'_>) -> Result<PathBuf, Error> {
     componentize(build, &module, Sleep::Returns)
 }
 
-/// Makes `go.mod` ask for the SDK's version of Go if it names an older one. Go would refuse to build or test it.
-fn raise_go_line(build: &Build<'_>) -> Result<(), Error> {
+/// Fails if `go.mod` names an older Go than the SDK's. Go's own error does not give the version.
+fn check_go_line(build: &Build<'_>) -> Result<(), Error> {
     let module = build.output(go(build).args(["mod", "edit", "-json"]))?;
     let module: Value = module
         .parse()
@@ -52,8 +52,9 @@ fn raise_go_line(build: &Build<'_>) -> Result<(), Error> {
     if let Some(old) = module["Go"].as_str()
         && !is_supported(&format!("go{old}"))
     {
-        build.step(&format!("Changing go.mod from Go {old} to 1.{MIN_GO}.0, which the SDK needs"));
-        build.run(go(build).args(["mod", "edit", &format!("-go=1.{MIN_GO}.0")]))?;
+        return Err(Error::Invalid(format!(
+            "the SDK needs Go 1.{MIN_GO} or later, but go.mod names {old}: run `go mod edit -go=1.{MIN_GO}.0`"
+        )));
     }
     Ok(())
 }

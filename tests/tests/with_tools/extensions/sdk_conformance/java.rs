@@ -1,8 +1,6 @@
 //! What only Java has: its tools, stand-ins for the brokers' classes, source that is refused, and the class library.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt as _;
-use std::path::Path;
 
 use serde_json::{Value, json};
 use weir_project::java::{Compiler, UploadError};
@@ -16,13 +14,7 @@ use weir_tests::{java, python, workspace};
 
 use super::run;
 use crate::rust_only::extensions::projects::assert_fails;
-
-/// Writes a program that only prints a line.
-fn write_tool(path: &Path, line: &str) {
-    fs::create_dir_all(path.parent().unwrap()).unwrap();
-    fs::write(path, format!("#!/bin/sh\necho '{line}'\n")).unwrap();
-    fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
-}
+use crate::with_tools::extensions::projects::write_tool;
 
 #[test]
 fn older_jdk_is_refused_by_a_build_an_installation_and_a_server() {
@@ -31,7 +23,7 @@ fn older_jdk_is_refused_by_a_build_an_installation_and_a_server() {
     let (jdk, shim) = (project.path("jdk"), project.path("shim"));
     write_tool(&jdk.join("bin/javac"), "");
     fs::write(jdk.join("release"), "JAVA_VERSION=\"24.0.2\"\n").unwrap();
-    write_tool(&shim.join("bin/javac"), "javac 17.0.15");
+    write_tool(&shim.join("bin/javac"), "echo 'javac 17.0.15'");
     for (home, found) in [(&jdk, "javac has version 24.0.2"), (&shim, "javac has version 17.0.15")] {
         for arguments in [&["build"][..], &["java", "install", "compiler"]] {
             let output = project.command(binary()).args(arguments).env("JAVA_HOME", home).output().unwrap();
@@ -57,17 +49,11 @@ fn older_maven_is_refused() {
         let output = project.command(binary()).arg("build").env("PATH", project.path("maven/bin")).output();
         assert_fails(&output.unwrap(), &format!("needs Maven 3.10 or later: {found}"));
     };
-    write_tool(&project.path("maven/bin/mvn"), "\x1b[1mApache Maven 3.8.7\x1b[m");
-    fs::create_dir(project.path("maven/lib")).unwrap();
-    fs::write(project.path("maven/lib/maven-core-3.x.jar"), "").unwrap();
+    write_tool(&project.path("maven/bin/mvn"), "echo '\x1b[1mApache Maven 3.8.7\x1b[m'");
     assert_refused("mvn has version 3.8.7; install");
 
-    fs::remove_file(project.path("maven/lib/maven-core-3.x.jar")).unwrap();
-    fs::write(project.path("maven/lib/maven-core-3.9.11.jar"), "").unwrap();
-    assert_refused("mvn has version 3.9.11; install");
-
     let wrapper = project.path("mvnw");
-    write_tool(&wrapper, "Apache Maven 3.9.9 (8e8579a9)");
+    write_tool(&wrapper, "echo 'Apache Maven 3.9.9 (8e8579a9)'");
     assert_refused(&format!("{} has version 3.9.9; name a newer one", wrapper.display()));
 }
 

@@ -232,27 +232,11 @@ fn program(build: &Build<'_>, dirs: &[&Path]) -> Result<PathBuf, Error> {
     }
 }
 
-/// Returns a version such as `3.10.3`. Starting Maven takes a noticeable part of a build, so the name of a jar in its
-/// installation is preferred.
+/// Returns a version such as `3.10.3`.
 fn version(build: &Build<'_>, program: &Path) -> Option<String> {
-    installed_version(program).or_else(|| {
-        let banner = build.probe(program, &["-B", "--version"])?;
-        let (_, rest) = banner.split_once("Apache Maven ")?;
-        rest.split(|c: char| c.is_whitespace() || c.is_control()).next().map(str::to_owned)
-    })
-}
-
-/// Returns `None` for a wrapper, and for Debian's Maven, whose jar has the version `3.x`.
-fn installed_version(program: &Path) -> Option<String> {
-    if program != "mvn" {
-        return None;
-    }
-    let lib = java::find_in_path("mvn")?.canonicalize().ok()?.with_file_name("../lib");
-    fs::read_dir(lib).ok()?.flatten().find_map(|jar| {
-        let name = jar.file_name();
-        let version = name.to_str()?.strip_circumfix("maven-core-", ".jar")?;
-        (!version.ends_with(".x")).then(|| version.to_owned())
-    })
+    let banner = build.probe(program, &["-B", "--version"])?;
+    let (_, rest) = banner.split_once("Apache Maven ")?;
+    rest.split(|c: char| c.is_whitespace() || c.is_control()).next().map(str::to_owned)
 }
 
 fn may_have_provided_dependencies(dir: &Path) -> Result<bool, Error> {
