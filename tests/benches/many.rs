@@ -16,8 +16,6 @@
 //!
 //! Run with `make bench`. Exits with 1 if a target was missed.
 
-#![expect(clippy::unwrap_used, reason = "shares the load generator with a test")]
-
 #[path = "../tests/rust_only/embedded/scale/crowd.rs"]
 mod crowd;
 

@@ -351,7 +351,7 @@ fn measure(
         assert_eq!(read, ledger_bytes.len(), "the whole ledger is read back");
         times.push([offloaded, copied, read_time, get_time]);
     }
-    for ledgers in under_load.chunks_exact(LEDGERS_UNDER_LOAD) {
+    for ledgers in under_load.as_chunks::<LEDGERS_UNDER_LOAD>().0 {
         let start = Instant::now();
         let busy = with_publisher(&store, &entries[0], || {
             ledgers

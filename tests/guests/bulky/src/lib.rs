@@ -74,7 +74,7 @@ fn contains_match(value: &Value, pattern: &Regex) -> bool {
         Value::String(text) => {
             // URLs are normalized before matching.
             let text = Url::parse(text).map_or(Cow::Borrowed(text.as_str()), |url| Cow::Owned(url.into()));
-            pattern.is_match(&text).is_ok_and(|matches| matches)
+            pattern.is_match(&*text).is_ok_and(|matches| matches)
         }
         Value::Array(values) => values.iter().any(|value| contains_match(value, pattern)),
         Value::Object(values) => values.values().any(|value| contains_match(value, pattern)),
