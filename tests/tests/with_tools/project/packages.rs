@@ -105,8 +105,7 @@ fn archive_and_debian_package_run_the_main_job() {
         ("zsh/site-functions/_weir", "--subscription"),
         ("fish/vendor_completions.d/weir.fish", "-l subscription"),
         ("doc/weir/THIRD-PARTY-LICENSES.gz", "Tokio Contributors"),
-        // Only the component json-schema has this crate.
-        ("doc/weir/THIRD-PARTY-LICENSES.gz", "======== wasip2 "),
+        ("doc/weir/THIRD-PARTY-LICENSES.gz", "======== jsonschema "),
     ] {
         assert!(shell(&archive, &format!("zcat -f share/{file}")).contains(text), "{file} lacks {text}");
     }
