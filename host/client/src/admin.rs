@@ -168,6 +168,7 @@ pub struct Admin {
     token: Option<TokenSource>,
     http: reqwest::Client,
     on_warning: Option<WarningHandler>,
+    on_unconfirmed: Option<Arc<dyn Fn(AdminError) + Send + Sync>>,
     on_progress: Option<progress::ProgressHandler>,
 }
 
@@ -224,13 +225,27 @@ impl Admin {
         // web proxy never sees admin requests or the token.
         let http = http.user_agent(concat!("weir/", env!("CARGO_PKG_VERSION"))).timeout(TIMEOUT).no_proxy();
         let http = http.build().map_err(|error| invalid(error.to_string()))?;
-        Ok(Self { base, token: security.token, http, on_warning: None, on_progress: None })
+        Ok(Self {
+            base,
+            token: security.token,
+            http,
+            on_warning: None,
+            on_unconfirmed: None,
+            on_progress: None,
+        })
     }
 
     /// Sets a function that receives the warning of a change that is stored, but may not be in effect on all instances.
     #[must_use]
     pub fn on_warning(self, handler: impl Fn(&str) + Send + Sync + 'static) -> Self {
         Self { on_warning: Some(Arc::new(handler)), ..self }
+    }
+
+    /// Sets a function that receives the error of a change that is stored, but that an instance has not confirmed. The call
+    /// then returns the change's report instead of that error, if the server sends one.
+    #[must_use]
+    pub fn on_unconfirmed(self, handler: impl Fn(AdminError) + Send + Sync + 'static) -> Self {
+        Self { on_unconfirmed: Some(Arc::new(handler)), ..self }
     }
 
     /// Sends a GET request to an endpoint that has no dedicated method. `path` holds the path segments after
@@ -296,10 +311,29 @@ impl Admin {
             let reason = format!("the body exceeds {MAX_RESPONSE_BYTES} bytes");
             return Err(AdminError::Answer { method, path, reason });
         };
+        self.outcome(method, path, status, code, body)
+    }
+
+    /// Returns the body of a successful response, or else its error. `code` is that in its header.
+    fn outcome(
+        &self,
+        method: Method,
+        path: String,
+        status: StatusCode,
+        code: Option<ErrorCode>,
+        body: Vec<u8>,
+    ) -> Result<Vec<u8>, AdminError> {
         if status.is_success() {
             return Ok(body);
         }
-        Err(refusal::error(method, path, status, code, &body))
+        let error = refusal::error(method, path, status, code, &body);
+        if let Some(handler) = self.on_unconfirmed.as_ref().filter(|_| error.is_stored())
+            && let Some(report) = refusal::report(&body)
+        {
+            handler(error);
+            return Ok(report);
+        }
+        Err(error)
     }
 
     /// Sends a request and returns the response without checking its status or reading its body.

@@ -170,7 +170,6 @@ impl Admin {
                 .embedded()
                 .and(self.shared_state.as_ref())
                 .map(|state| state.instance().name),
-            has_earlier_peers: self.shared_state.as_ref().is_some_and(SharedState::has_earlier_peers),
             groups,
             extensions: Arc::clone(&self.extensions),
             bindings: Arc::clone(&self.bindings),
@@ -203,7 +202,7 @@ impl Admin {
 /// Limits on concurrent expensive requests.
 pub struct Permits {
     /// Further uploads wait before their body is read.
-    uploads: Semaphore,
+    uploads: Arc<Semaphore>,
     /// One commit at a time.
     commits: Arc<Semaphore>,
     /// Clients that follow extension logs.
@@ -218,7 +217,7 @@ pub struct Permits {
 impl Default for Permits {
     fn default() -> Self {
         Self {
-            uploads: Semaphore::new(MAX_UPLOADS),
+            uploads: Arc::new(Semaphore::new(MAX_UPLOADS)),
             commits: Arc::new(Semaphore::new(1)),
             followers: Arc::new(Semaphore::new(MAX_FOLLOWERS)),
             replays: Arc::new(Semaphore::new(MAX_REPLAYS)),
@@ -295,8 +294,6 @@ fn router(admin: Shared, budget: Pool) -> Router {
         .layer(DefaultBodyLimit::max(body_limit))
         .layer(middleware::from_fn_with_state(response_limits, responses::limit))
         .layer(middleware::from_fn_with_state(operations, query_validation::validate_query))
-        .layer(middleware::from_fn(lister::report_listings))
-        .layer(middleware::from_fn(gateway::confirm_changes))
         .layer(middleware::from_fn_with_state(admin.clone(), embedded::guard))
         .layer(middleware::from_fn_with_state(admin.clone(), auth::guard))
         .layer(middleware::from_fn_with_state(admin.clone(), browser_guard::guard))

@@ -281,13 +281,8 @@ impl Bind {
                 "the binding was not set, because of --strict".to_owned()
             ));
         }
-        let allow_rejects = self.rejects.allow_rejects;
-        // An older server refuses the parameter, and never asks for it.
-        let put = |force| admin.put_binding(&binding, None, Overrides { force, allow_rejects });
-        let change = match put(false).await {
-            Err(refusal) if self.force && refusal.code() == Some(ErrorCode::NeedsForce) => put(true).await?,
-            result => result?,
-        };
+        let overrides = Overrides { force: self.force, allow_rejects: self.rejects.allow_rejects };
+        let change = admin.put_binding(&binding, None, overrides).await?;
         let scope = match &binding.group {
             Some(group) if binding.all_consumers => format!("all consumers of {group}"),
             Some(group) => format!("class filter consumers of {group}"),

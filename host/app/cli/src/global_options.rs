@@ -1,9 +1,11 @@
 //! The options that every command accepts, and the clients that they configure.
 
 use std::io::IsTerminal as _;
+use std::sync::Arc;
 
 use clap::Args;
-use weir_client::{Admin, Client, ClientOptions};
+use parking_lot::Mutex;
+use weir_client::{Admin, AdminError, Client, ClientOptions};
 
 use super::credentials::Credentials;
 use super::environment::option_or_env;
@@ -29,6 +31,9 @@ pub(super) struct GlobalOptions {
     service_url: Option<String>,
     #[command(flatten)]
     credentials: Credentials,
+    /// The error of a change that is stored, but unconfirmed. It waits until the command has printed its report.
+    #[arg(skip)]
+    unconfirmed: Arc<Mutex<Option<AdminError>>>,
 }
 
 impl GlobalOptions {
@@ -50,7 +55,14 @@ impl GlobalOptions {
         let url = option_or_env(self.url.as_ref(), "WEIR_URL")?.unwrap_or_else(|| DEFAULT_URL.to_owned());
         let admin = Admin::with_security(&url, self.credentials.load()?)?;
         let admin = admin.on_progress(progress::handler(is_shown && self.output == Format::Table));
+        let unconfirmed = Arc::clone(&self.unconfirmed);
+        let admin = admin.on_unconfirmed(move |error| *unconfirmed.lock() = Some(error));
         Ok(admin.on_warning(|warning| output::note(&format!("warning: {warning}"))))
+    }
+
+    /// Fails if an instance has not confirmed the command's change.
+    pub(super) fn check_confirmed(&self) -> anyhow::Result<()> {
+        self.unconfirmed.lock().take().map_or(Ok(()), |error| Err(error.into()))
     }
 
     pub(super) async fn client(&self) -> anyhow::Result<Client> {

@@ -225,7 +225,7 @@ pub fn main(version: &'static str) -> ExitCode {
         Command::Produce(produce) => on_runtime(produce.run(&global)),
         Command::Consume(consume) => on_runtime(consume.run(&global)),
     };
-    match result {
+    match global.check_confirmed().and(result) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             failure::print(&error, default_code, global.output);

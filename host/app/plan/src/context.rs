@@ -23,8 +23,6 @@ pub struct Instance {
     pub cluster: Arc<dyn Cluster>,
     /// This instance's name, if it shares its state but has Pulsar topics of its own.
     pub own_broker: Option<String>,
-    /// Whether an instance of 1.1.0 shares the state.
-    pub has_earlier_peers: bool,
     /// The RocketMQ groups, if that protocol is served.
     pub groups: Option<Arc<dyn Groups>>,
     /// The active classes and tables.

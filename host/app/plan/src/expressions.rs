@@ -27,34 +27,11 @@ pub async fn check(instance: &Instance, binding: &Binding) -> PlanResult<()> {
                 expression.check_partitioned(&topic).map_err(PlanError::invalid)?;
             }
         }
-        for name in expression.widened_topics().iter().filter(|_| instance.has_earlier_peers) {
-            check_same_for_peers(instance, &coverage, name).await?;
-        }
         if expression.depends_on_schema() {
             check_schemas(instance, &binding.target, expression).await?;
         }
     }
     Ok(())
-}
-
-/// Refuses a name that equals `topic` here, but not on an instance of 1.1.0, which would reject those messages.
-async fn check_same_for_peers(instance: &Instance, coverage: &Coverage, name: &str) -> PlanResult<()> {
-    let differs = match TopicName::new(name) {
-        Ok(topic) if name.contains("://") => {
-            topic.partition().is_none()
-                && coverage.covers(&topic, "")
-                && matches!(instance.cluster.partition_count(&topic).await, Ok(Some(_)))
-        }
-        _ => !name.is_empty() && !name.contains("://"),
-    };
-    if !differs {
-        return Ok(());
-    }
-    Err(PlanError::invalid(format!(
-        "an instance of 1.1.0 shares the state, and would reject the messages of {name:?}, because it compares the \
-         topic's full name with the partition; upgrade all instances first, or use {}",
-        NewExpression::topic_test(name)
-    )))
 }
 
 async fn check_schemas(instance: &Instance, target: &Target, expression: NewExpression) -> PlanResult<()> {

@@ -5,10 +5,12 @@
 //! 1. `error`, `cluster` and `context`: what every function gets and returns.
 //! 2. `reader`, `recent` and `topics`: the messages and topics that a caller may examine.
 //! 3. `ownership`, `schemas`, `table_uses`, `bindings`, `tables` and `lister`: the checks of one item. `audit` has its records.
-//! 4. `preview` and `recovery`, and `manifest`, which uses all of them.
+//! 4. `recovery`, and `change`, through which every edit is previewed or committed.
+//! 5. `preview`, and `manifest`, which uses all of them.
 
 pub mod audit;
 pub mod bindings;
+pub mod change;
 pub mod class_uses;
 mod cluster;
 mod context;

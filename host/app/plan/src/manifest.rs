@@ -9,7 +9,7 @@
 //! | `table_item`, `tables` | The same for its lookup tables, and their export |
 //! | `plan` | Makes them in a proposal, which validates them |
 //! | `structure` | Lists them without a proposal, for read-only roles |
-//! | `apply` | Commits the proposal |
+//! | `apply` | The edit that commits the proposal |
 
 mod apply;
 mod difference;
@@ -25,7 +25,7 @@ mod wanted;
 
 use weir_model::{Manifest, ManifestExtension, ManifestLister};
 
-pub use self::apply::commit;
+pub use self::apply::edit;
 use self::managed::{Managed, ManagedClass};
 pub use self::options::Options;
 pub use self::plan::{Drafted, draft};

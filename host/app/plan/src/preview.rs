@@ -139,13 +139,15 @@ async fn preview(
     let extent = Extent { focus, ..Extent::new(params.count, params.timeout, tenant)? };
     let instance = requester.instance.clone();
     let draft = requester.instance.blocking(move |_| {
-        let table = instance.bindings.draft(None);
         // A change to a binding of the configuration file can be previewed too.
         for binding in changes.iter_mut().filter_map(|change| change.binding.as_mut()) {
-            binding.origin = table.find(&binding.id()).map_or(binding.origin, |old| old.origin);
+            binding.origin = instance.bindings.find(&binding.id()).map_or(binding.origin, |old| old.origin);
         }
-        table.change(&changes, &instance.cluster.known_topics()).map_err(|(_, error)| error)?;
-        PlanResult::Ok(table)
+        let topics = instance.cluster.known_topics();
+        let ((), proposal) = crate::change::propose(&instance, |proposal| {
+            Ok(proposal.change_bindings(&changes, &topics).map_err(|(_, error)| error)?)
+        })?;
+        PlanResult::Ok(proposal.bindings().draft(None))
     });
     run(requester, draft.await??, extent).await
 }

@@ -25,7 +25,7 @@ mod subject;
 mod survey;
 
 pub(crate) use checkpoint::Checkpoint;
-pub use checkpoint::{commit, commit_rollback, record_rewind};
+pub use checkpoint::record_rewind;
 pub use doubts::RewindCheck;
 pub use observed::store_observations;
 pub use previous_config::PreviousConfig;

@@ -23,7 +23,8 @@ use weir_listing::Listing;
 use weir_registry::{Options, Registry};
 
 use self::fake_cluster::FakeCluster;
-use crate::{ErrorKind, Instance, PlanResult, Requester, recovery};
+use crate::change::{Intent, make};
+use crate::{ErrorKind, Instance, PlanResult, Requester};
 
 const TOPIC: &str = "persistent://acme/shop/orders";
 
@@ -59,7 +60,6 @@ impl Site {
         let instance = Instance {
             cluster: Arc::<FakeCluster>::clone(&cluster),
             own_broker: None,
-            has_earlier_peers: false,
             groups: Some(Arc::<FakeCluster>::clone(&cluster)),
             committer: Committer::open(Arc::clone(&bindings), Arc::clone(&listing), None, initial).unwrap(),
             extensions,
@@ -94,7 +94,7 @@ impl Site {
     /// Commits an edit with its checkpoint.
     fn commit(&self, edit: impl Fn(&mut Proposal) -> PlanResult<()>) -> PlanResult<()> {
         let _runtime = self.runtime.enter();
-        recovery::commit(self.instance(), |proposal| edit(proposal).map(|()| ((), ()))).unwrap()
+        make(self.instance(), Intent::Commit, |proposal| edit(proposal).map(|()| ((), ()))).unwrap().map(drop)
     }
 
     fn try_bind(&self, request: &Value) -> PlanResult<()> {

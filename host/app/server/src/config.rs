@@ -22,7 +22,7 @@ mod warnings;
 mod tests;
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -300,9 +300,10 @@ pub(crate) struct Gateway {
     pub(crate) tls_cert_file: PathBuf,
     /// The private key of that certificate.
     pub(crate) tls_key_file: PathBuf,
-    /// Directory in which several instances share group registrations. Empty disables sharing.
+    /// A former key, which saved configurations have. The shared state adopts what its directory holds.
+    #[serde(skip_serializing_if = "is_empty_path")]
     pub(crate) registrations: PathBuf,
-    /// Directory or object store in which several instances share extensions and bindings. Empty disables sharing.
+    /// Directory or object store in which instances keep and share extensions and bindings. A gateway requires it.
     pub(crate) state: String,
     /// Service endpoint of `state`, if it is not the cloud provider's default.
     pub(crate) state_endpoint: String,
@@ -313,6 +314,16 @@ pub(crate) struct Gateway {
     /// Time for which a gateway keeps filtering while it cannot follow `state`.
     #[serde(with = "weir_units::limit::time")]
     pub(crate) state_max_outage: Option<Duration>,
+}
+
+impl Gateway {
+    pub(crate) fn former_registrations(&self) -> Option<&Path> {
+        Some(self.registrations.as_path()).filter(|path| !is_empty_path(path))
+    }
+}
+
+fn is_empty_path(path: &Path) -> bool {
+    path.as_os_str().is_empty()
 }
 
 /// The `[plugins]` section.
@@ -571,6 +582,11 @@ impl Config {
     /// Returns whether weir is a gateway for a Pulsar cluster.
     pub(crate) fn is_pulsar_gateway(&self) -> bool {
         !self.gateway.pulsar_service_url.is_empty()
+    }
+
+    /// Returns whether weir is a gateway of either kind, and so requires `gateway.state`.
+    pub(crate) fn needs_state(&self) -> bool {
+        self.is_gateway() || self.is_pulsar_gateway()
     }
 
     /// Converts the configured bindings to the type that `weir-filter` uses.

@@ -6,7 +6,7 @@ use reqwest::{Method, StatusCode};
 
 use super::json_lines::{Lines, STREAM_TIMEOUT, idle_error};
 use super::model::{PROGRESS_HEADER, RequestProgress};
-use super::{Admin, AdminError, Call, refusal};
+use super::{Admin, AdminError, Call};
 
 pub(super) type ProgressHandler = Arc<dyn Fn(&RequestProgress) + Send + Sync>;
 
@@ -51,11 +51,7 @@ impl Admin {
             }
             let status =
                 StatusCode::from_u16(status).map_err(|error| lines.invalid_response(error.to_string()))?;
-            let body = lines.rest().await?;
-            return match status.is_success() {
-                true => Ok(body),
-                false => Err(refusal::error(method, path, status, None, &body)),
-            };
+            return self.outcome(method, path, status, None, lines.rest().await?);
         }
         Err(lines.invalid_response("the response ended before its result".to_owned()))
     }

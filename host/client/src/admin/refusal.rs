@@ -33,6 +33,11 @@ pub(super) fn error(
     AdminError::Refused { method, path, status, reason, code, problems }
 }
 
+/// Returns the report in the error of an unconfirmed change, as JSON.
+pub(super) fn report(body: &[u8]) -> Option<Vec<u8>> {
+    Some(parse(body).report?.to_string().into_bytes())
+}
+
 pub(super) fn code_in_header(response: &Response) -> Option<ErrorCode> {
     let name = response.headers().get(ERROR_CODE_HEADER)?.to_str().ok()?;
     ErrorCode::deserialize(Value::from(name)).ok()
@@ -40,7 +45,7 @@ pub(super) fn code_in_header(response: &Response) -> Option<ErrorCode> {
 
 /// Reads what it can from a body. That of a proxy may be plain text, or have a `code` of another kind.
 fn parse(body: &[u8]) -> Refusal {
-    let json: Value = serde_json::from_slice(body).unwrap_or_default();
+    let json: Value = weir_model::json::from_slice(body).unwrap_or_default();
     Refusal::deserialize(&json).unwrap_or_else(|_foreign| {
         let mut refusal = Refusal::default();
         refusal.reason = match json["reason"].as_str() {

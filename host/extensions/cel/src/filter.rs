@@ -73,11 +73,6 @@ impl CelFilter {
         &self.program.exact_topics
     }
 
-    /// Returns the literals that equal `topic` also if they are its short name, or lack the partition.
-    pub fn widened_topics(&self) -> &[String] {
-        &self.program.widened_topics
-    }
-
     /// Declares the tables that the expression reads.
     ///
     /// # Errors

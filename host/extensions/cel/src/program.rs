@@ -30,8 +30,6 @@ pub(crate) struct Program {
     pub(crate) converts_unknown: bool,
     /// The literals that are compared with nothing but the full name of the topic or partition.
     pub(crate) exact_topics: Vec<String>,
-    /// The literals that may name the topic in short, or without its partition.
-    pub(crate) widened_topics: Vec<String>,
 }
 
 #[derive(Debug)]

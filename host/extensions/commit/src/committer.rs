@@ -27,6 +27,13 @@ pub struct Committer {
     turn: FairMutex<()>,
 }
 
+/// A commit that has taken effect on this instance.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Committed {
+    /// With shared state, the generation that it has written. If it has changed nothing there, the one that it has found.
+    pub generation: Option<u64>,
+}
+
 /// A generation of the shared state, with its versions loaded.
 pub struct Generation<'a> {
     /// How its classes differ from this instance's.
@@ -171,12 +178,17 @@ impl Committer {
         Proposal::new(&self.bindings, &self.listing)
     }
 
+    /// Fails with [`UpgradeUnfinished`](crate::UpgradeUnfinished) if the commit of a proposal would.
+    pub fn check(&self, proposal: &Proposal) -> io::Result<()> {
+        self.shared()?.filter(|_| proposal.is_shared()).map_or(Ok(()), |store| store.check(proposal))
+    }
+
     /// Lets `plan` change the newest state, and commits the result. Starts again if someone else commits first. The
     /// inner error is that of `plan`.
     pub fn commit<T, R: Recorder, E>(
         &self,
         mut plan: impl FnMut(&mut Proposal) -> Result<(T, R), E>,
-    ) -> io::Result<Result<T, E>> {
+    ) -> io::Result<Result<(T, Committed), E>> {
         // The first plan can be slow, because it compiles. A later one has the turn, so that only other instances can overtake it.
         let mut is_repeated = false;
         retry(Patience::Limited, || {
@@ -190,16 +202,16 @@ impl Committer {
                 Ok(planned) => planned,
                 Err(error) => return Ok(Some(Err(error))),
             };
-            let is_committed =
+            let committed =
                 self.commit_in_turn(turn.unwrap_or_else(|| self.turn.lock()), proposal, &recorder)?;
-            Ok(is_committed.then_some(Ok(value)))
+            Ok(committed.map(|committed| Ok((value, committed))))
         })
     }
 
     /// Stores and activates a proposal. Returns false, and does nothing, if the state has changed since it was made.
     /// Batches in flight finish with the previous state.
     pub fn try_commit(&self, proposal: Proposal, recorder: &dyn Recorder) -> io::Result<bool> {
-        self.commit_in_turn(self.turn.lock(), proposal, recorder)
+        Ok(self.commit_in_turn(self.turn.lock(), proposal, recorder)?.is_some())
     }
 
     fn commit_in_turn(
@@ -207,30 +219,33 @@ impl Committer {
         turn: FairMutexGuard<'_, ()>,
         proposal: Proposal,
         recorder: &dyn Recorder,
-    ) -> io::Result<bool> {
+    ) -> io::Result<Option<Committed>> {
         let stored = self.store(proposal, recorder);
         drop(turn);
-        recorder.finish(matches!(stored, Ok(true)));
+        recorder.finish(matches!(stored, Ok(Some(_))));
         stored
     }
 
-    fn store(&self, proposal: Proposal, recorder: &dyn Recorder) -> io::Result<bool> {
-        if proposal.is_empty() {
-            return Ok(proposal.is_current());
+    fn store(&self, proposal: Proposal, recorder: &dyn Recorder) -> io::Result<Option<Committed>> {
+        let shared = self.shared()?;
+        if let Some(store) = shared.as_ref().filter(|_| proposal.is_shared()) {
+            let rows = stored::rows(&proposal);
+            let Some(generation) = store.store(proposal, recorder)? else { return Ok(None) };
+            if !rows.is_empty()
+                && let Err(error) = self.write(&rows)
+            {
+                warn!(%error, "cannot store a local copy of the shared bindings");
+            }
+            return Ok(Some(Committed { generation: Some(generation) }));
         }
-        if proposal.changes_one_class() && !proposal.classes.is_shared() {
-            return proposal.classes.try_commit(recorder);
-        }
-        let Some(store) = self.shared()? else { return self.store_locally(proposal, recorder) };
-        let rows = stored::rows(&proposal);
-        let is_stored = store.store(proposal, recorder)?;
-        if is_stored
-            && !rows.is_empty()
-            && let Err(error) = self.write(&rows)
-        {
-            warn!(%error, "cannot store a local copy of the shared bindings");
-        }
-        Ok(is_stored)
+        let is_done = if proposal.is_empty() {
+            proposal.is_current()
+        } else if proposal.changes_one_class() {
+            proposal.classes.try_commit(recorder)?
+        } else {
+            self.store_locally(proposal, recorder)?
+        };
+        Ok(is_done.then(|| Committed { generation: shared.map(|store| store.generation()) }))
     }
 
     /// Like [`try_commit`](Self::try_commit), for what the configuration file sets. Nothing is stored or shared. The caller

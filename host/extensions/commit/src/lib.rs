@@ -2,7 +2,7 @@
 //!
 //! 1. [`Committer::propose`] returns a private copy of the state. The caller changes that [`Proposal`], which validates each
 //!    change, and can evaluate messages with it.
-//! 2. [`Committer::try_commit`] stores it, unless the state has changed since the copy was made. With a [`SharedStore`], it
+//! 2. [`Committer::commit`] stores it, unless the state has changed since the copy was made. With a [`SharedStore`], it
 //!    becomes one generation, which every instance then [follows](Committer::follow).
 //! 3. Every route ends in the same swap. A chain reads the classes and the bindings from before it, or both from after it.
 //!
@@ -23,8 +23,8 @@ mod stored;
 #[cfg(test)]
 mod tests;
 
-pub use committer::{Committer, FollowError, Generation};
+pub use committer::{Committed, Committer, FollowError, Generation};
 pub use proposal::Proposal;
 pub use requests::Recorded;
-pub use shared::{CommitId, HISTORY, Outcome, SharedStore};
+pub use shared::{CommitId, HISTORY, Outcome, SharedStore, UpgradeUnfinished};
 pub use stored::{Choices, ChosenLister, Row, Storage, key};

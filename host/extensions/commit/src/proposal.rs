@@ -84,6 +84,11 @@ impl Proposal {
         self.classes.class_change().is_some() && !self.changes_uses()
     }
 
+    /// Returns whether it would change a shared state.
+    pub(crate) fn is_shared(&self) -> bool {
+        !self.is_empty() && (!self.changes_one_class() || self.classes.is_shared())
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.classes.is_empty() && !self.changes_uses()
     }

@@ -29,10 +29,11 @@ impl<R: Recorder> ClassRequests for Recorded<'_, R> {
         &self,
         mut edit: impl FnMut(&mut Draft) -> Result<T, E>,
     ) -> io::Result<Result<T, E>> {
-        self.committer.commit(|proposal| {
+        let committed = self.committer.commit(|proposal| {
             let value = edit(&mut proposal.classes)?;
             Ok((value, proposal.classes.class_change().as_ref().map(self.recorder)))
-        })
+        })?;
+        Ok(committed.map(|(value, _)| value))
     }
 }
 

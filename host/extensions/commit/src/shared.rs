@@ -32,14 +32,34 @@ pub enum Outcome {
     Forgotten,
 }
 
+/// The refusal of a change that a running instance of the previous release would misread to someone's harm. It is the
+/// inner error of an [`io::Error`].
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "instance {instance} runs an earlier release, which would misread {addition}, so nothing was changed; finish the \
+     upgrade first. If that instance has stopped, remove it with `weir gateway forget`"
+)]
+pub struct UpgradeUnfinished {
+    /// The name of that instance.
+    pub instance: String,
+    /// What it would misread.
+    pub addition: &'static str,
+}
+
 /// The state that several instances share. All methods block.
 pub trait SharedStore: Send + Sync {
     /// Makes this instance follow the newest generation.
     fn refresh(&self) -> io::Result<()>;
 
-    /// Stores a proposal as the next generation, and follows that. Returns false if the newest generation is not what the
-    /// proposal was made from. Each attempt to write is announced to `recorder`.
-    fn store(&self, proposal: Proposal, recorder: &dyn Recorder) -> io::Result<bool>;
+    /// Returns the generation that this instance follows.
+    fn generation(&self) -> u64;
+
+    /// Fails with [`UpgradeUnfinished`] if [`store`](Self::store) would.
+    fn check(&self, proposal: &Proposal) -> io::Result<()>;
+
+    /// Stores a proposal as the next generation, follows that, and returns its number. Returns `None` if the newest
+    /// generation is not what the proposal was made from. Each attempt to write is announced to `recorder`.
+    fn store(&self, proposal: Proposal, recorder: &dyn Recorder) -> io::Result<Option<u64>>;
 
     /// Looks an attempt up in the newest generation.
     fn outcome(&self, id: CommitId) -> io::Result<Outcome>;

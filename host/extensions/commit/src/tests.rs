@@ -370,7 +370,15 @@ impl SharedStore for Script {
         }
     }
 
-    fn store(&self, mut proposal: Proposal, _: &dyn Recorder) -> io::Result<bool> {
+    fn generation(&self) -> u64 {
+        1
+    }
+
+    fn check(&self, _: &Proposal) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn store(&self, mut proposal: Proposal, _: &dyn Recorder) -> io::Result<Option<u64>> {
         let reply = self.replies.lock().pop_front().unwrap();
         let (classes, bindings) = match reply {
             Reply::Unreadable | Reply::Unwritable => return Err(io::Error::other("cannot write")),
@@ -378,7 +386,7 @@ impl SharedStore for Script {
             Reply::Stored => (proposal.classes.take_changes(), proposal.bindings().list()),
         };
         follow(&self.committer, classes, &bindings, &|| Ok(())).unwrap();
-        Ok(matches!(reply, Reply::Stored))
+        Ok(matches!(reply, Reply::Stored).then_some(2))
     }
 
     fn outcome(&self, _: CommitId) -> io::Result<Outcome> {

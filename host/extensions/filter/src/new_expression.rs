@@ -49,16 +49,6 @@ impl NewExpression {
         if self.unpartitioned_topics().contains(base) { Err(never_equal(base.as_str())) } else { Ok(()) }
     }
 
-    /// Returns the literals that may name a topic in short, or without its partition.
-    pub fn widened_topics(&self) -> &[String] {
-        self.0.widened_topics()
-    }
-
-    /// Returns a condition that holds for a topic with this full or short name, and for its partitions.
-    pub fn topic_test(name: &str) -> String {
-        format!("topic.matches(r\"(^|/){}(-partition-[0-9]+)?$\")", regex::escape(name).replace(r"\-", "-"))
-    }
-
     /// Returns whether [`check_format`](Self::check_format) can fail.
     pub fn depends_on_schema(&self) -> bool {
         self.0.converts_unknown()
@@ -70,11 +60,16 @@ impl NewExpression {
     }
 }
 
+/// Returns a condition that holds for a topic with this full or short name, and for its partitions.
+fn topic_test(name: &str) -> String {
+    format!("topic.matches(r\"(^|/){}(-partition-[0-9]+)?$\")", regex::escape(name).replace(r"\-", "-"))
+}
+
 fn never_equal(name: &str) -> String {
     format!(
         "topic is never equal to {name:?} here, because !=, ! and the condition of ? : compare its full name with the \
          partition; test it with {}",
-        NewExpression::topic_test(name)
+        topic_test(name)
     )
 }
 

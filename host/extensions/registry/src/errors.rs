@@ -496,3 +496,9 @@ pub(crate) struct RegisterFailure {
     pub sha256: Option<String>,
     pub error: RegisterError,
 }
+
+impl From<RegisterFailure> for RegisterError {
+    fn from(failure: RegisterFailure) -> Self {
+        failure.error
+    }
+}

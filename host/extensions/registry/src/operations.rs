@@ -12,10 +12,11 @@
 //! weir makes by itself by `automatic`. With shared state, `adopt` loads the changes of other instances.
 //!
 //! Reading order, bottom-up: `transaction`, `draft` and `automatic`; `checks`, `config`, `rollback` and `end_trial`; then
-//! `activation`, `register`, `files` and `candidates`. A function that is named like a public method implements that
+//! `admission`, `activation`, `register`, `files` and `candidates`. A function that is named like a public method implements that
 //! method and is documented there.
 
 mod activation;
+mod admission;
 pub(crate) mod adopt;
 pub(crate) mod automatic;
 pub(crate) mod builtins;

@@ -15,7 +15,7 @@ use crate::info::{PreviousVersion, RolledBackVersion};
 use crate::outline::{Outline, revision};
 use crate::substitute::mark::{Baseline, Substitution};
 
-/// The `host` of every rollback record. 1.1.0 cannot parse a record without it.
+/// The `host` of every rollback record. 2.0.0 cannot parse a record without it.
 pub(crate) const RELEASED_HOST: &str = "0.1.0";
 
 /// Maximum number of further configurations in a rollback record.

@@ -264,8 +264,9 @@ impl Registry {
     ///
     /// # Errors
     /// Fails like [`put_candidate`](crate::ClassRequests::put_candidate).
-    pub fn load_for_replay(&self, source: Source) -> Result<Arc<Candidate>, RegisterError> {
-        candidates::load_for_replay(&self.state, source)
+    pub fn load_for_replay(self: &Arc<Self>, source: Source) -> Result<Arc<Candidate>, RegisterError> {
+        let incoming = crate::operations::register::prepare_upload(&self.state, source)?;
+        candidates::load_for_replay(&self.state, &self.draft(), &incoming)
     }
 
     // RocketMQ groups
@@ -296,8 +297,8 @@ impl Registry {
         self.state.sharing.get_or_init(Sharing::default);
     }
 
-    /// Loads whatever differs from a generation of the shared state. Also returns a message for each version or
-    /// configuration that does not work on this instance.
+    /// Loads whatever differs from a generation of the shared state. Also returns a message and the key for each
+    /// version or configuration that does not work on this instance.
     ///
     /// Blocks while components are compiled. Do not call it concurrently, or with an older generation than before.
     ///
@@ -308,7 +309,7 @@ impl Registry {
         shared: &SharedExtensions,
         fetch: FetchArtifact<'_>,
         groups: adopt::GroupCode,
-    ) -> io::Result<(ClassChanges, Vec<String>)> {
+    ) -> io::Result<(ClassChanges, Vec<(String, Key)>)> {
         adopt::adopt(&self.state, shared, fetch, groups)
     }
 

@@ -1,17 +1,45 @@
 //! The changes of one class that someone can ask for.
 
+use std::cell::RefCell;
 use std::io;
 use std::sync::Arc;
 
 use serde_json::Value;
-use tracing::{info, warn};
+use tracing::warn;
 use weir_model::{Registered, RolledBack};
 use weir_types::{ClassName, Key, Scope};
 
 use crate::errors::{ConfigError, RegisterError, RemoveError, RollbackError};
 use crate::operations::change::Cause;
 use crate::operations::{automatic, candidates, checks, config, files, register, remove, rollback};
+use crate::source::IncomingArtifact;
 use crate::{Draft, Registry, Source};
+
+/// An upload whose size and checksums are right. It keeps its compiled code for a later attempt.
+pub struct Received {
+    key: Key,
+    incoming: IncomingArtifact,
+}
+
+impl Registry {
+    /// Begins the admission of an upload. Blocks.
+    ///
+    /// # Errors
+    /// Fails if it is too large, differs from its declared checksums, or has a configuration that cannot be set.
+    pub fn receive(&self, source: Source) -> Result<Received, RegisterError> {
+        let key = match &source {
+            Source::File(_) => {
+                let reason = "expected an upload; files in the plugin directory are activated directly";
+                return Err(RegisterError::Rejected(reason.into()));
+            }
+            Source::Upload { class, .. } => Key::installed(class.clone()),
+            Source::Group { group, class, .. } => Key { scope: group.clone(), class: class.clone() },
+        };
+        let incoming = register::prepare_upload(&self.state, source);
+        let incoming = incoming.inspect_err(|error| register::report_rejection(&self.state, &key, error))?;
+        Ok(Received { key, incoming })
+    }
+}
 
 /// Something that commits drafts of a registry. Each provided method edits one draft. All of them block.
 pub trait ClassRequests {
@@ -33,25 +61,29 @@ pub trait ClassRequests {
     /// On any error, the active version is unchanged. The error is shown in [`list`](Registry::list), or for a
     /// file in [`rejected_files`](Registry::rejected_files).
     fn register(&self, source: Source) -> Result<Registered, RegisterError> {
+        match source {
+            Source::File(path) => files::register_file(&self.registry().state, &path),
+            upload => self.register_received(&self.registry().receive(upload)?),
+        }
+    }
+
+    /// Like [`register`](Self::register).
+    fn register_received(&self, Received { key, incoming }: &Received) -> Result<Registered, RegisterError> {
         let state = &self.registry().state;
-        let key = match &source {
-            Source::File(path) => return files::register_file(state, path),
-            Source::Upload { class, .. } => Key::installed(class.clone()),
-            Source::Group { group, class, .. } => Key { scope: group.clone(), class: class.clone() },
-        };
-        let result = register::prepare_upload(state, source).and_then(|(loader, incoming)| {
+        let admit = || {
             // Consumers resend their filter periodically, which must not depend on the store.
             if !key.is_installed()
-                && let Some(resent) = checks::unchanged(state, &key, &incoming.checksums)?
+                && let Some(resent) = checks::unchanged(state, key, &incoming.checksums)?
             {
-                loader.check_incoming(&incoming)?;
+                state.loader()?.check_incoming(incoming)?;
                 return Ok(resent);
             }
-            self.commit_draft(|draft| register::register_upload(state, draft, &incoming))
+            self.commit_draft(|draft| register::register_upload(state, draft, incoming))
                 .map_err(RegisterError::Store)?
-        });
-        register::report_upload(state, &key, &result);
-        result
+        };
+        let registered = admit().inspect_err(|error| register::report_rejection(state, key, error))?;
+        state.lock().clear_last_error(key, &registered.sha256);
+        Ok(registered)
     }
 
     /// Rolls back to the newest previous version and persists the change. The rolled-back artifact is
@@ -161,22 +193,18 @@ pub trait ClassRequests {
     /// Fails like [`register`](Self::register). Also fails if the class has no active version, the upload
     /// equals the active version, or there are too many candidates.
     fn put_candidate(&self, source: Source) -> Result<Registered, RegisterError> {
-        let Source::Upload { class, .. } = source.clone() else {
-            let reason = "a candidate must be uploaded; files in the plugin directory are activated directly";
-            return Err(RegisterError::Rejected(reason.into()));
-        };
+        self.put_received_candidate(&self.registry().receive(source)?)
+    }
+
+    /// Like [`put_candidate`](Self::put_candidate).
+    fn put_received_candidate(
+        &self,
+        Received { key, incoming }: &Received,
+    ) -> Result<Registered, RegisterError> {
         let state = &self.registry().state;
-        let result = register::prepare_upload(state, source).and_then(|(_, incoming)| {
-            self.commit_draft(|draft| candidates::put_candidate(state, draft, &class, &incoming))
-                .map_err(RegisterError::Store)?
-        });
-        match &result {
-            Ok(registered) => {
-                info!(%class, sha256 = registered.sha256, "candidate is running in shadow mode");
-            }
-            Err(error) => warn!(%class, %error, "candidate rejected; nothing was changed"),
-        }
-        result
+        let committed = self.commit_draft(|draft| candidates::put_candidate(state, draft, incoming));
+        let result = committed.map_err(RegisterError::Store).flatten();
+        result.inspect_err(|error| warn!(class = %key, %error, "candidate rejected; nothing was changed"))
     }
 
     /// Activates the candidate of a class, with the configuration uploaded with it. This is a normal
@@ -201,6 +229,32 @@ pub trait ClassRequests {
             false => Err(RemoveError::NoCandidate(class.clone())),
         });
         committed.map_err(RemoveError::Store)?
+    }
+}
+
+/// Makes requests in a draft, which the caller commits or only previews.
+pub struct Edits<'a> {
+    live: Arc<Registry>,
+    draft: RefCell<&'a mut Draft>,
+}
+
+impl Draft {
+    /// Returns the requests that change this draft.
+    pub fn edits(&mut self) -> Edits<'_> {
+        Edits { live: Arc::clone(&self.live), draft: RefCell::new(self) }
+    }
+}
+
+impl ClassRequests for Edits<'_> {
+    fn registry(&self) -> &Registry {
+        &self.live
+    }
+
+    fn commit_draft<T, E>(
+        &self,
+        mut edit: impl FnMut(&mut Draft) -> Result<T, E>,
+    ) -> io::Result<Result<T, E>> {
+        Ok(edit(&mut self.draft.borrow_mut()))
     }
 }
 

@@ -7,8 +7,10 @@ use weir_registry::digest_of;
 
 use crate::stores::{Stores, blocking, store_is_down};
 
+pub(crate) const FOLDER: &str = "answered-urls";
+
 fn object(url: &str) -> String {
-    format!("answered-urls/{}", digest_of(url.as_bytes()))
+    format!("{FOLDER}/{}", digest_of(url.as_bytes()))
 }
 
 impl Stores {

@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::warn;
+use weir_types::ClassName;
 
 use crate::handle::SharedState;
-use crate::peers::Peer;
+use crate::peers::{Details, Peer};
 use crate::stores::blocking;
 
 /// Interval at which a change reads the reports while it waits for them.
@@ -29,11 +30,31 @@ enum Progress {
     Active,
 }
 
-fn progress(peer: &Peer, generation: u64, has_failed: bool) -> Progress {
-    match (peer.lacks(generation), has_failed) {
-        (true, _) => Progress::Pending,
-        (false, true) => Progress::Failed,
-        (false, false) => Progress::Active,
+/// What an instance must load before it has a change. A request names these even if they are stored already, because it may
+/// repeat one that an instance could not load.
+#[derive(Clone, Debug, Default)]
+pub struct Needed {
+    /// Installed classes, with their versions and configurations.
+    pub classes: Vec<ClassName>,
+    /// Lookup tables.
+    pub tables: Vec<String>,
+}
+
+impl Needed {
+    fn is_lacking(&self, details: &Details) -> bool {
+        self.classes.iter().any(|class| details.unusable_classes.contains(class))
+            || self.tables.iter().any(|table| details.lacking_tables.contains(table))
+    }
+
+    fn progress(&self, peer: &Peer, generation: u64) -> Progress {
+        let has_failed = |details: &Details| {
+            self.is_lacking(details) || (peer.is_earlier() && details.failed_generation >= Some(generation))
+        };
+        match &peer.details {
+            _ if peer.lacks(generation) => Progress::Pending,
+            Some(details) if has_failed(details) => Progress::Failed,
+            _ => Progress::Active,
+        }
     }
 }
 
@@ -80,38 +101,25 @@ fn warning(peers: &[Peer]) -> Option<String> {
 }
 
 impl SharedState {
-    /// Waits until every known instance has the newest generation: for `limit`, or longer for one that is compiling. Returns
-    /// a warning about instances that have it, but need attention.
+    /// Waits until every known instance has the generation of a change, and has loaded what it needs: for `limit`, or longer
+    /// for one that is compiling. Returns a warning about instances that have it, but need attention.
     ///
     /// # Errors
-    /// Says where the generation is active.
-    pub async fn confirm(&self, limit: Duration) -> Result<Option<String>, String> {
-        let newest = blocking(&self.0, |replica| Ok(replica.generations.newest()?));
-        let Ok(Ok(newest)) = timeout_at(Instant::now() + limit, newest).await else {
-            return Err(self.unknown());
-        };
-        let has_failed = |peer: &Peer| {
-            peer.details.as_ref().is_some_and(|details| details.failed_generation >= Some(newest.generation))
-        };
-        let peers =
-            self.await_change(limit, |peer| progress(peer, newest.generation, has_failed(peer))).await?;
-        Ok(warning(&peers))
-    }
-
-    /// Like [`confirm`](Self::confirm), for a table as this instance has it.
-    ///
-    /// # Errors
-    /// Says where the table is active.
-    pub async fn confirm_table(&self, table: &str, limit: Duration) -> Result<(), String> {
-        let own = self.instance();
-        if self.0.status.borrow().details.lacking_tables.iter().any(|name| name == table) {
-            return Err(format!("instance {} cannot load it; see `weir gateway status`", own.name));
+    /// Says where the change is active.
+    pub async fn confirm(
+        &self,
+        generation: u64,
+        needed: &Needed,
+        limit: Duration,
+    ) -> Result<Option<String>, String> {
+        if needed.is_lacking(&self.0.status.borrow().details) {
+            return Err(format!(
+                "instance {} cannot load it; see `weir gateway status`",
+                self.instance().name
+            ));
         }
-        let has_failed = |peer: &Peer| {
-            peer.details.as_ref().is_some_and(|it| it.lacking_tables.iter().any(|name| name == table))
-        };
-        let progress = |peer: &Peer| progress(peer, own.generation.unwrap_or(0), has_failed(peer));
-        self.await_change(limit, progress).await.map(drop)
+        let peers = self.await_change(limit, |peer| needed.progress(peer, generation)).await?;
+        Ok(warning(&peers))
     }
 
     /// Returns the other instances, once the change is active on all of them.

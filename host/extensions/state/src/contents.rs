@@ -10,10 +10,7 @@ use weir_registry::{SharedExtensions, SharedTables};
 use weir_types::millis;
 
 use crate::error::StateError;
-
-/// Version of the format. An older instance drops the fields that it does not know when it writes the next generation, and
-/// stops following a newer format. Raise it for a field whose loss is worse than that.
-pub(crate) const FORMAT: u64 = 6;
+use crate::format;
 
 /// Maximum size of a generation. Each of 10,000 groups or bindings can have several kilobytes.
 pub(crate) const MAX_BYTES: u64 = 64 << 20;
@@ -70,7 +67,7 @@ impl Contents {
         let corrupt = |reason: String| StateError::Corrupt { name: name.to_owned(), reason };
         let Header { format } =
             weir_model::json::from_slice(bytes).map_err(|error| corrupt(error.to_string()))?;
-        if format > FORMAT {
+        if format > format::NEWEST {
             return Err(StateError::NewerFormat { name: name.to_owned(), format });
         }
         let contents: Self =
@@ -85,13 +82,10 @@ impl Contents {
         #[derive(Serialize)]
         struct Stored<'a> {
             format: u64,
-            /// Without this, 1.1.0 would restore the marks of trials and rollbacks from an earlier generation.
-            #[serde(rename = "keeps-marks")]
-            keeps_marks: bool,
             #[serde(flatten)]
             contents: &'a Contents,
         }
-        let stored = Stored { format: FORMAT, keeps_marks: true, contents: self };
+        let stored = Stored { format: format::of(self), contents: self };
         serde_json::to_vec(&stored).expect("a generation has only string keys")
     }
 

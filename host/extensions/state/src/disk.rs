@@ -3,6 +3,7 @@
 //! ```text
 //! name              the instance's name
 //! joined            exists once the instance has added what it had before to the shared state
+//! adopted           exists once the store has had the objects that it kept in files before that
 //! generation.json   the last generation applied, in the format of the store; its modification time is
 //!                   when it was last known to be the newest
 //! ```

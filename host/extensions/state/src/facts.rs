@@ -69,8 +69,8 @@ pub struct Record {
     pub seeks: Vec<Seek>,
     /// Whether the store did not answer, so that this is only what the instance has read or written before.
     pub is_stale: bool,
-    /// Whether the absence of [`Mark::Rewritten`] proves that no instance has rewritten a batch: the store is shared,
-    /// has answered, and was never used by an instance that records nothing.
+    /// Whether the absence of [`Mark::Rewritten`] proves that no instance has rewritten a batch: the store has
+    /// answered, and was never used by an instance that records nothing.
     pub is_complete: bool,
 }
 

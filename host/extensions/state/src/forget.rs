@@ -18,7 +18,7 @@ use crate::records::Records;
 use crate::stores::{READ_TIMEOUT, blocking, store_is_down};
 
 /// The start of a fence's name. Each deleter has its own.
-const FENCE: &str = "deleting-";
+pub(crate) const FENCE: &str = "deleting-";
 
 /// A deleter starts no deletion later than this after its fence.
 const DELETION_TIME: Duration = Duration::from_secs(15);
@@ -56,12 +56,12 @@ impl Records {
         may_hold_batches: bool,
         is_gone: impl Future<Output = bool>,
     ) -> io::Result<bool> {
-        let replica = self.stores.replica.as_ref();
-        if replica.is_some_and(|it| it.status.borrow().failure.is_some() || it.outbox.is_store_down()) {
+        let replica = &self.replica;
+        if replica.status.borrow().failure.is_some() || replica.outbox.is_store_down() {
             return Err(store_is_down());
         }
-        let (key, store) = (facts::key(topic, subscription), self.stores.primary());
-        if replica.is_some_and(|it| it.outbox.has_any(&key)) {
+        let (key, store) = (facts::key(topic, subscription), &replica.bucket);
+        if replica.outbox.has_any(&key) {
             return Ok(false);
         }
         let list = async |bucket| {

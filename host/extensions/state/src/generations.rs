@@ -140,28 +140,29 @@ impl Generations {
     /// a generation that includes the change. `change` is called again if another instance writes first.
     pub(crate) fn update(
         &self,
-        change: impl FnMut(&mut Contents) -> io::Result<()>,
+        mut change: impl FnMut(&mut Contents) -> io::Result<()>,
     ) -> io::Result<Arc<Contents>> {
-        self.update_recorded(change, &())
+        Ok(self.update_recorded(|_, next| change(next), &())?.1)
     }
 
-    /// Like [`update`](Self::update), and announces each attempt to write.
+    /// Like [`update`](Self::update), and announces each attempt to write. `change` also gets the newest generation. The
+    /// number in the result is that of the first generation with the change.
     pub(crate) fn update_recorded(
         &self,
-        mut change: impl FnMut(&mut Contents) -> io::Result<()>,
+        mut change: impl FnMut(&Contents, &mut Contents) -> io::Result<()>,
         recorder: &dyn Recorder,
-    ) -> io::Result<Arc<Contents>> {
+    ) -> io::Result<(u64, Arc<Contents>)> {
         retry(Patience::Limited, || {
             let newest = self.newest()?;
             let mut next = Contents::clone(&newest);
-            change(&mut next)?;
+            change(&newest, &mut next)?;
             if next == *newest {
-                return Ok(Some(newest));
+                return Ok(Some((newest.generation, newest)));
             }
             let id = getrandom::u64()?;
             next.advance(id, SystemTime::now());
             recorder.announce(CommitId { number: next.generation, nonce: id }.into())?;
-            Ok(self.write(&next)?)
+            Ok(self.write(&next)?.map(|stored| (next.generation, stored)))
         })
     }
 

@@ -136,11 +136,6 @@ impl SharedState {
         blocking(&self.0, init).await
     }
 
-    /// Returns whether another live instance runs 1.1.0 or an earlier release, as during a rolling upgrade.
-    pub fn has_earlier_peers(&self) -> bool {
-        self.0.status.borrow().has_earlier_peers
-    }
-
     /// Returns the number of facts about subscriptions that wait in the data directory for the store.
     pub fn unsent_facts(&self) -> usize {
         self.0.outbox.depth()

@@ -13,7 +13,7 @@
 //!
 //! | Module | Contents |
 //! | --- | --- |
-//! | `contents` | The content of a generation |
+//! | `contents`, `format` | The content of a generation, and what 2.0.0 may not get of it |
 //! | `generations` | Finding the newest generation, and writing the next |
 //! | `artifacts`, `tables`, `instances`, `notices` | Those four folders |
 //! | `setup`, `peers`, `status` | What instances compare, and what follows for readiness and warnings |
@@ -24,15 +24,17 @@
 //! | `board` | Values that outlive the process which has written them, until they expire |
 //! | `claims` | Values that the first writer decides, such as the ports of RocketMQ brokers |
 //! | `disk` | What an instance keeps in its data directory |
+//! | `adoption` | Copies what it has kept there without shared state |
 //! | `replica` | Follows the generations |
 //! | `assessment` | Which bindings work on this instance |
 //! | `serving` | The lease under `gateway.state-max-outage`, and the report of the bindings |
 //! | `rollout` | The check of a new instance's classes and bindings |
-//! | `publish` | Stores this instance's changes as generations |
+//! | `publish`, `confirmation` | Stores this instance's changes as generations, and waits until the others have them |
 //! | `init`, `overview` | Creating the first generation, and checking a store, without joining it |
 //! | `answered` | The URLs that have answered an instance |
 //! | `reporter`, `handle` | The entry point, [`SharedState`], and its threads |
 
+mod adoption;
 mod answered;
 mod artifacts;
 mod assessment;
@@ -45,6 +47,7 @@ mod disk;
 mod error;
 mod facts;
 mod forget;
+mod format;
 mod gaps;
 mod generations;
 mod handle;
@@ -71,7 +74,9 @@ mod tables;
 #[cfg(test)]
 mod tests;
 
+pub use adoption::Directories;
 pub use assessment::{Failure, describe_failures};
+pub use confirmation::Needed;
 pub use error::reports_loss;
 pub use facts::{Mark, Record};
 pub use handle::SharedState;

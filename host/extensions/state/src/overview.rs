@@ -22,7 +22,6 @@ use crate::peers::{Peer, ensure_not_behind};
 use crate::{artifacts, disk, tables};
 
 /// What a new instance would find in a store.
-#[derive(Default)]
 pub struct Overview {
     /// The newest generation, or 0 if the store is empty.
     pub generation: u64,
@@ -34,8 +33,8 @@ pub struct Overview {
     pub uploads: Vec<ClassName>,
     /// The live and the unreachable instances.
     pub instances: Vec<GatewayInstance>,
-    /// `None` without a store.
-    source: Option<(Arc<Bucket>, Arc<Contents>)>,
+    bucket: Arc<Bucket>,
+    contents: Arc<Contents>,
 }
 
 impl Overview {
@@ -54,7 +53,8 @@ impl Overview {
             lister: newest.lister.as_ref().map(|lister| lister.class.clone()),
             uploads: newest.extensions.uploaded_classes().cloned().collect(),
             instances,
-            source: Some((bucket, newest)),
+            bucket,
+            contents: newest,
         })
     }
 
@@ -64,30 +64,28 @@ impl Overview {
     /// # Errors
     /// Fails if the store or the directory cannot be read, or a binding is malformed.
     pub fn rehearse(&self, host: &Committer, directory: &Path) -> io::Result<Vec<Failure>> {
-        let mut lacking = Vec::new();
-        if let Some((bucket, contents)) = &self.source {
-            let extensions = host.bindings().extensions();
-            extensions.share();
-            let mut shared = contents.extensions.clone();
-            if !disk::has_joined(directory)? {
-                shared.extend(extensions.shared_extensions().missing_from(&shared));
-            }
-            let fetch = |sha256: &str, size| Ok(artifacts::get(bucket, sha256, size)?);
-            retry(Patience::Limited, || {
-                let (mut classes, _shown_by_the_bindings) =
-                    extensions.adopt(&shared, &fetch, weir_registry::GroupCode::Now)?;
-                let fetch_table = |id: &str, size| Ok(tables::get(bucket, id, size)?);
-                let unloaded = extensions.adopt_tables(&contents.tables, &fetch_table, &mut classes)?;
-                lacking = unloaded.into_iter().map(|(name, _)| name).collect();
-                let copy = Rest { describe: &|| Value::Null, write: &|| Ok(()), is_decided: true };
-                let (bindings, lister) = (&contents.bindings, contents.lister.as_ref());
-                match host.follow(Generation { classes, bindings, lister, copy }) {
-                    Ok(()) | Err(FollowError::Unsaved(_)) => Ok(Some(())),
-                    Err(FollowError::Outdated) => Ok(None),
-                    Err(FollowError::Malformed(error)) => Err(io::Error::other(error)),
-                }
-            })?;
+        let (Self { bucket, contents, .. }, mut lacking) = (self, Vec::new());
+        let extensions = host.bindings().extensions();
+        extensions.share();
+        let mut shared = contents.extensions.clone();
+        if !disk::has_joined(directory)? {
+            shared.extend(extensions.shared_extensions().missing_from(&shared));
         }
+        let fetch = |sha256: &str, size| Ok(artifacts::get(bucket, sha256, size)?);
+        retry(Patience::Limited, || {
+            let (mut classes, _shown_by_the_bindings) =
+                extensions.adopt(&shared, &fetch, weir_registry::GroupCode::Now)?;
+            let fetch_table = |id: &str, size| Ok(tables::get(bucket, id, size)?);
+            let unloaded = extensions.adopt_tables(&contents.tables, &fetch_table, &mut classes)?;
+            lacking = unloaded.into_iter().map(|(name, _)| name).collect();
+            let copy = Rest { describe: &|| Value::Null, write: &|| Ok(()), is_decided: true };
+            let (bindings, lister) = (&contents.bindings, contents.lister.as_ref());
+            match host.follow(Generation { classes, bindings, lister, copy }) {
+                Ok(()) | Err(FollowError::Unsaved(_)) => Ok(Some(())),
+                Err(FollowError::Outdated) => Ok(None),
+                Err(FollowError::Malformed(error)) => Err(io::Error::other(error)),
+            }
+        })?;
         let mut failures = Assessor::default().current(host.bindings()).failures.clone();
         failures.extend(lacking_a_table(host.bindings(), &lacking).into_iter().map(|(failure, _)| failure));
         Ok(failures)

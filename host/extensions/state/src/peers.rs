@@ -19,7 +19,10 @@ use crate::setup::Setup;
 pub(crate) const LIVE_PERIOD: Duration = Duration::from_secs(35);
 
 /// What this release tells its peers about itself. Raise it when they must know whether an instance has a new behaviour.
-pub(crate) const LEVEL: u32 = 1;
+pub(crate) const LEVEL: u32 = 2;
+
+/// The level of 2.0.0, the oldest release that can share the state with this one.
+const OLDEST_LEVEL: u32 = 1;
 
 /// The error of an instance that is too old to share the state.
 pub(crate) const TOO_OLD: &str = "its release is too old to share the state, so it may ignore bindings, show hidden fields \
@@ -33,20 +36,18 @@ pub(crate) struct Details {
     pub generation_id: Option<u64>,
     /// `None` until the instance has applied a generation from the store.
     pub setup: Option<Setup>,
-    /// The [`LEVEL`] of its release. 1.1.0 reports none.
+    /// The [`LEVEL`] of its release.
     pub level: u32,
-    /// The newest format of a generation that it can follow. 1.1.0 takes a peer without this or one of the next three
-    /// fields for an older release, and then changes the form of batches.
-    pub format: u64,
-    pub is_atomic: bool,
-    pub heeds_fences: bool,
-    /// Whether it stores its [observations](weir_filter::observations) of consumers. An instance that does not is too old
-    /// to share the state.
+    /// Always true. 2.0.0 takes a peer without it for one that is too old to share the state.
     pub observes_consumers: bool,
+    /// The installed classes whose version or configuration in the applied generation does not work on it. 2.0.0 reports none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unusable_classes: Vec<ClassName>,
     /// The lookup tables of the applied generation that it could not load.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub lacking_tables: Vec<String>,
-    /// The last generation with a new version or configuration that does not work on it, while any does not.
+    /// The last generation with a new version or configuration that does not work on it, while any does not. 2.0.0 has
+    /// only this in place of `unusable_classes`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failed_generation: Option<u64>,
     /// Whether it has been applying a generation for a while.
@@ -61,7 +62,7 @@ pub(crate) struct Details {
     /// Its build of weir, its plugin files on disk and its settings that affect loading. `None` until it serves, and if a part
     /// is unknown.
     pub deployment: Option<Setup>,
-    /// 1.1.0 reports none.
+    /// `None` until it serves.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub listing_rules: Option<ListingRules>,
     /// Whether it is new, and does not serve because of another instance.
@@ -140,7 +141,7 @@ impl Peer {
     }
 
     pub(crate) fn is_too_old(&self) -> bool {
-        !self.details.as_ref().is_some_and(|details| details.observes_consumers)
+        self.details.as_ref().is_none_or(|details| details.level < OLDEST_LEVEL)
     }
 
     /// Returns whether its release is earlier than this one.
@@ -167,7 +168,7 @@ impl Peer {
             }
             return instance;
         };
-        instance.set_unreachable();
+        instance.unreachable = true;
         instance.last_error = Some(error);
         instance
     }

@@ -19,11 +19,13 @@ use weir_registry::digest_of;
 use weir_types::NamespaceName;
 
 use crate::contents::is_within;
+use crate::handle::SharedState;
 use crate::instances::REPORT_INTERVAL;
 use crate::peers::LIVE_PERIOD;
-use crate::stores::{Stores, WRITE_TIMEOUT, blocking, store_is_down};
+use crate::replica::Replica;
+use crate::stores::{WRITE_TIMEOUT, blocking, store_is_down};
 
-const FOLDER: &str = "topic-properties";
+pub(crate) const FOLDER: &str = "topic-properties";
 const NEEDS: &str = "needs.";
 const MAX_BYTES: u64 = 64 << 20;
 
@@ -33,9 +35,9 @@ const MAX_DELETIONS: usize = 256;
 /// The names of lists, each with the time since which its properties are needed, in milliseconds since the Unix epoch.
 pub type Needs = BTreeMap<String, u64>;
 
-/// An instance's access to the log. Without shared state, the log is in the data directory.
+/// An instance's access to the log.
 pub struct PropertyLog {
-    stores: Stores,
+    replica: Arc<Replica>,
     /// The name of this instance's object of needs.
     own: String,
     announced: (Needs, Instant),
@@ -67,11 +69,16 @@ impl LogSurvey {
 }
 
 impl PropertyLog {
-    /// Opens the log in the store that decides.
-    pub fn new(stores: Stores) -> Self {
-        let own =
-            NEEDS.to_owned() + &stores.replica.as_ref().map(|it| it.instance().name).unwrap_or_default();
-        Self { stores, own, announced: (Needs::new(), Instant::now()), others: HashMap::new(), cleanup: None }
+    /// Opens the log in the shared state.
+    pub fn new(SharedState(replica): SharedState) -> Self {
+        let own = format!("{NEEDS}{}", replica.instances.name);
+        Self {
+            replica,
+            own,
+            announced: (Needs::new(), Instant::now()),
+            others: HashMap::new(),
+            cleanup: None,
+        }
     }
 
     /// Returns whether this instance's announced needs must be replaced by these, or renewed.
@@ -103,9 +110,9 @@ impl PropertyLog {
     pub async fn survey(&mut self, needs: Needs) -> io::Result<LogSurvey> {
         if self.must_announce(&needs) {
             let (path, content) = (format!("{FOLDER}/{}", self.own), serde_json::to_vec(&needs)?);
-            let (is_empty, is_shared) = (needs.is_empty(), self.stores.replica.is_some());
+            let is_empty = needs.is_empty();
             self.announced = (needs, Instant::now());
-            self.request(move |store| match is_empty || !is_shared {
+            self.request(move |store| match is_empty {
                 true => store.delete(&path),
                 false => store.put(&path, &content),
             })
@@ -149,7 +156,7 @@ impl PropertyLog {
     /// Deletes objects in the background. What fails is found again by a later survey.
     fn delete(&mut self, names: Vec<String>) {
         if !names.is_empty() && self.cleanup.as_ref().is_none_or(tokio::task::JoinHandle::is_finished) {
-            let store = Arc::clone(self.stores.primary());
+            let store = Arc::clone(&self.replica.bucket);
             self.cleanup = Some(tokio::task::spawn_blocking(move || {
                 names
                     .iter()
@@ -163,10 +170,10 @@ impl PropertyLog {
         &self,
         work: impl FnOnce(&Bucket) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        if self.stores.replica.as_ref().is_some_and(|replica| replica.status.borrow().failure.is_some()) {
+        if self.replica.status.borrow().failure.is_some() {
             return Err(store_is_down());
         }
-        timeout(WRITE_TIMEOUT, blocking(self.stores.primary(), work)).await?
+        timeout(WRITE_TIMEOUT, blocking(&self.replica.bucket, work)).await?
     }
 }
 

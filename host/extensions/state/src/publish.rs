@@ -10,14 +10,26 @@ use weir_model::recording::Recorder;
 
 use crate::contents::Contents;
 use crate::replica::Replica;
-use crate::{artifacts, tables};
+use crate::{artifacts, format, tables};
 
 impl SharedStore for Replica {
     fn refresh(&self) -> io::Result<()> {
         Self::refresh(self)
     }
 
-    fn store(&self, proposal: Proposal, recorder: &dyn Recorder) -> io::Result<bool> {
+    fn generation(&self) -> u64 {
+        self.generations.applied().generation
+    }
+
+    fn check(&self, proposal: &Proposal) -> io::Result<()> {
+        let applied = self.generations.applied();
+        let mut next = Contents::clone(&applied);
+        // A proposal that does not fit this generation is made again before it is stored.
+        let Ok(()) = self.change(&mut next, proposal) else { return Ok(()) };
+        format::check(&applied, &next, || self.instances.serving())
+    }
+
+    fn store(&self, proposal: Proposal, recorder: &dyn Recorder) -> io::Result<Option<u64>> {
         if !self.status.borrow().has_followed() {
             // The store may have lost generations, and must not get others in their place.
             Self::refresh(self)?;
@@ -34,15 +46,19 @@ impl SharedStore for Replica {
         // A plugin file or a trial may have changed the registry since the last adoption.
         self.apply_locked(&mut applied, self.generations.applied())?;
         let mut is_current = false;
-        let change = |contents: &mut Contents| {
-            is_current = self.is_made_from(&proposal, contents);
-            if is_current { self.change(contents, &proposal) } else { Ok(()) }
+        let change = |newest: &Contents, next: &mut Contents| {
+            is_current = self.is_made_from(&proposal, newest);
+            if !is_current {
+                return Ok(());
+            }
+            self.change(next, &proposal)?;
+            format::check(newest, next, || self.instances.serving())
         };
-        let stored = self.generations.update_recorded(change, recorder)?;
+        let (own, stored) = self.generations.update_recorded(change, recorder)?;
         if !is_current {
             tables::delete(&self.bucket, classes.new_contents().map(|(id, _)| id));
             self.apply_locked(&mut applied, stored)?;
-            return Ok(false);
+            return Ok(None);
         }
         tables::delete(&self.bucket, classes.stale_contents());
         applied.written = stored.generation;
@@ -52,7 +68,7 @@ impl SharedStore for Replica {
                 "the change was stored, but is not active on this instance yet: {error}"
             ))),
             // The next poll reports a failure to follow the changes of others.
-            _ => Ok(true),
+            _ => Ok(Some(own)),
         }
     }
 

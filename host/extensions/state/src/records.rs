@@ -4,6 +4,7 @@
 //! directory has a copy of all that this instance has read or written, which answers while the store does not.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::sleep;
@@ -12,6 +13,8 @@ use weir_bucket::Bucket;
 use weir_types::TopicName;
 
 use crate::facts::{self, Fact, Mark, Record, missing_marks};
+use crate::handle::SharedState;
+use crate::replica::Replica;
 use crate::seeks::{MAX_SEEKS, Seek};
 use crate::stores::{READ_TIMEOUT, Stores, WRITE_TIMEOUT, blocking, request};
 
@@ -27,6 +30,14 @@ const FENCE_INTERVAL: Duration = Duration::from_millis(200);
 pub struct Records {
     /// Where they are kept.
     pub stores: Stores,
+    pub(crate) replica: Arc<Replica>,
+}
+
+impl SharedState {
+    /// Returns the records of all subscriptions.
+    pub fn records(&self) -> Records {
+        Records { stores: self.stores(), replica: Arc::clone(&self.0) }
+    }
 }
 
 impl Records {
@@ -56,7 +67,7 @@ impl Records {
             warn!(%topic, subscription, %error, "cannot read a subscription's record in storage.data");
             Some(Record { is_stale: true, ..Record::default() })
         })?;
-        let Some(replica) = &self.stores.replica else { return Some(known) };
+        let replica = &self.replica;
         let has_unsent_filter = replica.outbox.has(&key, facts::FILTER);
         let is_unsent = |seek: &Seek| replica.outbox.has(&key, &seek.name());
         let (unsent_seeks, sent_seeks): (Vec<_>, Vec<_>) = known.seeks.iter().copied().partition(is_unsent);
@@ -123,13 +134,10 @@ impl Records {
     }
 
     pub(crate) async fn write(&self, fact: Fact) -> io::Result<()> {
-        let put = |fact: Fact| move |bucket: &Bucket| fact.put(bucket);
-        let Some(replica) = &self.stores.replica else {
-            return blocking(&self.stores.local, put(fact)).await;
-        };
+        let (replica, sent) = (&self.replica, fact.clone());
         // A fact must not overtake its predecessor.
         if replica.outbox.has(&fact.key, &fact.name)
-            || request(replica, WRITE_TIMEOUT, put(fact.clone())).await.is_none()
+            || request(replica, WRITE_TIMEOUT, move |store| sent.put(store)).await.is_none()
         {
             let fact = fact.clone();
             blocking(replica, move |replica| replica.outbox.add(&fact)).await?;

@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
-use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -17,11 +16,12 @@ use weir_filter::{Binding, BindingError, Coverage};
 use weir_model::{GatewayInstance, timestamp};
 use weir_registry::{ClassChanges, GroupCode, Inventory, Patience, Registry, Rest, retry};
 use weir_tasks::{Problem, contain};
-use weir_types::TopicName;
+use weir_types::{Key, TopicName};
 
+use crate::adoption::Directories;
 use crate::artifacts;
 use crate::assessment::Assessor;
-use crate::contents::{Contents, FORMAT, REMOVAL_MEMORY, RemovedBinding, is_within};
+use crate::contents::{Contents, REMOVAL_MEMORY, RemovedBinding, is_within};
 use crate::disk::Disk;
 use crate::error::StateError;
 use crate::gaps::Gaps;
@@ -57,8 +57,8 @@ pub struct Options {
     /// The build of weir, and the settings that affect loading and that the registry cannot show: descriptions and values. `None` if
     /// one is unknown.
     pub deployed: Option<BTreeMap<String, String>>,
-    /// Directory for this instance's own files. Created if missing.
-    pub directory: PathBuf,
+    /// This instance's own files, which are created if they are missing.
+    pub directories: Directories,
     /// The host's state.
     pub committer: Arc<Committer>,
     /// What was chosen without shared state. An instance that joins for the first time adds that, like its uploads, unless
@@ -79,7 +79,7 @@ pub(crate) struct Replica {
     pub generations: Generations,
     pub instances: Instances,
     pub notices: Notices,
-    disk: Disk,
+    pub disk: Disk,
     pub committer: Arc<Committer>,
     /// Held while a generation is committed or applied, which includes loading its extensions. Delivery never takes it.
     pub applied: Mutex<Applied>,
@@ -96,6 +96,8 @@ pub(crate) struct Applied {
     pub written: u64,
     /// `Some` until this instance has joined.
     unshared: Option<Choices>,
+    /// `Some` until the store has what this instance has kept in files.
+    unadopted: Option<Directories>,
     /// The generation last applied and the registry's counter before that, with the time. The registry also changes
     /// through the plugin directory.
     last: Option<(u64, u64, Instant)>,
@@ -110,7 +112,7 @@ impl Replica {
     pub(crate) fn open(options: Options) -> io::Result<Arc<Self>> {
         let Options { committer, max_outage, configured, deployed, .. } = options;
         let bucket = Arc::new(options.bucket);
-        let disk = Disk::open(options.directory)?;
+        let disk = Disk::open(options.directories.state.clone())?;
         committer.bindings().extensions().finish_commit(|rest| disk.finish(rest))?;
         let saved = disk.generation()?.map(Arc::new);
         let gaps = Gaps::open(disk.bucket())?;
@@ -129,7 +131,11 @@ impl Replica {
             outbox: Outbox::open(disk.bucket())?,
             notices: Notices::new(Arc::clone(&bucket), &name),
             instances: Instances::new(Arc::clone(&bucket), name),
-            applied: Mutex::new(Applied { unshared, ..Applied::default() }),
+            applied: Mutex::new(Applied {
+                unshared,
+                unadopted: Some(options.directories),
+                ..Applied::default()
+            }),
             removed: ArcSwap::default(),
             status: watch::Sender::default(),
             assessor: Mutex::default(),
@@ -223,9 +229,6 @@ impl Replica {
             let instance = self.describe(&status);
             let details = Details {
                 level: LEVEL,
-                format: FORMAT,
-                is_atomic: true,
-                heeds_fences: true,
                 observes_consumers: true,
                 pauses_after: self.max_outage,
                 bindings: status.bindings,
@@ -271,6 +274,10 @@ impl Replica {
         if contents.has_gaps {
             self.gaps.note().map_err(StateError::Disk)?;
         }
+        if let Some(directories) = &applied.unadopted {
+            directories.adopt(&self.bucket)?;
+            applied.unadopted = None;
+        }
         if let Some(choices) = &applied.unshared {
             contents = self.join(&contents, choices)?;
             applied.unshared = None;
@@ -290,27 +297,32 @@ impl Replica {
         let fetch_table = |id: &str, size| Ok(crate::tables::get(&self.bucket, id, size)?);
         // A starting instance would take the place of one on which the groups work.
         let groups = if applied.last.is_some() { GroupCode::Later } else { GroupCode::Now };
-        let (mut problems, lacking_tables) = retry(Patience::Endless, || -> io::Result<_> {
-            let (mut classes, mut problems) = extensions.adopt(&contents.extensions, &fetch, groups)?;
-            let (known, since) = &applied.unusable;
-            // Otherwise the cause is a local file, or lies before this instance's start.
-            let is_change = applied.last.is_some_and(|(last, ..)| last < generation);
-            let is_new = is_change && problems.iter().any(|problem| !known.contains(problem));
-            let since = if is_new { Some(generation) } else { since.filter(|_| !problems.is_empty()) };
-            applied.unusable = (problems.clone(), since);
-            if let Some(first) = problems.first_mut() {
-                first.push_str("; correct that on this instance, or upload the version again");
-            }
-            let lacking = extensions.adopt_tables(&contents.tables, &fetch_table, &mut classes)?;
-            problems.extend(lacking.iter().map(|(name, reason)| format!("the table {name}: {reason}")));
-            match self.follow(&contents, classes, applied.saved == Some(generation)) {
-                Ok(()) => applied.saved = Some(generation),
-                Err(FollowError::Outdated) => return Ok(None),
-                Err(FollowError::Malformed(error)) => return Err(malformed(&contents, &error).into()),
-                Err(FollowError::Unsaved(error)) => problems.insert(0, StateError::Disk(error).to_string()),
-            }
-            Ok(Some((problems, lacking.into_iter().map(|(name, _)| name).collect())))
-        })?;
+        let (mut problems, unusable_classes, lacking_tables) =
+            retry(Patience::Endless, || -> io::Result<_> {
+                let (mut classes, unusable) = extensions.adopt(&contents.extensions, &fetch, groups)?;
+                let (mut problems, keys): (Vec<_>, Vec<_>) = unusable.into_iter().unzip();
+                let (known, since) = &applied.unusable;
+                // Otherwise the cause is a local file, or lies before this instance's start.
+                let is_change = applied.last.is_some_and(|(last, ..)| last < generation);
+                let is_new = is_change && problems.iter().any(|problem| !known.contains(problem));
+                let since = if is_new { Some(generation) } else { since.filter(|_| !problems.is_empty()) };
+                applied.unusable = (problems.clone(), since);
+                if let Some(first) = problems.first_mut() {
+                    first.push_str("; correct that on this instance, or upload the version again");
+                }
+                let lacking = extensions.adopt_tables(&contents.tables, &fetch_table, &mut classes)?;
+                problems.extend(lacking.iter().map(|(name, reason)| format!("the table {name}: {reason}")));
+                match self.follow(&contents, classes, applied.saved == Some(generation)) {
+                    Ok(()) => applied.saved = Some(generation),
+                    Err(FollowError::Outdated) => return Ok(None),
+                    Err(FollowError::Malformed(error)) => return Err(malformed(&contents, &error).into()),
+                    Err(FollowError::Unsaved(error)) => {
+                        problems.insert(0, StateError::Disk(error).to_string())
+                    }
+                }
+                let unusable = keys.into_iter().filter(Key::is_installed).map(|key| key.class).collect();
+                Ok(Some((problems, unusable, lacking.into_iter().map(|(name, _)| name).collect())))
+            })?;
         debug!(generation, "shared state applied");
         applied.last = Some((generation, counter, Instant::now()));
         if problems.len() > MAX_PROBLEMS {
@@ -326,6 +338,7 @@ impl Replica {
         let details = Details {
             generation_id: contents.id_of(generation),
             setup: Some(self.setup()),
+            unusable_classes,
             lacking_tables,
             failed_generation: applied.unusable.1,
             classes: Some(extensions.loaded_classes().into_iter().take(MAX_REPORTED_CLASSES).collect()),

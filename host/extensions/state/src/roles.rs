@@ -12,14 +12,18 @@ use weir_types::TopicName;
 use crate::claims::write;
 use crate::facts;
 use crate::records::Records;
+use crate::stores::{WRITE_TIMEOUT, blocking, request, store_is_down};
 
 /// `None` stands for clients without a role.
 type Role = Option<String>;
 
+/// The folders of the first roles, and of their successors.
+pub(crate) const FOLDERS: [&str; 2] = ["subscription-roles", "subscription-successors"];
+
 /// Returns the objects of the first role and of its successors.
 fn objects(topic: &TopicName, subscription: &str) -> [String; 2] {
     let key = facts::key(&topic.base(), subscription);
-    ["subscription-roles", "subscription-successors"].map(|folder| format!("{folder}/{key}"))
+    FOLDERS.map(|folder| format!("{folder}/{key}"))
 }
 
 impl Records {
@@ -55,7 +59,7 @@ impl Records {
         successors: Vec<Successor>,
     ) -> io::Result<()> {
         let [_, object] = objects(topic, subscription);
-        self.stores.write_both(move |bucket| write(bucket, &object, Some(&successors))).await
+        self.write_both(move |bucket| write(bucket, &object, Some(&successors))).await
     }
 
     /// Sets the role that a subscription serves, or with `None` leaves it to the next consumer.
@@ -72,6 +76,16 @@ impl Records {
         let set = move |bucket: &Bucket| {
             bucket.delete(&successors).and_then(|()| write(bucket, &first, role.as_ref()))
         };
-        self.stores.write_both(set).await
+        self.write_both(set).await
+    }
+
+    /// Writes to the store, and then to the data directory.
+    async fn write_both(
+        &self,
+        set: impl Fn(&Bucket) -> io::Result<()> + Clone + Send + 'static,
+    ) -> io::Result<()> {
+        let _permit = self.stores.operations.acquire().await;
+        request(&self.replica, WRITE_TIMEOUT, set.clone()).await.ok_or_else(store_is_down)?;
+        blocking(&self.stores.local, set).await
     }
 }

@@ -87,9 +87,7 @@ impl Records {
         }
         let names = Vec::from_iter(seeks.iter().map(|seek| format!("{FOLDER}/{key}/{}", seek.name())));
         let delete = move |bucket: &Bucket| names.iter().try_for_each(|name| bucket.delete(name));
-        if let Some(replica) = &self.stores.replica {
-            request(replica, WRITE_TIMEOUT, delete.clone()).await;
-        }
+        request(&self.replica, WRITE_TIMEOUT, delete.clone()).await;
         if let Err(error) = blocking(&self.stores.local, delete).await {
             debug!(%error, "cannot delete an obsolete seek in storage.data");
         }

@@ -68,8 +68,6 @@ pub(crate) struct Status {
     pub excused_classes: BTreeSet<ClassName>,
     /// What does not work in the applied generation.
     pub problems: Option<String>,
-    /// Whether a live instance runs an earlier release.
-    pub has_earlier_peers: bool,
     /// Until when the instance may serve without another successful poll. `None` without a limit.
     pub deadline: Option<Instant>,
     /// How the local setup differs, by the name of the other instance.
@@ -171,7 +169,6 @@ impl Status {
 
     /// Compares the local setup with those of the live peers, and returns whether the result has changed.
     pub(crate) fn compare(&mut self, peers: &[Peer]) -> bool {
-        self.has_earlier_peers = peers.iter().any(|peer| peer.is_live() && peer.is_earlier());
         self.excuse_classes(peers);
         let disagreement = |Peer { instance, details, .. }: &Peer| {
             // An upload hides a file of the same class, so only equal generations can be compared.

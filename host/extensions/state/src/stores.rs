@@ -1,4 +1,4 @@
-//! The two places for what is outside the generations: the shared state if there is one, and the data directory.
+//! The two places for what is outside the generations: the shared state, and the data directory.
 
 use std::io;
 use std::path::PathBuf;
@@ -22,37 +22,40 @@ pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of concurrent operations. Each uses a thread.
 const MAX_OPERATIONS: usize = 64;
 
-/// Holds subscription records, broker ports, answered URLs and topic properties. Clones are cheap.
+/// Holds claims, such as broker ports, and boards. Clones are cheap.
 #[derive(Clone)]
 pub struct Stores {
     pub(crate) local: Arc<Bucket>,
+    /// `None` if the data directory decides.
     pub(crate) replica: Option<Arc<Replica>>,
     pub(crate) operations: Arc<Semaphore>,
 }
 
+impl SharedState {
+    /// Returns a handle that keeps objects in the shared state, with copies in the data directory.
+    pub fn stores(&self) -> Stores {
+        Stores::new(self.0.disk.bucket(), Some(Arc::clone(&self.0)))
+    }
+}
+
 impl Stores {
-    /// Keeps objects in the shared state if there is one, and in `directory` in any case.
+    fn new(local: Bucket, replica: Option<Arc<Replica>>) -> Self {
+        Self { local: Arc::new(local), replica, operations: Arc::new(Semaphore::new(MAX_OPERATIONS)) }
+    }
+
+    /// Keeps objects only in `directory`, for an embedded broker without shared state.
     ///
     /// # Errors
     /// Fails if the directory cannot be created.
-    pub fn open(directory: PathBuf, shared: Option<&SharedState>) -> io::Result<Self> {
+    pub fn local(directory: PathBuf) -> io::Result<Self> {
         std::fs::create_dir_all(&directory)?;
-        Ok(Self {
-            local: Arc::new(Bucket::directory(directory)),
-            replica: shared.map(|state| Arc::clone(&state.0)),
-            operations: Arc::new(Semaphore::new(MAX_OPERATIONS)),
-        })
+        Ok(Self::new(Bucket::directory(directory), None))
     }
 
     /// Returns a handle that uses only the data directory.
     #[must_use]
     pub fn unshared(&self) -> Self {
         Self { replica: None, ..self.clone() }
-    }
-
-    /// Returns the one that decides.
-    pub(crate) fn primary(&self) -> &Arc<Bucket> {
-        self.replica.as_ref().map_or(&self.local, |replica| &replica.bucket)
     }
 
     /// Makes a request to the one that decides. Returns `None` if that is the shared state, and it is down.
@@ -64,18 +67,6 @@ impl Stores {
             Some(replica) => Ok(request(replica, WRITE_TIMEOUT, work).await),
             None => blocking(&self.local, work).await.map(Some),
         }
-    }
-
-    /// Writes to the store, and then to the data directory.
-    pub(crate) async fn write_both(
-        &self,
-        set: impl Fn(&Bucket) -> io::Result<()> + Clone + Send + 'static,
-    ) -> io::Result<()> {
-        let _permit = self.operations.acquire().await;
-        if let Some(replica) = &self.replica {
-            request(replica, WRITE_TIMEOUT, set.clone()).await.ok_or_else(store_is_down)?;
-        }
-        blocking(&self.local, set).await
     }
 }
 

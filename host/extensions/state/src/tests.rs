@@ -1,6 +1,7 @@
 //! Tests with real registries and components, on a directory and on a real S3 server. Instances poll only when a
 //! test tells them to.
 
+mod adoption;
 mod assessment;
 mod commits;
 mod groups;
@@ -31,6 +32,7 @@ use weir_tests::artifacts::{accepting, salted};
 use weir_types::testing::wait_until;
 use weir_types::{ClassName, Kind, Scope, TopicName};
 
+use crate::Directories;
 use crate::contents::{Contents, MAX_REMOVALS, REMOVAL_MEMORY};
 use crate::generations::{KEPT, object_name};
 use crate::handle::SharedState;
@@ -106,7 +108,7 @@ impl Store {
             max_outage: None,
             configured: BTreeMap::new(),
             deployed: None,
-            directory: disk.path().join("state"),
+            directories: directories(disk),
             committer: open_committer(disk, None),
             unshared: Choices::default(),
         }
@@ -116,6 +118,17 @@ impl Store {
         drop((state, bindings));
         self.instance_on(disk, Vec::new())
     }
+}
+
+fn directories(disk: &TempDir) -> Directories {
+    Directories { state: disk.path().join("state"), audit: disk.path().join("audit"), registrations: None }
+}
+
+/// The binding of this topic stands for something that 2.0.0 would misread.
+const ADDITION: &str = "addition";
+
+pub(crate) fn has_addition(contents: &Contents) -> bool {
+    contents.bindings.contains(&binding(ADDITION))
 }
 
 fn open_registry(disk: &TempDir) -> Arc<Registry> {
@@ -134,11 +147,11 @@ fn open_committer(disk: &TempDir, storage: Option<Box<dyn Storage>>) -> Arc<Comm
 /// Returns whether the binding existed.
 fn change(committer: &Committer, change: Change) -> Result<bool, BindingError> {
     let changes = [change];
-    let plan = |proposal: &mut Proposal| {
+    let plan = |proposal: &mut Proposal| -> Result<_, BindingError> {
         proposal.change_bindings(&changes, &[]).map_err(|(_, error)| error)?;
         Ok((proposal.bindings_before()[0].is_some(), ()))
     };
-    committer.commit(plan).map_err(|error| BindingError::Store(error.to_string()))?
+    Ok(committer.commit(plan).map_err(|error| BindingError::Store(error.to_string()))??.0)
 }
 
 struct Instance {
@@ -678,8 +691,7 @@ fn instances_agree_on_the_filter_of_a_group_during_a_rolling_deployment() {
     let [on_a, on_b] = [&a, &b].map(|instance| GroupFilters::new(Arc::clone(instance.committer()), true));
     let is_active = |filters: &GroupFilters, class: &str, body: &'static str| {
         let [topic, group, class, from] = ["T", "G", class, "a test"].map(str::to_owned);
-        let upload =
-            Upload { topic, group, class, body: body.into(), member: 1, from, predecessors: Vec::new() };
+        let upload = Upload { topic, group, class, body: body.into(), member: 1, from };
         matches!(filters.register(&upload).unwrap(), UploadOutcome::Active(_))
     };
     assert!(is_active(&on_a, "demo.Old", "sql92:n > 1") && is_active(&on_b, "demo.Old", "sql92:n > 1"));
@@ -695,7 +707,7 @@ fn instances_agree_on_the_filter_of_a_group_during_a_rolling_deployment() {
     store.set_available(false);
     assert!(is_active(&on_b, "demo.New", "sql92:n > 2"), "resending the active version needs no store");
     store.set_available(true);
-    on_b.unregister("T", "G");
+    on_b.unregister_group("G", &|_| ()).unwrap();
     assert!(a.poll().registry().group_registration(&group).is_none());
 }
 

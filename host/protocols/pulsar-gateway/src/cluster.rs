@@ -114,17 +114,17 @@ impl ServiceUrl {
         })
     }
 
-    /// Makes both URLs of a broker name the address that the gateway uses, or its [`alias`], or removes them if there is none.
+    /// Makes both URLs of a broker name the [`alias`] of the address that the gateway uses, or removes them if there is none.
     /// A client reads the URL for its own protocol, and passes that address back to the gateway.
-    pub(super) fn align(&self, plain: &mut Option<String>, tls: &mut Option<String>, uses_alias: bool) {
+    pub(super) fn align(&self, plain: &mut Option<String>, tls: &mut Option<String>) {
         let broker = self.broker(plain.as_deref().unwrap_or_default(), tls.as_deref().unwrap_or_default());
-        let broker = broker.ok().map(|at| if uses_alias { alias::encode(at) } else { at.to_owned() });
+        let broker = broker.ok().map(alias::encode);
         (*plain, *tls) =
             broker.map(|at| (format!("{PLAIN_SCHEME}{at}"), format!("{TLS_SCHEME}{at}"))).unzip();
     }
 }
 
-/// Returns the broker that a client has named. It may have the plain address, from an instance that sent no alias.
+/// Returns the broker that a client has named. A client that was set up with its address names that.
 pub(super) fn named_by_client(target: &str) -> String {
     alias::decode(without_scheme(target).unwrap_or(target)).unwrap_or_else(|| target.to_owned())
 }

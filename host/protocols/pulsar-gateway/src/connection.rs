@@ -17,7 +17,6 @@ use weir_net::memory::SMALL_BUFFER_BYTES;
 use weir_net::watchdog::{Silence, Watchdog};
 use weir_net::{Incoming, ReadHalf, Socket, WriteHalf};
 use weir_pulsar_common::{ClientKind, ConnectionError, RequestError};
-use weir_state::SharedState;
 use weir_wire::pulsar::command::{Command, CommandConnect, CommandError, CommandPing};
 use weir_wire::pulsar::{Frame, Limits, NO_REQUEST, ServerError};
 
@@ -137,7 +136,7 @@ async fn admit(
     let login = gateway.logins.admit(&gateway.cluster, connect, certificate, peer.ip()).await?;
     let presenter = login.credentials.presenter;
     // Without its bindings, this instance would deliver unfiltered.
-    let broker = match gateway.shared_state.as_ref().and_then(SharedState::unready_reason) {
+    let broker = match gateway.shared_state.unready_reason() {
         Some(reason) => Err(unavailable(format!("the gateway is not ready: {reason}"))),
         None if target.is_empty() => gateway.cluster.connect_to_any(presenter).await,
         None => gateway.cluster.connect_to(&target, presenter).await,

@@ -50,7 +50,7 @@ use weir_model::{GatewayStatus, IndexedNamespace};
 use weir_net::{Limits, Listener, Metrics};
 use weir_pipeline::SubscriptionFilterStats;
 use weir_pulsar_common::PulsarEntryDecoder;
-use weir_state::{Records, SharedState, Stores};
+use weir_state::{Records, SharedState};
 use weir_types::TopicName;
 use weir_wire::pulsar::FRAME_PADDING;
 
@@ -102,9 +102,7 @@ pub struct Options {
     /// Decides which topics a client may see.
     pub listing: Arc<Listing>,
     /// `gateway.state`. Clients are refused until it has been loaded.
-    pub shared_state: Option<SharedState>,
-    /// Durable facts about subscriptions.
-    pub stores: Stores,
+    pub shared_state: SharedState,
 }
 
 /// The settings for messages on which a filter fails.
@@ -143,7 +141,7 @@ pub struct Gateway {
     workers: Arc<Workers>,
     listing: Arc<Listing>,
     decoder: PulsarEntryDecoder,
-    shared_state: Option<SharedState>,
+    shared_state: SharedState,
     records: Records,
     subscriptions: Subscriptions,
     roster: weir_inspect::Roster,
@@ -174,7 +172,7 @@ impl Gateway {
             topics: TopicCache::new(
                 options.index,
                 Box::new(ClusterSource(Arc::clone(&cluster), Arc::clone(&rest))),
-                options.stores.clone(),
+                options.shared_state.clone(),
             ),
             watches: listing::topic_watch::SharedWatches::default(),
             visibility_checks: listing::visibility::SharedChecks::default(),
@@ -204,8 +202,8 @@ impl Gateway {
             bindings: options.bindings,
             workers: options.workers,
             listing: options.listing,
+            records: options.shared_state.records(),
             shared_state: options.shared_state,
-            records: Records { stores: options.stores },
             subscriptions: Subscriptions::default(),
             memory: Arc::default(),
             overdraft: Arc::new(Semaphore::new(1)),
@@ -304,11 +302,6 @@ impl Gateway {
         // Clients apply their size limit to a message without its headers.
         let max_entry = self.limits.max_message_size.bytes() + FRAME_PADDING;
         self.inspector.remote_evaluator(Arc::new(PulsarEntryDecoder::new(max_entry)))
-    }
-
-    /// Returns whether clients get aliases for brokers. An instance of 1.1.0 would refuse a client that names one.
-    fn uses_aliases(&self) -> bool {
-        !self.shared_state.as_ref().is_some_and(SharedState::has_earlier_peers)
     }
 
     /// Returns the statistics of the filtered subscriptions, sorted by name.

@@ -410,13 +410,13 @@ impl Relay {
                 }
                 let (plain, tls) =
                     (&mut close.assigned_broker_service_url, &mut close.assigned_broker_service_url_tls);
-                self.gateway.cluster.url.align(plain, tls, self.gateway.uses_aliases());
+                self.gateway.cluster.url.align(plain, tls);
                 return self.to_client.send(close);
             }
             Command::CloseProducer(mut close) => {
                 let (plain, tls) =
                     (&mut close.assigned_broker_service_url, &mut close.assigned_broker_service_url_tls);
-                self.gateway.cluster.url.align(plain, tls, self.gateway.uses_aliases());
+                self.gateway.cluster.url.align(plain, tls);
                 return self.to_client.send(close);
             }
             Command::TopicMigrated(migrated) => return self.migrated(&migrated),
@@ -427,14 +427,8 @@ impl Relay {
                 };
                 let (gateway, credentials) = (Arc::clone(&self.gateway), self.login.credentials.clone());
                 return self.answer(response.request_id, |deadline| async move {
-                    let lookup = lookup::complete(
-                        &gateway.cluster,
-                        &credentials,
-                        *request,
-                        response,
-                        gateway.uses_aliases(),
-                        deadline,
-                    );
+                    let lookup =
+                        lookup::complete(&gateway.cluster, &credentials, *request, response, deadline);
                     (lookup.await.into(), None)
                 });
             }

@@ -34,7 +34,6 @@ pub(crate) fn to_upload(header: RegisterFilterClass, body: Bytes, member: u64, f
         body,
         member,
         from: format!("RocketMQ client {}", from.address),
-        predecessors: Vec::new(),
     }
 }
 

@@ -14,7 +14,7 @@
 //! | `connector` | TLS to the cluster, and signatures on weir's own requests |
 //! | `upstream` | Connection to a name server or broker |
 //! | `check` | The RocketMQ part of `weir gateway check` |
-//! | `shared_registrations` | Filter registrations in a directory that several instances share |
+//! | `former_registrations` | Adopts the filters in the directory of a former key |
 //! | `name_servers` | The choice among several name servers |
 //! | `deployment` | What the instances of one deployment record: its ID, and which broker has which port |
 //! | `ports` | The listening sockets |
@@ -31,13 +31,13 @@ mod broker_session;
 mod check;
 mod connector;
 mod deployment;
+mod former_registrations;
 mod name_servers;
 mod ports;
 mod proxied_groups;
 mod relay;
 mod retry;
 mod sample;
-mod shared_registrations;
 mod unclassified;
 mod upstream;
 
@@ -58,7 +58,7 @@ use weir_filter::Workers;
 use weir_net::memory::Memory;
 use weir_net::{Acceptor, Listener, Metrics};
 use weir_state::Stores;
-use weir_tasks::{Problem, essential, report_failure};
+use weir_tasks::{essential, report_failure};
 
 use crate::acl::Security;
 use crate::evaluate::Evaluator;
@@ -74,7 +74,6 @@ pub use ports::Listeners;
 use proxied_groups::ProxiedGroups;
 pub use retry::waiting::WaitingRetries;
 pub use sample::Sampler;
-use shared_registrations::SharedRegistrations;
 use unclassified::Unclassified;
 use upstream::{ServerKind, Upstream, UpstreamReader};
 
@@ -134,13 +133,13 @@ pub struct Options {
     pub delay_levels: Vec<Duration>,
     /// Number of filter failures after which a message is dead-lettered; 0 means unlimited.
     pub max_attempts: u32,
-    /// Directory in which instances share the filters that groups register.
+    /// The directory of the former key `gateway.registrations`, whose filters are adopted.
     pub registrations: Option<PathBuf>,
     /// Where the deployment's ID and the brokers' ports are recorded.
     pub stores: Stores,
     /// Whether weir has run in this data directory before.
     pub has_used_directory: bool,
-    /// Whether there is a shared state that has had no change since `weir gateway init`.
+    /// Whether the shared state has had no change since `weir gateway init`.
     pub has_new_state: bool,
     /// Receives the reason why the gateway is not ready, until it is.
     pub unready_reason: watch::Sender<Option<String>>,
@@ -173,8 +172,6 @@ pub struct Gateway {
     locks: Locks,
     proxied_groups: ProxiedGroups,
     unclassified: Unclassified,
-    shared: Option<SharedRegistrations>,
-    unloaded_registrations: Problem,
     acceptor: Acceptor,
     oversized_permits: Arc<Semaphore>,
     registration_permits: Arc<Semaphore>,
@@ -200,8 +197,6 @@ impl Gateway {
                 filters,
                 evaluator: Evaluator { workers, max_decompressed_size: options.limits.max_decompressed_size },
                 memory: options.limits.memory(),
-                shared: options.registrations.as_deref().map(SharedRegistrations::new),
-                unloaded_registrations: Problem::default(),
                 acceptor: Acceptor::new(options.limits.connections, options.metrics.rocketmq.clone()),
                 options,
                 client_id,
@@ -218,9 +213,10 @@ impl Gateway {
                 stop: stop.clone(),
             });
             gateway.options.sampler.0.get_or_init(|| Arc::downgrade(&gateway));
+            if stop.run_until_cancelled(gateway.adopt_registrations()).await.is_none() {
+                return;
+            }
             gateway.load_readiness().await;
-            // Load shared registrations before the first pull arrives.
-            gateway.load_shared_registrations().await;
             match name_server.map(TcpListener::from_std).transpose() {
                 Ok(None) => {}
                 Ok(Some(listener)) => gateway.start_accepting(listener, Target::NameServer),
@@ -232,37 +228,12 @@ impl Gateway {
                 () = gateway.keep_posting_retries() => {}
                 () = gateway.keep_posting_orderly_groups() => {}
                 () = gateway.filters.keep_posting_uploaders() => {}
-                () = gateway.poll_shared_registrations() => {}
             }
             gateway.tasks.close();
             gateway.tasks.wait().await;
             gateway.acceptor.drain().await;
             gateway.post_retries().await;
         })
-    }
-
-    async fn poll_shared_registrations(self: &Arc<Self>) {
-        loop {
-            tokio::time::sleep(shared_registrations::POLL_INTERVAL).await;
-            self.load_shared_registrations().await;
-        }
-    }
-
-    /// Loads the registrations of other instances, if a shared directory is configured.
-    async fn load_shared_registrations(self: &Arc<Self>) {
-        if self.shared.is_none() {
-            return;
-        }
-        let gateway = Arc::clone(self);
-        let loading = tokio::task::spawn_blocking(move || {
-            if let Some(shared) = &gateway.shared {
-                shared.sync(&gateway.filters);
-            }
-        });
-        self.unloaded_registrations.set(loading.await.err().map(|_panicked| {
-            "an internal error keeps weir from loading gateway.registrations, so groups may have outdated filters; \
-             weir's log has the details".to_owned()
-        }));
     }
 
     fn start_accepting(self: &Arc<Self>, tcp: TcpListener, target: Target) {

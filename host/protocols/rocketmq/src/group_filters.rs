@@ -146,9 +146,6 @@ pub struct Upload {
     pub member: u64,
     /// The sender, shown in the extension list.
     pub from: String,
-    /// The versions that this one superseded on another server, as returned there by
-    /// [`GroupFilters::predecessors`].
-    pub predecessors: Vec<String>,
 }
 
 /// The result of a registration.
@@ -326,10 +323,10 @@ impl GroupFilters {
         if read.is_ok() {
             self.consult_other_instances(&scope, &version, active.as_ref());
         }
-        let Upload { predecessors, member, from, .. } = upload;
+        let Upload { member, from, .. } = upload;
         let record_upload = || {
             let mut members = self.members.lock();
-            members.record_upload(&scope, &version, predecessors, active.as_ref(), *member, Instant::now())
+            members.record_upload(&scope, &version, active.as_ref(), *member, Instant::now())
         };
         if read.is_ok() && !record_upload() {
             return Ok(UploadOutcome::Superseded);
@@ -457,15 +454,6 @@ impl GroupFilters {
         self.builds.as_ref().is_some_and(|builds| builds.is_building(&format!("{topic}@{group}")))
     }
 
-    /// Returns the stored component that was built from an upload, if that is Java source. Blocks.
-    pub fn built_from(&self, upload: &Upload) -> Option<Bytes> {
-        let key = Key {
-            scope: Scope::of_group(&upload.topic, &upload.group),
-            class: ClassName::new(&upload.class).ok()?,
-        };
-        self.extensions().built_from(&key, &digest_of(&upload.body))
-    }
-
     /// With shared state, tells the other instances that a member sends `version`. If that is not the active version,
     /// finds out whether members still send the active one to them.
     fn consult_other_instances(&self, group: &Scope, version: &str, active: Option<&GroupRegistration>) {
@@ -491,24 +479,6 @@ impl GroupFilters {
     /// Returns whether the group has registered its own filter on this topic.
     pub fn has_registration(&self, topic: &str, group: &str) -> bool {
         self.extensions().group_registration(&Scope::of_group(topic, group)).is_some()
-    }
-
-    /// Returns the versions that the active one superseded while members still sent them. Other filter
-    /// servers of the group use the list to agree on the latest version.
-    pub fn predecessors(&self, topic: &str, group: &str) -> Vec<String> {
-        let scope = Scope::of_group(topic, group);
-        let active = self.extensions().group_registration(&scope);
-        active.map_or_else(Vec::new, |active| self.members.lock().predecessors(&scope, &active))
-    }
-
-    /// Removes the group's own registration on a topic, if there is one.
-    pub fn unregister(&self, topic: &str, group: &str) {
-        let scope = Scope::of_group(topic, group);
-        if let Some(own) = self.extensions().group_registration(&scope)
-            && let Err(error) = self.committer.remove_from_group(&scope, &own.key.class)
-        {
-            warn!(group = scope.group(), %error, "failed to remove the group's filter");
-        }
     }
 
     /// Removes the group's own registrations on all topics.

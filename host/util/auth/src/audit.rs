@@ -27,17 +27,13 @@ pub(crate) mod spool;
 mod tests;
 
 use std::collections::HashMap;
-use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
-use weir_bucket::Bucket;
+use weir_bucket::{Bucket, CLOUD_REQUESTS};
 
 use self::pending::{Pending, Resolver, Startup};
-
-/// Maximum number of concurrent requests that one operation makes to a cloud store.
-const CLOUD_REQUESTS: usize = 16;
 
 /// Where changes are recorded. Cheap to clone.
 #[derive(Clone)]
@@ -62,28 +58,5 @@ impl AuditLog {
             pending: Mutex::default(),
             spool: Bucket::directory(spool),
         }))
-    }
-
-    /// Runs `request` for each item, several at a time in a cloud store, and returns the results in order.
-    fn each<T: Sync, R: Send>(
-        &self,
-        items: &[T],
-        request: impl Fn(&T) -> io::Result<R> + Sync,
-    ) -> io::Result<Vec<R>> {
-        let run = &|items: &[T]| items.iter().map(&request).collect::<io::Result<Vec<R>>>();
-        if items.len() < 2 || !self.0.bucket.is_cloud() {
-            return run(items);
-        }
-        std::thread::scope(|scope| {
-            let parts = items.chunks(items.len().div_ceil(CLOUD_REQUESTS));
-            let threads = Vec::from_iter(
-                parts.map(|part| std::thread::Builder::new().spawn_scoped(scope, move || run(part))),
-            );
-            let mut results = Vec::new();
-            for thread in threads {
-                results.extend(thread?.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?);
-            }
-            Ok(results)
-        })
     }
 }

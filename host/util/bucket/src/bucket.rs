@@ -15,6 +15,9 @@ use crate::error::AddressError;
 /// Maximum number of objects in one listing. A store with more in one folder counts as unavailable.
 pub(super) const MAX_LISTED: usize = 200_000;
 
+/// Maximum number of concurrent requests that one operation makes to a cloud store.
+pub const CLOUD_REQUESTS: usize = 16;
+
 /// A place for objects that several processes share. Names have the form `folder/name`, and folders can be
 /// nested. All methods block.
 ///
@@ -132,6 +135,29 @@ impl Bucket {
             return Err(io::Error::other(format!("{folder}/ has more than {MAX_LISTED} objects")));
         }
         Ok(listed)
+    }
+
+    /// Runs `request` for each item, several at a time in a cloud store, and returns the results in order.
+    pub fn each<T: Sync, R: Send>(
+        &self,
+        items: &[T],
+        request: impl Fn(&T) -> io::Result<R> + Sync,
+    ) -> io::Result<Vec<R>> {
+        let run = &|items: &[T]| items.iter().map(&request).collect::<io::Result<Vec<R>>>();
+        if items.len() < 2 || !self.is_cloud() {
+            return run(items);
+        }
+        std::thread::scope(|scope| {
+            let parts = items.chunks(items.len().div_ceil(CLOUD_REQUESTS));
+            let threads = Vec::from_iter(
+                parts.map(|part| std::thread::Builder::new().spawn_scoped(scope, move || run(part))),
+            );
+            let mut results = Vec::new();
+            for thread in threads {
+                results.extend(thread?.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?);
+            }
+            Ok(results)
+        })
     }
 }
 

@@ -23,7 +23,7 @@ use std::sync::Arc;
 use address::{AddressKind, store_dir_name};
 pub use address::{OffloadAddress, location_name};
 pub use backend::{ObjectUpload, OffloadBackend, UploadIdCallback};
-pub use bucket::{Bucket, ListedObject};
+pub use bucket::{Bucket, CLOUD_REQUESTS, ListedObject};
 use cloud::CloudBackend;
 pub use error::{AddressError, ObjectStoreError, VisitError};
 use filesystem::FileSystemBackend;

@@ -103,6 +103,9 @@ pub struct Refusal {
     /// The parts of the reason, if a manifest is invalid or a strict change has warnings.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<Problem>,
+    /// With the code `unconfirmed`: the body that the response would have had, or an empty object if it has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub report: Option<serde_json::Value>,
 }
 
 /// One of several causes of an error.

@@ -1,6 +1,6 @@
 //! JSON types of weir's own admin API (`/weir/v1`), shared by the server and `weir-client`.
 //!
-//! `weir-client` re-exports everything here, so this crate is public. Servers and command lines of 1.1.0 read and
+//! `weir-client` re-exports everything here, so this crate is public. Servers and command lines of 2.0.0 read and
 //! write the same JSON, and some of it is stored.
 //!
 //! Types that are displayed to operators keep unknown fields from a newer server in `other`. The remaining

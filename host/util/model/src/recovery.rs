@@ -56,8 +56,6 @@ pub struct Recovery {
     pub warnings: Vec<String>,
     /// The commands that the warnings may call for, quoted for a shell.
     pub commands: Vec<String>,
-    /// Whether the server has listed all that it could not establish. Always true; the command line of 1.1.0 requires it.
-    pub reviewed: bool,
     /// Whether the requested version was active already.
     pub unchanged: bool,
     /// Which instances may still have the undone state. They would reject the messages again.

@@ -9,12 +9,6 @@ use super::signature::{Describe, Signature};
 /// A response, and the text of its `Weir-Warning` header.
 pub(crate) struct Warned<T>(pub(crate) T, pub(crate) Option<String>);
 
-impl<T> Warned<T> {
-    pub(crate) fn map<U>(self, convert: impl FnOnce(T) -> U) -> Warned<U> {
-        Warned(convert(self.0), self.1)
-    }
-}
-
 impl<T: IntoResponse> IntoResponse for Warned<T> {
     fn into_response(self) -> Response {
         let mut response = self.0.into_response();
@@ -22,12 +16,7 @@ impl<T: IntoResponse> IntoResponse for Warned<T> {
             let escape = |it: char| {
                 if matches!(it, ' '..='~') { it.to_string() } else { it.escape_default().to_string() }
             };
-            let mut text = String::from_iter(warning.chars().map(escape));
-            // Clients read one header, so a middleware's warning joins that of the handler.
-            if let Some(Ok(earlier)) = response.headers().get(WARNING_HEADER).map(HeaderValue::to_str) {
-                text = format!("{earlier}; {text}");
-            }
-            let value = HeaderValue::try_from(text);
+            let value = HeaderValue::try_from(String::from_iter(warning.chars().map(escape)));
             response.headers_mut().insert(WARNING_HEADER, value.expect("the text has been escaped"));
         }
         response

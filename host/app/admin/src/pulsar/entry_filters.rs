@@ -19,6 +19,7 @@ use crate::http::errors::ApiResult;
 use crate::http::extractors::{NoBody, QueryParams, RequestBody, from_json};
 use crate::http::route_builder::{Api, get};
 use crate::weir::bindings;
+use crate::weir::change::Changed;
 
 const BODY: &str = "{\"entryFilterNames\": \"class,class\"}";
 
@@ -115,7 +116,7 @@ async fn set(
     scope: PolicyScope,
     _: QueryParams<RoutingParams>,
     RequestBody(body): RequestBody,
-) -> ApiResult<StatusCode> {
+) -> ApiResult<Changed<StatusCode>> {
     let target = target(&admin, &scope)?;
     let EntryFilters { entry_filter_names } = from_json(&body, BODY)?;
     let names = entry_filter_names.unwrap_or_default();
@@ -137,8 +138,7 @@ async fn set(
     };
     bindings::check(&admin.access, &binding).await?;
     let change = Change::set(replacement(&admin.bindings, target, &names)?);
-    bindings::commit(&admin.access, vec![change], Some(&body)).await?;
-    Ok(StatusCode::NO_CONTENT)
+    Ok(bindings::commit(&admin.access, vec![change], Some(&body)).await?.map(|_| StatusCode::NO_CONTENT))
 }
 
 async fn remove(
@@ -146,14 +146,9 @@ async fn remove(
     scope: PolicyScope,
     _: QueryParams<RoutingParams>,
     _: NoBody,
-) -> ApiResult<StatusCode> {
-    bindings::commit(
-        &admin.access,
-        vec![Change::remove(BindingId::Ordinary(target(&admin, &scope)?, None))],
-        None,
-    )
-    .await?;
-    Ok(StatusCode::NO_CONTENT)
+) -> ApiResult<Changed<StatusCode>> {
+    let change = Change::remove(BindingId::Ordinary(target(&admin, &scope)?, None));
+    Ok(bindings::commit(&admin.access, vec![change], None).await?.map(|_| StatusCode::NO_CONTENT))
 }
 
 /// Returns the binding target that matches all topics of a namespace.

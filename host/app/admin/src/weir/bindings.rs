@@ -12,7 +12,7 @@ use weir_plan::bindings::{details, overridden};
 use weir_plan::preview::guard;
 use weir_types::TopicName;
 
-use super::commit::in_turn;
+use super::change::{self, Changed, Intent, Subject};
 use crate::blocking::blocking;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
@@ -144,7 +144,7 @@ pub(crate) async fn commit(
     access: &Access,
     changes: Vec<Change>,
     request: Option<&[u8]>,
-) -> ApiResult<Vec<Option<Binding>>> {
+) -> ApiResult<Changed<Vec<Option<Binding>>>> {
     let (caller, request) = (access.requester(), request.map(<[u8]>::to_vec));
     let topics = access.admin.backend().known_topics();
     let plan = move |proposal: &mut Proposal| -> ApiResult<_> {
@@ -154,7 +154,7 @@ pub(crate) async fn commit(
             audit::of_commit(&caller, Vec::new(), proposal, request.as_deref()),
         ))
     };
-    in_turn(&access.admin, |instance| weir_plan::recovery::commit(instance, plan)).await?
+    change::change(access, Intent::Commit, Subject::Choice, plan).await
 }
 
 /// Creates a binding, or replaces the one with the same target and subscription. The binding is active and
@@ -163,41 +163,42 @@ async fn put(
     access: Access,
     QueryParams(conditions): QueryParams<Conditions>,
     RequestBody(body): RequestBody,
-) -> ApiResult<StatusCode> {
+) -> ApiResult<Changed<StatusCode>> {
     let change = conditions.change(&access, read(&access, &body).await?).await?;
-    commit(&access, vec![change], Some(&body)).await?;
-    Ok(StatusCode::NO_CONTENT)
+    Ok(commit(&access, vec![change], Some(&body)).await?.map(|_| StatusCode::NO_CONTENT))
 }
 
 async fn post(
     access: Access,
     QueryParams(conditions): QueryParams<Conditions>,
     RequestBody(body): RequestBody,
-) -> ApiResult<Json<BindingChange>> {
+) -> ApiResult<Changed<Json<BindingChange>>> {
     let binding = read(&access, &body).await?;
     let mut report = BindingChange::default();
     let (caller, new) = (access.requester(), binding.clone());
     let others = blocking(&access.admin, move |_| overridden(&caller, &caller.instance.bindings, &new));
     report.overrides = others.await?.iter().map(details).collect();
     let change = conditions.change(&access, binding.clone()).await?;
-    let before = commit(&access, vec![change], Some(&body)).await?.remove(0);
-    let outcome = match &before {
+    let changed = commit(&access, vec![change], Some(&body)).await?;
+    let before = &changed.value[0];
+    let outcome = match before {
         None => "created",
         Some(before) if *before == binding => "unchanged",
         Some(_) => "replaced",
     };
     (report.outcome, report.before) = (outcome.to_owned(), before.as_ref().map(details));
-    Ok(Json(report))
+    Ok(changed.map(|_| Json(report)))
 }
 
 async fn remove(
     access: Access,
     QueryParams(selector): QueryParams<BindingSelector>,
     _: NoBody,
-) -> ApiResult<StatusCode> {
+) -> ApiResult<Changed<StatusCode>> {
     let overrides = Overrides { allow_rejects: selector.allow_rejects, force: false };
     let change = selector.removal(&access).await?;
     guard(&access.requester(), &change, overrides).await?;
     let missing = ApiError::not_found(format!("no such binding for {}", change.id));
-    commit(&access, vec![change], None).await?.remove(0).map(|_| StatusCode::NO_CONTENT).ok_or(missing)
+    let changed = commit(&access, vec![change], None).await?;
+    if changed.value[0].is_none() { Err(missing) } else { Ok(changed.map(|_| StatusCode::NO_CONTENT)) }
 }

@@ -6,10 +6,11 @@ use axum::Json;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use weir_model::{Diff, Registered, ReplayEvent};
-use weir_registry::{ClassChange, ClassRequests as _};
+use weir_registry::{ClassChange, ClassRequests as _, Edits};
 use weir_types::{ClassName, Key};
 
-use super::class_change::{Requests, change_class};
+use super::change::Changed;
+use super::class_change::{ClassRequest, change_class};
 use super::replay;
 use crate::Shared;
 use crate::http::access::Access;
@@ -17,7 +18,6 @@ use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::{NoBody, QueryParams};
 use crate::http::route_builder::{Api, get, post};
 use crate::http::signature::Content;
-use crate::http::warned::Warned;
 
 pub(crate) fn routes() -> Api {
     let replay = post(replay::replay, "Replay stored messages through the candidate and the active version")
@@ -50,11 +50,11 @@ async fn promote(
     access: Access,
     QueryParams(PromotionParams { force, expect }): QueryParams<PromotionParams>,
     _: NoBody,
-) -> ApiResult<Warned<Json<Registered>>> {
+) -> ApiResult<Changed<Json<Registered>>> {
     let requester = format!("a request from {}", access.peer);
-    let expected = expect.map(|revision| (Key::installed(class.clone()), revision));
+    let request = ClassRequest { action: "candidate.promote", key: Key::installed(class.clone()), expect };
     let describe =
         |it: &ClassChange| (it.after.clone(), it.changes_config.then(|| "with a configuration".to_owned()));
-    let promote = move |extensions: &Requests<'_>| extensions.promote(&class, &requester, force).map(Json);
-    change_class(&access, ("candidate.promote", expected), describe, promote).await
+    let promote = move |extensions: &Edits<'_>| extensions.promote(&class, &requester, force).map(Json);
+    change_class(&access, request, describe, promote).await
 }

@@ -6,18 +6,16 @@ use serde::Deserialize;
 use weir_model::{Recovery, Rollback, RolledBack, timestamp};
 use weir_plan::audit::{ACCEPTANCE, digest};
 use weir_plan::recovery::{PreviousConfig, Subject, Undone};
-use weir_registry::{ClassChange, ClassRequests as _, RollbackError};
+use weir_registry::{ClassChange, ClassRequests as _, Edits, RollbackError};
 use weir_text::ShellCommand;
 use weir_types::{ClassName, Key};
 
-use super::class_change::{Expected, ROLLBACK, Requests, change_class, stale};
-use super::gateway::{CONFIRM_TIMEOUT, confirm};
-use super::recovery::{RollbackResponse, Stored};
+use super::class_change::{ClassRequest, ROLLBACK, change_class};
+use super::recovery::{RollbackResponse, with_recovery};
 use crate::blocking::blocking;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::{NoBody, QueryParams};
-use crate::http::warned::Warned;
 
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -48,9 +46,9 @@ pub(super) async fn rollback(
         return Err(ApiError::bad_request("config cannot be combined with accept, force or to"));
     }
     refuse_upload_of_a_group(&access, &class)?;
-    let expected = expect.map(|revision| (Key::installed(class.clone()), revision));
+    let request = ClassRequest { action: ROLLBACK, key: Key::installed(class.clone()), expect };
     if config {
-        return roll_back_config(&access, class, expected).await;
+        return roll_back_config(&access, class, request).await;
     }
     let subject = Subject::Class(class.clone());
     let previous = access.admin.extensions.info(&class).map(|info| info.previous).unwrap_or_default();
@@ -60,11 +58,15 @@ pub(super) async fn rollback(
         let from = it.before.as_ref().map(|sha256| format!("from {sha256}{config}"));
         (it.after.clone(), if accept { Some(ACCEPTANCE.to_owned()) } else { from })
     };
-    let roll_back = move |extensions: &Requests<'_>| match accept {
+    let roll_back = move |extensions: &Edits<'_>| match accept {
         true => extensions.accept_rollback(&class),
         false => extensions.rollback_to(&class, to.as_deref(), &requester, force),
     };
-    let Warned(restored, _) = change_class(&access, (ROLLBACK, expected), describe, roll_back).await?;
+    let changed = change_class(&access, request, describe, roll_back).await?;
+    if accept {
+        return Ok(changed.map(|restored| Json(Rollback { restored, recovery: Recovery::default() })));
+    }
+    let restored = &changed.value;
     let replaced_at =
         previous.iter().find(|version| version.sha256 == restored.sha256).and_then(|version| version.until);
     let undone = Undone {
@@ -74,13 +76,8 @@ pub(super) async fn rollback(
         state: access.admin.bindings.draft(None),
         is_removal: false,
     };
-    let confirmed = confirm(&access, CONFIRM_TIMEOUT).await;
-    if accept {
-        let warning = confirmed.map_err(super::gateway::unconfirmed)?;
-        return Ok(Warned(Json(Rollback { restored, recovery: Recovery::default() }), warning));
-    }
     let is_unchanged = restored.sha256 == restored.from_sha256;
-    Stored { restored, undone, is_unchanged, confirmed }.respond(&access).await
+    Ok(with_recovery(&access, changed, undone, is_unchanged).await?.allow_unconfirmed())
 }
 
 /// A group's consumers send their class again, so only they can replace it.
@@ -108,7 +105,7 @@ fn refuse_upload_of_a_group(access: &Access, class: &ClassName) -> ApiResult<()>
 async fn roll_back_config(
     access: &Access,
     class: ClassName,
-    expected: Expected,
+    request: ClassRequest,
 ) -> RollbackResponse<RolledBack> {
     let admin = &access.admin;
     admin.refresh().await?;
@@ -132,17 +129,13 @@ async fn roll_back_config(
         is_removal: false,
     };
     let is_unchanged = previous.config == info.config;
-    if !is_unchanged {
-        let sha256 = digest(previous.config.as_ref(), None);
-        let describe =
-            move |_: &ClassChange| (sha256.clone(), Some("to the previous configuration".to_owned()));
-        let restore = move |extensions: &Requests<'_>| extensions.restore_config(&class, previous.config);
-        change_class(access, (ROLLBACK, expected), describe, restore).await?;
-    } else if let Some((key, revision)) = expected
-        && admin.extensions.class_revision(&key) != Some(revision)
-    {
-        return Err(stale(&key));
-    }
+    let sha256 = digest(previous.config.as_ref(), None);
+    let describe = move |_: &ClassChange| (sha256.clone(), Some("to the previous configuration".to_owned()));
+    let restore = move |extensions: &Edits<'_>| match is_unchanged {
+        true => Ok(()),
+        false => extensions.restore_config(&class, previous.config.clone()),
+    };
+    let changed = change_class(access, request, describe, restore).await?;
     let restored = RolledBack {
         class: info.summary.class,
         from_sha256: info.summary.sha256.clone(),
@@ -151,6 +144,5 @@ async fn roll_back_config(
         version: info.summary.version,
         configuration_too: true,
     };
-    let confirmed = confirm(access, CONFIRM_TIMEOUT).await;
-    Stored { restored, undone, is_unchanged, confirmed }.respond(access).await
+    Ok(with_recovery(access, changed.map(|()| restored), undone, is_unchanged).await?.allow_unconfirmed())
 }

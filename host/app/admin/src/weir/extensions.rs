@@ -9,15 +9,17 @@ use axum::http::{HeaderMap, StatusCode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
+use tokio::sync::OwnedSemaphorePermit;
 use tracing::warn;
 use weir_model::{AuditRecord, Extension, ExtensionStatus, MissingClass, Registered};
 use weir_plan::audit::{digest, of_class};
 use weir_plan::class_uses::{ClassUses, OwnConfig};
 use weir_plan::recovery::PreviousConfig;
-use weir_registry::{ClassChange, ClassRequests as _, ExtensionInfo, Registry, RejectedFile, Upload};
+use weir_registry::{ClassChange, ClassRequests as _, Edits, ExtensionInfo, Registry, RejectedFile, Upload};
 use weir_types::{ClassName, Key, Scope};
 
-use super::class_change::{Condition, Expected, Requests, change_class};
+use super::change::Changed;
+use super::class_change::{ClassRequest, Condition, REMOVAL, change_class};
 use super::class_rollback::rollback;
 use super::upload::read_upload;
 use super::{bindings, chosen_classes};
@@ -27,7 +29,6 @@ use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
 use crate::http::extractors::{NoBody, QueryParams, RequestBody, from_json};
 use crate::http::route_builder::{Api, get, post};
-use crate::http::warned::Warned;
 
 /// Maximum number of uses with their own configuration that an extension lists.
 const MAX_OVERRIDES: usize = 10;
@@ -279,7 +280,7 @@ async fn register(
     QueryParams(params): QueryParams<ExtensionParams>,
     headers: HeaderMap,
     body: Body,
-) -> ApiResult<Warned<(StatusCode, Json<Registered>)>> {
+) -> ApiResult<Changed<(StatusCode, Json<Registered>)>> {
     register_as(Some(class), &access, params, &headers, body).await
 }
 
@@ -289,7 +290,7 @@ async fn register_declared(
     QueryParams(params): QueryParams<ExtensionParams>,
     headers: HeaderMap,
     body: Body,
-) -> ApiResult<Warned<(StatusCode, Json<Registered>)>> {
+) -> ApiResult<Changed<(StatusCode, Json<Registered>)>> {
     params.tenant.as_deref().map_or(Ok(()), check_tenant_name)?;
     access.require_owner(params.tenant.as_deref()).await?;
     register_as(None, &access, params, &headers, body).await
@@ -306,7 +307,7 @@ async fn register_as(
     ExtensionParams { force, shadow, tenant, .. }: ExtensionParams,
     headers: &HeaderMap,
     body: Body,
-) -> ApiResult<Warned<(StatusCode, Json<Registered>)>> {
+) -> ApiResult<Changed<(StatusCode, Json<Registered>)>> {
     if force && shadow {
         return Err(ApiError::bad_request(
             "force does not apply to a candidate; use it when promoting the candidate",
@@ -315,7 +316,7 @@ async fn register_as(
     access.admit_upload()?;
     let Access { admin, peer, .. } = access;
     let from = format!("an upload from {peer}");
-    let (upload, _permit) = read_upload(admin, force, from, headers, body).await?;
+    let (upload, permit) = read_upload(admin, force, from, headers, body).await?;
     let class = match class {
         Some(class) => class,
         None => {
@@ -324,31 +325,37 @@ async fn register_as(
             class.await?.inspect_err(|error| warn!(%peer, %error, "upload rejected"))?
         }
     };
-    let Warned(registered, warning) = activate(access, class, upload, shadow).await?;
-    let status = match registered.unchanged || registered.replaced {
-        true => StatusCode::OK,
-        false => StatusCode::CREATED,
-    };
-    Ok(Warned((status, Json(registered)), warning))
+    Ok(activate(access, class, (upload, permit), shadow).await?.map(|registered| {
+        let is_new = !registered.unchanged && !registered.replaced;
+        (if is_new { StatusCode::CREATED } else { StatusCode::OK }, Json(registered))
+    }))
 }
 
 /// Registers an upload as the active version or as the candidate.
 async fn activate(
     access: &Access,
     class: ClassName,
-    upload: Upload,
+    (upload, permit): (Upload, OwnedSemaphorePermit),
     shadow: bool,
-) -> ApiResult<Warned<Registered>> {
+) -> ApiResult<Changed<Registered>> {
     access.peer.activity.enter("compiling and registering the component");
     let action = if shadow { "candidate.register" } else { "extension.register" };
     let detail = upload.config.is_some().then(|| "with a configuration".to_owned());
     let describe =
         move |it: &ClassChange| (if shadow { &it.candidate } else { &it.after }.clone(), detail.clone());
-    let register = move |extensions: &Requests<'_>| match shadow {
-        false => extensions.register(upload.into_source(class)),
-        true => extensions.put_candidate(upload.into_source(class)),
+    let request = ClassRequest { action, key: Key::installed(class.clone()), expect: None };
+    let received =
+        blocking(&access.admin, move |extensions| extensions.receive(upload.into_source(class))).await??;
+    let register = move |extensions: &Edits<'_>| {
+        // The upload's memory is in use until the edit is dropped.
+        let _permit = &permit;
+        if shadow {
+            extensions.put_received_candidate(&received)
+        } else {
+            extensions.register_received(&received)
+        }
     };
-    change_class(access, (action, None), describe, register).await
+    change_class(access, request, describe, register).await
 }
 
 /// Removes the mark of a crash on this instance. Returns 409 if the active version has none.
@@ -366,25 +373,26 @@ async fn remove(
     class: ClassName,
     QueryParams(ExtensionParams { force, shadow, scope, expect, .. }): QueryParams<ExtensionParams>,
     _: NoBody,
-) -> ApiResult<Warned<StatusCode>> {
+) -> ApiResult<Changed<StatusCode>> {
     if shadow && scope.is_some() {
         return Err(ApiError::bad_request(
             "shadow and scope are mutually exclusive: a RocketMQ group cannot have a candidate",
         ));
     }
-    let expected: Expected = expect.map(|revision| (key_of(class.clone(), scope.clone()), revision));
+    let action = if shadow { "candidate.remove" } else { REMOVAL };
+    let request = ClassRequest { action, key: key_of(class.clone(), scope.clone()), expect };
     let removed = match scope {
         Some(group) => {
             access.require_owner(None).await?;
             let detail = Some(format!("of {group}"));
-            let remove =
-                move |extensions: &Requests<'_>| extensions.remove_from_group(&Scope::Group(group), &class);
-            change_class(&access, ("extension.remove", expected), move |_| (None, detail.clone()), remove)
-                .await?
+            let remove = move |extensions: &Edits<'_>| {
+                extensions.remove_from_group(&Scope::Group(group.clone()), &class)
+            };
+            change_class(&access, request, move |_| (None, detail.clone()), remove).await?
         }
         None if shadow => {
-            let remove = move |extensions: &Requests<'_>| extensions.remove_candidate(&class);
-            change_class(&access, ("candidate.remove", expected), |_| (None, None), remove).await?
+            let remove = move |extensions: &Edits<'_>| extensions.remove_candidate(&class);
+            change_class(&access, request, |_| (None, None), remove).await?
         }
         None => {
             if !force {
@@ -393,8 +401,8 @@ async fn remove(
             let describe = |it: &ClassChange| {
                 (it.before.clone(), it.changes_config.then(|| "with its configuration".to_owned()))
             };
-            let remove = move |extensions: &Requests<'_>| extensions.remove(&class, force);
-            change_class(&access, ("extension.remove", expected), describe, remove).await?
+            let remove = move |extensions: &Edits<'_>| extensions.remove(&class, force);
+            change_class(&access, request, describe, remove).await?
         }
     };
     Ok(removed.map(|()| StatusCode::NO_CONTENT))
@@ -414,7 +422,7 @@ async fn set_config(
     class: ClassName,
     QueryParams(Condition { expect }): QueryParams<Condition>,
     RequestBody(body): RequestBody,
-) -> ApiResult<Warned<StatusCode>> {
+) -> ApiResult<Changed<StatusCode>> {
     let config: Value = from_json(&body, "a JSON configuration")?;
     let (name, new) = (class.clone(), config.clone());
     let checked = blocking(&access.admin, move |extensions| {
@@ -430,7 +438,7 @@ async fn clear_config(
     class: ClassName,
     QueryParams(Condition { expect }): QueryParams<Condition>,
     _: NoBody,
-) -> ApiResult<Warned<StatusCode>> {
+) -> ApiResult<Changed<StatusCode>> {
     configure(&access, class, expect, None, None).await
 }
 
@@ -441,16 +449,16 @@ async fn configure(
     expect: Option<String>,
     config: Option<Value>,
     request: Option<&[u8]>,
-) -> ApiResult<Warned<StatusCode>> {
+) -> ApiResult<Changed<StatusCode>> {
     let sha256 = digest(config.as_ref(), request);
     let action = if config.is_some() { "config.set" } else { "config.remove" };
     let suggestion = access.admin.extensions.suggestion(&class);
-    let expected = expect.map(|revision| (key_of(class.clone(), None), revision));
-    let change = move |extensions: &Requests<'_>| match config {
-        Some(config) => extensions.set_config(&class, config),
+    let request = ClassRequest { action, key: Key::installed(class.clone()), expect };
+    let change = move |extensions: &Edits<'_>| match &config {
+        Some(config) => extensions.set_config(&class, config.clone()),
         None => extensions.clear_config(&class),
     };
-    let changed = change_class(access, (action, expected), move |_| (sha256.clone(), None), change).await;
+    let changed = change_class(access, request, move |_| (sha256.clone(), None), change).await;
     let changed =
         changed.map_err(|error| ApiError { reason: format!("{}{suggestion}", error.reason), ..error })?;
     Ok(changed.map(|()| StatusCode::NO_CONTENT))

@@ -13,8 +13,7 @@ use weir_text::ShellCommand;
 use weir_types::ClassName;
 
 use super::bindings::{self, BindingSelector};
-use super::gateway::{CONFIRM_TIMEOUT, confirm};
-use super::recovery::{RollbackResponse, Stored};
+use super::recovery::{RollbackResponse, with_recovery};
 use crate::Shared;
 use crate::blocking::blocking;
 use crate::http::access::Access;
@@ -78,17 +77,18 @@ async fn roll_back(
     }
     change.binding = stored_binding(undone.before)?;
     let is_unchanged = change.binding == current;
-    let state = match is_unchanged {
+    let (state, changes) = match is_unchanged {
         true if !for_rewind => return Err(ApiError::conflict("the binding is already in that state")),
-        true => state_with(admin, stored_binding(undone.after)?).await?,
+        true => (state_with(admin, stored_binding(undone.after)?).await?, Vec::new()),
         false => {
             let state = admin.bindings.draft(None);
             change.expected.get_or_insert_with(|| revision(current.as_ref()));
             change.restores = Some(undone.number.saturating_sub(1));
-            restore(&access, change.clone()).await?;
-            state
+            check_restorable(&access, &change).await?;
+            (state, vec![change.clone()])
         }
     };
+    let changed = bindings::commit(&access, changes, None).await?;
 
     let mut restored = RestoredBinding::default();
     restored.binding = change.binding.as_ref().map(details);
@@ -101,8 +101,7 @@ async fn roll_back(
         state,
         is_removal: to.is_none() && current.is_none(),
     };
-    let confirmed = confirm(&access, CONFIRM_TIMEOUT).await;
-    Stored { restored, undone, is_unchanged, confirmed }.respond(&access).await
+    Ok(with_recovery(&access, changed.map(|_| restored), undone, is_unchanged).await?.allow_unconfirmed())
 }
 
 fn stored_binding(details: Option<weir_model::Binding>) -> ApiResult<Option<Binding>> {
@@ -112,7 +111,7 @@ fn stored_binding(details: Option<weir_model::Binding>) -> ApiResult<Option<Bind
     Ok(Some(request.into_binding()?))
 }
 
-async fn restore(access: &Access, change: Change) -> ApiResult<()> {
+async fn check_restorable(access: &Access, change: &Change) -> ApiResult<()> {
     if let Some(binding) = &change.binding {
         bindings::check(access, binding).await?;
         if let Some(class) = access.admin.bindings.missing_class(binding) {
@@ -121,7 +120,7 @@ async fn restore(access: &Access, change: Change) -> ApiResult<()> {
             )));
         }
     }
-    bindings::commit(access, vec![change], None).await.map(drop)
+    Ok(())
 }
 
 /// Returns the bindings with one that has been corrected since, so that the subscriptions it covered are found.

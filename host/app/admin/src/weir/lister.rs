@@ -1,10 +1,7 @@
 //! Admin routes that choose the lister, and that preview a client's listing or a change of all.
 
 use axum::Json;
-use axum::extract::{MatchedPath, Request};
 use axum::http::StatusCode;
-use axum::middleware::Next;
-use axum::response::{IntoResponse as _, Response};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use weir_auth::Caller;
@@ -12,29 +9,25 @@ use weir_commit::{ChosenLister, Proposal};
 use weir_listing::{Client, Query};
 use weir_model::{ActiveLister, ListingChange, ListingPreview};
 use weir_plan::lister::{check_usable, record};
-use weir_plan::listings::{Side, compare};
+use weir_plan::listings::Side;
 use weir_plan::ownership::check_use;
 use weir_plan::{Instance, audit};
 use weir_types::access::Permission;
 use weir_types::{ListRequest, Mode, NamespaceName};
 
+use super::change::{Changed, Intent, Subject, change};
 use super::class_change::Condition;
-use super::commit::in_turn;
 use crate::Shared;
-use crate::blocking::blocking;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult, check_limit};
 use crate::http::extractors::{NoBody, QueryParams, RequestBody, from_json};
 use crate::http::properties;
 use crate::http::route_builder::{Api, get, post};
-use crate::http::warned::Warned;
 use crate::pulsar::lookup::require_namespace;
 
 const BODY: &str = "a lister such as {\"class\": \"…\", \"config\": {…}}";
 const DIFF_BODY: &str =
     "a lister such as {\"class\": \"…\", \"config\": {…}}, or null for that in listing.class";
-
-const COMPARING: &str = "comparing topic listings";
 
 const DEFAULT_LIMIT: usize = 1000;
 
@@ -69,7 +62,7 @@ async fn choose(
     access: Access,
     QueryParams(condition): QueryParams<Condition>,
     RequestBody(body): RequestBody,
-) -> ApiResult<Json<ActiveLister>> {
+) -> ApiResult<Changed<Json<ActiveLister>>> {
     switch(access, condition, Some(from_json(&body, BODY)?), Some(&body)).await
 }
 
@@ -77,18 +70,20 @@ async fn reset(
     access: Access,
     QueryParams(condition): QueryParams<Condition>,
     _: NoBody,
-) -> ApiResult<Json<ActiveLister>> {
+) -> ApiResult<Changed<Json<ActiveLister>>> {
     switch(access, condition, None, None).await
 }
 
-/// Validates a lister, and chooses it in a proposal. `None` is the configured one. Blocks.
-fn propose(instance: &Instance, proposal: &mut Proposal, chosen: Option<&ChosenLister>) -> ApiResult<()> {
+/// Validates a lister, and chooses it in a proposal. `None` is the configured one. Returns a revision that identifies the
+/// lister before and after. Blocks.
+fn propose(instance: &Instance, proposal: &mut Proposal, chosen: Option<&ChosenLister>) -> ApiResult<String> {
     let file = instance.listing.config();
     let (class, config) = chosen.map_or((&file.class, &file.config), |it| (&it.class, &it.config));
     chosen.map_or(Ok(()), |it| check_use(&it.class, None))?;
     check_usable(proposal, class, config.as_ref())?;
+    let before = Side::planned(instance, proposal).revision();
     proposal.lister = chosen.cloned();
-    Ok(())
+    Ok(format!("{before}-{}", Side::planned(instance, proposal).revision()))
 }
 
 /// Stores and activates a lister. `request` is the body that asked for it.
@@ -97,30 +92,22 @@ async fn switch(
     Condition { expect }: Condition,
     chosen: Option<ChosenLister>,
     request: Option<&[u8]>,
-) -> ApiResult<Json<ActiveLister>> {
+) -> ApiResult<Changed<Json<ActiveLister>>> {
     let caller = access.requester();
     let record = record(&caller.instance, chosen.as_ref(), request);
-    let plan = move |proposal: &mut Proposal| -> ApiResult<_> {
-        let before = Side::planned(&caller.instance, proposal);
-        propose(&caller.instance, proposal, chosen.as_ref())?;
-        let sides = [before, Side::planned(&caller.instance, proposal)];
-        if expect.as_ref().is_some_and(|expected| *expected != revision(&sides)) {
+    let edit = move |proposal: &mut Proposal| {
+        let revision = propose(&caller.instance, proposal, chosen.as_ref())?;
+        if expect.as_ref().is_some_and(|expected| *expected != revision) {
             let reason =
                 "the lister in use or the chosen one has changed in the meantime; nothing was changed";
             return Err(ApiError::new(StatusCode::PRECONDITION_FAILED, reason));
         }
-        Ok((sides, audit::of_commit(&caller, vec![record.clone()], proposal, None)))
+        Ok(((), audit::of_commit(&caller, vec![record.clone()], proposal, None)))
     };
-    let sides = in_turn(&access.admin, |instance| weir_plan::recovery::commit(instance, plan)).await??;
-    access.peer.activity.enter(COMPARING);
-    let listings = compare(&access.admin.instance(), sides).await.map(|it| it.change);
-    Ok(Json(ActiveLister { listings, ..show(access.admin).await.0 }))
-}
-
-/// Identifies the lister before and after a switch.
-fn revision(sides: &[Side; 2]) -> String {
-    let [old, new] = sides.each_ref().map(Side::revision);
-    format!("{old}-{new}")
+    let mut changed = change(&access, Intent::Commit, Subject::Choice, edit).await?;
+    let listings = changed.compare_listings(&access).await.map(|it| it.change);
+    let active = ActiveLister { listings, ..show(access.admin).await.0 };
+    Ok(changed.map(|()| Json(active)))
 }
 
 /// What a switch would do.
@@ -136,10 +123,10 @@ struct SwitchPreview {
 async fn diff(access: Access, RequestBody(body): RequestBody) -> ApiResult<Json<SwitchPreview>> {
     let chosen: Option<ChosenLister> = from_json(&body, DIFF_BODY)?;
     access.admin.refresh().await?;
-    let sides =
-        sides_of(&access, move |instance, proposal| propose(instance, proposal, chosen.as_ref())).await?;
-    let revision = revision(&sides);
-    let change = compare(&access.admin.instance(), sides).await.map_or_else(
+    let instance = access.admin.instance();
+    let edit = move |proposal: &mut Proposal| Ok((propose(&instance, proposal, chosen.as_ref())?, ()));
+    let mut previewed = change(&access, Intent::Preview, Subject::Choice, edit).await?;
+    let change = previewed.compare_listings(&access).await.map_or_else(
         || {
             let mut same = ListingChange::default();
             "this lister is already in use".clone_into(&mut same.summary);
@@ -147,46 +134,7 @@ async fn diff(access: Access, RequestBody(body): RequestBody) -> ApiResult<Json<
         },
         |it| it.change,
     );
-    Ok(Json(SwitchPreview { revision, change }))
-}
-
-/// Returns the lister before and after an edit, for a comparison.
-pub(super) async fn sides_of(
-    access: &Access,
-    edit: impl FnOnce(&Instance, &mut Proposal) -> ApiResult<()> + Send + 'static,
-) -> ApiResult<[Side; 2]> {
-    let instance = access.admin.instance();
-    let sides = blocking(&access.admin, move |_| {
-        let (before, mut proposal) = (Side::current(&instance), instance.committer.propose());
-        edit(&instance, &mut proposal).map(|()| [before, Side::planned(&instance, &proposal)])
-    });
-    let sides = sides.await??;
-    access.peer.activity.enter(COMPARING);
-    Ok(sides)
-}
-
-/// Middleware that warns if a request for a class, or the rollback of a table, has changed the lister in use.
-pub(crate) async fn report_listings(request: Request, next: Next) -> Response {
-    let route = request.extensions().get::<MatchedPath>().map_or("", MatchedPath::as_str);
-    let may_change = route.starts_with("/weir/v1/extensions") || route == "/weir/v1/tables/{table}/rollback";
-    let access = request.extensions().get::<Access>().filter(|_| may_change && !request.method().is_safe());
-    // No tenant's class or table can concern the lister.
-    let Some(instance) = access.filter(|it| it.caller.is_superuser).map(|it| it.admin.instance()) else {
-        return next.run(request).await;
-    };
-    let before = Side::current(&instance);
-    let response = next.run(request).await;
-    if !response.status().is_success() {
-        return response;
-    }
-    let change = compare(&instance, [before, Side::current(&instance)]).await.map(|it| it.change);
-    let warning = change.map(|it| {
-        let (example, undo) =
-            (it.examples.first(), it.undo.map(|command| format!("to undo that, run {command}")));
-        let parts = [it.summary].into_iter().chain(example.map(|it| format!("for example, {it}")));
-        Vec::from_iter(parts.chain(it.warnings).chain(undo)).join("; ")
-    });
-    Warned(response, warning).into_response()
+    Ok(Json(SwitchPreview { revision: previewed.value, change }))
 }
 
 #[derive(Default, Deserialize, JsonSchema)]

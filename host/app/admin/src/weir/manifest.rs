@@ -8,11 +8,11 @@ use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse as _, Response};
 use weir_model::{Manifest, Plan};
 use weir_plan::manifest::{self, Drafted, Options, Wanted};
-use weir_state::SharedState;
+use weir_state::{Needed, SharedState};
 use weir_types::ClassName;
 
+use super::change::{Changed, Intent, Subject, change};
 use super::chosen_classes;
-use super::commit::in_turn;
 use super::preview::COMPARING;
 use crate::Shared;
 use crate::blocking::blocking;
@@ -135,18 +135,21 @@ async fn apply(
     QueryParams(options): QueryParams<Options>,
     headers: HeaderMap,
     body: Body,
-) -> ApiResult<Json<Plan>> {
+) -> ApiResult<Changed<Json<Plan>>> {
     admit(&options, &access).await?;
-    let (wanted, _permit) = request::read(&access, &options, &headers, body).await?;
+    let (wanted, permit) = request::read(&access, &options, &headers, body).await?;
     let requester = access.requester();
     let mut drafted = draft(&access, &options, wanted.clone()).await?;
     access.peer.activity.enter(COMPARING);
     drafted.add_preview(&requester, &options).await?;
     access.peer.activity.enter("storing the change");
-    let with_rows = wanted.tables_with_rows();
-    let plan =
-        in_turn(&access.admin, move |_| manifest::commit(&requester, &options, &wanted, drafted)).await??;
-    super::tables::confirm(&access, &with_rows, "has been applied with the rest of the manifest")
-        .await
-        .map(|()| Json(plan))
+    let tables = wanted.tables_with_rows().iter().map(ToString::to_string).collect();
+    let needed = Needed { classes: wanted.class_names(), tables };
+    let mut apply = manifest::edit(requester, options, wanted, drafted)?;
+    let edit = move |proposal: &mut _| {
+        // The upload's memory is in use until the edit is dropped.
+        let _permit = &permit;
+        Ok(apply(proposal)?)
+    };
+    Ok(change(&access, Intent::Commit, Subject::Bulk(needed), edit).await?.map(Json))
 }

@@ -1,9 +1,7 @@
 //! Admin routes for lookup tables.
 
 use std::iter::once;
-use std::slice::from_ref;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use axum::Json;
 use axum::body::{Body, Bytes, to_bytes};
@@ -19,10 +17,11 @@ use weir_plan::recovery::{Subject, Undone};
 use weir_plan::tables::{FileSettings, check_size, parse, record, tenant_of};
 use weir_plan::{audit, table_uses};
 use weir_registry::{NewTable, Registry, TableError};
+use weir_state::Needed;
 use weir_table::{Table, TableName};
 
-use super::commit::in_turn;
-use super::recovery::{RollbackResponse, Stored};
+use super::change::{self, Changed, Intent};
+use super::recovery::{RollbackResponse, with_recovery};
 use crate::blocking::blocking;
 use crate::http::access::Access;
 use crate::http::auth::refuse_read_only;
@@ -33,8 +32,8 @@ use crate::http::route_builder::{Api, get, post};
 use crate::http::signature::Content;
 use crate::{Admin, MAX_UPLOADS};
 
-/// Time that a change waits for the other instances, which have to download and index the rows.
-const CONFIRM_TIMEOUT: Duration = Duration::from_secs(30);
+/// The action of the removal of a table, after which no instance has to load it.
+const REMOVAL: &str = "table.remove";
 
 /// Number of rows in one chunk of an export.
 const ROWS_PER_CHUNK: usize = 256;
@@ -106,11 +105,14 @@ async fn put(
     QueryParams(options): QueryParams<TableOptions>,
     headers: HeaderMap,
     body: Body,
-) -> ApiResult<Json<TableChange>> {
+) -> ApiResult<Changed<Json<TableChange>>> {
     let admin = &access.admin;
     check_length(admin, &headers, options.format.as_deref())?;
     access.admit_upload()?;
-    let permit = admin.permits.uploads.acquire().await.map_err(|_never_closed| ApiError::unavailable())?;
+    let permit = Arc::clone(&admin.permits.uploads)
+        .acquire_owned()
+        .await
+        .map_err(|_never_closed| ApiError::unavailable())?;
     let file = read_file(admin, body, options.format.as_deref()).await?;
     admin.refresh().await?;
     access.peer.activity.enter("reading the table");
@@ -138,7 +140,9 @@ async fn put(
     if let Some(compared) = compared.as_ref().filter(|_| !options.force) {
         compared.check_tables().map_err(|error| explain(error.into()))?;
     }
-    let change = commit(&access, &name, "table.put", move |proposal, name| {
+    let changed = edit_table(&access, Intent::Commit, &name, "table.put", move |proposal, name| {
+        // The upload's memory is in use until the edit is dropped.
+        let _permit = &permit;
         let existed = proposal.classes.registry().table(name.as_str()).is_some();
         let differs = proposal.classes.put_table(name, &new)?;
         if let Some(seconds) = options.max_age {
@@ -150,11 +154,11 @@ async fn put(
             (true, false) => "renewed",
         })
     });
-    let mut change = change.await.map_err(explain)?;
-    change.warnings = warnings;
-    change.listings = compared.map(|it| it.change);
-    drop(permit);
-    confirm(&access, &[name], "has been stored").await.map(|()| Json(change))
+    Ok(changed.await.map_err(explain)?.map(|mut change| {
+        change.warnings = warnings;
+        change.listings = compared.map(|it| it.change);
+        Json(change)
+    }))
 }
 
 /// Returns what new rows would do to listings, unless the lister is known not to read them.
@@ -169,12 +173,9 @@ async fn compare_listings(
     {
         return Ok(None);
     }
-    let name = name.clone();
-    let sides = super::lister::sides_of(access, move |instance, proposal| {
-        proposal.classes.put_table(&name, &new)?;
-        table_uses::check_change(instance, proposal, &name).map_err(ApiError::conflict)
-    });
-    Ok(weir_plan::listings::compare(&access.admin.instance(), sides.await?).await)
+    let put =
+        move |proposal: &mut Proposal, name: &TableName| proposal.classes.put_table(name, &new).map(|_| "");
+    Ok(edit_table(access, Intent::Preview, name, "table.put", put).await?.compare_listings(access).await)
 }
 
 #[derive(Default, Deserialize, JsonSchema)]
@@ -194,15 +195,12 @@ async fn roll_back(
 ) -> RollbackResponse<RestoredTable> {
     const UNCHANGED: &str = "unchanged";
     let before = access.admin.extensions.table(name.as_str()).unwrap_or_default();
-    let change = commit(&access, &name, "table.rollback", move |proposal, name| {
+    let changed = edit_table(&access, Intent::Rollback, &name, "table.rollback", move |proposal, name| {
         let has_changed = proposal.classes.roll_back_table(name, params.to.as_deref())?;
         Ok(if has_changed { "rolled-back" } else { UNCHANGED })
     });
-    let TableChange { outcome, table, .. } = change.await?;
-    let confirmed = match confirm(&access, from_ref(&name), "has been rolled back").await {
-        Err(error) if !params.allow_unconfirmed => return Err(error),
-        confirmed => confirmed.map(|()| None).map_err(|error| error.reason),
-    };
+    let changed = changed.await?.warn_of_listings(&access).await;
+    let table = &changed.value.table;
     let versions = once(&before.active).chain(&before.previous);
     let successor = versions.take_while(|version| version.sha256 != table.active.sha256).last();
     let undone = Undone {
@@ -212,54 +210,47 @@ async fn roll_back(
         state: access.admin.bindings.draft(None),
         is_removal: false,
     };
-    let mut restored = RestoredTable::default();
-    restored.outcome = outcome;
-    restored.table = table;
-    Stored { is_unchanged: restored.outcome == UNCHANGED, restored, undone, confirmed }.respond(&access).await
+    let is_unchanged = changed.value.outcome == UNCHANGED;
+    let restored = changed.map(|TableChange { outcome, table, .. }| {
+        let mut restored = RestoredTable::default();
+        restored.outcome = outcome;
+        restored.table = table;
+        restored
+    });
+    let response = with_recovery(&access, restored, undone, is_unchanged).await?;
+    Ok(if params.allow_unconfirmed { response.allow_unconfirmed() } else { response })
 }
 
-async fn remove(access: Access, name: TableName, _: NoBody) -> ApiResult<StatusCode> {
-    commit(&access, &name, "table.remove", |proposal, name| {
+async fn remove(access: Access, name: TableName, _: NoBody) -> ApiResult<Changed<StatusCode>> {
+    let changed = edit_table(&access, Intent::Commit, &name, REMOVAL, |proposal, name| {
         proposal.classes.remove_table(name).map(|()| "removed")
-    })
-    .await?;
-    Ok(StatusCode::NO_CONTENT)
+    });
+    Ok(changed.await?.map(|_| StatusCode::NO_CONTENT))
 }
 
-/// Makes a change of one table, unless that would stop an extension that reads it. `change` returns the outcome.
-async fn commit(
+/// Previews or commits a change of one table, unless that would stop an extension that reads it. `edit` returns the outcome.
+async fn edit_table(
     access: &Access,
+    intent: Intent,
     name: &TableName,
     action: &'static str,
-    change: impl Fn(&mut Proposal, &TableName) -> Result<&'static str, TableError> + Send + 'static,
-) -> ApiResult<TableChange> {
-    access.peer.activity.enter("storing the change");
+    edit: impl Fn(&mut Proposal, &TableName) -> Result<&'static str, TableError> + Send + 'static,
+) -> ApiResult<Changed<TableChange>> {
+    if intent != Intent::Preview {
+        access.peer.activity.enter("storing the change");
+    }
+    let needed =
+        Needed { tables: Vec::from_iter((action != REMOVAL).then(|| name.to_string())), ..Needed::default() };
     let (caller, name) = (access.requester(), name.clone());
-    let plan = move |proposal: &mut Proposal| -> ApiResult<_> {
+    let plan = move |proposal: &mut Proposal| {
         let mut result = TableChange::default();
-        result.outcome = change(proposal, &name)?.to_owned();
+        result.outcome = edit(proposal, &name)?.to_owned();
         table_uses::check_change(&caller.instance, proposal, &name).map_err(ApiError::conflict)?;
         result.table = proposal.classes.registry().table(name.as_str()).unwrap_or_default();
         let record = record(action, &name, proposal);
         Ok((result, audit::of_commit(&caller, vec![record], proposal, None)))
     };
-    in_turn(&access.admin, |instance| weir_plan::recovery::commit(instance, plan)).await?
-}
-
-/// Fails unless every known instance confirms the tables. `done` says what has happened to them.
-pub(crate) async fn confirm(access: &Access, names: &[TableName], done: &str) -> ApiResult<()> {
-    let Some(state) = &access.admin.shared_state else { return Ok(()) };
-    access.peer.activity.enter("waiting for the other instances");
-    let deadline = Instant::now() + CONFIRM_TIMEOUT;
-    for name in names {
-        let limit = deadline.saturating_duration_since(Instant::now()).max(Duration::from_secs(1));
-        state.confirm_table(name.as_str(), limit).await.map_err(|reason| {
-            super::gateway::unconfirmed(format!(
-                "the table {name} {done}, but do not publish messages that depend on it yet: {reason}"
-            ))
-        })?;
-    }
-    Ok(())
+    change::change(access, intent, change::Subject::Bulk(needed), plan).await
 }
 
 /// A method of the registry that returns the rows of a table's active version.

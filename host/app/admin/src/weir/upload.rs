@@ -1,8 +1,10 @@
 //! Reads an uploaded artifact, its signature and its headers.
 
+use std::sync::Arc;
+
 use axum::body::{Body, Bytes, to_bytes};
 use axum::http::{HeaderMap, StatusCode, header};
-use tokio::sync::SemaphorePermit;
+use tokio::sync::OwnedSemaphorePermit;
 use weir_registry::{MAX_SIGNATURE_BYTES, Upload};
 
 use super::upload_config::UploadConfig;
@@ -13,13 +15,13 @@ use crate::http::errors::{ApiError, ApiResult};
 ///
 /// An oversized body is rejected by its declared length before it is buffered. Any bytes that the client
 /// still sends are discarded so that it receives the error (see `drain_body.rs`).
-pub(crate) async fn read_upload<'a>(
-    admin: &'a Admin,
+pub(crate) async fn read_upload(
+    admin: &Admin,
     force: bool,
     from: String,
     headers: &HeaderMap,
     body: Body,
-) -> ApiResult<(Upload, SemaphorePermit<'a>)> {
+) -> ApiResult<(Upload, OwnedSemaphorePermit)> {
     let limit = admin.options.max_artifact_size;
     let declared_len =
         header_text(headers, header::CONTENT_LENGTH.as_str())?.and_then(|length| length.parse::<u64>().ok());
@@ -39,7 +41,10 @@ pub(crate) async fn read_upload<'a>(
     // A line of `sha256sum` also has the file's name.
     let sha256 = header_text(headers, "x-weir-sha256")?
         .map(|line| line.split(' ').next().unwrap_or(line).to_ascii_lowercase());
-    let permit = admin.permits.uploads.acquire().await.map_err(|_never_closed| ApiError::unavailable())?;
+    let permit = Arc::clone(&admin.permits.uploads)
+        .acquire_owned()
+        .await
+        .map_err(|_never_closed| ApiError::unavailable())?;
     let max_body_len = usize::try_from(limit.0.saturating_add(prefix_len)).unwrap_or(usize::MAX);
     let mut bytes = to_bytes(body, max_body_len).await.map_err(|error| match declared_len {
         // The request declared no length, so reading may have stopped at the limit.

@@ -16,6 +16,7 @@ use super::options::Options;
 use super::problems::Problems;
 use super::wanted::Wanted;
 use crate::bindings::{check_filters, check_tenant_quota};
+use crate::change::propose;
 use crate::context::{Instance, Requester};
 use crate::error::{PlanError, PlanResult};
 use crate::listings::{self, Compared, Side};
@@ -118,8 +119,9 @@ pub async fn draft(requester: &Requester, options: Options, wanted: Wanted) -> P
     }
     let caller = requester.clone();
     let work = move |_: &Registry| {
-        let mut proposal = caller.instance.committer.propose();
-        let (plan, recorder) = change(&caller, &options, wanted, &mut proposal, problems)?;
+        let ((plan, recorder), proposal) = propose(&caller.instance, |proposal| {
+            change(&caller, &options, wanted.clone(), proposal, std::mem::take(&mut problems))
+        })?;
         Ok(Drafted { plan, proposal, recorder, refusal: None })
     };
     requester.instance.blocking(work).await?

@@ -57,6 +57,11 @@ struct ExtensionItem {
 }
 
 impl Wanted {
+    /// Returns the classes.
+    pub fn class_names(&self) -> Vec<ClassName> {
+        self.classes.iter().map(|wanted| wanted.class.clone()).collect()
+    }
+
     /// Returns the tables that have a file.
     pub fn tables_with_rows(&self) -> Vec<weir_table::TableName> {
         self.tables.iter().filter(|table| table.rows.is_some()).map(|table| table.name.clone()).collect()

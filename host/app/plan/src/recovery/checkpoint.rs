@@ -14,13 +14,13 @@ use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 use tracing::{info, warn};
 use weir_commit::Proposal;
-use weir_model::recording::Recorder;
 use weir_model::timestamp;
 use weir_types::{MessagePosition, SeekTo, TopicName};
 
 use super::previous_config;
 use super::subject::{Dependents, Keys, Subject};
 use super::survey::{Backlogs, CONCURRENT_REQUESTS, Surveyor};
+use crate::change::Intent;
 use crate::context::Instance;
 use crate::error::PlanResult;
 
@@ -65,43 +65,6 @@ pub(super) struct GroupBacklog {
     /// A store time at or before every message that the group has not consumed.
     pub(super) since: u64,
     pub(super) uses: Keys,
-}
-
-/// Like [`Committer::commit`](weir_commit::Committer::commit), and stores a checkpoint. Needs a thread of the runtime.
-pub fn commit<T, R: Recorder, E>(
-    instance: &Instance,
-    plan: impl FnMut(&mut Proposal) -> Result<(T, R), E>,
-) -> io::Result<Result<T, E>> {
-    commit_as(instance, false, plan)
-}
-
-/// Like [`commit`], for a rollback. A configuration that it undoes does not become the previous one, so that repeating
-/// the rollback cannot restore the mistake.
-pub fn commit_rollback<T, R: Recorder, E>(
-    instance: &Instance,
-    plan: impl FnMut(&mut Proposal) -> Result<(T, R), E>,
-) -> io::Result<Result<T, E>> {
-    commit_as(instance, true, plan)
-}
-
-fn commit_as<T, R: Recorder, E>(
-    instance: &Instance,
-    is_rollback: bool,
-    mut plan: impl FnMut(&mut Proposal) -> Result<(T, R), E>,
-) -> io::Result<Result<T, E>> {
-    let mut checkpoint = Checkpoint::default();
-    let result = instance.committer.commit(|proposal| {
-        let planned = plan(proposal)?;
-        checkpoint.prepare(instance, proposal);
-        Ok(planned)
-    })?;
-    if is_rollback {
-        checkpoint.configs.clear();
-    }
-    if result.is_ok() {
-        checkpoint.store(instance);
-    }
-    Ok(result)
 }
 
 /// Records where a subscription is about to move, because a filter that is still wrong rejects messages from there on.
@@ -162,8 +125,10 @@ impl Checkpoint {
     }
 
     /// Stores it after the commit.
-    pub(crate) fn store(&self, instance: &Instance) {
-        previous_config::store(instance, &self.configs);
+    pub(crate) fn store(&self, instance: &Instance, intent: Intent) {
+        if intent != Intent::Rollback {
+            previous_config::store(instance, &self.configs);
+        }
         let (Some(time), Some(first)) = (self.time, self.replaced.keys().next()) else { return };
         if self.partitions.is_empty() && self.groups.is_empty() {
             return;

@@ -170,7 +170,6 @@ impl<'a> Review<'a> {
         }
         recovery.commands.extend(rollbacks);
         recovery.warnings.extend(self.warnings);
-        recovery.reviewed = true;
     }
 
     fn list_those_without_a_cursor(&mut self) {

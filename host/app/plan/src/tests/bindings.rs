@@ -39,28 +39,6 @@ fn binding_that_cannot_hold_is_refused() {
 }
 
 #[test]
-fn topic_name_that_an_earlier_instance_reads_differently_is_refused_while_it_runs() {
-    let site = Site::new();
-    drop(site.cluster.topic("acme/shop/orders"));
-    drop(site.cluster.topic("acme/shop/parts-partition-0"));
-    let mixed = crate::Instance { has_earlier_peers: true, ..site.instance().clone() };
-    for (expression, differs) in [
-        ("topic == 'orders' && payload.priority > 5", true),
-        ("topic in ['persistent://acme/shop/orders', 'acme/shop/refunds']", true),
-        ("topic == 'persistent://acme/shop/parts'", true),
-        ("topic == 'persistent://acme/shop/parts-partition-0'", false),
-        ("topic == 'persistent://acme/shop/orders' || topic == ''", false),
-        (r#"topic.matches(r"(^|/)orders(-partition-[0-9]+)?$")"#, false),
-    ] {
-        let binding =
-            super::binding(&json!({ "pattern": "acme/shop/.*", "filters": [super::cel(expression)] }));
-        let check = |instance| site.runtime.block_on(crate::expressions::check(instance, &binding));
-        check(site.instance()).unwrap();
-        if differs { assert_refused(check(&mixed), Invalid, "1.1.0") } else { check(&mixed).unwrap() }
-    }
-}
-
-#[test]
 fn expression_is_checked_against_the_partitions_and_the_schema_of_its_topics() {
     let site = Site::new();
     drop(site.cluster.topic("acme/shop/orders"));

@@ -59,7 +59,9 @@ impl Site {
 
     fn finish(&self, options: &Options, manifest: &Value, drafted: Drafted) -> PlanResult<Plan> {
         let _runtime = self.runtime.enter();
-        manifest::commit(&self.requester, options, &self.read(options, manifest)?, drafted).unwrap()
+        let edit =
+            manifest::edit(self.requester.clone(), options.clone(), self.read(options, manifest)?, drafted)?;
+        Ok(super::make(self.instance(), super::Intent::Commit, edit).unwrap()?.value)
     }
 
     pub(super) fn apply(&self, options: &Options, manifest: &Value) -> PlanResult<Plan> {

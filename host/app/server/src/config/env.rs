@@ -5,7 +5,7 @@
 //! each service named `weir…`.
 
 use super::document::defaults;
-use super::renamed::{IGNORED, RENAMED};
+use super::renamed::{ADOPTED, IGNORED, RENAMED};
 
 /// Variables that the CLI reads. They are not configuration keys.
 pub(crate) const CLI_VARIABLES: [&str; 11] = [
@@ -45,7 +45,7 @@ pub(super) fn classify(name: &str) -> VariableKind {
         return VariableKind::Unrelated;
     };
     let keys = keys();
-    let former = RENAMED.map(|(section, former, _)| [section, former]).into_iter().chain([IGNORED]);
+    let former = RENAMED.map(|(section, former, _)| [section, former]).into_iter().chain([ADOPTED, IGNORED]);
     let former = Vec::from_iter(former.map(|path| path.map(str::to_owned).to_vec()));
     if let Some(path) = keys.iter().chain(&former).find(|path| variable_name(path) == name) {
         return VariableKind::Key(path.clone());

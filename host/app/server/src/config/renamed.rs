@@ -1,4 +1,4 @@
-//! Former names of configuration keys. `weir config print` wrote them up to 1.1.0, so saved configurations have them.
+//! Former names of configuration keys. `weir config print` has written them, so saved configurations have them.
 
 use toml::{Table, Value};
 
@@ -15,6 +15,9 @@ pub(super) const RENAMED: [(&str, &str, &str); 7] = [
 
 /// Section and name of a key that has no effect, because a state is always required.
 pub(super) const IGNORED: [&str; 2] = ["gateway", "state-required"];
+
+/// Section and name of a key that is only read to adopt what its directory holds.
+pub(super) const ADOPTED: [&str; 2] = ["gateway", "registrations"];
 
 /// Returns `path` with the current name of its key.
 pub(super) fn current(path: &[String]) -> Vec<String> {

@@ -119,10 +119,14 @@ pub(super) fn problems(config: &Config) -> Vec<(String, String)> {
         });
     }
 
-    let shared = &config.gateway.registrations;
-    findings.require("gateway.registrations", shared.is_dir() || shared.as_os_str().is_empty(), || {
-        format!("is {}, expected an existing directory that all instances share", shared.display())
-    });
+    if let Some(directory) = config.gateway.former_registrations().filter(|directory| !directory.is_dir()) {
+        let reason = format!(
+            "is {}, expected an existing directory; once an instance has started with both this key and gateway.state, \
+             remove it",
+            directory.display()
+        );
+        findings.add("gateway.registrations", reason);
+    }
 
     let plugins = &config.plugins;
     findings.duration("plugins.poll", plugins.poll, Duration::from_millis(10));
@@ -365,12 +369,21 @@ pub(super) fn is_host(text: &str) -> bool {
 }
 
 fn shared_state(config: &Config, findings: &mut Findings) {
-    let has_state = !config.gateway.state.is_empty();
+    let (state, data) = (&config.gateway.state, &config.storage.data);
+    findings.require("gateway.state", !config.needs_state() || !state.is_empty(), || {
+        // `weir gateway init` creates no parent, and a packaged service can write only to its data directory.
+        let parent = if data.is_dir() { data } else { Path::new("") };
+        let example = toml::Value::from(parent.join("gateway-state").to_string_lossy().as_ref());
+        format!(
+            "is empty, but a gateway keeps its filters there, and would deliver unfiltered after losing them. For one \
+             instance, add `state = {example}` under `[gateway]`, and run `weir gateway init --config FILE` once. \
+             Instances behind one address must share one state, in a shared directory or an object store"
+        )
+    });
     if let Some(limit) = config.gateway.state_max_outage {
         findings.duration("gateway.state-max-outage", limit, Duration::from_secs(1));
-        let is_gateway = config.is_gateway() || config.is_pulsar_gateway();
-        findings.require("gateway.state-max-outage", has_state && is_gateway, || {
-            "has no effect unless weir is a gateway with gateway.state".to_owned()
+        findings.require("gateway.state-max-outage", config.needs_state(), || {
+            "has no effect unless weir is a gateway".to_owned()
         });
     }
 }

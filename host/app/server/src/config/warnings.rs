@@ -18,6 +18,14 @@ impl Config {
     /// Returns the warnings about open listeners, listing rules and bindings.
     pub fn warnings(&self) -> Vec<ConfigWarning> {
         let mut warnings = Vec::from_iter(self.exposure_warnings().into_iter().chain(self.rule_warnings()));
+        warnings.extend(self.gateway.former_registrations().map(|_| {
+            ConfigWarning {
+                problem:
+                    "gateway.registrations no longer shares anything, and gateway.state adopts its filters"
+                        .to_owned(),
+                remedy: "remove the key once all instances have been upgraded".to_owned(),
+            }
+        }));
         for (index, binding) in self.bindings().unwrap_or_default().iter().enumerate() {
             for advice in weir_filter::advice::of_binding(binding) {
                 let (problem, remedy) = advice.rsplit_once("; ").unwrap_or((&advice, "correct it"));
@@ -32,7 +40,7 @@ impl Config {
 
     /// Returns a warning for each listing rule whose result depends on the instance that a client asks.
     pub(crate) fn rule_warnings(&self) -> Vec<ConfigWarning> {
-        if !self.is_pulsar_gateway() || self.gateway.state.is_empty() {
+        if !self.is_pulsar_gateway() {
             return Vec::new();
         }
         let rules = self.listing.rules.iter().enumerate();

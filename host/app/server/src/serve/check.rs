@@ -7,7 +7,7 @@
 //! | --- | --- |
 //! | `configuration` | What `weir config check` validates |
 //! | `state` | The store is initialised, readable and writable, and not behind a live instance; the errors that instances report |
-//! | `classes` | The plugin directory or the state has each class that a binding or the lister names, and it accepts each binding's configuration. Uploads are compiled for this. Without shared state, only the file's bindings are checked |
+//! | `classes` | The plugin directory or the state has each class that a binding or the lister names, and it accepts each binding's configuration. Uploads are compiled for this |
 //! | `pulsar.retention` | Each namespace that a binding names retains acknowledged messages |
 //! | `pulsar.service-url`, `pulsar.admin-url` | Each answers, and the first is not a Pulsar Proxy |
 //! | `pulsar.address` | Each broker's advertised Pulsar and admin address is allowed and reachable. Only allowed ones are contacted |
@@ -50,7 +50,7 @@ const PRODUCTION: &str = "production";
 /// Fails if a file that it names cannot be used.
 pub async fn run(config: &Config, host: Option<TemporaryHost>) -> anyhow::Result<Findings> {
     let mut findings = Findings::default();
-    if !config.is_pulsar_gateway() && !config.is_gateway() {
+    if !config.needs_state() {
         let remedy = "pass the gateway's file with --config, or set gateway.pulsar-service-url or gateway.rocketmq-name-servers";
         findings.add(Error, CONFIGURATION, "this is not a gateway's configuration", remedy);
         return Ok(findings);
@@ -171,23 +171,11 @@ fn check_presence(
 fn check_state(config: &Config) -> (Findings, Option<Overview>) {
     let (mut findings, address) = (Findings::default(), &config.gateway.state);
     let read = || {
-        let Some(bucket) = shared_state::bucket(config)?.map(Arc::new) else { return anyhow::Ok(None) };
-        Ok(Some((Overview::read(Arc::clone(&bucket))?, bucket)))
+        let bucket = Arc::new(shared_state::bucket(config)?.expect(shared_state::REQUIRED));
+        anyhow::Ok((Overview::read(Arc::clone(&bucket))?, bucket))
     };
     let (state, bucket) = match read() {
-        Ok(Some(found)) => found,
-        Ok(None) => {
-            let ports = if config.is_gateway() { ", and its own port for each RocketMQ broker" } else { "" };
-            let message =
-                format!("without shared state, each instance has its own filters and bindings{ports}");
-            findings.add(
-                Warning,
-                STATE,
-                message,
-                "set gateway.state before you run several instances behind one address",
-            );
-            return (findings, Some(Overview::default()));
-        }
+        Ok(found) => found,
         Err(error) => {
             let remedy = "check gateway.state, and its mount or credentials; for a new installation, run `weir gateway init`";
             findings.add(Error, STATE, format!("cannot use {address}: {error:#}"), remedy);
@@ -226,7 +214,6 @@ fn check_choices(config: &Config, bindings: &[Binding], findings: &mut Findings)
         findings.add(Warning, PRODUCTION, warning.problem, warning.remedy);
     }
     let (gateway, auth) = (&config.gateway, &config.auth);
-    let has_state = !gateway.state.is_empty();
     let sends_tokens = config.authenticates() || !gateway.pulsar_token_file.as_os_str().is_empty();
     let is_plain = gateway.pulsar_service_url.starts_with("pulsar://")
         || gateway.pulsar_admin_url.starts_with("http://");
@@ -235,9 +222,7 @@ fn check_choices(config: &Config, bindings: &[Binding], findings: &mut Findings)
     let has_accounts = !auth.rocketmq_accounts_file.as_os_str().is_empty();
     for (applies, message, remedy) in [
         (
-            has_state
-                && gateway.state_max_outage.is_none()
-                && bindings.iter().any(|it| it.required.is_some()),
+            gateway.state_max_outage.is_none() && bindings.iter().any(|it| it.required.is_some()),
             "an instance that is cut off from gateway.state keeps its old required bindings indefinitely",
             "set gateway.state-max-outage",
         ),

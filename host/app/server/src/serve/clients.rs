@@ -104,7 +104,7 @@ fn spawn_rocketmq(
                 *has_used_directory,
                 unready,
                 stop.clone(),
-            )?;
+            );
             services.gateway = Some(sampler);
             Some(spawn_until(stop, NAME, once_loaded(state, stop, serving)))
         }

@@ -49,11 +49,11 @@ pub(super) fn serve(
     has_used_directory: bool,
     unready_reason: watch::Sender<Option<String>>,
     stop: CancellationToken,
-) -> anyhow::Result<(impl Future<Output = ()> + Send + use<>, Sampler)> {
+) -> (impl Future<Output = ()> + Send + use<>, Sampler) {
     unready_reason.send_replace(Some("connecting to gateway.rocketmq-name-servers".to_owned()));
     let filters = super::group_filters::open(&server.committer, config, listeners.are_loopback());
     let advertised = advertised.clone();
-    let state = server.shared_state.clone();
+    let state = server.shared_state.clone().expect(super::shared_state::REQUIRED);
     let sampler = Sampler::default();
     let options = Options {
         sampler: sampler.clone(),
@@ -64,17 +64,17 @@ pub(super) fn serve(
         advertise: Box::new(move |local| advertised.with_port(local.port()).address(local)),
         delay_levels: config.rocketmq.delay_levels.0.clone(),
         max_attempts: config.broker.quarantine_after,
-        registrations: Some(config.gateway.registrations.clone()).filter(|dir| !dir.as_os_str().is_empty()),
-        stores: super::shared_state::stores(config, state.as_ref())?,
+        registrations: config.gateway.former_registrations().map(Into::into),
+        stores: state.stores(),
         has_used_directory,
         // `weir gateway init` writes the first generation.
-        has_new_state: state.as_ref().is_some_and(|it| it.instance().generation == Some(1)),
+        has_new_state: state.instance().generation == Some(1),
         unready_reason,
-        stale_reason: Box::new(move || state.as_ref()?.stale_reason()),
+        stale_reason: Box::new(move || state.stale_reason()),
         on_verdicts: weir_rocketmq::server::trace_gateway(server.pulsar.inspector().group_decisions()),
         metrics: server.metrics.clone(),
     };
-    Ok((Gateway::serve(filters, Arc::clone(&server.workers), options, listeners, stop), sampler))
+    (Gateway::serve(filters, Arc::clone(&server.workers), options, listeners, stop), sampler)
 }
 
 pub(super) fn connector(config: &Config, security: &Security) -> Arc<Connector> {

@@ -12,7 +12,6 @@ use weir_pulsar_gateway::{ClusterAccess, ClusterTls, FailureOptions, Gateway, Op
 use weir_state::SharedState;
 
 use super::security::Security;
-use super::shared_state;
 use crate::config::Config;
 
 const VALIDATED: &str = "the configuration has been validated";
@@ -22,7 +21,7 @@ pub(super) struct Core {
     pub(super) bindings: Arc<Bindings>,
     pub(super) workers: Arc<Workers>,
     pub(super) listing: Arc<Listing>,
-    pub(super) shared_state: Option<SharedState>,
+    pub(super) shared_state: SharedState,
     pub(super) metrics: Metrics,
 }
 
@@ -52,7 +51,6 @@ pub(super) fn create(config: &Config, security: &Security, core: Core) -> anyhow
         bindings,
         workers,
         listing,
-        stores: shared_state::stores(config, shared_state.as_ref())?,
         shared_state,
     }))
 }

@@ -32,7 +32,8 @@ impl Security {
     /// Returns every file that cannot be used.
     pub fn open(config: &Config) -> Result<Self, Vec<FileError>> {
         let gateway = &config.gateway;
-        let client_tls = (config.is_gateway() || config.is_pulsar_gateway())
+        let client_tls = config
+            .needs_state()
             .then(|| ClientTls::open(&gateway.tls_ca_file, &gateway.tls_cert_file, &gateway.tls_key_file));
         match (
             ServerTls::open(&config.tls, config.limits.handshake_timeout),

@@ -200,7 +200,7 @@ impl Server {
                 bindings: Arc::clone(&bindings),
                 workers: Arc::clone(&workers),
                 listing: Arc::clone(&listing),
-                shared_state: shared_state.clone(),
+                shared_state: shared_state.clone().expect(shared_state::REQUIRED),
                 metrics: metrics.clone(),
             };
             PulsarMode::Gateway(pulsar_gateway::create(config, &security, core)?)
@@ -268,7 +268,7 @@ fn open_store(config: &Config, data: &mut StartupDir) -> anyhow::Result<Store> {
     let options = weir_store::Options {
         max_entries_per_ledger: config.storage.max_entries_per_ledger,
         sync_appends: config.storage.sync,
-        expects_entries: !config.is_gateway() && !config.is_pulsar_gateway(),
+        expects_entries: !config.needs_state(),
     };
     let is_in_use = |error: &StoreError| matches!(error, StoreError::InUse { .. });
     let open = || {

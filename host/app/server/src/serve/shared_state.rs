@@ -13,13 +13,17 @@ use weir_bucket::Bucket;
 use weir_client::admin::model::GatewayInit;
 use weir_commit::Committer;
 use weir_registry::digest_of;
-use weir_state::{SharedState, Stores};
+use weir_state::{Directories, SharedState, Stores};
 
 use super::object_store::variables;
+use super::security::AUDIT_DIR;
 use crate::config::{Config, hash_key};
 
 /// The subdirectory of the data directory that holds the last generation and the records of subscriptions.
 pub(super) const STATE_DIR: &str = "state";
+
+/// Why a gateway can rely on its state.
+pub(super) const REQUIRED: &str = "a gateway's valid configuration has gateway.state";
 
 /// The start of an executable that identifies it: it has the linker's build ID, and the size of each segment.
 const EXECUTABLE_HEADER_BYTES: u64 = 4096;
@@ -34,10 +38,9 @@ pub(super) fn start(
     joined: &OnceLock<SharedState>,
 ) -> anyhow::Result<Option<SharedState>> {
     let Some(bucket) = bucket(config)? else { return Ok(None) };
-    let directory = config.storage.data.join(STATE_DIR);
     let options = weir_state::Options {
         bucket,
-        directory,
+        directories: directories(config),
         max_outage: config.gateway.state_max_outage,
         configured: configured(config),
         deployed: deployed(config)
@@ -104,20 +107,34 @@ fn deployed(config: &Config) -> anyhow::Result<BTreeMap<String, String>> {
     Ok(items.map(|(name, value)| (name.to_owned(), value)).into())
 }
 
-/// Opens the records of the Pulsar gateway's subscriptions.
+fn directories(config: &Config) -> Directories {
+    Directories {
+        state: config.storage.data.join(STATE_DIR),
+        audit: config.storage.data.join(AUDIT_DIR),
+        registrations: config.gateway.former_registrations().map(Into::into),
+    }
+}
+
+/// Returns where the embedded RocketMQ broker keeps what outlives its process.
 pub(super) fn stores(config: &Config, state: Option<&SharedState>) -> anyhow::Result<Stores> {
-    let opened = Stores::open(config.storage.data.join(STATE_DIR), state);
-    opened.context("cannot keep the records of subscriptions in storage.data")
+    let local = || Stores::local(config.storage.data.join(STATE_DIR)).context("cannot write to storage.data");
+    state.map_or_else(local, |state| Ok(state.stores()))
 }
 
 /// Creates the state in `gateway.state`, if that is set. A directory is created too, but not its parent, which may be
 /// a missing volume. Blocks.
+///
+/// It also adopts the records of a gateway that has run without a state, because 2.0.0 would not when it joins.
 pub fn init(config: &Config) -> anyhow::Result<Option<GatewayInit>> {
-    let Some(bucket) = bucket(config)? else { return Ok(None) };
+    let Some(bucket) = bucket(config)?.map(Arc::new) else { return Ok(None) };
     bucket
         .create_directory()
         .with_context(|| format!("cannot create gateway.state {}", config.gateway.state))?;
-    Ok(Some(weir_state::init(Arc::new(bucket))?))
+    let outcome = weir_state::init(Arc::clone(&bucket))?;
+    if config.needs_state() {
+        directories(config).adopt(&bucket).context("cannot adopt the records in storage.data")?;
+    }
+    Ok(Some(outcome))
 }
 
 /// Returns the store of `gateway.state`, if it is set, without contacting it.

@@ -34,7 +34,6 @@ impl Rewriter {
                 self.optional_macro(expr)
             }
             (functions::NAMES_TOPIC, ..) => {
-                self.program.widened_topics.extend(super::topic::listed(&expr.args[1]));
                 self.visit_all(&mut expr.args)?;
                 Ok((Expr::Call(expr), StaticType::Bool))
             }

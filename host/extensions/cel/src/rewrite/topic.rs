@@ -51,7 +51,7 @@ pub(super) fn literals(call: &CallExpr) -> Vec<String> {
 }
 
 /// Returns the string literals of a list.
-pub(super) fn listed(list: &IdedExpr) -> Vec<String> {
+fn listed(list: &IdedExpr) -> Vec<String> {
     let Expr::List(list) = &list.expr else { return Vec::new() };
     list.elements.iter().filter_map(string_literal).map(str::to_owned).collect()
 }

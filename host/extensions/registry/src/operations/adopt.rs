@@ -96,7 +96,7 @@ pub(crate) fn adopt(
     shared: &SharedExtensions,
     fetch: FetchArtifact<'_>,
     groups: GroupCode,
-) -> io::Result<(ClassChanges, Vec<String>)> {
+) -> io::Result<(ClassChanges, Vec<(String, Key)>)> {
     let (Some(loader), Some(sharing)) = (&state.loader, state.sharing.get()) else {
         return Err(io::Error::other("this registry is not shared"));
     };
@@ -114,7 +114,7 @@ pub(crate) fn adopt(
         targets.into_iter().filter_map(|(local, target)| adoption.load(local, target, &mut problems));
     let changes =
         ClassChanges { changes: changes.collect(), cause: Cause::Adoption, ..ClassChanges::default() };
-    problems.sort();
+    problems.sort_by(|(a, _), (b, _)| a.cmp(b));
     if let Some(postponed) = adoption.postponed.map(RefCell::into_inner) {
         // A group on trial needs two versions, and these changes may have to be made again.
         let mut compiled = sharing.compiled.lock();
@@ -172,7 +172,7 @@ impl Adoption<'_> {
     }
 
     /// Loads a target. If that does not work, adds the reason to `problems`.
-    fn load(&self, local: Local, target: Target, problems: &mut Vec<String>) -> Option<Change> {
+    fn load(&self, local: Local, target: Target, problems: &mut Vec<(String, Key)>) -> Option<Change> {
         let config = target.config.map(Arc::new);
         let Some(registration) = target.registration else {
             return Some(Change { local, entry: None, config });
@@ -196,10 +196,10 @@ impl Adoption<'_> {
                 |old: &Arc<Entry>| works(old) && entry.registration.rollback_of(old.sha256()).is_none();
             if let Some(working) = local.entry.clone().filter(may_stay) {
                 let version = working.registration.active.label();
-                problems.push(format!("{problem}; version {version} remains active"));
+                problems.push((format!("{problem}; version {version} remains active"), key.clone()));
                 return self.fall_behind(local, &working, &entry);
             }
-            problems.push(problem);
+            problems.push((problem, key.clone()));
             if old.is_some_and(|old| old.is_same_as(&entry)) {
                 return None;
             }

@@ -1,38 +1,32 @@
-//! Candidate lifecycle: upload, removal and promotion. A candidate passes the same validation as a version to
-//! be activated.
+//! Candidate lifecycle: upload, removal and promotion.
 
 use std::sync::Arc;
 
 use serde_json::Value;
 use weir_model::Registered;
-use weir_runtime::in_shadow_mode;
-use weir_types::{ClassName, Form, Key, Kind, Scope};
+use weir_types::{ClassName, Key, Scope};
 
-use super::checks::{check_all_configs, check_class, check_kind};
+use super::admission::{Accepted, Purpose, screen};
 use super::draft::Draft;
-use super::register::{admit, prepare_upload};
+use super::register::admit;
 use crate::candidate::Candidate;
 use crate::checksums::Checksums;
 use crate::entry::Entry;
 use crate::errors::RegisterError;
-use crate::loader::ArtifactLoader;
 use crate::options::{MAX_CANDIDATES, MAX_TENANT_CANDIDATES};
 use crate::records::{Origin, StoredCandidate};
 use crate::schema::empty_config;
-use crate::source::{IncomingArtifact, Loading, Source};
+use crate::source::{IncomingArtifact, Loading};
 use crate::state::State;
-use crate::version::Version;
 
-pub(crate) fn load_for_replay(state: &State, source: Source) -> Result<Arc<Candidate>, RegisterError> {
-    let (loader, incoming) = prepare_upload(state, source)?;
-    let class = incoming.declared.clone().expect("an upload names its class");
-    let entry = entry_for_candidate(state, &class)?;
-    let version = open_candidate(state, loader, &class, &incoming)?;
-    let effective_config = incoming.config.as_deref().or(entry.config.as_deref());
-    // A missing class configuration is not an error, because a binding may supply one.
-    let key = &entry.registration.key;
-    let _configured = in_shadow_mode(|| check_all_configs(state, key, &version, effective_config))?;
-    Ok(new_candidate(&entry, &incoming, version))
+pub(crate) fn load_for_replay(
+    state: &State,
+    draft: &Draft,
+    incoming: &IncomingArtifact,
+) -> Result<Arc<Candidate>, RegisterError> {
+    let screened = screen(state, draft, incoming, Purpose::Shadow)?;
+    let entry = active_entry(state, incoming)?;
+    Ok(new_candidate(&entry, incoming, screened.load(draft)?.accept()?))
 }
 
 pub(crate) fn promote(
@@ -69,7 +63,7 @@ pub(crate) fn promote(
         force,
         loading: Loading::default(),
     };
-    let (_, registered) = admit(state, draft, &incoming).map_err(|failure| failure.error)?;
+    let (_, registered) = admit(state, draft, &incoming)?;
     // If the artifact was already active, only its configuration was applied and the candidate still
     // exists.
     remove_candidate(draft, class);
@@ -89,11 +83,12 @@ pub(crate) fn remove_candidate(draft: &mut Draft, class: &ClassName) -> bool {
 pub(crate) fn put_candidate(
     state: &State,
     draft: &mut Draft,
-    class: &ClassName,
     incoming: &IncomingArtifact,
 ) -> Result<Registered, RegisterError> {
-    let IncomingArtifact { bytes, checksums, config, .. } = incoming;
-    let entry = entry_for_candidate(state, class)?;
+    let IncomingArtifact { checksums, config, .. } = incoming;
+    let screened = screen(state, draft, incoming, Purpose::Shadow)?;
+    let entry = active_entry(state, incoming)?;
+    let class = entry.class();
     let registered = |replaced, unchanged| Registered {
         candidate: true,
         configured: config.is_some(),
@@ -108,18 +103,10 @@ pub(crate) fn put_candidate(
         return Ok(registered(false, true));
     }
     check_differs(&entry, checksums, config)?;
-    let loader = state.loader()?;
-    let version = open_candidate(state, loader, class, incoming)?;
-    let staged = loader.store.stage(&checksums.sha256, bytes).map_err(RegisterError::Store)?;
-    *incoming.loading.staged.lock() = Some(staged);
-    let effective_config = config.or(entry.config.as_deref());
-    // Hold the result until the candidate exists, so that it is not configured twice.
-    let _configured =
-        in_shadow_mode(|| check_all_configs(state, &entry.registration.key, &version, effective_config))?;
     if entry.candidate.is_none() {
         check_room(state, class)?;
     }
-    let candidate = new_candidate(&entry, incoming, version);
+    let candidate = new_candidate(&entry, incoming, screened.load(draft)?.accept()?);
     let mut updated = Entry::clone(&entry);
     updated.registration.candidate = Some(candidate.stored.clone());
     updated.candidate = Some(candidate);
@@ -144,48 +131,22 @@ fn check_room(state: &State, class: &ClassName) -> Result<(), RegisterError> {
     Ok(())
 }
 
-/// Returns the entry of a class that can have a candidate.
-fn entry_for_candidate(state: &State, class: &ClassName) -> Result<Arc<Entry>, RegisterError> {
-    let entry =
-        state.classes.installed(class).ok_or_else(|| RegisterError::NoActiveVersion(class.clone()))?;
-    match entry.is_built_in() {
-        true => Err(RegisterError::BuiltIn(class.clone())),
-        false => Ok(entry),
-    }
+/// Returns the entry with which a candidate is compared.
+fn active_entry(state: &State, incoming: &IncomingArtifact) -> Result<Arc<Entry>, RegisterError> {
+    let class = incoming.declared.as_ref().expect("an upload names its class");
+    state.classes.installed(class).ok_or_else(|| RegisterError::NoActiveVersion(class.clone()))
 }
 
-fn open_candidate(
-    state: &State,
-    loader: &ArtifactLoader,
-    class: &ClassName,
-    incoming: &IncomingArtifact,
-) -> Result<Arc<Version>, RegisterError> {
-    let IncomingArtifact { bytes, checksums, origin, .. } = incoming;
-    let form = loader.check_incoming(incoming)?;
-    let permit = loader.permits.acquire();
-    let version = in_shadow_mode(|| loader.open(bytes, &checksums.sha256, form, origin, Some(class)))?;
-    drop(permit);
-    check_class(&version, class)?;
-    // A lister cannot be a candidate, because listings cannot be compared message by message.
-    let kind = state.kind_of_step(class).unwrap_or(Kind::Filter);
-    check_kind(&version, state.used_as(class).unwrap_or(kind))?;
-    check_kind(&version, kind)?;
-    Ok(Arc::new(version))
-}
-
-/// Checks that a candidate differs from the active version and could be activated.
+/// Checks that a candidate differs from the active version.
 fn check_differs(entry: &Entry, checksums: &Checksums, config: Option<&Value>) -> Result<(), RegisterError> {
-    let class = entry.class();
-    let active = &entry.registration.active.checksums;
-    if active.sha256 == checksums.sha256 {
-        let same = config.is_none_or(|config| entry.config.as_deref().unwrap_or(&empty_config()) == config);
-        return if same { Err(RegisterError::AlreadyActive(class.clone())) } else { Ok(()) };
-    }
-    active.check_distinct(checksums, class)
+    let is_same = entry.sha256() == checksums.sha256
+        && config.is_none_or(|config| entry.config.as_deref().unwrap_or(&empty_config()) == config);
+    if is_same { Err(RegisterError::AlreadyActive(entry.class().clone())) } else { Ok(()) }
 }
 
-fn new_candidate(entry: &Entry, incoming: &IncomingArtifact, version: Arc<Version>) -> Arc<Candidate> {
-    let record = incoming.record(version.description(), Form::Component);
+fn new_candidate(entry: &Entry, incoming: &IncomingArtifact, accepted: Accepted) -> Arc<Candidate> {
+    // The configured version lives until the candidate exists, so that it is not configured twice.
+    let Accepted { record, version, default: _configured, .. } = accepted;
     let stored = StoredCandidate { record, config: incoming.config.as_deref().cloned() };
     Candidate::new(entry.class().clone(), stored, Ok(version), entry.config.as_ref())
 }

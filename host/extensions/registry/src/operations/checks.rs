@@ -8,6 +8,7 @@ use weir_table::TableName;
 use weir_text::{Reason, Remedy, reason};
 use weir_types::{ClassName, Key, Kind, Scope};
 
+use super::draft::Draft;
 use crate::checksums::Checksums;
 use crate::config_cache::ConfigResult;
 use crate::configured::ConfiguredExtension;
@@ -37,17 +38,18 @@ pub(crate) fn check_kind(version: &Version, expected: Kind) -> Result<(), Regist
     }
 }
 
-/// Checks that a tenant may have `class`. A class also counts if it has only a configuration, and a tenant that is
+/// Checks that a tenant may have `class` beside those of the draft. A class also counts if it has only a configuration, and a tenant that is
 /// above a lowered limit can still update its classes.
 pub(crate) fn check_tenant_limit(
     state: &State,
-    writer: &Writer<'_>,
+    draft: &Draft,
     class: &ClassName,
 ) -> Result<(), RegisterError> {
     let Some(tenant) = class.tenant() else { return Ok(()) };
     let limit = state.loader()?.options.max_tenant_extensions;
-    let table = state.classes.load();
-    let classes = table.entries().map(|entry| entry.class()).chain(writer.configs.keys());
+    let (table, writer) = (draft.registry().state.classes.load(), state.lock());
+    let configured = writer.configs.keys().filter(|class| !draft.removed().any(|removed| removed == *class));
+    let classes = table.entries().map(|entry| entry.class()).chain(configured);
     let owned: HashSet<&ClassName> = classes.filter(|class| class.tenant() == Some(tenant)).collect();
     match owned.len() < limit || (limit > 0 && owned.contains(class)) {
         true => Ok(()),

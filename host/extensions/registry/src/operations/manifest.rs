@@ -5,10 +5,8 @@ use std::sync::Arc;
 use serde_json::Value;
 use weir_types::{ClassName, Key, Kind};
 
-use super::checks::{
-    check_class, check_class_config, check_kind, check_new_config, check_not_rolled_back, check_source,
-    unchanged, warn_if_rolled_back,
-};
+use super::admission::{Purpose, screen};
+use super::checks::{check_class_config, check_new_config, warn_if_rolled_back};
 use super::draft::Draft;
 use super::publish::with_shared_rollbacks;
 use super::register::prepare_upload;
@@ -73,47 +71,12 @@ impl Draft {
     ) -> Result<NewVersion, RegisterError> {
         let live = Arc::clone(&self.live);
         let state = &live.state;
-        let class = &key.class;
-        let (loader, incoming) = prepare_upload(state, upload.into_source(class.clone()))?;
-        let form = loader.check_incoming(&incoming)?;
-        check_source(state, &state.lock(), key, &incoming.origin)?;
-        unchanged(state, key, &incoming.checksums)?;
-        check_not_rolled_back(state, class, &incoming, config)?;
-        self.check_room(class, loader.options.max_tenant_extensions)?;
-        let _permit = loader.permits.acquire();
-        let sha256 = &incoming.checksums.sha256;
-        let version = Arc::new(loader.open(&incoming.bytes, sha256, form, &incoming.origin, Some(class))?);
-        check_class(&version, class)?;
-        state.kind_to_replace(&version).map_or(Ok(()), |kind| check_kind(&version, kind))?;
-        let default = check_class_config(&version, config)?;
-        let record = incoming.record(version.description(), form);
+        let incoming = prepare_upload(state, upload.into_source(key.class.clone()))?;
+        let accepted = screen(state, self, &incoming, Purpose::Manifest(config))?.load(self)?.accept()?;
         self.add_artifact(&incoming);
-        self.staged.warnings.extend(warn_if_rolled_back(state, class, &incoming));
-        let config = config.cloned().map(Arc::new);
-        let names_config = self.base.classes.get(key).is_none_or(|old| old.config != config);
-        Ok(NewVersion {
-            names_config,
-            key: key.clone(),
-            record,
-            version,
-            config,
-            default,
-            force: incoming.force,
-        })
-    }
-
-    /// Counts the classes that the draft has added too.
-    fn check_room(&self, class: &ClassName, limit: usize) -> Result<(), RegisterError> {
-        let table = self.registry().state.classes.load();
-        let Some(tenant) =
-            class.tenant().filter(|_| self.registry().state.classes.installed(class).is_none())
-        else {
-            return Ok(());
-        };
-        match table.entries().filter(|entry| entry.class().tenant() == Some(tenant)).count() < limit {
-            true => Ok(()),
-            false => Err(RegisterError::TenantLimitReached { tenant: tenant.to_owned(), limit }),
-        }
+        self.staged.warnings.extend(warn_if_rolled_back(state, &key.class, &incoming));
+        let names_config = self.base.classes.get(key).is_none_or(|old| old.config != accepted.config);
+        Ok(NewVersion { accepted, force: incoming.force, names_config })
     }
 
     /// Removes a class.

@@ -3,25 +3,20 @@
 use std::sync::Arc;
 
 use serde_json::Value;
-use weir_types::Key;
 
+use super::admission::Accepted;
 use crate::config_cache::ConfigResult;
 use crate::entry::Entry;
 use crate::options::GROUP_PREVIOUS_VERSIONS;
-use crate::records::{Deactivation, Registration, VersionRecord};
+use crate::records::{Deactivation, Registration};
 use crate::state::State;
 use crate::substitute::mark::Substitution;
 use crate::substitute::marking::baseline;
 use crate::trial::RunningTrial;
-use crate::version::Version;
 
-/// A loaded version, with the class configuration that it will have.
+/// An accepted version, and how it was asked for.
 pub(super) struct NewVersion {
-    pub key: Key,
-    pub record: VersionRecord,
-    pub version: Arc<Version>,
-    pub config: Option<Arc<Value>>,
-    pub default: ConfigResult,
+    pub accepted: Accepted,
     /// Whether it skips the trial.
     pub force: bool,
     /// Whether the request names the configuration, instead of keeping what the class has.
@@ -29,7 +24,8 @@ pub(super) struct NewVersion {
 }
 
 pub(super) fn with_version(state: &State, old: Option<&Entry>, new: NewVersion) -> Entry {
-    let NewVersion { key, record, version, config, default, force, names_config } = new;
+    let NewVersion { accepted: Accepted { key, record, version, config, default }, force, names_config } =
+        new;
     let sha256 = &record.checksums.sha256.clone();
     let mut registration = Registration::first(key, record);
     let trial = old

@@ -8,9 +8,26 @@ use std::time::{Duration, Instant, SystemTime};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::{DAY, Instance, Store, backdate, object_name};
-use crate::Options;
+use super::{ADDITION, DAY, Instance, Store, backdate, binding, class, object_name};
 use crate::instances::{Instances, UNREACHABLE_PERIOD};
+use crate::{Needed, Options};
+
+impl Instance {
+    /// Waits for the others to have this instance's generation.
+    async fn confirm(&self, limit: Duration) -> Result<Option<String>, String> {
+        self.state.confirm(self.generation().unwrap(), &Needed::default(), limit).await
+    }
+
+    /// Reports, and then makes the report that of a release with this level.
+    fn report_as(&self, store: &Store, level: u32) {
+        self.state.0.report().unwrap();
+        let path = store.path(&format!("instances/{}.json", self.state.instance().name));
+        let mut report: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
+        report["details"]["level"] = level.into();
+        report["details"].as_object_mut().unwrap().remove("unusable-classes");
+        fs::write(&path, report.to_string()).unwrap();
+    }
+}
 
 #[test]
 fn instance_that_starts_behind_a_live_one_is_not_ready() {
@@ -56,11 +73,10 @@ async fn silent_instance_with_a_limit_has_paused_before_changes_ignore_it() {
     let silent = Instance::open(Options { max_outage: Some(limit), ..store.options(&disk) }, disk);
     let other = store.instance();
     other.bind("t").unwrap();
-    assert!(other.state.confirm_table("t", Duration::from_millis(200)).await.is_err());
+    assert!(other.confirm(Duration::from_millis(200)).await.is_err());
     let report = store.path(&format!("instances/{}.json", silent.state.instance().name));
     backdate(&report);
-    assert_eq!(other.state.confirm_table("t", limit).await, Ok(()));
-    assert_eq!(other.state.confirm(limit).await, Ok(None));
+    assert_eq!(other.confirm(limit).await, Ok(None));
 
     // It can read the store, but not report.
     fs::remove_file(&report).unwrap();
@@ -106,18 +122,24 @@ async fn change_fails_only_for_an_instance_that_lacks_it() {
     a.upload(1);
     fs::remove_dir_all(store.path("artifacts")).unwrap();
     b.poll().state.0.report().unwrap();
-    assert!(a.state.confirm(limit).await.unwrap_err().contains(&format!("{name} (cannot load it)")));
+    let (upload, needed) = (a.generation().unwrap(), Needed { classes: vec![class()], tables: Vec::new() });
+    let cannot_load = format!("{name} (cannot load it)");
+    assert!(a.state.confirm(upload, &needed, limit).await.unwrap_err().contains(&cannot_load));
+    b.report_as(&store, 1);
+    assert!(a.state.confirm(upload, &needed, limit).await.unwrap_err().contains(&cannot_load));
     a.bind("t").unwrap();
     b.poll().state.0.report().unwrap();
-    assert!(a.state.confirm(DAY).await.unwrap().unwrap().contains(&format!("report an error: {name}")));
+    let repeated = a.state.confirm(upload + 1, &needed, limit).await;
+    assert!(repeated.unwrap_err().contains(&cannot_load), "another change in between confirms nothing");
+    assert!(a.confirm(DAY).await.unwrap().unwrap().contains(&format!("report an error: {name}")));
     a.bind("u").unwrap();
     backdate(&store.path(&format!("instances/{name}.json")));
     a.state.0.clean_up(SystemTime::now()).unwrap();
-    assert!(a.state.confirm(DAY).await.unwrap_err().contains(&format!("{name} (unreachable)")));
+    assert!(a.confirm(DAY).await.unwrap_err().contains(&format!("{name} (unreachable)")));
     a.state.0.clean_up(SystemTime::now() + UNREACHABLE_PERIOD).unwrap();
-    assert_eq!(a.state.confirm(DAY).await, Ok(None));
+    assert_eq!(a.confirm(DAY).await, Ok(None));
     store.set_available(false);
-    assert!(a.state.confirm(DAY).await.unwrap_err().contains("does not say whether"));
+    assert!(a.confirm(DAY).await.unwrap_err().contains("does not say whether"));
 }
 
 #[tokio::test]
@@ -134,53 +156,70 @@ async fn change_waits_beyond_its_limit_for_an_instance_that_is_busy() {
         tokio::time::sleep(2 * limit).await;
         b.poll().state.0.report().unwrap();
     };
-    assert_eq!(tokio::join!(a.state.confirm(limit), finish).0, Ok(None));
+    assert_eq!(tokio::join!(a.confirm(limit), finish).0, Ok(None));
 }
 
 #[test]
-fn generation_and_report_have_the_fields_that_1_1_0_needs() {
+fn addition_waits_for_the_upgrade_and_gives_the_state_a_format_that_2_0_0_refuses() {
     let store = Store::new();
-    let a = store.instance();
-    a.bind("t").unwrap();
-    a.state.0.report().unwrap();
+    let (a, b) = (store.instance(), store.instance());
     let read = |name: &str| serde_json::from_slice::<Value>(&fs::read(store.path(name)).unwrap()).unwrap();
-    let generation = read(&object_name(2));
+    let format = || read(&object_name(a.generation().unwrap()))["format"].clone();
+    let preview = || {
+        let mut proposal = a.committer().propose();
+        proposal.change_bindings(&[weir_filter::Change::set(binding(ADDITION))], &[]).unwrap();
+        a.committer().check(&proposal).map_err(|error| error.to_string())
+    };
+    let report = format!("instances/{}.json", b.state.instance().name);
     assert_eq!(
-        json!(["format", "keeps-marks", "has-gaps"].map(|key| &generation[key])),
-        json!([6, true, false])
+        json!(["level", "observes-consumers"].map(|key| read(&report)["details"][key].clone())),
+        json!([2, true])
     );
-    let details = &read(&format!("instances/{}.json", a.state.instance().name))["details"];
-    let needed = ["format", "is-atomic", "heeds-fences", "observes-consumers"];
-    assert_eq!(json!(needed.map(|key| &details[key])), json!([6, true, true, true]));
+
+    b.report_as(&store, 1);
+    a.bind("t").unwrap();
+    // One that is unreachable may still be filtering.
+    backdate(&store.path(&report));
+    for refusal in [preview().unwrap_err(), a.bind(ADDITION).unwrap_err().to_string()] {
+        assert!(refusal.contains("finish the upgrade first") && refusal.contains(&b.state.instance().name));
+    }
+    assert_eq!((format(), a.is_bound(ADDITION)), (json!(6), false));
+
+    b.state.0.report().unwrap();
+    preview().unwrap();
+    a.bind(ADDITION).unwrap();
+    assert_eq!((format(), b.poll().is_bound(ADDITION)), (json!(7), true));
+    b.report_as(&store, 1);
+    a.bind("u").unwrap();
+    a.unbind(ADDITION).unwrap();
+    assert_eq!(format(), 6, "users can go back");
 }
 
 #[tokio::test]
-async fn earlier_peer_is_recognised_and_one_that_is_too_old_is_reported() {
+async fn change_does_not_wait_for_a_later_one() {
     let store = Store::new();
     let (a, b) = (store.instance(), store.instance());
-    b.state.0.report().unwrap();
+    let ((), first) = a.committer().commit(|_| Ok::<_, ()>(((), ()))).unwrap().unwrap();
+    b.poll().state.0.report().unwrap();
+    a.bind("t").unwrap();
+    assert_eq!(a.state.confirm(first.generation.unwrap(), &Needed::default(), DAY).await, Ok(None));
+}
+
+#[tokio::test]
+async fn peer_that_is_too_old_is_reported() {
+    let store = Store::new();
+    let (a, b) = (store.instance(), store.instance());
     let name = b.state.instance().name;
-    let path = store.path(&format!("instances/{name}.json"));
-    let mut report: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
-    drop(b);
-    for (missing, is_earlier, is_too_old) in
-        [("nothing", false, false), ("level", true, false), ("observes-consumers", true, true)]
-    {
-        report["details"].as_object_mut().unwrap().remove(missing);
-        fs::write(&path, report.to_string()).unwrap();
+    for (level, is_too_old) in [(2, false), (1, false), (0, true)] {
+        b.report_as(&store, level);
         let listed = a.state.instances().await.into_iter().find(|it| it.name == name).unwrap();
-        let warning = a.state.confirm(Duration::from_secs(60)).await.unwrap();
+        let warning = a.confirm(Duration::from_secs(60)).await.unwrap();
         let reports = [listed.last_error, warning, a.state.0.instances.too_old.reason()];
-        assert_eq!(
-            reports.map(|it| it.is_some_and(|it| it.contains("too old"))),
-            [is_too_old; 3],
-            "{missing}"
-        );
-        assert_eq!(a.state.has_earlier_peers(), is_earlier, "{missing}");
+        assert_eq!(reports.map(|it| it.is_some_and(|it| it.contains("too old"))), [is_too_old; 3], "{level}");
     }
-    backdate(&path);
+    backdate(&store.path(&format!("instances/{name}.json")));
     a.state.0.survey().unwrap();
-    assert!(!a.state.has_earlier_peers() && a.state.0.instances.too_old.reason().is_none());
+    assert!(a.state.0.instances.too_old.reason().is_none());
 }
 
 #[test]

@@ -10,10 +10,10 @@ use crate::{Mark, Record, Records, Seek, facts};
 
 impl Instance {
     fn records(&self) -> Records {
-        Records { stores: crate::Stores::open(self.disk.path().join("state"), Some(&self.state)).unwrap() }
+        self.state.records()
     }
 
-    async fn record(&self) -> Record {
+    pub(super) async fn record(&self) -> Record {
         self.records().read(&topic("t"), "s").await.unwrap()
     }
 
@@ -82,16 +82,6 @@ async fn late_filter_does_not_replace_a_newer_one_and_lost_marks_are_restored() 
     }
     fs::write(store.path(&format!("subscriptions/{}/filter", facts::key(&t, "s"))), "\"cut").unwrap();
     assert_eq!(store.instance().record().await.filter, None);
-}
-
-#[tokio::test]
-async fn unshared_records_are_durable_but_never_complete() {
-    let (store, disk) = (Store::new(), TempDir::new().unwrap());
-    let open = || Records { stores: crate::Stores::open(disk.path().join("state"), None).unwrap() };
-    open().mark(&topic("t"), "s", Mark::NoIndexAcks).await;
-    let expected = Record { marks: vec![Mark::NoIndexAcks], ..Record::default() };
-    assert_eq!(open().read(&topic("t"), "s").await.unwrap(), expected);
-    assert_eq!(store.instance_on(disk, Vec::new()).record().await, expected);
 }
 
 #[tokio::test]
@@ -207,8 +197,7 @@ async fn property_log_gives_a_list_to_the_instance_that_has_needed_it_longest() 
     use std::time::{Duration, SystemTime};
     let (store, namespace) = (Store::new(), topic("t").namespace());
     let instances = [store.instance(), store.instance()];
-    let [mut a, mut b] =
-        [&instances[0], &instances[1]].map(|it| crate::PropertyLog::new(it.records().stores));
+    let [mut a, mut b] = [&instances[0], &instances[1]].map(|it| crate::PropertyLog::new(it.state.clone()));
     let needs =
         |lists: &[(&str, u64)]| lists.iter().map(|(list, since)| ((*list).to_owned(), *since)).collect();
     a.survey(needs(&[("x", 1), ("y", 5)])).await.unwrap();

@@ -31,9 +31,7 @@ impl Gateway {
     pub fn verify(self: Arc<Self>, survey: Survey) -> BoxFuture<'static, ()> {
         *self.unverified.lock() = Some("weir is starting: verifying the gateway's configuration".to_owned());
         Box::pin(async move {
-            if let Some(state) = &self.shared_state {
-                state.loaded().await;
-            }
+            self.shared_state.loaded().await;
             let answered = loop {
                 match self.attempt(&survey).await {
                     Ok(answered) => break answered,

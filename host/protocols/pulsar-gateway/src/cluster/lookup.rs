@@ -15,7 +15,6 @@ pub(crate) async fn complete(
     credentials: &Credentials,
     request: CommandLookupTopic,
     response: CommandLookupTopicResponse,
-    uses_alias: bool,
     deadline: Instant,
 ) -> CommandLookupTopicResponse {
     let (request_id, topic) = (request.request_id, request.topic.clone());
@@ -32,11 +31,7 @@ pub(crate) async fn complete(
         .unwrap_or_else(|_| Err(unavailable("the lookup timed out")))
     {
         Ok(mut response) => {
-            cluster.url.align(
-                &mut response.broker_service_url,
-                &mut response.broker_service_url_tls,
-                uses_alias,
-            );
+            cluster.url.align(&mut response.broker_service_url, &mut response.broker_service_url_tls);
             CommandLookupTopicResponse { proxy_through_service_url: Some(true), ..response }
         }
         Err(error) => {

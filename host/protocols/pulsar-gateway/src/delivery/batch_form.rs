@@ -42,8 +42,6 @@ pub(crate) struct Subscriber {
     pub(crate) reads_compacted: bool,
     /// `None` if the subscription is not durable.
     pub(crate) record: Option<Record>,
-    /// Whether other instances write to the same record.
-    pub(crate) has_shared_state: bool,
 }
 
 /// What decides, besides the record, whether index acknowledgements lead to masked batches.
@@ -220,7 +218,7 @@ impl FormChooser {
             && !entry.command.ack_set.is_empty()
             && self.has_optional_index_acks()
             && !subscriber.shares_subscription
-            && (!subscriber.has_shared_state || subscriber.is_record_stale())
+            && subscriber.is_record_stale()
         {
             self.assume();
             self.accept_proof();
@@ -328,10 +326,7 @@ impl FormChooser {
     fn mark_habits(&mut self, may_mask: bool) {
         let is_unfiltered = self.state == State::Unfiltered;
         match self.client().masking {
-            // After a silence, 1.1.0 rewrites this client's batches until the record has this mark.
-            Masking::ByDefault if self.state == State::Masking || self.subscriber.has(Mark::NoIndexAcks) => {
-                self.mark(Mark::IndexAcks);
-            }
+            Masking::ByDefault if self.state == State::Masking => self.mark(Mark::IndexAcks),
             Masking::WithIndexAcks => {
                 if self.has_transactions() {
                     self.mark(Mark::Transactions);

@@ -14,7 +14,7 @@ use weir_filter::{Policy, TopicSchedule};
 use weir_pipeline::{ConsumerIdentity, ResumePoint};
 use weir_pulsar_common::frames::properties;
 use weir_pulsar_common::{ClientKind, Masking, RequestError};
-use weir_state::{Record, Seek, SharedState};
+use weir_state::{Record, Seek};
 use weir_types::{Domain, Position, TopicName};
 use weir_wire::pulsar::command::{CommandGetLastMessageIdResponse, CommandSubscribe, SubType};
 use weir_wire::pulsar::{FRAME_PADDING, Limits};
@@ -90,7 +90,6 @@ impl Consumer {
             max_entry_bytes: u32::try_from(max_entry_bytes).unwrap_or(u32::MAX),
             reads_compacted: request.read_compacted(),
             record: None,
-            has_shared_state: gateway.shared_state.is_some(),
         };
         (request.schema, request.key_shared_meta) = (None, None);
         let (id, serial) = (request.consumer_id, NEXT_SERIAL.fetch_add(1, Ordering::Relaxed));
@@ -311,9 +310,9 @@ impl Consumer {
     }
 
     fn may_hold_rewritten(&self, gateway: &Gateway) -> bool {
-        let was_bound = |state: &SharedState| state.was_bound(&self.topic, self.subscription());
         self.subscriber.may_hold_rewritten()
-            || (self.subscriber.depends_on_record() && gateway.shared_state.as_ref().is_some_and(was_bound))
+            || (self.subscriber.depends_on_record()
+                && gateway.shared_state.was_bound(&self.topic, self.subscription()))
     }
 
     fn start_filtering(&mut self, gateway: &Arc<Gateway>, memory: &Arc<Memory>) -> &mut Filtered {

@@ -15,7 +15,6 @@ use weir_pipeline::{
     SubscriptionContext, TaskAction, WaitReason,
 };
 use weir_pulsar_common::RequestError;
-use weir_state::SharedState;
 use weir_types::{Domain, Field};
 use weir_wire::pulsar::codec::MAX_UNCOMPRESSED_SIZE;
 use weir_wire::pulsar::entry::{self, Entry, Origin};
@@ -155,7 +154,7 @@ impl Evaluator {
 
     /// Fails if the subscription may have other filters than those of `chain`.
     async fn check_current(&self, chain: Option<&Chain>) -> Result<(), Pause> {
-        if let Some(reason) = self.gateway.shared_state.as_ref().and_then(SharedState::stale_reason) {
+        if let Some(reason) = self.gateway.shared_state.stale_reason() {
             return Err(Pause::because(reason));
         }
         let Some(filter) = self.filter.as_ref().filter(|filter| filter.is_stored) else { return Ok(()) };

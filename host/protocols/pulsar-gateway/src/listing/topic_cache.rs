@@ -26,7 +26,7 @@ use tokio::sync::{Notify, Semaphore, watch};
 use weir_listing::{ListError, Properties};
 use weir_model::IndexedNamespace;
 use weir_pulsar_common::RequestError;
-use weir_state::Stores;
+use weir_state::SharedState;
 use weir_types::{ListRequest, Mode, NamespaceName, TopicName};
 use weir_wire::pulsar::ServerError;
 use weir_wire::pulsar::command::{
@@ -138,7 +138,7 @@ pub(crate) fn metadata_error(text: String) -> RequestError {
 }
 
 impl TopicCache {
-    pub(crate) fn new(options: IndexOptions, source: Box<dyn Source>, stores: Stores) -> Arc<Self> {
+    pub(crate) fn new(options: IndexOptions, source: Box<dyn Source>, state: SharedState) -> Arc<Self> {
         Arc::new(Self {
             refresh: options.refresh,
             source,
@@ -147,7 +147,7 @@ impl TopicCache {
             unknown_fetches: Semaphore::new(MAX_UNKNOWN_FETCHES),
             refreshes: Semaphore::new(MAX_REFRESHES),
             namespaces: Mutex::default(),
-            sharing: Sharing::new(stores),
+            sharing: Sharing::new(state),
         })
     }
 

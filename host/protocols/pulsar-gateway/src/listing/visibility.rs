@@ -46,15 +46,14 @@ impl Gateway {
         if listed.serve::<_, RequestError, _>(false, check).await? {
             return Ok(true);
         }
-        let versions = listed.versions_of_properties(visibility.topic(), self.shared_state.is_some()).await?;
+        let versions = listed.versions_of_properties(visibility.topic()).await?;
         Ok(visibility.is_hidden_with(Instances::Several, versions).await? || visibility.was_left_out())
     }
 
     /// Applies the changes that other instances have made, and returns how one of them still lists differently.
     async fn listing_difference(&self) -> Result<Option<String>, RequestError> {
-        let Some(state) = &self.shared_state else { return Ok(None) };
         let compare = async {
-            let difference = state.listing_difference(self.listing.choice().class.clone()).await;
+            let difference = self.shared_state.listing_difference(self.listing.choice().class.clone()).await;
             Ok::<_, Infallible>(difference.map_err(|error| unknown_peers(&error)))
         };
         let Ok((_, difference)) = self.visibility_checks.differences.since(Instant::now(), compare).await;
@@ -63,9 +62,7 @@ impl Gateway {
 
     /// Returns a namespace's topics, once no instance lists with an earlier generation than this one.
     async fn topics_of_all_instances(&self, request: &ListRequest) -> Result<Listed, RequestError> {
-        if let Some(state) = &self.shared_state {
-            state.await_peers().await.map_err(|error| unknown_peers(&error))?;
-        }
+        self.shared_state.await_peers().await.map_err(|error| unknown_peers(&error))?;
         let request = self.topics.request_for_cluster(request);
         let response = names::of_broker(&self.cluster, None, request.command(0)).await?;
         self.topics.apply(request, response).await

@@ -27,7 +27,7 @@ fn read_message(header: &Header<'_>) -> Option<(CommandMessage, u32)> {
 impl Relay {
     /// Processes what has arrived from the broker.
     pub(crate) fn read_broker(&mut self, inbound: &mut Inbound) -> Result<(), ConnectionError> {
-        if self.gateway.shared_state.as_ref().is_some_and(|state| state.stale_reason().is_some()) {
+        if self.gateway.shared_state.stale_reason().is_some() {
             self.consumers.values_mut().for_each(|consumer| consumer.intercept(&self.gateway, &self.memory));
         }
         self.read_frames(inbound)

@@ -283,8 +283,7 @@ impl Script {
             bindings: Arc::new(Bindings::new(Arc::clone(&extensions))),
             workers: Arc::new(Workers::new(2)),
             listing: Arc::new(Listing::new(extensions, Arc::default(), weir_listing::Config::default())),
-            shared_state: None,
-            stores: weir_state::Stores::open(records.path().to_owned(), None).unwrap(),
+            shared_state: super::shared_state(records.path()),
         };
         change(&mut options);
         let (gateway, stop) = (Gateway::new(options), CancellationToken::new());

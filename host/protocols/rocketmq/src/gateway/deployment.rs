@@ -1,4 +1,4 @@
-//! The records of a deployment, which is all instances with one shared state, or else one instance.
+//! The records of a deployment, which is all instances with one shared state.
 //!
 //! Clients keep a broker's address until they refresh their routes. If the brokers' ports may have been assigned
 //! differently before, a request that does not name its broker is refused until then.
@@ -47,14 +47,10 @@ pub(super) struct Deployment {
 impl Gateway {
     /// Reads or creates the deployment's records. The cluster lists `broker_names` different names.
     pub(super) async fn open_deployment(self: &Arc<Self>, broker_names: usize) -> io::Result<Deployment> {
-        let Options { stores, registrations, has_used_directory, has_new_state, .. } = &self.options;
+        let Options { stores, has_used_directory, has_new_state, .. } = &self.options;
         let proposal = (RandomState::new().hash_one(&self.client_id) >> 34) as i32 | 1 << 30;
-        let shared = match registrations {
-            Some(directory) => &Stores::open(directory.clone(), None)?,
-            None => stores,
-        };
-        let id = shared.claim("rocketmq/deployment".to_owned(), Some(proposal)).await?.unwrap_or(proposal);
-        self.filters.share_uploaders(shared);
+        let id = stores.claim("rocketmq/deployment".to_owned(), Some(proposal)).await?.unwrap_or(proposal);
+        self.filters.share_uploaders(stores);
         let Some(port) = self.proxies.first_port else {
             return Ok(Deployment { id, new_routes_since: None });
         };

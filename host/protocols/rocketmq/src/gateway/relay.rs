@@ -430,14 +430,7 @@ impl Relay {
             &self.gateway.filters,
             &self.gateway.registration_permits,
             upload,
-            move |upload| {
-                let is_active =
-                    register(&gateway.filters, &gateway.options.security, &requester, upload, declared)?;
-                if let Some(shared) = gateway.shared.as_ref().filter(|_| is_active) {
-                    shared.put(upload, &gateway.filters);
-                }
-                Ok(is_active)
-            },
+            move |upload| register(&gateway.filters, &gateway.options.security, &requester, upload, declared),
         );
         match registered.await {
             Ok(Ok(is_active)) => request.response(ResponseCode::Success, remark(is_active)),

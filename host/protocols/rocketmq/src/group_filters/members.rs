@@ -60,13 +60,11 @@ impl Members {
         Self { started: now, groups: HashMap::new(), known: HashSet::new() }
     }
 
-    /// Records that a member sent `version`, which is known to supersede `predecessors`. Returns whether the
-    /// version is active or may be activated.
+    /// Records that a member sent `version`. Returns whether it is active or may be activated.
     pub(super) fn record_upload(
         &mut self,
         group: &Scope,
         version: &str,
-        predecessors: &[String],
         active: Option<&GroupRegistration>,
         member: u64,
         now: Instant,
@@ -80,17 +78,8 @@ impl Members {
             // The member has switched to this version.
             other.senders.remove(&member);
         }
-        for name in predecessors.iter().rev() {
-            if !versions.iter().any(|known| known.name == *name) {
-                versions.insert(0, Version::new(name.clone(), now));
-            }
-        }
-        let known = versions.iter().position(|known| known.name == version);
-        let follows_predecessors =
-            |at: &usize| !versions[at + 1..].iter().any(|later| predecessors.contains(&later.name));
-        let at = known.filter(follows_predecessors).unwrap_or_else(|| {
-            let known = known.map(|at| versions.remove(at));
-            versions.push(known.unwrap_or_else(|| Version::new(version.to_owned(), now)));
+        let at = versions.iter().position(|known| known.name == version).unwrap_or_else(|| {
+            versions.push(Version::new(version.to_owned(), now));
             let surplus = versions.len().saturating_sub(MAX_VERSIONS);
             versions.drain(..surplus);
             versions.len() - 1
@@ -168,14 +157,6 @@ impl Members {
         sent.peek().is_some() && sent.all(|known| known.name != version)
     }
 
-    /// Returns the recently sent versions that the active version superseded.
-    pub(super) fn predecessors(&self, group: &Scope, active: &GroupRegistration) -> Vec<String> {
-        let versions = self.groups.get(group.group().unwrap_or_default());
-        let current = name(active);
-        let predecessors = versions.into_iter().flatten().map(|known| &known.name);
-        predecessors.take_while(|name| **name != current).cloned().collect()
-    }
-
     pub(super) fn remove(&mut self, member: u64) {
         if self.known.remove(&member) {
             for version in self.groups.values_mut().flatten() {
@@ -234,22 +215,9 @@ mod tests {
         }
 
         fn sends(&mut self, member: u64, version: &str) -> &str {
-            self.sends_after(member, version, &[])
-        }
-
-        fn sends_after(&mut self, member: u64, version: &str, predecessors: &[&str]) -> &str {
             let scope = Scope::of_group("T", "G");
             let name = format!("a.F {version}");
-            let predecessors: Vec<String> =
-                predecessors.iter().map(|version| format!("a.F {version}")).collect();
-            if self.members.record_upload(
-                &scope,
-                &name,
-                &predecessors,
-                self.active.as_ref(),
-                member,
-                self.now,
-            ) {
+            if self.members.record_upload(&scope, &name, self.active.as_ref(), member, self.now) {
                 let predecessors =
                     self.active.iter().map(|registration| registration.sha256.clone()).collect();
                 self.active = Some(GroupRegistration {
@@ -293,25 +261,6 @@ mod tests {
         assert_eq!(group.sends(3, "new"), "new");
         group.now += MEMBER_TIMEOUT;
         assert_eq!(group.sends(1, "old"), "old", "the sender of the new version timed out");
-    }
-
-    #[test]
-    fn version_order_from_another_server_is_adopted() {
-        let mut group = Group::new();
-        assert_eq!(group.sends_after(0, "new", &["old"]), "new");
-        assert_eq!(
-            group.sends(1, "old"),
-            "new",
-            "the old version stays superseded although it is new to this server"
-        );
-        let mut group = Group::new();
-        group.sends(1, "new");
-        assert_eq!(group.sends(2, "old"), "old");
-        assert_eq!(group.sends_after(0, "new", &["old"]), "new", "the other server's order applies");
-        assert_eq!(group.sends(2, "old"), "new");
-        let predecessors =
-            group.members.predecessors(&Scope::of_group("T", "G"), group.active.as_ref().unwrap());
-        assert_eq!(predecessors, ["a.F old"]);
     }
 
     #[test]

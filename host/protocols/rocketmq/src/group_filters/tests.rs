@@ -59,7 +59,6 @@ fn upload(group: &str, class: &str, body: &str) -> Upload {
         body: Bytes::copy_from_slice(body.as_bytes()),
         member: 1,
         from: "a test".to_owned(),
-        predecessors: Vec::new(),
     }
 }
 

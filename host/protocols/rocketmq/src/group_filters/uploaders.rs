@@ -193,7 +193,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn post_outlasts_any_downtime_until_consumers_could_have_uploaded_again() {
         let directory = tempfile::tempdir().unwrap();
-        let stores = Stores::open(directory.path().to_owned(), None).unwrap();
+        let stores = Stores::local(directory.path().to_owned()).unwrap();
         let [before, after] = [Uploaders::new(), Uploaders::new()];
         before.share_through(&stores);
         drop(before.arrive("T@G"));

@@ -96,7 +96,7 @@ impl AuditLog {
         self.file_records(&pending.stored.audit)?;
         let mut settled = Instant::now();
         for keys in Vec::from_iter(pending.stored.revisions.keys()).chunks(4 * CLOUD_REQUESTS) {
-            self.each(keys, |key| {
+            self.0.bucket.each(keys, |key| {
                 earlier
                     .iter()
                     .map(Arc::as_ref)

@@ -89,7 +89,7 @@ impl AuditLog {
         // An entry that belongs before the wanted ones pushes another among them.
         let (mut entries, mut start, mut end) = (Vec::new(), first, listed.len());
         while start < end {
-            let read = self.each(&listed[start..end], |it| self.read_entry(&folder, *it))?;
+            let read = self.0.bucket.each(&listed[start..end], |it| self.read_entry(&folder, *it))?;
             let earliest = read.iter().filter_map(|entry| entry.belongs_at).min().unwrap_or(u64::MAX);
             entries.splice(..0, read);
             (start, end) = (start.min(listed.partition_point(|it| it.number < earliest)), start);

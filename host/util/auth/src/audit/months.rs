@@ -91,7 +91,7 @@ enum Object<'a> {
 impl AuditLog {
     pub(super) fn file_records(&self, stamped: &Stamped) -> io::Result<()> {
         let folder = stamped.folder();
-        let filed = self.each(&Vec::from_iter(stamped.objects()), |(name, records)| {
+        let filed = self.0.bucket.each(&Vec::from_iter(stamped.objects()), |(name, records)| {
             let lines = records.iter().map(serde_json::to_string).collect::<Result<Vec<_>, _>>()?;
             self.0.bucket.put(&format!("{folder}/{name}"), lines.join("\n").as_bytes())
         });
@@ -124,7 +124,7 @@ impl AuditLog {
             let pending = committed.iter().map(|it| &it.stored.audit).filter(|it| it.folder() == folder);
             objects.extend(pending.flat_map(Stamped::objects).map(|(name, it)| (name, Object::Pending(it))));
             for part in Vec::from_iter(objects.split_off(&first)).rchunks(CLOUD_REQUESTS) {
-                let read = self.each(part, |(name, object)| match object {
+                let read = self.0.bucket.each(part, |(name, object)| match object {
                     Object::Pending(records) => Ok(records.to_vec()),
                     Object::Filed { size } => self.read_records(&folder, name, *size),
                 })?;

@@ -55,7 +55,8 @@ impl AuditLog {
     }
 
     fn read_notes(&self, names: BTreeSet<String>) -> io::Result<Vec<Vec<u8>>> {
-        let read = self.each(&Vec::from_iter(names), |name| self.0.bucket.read(name, MAX_NOTE_BYTES))?;
+        let read =
+            self.0.bucket.each(&Vec::from_iter(names), |name| self.0.bucket.read(name, MAX_NOTE_BYTES))?;
         Ok(read.into_iter().flatten().map(Vec::from).collect())
     }
 }

@@ -1,8 +1,10 @@
 //! Reads the body of a request that has a manifest.
 
+use std::sync::Arc;
+
 use axum::body::{Body, Bytes, to_bytes};
 use axum::http::{HeaderMap, StatusCode, header};
-use tokio::sync::SemaphorePermit;
+use tokio::sync::OwnedSemaphorePermit;
 use weir_model::{MANIFEST_BYTES_HEADER, Manifest};
 use weir_plan::manifest::{Document, Options, Wanted};
 
@@ -27,12 +29,12 @@ pub(super) fn size_warning(admin: &Admin, manifest: &Manifest) -> Option<String>
 }
 
 /// Hold the permit while the artifacts are in memory.
-pub(super) async fn read<'a>(
-    access: &'a Access,
+pub(super) async fn read(
+    access: &Access,
     options: &Options,
     headers: &HeaderMap,
     body: Body,
-) -> ApiResult<(Wanted, SemaphorePermit<'a>)> {
+) -> ApiResult<(Wanted, OwnedSemaphorePermit)> {
     let (json, artifacts, permit) = read_body(access, headers, body).await?;
     access.peer.activity.enter("validating the manifest");
     let document: Document = from_json(&json, "a manifest with extensions, tables, bindings and a lister")?;
@@ -46,11 +48,11 @@ pub(super) async fn read<'a>(
 }
 
 /// Returns the manifest and what follows it. The request counts as so many uploads as its size needs.
-async fn read_body<'a>(
-    access: &'a Access,
+async fn read_body(
+    access: &Access,
     headers: &HeaderMap,
     body: Body,
-) -> ApiResult<(Bytes, Bytes, SemaphorePermit<'a>)> {
+) -> ApiResult<(Bytes, Bytes, OwnedSemaphorePermit)> {
     let number = |name: &str| {
         let parsed =
             headers.get(name).map(|value| value.to_str().ok().and_then(|text| text.parse::<u64>().ok()));
@@ -87,7 +89,9 @@ async fn read_body<'a>(
     }
     // A large manifest needs as much memory as an upload.
     let permits = uploads.max(u64::from(json_len.or(body_len).is_none_or(|len| len > max_body)));
-    let permit = access.admin.permits.uploads.acquire_many(u32::try_from(permits).unwrap_or(u32::MAX)).await;
+    let permit = Arc::clone(&access.admin.permits.uploads)
+        .acquire_many_owned(u32::try_from(permits).unwrap_or(u32::MAX))
+        .await;
     let permit = permit.map_err(|_never_closed| ApiError::unavailable())?;
     let limit = usize::try_from(max_json.saturating_add(uploads * max_artifact)).unwrap_or(usize::MAX);
     let mut bytes = to_bytes(body, limit)

@@ -28,7 +28,6 @@ fn subscriber(client: BatchSupport, shares_subscription: bool, marks: &[Mark]) -
         max_entry_bytes: 200,
         reads_compacted: false,
         record,
-        has_shared_state: true,
     }
 }
 
@@ -328,13 +327,14 @@ fn partial_cumulative_acknowledgement_is_applied_if_the_rest_returns_masked() {
 }
 
 #[test]
-fn ack_set_of_the_broker_replaces_a_mark_that_a_local_record_cannot_have() {
-    for has_shared_state in [true, false] {
+fn ack_set_of_the_broker_replaces_a_mark_that_a_stale_record_cannot_have() {
+    for is_stale in [false, true] {
         let java = subscriber(client(Masking::WithIndexAcks), false, &[]);
-        let mut acks = filtered(Subscriber { has_shared_state, ..java }, USUAL);
+        let record = Some(Record { is_stale, ..Record::default() });
+        let mut acks = filtered(Subscriber { record, ..java }, USUAL);
         assert!(form(&mut acks).is_rewritten());
         let form = acks.receive(&delivery(MASKED, &[], &[0b01_0000]).entry);
-        assert_eq!(form.is_rewritten(), has_shared_state);
+        assert_eq!(form.is_rewritten(), !is_stale);
     }
 }
 

@@ -67,7 +67,6 @@ impl Listed {
     pub(crate) async fn versions_of_properties(
         &self,
         topic: &TopicName,
-        is_shared: bool,
     ) -> Result<Vec<Properties>, RequestError> {
         let Some((namespace, _)) = &self.applied else { return Ok(Vec::new()) };
         let known = || {
@@ -78,9 +77,7 @@ impl Listed {
         let fetched = self.cache.fetch_topic(topic.clone(), true, &self.cache.unknown_fetches).await.result;
         versions
             .push(fetched.map_err(|reason| unavailable(format!("its properties are unknown: {reason}")))?);
-        if is_shared {
-            self.read_log(namespace).await?;
-        }
+        self.read_log(namespace).await?;
         versions.extend(known().await?.into_iter().flatten());
         versions.dedup();
         Ok(if versions.len() > 1 { versions } else { Vec::new() })

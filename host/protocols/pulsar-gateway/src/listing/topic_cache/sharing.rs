@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 use tracing::debug;
 use weir_listing::Properties;
 use weir_model::timestamp;
-use weir_state::{LogSurvey, Needs, PropertyLog, Stores};
+use weir_state::{LogSurvey, Needs, PropertyLog, SharedState};
 use weir_types::{NamespaceName, TopicName};
 
 use super::{Namespace, TopicCache};
@@ -38,7 +38,7 @@ type Entry = (TopicName, u64, Option<Properties>);
 
 pub(super) struct Sharing {
     /// Taken by the task, when it is first needed.
-    stores: Mutex<Option<Stores>>,
+    state: Mutex<Option<SharedState>>,
     wake: Notify,
     /// The changes through this instance that the others do not know yet.
     changes: Mutex<HashMap<NamespaceName, Vec<Entry>>>,
@@ -54,8 +54,8 @@ pub(super) struct Unshared {
 }
 
 impl Sharing {
-    pub(super) fn new(stores: Stores) -> Self {
-        Self { stores: Some(stores).into(), wake: Notify::new(), changes: Mutex::default() }
+    pub(super) fn new(state: SharedState) -> Self {
+        Self { state: Some(state).into(), wake: Notify::new(), changes: Mutex::default() }
     }
 }
 
@@ -113,10 +113,10 @@ async fn append(
 impl TopicCache {
     /// Makes the task look for work.
     pub(super) fn wake_sharing(self: &Arc<Self>) {
-        if let Some(stores) = self.sharing.stores.lock().take() {
+        if let Some(state) = self.sharing.state.lock().take() {
             tokio::spawn(weir_tasks::essential(
                 "pulsar-property-sharing",
-                Arc::clone(self).share(PropertyLog::new(stores)),
+                Arc::clone(self).share(PropertyLog::new(state)),
             ));
         }
         self.sharing.wake.notify_one();

@@ -33,8 +33,8 @@ impl Source for Scripted {
 fn cache() -> (Arc<TopicCache>, mpsc::UnboundedReceiver<Reply>, TempDir) {
     let ((sender, requests), data) = (mpsc::unbounded_channel(), TempDir::new().unwrap());
     let options = IndexOptions { refresh: Duration::from_secs(3600), rate: 200, memory: 1 << 20 };
-    let stores = Stores::open(data.path().to_owned(), None).unwrap();
-    (TopicCache::new(options, Box::new(Scripted(sender)), stores), requests, data)
+    let state = crate::tests::shared_state(data.path());
+    (TopicCache::new(options, Box::new(Scripted(sender)), state), requests, data)
 }
 
 impl TopicCache {

@@ -417,7 +417,6 @@ impl World {
             max_entry_bytes: u32::MAX,
             reads_compacted: false,
             record: Some(Record { marks: self.marks.clone(), is_complete: true, ..Record::default() }),
-            has_shared_state: true,
         };
         self.connection = Connection {
             may_hold_rewritten: subscriber.may_hold_rewritten(),
