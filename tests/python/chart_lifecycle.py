@@ -88,7 +88,6 @@ class Kubernetes:
         """Empties the store, runs the jobs that have not run, and returns whether they have created the state."""
         shutil.rmtree(self.home / "state", ignore_errors=True)
         config = self.call("GET", f"{CONFIG_MAPS}/weir")["data"]["weir.toml"]
-        assert '"state-required" = true' in config, config
         (self.home / "weir.toml").write_text(config.replace("/run/weir/admin-token/token", "tokens"))
         for job in (job for job in self.jobs() if not job["status"]):
             (container,) = job["spec"]["template"]["spec"]["containers"]
@@ -118,11 +117,6 @@ def main(cluster):
         assert not cluster.initialises(), f"a rollback to revision {revision}"
     cluster.deploy()
     assert not cluster.initialises(), "an upgrade after a rollback"
-    cluster.call("PATCH", f"{CONFIG_MAPS}/weir", {"data": {"weir.toml": '"state-required" = false'}})
-    cluster.deploy("--force-conflicts")
-    assert cluster.initialises(), "an upgrade of a release that needed no state"
-    cluster.deploy()
-    assert not cluster.initialises(), "the next upgrade"
 
     cluster.helm("uninstall", "weir")
     cluster.deploy()

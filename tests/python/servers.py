@@ -138,6 +138,12 @@ class Cluster(Server):
         ]
 
 
+def with_state(settings, directory):
+    """Returns a gateway's settings, with a state of its own unless they name one."""
+    has_state = any(one.startswith("gateway.state=") for one in settings)
+    return list(settings) if has_state else [*settings, f"gateway.state={directory}"]
+
+
 def create_state(binary, settings):
     """Runs `weir gateway init` if the settings name a shared state."""
     if store := [f"--set={setting}" for setting in settings if re.match("gateway.state=.", setting)]:
@@ -156,6 +162,8 @@ class Weir(Server):
         self.log.with_name("plugins").mkdir()
         for plugin in plugins:
             shutil.copy(plugin, self.log.with_name("plugins"))
+        if any(one.startswith("gateway.pulsar-service-url=") for one in settings):
+            settings = with_state(settings, self.log.with_name("gateway-state"))
         self.settings = [f"listen.pulsar={self.address}", f"listen.admin={self.admin}", *settings]
         self.settings += [f"listen.rocketmq-{name}=127.0.0.1:0" for name in ("name-server", "broker", "filter-server")]
         create_state(binary, settings)

@@ -27,6 +27,7 @@ from servers import (
     StepError,
     create_state,
     until,
+    with_state,
 )
 
 from .remoting import Broker, Remoting
@@ -204,18 +205,20 @@ class Weir:
         ports |= {"rocketmq-broker": base + 5, "rocketmq-filter-server": base + 8}
         self.filter_server_port = ports["rocketmq-filter-server"]
         self.settings = [f"listen.{key}=127.0.0.1:{port}" for key, port in ports.items()]
+        self.state = self.home / "gateway-state"
+        settings = with_state(settings, self.state) if name_servers else settings
         self.settings += [f"gateway.rocketmq-name-servers={json.dumps(name_servers)}", *settings]
         (self.home / "plugins").mkdir()
         for plugin in plugins:
             shutil.copy(lab.require(f"guests/{plugin}", "guests"), self.home / "plugins")
-        if name_servers and not any(setting.startswith("gateway.state=") for setting in settings):
-            self.skip_first_wait()
         create_state(binary or lab.arguments.weir, settings)
+        if self.state.exists():
+            self.skip_first_wait()
         self.start(binary)
 
     def skip_first_wait(self):
         """Records that no client has outdated routes, which spares a new gateway a minute."""
-        records, deployment = self.home / "data/state/rocketmq", 1 << 30 | self.admin
+        records, deployment = self.state / "rocketmq", 1 << 30 | self.admin
         records.mkdir(parents=True)
         (records / "deployment").write_text(str(deployment))
         (records / f"routes-{deployment}-{self.filter_server_port}").write_text("true")

@@ -212,9 +212,10 @@ class Stage:
             embedded.start()
         lost = None
         if loses_data:
-            if self.scenario.has_shared_state:
-                lost = (gateway.home / "data/state/name").read_text()
+            lost = (gateway.home / "data/state/name").read_text()
             shutil.rmtree(gateway.home / "data")
+            if not self.scenario.has_shared_state:
+                shutil.rmtree(gateway.state / "rocketmq")
         yield
         gateway.start()
         if lost:

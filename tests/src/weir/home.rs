@@ -55,9 +55,15 @@ impl Home {
         }
     }
 
-    /// Adds a setting, such as `limits.connections=3`.
+    /// Adds a setting, such as `limits.connections=3`. A gateway gets a state of its own, unless it is given another.
     #[must_use]
     pub fn set(mut self, setting: &str) -> Self {
+        let is_gateway = ["gateway.pulsar-service-url=", "gateway.rocketmq-name-servers="]
+            .iter()
+            .any(|key| setting.starts_with(key));
+        if is_gateway && !self.settings.iter().any(|it| it.starts_with("gateway.state=")) {
+            self.settings.push(format!("gateway.state={}", self.own_state().display()));
+        }
         self.settings.push(setting.to_owned());
         self
     }
@@ -152,6 +158,12 @@ impl Home {
         self.directory.path().join("data")
     }
 
+    /// Returns the directory of the state that a gateway has by default.
+    #[must_use]
+    pub fn own_state(&self) -> PathBuf {
+        self.directory.path().join("gateway-state")
+    }
+
     /// Returns the root directory, where a test may put its own files.
     #[must_use]
     pub fn directory(&self) -> &Path {
@@ -225,7 +237,8 @@ impl Home {
     pub fn create_state(&self) {
         let is_store =
             |it: &&String| it.starts_with("gateway.state") && !it.starts_with("gateway.state-max-outage");
-        if self.settings.iter().any(|it| it.strip_prefix("gateway.state=").is_some_and(|it| !it.is_empty())) {
+        let state = self.settings.iter().rev().find_map(|it| it.strip_prefix("gateway.state="));
+        if state.is_some_and(|it| !it.is_empty()) {
             let mut init = isolated(binary());
             init.args(["gateway", "init"])
                 .args(self.settings.iter().filter(is_store).map(|it| format!("--set={it}")));

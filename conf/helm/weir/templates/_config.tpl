@@ -41,8 +41,6 @@
     {{- $_ := required (printf "config.gateway.%s is required" .) (get $config.gateway . | default "") }}
   {{- end }}
   {{- $_ := set $config.storage "data" "/var/lib/weir" }}
-  {{- /* This tells the next upgrade that the state exists. Only an image of 1.1.0 needs it otherwise. */}}
-  {{- $_ := set $config.gateway "state-required" true }}
 
   {{- /* The services and probes depend on the ports, so only an IPv6 host is kept. */}}
   {{- $listenHosts := dict }}

@@ -27,14 +27,7 @@
   {{- end }}
 {{- end }}
 
-{{/* Not empty if the installed release serves without a state, so that its store may never have been initialised. */}}
-{{- define "weir.mayLackState" }}
-  {{- with lookup "v1" "ConfigMap" .Release.Namespace (include "weir.name" .) }}
-    {{- if dig "data" "weir.toml" "" . | contains "\"state-required\" = true" | not }}true{{ end }}
-  {{- end }}
-{{- end }}
-
 {{/* Not empty if this revision runs `weir gateway init`. */}}
 {{- define "weir.initialises" }}
-  {{- if and .Values.initState (or .Release.IsInstall (include "weir.retriesInstallation" .) (include "weir.mayLackState" .)) }}true{{ end }}
+  {{- if and .Values.initState (or .Release.IsInstall (include "weir.retriesInstallation" .)) }}true{{ end }}
 {{- end }}

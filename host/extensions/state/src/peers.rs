@@ -168,7 +168,7 @@ impl Peer {
             }
             return instance;
         };
-        instance.unreachable = true;
+        instance.set_unreachable();
         instance.last_error = Some(error);
         instance
     }

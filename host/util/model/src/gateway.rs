@@ -122,13 +122,46 @@ pub struct GatewayInstance {
     pub last_error: Option<String>,
     /// The time of the report, in milliseconds since the Unix epoch.
     pub reported_at: u64,
-    /// Whether its reports have ended without a shutdown. It has crashed, or is cut off from the state.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub unreachable: bool,
-    /// What needs attention on it, in the JSON form of [`Notice`](crate::Notice). Only the gateway's status has this.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub attention: Option<Vec<Value>>,
     /// Fields from a newer server.
     #[serde(flatten)]
+    #[cfg_attr(feature = "schemars", schemars(with = "AddedInstanceFields"))]
     pub other: Map<String, Value>,
+}
+
+/// The fields that this version has in [`GatewayInstance::other`].
+#[cfg(feature = "schemars")]
+#[derive(schemars::JsonSchema)]
+#[expect(dead_code, reason = "it only describes them")]
+struct AddedInstanceFields {
+    /// Whether its reports have ended without a shutdown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unreachable: Option<bool>,
+    /// What needs attention on it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    attention: Option<Vec<Map<String, Value>>>,
+}
+
+impl GatewayInstance {
+    const UNREACHABLE: &str = "unreachable";
+    const ATTENTION: &str = "attention";
+
+    /// Returns whether its reports have ended without a shutdown. It has crashed, or is cut off from the state.
+    pub fn is_unreachable(&self) -> bool {
+        self.other.get(Self::UNREACHABLE) == Some(&Value::Bool(true))
+    }
+
+    /// Returns what needs attention on it.
+    pub fn attention(&self) -> Vec<Notice> {
+        self.other.get(Self::ATTENTION).and_then(|all| Vec::deserialize(all).ok()).unwrap_or_default()
+    }
+
+    /// Sets what needs attention on it, in the JSON form of [`Notice`].
+    pub fn set_attention(&mut self, notices: Vec<Value>) {
+        self.other.insert(Self::ATTENTION.to_owned(), notices.into());
+    }
+
+    /// Marks it as unreachable.
+    pub fn set_unreachable(&mut self) {
+        self.other.insert(Self::UNREACHABLE.to_owned(), true.into());
+    }
 }

@@ -12,7 +12,7 @@ use weir_tests::weir::{Home, Weir};
 const CLASS: &str = "demo.A";
 const BIND: &str = "filter bind --topic t --cel true";
 
-pub(super) fn home(state: &Path) -> Home {
+pub(crate) fn home(state: &Path) -> Home {
     Home::new().set(&format!("gateway.state={}", state.display()))
 }
 
@@ -117,11 +117,38 @@ fn every_change_is_stored_but_fails_until_a_vanished_instance_is_forgotten() {
         generation += 1;
         assert_eq!(a.metric("weir_gateway_state_generation"), generation, "{command}");
     });
-    let error: Value = serde_json::from_str(&run(&a, &format!("{BIND} -o json")).unwrap_err()).unwrap();
+    let output = a.command(&Vec::from_iter(BIND.split(' ').chain(["-o", "json"])));
+    let error: Value = serde_json::from_slice(&output.stderr).unwrap();
     assert_eq!((&error["code"], &error["stored"]), (&"unconfirmed".into(), &true.into()), "{error}");
     assert!(run(&a, "gateway forget misspelled").unwrap_err().contains("no other instance"));
     run(&a, &format!("gateway forget {vanished}")).unwrap();
     assert!(!run(&a, BIND).unwrap().contains("instances"));
+}
+
+#[test]
+fn unconfirmed_change_has_its_report_and_warnings_and_a_preview_waits_for_nobody() {
+    let state = tempfile::tempdir().unwrap();
+    let weir = home(state.path()).start();
+    for version in [1, 2] {
+        let _ = weir.register(CLASS, &salted(&accepting(CLASS), version)).ok();
+    }
+    let _ = weir.call("PUT", "/weir/v1/extensions/demo.A/config", b"{\"n\":1}").ok();
+    run(&weir, BIND).unwrap();
+    let mut producer = weir.start_command(&["produce", "t"]);
+    producer.write_line("a");
+    assert!(producer.end().status.success());
+    add_vanished(state.path());
+
+    let printed = run(&weir, "filter bind --topic t --cel false").unwrap_err();
+    for part in ["(replaced)", "weir filter rollback --topic", "recent message", "not been confirmed"] {
+        assert!(printed.contains(part), "{part}: {printed}");
+    }
+    let response = weir.call("POST", "/weir/v1/bindings", br#"{"topic":"u","filters":["demo.A"]}"#);
+    assert_eq!((response.status, &response.json()["report"]["outcome"]), (504, &"created".into()));
+    let _ = weir.call("POST", "/weir/v1/extensions/demo.A/preview?change=rollback", b"").ok();
+    let _ = weir.call("POST", "/weir/v1/listing/diff", b"null").ok();
+    let printed = run(&weir, "extension remove demo.A --force").unwrap_err();
+    assert!(printed.contains("is removed with it") && printed.contains("not been confirmed"), "{printed}");
 }
 
 #[test]

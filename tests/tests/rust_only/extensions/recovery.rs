@@ -40,7 +40,12 @@ fn unconfirmed_table_differs_from_a_refused_one_in_json() {
     add_vanished(state.path());
     for (rows, stored) in [("id\na\n", Some(true)), ("id\na\nb\n", Some(true)), ("id\n", None)] {
         let error = tables::put(&weir, rows, " --key id -o json").unwrap_err();
-        assert_eq!(serde_json::from_str::<Value>(&error).unwrap()["stored"].as_bool(), stored, "{error}");
+        // The report comes first, on standard output.
+        let printed = Vec::from_iter(
+            serde_json::Deserializer::from_str(&error).into_iter::<Value>().map(Result::unwrap),
+        );
+        assert_eq!(printed.last().unwrap()["stored"].as_bool(), stored, "{error}");
+        assert_eq!(printed[0]["outcome"].is_string(), stored.is_some(), "{error}");
     }
     let error = run(&weir, "table rollback out --rewind").unwrap_err();
     assert!(error.contains("nothing was rewound") && error.contains("do not repeat it"), "{error}");

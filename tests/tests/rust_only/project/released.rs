@@ -1,10 +1,11 @@
 //! Compatibility with the releases: the data directories, shared state and configurations of all, and the flags, routes
-//! and metric names that 1.1.0 documents.
+//! and metric names that 2.0.0 documents.
 //!
 //! The files in `tests/released` were written by those releases and must not change.
 
 mod artifacts;
 pub(crate) mod rollbacks;
+mod stateless;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -18,8 +19,9 @@ use weir_tests::weir::{Home, Weir};
 
 use crate::rust_only::extensions::instances::run;
 
-pub(crate) const RELEASES: [&str; 8] =
-    ["2254e70", "33351de", "5917f951", "b5f3e8a4", "26afaa38", "dc3247b6", "1289794e", "5e0be660"];
+pub(crate) const RELEASES: [&str; 9] = [
+    "2254e70", "33351de", "5917f951", "b5f3e8a4", "26afaa38", "dc3247b6", "1289794e", "5e0be660", "c22b522e",
+];
 
 /// RocketMQ's request codes.
 const PULL: i64 = 11;
@@ -227,7 +229,10 @@ fn released_configurations_keep_their_values() {
     for release in RELEASES {
         let file = released(release, "config.toml");
         let printed = succeeded(&weir.command(&["config", "print", "--config", file.to_str().unwrap()]));
-        let mut expected = std::fs::read_to_string(file).unwrap().replace("state-required = false", "");
+        let mut expected = std::fs::read_to_string(file)
+            .unwrap()
+            .replace("state-required = false", "")
+            .replace("registrations = \"\"", "");
         for (former, name) in renamed {
             assert!(!printed.contains(former), "{printed}");
             expected = expected.replace(&format!("\n{former} = "), &format!("\n{name} = "));
@@ -260,7 +265,7 @@ fn documented_flags_routes_and_metrics_still_exist() {
 fn check_names(weir: &Weir) {
     let mut helps = BTreeMap::new();
     let surface: BTreeMap<String, Vec<String>> =
-        serde_json::from_slice(&std::fs::read(released("5e0be660", "surface.json")).unwrap()).unwrap();
+        serde_json::from_slice(&std::fs::read(released("c22b522e", "surface.json")).unwrap()).unwrap();
     for flag in &surface["flags"] {
         let (command, name) = flag.rsplit_once(' ').unwrap_or(("", flag));
         let arguments: Vec<&str> = command.split_whitespace().chain(["--help"]).collect();

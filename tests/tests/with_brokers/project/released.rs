@@ -6,14 +6,16 @@ use weir_tests::weir::Home;
 use crate::rust_only::project::released::{RELEASES, check_shared_state, released_home, rollbacks};
 use crate::with_clients::project::released::PYTHON;
 
+fn check_adopted_bindings(release: &str) {
+    let [embedded, gateway] = [Home::new(), PulsarCluster::shared().gateway()]
+        .map(|home| released_home(release, home).start().kill().start().get("/weir/v1/bindings"));
+    assert!(embedded.as_array().unwrap().len() >= 2, "{release}: {embedded}");
+    assert_eq!(gateway, embedded, "{release}");
+}
+
 #[test]
 fn gateway_keeps_the_bindings_in_a_released_data_directory() {
-    for release in RELEASES {
-        let [embedded, gateway] = [Home::new(), PulsarCluster::shared().gateway()]
-            .map(|home| released_home(release, home).start().kill().start().get("/weir/v1/bindings"));
-        assert!(embedded.as_array().unwrap().len() >= 2, "{release}: {embedded}");
-        assert_eq!(gateway, embedded, "{release}");
-    }
+    check_adopted_bindings(RELEASES[RELEASES.len() - 1]);
 }
 
 #[test]
@@ -27,7 +29,12 @@ fn gateway_keeps_a_released_rollback_in_force() {
 }
 
 mod full {
-    use super::{PYTHON, PulsarCluster, RELEASES, check_shared_state};
+    use super::{PYTHON, PulsarCluster, RELEASES, check_adopted_bindings, check_shared_state};
+
+    #[test]
+    fn gateway_keeps_the_bindings_in_the_data_directories_of_earlier_releases() {
+        RELEASES[..RELEASES.len() - 1].iter().copied().for_each(check_adopted_bindings);
+    }
 
     #[test]
     fn gateway_filters_and_rolls_back_with_the_shared_state_of_earlier_releases() {

@@ -42,7 +42,7 @@ fn start_filter_server(cluster: &Cluster, shared: &Path) -> Weir {
     gateway_to(cluster)
         .set("listen.rocketmq-name-server=")
         .set("broker.quarantine-after=2")
-        .set(&format!("gateway.registrations={}", shared.display()))
+        .set(&format!("gateway.state={}", shared.display()))
         .start()
 }
 

@@ -300,7 +300,6 @@ fn chart_configures_a_working_gateway() {
     mount_volumes(&objects, &secrets, root);
     run(isolated(binary()).args(["config", "check", "etc/weir/weir.toml"]).current_dir(root));
     let (job, pod) = (&objects["Job"]["spec"]["template"], &deployment["template"]);
-    assert!(requires_state(&objects));
     assert_eq!(job["spec"]["volumes"], pod["spec"]["volumes"]);
     let name = "app.kubernetes.io/name";
     assert_ne!(job["metadata"]["labels"][name], deployment["selector"]["matchLabels"][name]);
@@ -329,24 +328,13 @@ fn chart_configures_a_working_gateway() {
     assert_eq!(main_job(&python, root, &arguments), "component");
 }
 
-fn requires_state(objects: &Value) -> bool {
-    objects["ConfigMap"]["data"]["weir.toml"].as_str().unwrap().contains("\"state-required\" = true")
-}
-
 #[test]
 fn chart_creates_no_state_at_an_upgrade_or_when_told_not_to() {
     let chart = Chart::new();
-    let not_required = json!({ "config": { "gateway": { "state-required": false } } });
-    for (is_upgrade, overrides) in
-        [(true, json!({})), (true, not_required), (false, json!({ "initState": false }))]
-    {
+    for (is_upgrade, overrides) in [(true, json!({})), (false, json!({ "initState": false }))] {
         let objects = run(chart.helm("template", &overrides).arg(format!("--is-upgrade={is_upgrade}")));
         assert!(objects.contains("skip: \"true\""), "{overrides}");
-        assert_eq!(
-            ["\"state-required\" = true", "kind: Job"].map(|text| objects.contains(text)),
-            [true, false],
-            "{overrides}"
-        );
+        assert!(!objects.contains("kind: Job"), "{overrides}");
     }
 }
 

@@ -55,8 +55,9 @@ pub(crate) async fn report(access: Access) -> ApiResult<Json<GatewayStatus>> {
     for instance in &mut report.instances {
         instance.last_error.iter_mut().for_each(|error| access.screen(error));
         let name = Some(instance.name.clone());
-        instance.attention =
-            Some(items.extract_if(.., |item| item.instance == name).map(|item| json!(item)).collect());
+        instance.set_attention(
+            items.extract_if(.., |item| item.instance == name).map(|item| json!(item)).collect(),
+        );
     }
     let others = Vec::from_iter(unready.into_iter().chain(outage).chain(retries).chain(items));
     report.attention = serde_json::from_value(json!(others)).map_err(ApiError::internal)?;
