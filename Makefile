@@ -186,18 +186,16 @@ fmt:
 
 CLIPPY := cargo clippy --locked --workspace --features weir-state/with-tools
 
-# In CI, every compilation runs clippy, so it is enough to build everything and to look for warnings. `--all-targets`
-# leaves out `tiers`, even if it is named.
+# In CI, every compilation runs clippy, so it is enough to build everything and to look for warnings.
 .PHONY: clippy
 clippy:
 ifeq ($(notdir $(RUSTC_WORKSPACE_WRAPPER)),rustc-with-clippy)
 	{ \
 		cargo build --locked --keep-going --workspace --lib --examples --bench '*' --test '*' && \
-		$(TEST) --no-run && $(TIERS) --no-run && $(STATE_ON_S3) --no-run && $(PLUGIN_TESTS) --no-run; \
+		$(TEST) --no-run && $(STATE_ON_S3) --no-run && $(PLUGIN_TESTS) --no-run; \
 	} 2>&1 | awk '!/^ +Executable / { print } /^warning: .* generated [0-9]+ warning/ { warned = 1 } END { exit warned }'
 else
 	$(CLIPPY) --all-targets -- -D warnings
-	$(CLIPPY) --bin weir --test tiers -- -D warnings
 endif
 
 .PHONY: doc

@@ -1,4 +1,4 @@
-# The tiers of tests, each a directory in tests/tests. CONTRIBUTING.md describes them. Included by the root Makefile.
+# The tiers of tests, each a module name in tests/tests. CONTRIBUTING.md describes them. Included by the root Makefile.
 
 # Tests often wait for servers, so extra threads keep the cores busy.
 export RUST_TEST_THREADS ?= $(shell echo $$(($$(nproc) + 2)))
@@ -8,15 +8,16 @@ export GUESTS_ARE_BUILT := 1
 TEST := cargo test --locked --no-fail-fast --config 'target."cfg(unix)".runner="tests/timed"'
 # The binary with the integration tests of all tiers. Without `--bin weir`, Cargo would compile the macros that both
 # use again, with another `lto` setting.
-TIERS := $(TEST) --test tiers --bin weir
+TIERS := $(TEST) --test it --bin weir
 WITHOUT_FULL := --skip full::
+OTHER_TIERS := with_clients:: with_brokers:: with_tools::
 
 # --- only Rust ----------------------------------------------------------------------------------------
 
 .PHONY: test
 test: guests ## run the unit tests, and the integration tests that need only Rust ([FILTER=reload])
 	@tests/count 'make test-clients, make test-brokers and make test-tools. make test-all runs them and the linters' \
-		$(TEST) -- $(FILTER)
+		env TIMED=1 cargo test --locked --no-fail-fast -- $(FILTER)
 
 .PHONY: test-crate
 test-crate: guests ## run the unit tests of one crate (CRATE=broker [FILTER=cursor])
@@ -58,14 +59,12 @@ for-clients for-brokers for-tools: for-%: programs-%
 tool-downloads: browser compilers azure promtool oci helm haproxy
 	tests/sdk/java/fetch-jars
 
-ALL_TIERS := rust_only with_clients with_brokers with_tools
-
 .PHONY: test-clients test-brokers test-tools
 test-clients: ## test with the stock Pulsar and RocketMQ clients ([FILTER=…])
 test-brokers: ## test with real Pulsar and RocketMQ brokers ([FILTER=…])
 test-tools: $(if $(FILTER),,test-state-on-s3) ## test with SDK compilers, object stores, a browser, Helm and other tools ([FILTER=…])
 test-clients test-brokers test-tools: test-%: for-%
-	$(TIERS) -- $(WITHOUT_FULL) $(foreach other,$(filter-out with_$*,$(ALL_TIERS)),--skip $(other)::) $(FILTER)
+	$(TIERS) -- $(WITHOUT_FULL) $(patsubst %,--skip %,$(filter-out with_$*::,$(OTHER_TIERS))) $(or $(FILTER),with_$*::)
 
 # The only unit tests that need another program.
 STATE_ON_S3 := $(TEST) $(SHARED_FEATURES) -p weir-state --features weir-state/with-tools --lib
@@ -77,7 +76,7 @@ test-state-on-s3: for-tools
 # One process runs the three tiers, so that they share a Pulsar cluster.
 .PHONY: test-other-tiers
 test-other-tiers: for-tools
-	$(TIERS) -- $(WITHOUT_FULL) --skip rust_only::
+	$(TIERS) -- $(WITHOUT_FULL) $(OTHER_TIERS)
 
 # --- everything ---------------------------------------------------------------------------------------
 

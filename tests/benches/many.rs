@@ -16,7 +16,7 @@
 //!
 //! Run with `make bench`. Exits with 1 if a target was missed.
 
-#[path = "../tests/rust_only/embedded/scale/crowd.rs"]
+#[path = "../tests/embedded/scale/crowd.rs"]
 mod crowd;
 
 use std::process::ExitCode;

@@ -69,18 +69,17 @@ pub fn workspace() -> &'static Path {
 /// fail on a fresh machine.
 #[track_caller]
 pub fn require(path: &Path, make: &str) {
-    let tiers_without_it: &[&str] = match make {
-        "python" | "java" | "go" | "pulsar-clients" | "payload-drivers" | "newest-clients" => &["rust_only"],
-        "rocketmq" | "pulsar-broker" | "pulsar-proxy" | "pulsar-4.0" | "older-go" => {
-            &["rust_only", "with_clients"]
-        }
-        _ => &["rust_only", "with_clients", "with_brokers"],
+    const TIERS: [&str; 3] = ["with_clients", "with_brokers", "with_tools"];
+    let tiers_with_it = match make {
+        "python" | "java" | "go" | "pulsar-clients" | "payload-drivers" | "newest-clients" => &TIERS[..],
+        "rocketmq" | "pulsar-broker" | "pulsar-proxy" | "pulsar-4.0" | "older-go" => &TIERS[1..],
+        _ => &TIERS[2..],
     };
     // A test's thread has the name of the test.
-    if let Some((tier, _)) = std::thread::current().name().and_then(|test| test.split_once("::")) {
+    if let Some(test) = std::thread::current().name().filter(|name| name.contains("::")) {
         assert!(
-            !tiers_without_it.contains(&tier),
-            "the tier {tier} does not run `make {make}`; move the test"
+            test.split("::").any(|module| tiers_with_it.contains(&module)),
+            "the tier of {test} does not run `make {make}`; move the test"
         );
     }
     assert!(path.exists(), "{} is missing; run `make {make}`", path.display());

@@ -239,7 +239,7 @@ async fn offload_with_policy(
     ledgers.iter().map(|one| one.offloaded.map(|one| one.local)).collect()
 }
 
-/// `tests/tests/rust_only/embedded/offload/policies.rs` checks that both happen once their time has elapsed.
+/// `tests/tests/embedded/offload/policies.rs` checks that both happen once their time has elapsed.
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_is_offloaded_or_deleted_early() {
     let harness = Harness::new().await;

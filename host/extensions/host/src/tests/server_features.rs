@@ -11,7 +11,7 @@ fn cel(expression: &str) -> [Step; 1] {
     [Step::new("weir.Cel").config(json!({ "expression": expression }))]
 }
 
-/// `rust_only::extensions::same_outcomes` runs the same cases in the other two.
+/// `extensions::same_outcomes` runs the same cases in the other two.
 #[test]
 fn outcomes_are_those_of_weir_try_and_the_server() {
     let all: Value = serde_json::from_str(include_str!("../../../../../tests/same-outcomes.json")).unwrap();

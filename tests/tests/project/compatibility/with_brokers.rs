@@ -1,0 +1,26 @@
+//! The gateway's part of the client compatibility matrix, `docs/clients.md`.
+
+use weir_tests::pulsar_cluster::PulsarCluster;
+
+use crate::project::compatibility::with_clients::page;
+use crate::project::compatibility::with_clients::page::Section;
+use crate::project::compatibility::with_clients::{Server, check_newest_java_client, columns, start};
+
+#[test]
+fn compatibility_page_matches_stock_clients_through_gateway() {
+    let cluster = PulsarCluster::shared();
+    let weir = start(cluster.gateway());
+    let columns = columns(Server::of(&weir, Some(cluster)));
+    page::check(&Section::Gateway, &columns);
+}
+
+mod full {
+    use super::*;
+
+    #[test]
+    fn newest_java_client_works_through_gateway() {
+        let cluster = PulsarCluster::shared();
+        let weir = start(cluster.gateway());
+        check_newest_java_client(Server::of(&weir, Some(cluster)));
+    }
+}

@@ -1,0 +1,63 @@
+//! A gateway without `gateway.state`, which 2.0.0 allows, and `gateway.registrations`.
+
+use std::fs;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use serde_json::{Value, json};
+use weir_tests::weir::{Home, Weir};
+
+use super::released_home;
+use crate::extensions::instances;
+use crate::extensions::instances::run;
+
+#[test]
+fn gateway_does_not_start_without_a_state_and_does_not_create_one() {
+    let pulsar = "pulsar-service-url = 'pulsar://127.0.0.1:1'\npulsar-admin-url = 'http://127.0.0.1:1'\n\
+                  pulsar-allowed-brokers = ['127.0.0.1:1']";
+    for keys in [pulsar, "rocketmq-name-servers = ['127.0.0.1:1']"] {
+        let failure = Home::new().config(&format!("[gateway]\n{keys}")).try_listen().err().unwrap();
+        for part in ["gateway.state", "gateway-state\"`", "weir gateway init", "must share"] {
+            assert!(failure.log.contains(part), "{part}: {failure:?}");
+        }
+        let state = failure.home.own_state();
+        fs::create_dir(&state).unwrap();
+        let weir = failure.home.set(&format!("gateway.state={}", state.display())).try_listen().unwrap();
+        instances::wait_for_readiness(&weir, "never initialised");
+        assert!(!state.join("generations").exists());
+    }
+}
+
+fn group_filters(weir: &Weir) -> Vec<String> {
+    let all = weir.get("/weir/v1/extensions");
+    all.as_array().unwrap().iter().filter_map(|it| Some(it["scope"].as_str()?.to_owned())).collect()
+}
+
+#[test]
+fn state_adopts_the_data_directory_and_the_registrations() {
+    let stored = |weir: &Weir| -> [Value; 3] {
+        ["bindings", "audit?since=1", "bindings/history?topic=orders&subscription=half"]
+            .map(|path| weir.get(&format!("/weir/v1/{path}")))
+    };
+    let alone = released_home("c22b522e", Home::new()).start();
+    let expected = stored(&alone);
+    assert!(expected.iter().all(|list| !list.as_array().unwrap().is_empty()), "{expected:?}");
+
+    let (broker, shared) = (Home::new().start(), tempfile::tempdir().unwrap());
+    let sql = BASE64_STANDARD.encode("sql92:n > 1");
+    for (name, group) in [("new.json", "h"), ("known.json", "g")] {
+        let file = json!({ "topic": "T", "group": group, "class": "my.Other", "body": sql, "before": [] });
+        fs::write(shared.path().join(name), file.to_string()).unwrap();
+    }
+    fs::write(shared.path().join("damaged.json"), "{").unwrap();
+    let cluster = format!("gateway.rocketmq-name-servers=['{}']", broker.rocketmq.unwrap());
+    let gateway =
+        alone.stop().set(&cluster).set(&format!("gateway.registrations={}", shared.path().display())).start();
+
+    let other = instances::home(&gateway.home().own_state()).start();
+    assert_eq!(stored(&other), expected);
+    assert_eq!(group_filters(&other), ["T@g", "T@h"]);
+    assert_eq!(other.get("/weir/v1/extensions/my.Class?scope=T@g")["class"], "my.Class");
+    run(&other, "extension remove my.Other --scope T@h").unwrap();
+    assert_eq!(group_filters(&gateway.stop().start()), ["T@g"], "a file is adopted once");
+}

@@ -1,0 +1,4 @@
+//! Stock RocketMQ clients.
+
+pub(crate) mod with_brokers;
+pub(crate) mod with_clients;

@@ -1,0 +1,3 @@
+//! RocketMQ's protocol, with stock clients.
+
+mod pause;

@@ -1,0 +1,3 @@
+//! The features of this part whose tests all need real brokers.
+
+mod pulsar_gateway;

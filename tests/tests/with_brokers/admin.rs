@@ -1,6 +1,0 @@
-//! The admin API, the metrics and the web console.
-
-mod binding_history;
-mod console_api;
-mod monitoring;
-mod openapi;

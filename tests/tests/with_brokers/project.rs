@@ -1,5 +1,0 @@
-//! The project as a whole: its structure, documentation, packages, clients and releases.
-
-mod client;
-mod compatibility;
-mod released;

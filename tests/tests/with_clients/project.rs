@@ -1,5 +1,0 @@
-//! The project as a whole: its structure, documentation, packages, clients and releases.
-
-pub(crate) mod compatibility;
-mod readme;
-pub(crate) mod released;

@@ -1,3 +1,0 @@
-//! The command line.
-
-mod gateway_check;

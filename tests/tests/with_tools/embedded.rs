@@ -1,3 +1,0 @@
-//! The embedded broker, through Pulsar's protocol.
-
-mod offload;

@@ -1,3 +1,0 @@
-//! The project as a whole: its structure, documentation, packages, clients and releases.
-
-pub(crate) mod packages;

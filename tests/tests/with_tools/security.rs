@@ -1,4 +1,0 @@
-//! TLS, authentication, permissions, tenants and signed extensions.
-
-mod signatures;
-mod tokens;
