@@ -1,4 +1,4 @@
-//! RocketMQ's protocol, over raw connections.
+//! RocketMQ's protocol.
 
 pub(crate) mod class_filters;
 pub(crate) mod clients;

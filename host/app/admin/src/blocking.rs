@@ -10,7 +10,7 @@ use crate::http::errors::{ApiError, ApiResult};
 /// Runs a registry operation that compiles, loads or accesses the disk on a blocking thread.
 pub(crate) async fn blocking<T: Send + 'static>(
     admin: &Admin,
-    work: impl FnOnce(&Registry) -> T + Send + 'static,
+    work: impl FnOnce(&Arc<Registry>) -> T + Send + 'static,
 ) -> ApiResult<T> {
     let extensions = Arc::clone(&admin.extensions);
     let done = tokio::task::spawn_blocking(move || work(&extensions)).await;

@@ -136,7 +136,7 @@ impl Host {
                 .committer
                 .commit(|proposal| change(&mut proposal.classes, &name).map(|_| ((), ())))
             {
-                Ok(Ok(())) => Ok(()),
+                Ok(Ok(_)) => Ok(()),
                 Ok(Err(error @ TableError::Missing(_))) => Err(Error::new(ErrorKind::NotFound, error)),
                 Ok(Err(error)) => Err(Error::refused(error)),
                 Err(error) => Err(Error::new(ErrorKind::Io, error)),

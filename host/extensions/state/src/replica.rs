@@ -317,7 +317,7 @@ impl Replica {
                     Err(FollowError::Outdated) => return Ok(None),
                     Err(FollowError::Malformed(error)) => return Err(malformed(&contents, &error).into()),
                     Err(FollowError::Unsaved(error)) => {
-                        problems.insert(0, StateError::Disk(error).to_string())
+                        problems.insert(0, StateError::Disk(error).to_string());
                     }
                 }
                 let unusable = keys.into_iter().filter(Key::is_installed).map(|key| key.class).collect();

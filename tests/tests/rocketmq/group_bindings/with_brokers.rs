@@ -65,6 +65,9 @@ fn check_offset_reset(weir: &Weir) {
     check_bodies(&receive_all(&consumer, 10), 0..10);
 }
 
+/// RocketMQ's response code.
+const FILTER_DATA_NOT_EXIST: i64 = 27;
+
 /// The broker returns 32 messages at a time, of which the binding accepts a few.
 fn check_continued_pulls(broker: &mut Remoting, weir: &Weir) {
     create_topic(broker, "Many", "+message.type=NORMAL");
@@ -102,12 +105,16 @@ fn check_continued_pulls(broker: &mut Remoting, weir: &Weir) {
             "consumeFromWhere": "CONSUME_FROM_FIRST_OFFSET", "subscriptionDataSet": [subscription],
         });
         let heartbeat = json!({ "clientID": "c", "consumerDataSet": [consumer] });
-        assert_eq!(gateway.request(HEARTBEAT, &json!({}), heartbeat.to_string().as_bytes()).code, 0);
+        let by_heartbeat =
+            json!({ "expressionType": kind, "sysFlag": 0, "subscription": "", "subVersion": version });
+        // RocketMQ 5.5.1 can lose a group's first SQL92 expression, and a client would repeat its heartbeat too.
+        until("the broker to know the subscription", || {
+            assert_eq!(gateway.request(HEARTBEAT, &json!({}), heartbeat.to_string().as_bytes()).code, 0);
+            let response = broker.request(PULL, &with(pull_header("Many", 0), &by_heartbeat), b"");
+            if response.code == FILTER_DATA_NOT_EXIST { Err(response.remark) } else { Ok(()) }
+        });
         let expected = Vec::from_iter((first..300).step_by(step));
-        for fields in [
-            json!({ "expressionType": kind, "subscription": expression }),
-            json!({ "expressionType": kind, "sysFlag": 0, "subscription": "", "subVersion": version }),
-        ] {
+        for fields in [json!({ "expressionType": kind, "subscription": expression }), by_heartbeat] {
             // For a pull without an expression, the broker may apply another member's SQL92.
             let is_known = kind == "TAG" || fields["subscription"] != "";
             // A slow broker ends a pull early.

@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use weir_filter::chain::add_counts;
 use weir_model::{VerdictCounts, build_label, timestamp};
-use weir_registry::{ExtensionInfo, Registry, RolledBackVersion};
+use weir_registry::{ExtensionInfo, RolledBackVersion};
 
 use crate::blocking::blocking;
 use crate::http::access::Access;
@@ -47,7 +47,7 @@ struct Overview {
 }
 
 async fn overview(access: Access) -> ApiResult<Json<Overview>> {
-    let extensions = blocking(&access.admin, Registry::list).await?;
+    let extensions = blocking(&access.admin, |extensions| extensions.list()).await?;
     let (scan, mut items) = attention::find(&access, |_| true).await?;
     for mut rollback in extensions.iter().flat_map(rollbacks) {
         access.screen(&mut rollback.reason);

@@ -15,7 +15,7 @@ use weir_model::{AuditRecord, Extension, ExtensionStatus, MissingClass, Register
 use weir_plan::audit::{digest, of_class};
 use weir_plan::class_uses::{ClassUses, OwnConfig};
 use weir_plan::recovery::PreviousConfig;
-use weir_registry::{ClassChange, ClassRequests as _, Edits, ExtensionInfo, Registry, RejectedFile, Upload};
+use weir_registry::{ClassChange, ClassRequests as _, Edits, ExtensionInfo, RejectedFile, Upload};
 use weir_types::{ClassName, Key, Scope};
 
 use super::change::Changed;
@@ -146,7 +146,9 @@ fn view(access: &Access, mut info: ExtensionInfo) -> ExtensionView {
 
 /// The plugin directory belongs to no tenant.
 async fn rejected_files(access: Access) -> ApiResult<Json<Vec<RejectedFile>>> {
-    let mut files = access.own(blocking(&access.admin, Registry::rejected_files).await?, |_| None).await?;
+    let mut files = access
+        .own(blocking(&access.admin, |extensions| extensions.rejected_files()).await?, |_| None)
+        .await?;
     for file in &mut files {
         let mut reason = file.reason.to_string();
         access.screen(&mut reason);

@@ -61,7 +61,8 @@ fn put(host: &Parts, name: &TableName, file: &[u8], key: &str) -> anyhow::Result
     }
     let mut new = NewTable::new(parsed.table, String::new());
     new.force = true;
-    Ok(host.committer.commit(|proposal| proposal.classes.put_table(name, &new).map(|_| ((), ())))??)
+    host.committer.commit(|proposal| proposal.classes.put_table(name, &new).map(|_| ((), ())))??;
+    Ok(())
 }
 
 impl LocalExtension {
