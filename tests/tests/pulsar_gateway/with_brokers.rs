@@ -38,7 +38,7 @@ const OLD_JAVA: Client = Client::Java("2.10.6");
 type Filter = (&'static str, &'static str);
 
 /// Accepts the messages that [`accepted`] builds, and rejects those of [`rejected`].
-const LATE: Filter = ("demo.LateFlights", "late-flights");
+pub(super) const LATE: Filter = ("demo.LateFlights", "late-flights");
 
 fn accepted(payload: &str) -> String {
     format!("{payload}\t.delay=90")
@@ -49,7 +49,7 @@ fn rejected(payload: &str) -> String {
 }
 
 /// Builds one message for each letter. [`LATE`] accepts the upper-case ones.
-fn letters(letters: &str) -> Vec<String> {
+pub(super) fn letters(letters: &str) -> Vec<String> {
     let message = |letter: char| {
         if letter.is_uppercase() { accepted(&letter.to_string()) } else { rejected(&letter.to_string()) }
     };
@@ -57,15 +57,15 @@ fn letters(letters: &str) -> Vec<String> {
 }
 
 /// A gateway with one registered filter, and a namespace of the cluster.
-struct Gateway {
-    weir: Weir,
-    cluster: &'static PulsarCluster,
+pub(super) struct Gateway {
+    pub(super) weir: Weir,
+    pub(super) cluster: &'static PulsarCluster,
     namespace: String,
     class: &'static str,
 }
 
 impl Gateway {
-    fn start(namespace: &str, (class, artifact): Filter, settings: &[&str]) -> Self {
+    pub(super) fn start(namespace: &str, (class, artifact): Filter, settings: &[&str]) -> Self {
         let artifact = artifacts::read(artifact, Form::Component);
         let cluster = PulsarCluster::shared();
         let home = settings.iter().fold(cluster.gateway(), |home, setting| home.set(setting));
@@ -74,12 +74,12 @@ impl Gateway {
         Self { weir, cluster, namespace: cluster.create_namespace(namespace), class }
     }
 
-    fn topic(&self, name: &str) -> String {
+    pub(super) fn topic(&self, name: &str) -> String {
         format!("persistent://{}/{name}", self.namespace)
     }
 
     /// Returns a topic with the filter bound to all its subscriptions and readers.
-    fn filtered_topic(&self, name: &str) -> String {
+    pub(super) fn filtered_topic(&self, name: &str) -> String {
         let topic = self.topic(name);
         let _ = self.weir.put("/weir/v1/bindings", &json!({ "topic": topic, "filters": [self.class] })).ok();
         topic
@@ -107,7 +107,7 @@ impl Gateway {
     }
 
     /// Starts stock clients that connect to the gateway.
-    fn clients<const N: usize>(&self, clients: [Client; N]) -> [Driver; N] {
+    pub(super) fn clients<const N: usize>(&self, clients: [Client; N]) -> [Driver; N] {
         clients.map(|client| Driver::start(client, &self.weir.service_url()))
     }
 

@@ -1,6 +1,6 @@
 //! RocketMQ's protocol, with real brokers and their admin tool.
 
-mod damaged;
+pub(crate) mod damaged;
 mod differential;
 pub(crate) mod gateway;
 mod name_servers;

@@ -213,7 +213,7 @@ fn overtaken_commit_is_planned_again_on_the_newest_state() {
         Bind("b").make(proposal);
         Ok::<_, ()>((seen.len(), ()))
     });
-    assert_eq!(result.unwrap(), Ok(2));
+    assert_eq!(result.unwrap(), Ok((2, crate::Committed { generation: None })));
     assert_eq!(seen, [0, 1]);
     assert_eq!(host.state(), [Bind("a"), Bind("b")]);
 }

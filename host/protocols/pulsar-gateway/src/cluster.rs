@@ -313,8 +313,9 @@ mod tests {
             ("pulsar+ssl://a", None, None),
         ] {
             let (mut plain, mut tls) = (Some("pulsar://b:1".to_owned()), tls_url.map(str::to_owned));
-            service_url.parse::<ServiceUrl>().unwrap().align(&mut plain, &mut tls, false);
-            assert_eq!(plain, expected.map(|at| format!("pulsar://{at}")), "{service_url}");
+            service_url.parse::<ServiceUrl>().unwrap().align(&mut plain, &mut tls);
+            let expected = expected.map(alias::encode);
+            assert_eq!(plain, expected.as_ref().map(|at| format!("pulsar://{at}")), "{service_url}");
             assert_eq!(tls, expected.map(|at| format!("pulsar+ssl://{at}")), "{service_url}");
         }
     }

@@ -21,7 +21,7 @@ also have `cluster` and `namespace`, except RocketMQ's.
 
 #[test]
 fn metrics_reference_is_current() {
-    let (weir, _consumers) = super::monitoring::busy_broker();
+    let (weir, _consumers) = crate::admin::monitoring::with_clients::busy_broker();
     let response = weir.try_call("GET", "/metrics", &[("Accept", "application/openmetrics-text")], b"");
     let text = String::from_utf8(response.unwrap().ok().body).unwrap();
     let comments = |prefix| -> BTreeMap<&str, &str> {

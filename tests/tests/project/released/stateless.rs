@@ -51,13 +51,17 @@ fn state_adopts_the_data_directory_and_the_registrations() {
     }
     fs::write(shared.path().join("damaged.json"), "{").unwrap();
     let cluster = format!("gateway.rocketmq-name-servers=['{}']", broker.rocketmq.unwrap());
-    let gateway =
-        alone.stop().set(&cluster).set(&format!("gateway.registrations={}", shared.path().display())).start();
+    let gateway = alone
+        .stop()
+        .0
+        .set(&cluster)
+        .set(&format!("gateway.registrations={}", shared.path().display()))
+        .start();
 
     let other = instances::home(&gateway.home().own_state()).start();
     assert_eq!(stored(&other), expected);
     assert_eq!(group_filters(&other), ["T@g", "T@h"]);
     assert_eq!(other.get("/weir/v1/extensions/my.Class?scope=T@g")["class"], "my.Class");
     run(&other, "extension remove my.Other --scope T@h").unwrap();
-    assert_eq!(group_filters(&gateway.stop().start()), ["T@g"], "a file is adopted once");
+    assert_eq!(group_filters(&gateway.stop().0.start()), ["T@g"], "a file is adopted once");
 }

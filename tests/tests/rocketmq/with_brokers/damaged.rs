@@ -15,11 +15,11 @@ const SEND: i64 = 310;
 const SEND_BATCH: i64 = 320;
 
 /// The gateway reads the retry queue when it starts, so the binding must be in its configuration.
-pub(super) const BINDING: &str = "[[bindings]]\ngroup = 'D@damage'\nall-consumers = true\n\
+pub(crate) const BINDING: &str = "[[bindings]]\ngroup = 'D@damage'\nall-consumers = true\n\
     filters = [{ class = 'weir.Cel', config = { expression = 'true' } }]";
 
 /// Stores a damaged and an intact message of each kind: single, in a stored batch, and waiting for a retry.
-pub(super) fn store(cluster: &Cluster) {
+pub(crate) fn store(cluster: &Cluster) {
     let mut broker = Remoting::connect(cluster.broker);
     create_topic(&mut broker, "D", "+queue.type=BatchCQ");
     let mut send = |code, topic, overrides, body: &[u8]| {
@@ -42,7 +42,7 @@ pub(super) fn store(cluster: &Cluster) {
 }
 
 /// A stock consumer gets only the intact messages, and each dead letter encloses a message with its old checksum.
-pub(super) fn check(cluster: &Cluster, weir: &Weir) {
+pub(crate) fn check(cluster: &Cluster, weir: &Weir) {
     until("the retry", || Some(messages(cluster, "%RETRY%damage")).filter(|n| *n == 1).ok_or("none"));
     let consumer = consume(weir, "5.4.0", &["D", "damage", "TAG", "*"]);
     let received = Vec::from_iter(receive_all(&consumer, 4).into_iter().map(|message| message.body));

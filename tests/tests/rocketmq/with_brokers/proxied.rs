@@ -9,8 +9,8 @@ mod full {
     use weir_tests::weir::Weir;
 
     use super::super::gateway::{gateway_to, messages, send};
-    use super::super::group_bindings::{create_topic, driver, expect};
     use crate::extensions::instances::run;
+    use crate::rocketmq::group_bindings::with_brokers::{create_topic, driver, expect};
     use crate::rocketmq::group_bindings::with_clients::bind;
 
     const LOCK: i64 = 41;
