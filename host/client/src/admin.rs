@@ -300,18 +300,24 @@ impl Admin {
     }
 
     async fn receive(&self, method: Method, path: String, response: Response) -> Result<Vec<u8>, AdminError> {
-        if let (Some(handler), Some(warning)) =
-            (&self.on_warning, response.headers().get(model::WARNING_HEADER))
-        {
-            handler(&String::from_utf8_lossy(warning.as_bytes()));
-        }
+        let warning = response.headers().get(model::WARNING_HEADER);
+        let warning = warning.map(|text| String::from_utf8_lossy(text.as_bytes()).into_owned());
         let (status, code) = (response.status(), refusal::code_in_header(&response));
         let body = read(response).await.map_err(|error| AdminError::transport(&method, &path, error))?;
         let Some(body) = body else {
             let reason = format!("the body exceeds {MAX_RESPONSE_BYTES} bytes");
             return Err(AdminError::Answer { method, path, reason });
         };
-        self.outcome(method, path, status, code, body)
+        let outcome = self.outcome(method, path, status, code, body);
+        self.warn(warning.as_deref());
+        outcome
+    }
+
+    /// Passes a response's warning on. That follows the error of an unconfirmed change, to which it belongs.
+    fn warn(&self, warning: Option<&str>) {
+        if let Some((handler, warning)) = self.on_warning.as_ref().zip(warning) {
+            handler(warning);
+        }
     }
 
     /// Returns the body of a successful response, or else its error. `code` is that in its header.

@@ -183,9 +183,14 @@ impl Home {
         }
     }
 
-    /// Builds `weir serve`, or another command that takes its options.
+    /// Builds `weir serve`, or another command that takes its options. A gateway's own state is created if it is missing.
     #[must_use]
     pub fn command(&self, words: &[&str]) -> Command {
+        if self.state().is_some_and(|state| self.own_state() == Path::new(state))
+            && !self.own_state().exists()
+        {
+            self.create_state();
+        }
         let mut command = match self.open_files {
             None => isolated(binary()),
             Some(number) => {
@@ -230,6 +235,16 @@ impl Home {
         Ok(weir)
     }
 
+    /// Returns `gateway.state`, if the settings have one.
+    #[must_use]
+    pub fn state(&self) -> Option<&str> {
+        self.settings
+            .iter()
+            .rev()
+            .find_map(|it| it.strip_prefix("gateway.state="))
+            .filter(|it| !it.is_empty())
+    }
+
     /// Runs `weir gateway init` if the settings name a shared state.
     ///
     /// # Panics
@@ -237,8 +252,7 @@ impl Home {
     pub fn create_state(&self) {
         let is_store =
             |it: &&String| it.starts_with("gateway.state") && !it.starts_with("gateway.state-max-outage");
-        let state = self.settings.iter().rev().find_map(|it| it.strip_prefix("gateway.state="));
-        if state.is_some_and(|it| !it.is_empty()) {
+        if self.state().is_some() {
             let mut init = isolated(binary());
             init.args(["gateway", "init"])
                 .args(self.settings.iter().filter(is_store).map(|it| format!("--set={it}")));

@@ -55,7 +55,11 @@ fn rocketmq_groups_have_chains_on_the_broker_and_the_gateway() {
         assert_eq!(each(&groups, "backlog"), json!([backlog, null]), "{groups}");
         assert_eq!(funnel(&groups[0]["chain"]), json!([[3, 1, 2, 0], [3, 1, 2, 0]]));
         assert_eq!(groups[1]["chain"]["binding"]["group"], "T@Idle");
-        assert_eq!(weir.get("/weir/v1/overview")["counts"]["messages"], 3);
+        // With a shared state, the overview can be the scan that was made for the other instances.
+        weir_tests::wait::until("the overview", || match weir.get("/weir/v1/overview")["counts"].take() {
+            counts if counts["messages"] == 3 => Ok(()),
+            counts => Err(counts),
+        });
     }
 }
 

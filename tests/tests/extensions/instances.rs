@@ -119,6 +119,7 @@ fn every_change_is_stored_but_fails_until_a_vanished_instance_is_forgotten() {
     });
     let output = a.command(&Vec::from_iter(BIND.split(' ').chain(["-o", "json"])));
     let error: Value = serde_json::from_slice(&output.stderr).unwrap();
+    assert!(!error["notes"].as_array().unwrap().is_empty(), "{error}");
     assert_eq!((&error["code"], &error["stored"]), (&"unconfirmed".into(), &true.into()), "{error}");
     assert!(run(&a, "gateway forget misspelled").unwrap_err().contains("no other instance"));
     run(&a, &format!("gateway forget {vanished}")).unwrap();

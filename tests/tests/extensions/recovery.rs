@@ -314,7 +314,8 @@ fn only_a_removal_and_the_rolled_back_file_together_lift_a_shared_rollback() {
     }
     b.home().install_plugin("a.wasm", &wrong);
     assert_eq!(rollbacks_of_b(), 1);
-    run(&a, "extension configure demo.A {\"n\":1}").unwrap();
+    let unconfirmed = run(&a, "extension configure demo.A {\"n\":1}").unwrap_err();
+    assert!(unconfirmed.contains(&format!("confirmed by {} (cannot load it);", name(&new))), "{unconfirmed}");
 
     run(&a, "extension remove demo.A").unwrap();
     install(&a, &wrong);

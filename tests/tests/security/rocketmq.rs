@@ -93,7 +93,7 @@ pub(crate) fn count_in_log(weir: &Weir, text: &str) -> usize {
 /// Returns the stored audit records, oldest first.
 pub(crate) fn audit_records(weir: &Weir) -> Vec<Value> {
     let list = |directory| std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
-    let months = list(weir.home().data().join("audit"))
+    let months = list(weir.home().state().map_or_else(|| weir.home().data().join("audit"), Into::into))
         .filter(|path| path.file_name().unwrap().as_encoded_bytes().starts_with(b"audit-"));
     let mut files: Vec<_> = months.flat_map(list).collect();
     files.sort();

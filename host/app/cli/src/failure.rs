@@ -96,6 +96,9 @@ fn error_to_json(error: &anyhow::Error, code: ErrorCode, description: &str, hint
     if let Some(hint) = hint {
         value["hint"] = hint.into();
     }
+    if let Some(notes) = crate::output::held_notes() {
+        value["notes"] = notes.into();
+    }
     for cause in error.chain() {
         if let Some(status) = cause.downcast_ref::<AdminError>().and_then(AdminError::status) {
             value["status"] = status.as_u16().into();

@@ -55,8 +55,13 @@ impl GlobalOptions {
         let url = option_or_env(self.url.as_ref(), "WEIR_URL")?.unwrap_or_else(|| DEFAULT_URL.to_owned());
         let admin = Admin::with_security(&url, self.credentials.load()?)?;
         let admin = admin.on_progress(progress::handler(is_shown && self.output == Format::Table));
-        let unconfirmed = Arc::clone(&self.unconfirmed);
-        let admin = admin.on_unconfirmed(move |error| *unconfirmed.lock() = Some(error));
+        let (unconfirmed, format) = (Arc::clone(&self.unconfirmed), self.output);
+        let admin = admin.on_unconfirmed(move |error| {
+            *unconfirmed.lock() = Some(error);
+            if format == Format::Json {
+                output::hold_notes();
+            }
+        });
         Ok(admin.on_warning(|warning| output::note(&format!("warning: {warning}"))))
     }
 

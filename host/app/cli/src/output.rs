@@ -6,6 +6,7 @@
 use std::io::{IsTerminal as _, Write as _};
 use std::time::{Duration, UNIX_EPOCH};
 
+use parking_lot::Mutex;
 use serde::Serialize;
 use unicode_width::UnicodeWidthStr as _;
 use weir_text::{escape, escape_json};
@@ -77,9 +78,25 @@ pub(super) fn json_line(value: &impl Serialize) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// The notes since [`hold_notes`].
+static HELD_NOTES: Mutex<Option<Vec<String>>> = Mutex::new(None);
+
 /// Writes an informational note to standard error.
 pub(super) fn note(text: &str) {
-    let _write_result = writeln!(std::io::stderr(), "weir: {}", escape(text));
+    match &mut *HELD_NOTES.lock() {
+        Some(held) => held.push(text.to_owned()),
+        None => drop(writeln!(std::io::stderr(), "weir: {}", escape(text))),
+    }
+}
+
+/// Keeps further notes for the JSON error with which the command will end, so that standard error has only that.
+pub(super) fn hold_notes() {
+    HELD_NOTES.lock().get_or_insert_default();
+}
+
+/// Returns those notes.
+pub(super) fn held_notes() -> Option<Vec<String>> {
+    HELD_NOTES.lock().take()
 }
 
 /// Formats a count with its singular or plural noun: `1 message`, `2 messages`.

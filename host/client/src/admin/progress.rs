@@ -46,12 +46,11 @@ impl Admin {
                 handler(&line);
                 continue;
             };
-            if let (Some(handler), Some(warning)) = (&self.on_warning, &line.warning) {
-                handler(warning);
-            }
             let status =
                 StatusCode::from_u16(status).map_err(|error| lines.invalid_response(error.to_string()))?;
-            return self.outcome(method, path, status, None, lines.rest().await?);
+            let outcome = self.outcome(method, path, status, None, lines.rest().await?);
+            self.warn(line.warning.as_deref());
+            return outcome;
         }
         Err(lines.invalid_response("the response ended before its result".to_owned()))
     }

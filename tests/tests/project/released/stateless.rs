@@ -36,7 +36,7 @@ fn group_filters(weir: &Weir) -> Vec<String> {
 #[test]
 fn state_adopts_the_data_directory_and_the_registrations() {
     let stored = |weir: &Weir| -> [Value; 3] {
-        ["bindings", "audit?since=1", "bindings/history?topic=orders&subscription=half"]
+        ["bindings", "audit?since=1", "bindings/history?topic=orders&subscription=large"]
             .map(|path| weir.get(&format!("/weir/v1/{path}")))
     };
     let alone = released_home("c22b522e", Home::new()).start();

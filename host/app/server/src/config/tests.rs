@@ -43,7 +43,8 @@ fn sample_file_lists_every_key_with_its_default() {
 
 #[test]
 fn gateway_needs_the_admin_api_unless_consumer_filters_are_off() {
-    const GATEWAY: &str = "[gateway]\npulsar-service-url = 'pulsar://b'\npulsar-allowed-brokers = ['b']\n";
+    const GATEWAY: &str =
+        "[gateway]\npulsar-service-url = 'pulsar://b'\npulsar-allowed-brokers = ['b']\nstate = 's'\n";
     assert_rejected(GATEWAY, &[], &["gateway.pulsar-admin-url is empty", "broker.consumer-filters"]);
     for setting in ["gateway.pulsar-admin-url=http://b", "broker.consumer-filters=off"] {
         load(GATEWAY, &[], &[setting]).unwrap();
@@ -57,13 +58,24 @@ fn saved_key_state_required_is_read_from_every_source() {
 }
 
 #[test]
-fn rule_on_subscription_properties_is_warned_of_only_with_shared_state() {
+fn former_key_registrations_is_read_from_every_source_and_printed_only_if_it_is_set() {
+    let printed = |config: &Config| toml::to_string(config).unwrap().contains("registrations");
+    assert!(!printed(&load("gateway.registrations = ''", &[], &["gateway.registrations="]).unwrap()));
+    for config in
+        [load("", &[("WEIR_GATEWAY_REGISTRATIONS", "/")], &[]), load("", &[], &["gateway.registrations=/"])]
+    {
+        let config = config.unwrap();
+        assert!(printed(&config) && config.warnings()[0].to_string().contains("remove the key"));
+    }
+}
+
+#[test]
+fn rule_on_subscription_properties_is_warned_of_only_on_a_gateway() {
     const RULES: &str = "[listing]\nrules = [{ role = 'r', properties = { a = 'b' } }, \
                          { subscription-properties = { team = 'qa' }, properties = { env = 'test' } }]\n";
     let mut config: Config = toml::from_str(RULES).unwrap();
-    config.gateway.pulsar_service_url = "pulsar://broker:6650".to_owned();
     assert!(config.warnings().is_empty());
-    config.gateway.state = "/shared".to_owned();
+    config.gateway.pulsar_service_url = "pulsar://broker:6650".to_owned();
     let warnings = Vec::from_iter(config.warnings().iter().map(ToString::to_string));
     assert!(
         matches!(&warnings[..], [only] if only.contains("listing.rules[1]") && only.contains("Go client"))
@@ -393,7 +405,7 @@ fn rocketmq_requires_both_addresses_or_neither() {
 #[test]
 fn gateway_requires_a_filter_server_but_no_name_server() {
     let gateway = "gateway.rocketmq-name-servers=['127.0.0.1:9999']";
-    load("", &[], &[gateway, "listen.rocketmq-name-server="]).unwrap();
+    load("", &[], &[gateway, "gateway.state=s", "listen.rocketmq-name-server="]).unwrap();
     let reason = "listen.rocketmq-filter-server is empty, expected host:port because \
          gateway.rocketmq-name-servers is set";
     assert_rejected("", &[gateway, "listen.rocketmq-filter-server="], &[reason]);

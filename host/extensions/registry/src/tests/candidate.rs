@@ -259,7 +259,7 @@ fn invalid_candidates_are_rejected() {
     assert!(matches!(error, RegisterError::NoActiveVersion { .. }), "{error}");
     let path = fixture.write("f.wasm", &component("demo.F", "2"));
     let error = fixture.extensions.put_candidate(Source::File(path)).unwrap_err();
-    assert!(error.to_string().contains("a candidate must be uploaded"), "{error}");
+    assert!(error.to_string().contains("expected an upload"), "{error}");
 }
 
 #[test]
