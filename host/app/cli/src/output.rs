@@ -39,10 +39,11 @@ pub(super) fn line_if_open(text: &str) {
     let _write_result = writeln!(std::io::stdout(), "{}", escape(text));
 }
 
-/// Prints a confirmation in table format. JSON output has none.
+/// Prints a confirmation in table format. JSON output has it only among the [held notes](hold_notes).
 pub(super) fn confirm(format: Format, text: &str) -> anyhow::Result<()> {
-    if format == Format::Table {
-        line(text);
+    match format {
+        Format::Table => line(text),
+        Format::Json => HELD_NOTES.lock().iter_mut().for_each(|held| held.push(text.to_owned())),
     }
     Ok(())
 }

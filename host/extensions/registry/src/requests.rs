@@ -22,11 +22,11 @@ pub struct Received {
 }
 
 impl Registry {
-    /// Begins the admission of an upload. Blocks.
+    /// Begins the admission of an upload. The rejection of a candidate is no error of the active version. Blocks.
     ///
     /// # Errors
     /// Fails if it is too large, differs from its declared checksums, or has a configuration that cannot be set.
-    pub fn receive(&self, source: Source) -> Result<Received, RegisterError> {
+    pub fn receive(&self, source: Source, is_candidate: bool) -> Result<Received, RegisterError> {
         let key = match &source {
             Source::File(_) => {
                 let reason = "expected an upload; files in the plugin directory are activated directly";
@@ -35,10 +35,17 @@ impl Registry {
             Source::Upload { class, .. } => Key::installed(class.clone()),
             Source::Group { group, class, .. } => Key { scope: group.clone(), class: class.clone() },
         };
-        let incoming = register::prepare_upload(&self.state, source);
-        let incoming = incoming.inspect_err(|error| register::report_rejection(&self.state, &key, error))?;
+        let incoming =
+            register::prepare_upload(&self.state, source).inspect_err(|error| match is_candidate {
+                true => report_candidate(&key, error),
+                false => register::report_rejection(&self.state, &key, error),
+            })?;
         Ok(Received { key, incoming })
     }
+}
+
+fn report_candidate(key: &Key, error: &RegisterError) {
+    warn!(class = %key, %error, "candidate rejected; nothing was changed");
 }
 
 /// Something that commits drafts of a registry. Each provided method edits one draft. All of them block.
@@ -63,7 +70,7 @@ pub trait ClassRequests {
     fn register(&self, source: Source) -> Result<Registered, RegisterError> {
         match source {
             Source::File(path) => files::register_file(&self.registry().state, &path),
-            upload => self.register_received(&self.registry().receive(upload)?),
+            upload => self.register_received(&self.registry().receive(upload, false)?),
         }
     }
 
@@ -193,7 +200,7 @@ pub trait ClassRequests {
     /// Fails like [`register`](Self::register). Also fails if the class has no active version, the upload
     /// equals the active version, or there are too many candidates.
     fn put_candidate(&self, source: Source) -> Result<Registered, RegisterError> {
-        self.put_received_candidate(&self.registry().receive(source)?)
+        self.put_received_candidate(&self.registry().receive(source, true)?)
     }
 
     /// Like [`put_candidate`](Self::put_candidate).
@@ -204,7 +211,7 @@ pub trait ClassRequests {
         let state = &self.registry().state;
         let committed = self.commit_draft(|draft| candidates::put_candidate(state, draft, incoming));
         let result = committed.map_err(RegisterError::Store).flatten();
-        result.inspect_err(|error| warn!(class = %key, %error, "candidate rejected; nothing was changed"))
+        result.inspect_err(|error| report_candidate(key, error))
     }
 
     /// Activates the candidate of a class, with the configuration uploaded with it. This is a normal

@@ -10,6 +10,7 @@ use std::{fs, io};
 use tracing::info;
 use weir_bucket::Bucket;
 use weir_files::if_found;
+use weir_model::timestamp;
 
 use crate::error::StateError;
 use crate::forget::FENCE;
@@ -30,7 +31,8 @@ const PORTS: &str = "rocketmq/port-";
 const ROUTES: [&str; 2] = ["rocketmq/routes-", "rocketmq/own-routes-"];
 
 /// The starts of the audit log's objects. Its spool is filed anyway.
-const AUDIT: [&str; 5] = ["audit-", HISTORIES, "checkpoints/", "rollback-notes/", "pending-records/"];
+const AUDIT: [&str; 5] = [MONTHS, HISTORIES, "checkpoints/", "rollback-notes/", "pending-records/"];
+const MONTHS: &str = "audit-";
 const HISTORIES: &str = "binding-history/";
 
 /// Where an instance keeps files.
@@ -48,11 +50,31 @@ pub struct Directories {
 type Files = BTreeMap<String, PathBuf>;
 
 impl Directories {
+    /// Makes an instance join again if it has made changes without shared state since it last followed one. Only then does its
+    /// own audit log get records, whose names begin with their time.
+    pub(crate) fn forget_abandoned_state(&self) -> io::Result<()> {
+        let Some(followed) = disk::last_followed(&self.state)? else { return Ok(()) };
+        let mut files = Files::new();
+        for entry in if_found(fs::read_dir(&self.audit))?.into_iter().flatten() {
+            let entry = entry?;
+            if entry.file_name().to_string_lossy().starts_with(MONTHS) {
+                add_files(&entry.path(), "", &mut files)?;
+            }
+        }
+        let newest = files.keys().filter_map(|name| name.split_once('-')?.0.parse().ok()).max();
+        if newest > Some(timestamp(followed)) {
+            if_found(fs::remove_file(self.state.join(ADOPTED)))?;
+            disk::forget_state(&self.state)?;
+        }
+        Ok(())
+    }
+
     /// Gives the store the objects that it lacks, unless this instance has done so and has used the store since.
     ///
     /// # Errors
     /// Fails if the store or a directory does. It can be repeated.
     pub fn adopt(&self, store: &Bucket) -> io::Result<()> {
+        self.forget_abandoned_state()?;
         let (has_joined, marker) = (disk::has_joined(&self.state)?, self.state.join(ADOPTED));
         let mut files = Files::new();
         if !(has_joined && marker.try_exists()?) {

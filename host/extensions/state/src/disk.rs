@@ -4,13 +4,13 @@
 //! name              the instance's name
 //! joined            exists once the instance has added what it had before to the shared state
 //! adopted           exists once the store has had the objects that it kept in files before that
-//! generation.json   the last generation applied, in the format of the store; its modification time is
-//!                   when it was last known to be the newest
+//! generation.json   the last generation applied, in the format of the store
 //! ```
 
 use std::fs;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use serde_json::{Value, json};
 use tracing::warn;
@@ -27,6 +27,18 @@ const GENERATION: &str = "generation.json";
 /// Returns whether the instance with this directory has joined the shared state.
 pub(crate) fn has_joined(directory: &Path) -> io::Result<bool> {
     directory.join(JOINED).try_exists()
+}
+
+/// Returns when that instance has last saved a generation, or else joined. `None` if it has not joined.
+pub(crate) fn last_followed(directory: &Path) -> io::Result<Option<SystemTime>> {
+    let modified = |name| if_found(fs::metadata(directory.join(name)).and_then(|file| file.modified()));
+    let Some(joined) = modified(JOINED)? else { return Ok(None) };
+    Ok(modified(GENERATION)?.max(Some(joined)))
+}
+
+/// Makes that instance one that has never had a shared state.
+pub(crate) fn forget_state(directory: &Path) -> io::Result<()> {
+    [GENERATION, JOINED].iter().try_for_each(|name| if_found(fs::remove_file(directory.join(name))).map(drop))
 }
 
 pub(crate) struct Disk(PathBuf);

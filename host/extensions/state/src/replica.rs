@@ -112,6 +112,7 @@ impl Replica {
     pub(crate) fn open(options: Options) -> io::Result<Arc<Self>> {
         let Options { committer, max_outage, configured, deployed, .. } = options;
         let bucket = Arc::new(options.bucket);
+        options.directories.forget_abandoned_state()?;
         let disk = Disk::open(options.directories.state.clone())?;
         committer.bindings().extensions().finish_commit(|rest| disk.finish(rest))?;
         let saved = disk.generation()?.map(Arc::new);

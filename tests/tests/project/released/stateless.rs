@@ -28,6 +28,22 @@ fn gateway_does_not_start_without_a_state_and_does_not_create_one() {
     }
 }
 
+#[test]
+fn instance_that_has_left_a_state_brings_its_later_changes() {
+    let [tried, other] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let mut home = instances::home(tried.path()).start().stop().0;
+    for (topic, state, count) in [("a", &tried, 1), ("b", &other, 2)] {
+        let alone = home.without_settings().start();
+        run(&alone, &format!("filter bind --topic {topic} --cel true")).unwrap();
+        let weir = alone.stop().0.set(&format!("gateway.state={}", state.path().display())).start();
+        assert_eq!(weir.get("/weir/v1/bindings").as_array().unwrap().len(), count);
+        home = weir.stop().0;
+    }
+    // While it keeps its state, nothing comes back that another instance has removed.
+    run(&instances::home(other.path()).start(), "filter unbind --topic a").unwrap();
+    assert_eq!(home.start().get("/weir/v1/bindings").as_array().unwrap().len(), 1);
+}
+
 fn group_filters(weir: &Weir) -> Vec<String> {
     let all = weir.get("/weir/v1/extensions");
     all.as_array().unwrap().iter().filter_map(|it| Some(it["scope"].as_str()?.to_owned())).collect()

@@ -199,6 +199,11 @@ async fn remove(
     let change = selector.removal(&access).await?;
     guard(&access.requester(), &change, overrides).await?;
     let missing = ApiError::not_found(format!("no such binding for {}", change.id));
+    // A mistake waits for no other instance.
+    access.admin.refresh().await?;
+    if access.admin.bindings.find(&change.id).is_none() {
+        return Err(missing);
+    }
     let changed = commit(&access, vec![change], None).await?;
     if changed.value[0].is_none() { Err(missing) } else { Ok(changed.map(|_| StatusCode::NO_CONTENT)) }
 }

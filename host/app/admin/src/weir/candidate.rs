@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use weir_model::{Diff, Registered, ReplayEvent};
 use weir_registry::{ClassChange, ClassRequests as _, Edits};
-use weir_types::{ClassName, Key};
+use weir_types::ClassName;
 
 use super::change::Changed;
 use super::class_change::{ClassRequest, change_class};
@@ -52,7 +52,7 @@ async fn promote(
     _: NoBody,
 ) -> ApiResult<Changed<Json<Registered>>> {
     let requester = format!("a request from {}", access.peer);
-    let request = ClassRequest { action: "candidate.promote", key: Key::installed(class.clone()), expect };
+    let request = ClassRequest::new("candidate.promote", &class, expect);
     let describe =
         |it: &ClassChange| (it.after.clone(), it.changes_config.then(|| "with a configuration".to_owned()));
     let promote = move |extensions: &Edits<'_>| extensions.promote(&class, &requester, force).map(Json);

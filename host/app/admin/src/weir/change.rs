@@ -33,11 +33,11 @@ const BULK_CONFIRM_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What a request changes, with what the other instances must load for it.
 pub(crate) enum Subject {
-    /// Bindings or the lister.
+    /// Bindings, the lister, or the removal of a table.
     Choice,
     /// One class. Its edit may compile, so it takes no turn.
     Class(Needed),
-    /// A table or a manifest.
+    /// The rows of a table, or a manifest.
     Bulk(Needed),
 }
 

@@ -10,17 +10,11 @@ use weir_plan::audit::of_class;
 use weir_plan::class_uses::ClassUses;
 use weir_registry::{ClassChange, Draft, Edits};
 use weir_state::Needed;
-use weir_types::Key;
+use weir_types::{ClassName, Key};
 
 use super::change::{Changed, Intent, Subject, change};
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
-
-/// The action of a rollback of a class or of its configuration.
-pub(crate) const ROLLBACK: &str = "extension.rollback";
-
-/// The action of the removal of a class, after which no instance has to load it.
-pub(crate) const REMOVAL: &str = "extension.remove";
 
 /// A request for the change of one class.
 pub(crate) struct ClassRequest {
@@ -29,6 +23,16 @@ pub(crate) struct ClassRequest {
     pub(crate) key: Key,
     /// The revision that the class must have.
     pub(crate) expect: Option<String>,
+    pub(crate) intent: Intent,
+    pub(crate) needed: Needed,
+}
+
+impl ClassRequest {
+    /// Returns the request for a change after which every instance must have loaded this installed class.
+    pub(crate) fn new(action: &'static str, class: &ClassName, expect: Option<String>) -> Self {
+        let needed = Needed { classes: vec![class.clone()], ..Needed::default() };
+        Self { action, key: Key::installed(class.clone()), expect, intent: Intent::Commit, needed }
+    }
 }
 
 /// The query of a change that has no other parameter.
@@ -74,13 +78,11 @@ fn side_effect(instance: &Instance, draft: &Draft, change: &ClassChange) -> Opti
 /// Commits the change of one class. `describe` returns the digest and the detail of its audit record.
 pub(crate) async fn change_class<T: Send + 'static, E: Into<ApiError>>(
     access: &Access,
-    ClassRequest { action, key, expect }: ClassRequest,
+    ClassRequest { action, key, expect, intent, needed }: ClassRequest,
     describe: impl Fn(&ClassChange) -> (Option<String>, Option<String>) + Send + 'static,
     operation: impl Fn(&Edits<'_>) -> Result<T, E> + Send + 'static,
 ) -> ApiResult<Changed<T>> {
     let (caller, instance) = (access.clone(), access.admin.instance());
-    let intent = if action == ROLLBACK { Intent::Rollback } else { Intent::Commit };
-    let classes = Vec::from_iter((key.is_installed() && action != REMOVAL).then(|| key.class.clone()));
     let edit = move |proposal: &mut Proposal| {
         // A change after this check makes the commit start again.
         if expect.is_some() && instance.extensions.class_revision(&key) != expect {
@@ -93,8 +95,7 @@ pub(crate) async fn change_class<T: Send + 'static, E: Into<ApiError>>(
         });
         Ok(((value, warnings(&instance, &proposal.classes)), recorder))
     };
-    let mut changed =
-        change(access, intent, Subject::Class(Needed { classes, ..Needed::default() }), edit).await?;
+    let mut changed = change(access, intent, Subject::Class(needed), edit).await?;
     changed.warnings.splice(..0, std::mem::take(&mut changed.value.1));
     Ok(changed.map(|(value, _)| value).warn_of_listings(access).await)
 }

@@ -8,9 +8,10 @@ use weir_plan::audit::{ACCEPTANCE, digest};
 use weir_plan::recovery::{PreviousConfig, Subject, Undone};
 use weir_registry::{ClassChange, ClassRequests as _, Edits, RollbackError};
 use weir_text::ShellCommand;
-use weir_types::{ClassName, Key};
+use weir_types::ClassName;
 
-use super::class_change::{ClassRequest, ROLLBACK, change_class};
+use super::change::Intent;
+use super::class_change::{ClassRequest, change_class};
 use super::recovery::{RollbackResponse, with_recovery};
 use crate::blocking::blocking;
 use crate::http::access::Access;
@@ -46,7 +47,8 @@ pub(super) async fn rollback(
         return Err(ApiError::bad_request("config cannot be combined with accept, force or to"));
     }
     refuse_upload_of_a_group(&access, &class)?;
-    let request = ClassRequest { action: ROLLBACK, key: Key::installed(class.clone()), expect };
+    let request =
+        ClassRequest { intent: Intent::Rollback, ..ClassRequest::new("extension.rollback", &class, expect) };
     if config {
         return roll_back_config(&access, class, request).await;
     }

@@ -16,10 +16,11 @@ use weir_plan::audit::{digest, of_class};
 use weir_plan::class_uses::{ClassUses, OwnConfig};
 use weir_plan::recovery::PreviousConfig;
 use weir_registry::{ClassChange, ClassRequests as _, Edits, ExtensionInfo, RejectedFile, Upload};
+use weir_state::Needed;
 use weir_types::{ClassName, Key, Scope};
 
 use super::change::Changed;
-use super::class_change::{ClassRequest, Condition, REMOVAL, change_class};
+use super::class_change::{ClassRequest, Condition, change_class};
 use super::class_rollback::rollback;
 use super::upload::read_upload;
 use super::{bindings, chosen_classes};
@@ -345,9 +346,10 @@ async fn activate(
     let detail = upload.config.is_some().then(|| "with a configuration".to_owned());
     let describe =
         move |it: &ClassChange| (if shadow { &it.candidate } else { &it.after }.clone(), detail.clone());
-    let request = ClassRequest { action, key: Key::installed(class.clone()), expect: None };
+    let request = ClassRequest::new(action, &class, None);
     let received =
-        blocking(&access.admin, move |extensions| extensions.receive(upload.into_source(class))).await??;
+        blocking(&access.admin, move |extensions| extensions.receive(upload.into_source(class), shadow))
+            .await??;
     let register = move |extensions: &Edits<'_>| {
         // The upload's memory is in use until the edit is dropped.
         let _permit = &permit;
@@ -381,8 +383,12 @@ async fn remove(
             "shadow and scope are mutually exclusive: a RocketMQ group cannot have a candidate",
         ));
     }
-    let action = if shadow { "candidate.remove" } else { REMOVAL };
-    let request = ClassRequest { action, key: key_of(class.clone(), scope.clone()), expect };
+    let action = if shadow { "candidate.remove" } else { "extension.remove" };
+    let request = ClassRequest {
+        key: key_of(class.clone(), scope.clone()),
+        needed: Needed::default(),
+        ..ClassRequest::new(action, &class, expect)
+    };
     let removed = match scope {
         Some(group) => {
             access.require_owner(None).await?;
@@ -455,7 +461,7 @@ async fn configure(
     let sha256 = digest(config.as_ref(), request);
     let action = if config.is_some() { "config.set" } else { "config.remove" };
     let suggestion = access.admin.extensions.suggestion(&class);
-    let request = ClassRequest { action, key: Key::installed(class.clone()), expect };
+    let request = ClassRequest::new(action, &class, expect);
     let change = move |extensions: &Edits<'_>| match &config {
         Some(config) => extensions.set_config(&class, config.clone()),
         None => extensions.clear_config(&class),

@@ -32,9 +32,6 @@ use crate::http::route_builder::{Api, get, post};
 use crate::http::signature::Content;
 use crate::{Admin, MAX_UPLOADS};
 
-/// The action of the removal of a table, after which no instance has to load it.
-const REMOVAL: &str = "table.remove";
-
 /// Number of rows in one chunk of an export.
 const ROWS_PER_CHUNK: usize = 256;
 
@@ -140,20 +137,21 @@ async fn put(
     if let Some(compared) = compared.as_ref().filter(|_| !options.force) {
         compared.check_tables().map_err(|error| explain(error.into()))?;
     }
-    let changed = edit_table(&access, Intent::Commit, &name, "table.put", move |proposal, name| {
-        // The upload's memory is in use until the edit is dropped.
-        let _permit = &permit;
-        let existed = proposal.classes.registry().table(name.as_str()).is_some();
-        let differs = proposal.classes.put_table(name, &new)?;
-        if let Some(seconds) = options.max_age {
-            proposal.classes.set_table_max_age(name, (seconds > 0).then_some(seconds))?;
-        }
-        Ok(match (existed, differs) {
-            (false, _) => "created",
-            (true, true) => "replaced",
-            (true, false) => "renewed",
-        })
-    });
+    let changed =
+        edit_table(&access, Intent::Commit, rows_of(&name), &name, "table.put", move |proposal, name| {
+            // The upload's memory is in use until the edit is dropped.
+            let _permit = &permit;
+            let existed = proposal.classes.registry().table(name.as_str()).is_some();
+            let differs = proposal.classes.put_table(name, &new)?;
+            if let Some(seconds) = options.max_age {
+                proposal.classes.set_table_max_age(name, (seconds > 0).then_some(seconds))?;
+            }
+            Ok(match (existed, differs) {
+                (false, _) => "created",
+                (true, true) => "replaced",
+                (true, false) => "renewed",
+            })
+        });
     Ok(changed.await.map_err(explain)?.map(|mut change| {
         change.warnings = warnings;
         change.listings = compared.map(|it| it.change);
@@ -175,7 +173,10 @@ async fn compare_listings(
     }
     let put =
         move |proposal: &mut Proposal, name: &TableName| proposal.classes.put_table(name, &new).map(|_| "");
-    Ok(edit_table(access, Intent::Preview, name, "table.put", put).await?.compare_listings(access).await)
+    Ok(edit_table(access, Intent::Preview, rows_of(name), name, "table.put", put)
+        .await?
+        .compare_listings(access)
+        .await)
 }
 
 #[derive(Default, Deserialize, JsonSchema)]
@@ -195,10 +196,17 @@ async fn roll_back(
 ) -> RollbackResponse<RestoredTable> {
     const UNCHANGED: &str = "unchanged";
     let before = access.admin.extensions.table(name.as_str()).unwrap_or_default();
-    let changed = edit_table(&access, Intent::Rollback, &name, "table.rollback", move |proposal, name| {
-        let has_changed = proposal.classes.roll_back_table(name, params.to.as_deref())?;
-        Ok(if has_changed { "rolled-back" } else { UNCHANGED })
-    });
+    let changed = edit_table(
+        &access,
+        Intent::Rollback,
+        rows_of(&name),
+        &name,
+        "table.rollback",
+        move |proposal, name| {
+            let has_changed = proposal.classes.roll_back_table(name, params.to.as_deref())?;
+            Ok(if has_changed { "rolled-back" } else { UNCHANGED })
+        },
+    );
     let changed = changed.await?.warn_of_listings(&access).await;
     let table = &changed.value.table;
     let versions = once(&before.active).chain(&before.previous);
@@ -222,16 +230,26 @@ async fn roll_back(
 }
 
 async fn remove(access: Access, name: TableName, _: NoBody) -> ApiResult<Changed<StatusCode>> {
-    let changed = edit_table(&access, Intent::Commit, &name, REMOVAL, |proposal, name| {
-        proposal.classes.remove_table(name).map(|()| "removed")
-    });
+    let changed = edit_table(
+        &access,
+        Intent::Commit,
+        change::Subject::Choice,
+        &name,
+        "table.remove",
+        |proposal, name| proposal.classes.remove_table(name).map(|()| "removed"),
+    );
     Ok(changed.await?.map(|_| StatusCode::NO_CONTENT))
+}
+
+fn rows_of(name: &TableName) -> change::Subject {
+    change::Subject::Bulk(Needed { tables: vec![name.to_string()], ..Needed::default() })
 }
 
 /// Previews or commits a change of one table, unless that would stop an extension that reads it. `edit` returns the outcome.
 async fn edit_table(
     access: &Access,
     intent: Intent,
+    subject: change::Subject,
     name: &TableName,
     action: &'static str,
     edit: impl Fn(&mut Proposal, &TableName) -> Result<&'static str, TableError> + Send + 'static,
@@ -239,8 +257,6 @@ async fn edit_table(
     if intent != Intent::Preview {
         access.peer.activity.enter("storing the change");
     }
-    let needed =
-        Needed { tables: Vec::from_iter((action != REMOVAL).then(|| name.to_string())), ..Needed::default() };
     let (caller, name) = (access.requester(), name.clone());
     let plan = move |proposal: &mut Proposal| {
         let mut result = TableChange::default();
@@ -250,7 +266,7 @@ async fn edit_table(
         let record = record(action, &name, proposal);
         Ok((result, audit::of_commit(&caller, vec![record], proposal, None)))
     };
-    change::change(access, intent, change::Subject::Bulk(needed), plan).await
+    change::change(access, intent, subject, plan).await
 }
 
 /// A method of the registry that returns the rows of a table's active version.

@@ -376,7 +376,8 @@ fn shared_state(config: &Config, findings: &mut Findings) {
         let example = toml::Value::from(parent.join("gateway-state").to_string_lossy().as_ref());
         format!(
             "is empty, but a gateway keeps its filters there, and would deliver unfiltered after losing them. For one \
-             instance, add `state = {example}` under `[gateway]`, and run `weir gateway init --config FILE` once. \
+             instance, add `state = {example}` under `[gateway]`, and run `weir gateway init --config FILE` once, \
+             while weir is stopped. \
              Instances behind one address must share one state, in a shared directory or an object store"
         )
     });
