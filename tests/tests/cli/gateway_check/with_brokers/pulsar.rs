@@ -84,7 +84,7 @@ fn check_finds_what_affects_only_some_consumers() {
         .has("warning", "pulsar.settings", "managedLedgerMaxUnackedRangesToPersist")
         .has("warning", "pulsar.settings", "maxMessageSize=65536")
         .has("warning", "production", "without authentication")
-        .has("warning", "state", "several instances");
+        .has("ok", "state", "can be written");
 }
 
 #[test]

@@ -40,7 +40,7 @@ fn check_broker(version: &str) {
         .has_no("not-checked")
         .has("ok", "rocketmq.version", version)
         .has("ok", "rocketmq.address", &cluster.broker.to_string())
-        .has("warning", "state", "its own port");
+        .has("ok", "state", "can be written");
     assert_eq!(INVENTORY.map(|code| request(code, &json!({}), "")), before);
 
     request(UPDATE_GROUP, &json!({}), r#"{"groupName":"FILTERSRV_CONSUMER","consumeEnable":false}"#);
