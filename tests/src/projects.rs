@@ -8,7 +8,7 @@ use std::{env, fs};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::weir::{LONG_DEADLINE, binary, isolated};
+use crate::weir::{LONG_DEADLINE, SHARED_CODE_CACHE, binary, isolated};
 use crate::{target, workspace};
 
 /// Returns the environment for building projects. They share installed tools and compiled dependencies.
@@ -16,7 +16,7 @@ use crate::{target, workspace};
 /// # Panics
 /// Panics if `PATH` is not set.
 #[must_use]
-pub fn environment() -> [(&'static str, OsString); 6] {
+pub fn environment() -> [(&'static str, OsString); 7] {
     let inherited = env::var_os("PATH").expect("PATH is set");
     let path = [target().join("tools/bin")].into_iter().chain(env::split_paths(&inherited));
     [
@@ -24,6 +24,7 @@ pub fn environment() -> [(&'static str, OsString); 6] {
         ("WEIR_TOOLS_DIR", target().join("tools/projects").into()),
         ("CARGO_TARGET_DIR", target().join("projects").into()),
         (LONG_DEADLINE, "1".into()),
+        (SHARED_CODE_CACHE, target().join("compiled").into()),
         // Full optimisation would only make the tests slower.
         ("CARGO_PROFILE_RELEASE_OPT_LEVEL", "1".into()),
         ("CARGO_PROFILE_RELEASE_LTO", "off".into()),

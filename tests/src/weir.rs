@@ -16,7 +16,7 @@ mod home;
 mod starting;
 
 pub use command::{RunningCommand, binary, isolated};
-pub use home::{Home, LONG_DEADLINE, StartupFailure};
+pub use home::{Home, LONG_DEADLINE, SHARED_CODE_CACHE, StartupFailure};
 pub use starting::StartingWeir;
 
 use crate::artifacts;

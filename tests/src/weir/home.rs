@@ -18,8 +18,8 @@ use crate::wait::{self, TEST_TIMEOUT};
 /// A slow machine can exceed the usual 50 ms, which would count as a filter failure.
 pub const LONG_DEADLINE: &str = "LONG_DEFAULT_DEADLINE";
 
-/// Environment variable with which a test build of weir keeps compiled components in a directory that servers share.
-const SHARED_CODE_CACHE: &str = "SHARED_CODE_CACHE";
+/// Environment variable with which a test build of weir keeps compiled components in a directory that all tests share.
+pub const SHARED_CODE_CACHE: &str = "SHARED_CODE_CACHE";
 
 /// The directories and settings of one weir instance, preserved across restarts.
 pub struct Home {
