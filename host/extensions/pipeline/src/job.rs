@@ -399,7 +399,7 @@ impl<'a, H: Hooks> Job<'a, H> {
                     &outcomes[start..end],
                     &decided_by[start..end],
                 ),
-                Err(error) => self.handle_unreadable(chain, selection.task, &error),
+                Err(error) => self.set_aside(chain, selection.task, &error, false),
             }
             yielder.record(size + ENTRY_WORK_BYTES);
             start = end;
@@ -459,11 +459,12 @@ impl<'a, H: Hooks> Job<'a, H> {
         };
         match prepare(accepted) {
             Ok(outbound) => self.finish(task, outbound, waits),
-            Err(error) => self.handle_unreadable(chain, task, &error),
+            // The stored entry has messages that the filters have not accepted.
+            Err(error) => self.set_aside(chain, task, &error, false),
         }
     }
 
-    /// Handles an entry that cannot be decoded or rewritten. It is delivered or withheld according to the
+    /// Handles an entry that cannot be decoded. It is delivered or withheld according to the
     /// failure policy, but never discarded.
     fn handle_unreadable(&mut self, chain: &Pinned, task: EntryTask<H::Tag>, error: &DecodeError) {
         // The copies of stock clients are neither encrypted nor compressed, so one that cannot be decoded is none of them,
@@ -483,6 +484,17 @@ impl<'a, H: Hooks> Job<'a, H> {
             // whole backlog unseen.
             OnFailure::Withhold | OnFailure::Discard | OnFailure::Pause => false,
         };
+        self.set_aside(chain, task, error, is_delivered);
+    }
+
+    /// Withholds an entry that cannot be decoded or rewritten, or delivers it as it is stored.
+    fn set_aside(
+        &mut self,
+        chain: &Pinned,
+        task: EntryTask<H::Tag>,
+        error: &DecodeError,
+        is_delivered: bool,
+    ) {
         let reason: Arc<str> = truncate_failure(error.to_string()).into();
         self.hooks.on_unreadable(chain, &task, &reason, is_delivered);
         let (stats, messages) =

@@ -308,7 +308,7 @@ fn ordered_messages_do_not_overtake_a_waiting_one() {
 #[test]
 fn unreadable_entries_are_delivered_or_withheld_but_never_discarded() {
     for (policy, expected) in [
-        (OnFailure::Deliver, ["sealed []", "fixed,no []"]),
+        (OnFailure::Deliver, ["sealed []", "- [0, 1]"]),
         (OnFailure::Withhold, ["- [0]", "- [0, 1]"]),
         (OnFailure::Discard, ["- [0]", "- [0, 1]"]),
     ] {
@@ -316,6 +316,14 @@ fn unreadable_entries_are_delivered_or_withheld_but_never_discarded() {
         assert_eq!(run.summaries(), expected, "{policy:?}");
         assert_eq!(run.recorder.unreadable, [0, 1]);
     }
+}
+
+#[test]
+fn batch_that_is_too_large_to_fill_shows_no_rejected_message() {
+    let mut tasks = tasks(&["a,no,b"]);
+    let filled = Some(Fill { slots: 1, max_bytes: 1 });
+    tasks[0].forms = BatchForms { rewritten: true, filled, ..BatchForms::default() };
+    assert_eq!(run(Some(OnFailure::Deliver), tasks).summaries(), ["- [0, 1, 2]"]);
 }
 
 #[test]
