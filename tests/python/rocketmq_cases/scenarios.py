@@ -170,6 +170,7 @@ def frozen_name_server(stage):
 
 
 @scenario("orderly-limit", kinds=("orderly",), selectors=("class", "tag"), clients=CLIENTS[::2], extra_seconds=600)
+@scenario("reschedule-limit", kinds=("broadcast", "lite"), selectors=("tag",), clients=CLIENTS[::2], extra_seconds=600)
 def orderly_limit(stage):
     """A message that is always rescheduled does not stop its queue for ever."""
     stage.publish([ACCEPT, RESCHEDULE, ACCEPT], lanes=[0])
@@ -240,10 +241,18 @@ def failures(stage):
 
 
 # The message of a push consumer waits until its verdict changes, as in `mended`.
-@scenario("endless-reschedule", kinds=("broadcast", "lite", "pop", "orderly-pop"), selectors=("class", "tag"))
+@scenario("endless-reschedule", kinds=("pop", "orderly-pop"), selectors=("class", "tag"))
 def endless_reschedule(stage):
     stage.publish([ACCEPT, RESCHEDULE, REJECT, ACCEPT])
     stage.start()
+
+
+@scenario("reschedule-mended", kinds=("broadcast", "lite"), selectors=("tag", "sql"), sample="lite/tag/5.4.0")
+def reschedule_mended(stage):
+    """A consumer without a retry topic gets a rescheduled message, because its queue waits."""
+    warm_up(stage)
+    waiting = stage.publish([ACCEPT, RESCHEDULE.but(fate=Fate.ACCEPTED), REJECT, ACCEPT], lanes=[0])[1:]
+    stage.mend(lambda message: message not in waiting)
 
 
 @scenario("mended", kinds=("push",), selectors=BOUND, sample="sql/5.4.0/gateway")

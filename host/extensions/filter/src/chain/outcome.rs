@@ -162,8 +162,8 @@ pub enum PauseReason {
     )]
     Ordered { message: String, cause: String },
     #[error(
-        "an orderly consumer waits at {message}: {cause}; without a verdict, the message is dead-lettered after \
-         {seconds} seconds"
+        "a consumer that is orderly or has no retry topic waits at {message}: {cause}; without a verdict, the message is \
+         dead-lettered after {seconds} seconds"
     )]
     Orderly { message: String, cause: String, seconds: u64 },
     #[error(

@@ -1,6 +1,6 @@
 //! Evaluation of the next messages of a queue, which may have to stop at a message without a verdict: under the failure
-//! policy `pause`, for an orderly consumer, and at a temporary failure for a consumer without a retry topic. The consumer's
-//! offset then stays at that message, and its pulls retry it.
+//! policy `pause`, for an orderly consumer, and at a reschedule or a temporary failure for a consumer without a retry topic.
+//! The consumer's offset then stays at that message, and its pulls retry it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,10 +41,11 @@ impl Evaluator {
         let is_orderly = batch.dispositions.iter().any(Disposition::is_undecided) && is_orderly.await;
         let pauses =
             |outcome: &Disposition| chain.on_failure() == OnFailure::Pause && outcome.failure().is_some();
-        let waits =
-            batch.dispositions.iter().any(Disposition::is_temporary) && (is_orderly || !has_retries.await);
+        let is_for_later =
+            |outcome: &Disposition| outcome.is_temporary() || matches!(outcome, Disposition::Reschedule(_));
+        let waits = batch.dispositions.iter().any(is_for_later) && (is_orderly || !has_retries.await);
         let stops = |outcome: &Disposition| {
-            pauses(outcome) || (is_orderly && outcome.is_undecided()) || (waits && outcome.is_temporary())
+            pauses(outcome) || (is_orderly && outcome.is_undecided()) || (waits && is_for_later(outcome))
         };
         match batch.dispositions.iter().position(stops) {
             None => {}
@@ -62,7 +63,7 @@ impl Evaluator {
                 if waited.is_none_or(|waited| waited.as_secs() < seconds) {
                     return Ok(Err(stopped.stop(first, PauseReason::Orderly { message, cause, seconds })));
                 }
-                let reason = format!("{cause}; its orderly consumer waited for {seconds} seconds");
+                let reason = format!("{cause}; its queue waited for {seconds} seconds");
                 batch.dispositions = vec![Disposition::Unreadable(reason.into())];
             }
             Some(end) => batch.dispositions.truncate(end),
