@@ -667,11 +667,14 @@ def admin_outage(run):
     def toggle():
         run.stage.together(run.stage.toggle_admin_api)
 
-    steps = {"before": [run.resubscribe], "during": [toggle, run.unload], "restarted": [run.restart], "after": [toggle]}
+    # Without the admin API, delivery may pause. Nothing may be missing afterwards.
+    steps = {"before": [run.resubscribe], "during": [toggle, run.unload], "restarted": [toggle, run.restart]}
     for step, faults in steps.items():
         for fault in faults:
             fault()
         run.publish("-++- -")
+        if toggle in faults:
+            toggle()
         receive_again(run, step)
         finish(run)
 

@@ -34,3 +34,18 @@ fn consumer_that_states_the_stored_filter_waits_for_its_class() {
     let delivered = connection.read_kind(kind::MESSAGE).body.message(2).unwrap();
     assert_eq!(delivered.int(2), Some(1));
 }
+
+#[test]
+fn missing_class_is_final_only_on_a_new_subscription() {
+    let weir = Home::new().start();
+    let mut connection = Connection::open(weir.pulsar);
+    let _ = weir
+        .put("/admin/v2/persistent/public/default/stored/subscription/old", &serde_json::Value::Null)
+        .ok();
+    for (subscription, code) in [("old", error::SERVICE_NOT_READY), ("new", error::NOT_ALLOWED)] {
+        let property = Fields::new().bytes(1, "weir.filter").bytes(2, "demo.Swap").done();
+        let body = Fields::new().bytes(1, TOPIC).bytes(2, subscription).int(3, 0).int(4, 2).int(5, 2);
+        connection.send(kind::SUBSCRIBE, body.bytes(10, property));
+        assert_eq!(connection.read().body.int(2), Some(code), "{subscription}");
+    }
+}

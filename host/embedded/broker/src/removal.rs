@@ -17,6 +17,7 @@ use weir_tasks::essential;
 use crate::catalogue::{PendingDeletion, complete_deletion};
 use crate::error::BrokerError;
 use crate::failure_log::FailureSource;
+use crate::subscription::by_name::BY_NAME;
 use crate::subscription::properties::PROPERTIES;
 use crate::subscription::seeks::SEEKS;
 use crate::tasks::{blocking, sleep_unless_stopped};
@@ -105,6 +106,7 @@ impl RemovalTask {
                 delete_producer_state(&records, *id)?;
                 PROPERTIES.delete_all(&records, *id)?;
                 SEEKS.delete_all(&records, *id)?;
+                BY_NAME.delete_all(&records, *id)?;
                 if !log.remove(*id, &|| !stop.is_cancelled())? {
                     return Ok(());
                 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod backlog;
 pub(crate) mod backlog_analysis;
+pub(crate) mod by_name;
 mod chunk_assembly;
 mod consumer_filter;
 mod consumer_state;
@@ -212,7 +213,7 @@ impl Subscription {
             None => state.set_subscription_type(options.kind, self.topic.name.partition()),
         }
         state.consumers.check_ranges(options.key_ranges.as_ref()).map_err(BrokerError::ConsumerAssign)?;
-        let source = self.filter_source().join(filter, state.consumers.is_empty())?;
+        let source = self.join_filter(filter, options.kind, state.consumers.is_empty())?;
         self.join_audience(&mut state, audience)?;
         self.set_filter_source(&mut state, source);
         let wake = Arc::new(Notify::new());
@@ -398,7 +399,7 @@ impl Subscription {
         state.remove_all_consumers();
     }
 
-    /// Deletes the cursor, the properties, the seeks and the role. Blocks on disk I/O.
+    /// Deletes the cursor, the properties, and the other records. Blocks on disk I/O.
     pub(crate) fn delete_cursor(&self) -> Result<(), BrokerError> {
         let mut deleted = self.deleted.lock();
         if self.durable && !*deleted {
@@ -406,6 +407,7 @@ impl Subscription {
             records.delete_cursor(self.topic.id, &self.name)?;
             PROPERTIES.write(records, self.topic.id, &self.name, &Properties::default())?;
             SEEKS.write(records, self.topic.id, &self.name, &Vec::new())?;
+            by_name::BY_NAME.write(records, self.topic.id, &self.name, &false)?;
             delete_role(records, &self.topic.name, &self.name)?;
             self.topic.context.bindings.observations().forget(&self.topic.name, &self.name);
         }

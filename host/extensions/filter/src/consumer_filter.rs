@@ -10,8 +10,8 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use weir_registry::{Reader, Registry, Unavailable, check_config_limits};
-use weir_text::nearest;
-use weir_types::consumer_properties::{ALL as PROPERTIES, FILTER};
+use weir_text::{ShellCommand, nearest};
+use weir_types::consumer_properties::{ALL as PROPERTIES, FILTER, FILTER_STATED_BY};
 use weir_types::{ClassName, Key, Kind, TopicName};
 
 use crate::binding::FilterRef;
@@ -63,11 +63,25 @@ pub struct NotAdmitted {
     pub refusal: Refusal,
     /// Whether the cause can pass by itself, as an outage of its class or the tenant's limit can.
     pub is_temporary: bool,
+    lacks_class: bool,
+}
+
+impl NotAdmitted {
+    /// Returns an error whose cause can pass by itself.
+    pub fn temporary(reason: String) -> Self {
+        Self { is_temporary: true, ..Refusal(reason).into() }
+    }
+
+    /// Returns whether the cause can pass for a consumer of an existing subscription with these properties. A class is
+    /// missing for a moment while its file is replaced, and a final error would end a consumer that only reconnects.
+    pub fn may_pass_on(&self, subscription: &Properties) -> bool {
+        self.is_temporary || (self.lacks_class && text_in(subscription).is_none())
+    }
 }
 
 impl From<Refusal> for NotAdmitted {
     fn from(refusal: Refusal) -> Self {
-        Self { refusal, is_temporary: false }
+        Self { refusal, is_temporary: false, lacks_class: false }
     }
 }
 
@@ -152,18 +166,52 @@ pub fn stated<'a>(
     }
 }
 
-/// Checks a new consumer against the filter that its subscription stores. One that states none takes it.
+/// Returns the properties with which a subscription stores the filter that only its first consumer has stated. That consumer's
+/// owner may not know that the filter outlives it, so no other consumer inherits it.
+pub fn stored_for_consumer(text: &str) -> [(String, String); 2] {
+    [(PROPERTY, text), (FILTER_STATED_BY, "consumer")].map(|(key, value)| (key.to_owned(), value.to_owned()))
+}
+
+/// Returns whether a subscription has a filter that was [stored for a consumer](stored_for_consumer).
+pub fn is_of_consumer(subscription: &Properties) -> bool {
+    text_in(subscription).is_some() && subscription.get(FILTER_STATED_BY).is_some_and(|by| by == "consumer")
+}
+
+/// Checks the filter that a new consumer has `stated` against the properties of its subscription. `is_shared` if that is
+/// durable, and can have other consumers.
 ///
 /// # Errors
-/// Fails if it states a different one.
-pub fn check_stored(stored: &str, stated: Option<&ConsumerFilter>) -> Result<(), Refusal> {
-    match stated {
-        Some(stated) if stated.text != stored => Err(Refusal(format!(
+/// Fails if the consumer could reject the messages of others, or inherit another consumer's filter.
+pub fn check_joining(
+    (topic, subscription): (&TopicName, &str),
+    properties: &Properties,
+    stated: Option<&str>,
+    is_shared: bool,
+) -> Result<(), Refusal> {
+    let update = || {
+        ShellCommand::new("pulsar-admin topics update-subscription-properties")
+            .arg(topic.base())
+            .option("-s", subscription)
+            .flags("-p weir.filter=FILTER")
+    };
+    Err(Refusal(match (text_in(properties), stated) {
+        (Some(stored), _) if stated != Some(stored) && is_of_consumer(properties) => format!(
+            "the consumer that created the subscription stated the filter {stored:?}; state that one, use another \
+             subscription, or change it with `{}`, or with `--clear` in place of the property",
+            update()
+        ),
+        (Some(stored), Some(stated)) if stated != stored => format!(
             "the subscription has the filter {stored:?}; state that one or none, use another subscription, or \
-             change it with `pulsar-admin topics update-subscription-properties`"
-        ))),
-        _ => Ok(()),
-    }
+             change it with `{}`",
+            update()
+        ),
+        (None, Some(_)) if is_shared => format!(
+            "a consumer that is not Exclusive needs it as a stored subscription property, but the subscription was \
+             created without it; set it with `{}`",
+            update()
+        ),
+        _ => return Ok(()),
+    }))
 }
 
 /// The consumer filters in use.
@@ -197,7 +245,7 @@ impl ConsumerFilters {
         };
         if others >= limit {
             let reason = format!("the tenant's consumers have reached the limit of {limit} different {kind}");
-            return Err(NotAdmitted { refusal: Refusal(reason), is_temporary: true });
+            return Err(NotAdmitted::temporary(reason));
         }
         // Nobody else uses it yet.
         if Arc::strong_count(&filter) == 1 {
@@ -212,6 +260,7 @@ impl ConsumerFilters {
         configured.and_then(|it| it.check_reader(&Reader::Consumer)).map_err(|error| NotAdmitted {
             refusal: Refusal(error.to_string()),
             is_temporary: self.extensions.is_outage(&error, config),
+            lacks_class: matches!(error, Unavailable::Missing { .. }),
         })?;
         Ok(filter)
     }
@@ -346,6 +395,16 @@ mod tests {
         assert!(check(PROPERTY, twice).unwrap_err().0.contains("twice"));
         // A gateway admits stored filters too.
         filters(Allowed::All).admit(&topic("a"), twice).unwrap();
+    }
+
+    #[test]
+    fn only_a_missing_class_may_pass_on_an_existing_subscription() {
+        let may_pass = |text, stored: &[(String, String)]| {
+            let error = filters(Allowed::All).admit(&topic("a"), text).unwrap_err();
+            error.may_pass_on(&stored.iter().cloned().collect())
+        };
+        assert!(may_pass("my.Missing", &[]));
+        assert!(!may_pass("sql92:a >", &[]) && !may_pass("my.Missing", &stored_for_consumer("my.Other")));
     }
 
     #[test]

@@ -34,16 +34,22 @@ pub enum Mark {
     Transactions,
     /// It has had a stored filter that a consumer must state to use.
     FilterOfConsumer,
+    /// Its topic was hidden from the consumer that created it.
+    CreatedHidden,
+    /// A consumer has subscribed that may have seen the topic.
+    Visible,
 }
 
 impl Mark {
-    const ALL: [Self; 6] = [
+    const ALL: [Self; 8] = [
         Self::Rewritten,
         Self::IndexAcks,
         Self::OptionalIndexAcks,
         Self::NoIndexAcks,
         Self::Transactions,
         Self::FilterOfConsumer,
+        Self::CreatedHidden,
+        Self::Visible,
     ];
 
     pub(crate) fn name(self) -> &'static str {
@@ -54,6 +60,8 @@ impl Mark {
             Self::NoIndexAcks => "no-index-acks",
             Self::Transactions => "transactions",
             Self::FilterOfConsumer => "filter-of-consumer",
+            Self::CreatedHidden => "created-hidden",
+            Self::Visible => "visible",
         }
     }
 }

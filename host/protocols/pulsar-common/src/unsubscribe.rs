@@ -22,6 +22,8 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 pub struct UnsubscribeGuard {
     visibility: Visibility,
     subscription: String,
+    /// Whether the client is known to list without properties. With some, it could see a topic that seems hidden.
+    sends_no_properties: bool,
 }
 
 impl UnsubscribeGuard {
@@ -40,7 +42,11 @@ impl UnsubscribeGuard {
     ) -> Option<Self> {
         kept.forget(topic, subscription);
         let visibility = Self::is_needed(kind).then(|| listing.track(client, topic, subscription))??;
-        Some(Self { visibility, subscription: subscription.to_owned() })
+        Some(Self {
+            visibility,
+            subscription: subscription.to_owned(),
+            sends_no_properties: kind != ClientKind::Unknown,
+        })
     }
 
     /// Returns the visibility of the consumer's topic.
@@ -56,8 +62,8 @@ impl UnsubscribeGuard {
         kept: &KeptSubscriptions,
         is_hidden: impl Future<Output = Result<bool, RequestError>>,
     ) -> Option<CommandCloseConsumer> {
-        // No pattern consumer sets this flag by itself.
-        if request.force() {
+        // No pattern consumer sets this flag by itself, or subscribes to a hidden topic.
+        if request.force() || (self.sends_no_properties && self.visibility.is_by_name()) {
             return None;
         }
         let cause = match tokio::time::timeout(TIMEOUT, is_hidden).await {

@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | `memory` | Accounting for held entries |
 //! | `queue`, `numbering`, `batch_form`, `acks`, `confirmation` | Acknowledgements, held entries and permits of a filtered consumer, without I/O |
-//! | `subscriptions`, `stored_filter`, `evaluation`, `witness`, `advice`, `dead_letter`, `tail` | The jobs that a filtered consumer needs |
+//! | `subscriptions`, `properties`, `stored_filter`, `evaluation`, `witness`, `advice`, `dead_letter`, `tail` | The jobs that a filtered consumer needs |
 //! | `admission`, `filtered`, `consumer` | A consumer |
 //! | `departures` | Forgetting subscriptions that have been deleted |
 
@@ -20,6 +20,7 @@ mod evaluation;
 pub(crate) mod filtered;
 pub(crate) mod memory;
 pub(crate) mod numbering;
+pub(crate) mod properties;
 pub(crate) mod queue;
 pub(crate) mod stored_filter;
 pub(crate) mod subscriptions;

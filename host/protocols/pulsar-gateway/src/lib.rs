@@ -130,7 +130,9 @@ pub struct Gateway {
     visibility_checks: listing::visibility::SharedChecks,
     schemas: Arc<SchemaLookups>,
     /// The durable subscriptions that have consumers, by topic and name.
-    stored_properties: shared::InUse<(TopicName, String), delivery::stored_filter::StoredProperties>,
+    stored_properties: shared::InUse<(TopicName, String), delivery::properties::StoredProperties>,
+    property_topics: shared::InUse<TopicName, delivery::properties::SharedTopic>,
+    property_budget: delivery::properties::Budget,
     departures: Arc<delivery::departures::Departures>,
     limits: Limits,
     metrics: Metrics,
@@ -156,10 +158,6 @@ pub struct Gateway {
     large_commands: Semaphore,
     /// One permit for each operator's request that may read from the cluster.
     tool_requests: Semaphore,
-    /// One permit for each request for the filter that a new consumer's subscription stores.
-    filter_lookups: Semaphore,
-    /// When the next request may start that confirms rejections.
-    next_filter_read: tokio::sync::Mutex<std::time::Instant>,
 }
 
 impl Gateway {
@@ -178,6 +176,8 @@ impl Gateway {
             visibility_checks: listing::visibility::SharedChecks::default(),
             schemas: Arc::new(SchemaLookups::new(Arc::clone(&cluster), Arc::clone(&rest))),
             stored_properties: shared::InUse::default(),
+            property_topics: shared::InUse::default(),
+            property_budget: delivery::properties::Budget::default(),
             departures: Arc::default(),
             rest,
             cluster,
@@ -212,8 +212,6 @@ impl Gateway {
             reached_limits: tools::broker_advice::ReachedLimits::default(),
             skipped: AtomicUsize::new(0),
             large_commands: Semaphore::new(MAX_LARGE_COMMAND_BYTES),
-            filter_lookups: Semaphore::new(delivery::admission::MAX_LOOKUPS),
-            next_filter_read: std::time::Instant::now().into(),
             has_admin_url,
             tool_requests: Semaphore::new(tools::MAX_TOOL_REQUESTS),
         })
@@ -233,7 +231,9 @@ impl Gateway {
             };
             let departures =
                 weir_tasks::essential("pulsar-departures", Arc::clone(&self).follow_departures());
-            let _task = AbortOnDropHandle::new(tokio::spawn(departures));
+            let _departures = AbortOnDropHandle::new(tokio::spawn(departures));
+            let watch = weir_tasks::essential("pulsar-stored-filters", Arc::clone(&self).watch_properties());
+            let _watch = AbortOnDropHandle::new(tokio::spawn(watch));
             acceptor.run(listeners, &stop, serve).await;
             acceptor.drain().await;
         })

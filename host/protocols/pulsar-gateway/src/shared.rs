@@ -21,6 +21,11 @@ impl<K, V> Default for InUse<K, V> {
 
 impl<K: Eq + Hash, V> InUse<K, V> {
     pub(crate) fn get_or(&self, key: K, create: impl FnOnce() -> V) -> Arc<V> {
+        self.get_or_cyclic(key, |_| create())
+    }
+
+    /// Like [`get_or`](Self::get_or), for a value that needs a reference to itself.
+    pub(crate) fn get_or_cyclic(&self, key: K, create: impl FnOnce(&Weak<V>) -> V) -> Arc<V> {
         let (values, limit) = &mut *self.0.lock();
         if let Some(value) = values.get(&key).and_then(Weak::upgrade) {
             return value;
@@ -29,9 +34,13 @@ impl<K: Eq + Hash, V> InUse<K, V> {
             values.retain(|_, value| value.strong_count() > 0);
             *limit = 2 * values.len() + 16;
         }
-        let value = Arc::new(create());
+        let value = Arc::new_cyclic(create);
         values.insert(key, Arc::downgrade(&value));
         value
+    }
+
+    pub(crate) fn all(&self) -> Vec<Weak<V>> {
+        self.0.lock().0.values().cloned().collect()
     }
 
     pub(crate) fn has(&self, key: &K) -> bool {

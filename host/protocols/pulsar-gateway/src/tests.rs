@@ -14,6 +14,7 @@ mod relay;
 mod script;
 mod seeking;
 mod slow_client;
+mod stored_filter;
 
 /// Starts an instance of the shared state in a directory. Its classes and bindings are not those of the test.
 pub(crate) fn shared_state(directory: &std::path::Path) -> weir_state::SharedState {

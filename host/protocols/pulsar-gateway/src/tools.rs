@@ -31,7 +31,7 @@ use weir_types::TopicName;
 use self::stored::StoredEntries;
 use crate::Gateway;
 use crate::cluster::schemas::SchemaCache;
-use crate::delivery::stored_filter::find_properties;
+use crate::delivery::properties::find_properties;
 
 /// Maximum number of operators' requests that read from the cluster at once. Further ones wait.
 pub(super) const MAX_TOOL_REQUESTS: usize = 4;

@@ -143,30 +143,28 @@ fn consumers_cannot_disagree_and_a_new_one_can_change_the_filter() {
         client.run("close\tas=s");
 
         client.subscribe(&topic, "s", "\ttype=shared");
-        let reasons = match server.cluster {
-            None => ["have no filter"; 2],
-            Some(_) => ["created without it"; 2],
-        };
-        assert_refused(&mut client, &topic, &format!("type=shared\t.weir.filter={EU}"), reasons[0]);
-        assert_refused(&mut client, &topic, &format!("type=shared\tfilter={EU}"), reasons[1]);
+        for stating in [".weir.filter", "filter"] {
+            assert_refused(
+                &mut client,
+                &topic,
+                &format!("type=shared\t{stating}={EU}"),
+                "created without it",
+            );
+        }
         client.publish(&topic, "", &flights("us5 eu6"));
         client.consume("s", &["us5", "eu6"]);
         client.run("close\tas=s");
 
-        if server.cluster.is_none() {
-            client.subscribe(&topic, "s", &format!("\ttype=shared\t.weir.filter={EU}"));
-            assert_refused(&mut client, &topic, "type=shared", "all must have the same");
-            assert_refused(
-                &mut client,
-                &topic,
-                &format!("type=shared\t.weir.filter={US}"),
-                "properties.region",
-            );
-            join(&mut client, &topic, &format!("type=shared\t.weir.filter={EU}")).unwrap();
-            client.run("close\tas=s");
-            client.publish(&topic, "", &flights("us7 eu8"));
-            client.consume("other", &["eu8"]);
+        // A subscription keeps the filter of the Shared consumer that has created it, also while that one is away.
+        let topic = server.topic("shared");
+        client.subscribe(&topic, "s", &format!("\ttype=shared\t.weir.filter={EU}"));
+        client.run("close\tas=s");
+        client.publish(&topic, "", &flights("us7 eu8"));
+        for options in ["type=shared".to_owned(), format!("type=shared\t.weir.filter={US}")] {
+            assert_refused(&mut client, &topic, &options, "the consumer that created the subscription");
         }
+        join(&mut client, &topic, &format!("type=shared\t.weir.filter={EU}")).unwrap();
+        client.consume("other", &["eu8"]);
     }
 }
 
@@ -208,6 +206,20 @@ fn stored_filter_covers_all_consumers_and_changes_with_the_subscription() {
 }
 
 #[test]
+fn added_filter_applies_to_a_connected_consumer() {
+    for server in Server::both("added-filter", "all") {
+        let (mut client, topic) = (server.client(Client::Python), server.topic("t"));
+        client.subscribe(&topic, "s", "\ttype=shared");
+        let _ = server.store_filter(&topic, EU).ok();
+        weir_tests::wait::until("a rejection", || {
+            client.publish(&topic, "", &flights("us1 eu2"));
+            let first = client.receive("s")["payload"].clone();
+            (first == "eu2").ok_or_else(|| client.receive("s")["payload"].clone())
+        });
+    }
+}
+
+#[test]
 fn configuration_turns_consumer_filters_off() {
     for server in Server::both("no-filter", "off") {
         let mut client = server.client(Client::Go);
@@ -221,7 +233,7 @@ fn configuration_turns_consumer_filters_off() {
 }
 
 #[test]
-fn gateway_without_the_admin_api_uses_the_last_known_filter_or_pauses() {
+fn gateway_without_the_admin_api_rejects_nothing_and_resumes() {
     let cluster = PulsarCluster::shared();
     let namespace = cluster.create_namespace("no-admin");
     let server = Server { weir: cluster.gateway().start(), cluster: Some(cluster), namespace };
@@ -244,20 +256,24 @@ fn gateway_without_the_admin_api_uses_the_last_known_filter_or_pauses() {
     let stranger = Home::new().start();
     let weir = restart(server.weir, stranger.admin);
     client.subscribe(&topic, "new", "");
-    client.publish(&topic, "", &flights("us1 eu2"));
-    client.consume("s", &["eu2"]);
-    client.consume("plain", &["us1", "eu2"]);
-    for name in ["s", "plain"] {
-        cluster.wait_for_backlog(&topic, name, 0);
-    }
-    weir_tests::wait::until("the new subscription to pause", || match weir.get("/weir/v1/gateway") {
-        status if status["subscriptions"][0]["paused"].to_string().contains("properties") => Ok(()),
-        status => Err(status),
+    client.publish(&topic, "", &flights("eu0 us1 eu2"));
+    client.consume("s", &["eu0"]);
+    client.consume("plain", &["eu0", "us1", "eu2"]);
+    cluster.wait_for_backlog(&topic, "plain", 0);
+    cluster.wait_for_backlog(&topic, "s", 2);
+    weir_tests::wait::until("both subscriptions to pause", || {
+        let status = weir.get("/weir/v1/gateway");
+        let is_paused = |it: &&Value| it["paused"].to_string().contains("properties");
+        (status["subscriptions"].as_array().unwrap().iter().filter(is_paused).count() == 2).ok_or(status)
     });
     client.expect_paused("new", &topic);
 
     let weir = restart(weir, cluster.brokers[0].admin);
-    client.consume("new", &["us1", "eu2"]);
+    client.consume("new", &["eu0", "us1", "eu2"]);
+    client.consume("s", &["eu2"]);
+    for name in ["s", "new"] {
+        cluster.wait_for_backlog(&topic, name, 0);
+    }
 
     // Without the right to read it, the gateway would never see a change of the filter.
     let weir = restart(weir, weir_tests::http::forbidding_server());

@@ -87,6 +87,24 @@ fn subscription_is_deleted_only_if_no_instance_has_hidden_its_topic() {
     assert!(is_kept(&b, "table", &hide_briefly));
     assert!(!is_kept(&a, "beside-changes", &hide_briefly));
 
+    // No pattern consumer creates a subscription on a hidden topic, but one may join it later.
+    let visit = |name: &str| {
+        let mut connection = connect(&listing);
+        assert_eq!(connection.subscribe(&b, name, 1, 1).kind, kind::SUCCESS);
+        connection.send(kind::CLOSE_CONSUMER, Fields::new().int(1, 1).int(2, 2));
+        let _ = connection.read_kind(kind::SUCCESS);
+    };
+    catalogue("red", 3);
+    ["by-name", "joined"].into_iter().for_each(visit);
+    let _ = cluster.call("PUT", &format!("{}/subscription/earlier", topic_path(&b)), &json!(null)).ok();
+    assert!(is_kept(&b, "earlier", &|| ()));
+    assert!(!is_kept(&b, "by-name", &|| ()));
+    catalogue("green", 4);
+    visit("joined");
+    catalogue("red", 5);
+    assert!(is_kept(&b, "joined", &|| ()));
+    catalogue("green", 6);
+
     // Only the other instance has the new rule.
     let set_rule = |team: &str, listed: &[&String]| {
         let file = listing.home().directory().join("host.toml");

@@ -3,11 +3,13 @@
 use std::sync::Arc;
 
 use tokio::time::Instant;
-use weir_filter::consumer_filter::{ConsumerFilter, Refusal, check_new_expression, check_stored};
+use weir_filter::consumer_filter::{ConsumerFilter, Refusal, check_joining, check_new_expression, text_in};
 
 use super::Subscription;
 use super::dispatch_state::DispatchState;
 use super::pause_status::ChainCache;
+use super::properties::Properties;
+use super::types::SubscriptionType;
 use crate::error::BrokerError;
 use crate::topic_core::TopicCore;
 
@@ -29,11 +31,8 @@ impl FilterSource {
         }
     }
 
-    /// Returns the source after a consumer that states this filter has joined.
-    pub(super) fn join(&self, stated: Option<Arc<ConsumerFilter>>, is_first: bool) -> Result<Self, Refusal> {
-        if let Self::Stored(stored) = self {
-            return check_stored(stored.text(), stated.as_deref()).map(|()| self.clone());
-        }
+    /// Returns the source after a consumer has joined a subscription that stores no filter.
+    fn join(&self, stated: Option<Arc<ConsumerFilter>>, is_first: bool) -> Result<Self, Refusal> {
         if is_first || self.filter() == stated.as_ref() {
             return Ok(stated.map_or(Self::None, Self::Consumers));
         }
@@ -47,6 +46,22 @@ impl FilterSource {
 }
 
 impl Subscription {
+    /// Returns the source after a consumer that states this filter has joined.
+    pub(super) fn join_filter(
+        &self,
+        stated: Option<Arc<ConsumerFilter>>,
+        kind: SubscriptionType,
+        is_first: bool,
+    ) -> Result<FilterSource, Refusal> {
+        let (source, text) = (self.filter_source(), stated.as_deref().map(ConsumerFilter::text));
+        let is_stored = matches!(source, FilterSource::Stored(_));
+        // A stored filter is ignored while consumer filters are off.
+        let properties = if is_stored { self.properties() } else { Arc::default() };
+        let is_shared = self.durable && kind != SubscriptionType::Exclusive;
+        check_joining((&self.topic.name, &self.name), &properties, text, is_shared)?;
+        if is_stored { Ok(source) } else { source.join(stated, is_first) }
+    }
+
     /// Changes the filter. The results of an evaluation in progress are discarded.
     pub(super) fn set_filter_source(&self, state: &mut DispatchState, source: FilterSource) {
         let mut cache = self.chain_cache.lock();
@@ -64,16 +79,19 @@ impl Subscription {
 }
 
 impl TopicCore {
-    /// Checks the filter that a client states, if any. `stored` is that of the subscription's properties.
+    /// Checks the filter that a client states, if any. `existing` are the properties of the subscription, if that exists.
     pub(crate) async fn admit_filter(
         self: &Arc<Self>,
         text: Option<&str>,
-        stored: Option<&str>,
+        existing: Option<Arc<Properties>>,
     ) -> Result<Option<Arc<ConsumerFilter>>, BrokerError> {
-        let is_new = text != stored;
+        let is_new = text != existing.as_deref().and_then(text_in);
         let Some(text) = text.map(str::to_owned) else { return Ok(None) };
         let admit = move |core: &Arc<Self>| {
-            let filter = core.context.consumer_filters.admit(&core.name, &text)?;
+            let filter = core.context.consumer_filters.admit(&core.name, &text).map_err(|mut error| {
+                error.is_temporary |= existing.is_some_and(|it| error.may_pass_on(&it));
+                error
+            })?;
             if is_new {
                 check_new_expression(&core.name, &text)?;
             }

@@ -31,6 +31,15 @@ impl<T: Default + PartialEq + Serialize + DeserializeOwned> SubscriptionTable<T>
         Ok(found.into_iter().map(|(key, value)| (key[prefix.len()..].to_owned(), value)).collect())
     }
 
+    pub(super) fn get(
+        &self,
+        records: &Records,
+        topic: TopicId,
+        subscription: &str,
+    ) -> Result<T, BrokerError> {
+        Ok(records.get(self.name, &(prefix(topic) + subscription))?.unwrap_or_default())
+    }
+
     pub(crate) fn write(
         &self,
         records: &Records,

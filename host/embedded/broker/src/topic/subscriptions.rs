@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use weir_filter::consumer_filter::{ConsumerFilter, check_new, stated, text_in};
+use weir_filter::consumer_filter::{ConsumerFilter, check_new, stated, stored_for_consumer, text_in};
 use weir_inspect::SubscriptionRoles;
 use weir_store::CursorFilterState;
 
@@ -14,11 +14,12 @@ use crate::limits::{check_client, check_properties_of, check_subscription_name};
 use crate::non_persistent::Inbox;
 use crate::position::SubscriptionStart;
 use crate::subscription::Subscription;
+use crate::subscription::by_name::BY_NAME;
 use crate::subscription::deliveries::Deliveries;
 use crate::subscription::properties::{PROPERTIES, Properties};
 use crate::subscription::required::{Audience, set_role};
 use crate::subscription::seeks::SEEKS;
-use crate::subscription::types::ConsumerOptions;
+use crate::subscription::types::{ConsumerOptions, SubscriptionType};
 use crate::topic_core::{TopicCore, TopicLifecycle};
 
 /// Guard for a newly created subscription. Dropping it removes a non-durable subscription that has no
@@ -80,7 +81,13 @@ impl Topic {
                 return Err(BrokerError::SubscriptionNotFound(options.subscription));
             }
             false => {
-                let (name, properties) = (&options.subscription, options.subscription_properties.clone());
+                let (name, mut properties) = (&options.subscription, options.subscription_properties.clone());
+                // Otherwise a consumer with another filter could get in while this one is away, and reject its backlog.
+                let is_shared = options.durable && options.kind != SubscriptionType::Exclusive;
+                if let Some(filter) = filter.as_ref().filter(|_| is_shared && text_in(&properties).is_none())
+                {
+                    properties.extend(stored_for_consumer(filter.text()));
+                }
                 match self.insert_subscription(name, wants_durable, options.start, properties).await {
                     Ok(guard) => Some(guard),
                     // A concurrent call has created the subscription, so use that one.
@@ -114,9 +121,10 @@ impl Topic {
         options: &ConsumerOptions,
     ) -> Result<Option<Arc<ConsumerFilter>>, BrokerError> {
         let text = stated(&options.subscription_properties, &options.metadata)?;
-        let properties = self.subscription_properties(&options.subscription).unwrap_or_default();
-        self.core.admit_filter(text, text_in(&properties)).await.or_else(|error| {
-            let stored = self.core.context.consumer_filters.restore(self.name(), &properties);
+        let existing = self.subscription_properties(&options.subscription).ok();
+        self.core.admit_filter(text, existing.clone()).await.or_else(|error| {
+            let stored =
+                self.core.context.consumer_filters.restore(self.name(), &existing.unwrap_or_default());
             stored.filter(|stored| Some(stored.text()) == text).map(Some).ok_or(error)
         })
     }
@@ -189,6 +197,7 @@ impl Topic {
                     records.delete_cursor(core.id, &name)?;
                 }
                 SEEKS.write(records, core.id, &name, &Vec::new())?;
+                BY_NAME.write(records, core.id, &name, &false)?;
                 // Write the properties first, so that the cursor never exists without them.
                 PROPERTIES.write(records, core.id, &name, &properties)?;
                 records.put_cursor(core.id, &name, &cursor)?;
@@ -275,10 +284,33 @@ impl Topic {
     ) -> Result<(), BrokerError> {
         check_properties_of("subscription", &properties)?;
         check_new(&properties)?;
-        let stored = self.subscription_properties(subscription).unwrap_or_default();
-        let _counted = self.core.admit_filter(text_in(&properties), text_in(&stored)).await?;
+        // A missing class is a mistake here, whatever the subscription has had.
+        let stored = self.subscription_properties(subscription).ok().filter(|it| text_in(it).is_some());
+        let _counted = self.core.admit_filter(text_in(&properties), stored).await?;
         let set = move |it: &Subscription| it.set_properties(properties);
         self.change_subscription("writing the properties of a subscription", subscription, set).await
+    }
+
+    /// Returns whether the topic has been hidden from each consumer of a durable subscription, and records that. `is_new` if
+    /// the latest one has created it. `is_hidden` concerns that consumer, and is awaited only if it matters.
+    ///
+    /// # Errors
+    /// Fails if the subscription does not exist, or the store cannot be used.
+    pub async fn check_by_name(
+        self: &Arc<Self>,
+        subscription: &str,
+        is_new: bool,
+        is_hidden: impl Future<Output = bool>,
+    ) -> Result<bool, BrokerError> {
+        let existing = self.subscription(subscription)?;
+        let read = move |_: &Arc<TopicCore>| existing.is_by_name();
+        let was_by_name = !is_new && self.core.blocking("reading a subscription's record", read).await?;
+        let is_by_name = (is_new || was_by_name) && is_hidden.await;
+        if is_by_name != was_by_name {
+            let set = move |it: &Subscription| it.set_by_name(is_by_name);
+            self.change_subscription("writing a subscription's record", subscription, set).await?;
+        }
+        Ok(is_by_name)
     }
 
     /// Makes a durable subscription serve a role. Consumers that a required binding treats differently are refused.

@@ -5,6 +5,7 @@
 //! out. What another instance may have served is computed when the client unsubscribes, from the recent [`History`].
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -48,6 +49,7 @@ pub struct Visibility {
     mark: Arc<Mark>,
     /// When the consumer subscribed. A listing from before that cannot have removed it.
     since: Instant,
+    is_by_name: Arc<AtomicBool>,
 }
 
 /// What the listings of this instance have done with the topic of a subscription. It outlasts a reconnect.
@@ -55,6 +57,8 @@ struct Mark {
     topic: TopicName,
     /// Until when the topic counts as left out.
     until: Mutex<Option<Instant>>,
+    /// Whether any listing has not left it out.
+    was_listed: AtomicBool,
 }
 
 impl Mark {
@@ -64,6 +68,7 @@ impl Mark {
 
     fn update(&self, result: &ListerResult) {
         let (is_hidden, now) = (result.hides(&self.topic), Instant::now());
+        self.was_listed.fetch_or(!is_hidden, Ordering::Relaxed);
         let mut until = self.until.lock();
         // The listing that has the topic may be that of an equal client.
         *until =
@@ -110,7 +115,8 @@ impl Listing {
         let mut tracked = self.inner.tracked.lock();
         let audiences = tracked.marks.entry(topic.namespace()).or_default();
         let marks = audiences.entry((client.role.clone(), client.version.clone())).or_default();
-        let new = || Arc::new(Mark { topic: topic.clone(), until: Mutex::default() });
+        let new =
+            || Arc::new(Mark { topic: topic.clone(), until: Mutex::default(), was_listed: false.into() });
         let mark = Arc::clone(marks.entry((topic.clone(), subscription.to_owned())).or_insert_with(new));
         if !tracked.is_followed {
             tracked.is_followed = true;
@@ -121,7 +127,13 @@ impl Listing {
             client: client.clone(),
             mark,
             since: Instant::now(),
+            is_by_name: Arc::default(),
         })
+    }
+
+    /// Returns whether there is a lister or a rule that could hide topics from a client that sends no properties.
+    pub fn can_hide(&self) -> bool {
+        self.choice().class != property_equality::class() || !self.inner.rules.load().is_empty()
     }
 }
 
@@ -198,6 +210,43 @@ impl Visibility {
         self.mark.is_set()
     }
 
+    /// Notes that the topic has been [surely hidden](Self::is_surely_hidden_in) at each SUBSCRIBE of the subscription.
+    pub fn set_by_name(&self) {
+        self.is_by_name.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns whether the consumer is known not to have found its topic in a listing.
+    pub fn is_by_name(&self) -> bool {
+        self.is_by_name.load(Ordering::Relaxed) && !self.mark.was_listed.load(Ordering::Relaxed)
+    }
+
+    /// Like [`is_surely_hidden_in`](Self::is_surely_hidden_in), for a broker that is alone with its topics.
+    ///
+    /// # Errors
+    /// As for that.
+    pub async fn is_surely_hidden(&self) -> Result<bool, ListError> {
+        self.is_surely_hidden_in(Instances::One, &self.inner.index).await
+    }
+
+    /// Returns whether every listing that the client could get hides the topic among those of `index`.
+    ///
+    /// # Errors
+    /// As for [`is_hidden_in`](Self::is_hidden_in).
+    pub async fn is_surely_hidden_in(
+        &self,
+        instances: Instances,
+        index: &Arc<Index>,
+    ) -> Result<bool, ListError> {
+        for call in self.all_calls(instances).await? {
+            if !can_hide(&call)
+                || !self.inner.lister.call_with_timeout(&call.0, index, &call.1).await?.hides(self.topic())
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
     /// Returns whether the topic is hidden or recently was, for a broker that is alone with its topics.
     ///
     /// # Errors
@@ -256,10 +305,11 @@ impl Visibility {
     }
 
     /// Returns the lister calls that a recent listing may have made, without those that show every topic.
-    async fn calls(
-        &self,
-        instances: Instances,
-    ) -> Result<Vec<(Arc<ConfiguredExtension>, Arc<ListRequest>)>, ListError> {
+    async fn calls(&self, instances: Instances) -> Result<Vec<Call>, ListError> {
+        Ok(self.all_calls(instances).await?.into_iter().filter(can_hide).collect())
+    }
+
+    async fn all_calls(&self, instances: Instances) -> Result<Vec<Call>, ListError> {
         let (inner, request) = (&self.inner, self.request());
         let (current, current_rules) = (inner.current_lister().await?, inner.rules.load_full());
         let (mut listers, rules) = {
@@ -281,13 +331,17 @@ impl Visibility {
                 super::client_properties::possible_properties(rules, &self.client, &request.namespace)
             }
         });
-        let (mut calls, builtin) = (Vec::new(), property_equality::class());
+        let mut calls = Vec::new();
         for properties in BTreeSet::from_iter(supplied) {
             let request = Arc::new(ListRequest { properties, ..request.clone() });
-            let can_hide =
-                listers.iter().filter(|it| *it.class() != builtin || !request.properties.is_empty());
-            calls.extend(can_hide.map(|lister| (Arc::clone(lister), Arc::clone(&request))));
+            calls.extend(listers.iter().map(|lister| (Arc::clone(lister), Arc::clone(&request))));
         }
         Ok(calls)
     }
+}
+
+type Call = (Arc<ConfiguredExtension>, Arc<ListRequest>);
+
+fn can_hide((lister, request): &Call) -> bool {
+    *lister.class() != property_equality::class() || !request.properties.is_empty()
 }

@@ -142,6 +142,16 @@ impl Rest {
         self.get_path(&topic_path(topic, path), None).await
     }
 
+    /// Like [`get`](Self::get), with a query.
+    pub(crate) async fn query<T: DeserializeOwned>(
+        &self,
+        topic: &TopicName,
+        path: &[&str],
+        query: &str,
+    ) -> Result<Option<T>, RequestError> {
+        self.get_path(&topic_path(topic, path), Some(query)).await
+    }
+
     /// Returns whether this version of Pulsar has a route below topics, even if the topic does not exist.
     pub(crate) async fn has_route(&self, topic: &TopicName, resource: &str) -> Result<bool, RequestError> {
         let url = self.url_of(&format!("/admin/v2/{}", topic_path(topic, &[resource])), None)?;

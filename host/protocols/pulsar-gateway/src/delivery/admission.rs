@@ -5,33 +5,30 @@
 //! subscription at the same time.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tracing::warn;
-use weir_filter::consumer_filter::{Allowed, PROPERTY, Refusal, check_stored, stated, text_in};
+use weir_filter::consumer_filter::{
+    Allowed, NotAdmitted, Refusal, check_joining, is_of_consumer, stated, stored_for_consumer, text_in,
+};
 use weir_filter::{Applicant, Policy};
-use weir_pulsar_common::RequestError;
+use weir_listing::Visibility;
 use weir_pulsar_common::frames::properties;
+use weir_pulsar_common::{ClientKind, RequestError, UnsubscribeGuard};
 use weir_state::{Mark, Record};
-use weir_text::ShellCommand;
 use weir_types::{Domain, TopicName};
 use weir_wire::pulsar::command::{CommandSubscribe, KeyValue, ServerError, SubType};
 
-use super::stored_filter::{StoredProperties, SubscriptionFilter, admit, find_properties, is_denied};
+use super::properties::{PATIENCE, StoredProperties, find_properties, is_denied};
+use super::stored_filter::{FilterState, SubscriptionFilter, admit};
 use crate::Gateway;
 use crate::cluster::{unavailable, until};
 
-/// Maximum number of concurrent requests for stored filters.
-pub(crate) const MAX_LOOKUPS: usize = 32;
-
 /// Time allowed for a request to the cluster, including its wait. Clients wait 30 seconds.
 const TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Marks a stored filter that only a consumer has stated. Its owner may not know that it outlives that consumer, so no
-/// other consumer inherits it.
-const STATED_BY_CONSUMER: (&str, &str) = (weir_types::consumer_properties::FILTER_STATED_BY, "consumer");
 
 type Filter = Option<Arc<SubscriptionFilter>>;
 
@@ -56,6 +53,10 @@ pub(crate) struct Admission {
     pub(crate) role: Option<Arc<str>>,
     /// The required bindings, as they applied to the role when it subscribed.
     pub(crate) policy: Policy,
+    /// Whether a listing could hide the topic from a client that would then unsubscribe.
+    may_be_by_name: bool,
+    /// Whether the first step has found that this consumer creates its subscription. Only asked if `may_be_by_name`.
+    is_new: Arc<AtomicBool>,
 }
 
 impl Admission {
@@ -64,7 +65,7 @@ impl Admission {
         gateway: &Gateway,
         topic: &TopicName,
         request: &CommandSubscribe,
-        role: Option<Arc<str>>,
+        (role, client): (Option<Arc<str>>, ClientKind),
     ) -> Result<Self, RequestError> {
         let policy = gateway.bindings.policy(topic, role.as_deref());
         policy
@@ -83,6 +84,8 @@ impl Admission {
             role,
             policy,
             stores: false,
+            may_be_by_name: is_durable && UnsubscribeGuard::is_needed(client) && gateway.listing.can_hide(),
+            is_new: Arc::default(),
             // The admin API cannot address these names.
             reads_stored: is_on
                 && is_durable
@@ -102,53 +105,55 @@ impl Admission {
     /// Returns the subscription properties to add to the request. The broker stores them if it creates the subscription.
     pub(crate) fn properties_to_store(&self) -> Option<[KeyValue; 2]> {
         let text = self.stated.as_deref().filter(|_| self.stores)?;
-        Some(
-            [(PROPERTY, text), STATED_BY_CONSUMER]
-                .map(|(key, value)| KeyValue { key: key.into(), value: value.into() }),
-        )
+        Some(stored_for_consumer(text).map(|(key, value)| KeyValue { key, value }))
     }
 
     pub(crate) fn applicant(&self) -> Applicant {
         Applicant::new(&self.topic, &self.subscription, self.role.as_deref())
     }
 
-    pub(crate) fn states_filter(&self) -> bool {
-        self.stated.is_some()
+    /// Returns whether it needs the step [`before_subscribe`](Self::before_subscribe).
+    pub(crate) fn needs_first_step(&self) -> bool {
+        self.stated.is_some() || self.may_be_by_name
     }
 
-    /// Checks the stated filter, once the broker has `permitted` the client a lookup of the topic.
+    /// Checks the stated filter and whether the subscription is new, once the broker has `permitted` the client a lookup of
+    /// the topic.
     pub(crate) async fn before_subscribe(
         self,
         gateway: Arc<Gateway>,
         permitted: oneshot::Receiver<Result<(), RequestError>>,
     ) -> Admitted {
-        let Some(text) = &self.stated else { return Ok((None, None)) };
         // Only a client that may use the topic may learn about its tenant's classes, or count towards its limits.
         let permitted = async {
             permitted.await.unwrap_or_else(|_| Err(unavailable("the broker did not answer the lookup")))
         };
         until(Instant::now() + TIMEOUT, permitted).await?;
+        if self.may_be_by_name {
+            let find = find_properties(&gateway, &self.topic, &self.subscription);
+            let found = until(Instant::now() + PATIENCE, find).await;
+            self.is_new.store(matches!(found, Ok(None)), Ordering::Relaxed);
+        }
+        let Some(text) = &self.stated else { return Ok((None, None)) };
         match admit(&gateway, &self.topic, text).await {
-            Ok(filter) => Ok((Some(SubscriptionFilter::stated(filter)), None)),
-            // To state the stored filter is no mistake. Its class may not have reached this instance yet.
-            Err(error) if !error.is_temporary() && self.may_be_stored(&gateway, text).await => {
-                Err(unavailable(error.text))
+            Ok(filter) => Ok((Some(SubscriptionFilter::new(FilterState::Stated(filter))), None)),
+            Err(error) if !error.is_temporary && self.may_pass(&gateway, text, &error).await => {
+                Err(unavailable(error.to_string()))
             }
-            Err(error) => Err(error),
+            Err(error) => Err(error.into()),
         }
     }
 
-    /// Returns whether the subscription has this filter, or an outage hides that.
-    async fn may_be_stored(&self, gateway: &Gateway, text: &str) -> bool {
+    /// Returns whether the subscription shows that the stated filter need not be a mistake, or an outage hides that.
+    async fn may_pass(&self, gateway: &Gateway, text: &str, error: &NotAdmitted) -> bool {
         if !self.reads_stored {
             return false;
         }
-        let find = async {
-            let _permit = gateway.filter_lookups.acquire().await;
-            find_properties(gateway, &self.topic, &self.subscription).await
-        };
+        let find = find_properties(gateway, &self.topic, &self.subscription);
         match until(Instant::now() + TIMEOUT, find).await {
-            Ok(properties) => properties.as_ref().and_then(text_in) == Some(text),
+            Ok(properties) => {
+                properties.is_some_and(|it| text_in(&it) == Some(text) || error.may_pass_on(&it))
+            }
             Err(error) => error.is_temporary(),
         }
     }
@@ -187,7 +192,12 @@ impl Admission {
     }
 
     /// Checks the role, reads the record, and finds the filter that applies.
-    pub(crate) async fn after_subscribe(self, gateway: Arc<Gateway>, stated: Filter) -> Admitted {
+    pub(crate) async fn after_subscribe(
+        self,
+        gateway: Arc<Gateway>,
+        stated: Filter,
+        visibility: Option<Visibility>,
+    ) -> Admitted {
         if self.needs_role() {
             self.check_role(&gateway).await?;
         }
@@ -198,7 +208,29 @@ impl Admission {
         })?;
         let filter =
             if self.reads_stored { self.compare(&gateway, stored, stated, &record).await? } else { stated };
+        if let Some(visibility) = visibility {
+            self.check_by_name(&gateway, &visibility, &record).await;
+        }
         Ok((filter, Some(record)))
+    }
+
+    /// Finds out whether the topic has been hidden at every SUBSCRIBE since the subscription was created, and records that.
+    async fn check_by_name(&self, gateway: &Gateway, visibility: &Visibility, record: &Record) {
+        let has = |mark| record.marks.contains(&mark);
+        let is_new = self.is_new.load(Ordering::Relaxed);
+        if !(self.may_be_by_name || has(Mark::CreatedHidden)) || (has(Mark::Visible) && !is_new) {
+            return;
+        }
+        let is_by_name = (is_new || has(Mark::CreatedHidden))
+            && !record.is_stale
+            && until(Instant::now() + TIMEOUT, gateway.is_surely_hidden(visibility)).await == Ok(true);
+        if is_by_name {
+            visibility.set_by_name();
+        }
+        let mark = if is_by_name { Mark::CreatedHidden } else { Mark::Visible };
+        if !has(mark) {
+            gateway.records.mark(&self.topic, &self.subscription, mark).await;
+        }
     }
 
     /// Records the consumer's role, or checks it against the one that the subscription serves.
@@ -228,49 +260,32 @@ impl Admission {
     /// Compares the stated filter with the stored one, and returns the one that applies.
     async fn compare(
         &self,
-        gateway: &Gateway,
-        properties: &StoredProperties,
+        gateway: &Arc<Gateway>,
+        properties: &Arc<StoredProperties>,
         stated: Filter,
         record: &Record,
     ) -> Result<Filter, RequestError> {
         let Self { topic, subscription, .. } = self;
-        let properties = match until(Instant::now() + TIMEOUT, properties.fetch(gateway)).await {
+        let properties = match until(Instant::now() + TIMEOUT, properties.admit(gateway)).await {
             Ok(properties) => properties,
             Err(error) => return self.last_known(gateway, stated, record, error).await,
         };
         let stored = text_in(&properties);
-        let is_of_consumer = stored.is_some()
-            && properties.get(STATED_BY_CONSUMER.0).is_some_and(|by| by == STATED_BY_CONSUMER.1);
-        if is_of_consumer && !record.marks.contains(&Mark::FilterOfConsumer) {
+        if is_of_consumer(&properties) && !record.marks.contains(&Mark::FilterOfConsumer) {
             gateway.records.mark(topic, subscription, Mark::FilterOfConsumer).await;
         }
         if record.filter.as_ref().map(Option::as_deref) != Some(stored) {
             gateway.records.set_filter(topic, subscription, stored).await;
         }
-        match stored {
-            Some(stored) if is_of_consumer && self.stated.as_deref() != Some(stored) => Err(Refusal(format!(
-                "the consumer that created the subscription stated the filter {stored:?}; state that one, use another \
-                 subscription, or change it with `{}`, or with `--clear` in place of the property",
-                ShellCommand::new("pulsar-admin topics update-subscription-properties")
-                    .arg(topic.base())
-                    .option("-s", subscription)
-                    .flags("-p weir.filter=FILTER")
-            )).into()),
-            Some(stored) => {
-                check_stored(stored, stated.as_ref().and_then(|stated| stated.current()).as_deref())?;
-                // Without it, the consumer keeps trying, and its delivery pauses with the reason.
-                let filter = admit(gateway, topic, stored).await.inspect_err(|error| {
-                    warn!(%topic, subscription, error = error.text, "cannot use the stored filter");
-                });
-                Ok(Some(SubscriptionFilter::stored(filter.ok().map(Some), true)))
-            }
-            None if stated.is_none() || self.is_exclusive => Ok(stated),
-            None => Err(not_stored(
-                "the subscription was created without it; set it with `pulsar-admin topics \
-                 update-subscription-properties`",
-            )
-            .into()),
-        }
+        check_joining((topic, subscription), &properties, self.stated.as_deref(), !self.is_exclusive)?;
+        let Some(stored) = stored else {
+            return Ok(stated.or_else(|| Some(SubscriptionFilter::new(FilterState::Absent))));
+        };
+        // Without it, the consumer keeps trying, and its delivery pauses with the reason.
+        let filter = admit(gateway, topic, stored).await.inspect_err(|error| {
+            warn!(%topic, subscription, %error, "cannot use the stored filter");
+        });
+        Ok(Some(SubscriptionFilter::new(filter.map_or(FilterState::Unusable, FilterState::Stored))))
     }
 
     /// Returns the filter that applies while the stored one cannot be read. The consumer keeps trying to read it.
@@ -287,19 +302,20 @@ impl Admission {
                 return Err(unavailable(error.text));
             }
             (Some(Some(known)), text) if text.as_ref().is_none_or(|text| text == known) => {
-                admit(gateway, topic, known).await.ok().map(Some)
+                admit(gateway, topic, known).await.map_or(FilterState::Unusable, FilterState::Stored)
             }
             (Some(None), Some(_)) if self.is_exclusive => return Ok(stated),
             // The answer may be out of date, so the client must retry instead of giving up.
             (_, Some(_)) => return Err(unavailable(error.text)),
             _ if is_denied(&error) => {
                 warn!(%topic, subscription, error = error.text, "ignoring any weir.filter of the subscription");
-                return Ok(None);
+                return Ok(Some(SubscriptionFilter::new(FilterState::Absent)));
             }
-            (known, None) => known.as_ref().map(|_| None),
+            (Some(_), None) => FilterState::Absent,
+            (None, None) => FilterState::Unknown,
         };
-        warn!(%topic, subscription, error = error.text, has_earlier_answer = known.is_some(), "cannot read the stored filter");
-        Ok(Some(SubscriptionFilter::stored(known, matches!(record.filter, Some(Some(_))))))
+        warn!(%topic, subscription, error = error.text, has_earlier_answer = record.filter.is_some(), "cannot read the stored filter");
+        Ok(Some(SubscriptionFilter::new(known)))
     }
 }
 

@@ -3,12 +3,14 @@
 //! The cluster does not announce a change of a subscription's properties. So a rejection is final only after a read that
 //! began when the entry already existed, and that has shown the same filter. Until then, the entry is not acknowledged, and
 //! nothing is delivered whose acknowledgement would complete it. If the filter has changed, the broker sends it again.
+//! A failed or slow read confirms nothing, however long that lasts.
 //!
 //! For example, entry 7 is rejected, and entry 8 is accepted whole. A Shared consumer gets 8 at once, and 7 is acknowledged
 //! after the next read. An Exclusive one could acknowledge 8 cumulatively, so 8 waits, and the read starts at once.
 //!
 //! A rewind after a change would need no such reads. But a consumer's later acknowledgements can undo it, a crash can prevent
-//! it, and it repeats everything that was acknowledged after the oldest open message.
+//! it, and it repeats everything that was acknowledged after the oldest open message. Nor is it enough to hold the client's
+//! acknowledgement in place of the delivery: the client can send that again after a reconnect, to an instance that holds nothing.
 
 use std::time::{Duration, Instant};
 
@@ -17,45 +19,63 @@ use weir_types::Position;
 use weir_wire::pulsar::command::MessageIdData;
 
 use super::acks::position;
+use super::properties::PATIENCE;
 use super::queue::Pause;
 
 /// Time for which rejections wait for a read if no delivery does.
 const DELAY: Duration = Duration::from_secs(2);
 
-/// The number of arriving messages that ends that delay, and the silence that does. Rejected messages count towards the
-/// broker's limit of unacknowledged ones, which is 50,000 by default, and at which it stops.
+/// The number of arriving messages that ends that delay. Rejected messages count towards the broker's limit of
+/// unacknowledged ones, which is 50,000 by default, and at which it stops.
 const MAX_DELAYED: u64 = 5000;
-const MAX_SILENCE: Duration = Duration::from_millis(100);
+
+/// The number of reads without that delay. The topic's end is known after the first, so the second confirms the backlog.
+const FIRST_READS: u8 = 2;
+
+/// The number of unconfirmed entries at which the broker gets no more permits.
+const MAX_REJECTED: usize = 10_000;
 
 /// The unconfirmed rejections of one consumer. It does no I/O.
 #[derive(Default)]
 pub(super) struct Confirmation {
-    /// The last entry for which the filter is confirmed.
+    /// The last entry for which the filter is confirmed, and the number of reads that have confirmed that filter.
     confirmed: Option<Position>,
+    reads: u8,
     /// The last entry that is known to exist, and since when.
     end: Option<(Position, Instant)>,
     /// The number of messages that have arrived since the last read began.
     arrived: u64,
-    last_arrival: Option<Instant>,
-    /// Since when the rejections have waited for a read to start.
-    waiting_since: Option<Instant>,
     rejected: Vec<MessageIdData>,
     /// Those that have become final, and are not yet sent.
     released: Vec<MessageIdData>,
     /// Whether a delivery waits.
     is_blocking: bool,
-    /// When the next read starts, if nothing else happens.
-    due: Option<Instant>,
-    is_reading: bool,
-    /// Why the last read has confirmed nothing, and when to try again.
-    failure: Option<(PauseStatus, Instant)>,
+    read: Read,
+    /// Why the last read has confirmed nothing.
+    failure: Option<PauseStatus>,
+    /// When the next read starts or this one becomes late, if nothing else happens.
+    timer: Option<Instant>,
+}
+
+/// The state of the read that confirms rejections.
+#[derive(Clone, Copy, Default)]
+enum Read {
+    #[default]
+    Unneeded,
+    /// It starts at this time, or as soon as it is urgent.
+    Delayed(Instant),
+    /// It would confirm the entries up to `end`, and counts as unanswered from `late`.
+    Running { end: Position, late: Instant },
+    /// It is running for a filter that no longer applies.
+    Outdated,
+    /// It has failed, and is repeated at this time.
+    Failed(Instant),
 }
 
 impl Confirmation {
     /// Notes an entry that has arrived, or without messages the topic's end. One read thus covers a whole backlog.
     pub(super) fn exists(&mut self, entry: Position, messages: u32, now: Instant) {
         self.arrived += u64::from(messages);
-        self.last_arrival = self.last_arrival.max((messages > 0).then_some(now));
         if self.end.is_none_or(|(end, _)| end < entry) {
             self.end = Some((entry, now));
         }
@@ -77,52 +97,82 @@ impl Confirmation {
         !self.is_blocking
     }
 
-    /// Starts a read if one is due. Returns the last entry that it confirms, and the earliest time at which it may have begun.
-    pub(super) fn start_read(&mut self, now: Instant) -> Option<(Position, Instant)> {
-        if self.rejected.is_empty() && !self.is_blocking {
-            (self.due, self.failure, self.waiting_since) = (None, None, None);
-            return None;
-        }
-        if self.is_reading {
-            return None;
-        }
-        let is_urgent = self.is_blocking || self.confirmed.is_none() || self.arrived >= MAX_DELAYED;
-        let due = match &self.failure {
-            Some((_, retry)) => *retry,
-            None if is_urgent => now,
-            None => (*self.waiting_since.get_or_insert(now) + DELAY)
-                .min(self.last_arrival.unwrap_or(now) + MAX_SILENCE),
-        };
-        self.due = Some(due).filter(|due| now < *due);
-        let end = self.end.filter(|_| self.due.is_none())?;
-        (self.is_reading, self.arrived, self.waiting_since) = (true, 0, None);
-        Some(end)
+    /// Returns whether the broker must send no more until a read succeeds.
+    pub(super) fn is_full(&self) -> bool {
+        self.rejected.len() >= MAX_REJECTED
     }
 
-    /// Ends the read, with the entry from [`start_read`](Self::start_read) if it has shown the same filter.
-    pub(super) fn end_read(&mut self, result: Result<Position, Pause>, now: Instant) {
-        (self.is_reading, self.failure) = (false, None);
-        match result {
-            Ok(end) => {
-                self.confirmed = Some(end);
-                self.released.extend(self.rejected.extract_if(.., |id| position(id) <= end));
+    /// Returns whether accepted messages wait for a read too.
+    pub(super) fn stops_delivery(&self) -> bool {
+        self.is_blocking || self.is_full()
+    }
+
+    fn is_needed(&self) -> bool {
+        self.is_blocking || !self.rejected.is_empty()
+    }
+
+    /// Starts a read if one is due. Returns the last entry that it confirms, and the earliest time at which it may have begun.
+    pub(super) fn start_read(&mut self, now: Instant) -> Option<(Position, Instant)> {
+        let is_urgent = self.stops_delivery() || self.reads < FIRST_READS || self.arrived >= MAX_DELAYED;
+        self.timer = None;
+        let due = match self.read {
+            Read::Running { late, .. } => {
+                self.timer = Some(late).filter(|late| now < *late);
+                return None;
             }
-            Err(pause) => self.failure = Some((pause.status, now + pause.delay)),
-        }
+            Read::Outdated => return None,
+            _ if !self.is_needed() => {
+                (self.read, self.failure) = (Read::Unneeded, None);
+                return None;
+            }
+            Read::Failed(due) => due,
+            Read::Unneeded | Read::Delayed(_) if is_urgent => now,
+            Read::Delayed(due) => due,
+            Read::Unneeded => {
+                self.read = Read::Delayed(now + DELAY);
+                now + DELAY
+            }
+        };
+        self.timer = Some(due).filter(|due| now < *due);
+        let (end, known) = self.end.filter(|_| self.timer.is_none())?;
+        let late = now + PATIENCE;
+        (self.read, self.arrived, self.timer) = (Read::Running { end, late }, 0, Some(late));
+        Some((end, known))
+    }
+
+    /// Ends the read. It has succeeded if it has shown the same filter.
+    pub(super) fn end_read(&mut self, result: Result<(), Pause>, now: Instant) {
+        (self.read, self.failure) = match (self.read, result) {
+            (Read::Running { end, .. }, Ok(())) => {
+                (self.confirmed, self.reads) = (Some(end), self.reads.saturating_add(1));
+                self.released.extend(self.rejected.extract_if(.., |id| position(id) <= end));
+                (Read::Unneeded, None)
+            }
+            (Read::Running { .. }, Err(pause)) => (Read::Failed(now + pause.delay), Some(pause.status)),
+            _ => (Read::Unneeded, None),
+        };
     }
 
     /// Like [`screen`](Self::screen), after the filter has changed. Returns the entries that must be evaluated again.
+    /// Nothing is confirmed for the new filter.
     pub(super) fn withdraw(&mut self, rejections: &mut Vec<MessageIdData>) -> Vec<Position> {
         self.screen(rejections);
+        (self.confirmed, self.reads, self.failure) = (None, 0, None);
+        self.read = match self.read {
+            Read::Running { .. } | Read::Outdated => Read::Outdated,
+            Read::Unneeded | Read::Delayed(_) | Read::Failed(_) => Read::Unneeded,
+        };
         self.rejected.drain(..).map(|id| position(&id)).collect()
     }
 
     pub(super) fn next_timer(&self) -> Option<Instant> {
-        self.due
+        self.timer
     }
 
-    pub(super) fn pause_status(&self) -> Option<PauseStatus> {
-        self.failure.as_ref().map(|(status, _)| status.clone())
+    /// Returns why rejections wait for longer than usual, if they do.
+    pub(super) fn failure(&self, now: Instant, unanswered: impl FnOnce() -> String) -> Option<PauseStatus> {
+        let is_late = matches!(self.read, Read::Running { late, .. } if late <= now) && self.is_needed();
+        self.failure.clone().or_else(|| is_late.then(|| PauseStatus::unavailable(unanswered())))
     }
 }
 
@@ -143,10 +193,8 @@ mod tests {
         rejections.iter().map(|id| id.entry_id).collect()
     }
 
-    fn confirmed_up_to(entry: u64, now: Instant) -> Confirmation {
-        let mut confirmation = Confirmation::default();
-        confirmation.end_read(Ok(at(entry)), now);
-        confirmation
+    fn confirmed_up_to(entry: u64) -> Confirmation {
+        Confirmation { confirmed: Some(at(entry)), reads: FIRST_READS, ..Confirmation::default() }
     }
 
     #[test]
@@ -156,15 +204,24 @@ mod tests {
         assert_eq!(confirmation.start_read(now), Some((at(0), now)));
         assert!(reject(&mut confirmation, &[1], now).is_empty());
         assert_eq!(confirmation.start_read(now + DELAY), None);
-        confirmation.end_read(Ok(at(0)), now);
+        confirmation.end_read(Ok(()), now);
         assert_eq!(reject(&mut confirmation, &[], now), [0]);
         assert_eq!(confirmation.withdraw(&mut vec![whole(at(2))]), [at(1), at(2)]);
     }
 
     #[test]
+    fn read_for_an_earlier_filter_confirms_nothing() {
+        let (mut confirmation, now) = (Confirmation::default(), Instant::now());
+        reject(&mut confirmation, &[0], now);
+        confirmation.start_read(now).unwrap();
+        assert_eq!(confirmation.withdraw(&mut Vec::new()), [at(0)]);
+        confirmation.end_read(Ok(()), now);
+        assert!(reject(&mut confirmation, &[0], now).is_empty() && confirmation.start_read(now).is_some());
+    }
+
+    #[test]
     fn backlog_and_accepted_entries_need_no_read() {
-        let now = Instant::now();
-        let mut confirmation = confirmed_up_to(1000, now);
+        let (mut confirmation, now) = (confirmed_up_to(1000), Instant::now());
         assert_eq!(reject(&mut confirmation, &[5, 1000], now), [5, 1000]);
         assert!(confirmation.allows(at(6), false, true) && confirmation.allows(at(1001), true, true));
         assert_eq!((confirmation.start_read(now + DELAY), confirmation.next_timer()), (None, None));
@@ -179,42 +236,63 @@ mod tests {
             (true, true, 1, false, false),
             (false, false, 2, false, false),
         ] {
-            let mut confirmation = confirmed_up_to(0, now);
+            let mut confirmation = confirmed_up_to(0);
             reject(&mut confirmation, &[1], now);
             confirmation.exists(at(2), messages, now);
             assert_eq!(confirmation.allows(at(2), is_whole, is_ordered), is_allowed);
-            let read = Some((at(2), now));
             if is_delayed {
                 assert_eq!(
                     (confirmation.start_read(now), confirmation.next_timer()),
-                    (None, Some(now + MAX_SILENCE))
+                    (None, Some(now + DELAY))
                 );
             }
-            assert_eq!(confirmation.start_read(if is_delayed { now + MAX_SILENCE } else { now }), read);
+            assert_eq!(
+                confirmation.start_read(if is_delayed { now + DELAY } else { now }),
+                Some((at(2), now))
+            );
         }
     }
 
     #[test]
-    fn steady_rejections_share_one_read() {
-        let start = Instant::now();
-        let mut confirmation = confirmed_up_to(0, start);
-        let first = (0..100).find(|step| {
-            let now = start + MAX_SILENCE / 2 * *step;
-            reject(&mut confirmation, &[u64::from(*step) + 1], now);
-            confirmation.start_read(now).is_some()
-        });
-        assert_eq!(first.map(|step| MAX_SILENCE / 2 * step), Some(DELAY));
+    fn steady_and_sparse_rejections_share_one_read() {
+        for interval in [Duration::from_millis(50), Duration::from_millis(500)] {
+            let (mut confirmation, start) = (confirmed_up_to(0), Instant::now());
+            let first = (0..100).find(|step| {
+                let now = start + interval * *step;
+                reject(&mut confirmation, &[u64::from(*step) + 1], now);
+                confirmation.start_read(now).is_some()
+            });
+            assert_eq!(first.map(|step| interval * step), Some(DELAY));
+        }
     }
 
     #[test]
-    fn failed_read_is_reported_and_repeated() {
+    fn late_or_failed_read_is_reported_and_repeated() {
         let (mut confirmation, now) = (Confirmation::default(), Instant::now());
+        let reason =
+            |it: &Confirmation, now| it.failure(now, || "late".to_owned()).map(|status| status.reason);
         reject(&mut confirmation, &[0], now);
         confirmation.start_read(now).unwrap();
+        assert_eq!(
+            (reason(&confirmation, now), reason(&confirmation, now + PATIENCE)),
+            (None, Some("late".into()))
+        );
         let status = PauseStatus::unavailable("denied".to_owned());
         confirmation.end_read(Err(Pause { status, delay: DELAY, is_failing: false }), now);
         assert!(reject(&mut confirmation, &[], now).is_empty() && confirmation.start_read(now).is_none());
-        assert_eq!(confirmation.pause_status().unwrap().reason, "denied");
+        assert_eq!(reason(&confirmation, now).unwrap(), "denied");
         assert!(confirmation.start_read(now + DELAY).is_some());
+    }
+
+    #[test]
+    fn too_many_unconfirmed_entries_stop_delivery_until_a_read_succeeds() {
+        let (mut confirmation, now) = (Confirmation::default(), Instant::now());
+        reject(&mut confirmation, &Vec::from_iter(1..MAX_REJECTED as u64), now);
+        assert!(!confirmation.stops_delivery());
+        reject(&mut confirmation, &[MAX_REJECTED as u64], now);
+        assert!(confirmation.is_full() && confirmation.stops_delivery());
+        confirmation.start_read(now).unwrap();
+        confirmation.end_read(Ok(()), now);
+        assert!(!confirmation.stops_delivery());
     }
 }

@@ -103,7 +103,7 @@ impl Consumer {
                 request.consumer_name(),
                 role.as_deref(),
             ),
-            admission: Admission::new(gateway, &topic, &request, role)?,
+            admission: Admission::new(gateway, &topic, &request, (role, client))?,
             filter: None,
             unsubscribe_guard: None,
             schedule: gateway.workers.schedule_of(&topic),
@@ -264,7 +264,8 @@ impl Consumer {
         let applied = self.filtered.as_ref().and_then(|filtered| filtered.chain.as_ref()?.consumer_filter());
         let has_new_filter = applied.map(Arc::as_ptr) != filter.as_ref().map(Arc::as_ptr);
         let leaves_filter = has_new_filter && applied.is_some() && applied != filter.as_ref();
-        if self.generation.replace(generation) != Some(generation) || has_new_filter {
+        let needs_queue = self.filtered.is_none() && self.may_have_stored_filter();
+        if self.generation.replace(generation) != Some(generation) || has_new_filter || needs_queue {
             let name = &self.request.subscription;
             let current = gateway.bindings.policy(&self.topic, self.admission.role.as_deref());
             self.is_outdated |= !self.admission.keeps(current, self.filtered.is_some());
@@ -275,10 +276,7 @@ impl Consumer {
                 gateway.bindings.observations().add_filtered(chain, &self.topic, subscription);
             }
             if self.filtered.is_none()
-                && (chain.is_some()
-                    || self.is_outdated
-                    || self.filter.is_some()
-                    || self.may_hold_rewritten(gateway))
+                && (chain.is_some() || self.is_outdated || needs_queue || self.may_hold_rewritten(gateway))
             {
                 self.start_filtering(gateway, memory);
             }
@@ -307,6 +305,12 @@ impl Consumer {
             let filtered = self.start_filtering(gateway, memory);
             filtered.report(Event::Filtered(filtered.circumstances()));
         }
+    }
+
+    /// Returns whether its subscription had a filter at the last read, or has never been read.
+    fn may_have_stored_filter(&self) -> bool {
+        let (Some(filter), Some(stored)) = (&self.filter, &self.admission.stored) else { return false };
+        stored.has_filter() || filter.needs_reads()
     }
 
     fn may_hold_rewritten(&self, gateway: &Gateway) -> bool {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use weir_filter::consumer_filter::text_in;
 use weir_filter::{
     Chain, OnFailure, Panicked, PauseReason, PauseStatus, Paused, Pinned, SubscriptionSchedule,
     TopicSchedule, Worker,
@@ -15,12 +16,13 @@ use weir_pipeline::{
     SubscriptionContext, TaskAction, WaitReason,
 };
 use weir_pulsar_common::RequestError;
-use weir_types::{Domain, Field};
+use weir_types::{Domain, Field, Position};
 use weir_wire::pulsar::codec::MAX_UNCOMPRESSED_SIZE;
 use weir_wire::pulsar::entry::{self, Entry, Origin};
 
+use super::properties::StoredProperties;
 use super::queue::{ChainTraits, Evaluated, Pause, Tasks, Work};
-use super::stored_filter::{StoredProperties, SubscriptionFilter};
+use super::stored_filter::SubscriptionFilter;
 use super::subscriptions::Subscription;
 use crate::Gateway;
 use crate::cluster::index_acks::IndexAckSupport;
@@ -76,6 +78,10 @@ impl Pause {
     }
 }
 
+fn check_same(is_same: bool) -> Result<(), Pause> {
+    is_same.ok_or_else(|| Pause::because("the subscription's filter has changed".to_owned()))
+}
+
 impl From<Paused> for Pause {
     fn from(paused: Paused) -> Self {
         let is_failing = matches!(paused.reason, PauseReason::CircuitOpen { .. });
@@ -99,7 +105,7 @@ impl Evaluator {
     /// Returns the properties that the cluster stores with the subscription. A consumer need not repeat them.
     async fn stored_properties(&self) -> Result<Properties, RequestError> {
         match &self.stored_properties {
-            Some((stored, since)) => stored.get(&self.gateway, *since).await,
+            Some((stored, since)) => stored.fresh(&self.gateway, *since).await,
             None => Ok(Arc::default()),
         }
     }
@@ -144,26 +150,31 @@ impl Evaluator {
         evaluated.unwrap_or_else(|pause| Evaluated { pause: Some(pause), ..Evaluated::default() })
     }
 
-    /// Like [`check_current`](Self::check_current), with a read of the stored filter that began at `since` or later.
-    pub(crate) async fn confirm(&self, chain: Option<&Chain>, since: Instant) -> Result<(), Pause> {
-        if let Some((stored, first)) = &self.stored_properties {
-            stored.refresh(&self.gateway, since.max(*first)).await;
-        }
-        self.check_current(chain).await
+    /// Succeeds only if a read shows the stored filter of `chain`, and has begun when the entry `end` was known to exist.
+    pub(crate) async fn confirm(&self, chain: Option<&Chain>, end: (Position, Instant)) -> Result<(), Pause> {
+        let (stored, since) = self.stored_properties.as_ref().expect("a stored filter has stored properties");
+        let properties = stored.confirm(&self.gateway, end, *since).await?;
+        self.check_current(chain).await?;
+        check_same(text_in(&properties) == chain.and_then(Chain::consumer_filter).map(|filter| filter.text()))
     }
 
-    /// Fails if the subscription may have other filters than those of `chain`.
+    /// Fails if the subscription is known to have other filters than those of `chain`, or none are known.
     async fn check_current(&self, chain: Option<&Chain>) -> Result<(), Pause> {
         if let Some(reason) = self.gateway.shared_state.stale_reason() {
             return Err(Pause::because(reason));
         }
-        let Some(filter) = self.filter.as_ref().filter(|filter| filter.is_stored) else { return Ok(()) };
-        let Subscription { topic, name, .. } = &*self.subscription;
-        let current = filter.follow(&self.gateway, (topic, name), self.stored_properties().await).await?;
-        if current.as_ref() != chain.and_then(Chain::consumer_filter) {
-            return Err(Pause::because("the subscription's filter has changed".to_owned()));
-        }
-        Ok(())
+        let (Some(filter), Some((stored, since))) = (&self.filter, &self.stored_properties) else {
+            return Ok(());
+        };
+        let current = if filter.needs_reads() || stored.has_filter() {
+            let Subscription { topic, name, .. } = &*self.subscription;
+            let fresh = stored.fresh(&self.gateway, *since).await;
+            // A slow admin API must still be followed, so an answer counts even if it is no longer fresh.
+            filter.follow(&self.gateway, (topic, name), stored.latest(*since).unwrap_or(fresh)).await?
+        } else {
+            filter.current()
+        };
+        check_same(current.as_ref() == chain.and_then(Chain::consumer_filter))
     }
 
     async fn accept(self: Arc<Self>, mut work: Work) -> Result<Evaluated, Pause> {

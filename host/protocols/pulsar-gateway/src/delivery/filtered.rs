@@ -23,11 +23,12 @@ use super::confirmation::Confirmation;
 use super::evaluation::Evaluator;
 use super::memory::{Memory, Shortage};
 use super::queue::{DeadLetters, Dispatch, Evaluated, Form, Layout, Pause, Queue, Received, Rules};
+use super::stored_filter::FilterState;
 use super::subscriptions::ConsumerStatus;
 use super::surplus::Surplus;
 use super::tail::{Search, Tail};
 use super::witness::SearchError;
-use super::{advice, dead_letter, witness};
+use super::{advice, dead_letter, properties, witness};
 use crate::cluster::broker_settings::Warning;
 use crate::cluster::credentials::Credentials;
 use crate::stream::Outbound;
@@ -78,7 +79,7 @@ pub(crate) struct Filtered {
     searched: Option<Position>,
     running: RunningJobs,
     /// Permits that wait while the broker is tested for index acknowledgements. Those would not restart a consumer that
-    /// has reached its limit of unacknowledged messages meanwhile.
+    /// has reached its limit of unacknowledged messages meanwhile. They also wait while `confirmation` is full.
     unsent_permits: u32,
     /// Until when the dead letters that are being published count as a job that soon frees memory.
     letters_due: Option<Instant>,
@@ -104,7 +105,7 @@ pub(crate) enum ConsumerEvent {
     Published(Result<(), String>),
     Recorded(Mark),
     Timer,
-    Confirmed(Result<Position, Pause>),
+    Confirmed(Result<(), Pause>),
     IndexAckSupport(bool),
     Tail(Result<Tail, String>, (u64, u64)),
     Witness(Result<Box<witness::Found>, SearchError>, u64),
@@ -181,8 +182,8 @@ impl Filtered {
 
     /// Returns whether its rejections need a [`Confirmation`].
     fn has_stored_filter(&self) -> bool {
-        self.evaluator.filter.as_ref().is_some_and(|filter| filter.is_stored)
-            && self.chain.as_ref().is_some_and(|chain| chain.consumer_filter().is_some())
+        self.chain.as_ref().is_some_and(|chain| chain.consumer_filter().is_some())
+            && self.evaluator.filter.as_ref().is_some_and(|it| !matches!(it.state(), FilterState::Stated(_)))
     }
 
     /// Drops the results for all entries that the client has not received.
@@ -419,13 +420,11 @@ impl Filtered {
             jobs.spawn(async move { event(search.await) });
         }
         self.deliver(to_client, now);
-        if let Some((end, since)) = self.confirmation.start_read(now) {
+        if let Some(end) = self.confirmation.start_read(now) {
             self.wants_end = true;
             let (evaluator, chain) = (Arc::clone(&self.evaluator), self.chain.clone());
             jobs.spawn(async move {
-                event(ConsumerEvent::Confirmed(
-                    evaluator.confirm(chain.as_deref(), since).await.map(|()| end),
-                ))
+                event(ConsumerEvent::Confirmed(evaluator.confirm(chain.as_deref(), end).await))
             });
         }
         if let Some(test) = self.test_index_acks(credentials) {
@@ -462,7 +461,7 @@ impl Filtered {
             });
         }
         self.report_memory();
-        self.publish_status();
+        self.publish_status(now);
     }
 
     fn notice_changes(&mut self, now: Instant) {
@@ -602,9 +601,8 @@ impl Filtered {
             if to_client.is_backed_up() {
                 return None;
             }
-            let is_whole = || delivery.accepted.count(delivery.entry.messages) == delivery.entry.messages;
             if has_stored_filter
-                && !self.confirmation.allows(delivery.entry.position(), is_whole(), is_ordered)
+                && !self.confirmation.allows(delivery.entry.position(), delivery.is_whole(), is_ordered)
             {
                 return None;
             }
@@ -636,21 +634,27 @@ impl Filtered {
             to_broker.send(self.redelivery(returned));
         }
         self.unsent_permits = self.unsent_permits.saturating_add(output.permits);
-        if self.unsent_permits > 0 && !self.running.index_acks {
+        if self.unsent_permits > 0 && !self.running.index_acks && !self.confirmation.is_full() {
             to_broker
                 .send(CommandFlow { consumer_id, message_permits: std::mem::take(&mut self.unsent_permits) });
         }
     }
 
-    fn publish_status(&mut self) {
+    fn publish_status(&mut self, now: Instant) {
         if self.queue.take_queue_advice() {
             self.evaluator.subscription.advise(advice::SMALL_QUEUE);
         }
         let risk = self.acks.risk();
+        let mut failure =
+            self.confirmation.failure(now, || properties::unanswered(&self.evaluator.gateway).text);
+        let stopped = failure.take_if(|_| self.confirmation.stops_delivery());
+        let held = failure.map(|it| format!("rejected messages stay unacknowledged: {}", it.reason));
         let status = ConsumerStatus {
-            paused: self.queue.pause_status().or_else(|| self.confirmation.pause_status()),
+            paused: self.queue.pause_status().or(stopped),
             withheld: self.queue.waiting_messages(),
-            warning: advice::join(self.tail_warning.clone().into_iter().chain(risk.map(str::to_owned))),
+            warning: advice::join(
+                self.tail_warning.clone().into_iter().chain(risk.map(str::to_owned)).chain(held),
+            ),
         };
         if status != self.status {
             let subscription = &self.evaluator.subscription;

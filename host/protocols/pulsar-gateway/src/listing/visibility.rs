@@ -39,15 +39,32 @@ impl Gateway {
             return Ok(false);
         }
         difference?;
-        let request = visibility.request();
-        let shared = self.visibility_checks.topics.get_or(request.namespace.clone(), Latest::default);
-        let (_, listed) = shared.since(Instant::now(), self.topics_of_all_instances(&request)).await?;
+        let listed = self.current_topics(visibility).await?;
         let check = |index| async move { visibility.is_hidden_in(Instances::Several, &index).await };
         if listed.serve::<_, RequestError, _>(false, check).await? {
             return Ok(true);
         }
         let versions = listed.versions_of_properties(visibility.topic()).await?;
         Ok(visibility.is_hidden_with(Instances::Several, versions).await? || visibility.was_left_out())
+    }
+
+    /// Returns whether no instance can list the topic for the client now. Fails if that cannot be known.
+    pub(crate) async fn is_surely_hidden(&self, visibility: &Visibility) -> Result<bool, RequestError> {
+        if !visibility.can_be_hidden(Instances::Several).await? || self.listing_difference().await?.is_some()
+        {
+            return Ok(false);
+        }
+        let listed = self.current_topics(visibility).await?;
+        let check = |index| async move { visibility.is_surely_hidden_in(Instances::Several, &index).await };
+        // Another instance may know other properties of the topic.
+        Ok(listed.serve::<_, RequestError, _>(false, check).await?
+            && listed.versions_of_properties(visibility.topic()).await?.is_empty())
+    }
+
+    async fn current_topics(&self, visibility: &Visibility) -> Result<Listed, RequestError> {
+        let request = visibility.request();
+        let shared = self.visibility_checks.topics.get_or(request.namespace.clone(), Latest::default);
+        Ok(shared.since(Instant::now(), self.topics_of_all_instances(&request)).await?.1)
     }
 
     /// Applies the changes that other instances have made, and returns how one of them still lists differently.

@@ -70,7 +70,7 @@ impl Relay {
         }
         match consumer.and_then(|consumer| self.check_id(consumer)) {
             // Without room, `request` refuses it.
-            Ok(consumer) if consumer.admission.states_filter() && self.has_room_for_request() => {
+            Ok(consumer) if consumer.admission.needs_first_step() && self.has_room_for_request() => {
                 let permitted = self.ask_permission(&consumer.topic);
                 let check = consumer.admission.clone().before_subscribe(Arc::clone(&self.gateway), permitted);
                 let (gateway, topic, name) =
@@ -81,7 +81,9 @@ impl Relay {
                     stated.filter(|it| it.key == PROPERTY).map(|it| it.value.trim()).max().map(str::to_owned);
                 let check = async move {
                     let admitted = check.await?;
-                    gateway.check_new_filter(&topic, &name, &text.unwrap_or_default()).await?;
+                    if let Some(text) = text {
+                        gateway.check_new_filter(&topic, &name, &text).await?;
+                    }
                     Ok(admitted)
                 };
                 let frame = match consumer.admission.properties_to_store() {
@@ -161,8 +163,10 @@ impl Relay {
         if !consumer.admission.has_record && !consumer.admission.needs_role() {
             return self.accept(consumer, bytes);
         }
-        let check =
-            consumer.admission.clone().after_subscribe(Arc::clone(&self.gateway), consumer.filter.clone());
+        consumer.unsubscribe_guard = self.unsubscribe_guard(&consumer);
+        let visibility = consumer.unsubscribe_guard.as_ref().map(|guard| guard.visibility().clone());
+        let (gateway, stated) = (Arc::clone(&self.gateway), consumer.filter.clone());
+        let check = consumer.admission.clone().after_subscribe(gateway, stated, visibility);
         self.hold(consumer, HeldFrame::Success(Bytes::copy_from_slice(bytes)), check);
     }
 
@@ -202,7 +206,6 @@ impl Relay {
         }
         self.gateway.bindings.refusals().admitted(&consumer.admission.applicant());
         self.gateway.listing.record_subscription(&self.client, consumer.subscription_properties());
-        consumer.unsubscribe_guard = self.unsubscribe_guard(&consumer);
         if consumer.needs_topic_end() {
             self.request_positions(consumer.id, consumer.serial);
         }

@@ -4,9 +4,9 @@ use weir_wire::pulsar::command::{CommandCloseConsumer, CommandSubscribe, KeyValu
 
 use super::script::{Connection, Script, receive, subscribe};
 
-const WANTED: &str = "cel: key == 'wanted'";
+pub(super) const WANTED: &str = "cel: key == 'wanted'";
 
-fn storing(filter: &str) -> String {
+pub(super) fn storing(filter: &str) -> String {
     json!({ "weir.filter": filter }).to_string()
 }
 
@@ -16,7 +16,7 @@ fn stating(filter: &str) -> CommandSubscribe {
 }
 
 /// Returns a consumer that the broker has accepted, and for which the gateway now asks the admin API.
-async fn accepted(script: &Script) -> Connection {
+pub(super) async fn accepted(script: &Script) -> Connection {
     let mut connection = script.connect().await;
     connection.client.send(subscribe(SubType::Shared)).await;
     connection.accept().await;
@@ -57,10 +57,11 @@ async fn misleading_expression_is_refused_unless_the_subscription_stores_it() {
 }
 
 #[tokio::test]
-async fn missing_class_is_final_only_if_it_is_known_not_to_be_the_stored_filter() {
+async fn missing_class_is_final_only_if_the_subscription_cannot_have_used_it() {
     let script = Script::with(|_| {}).await;
     for (status, stored, code) in [
         (200, "my.Late", ServerError::ServiceNotReady),
+        (200, "", ServerError::ServiceNotReady),
         (503, "", ServerError::ServiceNotReady),
         (200, "my.Other", ServerError::NotAllowedError),
         (403, "", ServerError::NotAllowedError),
@@ -98,67 +99,6 @@ async fn consumer_whose_filter_differs_from_the_stored_one_is_closed() {
     assert_eq!(request, "GET /admin/v2/persistent/public/default/t/subscription/s/properties HTTP/1.1");
     assert!(receive!(connection.client, Error).message.contains(WANTED));
     assert_eq!(receive!(connection.broker, CloseConsumer).consumer_id, 1);
-}
-
-#[tokio::test]
-async fn stored_filter_applies_and_outlasts_an_outage_of_the_admin_api() {
-    let script = Script::with(|_| {}).await;
-    for (status, body) in [(200, storing(WANTED)), (503, String::new())] {
-        let mut connection = accepted(&script).await;
-        script.answer_admin(status, &body).await;
-        connection.start(100).await;
-        connection.deliver(0, &["other", "wanted"]).await;
-        script.answer_admin(status, &body).await;
-        assert_eq!(script.with_admin(status, &body, connection.client.keys()).await, ["wanted"]);
-    }
-}
-
-#[tokio::test]
-async fn nothing_is_delivered_while_the_stored_filter_is_unknown() {
-    let script = Script::with(|_| {}).await;
-    let mut connection = accepted(&script).await;
-    script.answer_admin(503, "").await;
-    connection.start(100).await;
-    connection.deliver(0, &["other", "wanted"]).await;
-    script.answer_admin(503, "").await;
-    assert!(script.pause_reason().await.contains("properties"));
-    connection.assert_quiet().await;
-    assert_eq!(script.with_admin(200, &storing(WANTED), connection.client.keys()).await, ["wanted"]);
-}
-
-#[tokio::test]
-async fn entries_that_an_outdated_filter_has_rejected_are_evaluated_again() {
-    for kind in [SubType::Shared, SubType::Exclusive, SubType::KeyShared] {
-        let (script, old, new) =
-            (Script::with(|_| {}).await, storing(WANTED), storing("cel: key != 'other'"));
-        let mut connection = script.connect().await;
-        script.with_admin(200, &old, connection.subscribe(subscribe(kind))).await;
-        connection.deliver(0, &["other"]).await;
-        assert_eq!(script.with_admin(200, &old, connection.broker.acknowledged()).await, [0]);
-
-        // The batch must wait too, because its acknowledgement would complete its rejected message.
-        connection.deliver(1, &["new"]).await;
-        connection.deliver(2, &["new", "wanted"]).await;
-        // One failure confirms nothing.
-        script.answer_admin(503, "").await;
-        if kind == SubType::KeyShared {
-            script.with_admin(200, &new, async { receive!(connection.broker, CloseConsumer) }).await;
-            receive!(connection.client, CloseConsumer);
-            continue;
-        }
-        let request = async { receive!(connection.broker, RedeliverUnacknowledgedMessages) };
-        let request = script.with_admin(200, &new, request).await;
-        let entries = Vec::from_iter(request.message_ids.iter().map(|id| id.entry_id));
-        assert_eq!(entries, if kind == SubType::Shared { vec![1] } else { vec![] });
-        if kind == SubType::Shared {
-            assert_eq!(connection.client.keys().await, ["new", "wanted"]);
-        } else {
-            // It was on its way, and a cumulative acknowledgement of it would complete the others.
-            connection.deliver(3, &["wanted"]).await;
-        }
-        connection.deliver(1, &["new"]).await;
-        assert_eq!(connection.client.keys().await, ["new"]);
-    }
 }
 
 #[tokio::test]

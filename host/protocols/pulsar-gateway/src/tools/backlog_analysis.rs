@@ -9,7 +9,8 @@ use weir_types::{Position, TopicName};
 
 use super::cursor::Cursor;
 use crate::Gateway;
-use crate::delivery::stored_filter::{admit, fetch_properties};
+use crate::delivery::properties::find_properties;
+use crate::delivery::stored_filter::admit;
 
 /// Maximum number of entries per analysis. Pulsar: `subscriptionBacklogScanMaxEntries`.
 const MAX_ANALYZED_ENTRIES: u64 = 10_000;
@@ -30,11 +31,15 @@ impl Gateway {
     ) -> Result<BacklogAnalysis, ToolError> {
         let cursor = Cursor::fetch(&self.rest, topic, subscription).await?;
         let cursor = cursor.ok_or_else(|| ToolError::SubscriptionNotFound(subscription.to_owned()))?;
-        let properties = fetch_properties(self, topic, subscription).await?;
+        let properties = find_properties(self, topic, subscription).await?;
+        let properties =
+            properties.ok_or_else(|| ToolError::SubscriptionNotFound(subscription.to_owned()))?;
         let consumer_filter = match text_in(&properties)
             .filter(|_| self.consumer_filters.allowed() != Allowed::Off)
         {
-            Some(text) => Some(admit(self, topic, text).await?),
+            Some(text) => {
+                Some(admit(self, topic, text).await.map_err(weir_pulsar_common::RequestError::from)?)
+            }
             None => self.subscriptions.get(topic, subscription).and_then(|served| served.consumer_filter()),
         };
         let policy = self.policy_of(topic, subscription).await;

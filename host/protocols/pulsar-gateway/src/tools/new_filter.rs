@@ -4,7 +4,7 @@ use weir_filter::consumer_filter::{Refusal, check_new_expression, text_in};
 use weir_types::TopicName;
 
 use crate::Gateway;
-use crate::delivery::stored_filter::find_properties;
+use crate::delivery::properties::find_properties;
 
 impl Gateway {
     /// Checks the expression of a filter, unless the subscription stores it already.

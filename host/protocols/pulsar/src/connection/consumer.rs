@@ -215,8 +215,13 @@ impl Connection<'_> {
             origin: self.origin.clone(),
             budget: self.share.clone(),
         };
+        let is_new = topic.subscription_properties(&request.subscription).is_err();
         let (consumer, deliveries) = self.join(&topic, options).await?;
         self.service.listing.record_subscription(&self.client, subscription_properties);
+        let unsubscribe_guard = match durable {
+            true => self.unsubscribe_guard(&topic, &request.subscription, is_new).await?,
+            false => None,
+        };
         let closed_by_client = Arc::new(AtomicBool::new(false));
         let is_close_sent = Arc::new(AtomicBool::new(false));
         let task = DeliveryTask {
@@ -234,18 +239,8 @@ impl Connection<'_> {
         let notified = CancellationToken::new();
         let task = task.run(deliveries, topic_recreated, notified.clone().drop_guard());
         let delivery_task = tokio::spawn(self.panics.watch("the deliveries of a consumer", task));
-        let (listing, kept) = (&self.service.listing, self.service.broker.kept_subscriptions());
-        let guard = || {
-            UnsubscribeGuard::new(
-                listing,
-                kept,
-                (&self.client, self.kind),
-                topic.name(),
-                &request.subscription,
-            )
-        };
         Ok(ConsumerHandle {
-            unsubscribe_guard: durable.then(guard).flatten(),
+            unsubscribe_guard,
             consumer,
             topic: topic.name().clone(),
             subscription: request.subscription,
@@ -259,6 +254,27 @@ impl Connection<'_> {
             is_close_sent,
             _lease: lease,
         })
+    }
+
+    /// Returns the guard for a new consumer of a durable subscription. `is_new` if it has created that.
+    async fn unsubscribe_guard(
+        &self,
+        topic: &Arc<Topic>,
+        subscription: &str,
+        is_new: bool,
+    ) -> Result<Option<UnsubscribeGuard>, RequestError> {
+        let (listing, kept) = (&self.service.listing, self.service.broker.kept_subscriptions());
+        let guard =
+            UnsubscribeGuard::new(listing, kept, (&self.client, self.kind), topic.name(), subscription);
+        if let Some(visibility) = guard.as_ref().map(UnsubscribeGuard::visibility) {
+            let is_hidden = async {
+                listing.can_hide() && Box::pin(visibility.is_surely_hidden()).await.unwrap_or(false)
+            };
+            if topic.check_by_name(subscription, is_new, is_hidden).await.map_err(refusal)? {
+                visibility.set_by_name();
+            }
+        }
+        Ok(guard)
     }
 
     /// Adds a consumer to its subscription, in the place of any whose connection is dead.

@@ -89,6 +89,11 @@ impl Form {
 }
 
 impl Delivery {
+    /// Returns whether all messages of the entry are accepted.
+    pub(crate) fn is_whole(&self) -> bool {
+        self.accepted.count(self.entry.messages) == self.entry.messages
+    }
+
     /// Prepares the delivery of the accepted messages to the consumer with this id.
     pub(super) fn new(mut entry: Received, outbound: &OutboundEntry, id: u64, form: Form) -> Self {
         let masked = PartialBatches::Masked { counts_empty_slots: true };

@@ -7,6 +7,7 @@
 mod cases;
 mod client;
 mod known;
+mod stored_filter;
 
 use std::collections::{HashMap, HashSet};
 
@@ -19,6 +20,7 @@ use weir_wire::pulsar::command::{AckType, CommandAck};
 
 use self::client::{Client, Library, Message};
 use self::known::{History, Origin, Setting};
+use self::stored_filter::{StoredFilter, StoredStep};
 use super::*;
 use crate::delivery::acks::{self, Acks, Effects, Event, individual};
 use crate::delivery::batch_form::{Circumstances, Subscriber};
@@ -69,6 +71,7 @@ enum Step {
         is_received: bool,
     },
     Change(Setting),
+    Stored(StoredStep),
 }
 
 /// What becomes of the client's collected acknowledgements in a reconnect.
@@ -99,6 +102,8 @@ struct Case {
     setting: Setting,
     /// Whether an earlier consumer has acknowledged by index.
     follows_index_acks: bool,
+    /// Whether the subscription stores the filter. `setting` is then only what the gateway has last read.
+    is_stored: bool,
 }
 
 /// The gateway's state for one connection.
@@ -116,6 +121,8 @@ struct Connection {
     /// For each entry, what held when the broker last sent it: whether it could be rewritten, and which of its messages
     /// the client had reported as acknowledged.
     dispatched: HashMap<usize, (bool, Vec<Id>)>,
+    /// Present if the subscription stores the filter.
+    stored: Option<StoredFilter>,
 }
 
 struct World {
@@ -137,6 +144,8 @@ struct World {
     broker_permits: i64,
     /// The messages that a filter has rejected or the gateway has quarantined.
     withheld: HashSet<Id>,
+    /// Whether the filter that the cluster stores now rejects the disputed messages.
+    stored_rejects: bool,
     // The client and the application.
     client: Client,
     client_permits: i64,
@@ -163,6 +172,7 @@ impl World {
         let mut world = Self {
             unacked: all_ids(&case.fates).collect(),
             setting: case.setting,
+            stored_rejects: case.setting.rejects_disputed,
             client: Client::new(case.library),
             case,
             now: Instant::now(),
@@ -248,6 +258,7 @@ impl World {
                 self.setting = setting;
                 self.connection.is_outdated = true;
             }
+            Step::Stored(step) => self.stored_step(step),
         }
         self.advance();
     }
@@ -264,6 +275,10 @@ impl World {
             self.step(Step::Wait(if round < 30 { 1 } else { 60 }));
             self.step(Step::Deliver);
             self.step(Step::Publish { succeeds: true });
+            if self.case.is_stored {
+                self.step(Step::Stored(StoredStep::Serve));
+                self.step(Step::Stored(StoredStep::Answer { succeeds: true }));
+            }
             while !self.taken.is_empty() {
                 self.step(Step::Finish { nth: 0, succeeds: true });
             }
@@ -422,6 +437,7 @@ impl World {
             may_hold_rewritten: subscriber.may_hold_rewritten(),
             acks: Acks::subscribed(subscriber),
             is_outdated: true,
+            stored: self.case.is_stored.then(StoredFilter::default),
             ..Connection::default()
         };
         self.connections += 1;
@@ -536,18 +552,32 @@ impl World {
         }
         let Effects { redeliveries, resend, .. } = self.report(Event::Tick);
         redeliveries.iter().for_each(|positions| self.take_back(positions));
-        let Connection { acks, queue: Some(queue), work, letters, .. } = &mut self.connection else { return };
+        let Connection { acks, queue: Some(queue), work, letters, stored, .. } = &mut self.connection else {
+            return;
+        };
         if let Some((delivery, form)) = resend {
             queue.repeat(delivery, form);
         }
         *work = work.take().or_else(|| queue.work(self.now));
         *letters = letters.take().or_else(|| queue.dead_letters());
         let mut sent = Vec::new();
+        let is_ordered = queue.is_ordered();
+        if let Some(stored) = stored {
+            stored.confirmation.screen(queue.rejections());
+        }
         queue.deliver(|delivery| {
+            if stored.as_mut().is_some_and(|it| {
+                !it.confirmation.allows(delivery.entry.position(), delivery.is_whole(), is_ordered)
+            }) {
+                return None;
+            }
             let (command, permits) = acks.deliver(delivery, self.now)?;
             sent.push((Received::new(command, &delivery.bytes), delivery.layout));
             Some(permits)
         });
+        if let Some(stored) = stored {
+            stored.start_read(self.setting.rejects_disputed, self.now);
+        }
         check_indexes(queue);
         let (output, mark) = (queue.output(self.now), acks.forms().unrecorded().first().copied());
         self.broker_permits += i64::from(output.permits);
@@ -586,7 +616,13 @@ impl World {
             Fate::Disputed if self.setting.rejects_disputed => Fate::Reject,
             other => *other,
         }));
-        let rejected = (0..).zip(&fates).filter(|(_, fate)| **fate == Fate::Reject);
+        let is_final = |index: u32| {
+            !self.case.is_stored
+                || self.stored_rejects
+                || self.case.fates[entry][index as usize] != Fate::Disputed
+        };
+        let may_be_rejected = |fate| fate == Fate::Reject || (fate == Fate::Disputed && self.case.is_stored);
+        let rejected = (0..).zip(&fates).filter(|(index, fate)| may_be_rejected(**fate) && is_final(*index));
         self.withheld.extend(rejected.map(|(index, _)| (entry, index)));
         let ack_set = if unacked.len() < fates.len() { ack_set::from_unacked(unacked) } else { Vec::new() };
         let bytes = match &fates[..] {
@@ -596,8 +632,11 @@ impl World {
         let reported = self.reported.iter().filter(|id| id.0 == entry).copied().collect();
         let may_be_rewritten = self.history.allows_rewriting(self.case.library, self.setting);
         self.connection.dispatched.insert(entry, (may_be_rewritten, reported));
-        let (entry, Connection { acks, queue, .. }) =
+        let (entry, Connection { acks, queue, stored, .. }) =
             (received(entry, &bytes, ack_set), &mut self.connection);
+        if let Some(stored) = stored {
+            stored.confirmation.exists(entry.position(), entry.messages, self.now);
+        }
         if let Some(queue) = queue {
             let form = acks.receive(&entry);
             queue.receive(entry, None, form, self.now);

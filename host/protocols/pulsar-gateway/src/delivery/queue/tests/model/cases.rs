@@ -106,6 +106,25 @@ fn seeking_steps() -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(round, 1..4).prop_map(|rounds| rounds.concat())
 }
 
+/// The filter changes while its reads are slow, fail or are overtaken. A reconnect is also a kill, or a move to another instance.
+fn stored_filter_step() -> impl Strategy<Value = Step> {
+    let answer = prop::bool::weighted(0.7).prop_map(|succeeds| StoredStep::Answer { succeeds });
+    prop_oneof![
+        8 => select(&[Step::Dispatch, Step::Evaluate, Step::Deliver]),
+        3 => select(&[0, 1, 5, 300]).prop_map(Step::Wait),
+        3 => prop_oneof![processes(), Just(Step::Take), finishes()],
+        1 => prop_oneof![reconnects(), select(&[Step::Nack, Step::Redeliver, Step::Restart])],
+        2 => any::<bool>().prop_map(|rejects| Step::Stored(StoredStep::Store(rejects))),
+        1 => any::<bool>().prop_map(|rejects| Step::Stored(StoredStep::Learn(rejects))),
+        5 => prop_oneof![Just(StoredStep::Serve), answer].prop_map(Step::Stored),
+    ]
+}
+
+fn disputed_fates() -> impl Strategy<Value = Vec<Vec<Fate>>> {
+    let fate = select(&[Fate::Accept, Fate::Accept, Fate::Disputed, Fate::Disputed, Fate::Reject]);
+    prop::collection::vec(prop::collection::vec(fate, 1..4), 2..10)
+}
+
 fn any_fates() -> impl Strategy<Value = Vec<Vec<Fate>>> {
     let fate = prop_oneof![5 => Just(Fate::Accept), 3 => Just(Fate::Reject), 3 => Just(Fate::Disputed), 1 => Just(Fate::Late), 1 => Just(Fate::Never)];
     // Only entries of one message form runs.
@@ -157,7 +176,7 @@ proptest! {
         (library, receiver_queue) in (libraries(&KINDS, 0.6), 1..12_u32),
         ((dispatch, style), setting) in (styles(), settings(0.8)),
     ) {
-        check(Case { fates, dispatch, library, style, receiver_queue, setting, follows_index_acks: false }, steps);
+        check(Case { fates, dispatch, library, style, receiver_queue, setting, follows_index_acks: false, is_stored: false }, steps);
     }
 }
 
@@ -173,7 +192,7 @@ proptest! {
     ) {
         let library = Library { kind, has_index_acks: has_index_acks || kind == JAVA_4_1, declares: None };
         let setting = Setting { is_bound: true, rejects_disputed: true, ..Setting::default() };
-        check(Case { fates, dispatch, library, style, receiver_queue: 100, setting, follows_index_acks: true }, steps);
+        check(Case { fates, dispatch, library, style, receiver_queue: 100, setting, follows_index_acks: true, is_stored: false }, steps);
     }
 
     #[test]
@@ -182,7 +201,16 @@ proptest! {
         (library, setting) in (libraries(&[JAVA_4_0, GO], 1.0), settings(0.6)),
     ) {
         let (dispatch, style) = (Dispatch::Single, Style::Cumulatively);
-        check(Case { fates, dispatch, library, style, receiver_queue: 100, setting, follows_index_acks: false }, steps);
+        check(Case { fates, dispatch, library, style, receiver_queue: 100, setting, follows_index_acks: false, is_stored: false }, steps);
+    }
+
+    #[test]
+    fn changed_stored_filter_loses_nothing(
+        (fates, steps) in (disputed_fates(), prop::collection::vec(stored_filter_step(), 0..60)),
+        (library, (dispatch, style)) in (libraries(&KINDS, 0.5), styles()),
+    ) {
+        let setting = Setting { is_bound: true, rejects_disputed: true, ..Setting::default() };
+        check(Case { fates, dispatch, library, style, receiver_queue: 100, setting, follows_index_acks: false, is_stored: true }, steps);
     }
 
     #[test]
@@ -192,6 +220,6 @@ proptest! {
         (setting, follows_index_acks) in (settings(0.8), prop::bool::weighted(0.2)),
     ) {
         let follows_index_acks = follows_index_acks && library.declares.is_none();
-        check(Case { fates, dispatch, library, style, receiver_queue: 100, setting, follows_index_acks }, steps);
+        check(Case { fates, dispatch, library, style, receiver_queue: 100, setting, follows_index_acks, is_stored: false }, steps);
     }
 }
