@@ -113,9 +113,9 @@ impl MessageFilter for Misbehaving {
             }
             // Tolerates a failed allocation, and accepts if the host denied it.
             // The compiler may remove an allocation that nothing uses.
-            "grow-in-vain" => Ok(Verdict::accept_if(
-                std::hint::black_box(&mut Vec::<u8>::new()).try_reserve_exact(1 << 30).is_err(),
-            )),
+            "grow-in-vain" => {
+                Ok(Verdict::accept_if(black_box(&mut Vec::<u8>::new()).try_reserve_exact(1 << 30).is_err()))
+            }
             "sleep" => {
                 #[expect(clippy::disallowed_methods, reason = "tests that a component cannot sleep")]
                 std::thread::sleep(ms);

@@ -46,6 +46,8 @@ pub(super) struct Confirmation {
     /// The number of messages that have arrived since the last read began.
     arrived: u64,
     rejected: Vec<MessageIdData>,
+    /// The earliest of them.
+    first_rejected: Option<Position>,
     /// Those that have become final, and are not yet sent.
     released: Vec<MessageIdData>,
     /// Whether a delivery waits.
@@ -84,15 +86,16 @@ impl Confirmation {
     /// Takes the unconfirmed ones out of the `rejections` that are about to be sent, and adds those that have become final.
     /// Deliveries must be [checked](Self::allows) afterwards.
     pub(super) fn screen(&mut self, rejections: &mut Vec<MessageIdData>) {
-        let confirmed = self.confirmed;
+        let (confirmed, earlier) = (self.confirmed, self.rejected.len());
         self.rejected.extend(rejections.extract_if(.., |id| Some(position(id)) > confirmed));
+        self.first_rejected = self.rejected[earlier..].iter().map(position).chain(self.first_rejected).min();
         rejections.append(&mut self.released);
         self.is_blocking = false;
     }
 
     /// Returns whether an entry may be delivered now. A whole one has no rejected message.
     pub(super) fn allows(&mut self, entry: Position, is_whole: bool, is_ordered: bool) -> bool {
-        let hides = !is_whole || (is_ordered && !self.rejected.is_empty());
+        let hides = !is_whole || (is_ordered && self.first_rejected.is_some_and(|first| first <= entry));
         self.is_blocking = hides && Some(entry) > self.confirmed;
         !self.is_blocking
     }
@@ -146,6 +149,7 @@ impl Confirmation {
             (Read::Running { end, .. }, Ok(())) => {
                 (self.confirmed, self.reads) = (Some(end), self.reads.saturating_add(1));
                 self.released.extend(self.rejected.extract_if(.., |id| position(id) <= end));
+                self.first_rejected = self.rejected.iter().map(position).min();
                 (Read::Unneeded, None)
             }
             (Read::Running { .. }, Err(pause)) => (Read::Failed(now + pause.delay), Some(pause.status)),
@@ -157,7 +161,7 @@ impl Confirmation {
     /// Nothing is confirmed for the new filter.
     pub(super) fn withdraw(&mut self, rejections: &mut Vec<MessageIdData>) -> Vec<Position> {
         self.screen(rejections);
-        (self.confirmed, self.reads, self.failure) = (None, 0, None);
+        (self.confirmed, self.reads, self.failure, self.first_rejected) = (None, 0, None, None);
         self.read = match self.read {
             Read::Running { .. } | Read::Outdated => Read::Outdated,
             Read::Unneeded | Read::Delayed(_) | Read::Failed(_) => Read::Unneeded,
@@ -225,6 +229,13 @@ mod tests {
         assert_eq!(reject(&mut confirmation, &[5, 1000], now), [5, 1000]);
         assert!(confirmation.allows(at(6), false, true) && confirmation.allows(at(1001), true, true));
         assert_eq!((confirmation.start_read(now + DELAY), confirmation.next_timer()), (None, None));
+    }
+
+    #[test]
+    fn entry_before_the_first_rejection_does_not_wait() {
+        let (mut confirmation, now) = (confirmed_up_to(0), Instant::now());
+        reject(&mut confirmation, &[4, 2], now);
+        assert!(confirmation.allows(at(1), true, true) && !confirmation.allows(at(3), true, true));
     }
 
     #[test]
