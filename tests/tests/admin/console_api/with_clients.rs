@@ -83,11 +83,14 @@ pub(crate) fn check_views(
 
     bind(&weir, &json!({ "topic": topic, "filters": ["demo.Absent"] }));
     client.publish(&topic, "", &["c"]);
-    eventually(&json!(["paused", "missing-class", "quarantine"]), || {
-        each(&get("overview")["attention"], "kind")
+    // An instance with a shared state also warns that it cannot use the binding.
+    let mut expected = vec![json!(["paused", topic, "missing-class"]), json!(["missing-class", null, null])];
+    expected.extend((!is_embedded).then(|| json!(["warning", null, null])));
+    expected.push(json!(["quarantine", topic, null]));
+    eventually(&json!(expected), || {
+        let attention = get("overview")["attention"].take();
+        attention.as_array().unwrap().iter().map(|it| json!([it["kind"], it["topic"], it["code"]])).collect()
     });
-    assert_eq!(each(&get("overview")["attention"], "topic"), json!([topic, null, topic]));
-    assert_eq!(each(&get("overview")["attention"], "code"), json!(["missing-class", null, null]));
     assert_eq!(each(&get(&format!("subscriptions?topic={topic}")), "paused-code"), json!(["missing-class"]));
 }
 
