@@ -205,6 +205,7 @@ interface Binding extends Target {
   "on-failure": string;
   "all-consumers"?: boolean;
   "except-roles"?: string[];
+  sees?: string;
   origin?: string;
   revision?: string;
 }

@@ -4,6 +4,7 @@ pub(crate) mod access;
 pub(crate) mod announced;
 pub(crate) mod auth;
 pub(crate) mod browser_guard;
+pub(crate) mod copies;
 pub(crate) mod drain_body;
 pub(crate) mod errors;
 pub(crate) mod extractors;

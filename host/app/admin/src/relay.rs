@@ -68,11 +68,12 @@ pub(super) async fn handle(admin: &Shared, request: Request) -> ApiResult<Outcom
         )
     };
     let body = to_bytes(body, limit.bytes()).await.map_err(unreadable)?;
-    required::check(admin, peer, &parts, &body).await?;
+    let refusal_of_copies = required::check(admin, peer, &parts, &body).await?;
     let (admin, gateway) = (admin.clone(), Arc::clone(gateway));
     // In its own task, so that a client cannot keep a change out of the audit log by disconnecting.
     let relayed = tokio::spawn(async move { relay_and_audit(admin, &gateway, parts, body).await });
-    relayed.await.map_err(ApiError::internal)?.map(Outcome::Answered)
+    let response = relayed.await.map_err(ApiError::internal)??;
+    crate::http::copies::withhold(refusal_of_copies, response).await.map(Outcome::Answered)
 }
 
 async fn relay_and_audit(admin: Shared, gateway: &Gateway, parts: Parts, body: Bytes) -> ApiResult<Response> {

@@ -129,6 +129,9 @@ pub(super) struct Bind {
     /// With --required: a role to which the binding does not apply. May be repeated.
     #[arg(long, value_name = "ROLE", requires = "required", value_parser = one_role)]
     except_role: Vec<String>,
+    /// Which value the filters mean, if weir.Redact changes one that they read. Without it, such a binding is refused.
+    #[arg(long, value_enum, value_name = "VALUE", conflicts_with = "group")]
+    sees: Option<Sees>,
     /// Replace an existing binding even if the new classes are not registered yet, and set a required binding whose field or topic looks mistaken.
     #[arg(long)]
     force: bool,
@@ -156,6 +159,14 @@ enum FailurePolicy {
     Discard,
     /// Stop delivery at the message and re-evaluate it with backoff; never quarantine or skip it.
     Pause,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Sees {
+    /// The message as it was published. Only a superuser can choose this.
+    Original,
+    /// The redacted message.
+    Output,
 }
 
 impl BindingSelector {
@@ -234,6 +245,7 @@ impl Bind {
             filters,
             on_failure: self.on_failure.to_possible_value().map(|value| value.get_name().to_owned()),
             except_roles: self.except_role,
+            sees: self.sees.and_then(|it| it.to_possible_value()).map(|value| value.get_name().to_owned()),
             ..self.which.binding()
         };
         binding.all_consumers = match self.all_consumers {

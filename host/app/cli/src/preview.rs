@@ -23,7 +23,7 @@ const MAX_PRINTED: usize = 50;
 /// The override of [`ChangePreview::unintended_rejects`].
 #[derive(Debug, Args)]
 pub(super) struct Rejects {
-    /// Make the change even if the preview shows that a redaction makes an unchanged filter reject messages.
+    /// Make the change even if the preview shows that a redaction makes an unchanged filter reject messages, or pauses a consumer's.
     #[arg(long)]
     pub(super) allow_rejects: bool,
 }

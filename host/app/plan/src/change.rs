@@ -46,6 +46,9 @@ pub fn make<T, R: Recorder, E: From<PlanError>>(
 ) -> io::Result<Result<Made<T>, E>> {
     let mut plan = |proposal: &mut Proposal| -> Result<_, E> {
         let (value, recorder) = edit(proposal)?;
+        if intent != Intent::Rollback {
+            crate::conflicts::check(instance, proposal)?;
+        }
         let may_concern_lister = proposal.changes_lister() || !proposal.classes.is_empty();
         let listers =
             may_concern_lister.then(|| [Side::current(instance), Side::planned(instance, proposal)]);

@@ -13,6 +13,7 @@ pub mod bindings;
 pub mod change;
 pub mod class_uses;
 mod cluster;
+pub mod conflicts;
 mod context;
 mod error;
 pub mod expressions;

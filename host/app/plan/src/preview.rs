@@ -128,6 +128,7 @@ async fn preview(
     mut changes: Vec<Change>,
     params: PreviewParams,
 ) -> PlanResult<Report> {
+    crate::conflicts::check_rights(requester, &changes)?;
     let mut owners = BTreeSet::from_iter(changes.iter().map(|change| owner_of(&change.id)));
     let tenant = owners.pop_first().flatten().filter(|_| owners.is_empty());
     if tenant.is_none() && !requester.caller.is_superuser {

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use weir_filter::{Pinned, Policy};
+use weir_filter::{Binding, Pinned, Policy};
 use weir_types::access::Permission;
 use weir_types::{ClassName, TopicName};
 
@@ -37,11 +37,11 @@ impl Reader {
 
     /// Returns the required bindings of a topic, as they apply to the reader.
     pub async fn policy(&self, topic: &TopicName) -> PlanResult<Policy> {
-        let own = self.requester.policy(topic).await?;
-        Ok(own.applying(|binding| {
+        let policy = self.requester.policy(topic).await?.applying(|binding| {
             self.as_role.as_ref().is_some_and(|role| !binding.exempts(Some(role)))
                 || (self.is_seen_by_tenant && owner_of(&binding.id()).is_none())
-        }))
+        });
+        Ok(policy.without_idle_step())
     }
 
     /// Returns the required bindings through which the reader sees a topic, ready to be called.
@@ -58,7 +58,7 @@ impl Reader {
 impl Requester {
     /// Returns the required bindings of a topic, as they apply to what the caller reads through this API.
     pub(crate) async fn policy(&self, topic: &TopicName) -> PlanResult<Policy> {
-        self.lift_own(self.instance.bindings.policy(topic, self.caller.role.as_deref())).await
+        self.lift_own(self.instance.bindings.policy_with_copies(topic, self.caller.role.as_deref())).await
     }
 
     /// Lifts the bindings that the caller could remove.
@@ -67,9 +67,8 @@ impl Requester {
             return Ok(policy);
         }
         let mut own = BTreeSet::new();
-        for tenant in
-            BTreeSet::from_iter(policy.restricting().filter_map(|it| it.required.as_ref()?.tenant()))
-        {
+        let bindings = policy.restricting().chain(policy.restricting_copies());
+        for tenant in BTreeSet::from_iter(bindings.filter_map(|it| it.required.as_ref()?.tenant())) {
             own.extend(
                 self.has(&Permission::TenantAdmin(tenant.to_owned())).await?.then(|| tenant.to_owned()),
             );
@@ -81,6 +80,11 @@ impl Requester {
     /// Refuses a request that could reveal the originals of a topic to a caller who must not see them.
     pub async fn require_originals(&self, topic: &TopicName) -> PlanResult<()> {
         refuse_if_applied(&self.policy(topic).await?)
+    }
+
+    /// Returns the refusal of a stored message of this topic that is a copy, unless the caller may see any original.
+    pub async fn refusal_of_copies(&self, topic: &TopicName) -> PlanResult<Option<PlanError>> {
+        Ok(self.policy(topic).await?.restricting_copies().next().map(|binding| refusal(binding)))
     }
 
     /// Refuses a request that makes a subscription evaluate for the caller, if that subscription could be exempt.
@@ -96,12 +100,13 @@ impl Requester {
 
 /// Refuses a request if a required binding applies to its caller.
 pub fn refuse_if_applied(policy: &Policy) -> PlanResult<()> {
-    let Some(name) = policy.restricting().find_map(|binding| binding.required.as_ref()) else {
-        return Ok(());
-    };
+    policy.restricting().next().map_or(Ok(()), |binding| Err(refusal(binding)))
+}
+
+fn refusal(binding: &Binding) -> PlanError {
     let reason = format!(
-        "the required binding {name} applies to the caller, and this request could reveal what it hides; ask an \
-         exempt role or the binding's owner"
+        "{} applies to the caller, and this request could reveal what it hides; ask an exempt role or the binding's owner",
+        binding.id()
     );
-    Err(PlanError::new(ErrorKind::Forbidden, reason))
+    PlanError::new(ErrorKind::Forbidden, reason)
 }

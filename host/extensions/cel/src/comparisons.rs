@@ -1,56 +1,29 @@
-//! The comparisons of properties and payload fields with literals. One whose value is computed first is not found.
+//! The types of the literals with which payload fields are compared. A field whose value is computed first is not found.
 
 use cel::IdedExpr;
 use cel::common::ast::{CallExpr, EntryExpr, Expr, LiteralValue, operators};
 use weir_schema::decode::{PayloadRead, ReadExtent};
-use weir_types::{ComparedPart, Comparison, JsonType};
+use weir_types::JsonType;
 
 use crate::compile::parse;
 use crate::rewrite::tree::{is_lookup, literal, string_literal, variable};
 
-/// The name of a variable of the message, and the steps from there. `None` is any item.
+/// The steps from the payload to a field. `None` is any item.
 type Path = Vec<Option<String>>;
 
-#[derive(Default)]
 struct Finder {
     /// What each variable stands for, if that is known. Innermost last.
     variables: Vec<(String, Option<Path>)>,
-    /// Whether a value that is converted to a string is no longer followed.
-    keeps_types: bool,
-    found: Vec<(ComparedPart, Comparison)>,
     types: Vec<(PayloadRead, JsonType)>,
-}
-
-fn search(expression: &str, keeps_types: bool) -> Finder {
-    let root = |name: &str| (name.to_owned(), Some(vec![Some(name.to_owned())]));
-    let variables = vec![root("payload"), root("properties")];
-    let mut finder = Finder { variables, keeps_types, ..Finder::default() };
-    if let Ok(tree) = parse(expression) {
-        finder.visit(&tree);
-    }
-    finder
-}
-
-/// Takes an expression that has been compiled.
-pub(crate) fn find(expression: &str) -> Vec<(ComparedPart, Comparison)> {
-    search(expression, false).found
 }
 
 /// Returns the fields of the payload that a valid expression compares with literals, each with the literal's type.
 pub fn compared_types(expression: &str) -> Vec<(PayloadRead, JsonType)> {
-    search(expression, true).types
-}
-
-fn part_at(path: Option<Path>) -> Option<ComparedPart> {
-    match &path?[..] {
-        [Some(root), Some(name)] if root == "properties" => {
-            Some(ComparedPart::Property(name.as_str().into()))
-        }
-        [Some(root), path @ ..] if root == "payload" => {
-            Some(ComparedPart::Payload(PayloadRead { path: path.to_vec(), extent: ReadExtent::Whole }))
-        }
-        _ => None,
+    let mut finder = Finder { variables: vec![("payload".to_owned(), Some(Path::new()))], types: Vec::new() };
+    if let Ok(tree) = parse(expression) {
+        finder.visit(&tree);
     }
+    finder.types
 }
 
 fn step(path: Option<Path>, name: Option<&str>) -> Option<Path> {
@@ -69,28 +42,21 @@ impl Finder {
                 ("lowerAscii" | "upperAscii" | "trim" | "value" | "orValue", Some(value), _) => {
                     self.path(value)
                 }
-                ("string", ..) if self.keeps_types => None,
-                ("string" | "dyn", None, [value]) => self.path(value),
+                ("dyn", None, [value]) => self.path(value),
                 _ => None,
             },
             _ => None,
         }
     }
 
-    fn compare(&mut self, path: Option<Path>, other: &IdedExpr, with_text: fn(String) -> Comparison) {
-        let Some(part) = part_at(path) else { return };
-        let (json_type, comparison) = match literal(other) {
-            Some(LiteralValue::String(text)) => (JsonType::String, Some(with_text(text.inner().to_owned()))),
-            Some(LiteralValue::Int(_) | LiteralValue::UInt(_) | LiteralValue::Double(_)) => {
-                (JsonType::Number, Some(Comparison::Quantity))
-            }
-            Some(LiteralValue::Boolean(_)) => (JsonType::Bool, None),
+    fn compare(&mut self, path: Option<Path>, other: &IdedExpr) {
+        let json_type = match literal(other) {
+            Some(LiteralValue::String(_)) => JsonType::String,
+            Some(LiteralValue::Int(_) | LiteralValue::UInt(_) | LiteralValue::Double(_)) => JsonType::Number,
+            Some(LiteralValue::Boolean(_)) => JsonType::Bool,
             _ => return,
         };
-        if let ComparedPart::Payload(read) = &part {
-            self.types.push((read.clone(), json_type));
-        }
-        self.found.extend(comparison.map(|comparison| (part, comparison)));
+        self.types.extend(path.map(|path| (PayloadRead { path, extent: ReadExtent::Whole }, json_type)));
     }
 
     fn visit_with(&mut self, name: &str, path: Option<Path>, node: &IdedExpr) {
@@ -104,7 +70,7 @@ impl Finder {
             Expr::Call(call) => self.call(call),
             Expr::Comprehension(each) => {
                 self.visit(&each.iter_range);
-                // Over a map, the variable is a key. A rule for all its values then counts too, which only pauses.
+                // Over a map, the variable is a key.
                 let item = step(self.path(&each.iter_range), None).filter(|_| each.iter_var2.is_none());
                 self.visit_with(&each.iter_var, item, &each.loop_step);
             }
@@ -120,28 +86,25 @@ impl Finder {
                 self.visit(value);
                 return self.visit_with(variable(name).unwrap_or_default(), self.path(value), result);
             }
-            (name @ (EQUALS | NOT_EQUALS | LESS | LESS_EQUALS | GREATER | GREATER_EQUALS), [left, right]) => {
-                let with_text =
-                    if matches!(name, EQUALS | NOT_EQUALS) { Comparison::Equals } else { Comparison::Prefix };
-                self.compare(self.path(left), right, with_text);
-                self.compare(self.path(right), left, with_text);
+            (EQUALS | NOT_EQUALS | LESS | LESS_EQUALS | GREATER | GREATER_EQUALS, [left, right]) => {
+                self.compare(self.path(left), right);
+                self.compare(self.path(right), left);
             }
             (IN, [item, container]) => match &container.expr {
                 Expr::List(list) => {
-                    list.elements.iter().for_each(|it| self.compare(self.path(item), it, Comparison::Equals));
+                    list.elements.iter().for_each(|it| self.compare(self.path(item), it));
                 }
                 Expr::Map(map) => {
                     for entry in &map.entries {
                         let EntryExpr::MapEntry(entry) = &entry.expr else { continue };
-                        self.compare(self.path(item), &entry.key, Comparison::Equals);
+                        self.compare(self.path(item), &entry.key);
                     }
                 }
-                _ => self.compare(step(self.path(container), None), item, Comparison::Equals),
+                _ => self.compare(step(self.path(container), None), item),
             },
-            ("startsWith", [value, text]) => self.compare(self.path(value), text, Comparison::Prefix),
-            ("endsWith", [value, text]) => self.compare(self.path(value), text, Comparison::Suffix),
-            ("contains", [value, text]) => self.compare(self.path(value), text, Comparison::Substring),
-            ("matches", [value, text]) => self.compare(self.path(value), text, Comparison::Pattern),
+            ("startsWith" | "endsWith" | "contains" | "matches", [value, text]) => {
+                self.compare(self.path(value), text);
+            }
             _ => {}
         }
         operands.into_iter().for_each(|operand| self.visit(operand));

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use weir_model::Explanation;
-use weir_schema::decode::{Format, PayloadRead};
+use weir_schema::decode::Format;
 use weir_text::Reason;
 use weir_types::clock::Stopwatch;
 use weir_types::message::ColumnMapping;
@@ -18,7 +18,6 @@ use crate::evaluate::{Message, evaluate};
 use crate::explain::Explainer;
 use crate::lint::lint;
 use crate::program::Program;
-use crate::reach::payload_reads;
 
 /// CPU time after which a call starts no further message. The caller then continues with smaller calls.
 const CALL_TIMEOUT: Duration = Duration::from_millis(500);
@@ -132,14 +131,6 @@ impl MessageFilter for CelFilter {
     fn explain(&mut self, messages: &Messages<'_>, row: u32) -> Option<Explanation> {
         let explainer = self.explainer.get_or_insert_with(|| Explainer::new(&self.expression));
         Some(explainer.explain(&self.expression, &self.program, messages, row))
-    }
-
-    fn comparisons(&self) -> Vec<(weir_types::ComparedPart, weir_types::Comparison)> {
-        crate::comparisons::find(&self.expression)
-    }
-
-    fn payload_reads(&self) -> Vec<PayloadRead> {
-        payload_reads(&self.expression)
     }
 
     fn absent_names(&mut self, messages: &Messages<'_>, rows: &[u32], in_payload: bool) -> Vec<ReadName> {

@@ -49,3 +49,4 @@ mod value;
 pub use comparisons::compared_types;
 pub use compile::{CelError, MAX_CEL_EXPRESSION};
 pub use filter::CelFilter;
+pub use reach::payload_reads;

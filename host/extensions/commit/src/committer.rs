@@ -75,6 +75,9 @@ impl Committer {
                 None => Ok(false),
             })?;
             recent = stored::recent_commits(&**storage)?;
+            if stored::had_exemptions(&**storage)? {
+                bindings.note_exemptions();
+            }
         }
         let this = Arc::new(Self {
             bindings,
@@ -146,7 +149,9 @@ impl Committer {
     }
 
     fn remember_file(&self) {
-        if let Err(error) = self.write(&[stored::file_digest_row(&self.file_digest())]) {
+        let mut rows = vec![stored::file_digest_row(&self.file_digest())];
+        rows.extend(self.bindings.had_exemptions().then(stored::exemptions_row));
+        if let Err(error) = self.write(&rows) {
             warn!(%error, "cannot store the digest of the configuration file's bindings");
         }
     }

@@ -19,6 +19,7 @@ const LISTER: &str = "lister";
 const COMMITS: &str = "commits";
 const RECENT: &str = "recent";
 const FILE: &str = "file";
+const EXEMPTIONS: &str = "exemptions";
 
 /// Durable tables of JSON values. All methods block.
 pub trait Storage: Send + Sync {
@@ -59,16 +60,22 @@ pub struct Choices {
     pub lister: Option<ChosenLister>,
 }
 
-/// A binding in the store. An older release cannot read a required one, and so does not start without enforcing it.
+/// A binding in the store. An older release cannot read a required one or one that sees the original, and so does not
+/// start without enforcing it.
 #[derive(Serialize, Deserialize)]
 #[serde(untagged, rename_all_fields = "kebab-case")]
 enum Stored<B> {
     Required { required_binding: B },
+    Original { original_binding: B },
     Ordinary(B),
 }
 
 pub(crate) fn choices(storage: &dyn Storage) -> io::Result<Choices> {
-    let binding = |(Stored::Required { required_binding: binding } | Stored::Ordinary(binding))| binding;
+    let binding = |stored| match stored {
+        Stored::Required { required_binding: it }
+        | Stored::Original { original_binding: it }
+        | Stored::Ordinary(it) => it,
+    };
     let bindings = read(storage, BINDINGS, "")?.into_iter().map(binding).collect();
     Ok(Choices { bindings, lister: read(storage, LISTING, LISTER)?.pop() })
 }
@@ -83,6 +90,15 @@ pub(crate) fn file_digest(storage: &dyn Storage) -> io::Result<Option<String>> {
     Ok(read(storage, COMMITS, FILE)?.pop())
 }
 
+/// Returns whether a required binding has ever exempted a role.
+pub(crate) fn had_exemptions(storage: &dyn Storage) -> io::Result<bool> {
+    Ok(read(storage, COMMITS, EXEMPTIONS)?.contains(&true))
+}
+
+pub(crate) fn exemptions_row() -> Row {
+    row(COMMITS, EXEMPTIONS, Some(true))
+}
+
 pub(crate) fn file_digest_row(digest: &str) -> Row {
     row(COMMITS, FILE, Some(digest))
 }
@@ -94,6 +110,7 @@ pub(crate) fn recent_commits_row(ids: &[CommitId]) -> Row {
 pub(crate) fn rows(proposal: &Proposal) -> Vec<Row> {
     let bindings = proposal.binding_changes().iter().map(|change| {
         let stored = change.binding.as_ref().map(|binding| match binding.required {
+            _ if binding.sees_original() => Stored::Original { original_binding: binding },
             Some(_) => Stored::Required { required_binding: binding },
             None => Stored::Ordinary(binding),
         });
@@ -101,6 +118,14 @@ pub(crate) fn rows(proposal: &Proposal) -> Vec<Row> {
     });
     bindings
         .chain(proposal.changes_lister().then(|| row(LISTING, LISTER, proposal.lister.as_ref())))
+        .chain(
+            proposal
+                .bindings_before()
+                .iter()
+                .flatten()
+                .any(|it| !it.except_roles.is_empty())
+                .then(exemptions_row),
+        )
         .collect()
 }
 

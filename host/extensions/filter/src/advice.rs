@@ -40,9 +40,9 @@ impl UncheckedNames {
         for FilterRef { class, config } in &binding.filters {
             let Some(config) = config else { continue };
             if let (CEL, Some(text)) = (class.as_str(), config["expression"].as_str())
-                && let Ok(filter) = CelFilter::new(text, |_| {})
+                && CelFilter::new(text, |_| {}).is_ok()
             {
-                names.fields.extend(filter.payload_reads());
+                names.fields.extend(weir_cel::payload_reads(text));
                 names.compared.extend(compared_types(text));
             }
             let allowed = config["allow-properties"].as_array().filter(|_| class.as_str() == redact::CLASS);

@@ -89,6 +89,16 @@ impl OnFailure {
     }
 }
 
+/// Which value a filter means, if `weir.Redact` changes one that it reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum Sees {
+    /// The message as it was published. Its verdicts reveal that, so only a superuser can choose it.
+    Original,
+    /// The message as the steps before it leave it.
+    Output,
+}
+
 /// One filter of a binding. Deserializes from `"class"` or `{ class = "class", config = { … } }`.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct FilterRef {
@@ -191,6 +201,7 @@ impl Binding {
             all_consumers: false,
             required: None,
             except_roles: Vec::new(),
+            sees: None,
             origin: Origin::Rest,
         }
     }
@@ -206,6 +217,11 @@ impl Binding {
         self.except_roles.iter().any(|exempt| Some(exempt.as_str()) == role)
     }
 
+    /// Returns whether its filters judge what required bindings hide.
+    pub fn sees_original(&self) -> bool {
+        self.sees == Some(Sees::Original)
+    }
+
     /// Returns the kind that one of its classes must have. Only a required binding can have transforms.
     pub fn kind_of(&self, class: &ClassName, extensions: &Registry) -> Kind {
         if self.required.is_some() { extensions.kind_of_step(class) } else { Kind::Filter }
@@ -214,6 +230,12 @@ impl Binding {
     /// Checks the options of required bindings. A stored one is not exempt, because they guarantee its effect.
     pub(crate) fn check_required(&self) -> Result<(), BindingError> {
         let reason = match (&self.required, &self.target) {
+            (None, Target::Group(_)) if self.sees.is_some() => {
+                "sees is for Pulsar topics, because nothing is hidden from a RocketMQ group"
+            }
+            _ if self.sees_original() && self.filters.iter().any(|it| it.class.tenant().is_some()) => {
+                "a tenant's class cannot see the original, because it could log that; use an expression or an installed class"
+            }
             (None, _) if self.except_roles.is_empty() => return Ok(()),
             (None, _) => "only a required binding can exempt roles",
             (_, Target::Group(_)) => {

@@ -2,6 +2,7 @@
 
 pub(crate) mod activity;
 pub(crate) mod change;
+mod conflicts;
 pub(crate) mod groups;
 pub(crate) mod outline;
 mod overrides;
@@ -10,16 +11,17 @@ pub(crate) mod shared;
 pub(crate) mod source;
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
-use tokio::sync::watch;
 use weir_registry::{ClassUsage, ConfigCheck, Draft, Registry, Unavailable};
 use weir_types::{ClassName, Kind, Scope, TopicName};
 
 use crate::binding::{
-    Binding, BindingError, BindingId, MAX_BINDINGS, MAX_FILTERS, MAX_SUBSCRIPTION_BYTES, Origin, Target,
+    Binding, BindingError, BindingId, MAX_BINDINGS, MAX_FILTERS, MAX_SUBSCRIPTION_BYTES, OnFailure, Origin,
+    Target,
 };
 use crate::chain::{Chain, LinkedBinding, LiveChains, PauseReason};
 use crate::consumer_filter::ConsumerFilter;
@@ -29,6 +31,7 @@ use crate::pattern::TopicPattern;
 use crate::payload_rules::PayloadRules;
 use crate::refusals::Refusals;
 use crate::required::Policy;
+use crate::required::copies::Findings;
 use crate::retry_topic::{is_named_by, is_retry_topic};
 use crate::shadow::Shadows;
 use change::Change;
@@ -54,9 +57,10 @@ pub struct Bindings {
     store: OnceLock<Weak<dyn BindingStore>>,
     pub(crate) live: Arc<LiveChains>,
     payload_rules: Arc<PayloadRules>,
-    required_changes: watch::Sender<()>,
     refusals: Refusals,
     observations: Observations,
+    /// Whether its changes concern no consumer.
+    is_draft: bool,
 }
 
 #[derive(Clone, Default)]
@@ -66,6 +70,7 @@ struct BindingMap {
     /// The bindings of the REST API that are inactive because the configuration file has the same key.
     overridden: BTreeMap<BindingId, Arc<Entry>>,
     outlines: Arc<outline::Compilations>,
+    findings: Arc<Findings>,
 }
 
 /// A binding in the table. Dropped when the binding is removed or replaced.
@@ -91,9 +96,9 @@ impl Bindings {
             write_lock: Mutex::default(),
             store: OnceLock::new(),
             live: Arc::default(),
-            required_changes: watch::Sender::default(),
             refusals: Refusals::default(),
             observations: Observations::default(),
+            is_draft: false,
         }
     }
 
@@ -171,6 +176,7 @@ impl Bindings {
         Self {
             table: Arc::new(ArcSwap::new(self.table.load_full())),
             payload_rules: Arc::clone(&self.payload_rules),
+            is_draft: true,
             ..empty
         }
     }
@@ -306,7 +312,8 @@ impl Bindings {
     /// Returns a counter that increases with every change. Chains from an older generation must be looked up
     /// again.
     pub fn generation(&self) -> u64 {
-        self.table.load().generation
+        let table = self.table.load();
+        table.generation + table.findings.count.load(Ordering::Acquire)
     }
 
     /// Returns the generations of the binding table and the extension registry. The applicable filters are
@@ -362,6 +369,42 @@ impl Bindings {
         )
     }
 
+    /// Like [`chain_with`](Self::chain_with), for delivery. A subscription without filters gets an empty chain if its
+    /// topic has to be searched for copies.
+    pub fn chain_to_deliver(
+        &self,
+        topic: &TopicName,
+        subscription: &str,
+        policy: &Policy,
+        consumer_filter: Option<Arc<ConsumerFilter>>,
+    ) -> Option<Arc<Chain>> {
+        self.chain_with(topic, subscription, policy, consumer_filter).or_else(|| {
+            let table = self.table.load();
+            (table.findings.had_exemptions() && table.lacks_step(topic, policy)).then(|| {
+                let binding = Binding::new(Target::Topic(topic.base()), Vec::new());
+                let binding = Arc::new(Binding { on_failure: OnFailure::Deliver, ..binding });
+                Arc::new(self.new_chain((binding, None), (topic, subscription), policy, Parts::All))
+            })
+        })
+    }
+
+    fn new_chain(
+        &self,
+        binding: LinkedBinding,
+        (topic, subscription): (&TopicName, &str),
+        policy: &Policy,
+        parts: Parts,
+    ) -> Chain {
+        let log_context = format!("{topic}, subscription {subscription}");
+        let source = self.source(Subject::Subscription(topic.clone(), subscription.to_owned(), parts));
+        let mut chain =
+            Chain::new(binding, source, &self.shadows, Scope::Installed, subscription, &log_context);
+        chain.enforce(policy, topic);
+        chain.tenant = Some(crate::tenant::tenant_of(topic));
+        chain.watches_for_copies = parts == Parts::All && self.table.load().lacks_step(topic, policy);
+        chain
+    }
+
     fn listed(&self, topic: &TopicName, subscription: &str, chain: Option<Chain>) -> Option<Arc<Chain>> {
         chain.map(|chain| self.live.add((Target::Topic(topic.base()), subscription.to_owned()), chain))
     }
@@ -412,13 +455,9 @@ impl Bindings {
             Arc::make_mut(&mut binding).filters.splice(..0, required);
         }
         let blocked = policies::obstacle(policy, topic, &binding.filters).or(blocked);
-        let log_context = format!("{topic}, subscription {subscription}");
-        let source = self.source(Subject::Subscription(topic.clone(), subscription.to_owned(), parts));
-        let mut chain =
-            Chain::new((binding, entry), source, &self.shadows, Scope::Installed, subscription, &log_context);
-        chain.enforce(policy, topic);
+        let mut chain = self.new_chain((binding, entry), (topic, subscription), policy, parts);
+        chain.ordinary = found.map(|(entry, _)| Arc::clone(&entry.binding));
         chain.waivable_from = is_retry_topic(topic, subscription).then_some(first_ordinary + named_filters);
-        chain.tenant = Some(crate::tenant::tenant_of(topic));
         (chain.blocked, chain.consumer_filter) = (blocked, consumer_filter);
         Some(chain)
     }
@@ -453,8 +492,12 @@ impl Bindings {
     fn publish(&self, table: BindingMap) {
         let is_same =
             self.table.load().required().map(|it| &it.binding).eq(table.required().map(|it| &it.binding));
+        let findings = Arc::clone(&table.findings);
+        if !self.is_draft && table.required().any(|it| !it.binding.except_roles.is_empty()) {
+            findings.note_exemptions();
+        }
         self.table.store(Arc::new(BindingMap { generation: table.generation + 1, ..table }));
-        self.required_changes.send_if_modified(|()| !is_same);
+        findings.changes.send_if_modified(|()| !is_same && !self.is_draft);
     }
 }
 

@@ -10,8 +10,7 @@ use weir_registry::Builtin;
 use weir_runtime::log_failure;
 use weir_types::message::ColumnMapping;
 use weir_types::{
-    CallFailure, CallFailureKind, ClassName, ComparedPart, Comparison, Field, MessageFilter, Messages,
-    ReadName, Verdict,
+    CallFailure, CallFailureKind, ClassName, Field, MessageFilter, Messages, ReadName, Verdict,
 };
 
 use crate::redact::{self, HashKey};
@@ -63,15 +62,12 @@ fn tag() -> Builtin {
         let advice = crate::advice::of_tags(&expression);
         let expression = TagExpression::new(&expression).map_err(error)?;
         let property = property.unwrap_or_else(|| TAGS.into());
-        let compared =
-            |tag: &str| (ComparedPart::Property(Arc::clone(&property)), Comparison::Equals(tag.to_owned()));
-        let comparisons = expression.tags().map(compared).collect();
         let accepts_all = expression.matches(None);
         let matches = move |row: &Row<'_>| expression.matches(row.text(0));
         Ok(PropertyFilter {
             advice,
             accepts_all,
-            ..PropertyFilter::new(vec![Field::Property(property)], comparisons, matches)
+            ..PropertyFilter::new(vec![Field::Property(property)], matches)
         })
     })
 }
@@ -104,9 +100,7 @@ fn sql92() -> Builtin {
             return Err(error(trailing_input));
         }
         let fields = expression.properties().iter().cloned().map(Field::Property).collect();
-        Ok(PropertyFilter::new(fields, expression.comparisons(), move |row| {
-            expression.matches_by_value(|index| row.text(index))
-        }))
+        Ok(PropertyFilter::new(fields, move |row| expression.matches_by_value(|index| row.text(index))))
     })
 }
 
@@ -154,7 +148,6 @@ fn error(reason: impl std::fmt::Display) -> CallFailure {
 /// Accepts the messages whose properties satisfy `matches`, and rejects the others.
 struct PropertyFilter<F> {
     fields: Vec<Field>,
-    comparisons: Vec<(ComparedPart, Comparison)>,
     mapping: Option<ColumnMapping>,
     matches: F,
     advice: Option<String>,
@@ -177,8 +170,8 @@ impl<'a> Row<'a> {
 }
 
 impl<F: Fn(&Row<'_>) -> bool> PropertyFilter<F> {
-    fn new(fields: Vec<Field>, comparisons: Vec<(ComparedPart, Comparison)>, matches: F) -> Self {
-        Self { fields, comparisons, mapping: None, matches, advice: None, accepts_all: false }
+    fn new(fields: Vec<Field>, matches: F) -> Self {
+        Self { fields, mapping: None, matches, advice: None, accepts_all: false }
     }
 
     fn fields(&self) -> &[Field] {
@@ -204,10 +197,6 @@ impl<F: Fn(&Row<'_>) -> bool + Send> MessageFilter for PropertyFilter<F> {
             false => Verdict::Reject,
         }));
         Ok(())
-    }
-
-    fn comparisons(&self) -> Vec<(ComparedPart, Comparison)> {
-        self.comparisons.clone()
     }
 
     fn absent_names(&mut self, messages: &Messages<'_>, rows: &[u32], _in_payload: bool) -> Vec<ReadName> {

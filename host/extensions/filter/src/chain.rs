@@ -1,10 +1,9 @@
 //! Filter chains: the ordered filters of a binding, and the versions that evaluate each batch.
 
 pub(crate) mod absent;
-mod copies;
-pub(crate) mod hidden;
+mod arrangement;
+pub(crate) mod copies;
 mod live;
-mod masked;
 mod outcome;
 mod pinned;
 mod revision;
@@ -30,12 +29,12 @@ use crate::bindings::outline::ConsumerUse;
 use crate::bindings::source::{Applicable, ChainSource};
 use crate::breaker::SharedBreaker;
 use crate::consumer_filter::ConsumerFilter;
+use crate::footprint::{Conflict, Link};
 use crate::required::Policy;
-use crate::retry_topic::{differs_in_copy, holds_copies};
+use crate::retry_topic::{differs_in_retry, holds_copies};
 use crate::shadow::{ShadowHandle, Shadows};
 pub(crate) use live::LiveChains;
 pub use live::{ChainCounts, TenantActivity, add_counts};
-pub use masked::MaskedRead;
 pub use outcome::{Evaluation, Failure, Outcome, PauseReason, PauseStatus, Paused};
 pub use pinned::Pinned;
 pub(crate) use pinned::{FilterHealth, Step};
@@ -95,6 +94,10 @@ pub struct Chain {
     required: Vec<OnFailure>,
     /// Whether the topic is a retry or dead-letter topic, whose messages may have been transformed before.
     has_copies: bool,
+    /// The ordinary binding by itself.
+    pub(crate) ordinary: Option<Arc<Binding>>,
+    /// Whether it lacks the step for copies, but has to notice one that brings required bindings along.
+    pub(crate) watches_for_copies: bool,
     stopped_queues: StoppedQueues,
     resolved: ArcSwapOption<ResolvedFilters>,
     /// One per filter.
@@ -126,8 +129,11 @@ struct ResolvedFilters {
     reads: Arc<[Field]>,
     /// The part of `reads` that a message needs if it brings no bindings along.
     own_reads: Arc<[Field]>,
-    /// Why filters that are not built in may read what an allow list hides.
-    hidden_reads: Vec<String>,
+    /// What each step reads and changes. Empty without required bindings.
+    links: Vec<Link>,
+    /// The indexes of the steps, in the order in which they run.
+    order: Vec<u8>,
+    conflicts: Vec<Conflict>,
     all_components: bool,
     transforms: bool,
     /// When to resolve again even if the registry is unchanged. Set if configuring a filter failed, or a table can expire.
@@ -174,6 +180,8 @@ impl Chain {
             policy: Policy::default(),
             required: Vec::new(),
             has_copies: false,
+            ordinary: None,
+            watches_for_copies: false,
             stopped_queues: StoppedQueues::default(),
             resolved: ArcSwapOption::empty(),
             breakers,
@@ -240,18 +248,19 @@ impl Chain {
         &self.policy
     }
 
+    /// Returns the binding of one filter, unless Pulsar consumers have chosen that or it is a RocketMQ group's.
+    fn binding_of(&self, step: usize) -> Option<&Arc<Binding>> {
+        let bindings = self.policy.applied().chain(&self.ordinary);
+        bindings.flat_map(|binding| binding.filters.iter().map(move |_| binding)).nth(step)
+    }
+
     /// Returns the failure policy of one filter.
     fn on_failure_of(&self, step: usize) -> OnFailure {
         self.required.get(step).copied().unwrap_or(self.binding.on_failure)
     }
 
     fn place_of(&self, step: usize) -> Place {
-        match self
-            .policy
-            .applied()
-            .flat_map(|binding| binding.filters.iter().map(|_| binding.origin))
-            .nth(step)
-        {
+        match self.binding_of(step).filter(|it| it.required.is_some()).map(|it| it.origin) {
             Some(Origin::File) => Place::RequiredByFile,
             Some(Origin::Rest) => Place::Required,
             None => Place::Ordinary,
@@ -322,6 +331,7 @@ impl Chain {
             && self.consumer_filter == other.consumer_filter
             && self.blocked == other.blocked
             && self.policy == other.policy
+            && self.watches_for_copies == other.watches_for_copies
     }
 
     /// Pins the active filter versions for one batch.
@@ -474,43 +484,34 @@ impl Chain {
         let (tables_expire, lacks_table) = self.add_tables(&classes, &mut filters, now);
         obstacle = obstacle.or(lacks_table.map(PauseReason::from));
         for called in filters.iter_mut().skip(self.waivable_from.unwrap_or(usize::MAX)).flatten() {
-            let may_differ = called.versions().any(|filter| filter.reads().iter().any(differs_in_copy));
+            let may_differ = called.versions().any(|filter| filter.reads().iter().any(differs_in_retry));
             called.is_waived = may_differ;
         }
         let has_config_error = filters.iter().any(|found| matches!(found, Err(Unavailable::Rejected { .. })));
-        let names = self
-            .policy
-            .applied()
-            .flat_map(|binding| binding.filters.iter().map(|_| binding.required.as_ref()));
-        let own = filters.iter().zip(names.chain(std::iter::repeat(None))).skip(self.covers_copies().into());
-        let own = Vec::from_iter(
-            own.filter_map(|(step, name)| Some((step.as_ref().ok().filter(|step| !step.is_waived)?, name))),
-        );
-        let (certain, possible): (Vec<_>, Vec<_>) =
-            hidden::find(own.iter().map(|(it, name)| (&it.filter, *name)))
-                .into_iter()
-                .partition(|read| read.is_certain);
-        obstacle = obstacle.or(certain
-            .into_iter()
-            .next()
-            .map(|read| PauseReason::ReadsHidden { reason: read.text, is_masked: read.is_masked }));
-        let called = || own.iter().flat_map(|(it, _)| it.versions());
+        let (links, order, conflicts) = self.arrange(&mut filters);
+        obstacle =
+            obstacle.or(conflicts.first().map(|it| PauseReason::ReadsHidden { reason: it.reason.clone() }));
+        let own =
+            || filters.iter().skip(self.covers_copies().into()).flatten().filter(|step| !step.is_waived);
+        let called = || own().flat_map(CallableFilter::versions);
         // A transform's result replaces the payload, so that must be readable even if the transform ignores it.
         let transforms = called().any(|filter| filter.is_transform());
         let payload = transforms.then_some(&[Field::Payload][..]);
         let own_reads = Field::union(called().map(|filter| &**filter.reads()).chain(payload));
-        let reads = Field::union([&*own_reads, self.fields_for_copies()].into_iter());
+        let reads = Field::union([&*own_reads, self.fields_for_copies(&own_reads)].into_iter());
         let all_components = !self.covers_copies() && called().all(|filter| filter.is_component());
         let revisions = self.step_revisions(&classes);
         let resolved = Arc::new(ResolvedFilters {
             generation: classes.generation(),
             obstacle,
-            versions: self.versions_of(&filters, &revisions),
+            versions: self.versions_of(&filters, &revisions, &order),
             revisions,
             settled_steps: AtomicU64::new(0),
             reads,
             own_reads,
-            hidden_reads: possible.into_iter().map(|read| read.text.to_string()).collect(),
+            links,
+            order,
+            conflicts,
             all_components,
             transforms: transforms || self.covers_copies(),
             filters,

@@ -14,7 +14,7 @@ use weir_text::{ShellCommand, nearest};
 use weir_types::consumer_properties::{ALL as PROPERTIES, FILTER, FILTER_STATED_BY};
 use weir_types::{ClassName, Key, Kind, TopicName};
 
-use crate::binding::FilterRef;
+use crate::binding::{FilterRef, Sees};
 use crate::new_expression::NewExpression;
 use crate::tenant::tenant_of;
 
@@ -32,6 +32,9 @@ pub const MAX_TENANT_CLASS_FILTERS: usize = 32;
 
 /// The prefixes of expressions, and their classes.
 const LANGUAGES: [(&str, &str); 2] = [("cel", "weir.Cel"), ("sql92", "weir.Sql92")];
+
+/// The prefix of a filter that means the output of a redaction.
+const OUTPUT: &str = "output";
 
 const FORMS: &str = "expected cel:EXPRESSION, sql92:EXPRESSION, CLASS or CLASS:{JSON configuration}";
 
@@ -102,6 +105,10 @@ impl ConsumerFilter {
     /// Returns the class that evaluates it, unless it is malformed.
     pub fn class(&self) -> Option<&ClassName> {
         self.parsed.as_ref().ok().map(|filter| &filter.class)
+    }
+
+    pub(crate) fn sees(&self) -> Option<Sees> {
+        after_prefix(&self.text, OUTPUT).map(|_| Sees::Output)
     }
 
     pub(crate) fn is_expression(&self) -> bool {
@@ -312,6 +319,13 @@ fn is_expression(filter: &FilterRef) -> bool {
     LANGUAGES.iter().any(|(_, class)| filter.class.as_str() == *class)
 }
 
+/// Returns the filter after `PREFIX:`. A class of that name is followed by nothing, or by its configuration.
+fn after_prefix<'a>(text: &'a str, prefix: &str) -> Option<&'a str> {
+    let (start, rest) = text.split_once(':')?;
+    let is_filter = rest.trim_start().starts_with(|first| first != '{');
+    (is_filter && start.trim().eq_ignore_ascii_case(prefix)).then_some(rest)
+}
+
 /// Parses a filter that may be stored already.
 fn parse(text: &str) -> Result<FilterRef, String> {
     parse_with(text, weir_text::json::from_stored)
@@ -321,6 +335,12 @@ fn parse_with(text: &str, read_json: fn(&[u8]) -> serde_json::Result<Value>) -> 
     if text.len() > MAX_FILTER_BYTES {
         return Err(format!("it has {} bytes; the limit is {MAX_FILTER_BYTES}", text.len()));
     }
+    if after_prefix(text, "original").is_some() {
+        return Err(
+            "only a superuser's binding can see the original (weir filter bind --sees original)".to_owned()
+        );
+    }
+    let text = after_prefix(text, OUTPUT).unwrap_or(text);
     let (prefix, rest) = text.split_once(':').unwrap_or((text, ""));
     let language = LANGUAGES.iter().find(|(name, _)| prefix.trim().eq_ignore_ascii_case(name));
     // A tenant's name may contain a colon, so the configuration starts at its brace.
@@ -357,6 +377,9 @@ mod tests {
             ("cel:a ? {1: 2} : b", "weir.Cel", Some(json!({ "expression": "a ? {1: 2} : b" }))),
             ("SQL92 : a > 1", "weir.Sql92", Some(json!({ "expression": "a > 1" }))),
             ("my.Urgent", "my.Urgent", None),
+            ("output: cel:a", "weir.Cel", Some(json!({ "expression": "a" }))),
+            ("output:my.Urgent", "my.Urgent", None),
+            ("output:{}", "output", Some(json!({}))),
             (r#"my.Urgent@acme: {"above": 7}"#, "my.Urgent@acme", Some(json!({ "above": 7 }))),
         ] {
             assert_eq!(parse(text), Ok(FilterRef { class: ClassName::new(class).unwrap(), config }));
@@ -367,6 +390,7 @@ mod tests {
     fn refusal_names_the_cause() {
         for (allowed, text, reason) in [
             (Allowed::All, "priority > 7", "expected cel:EXPRESSION"),
+            (Allowed::All, "original:cel:true", "only a superuser's binding"),
             (Allowed::All, "jq:.a", "expected cel:EXPRESSION"),
             (Allowed::All, "sql92:a >", "expected a name"),
             (Allowed::All, "weir.Tag:{'a': 1}", "not valid JSON"),

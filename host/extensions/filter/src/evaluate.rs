@@ -28,6 +28,7 @@ use crate::rewrites::Rewrites;
 use crate::shadow::ShadowBatch;
 use admission::{Admission, Input, OnOpenCircuit};
 use batch::Batch;
+use copies::weigh_copies;
 pub use dry_run::StepVerdict;
 use fallback::{CallContext, evaluate_with_fallback};
 
@@ -206,10 +207,11 @@ impl Worker {
         self.shadow_batches.clear();
         self.decided_by.clear();
         self.matches.clear();
-        let mut batch = Batch::new(messages.len(), first, chain);
+        let (mut batch, order) = (Batch::new(messages, first, chain)?, chain.order_for(messages)?);
         let admission = Admission::new(chain, start, pass == Pass::RetrySlice, self.on_open_circuit);
         let mut lookups = Vec::new();
-        for (filter_index, (callable, breaker)) in (0..).zip(chain.filters()) {
+        for &filter_index in &*order {
+            let (callable, breaker) = chain.filter_at(filter_index);
             if batch.rows.is_empty() {
                 break;
             }
@@ -228,7 +230,7 @@ impl Worker {
                 continue;
             }
             if time_sliced {
-                let input = Input { messages, rewrites: &batch.rewrites, rows: &batch.rows };
+                let input = Input { messages, rewrites: batch.input(), rows: &batch.rows };
                 admission.check_samples(&mut self.caller, callable, step.on_failure, breaker, input)?;
             }
             let n_requested = batch.rows.len();
@@ -247,9 +249,10 @@ impl Worker {
                             let find = |view: &Messages<'_>| {
                                 self.caller.absent_names(filter, view, &batch.rows, in_payload)
                             };
-                            batch.rewrites.view(messages, find)
+                            batch.input().view(messages, find)
                         });
                     }
+                    weigh_copies((chain, filter_index), &mut batch, &mut results);
                     let policy = admission.record(filter, step.on_failure, breaker, &results, n_requested)?;
                     // Only the version on trial is at fault, so its messages are neither discarded nor let through.
                     let policy = if lacks_fallback && policy != OnFailure::Pause {
@@ -257,7 +260,7 @@ impl Worker {
                     } else {
                         policy
                     };
-                    self.cover_copies((chain, filter_index.into()), messages, &batch.rows, &mut results);
+                    self.cover_copies((chain, filter_index), messages, &batch.rows, &mut results);
                     batch.apply(filter, filter_index, policy, results);
                 }
                 Err(unavailable) => {
@@ -268,7 +271,7 @@ impl Worker {
         }
         chain.clear_pause();
         let mut counts = ChainCounts::new(chain.versions().len());
-        batch.add_to(&mut counts);
+        batch.add_to(&mut counts, &order);
         let published =
             (pass != Pass::RetrySlice).then(|| published.unwrap_or_else(|| timestamp(SystemTime::now())));
         chain.record(&counts, &self.matches, &lookups, published, start);
@@ -284,13 +287,13 @@ impl Worker {
         callable: &CallableFilter,
         messages: &Messages<'_>,
         context: CallContext,
-        batch: &mut Batch,
+        batch: &mut Batch<'_>,
     ) -> Result<(Vec<RowResult>, bool), Unavailable> {
         let CallableFilter { filter, shadow, .. } = callable;
         let shadow = shadow.as_ref().map(|shadow| (shadow, Stopwatch::start(!filter.is_component())));
         let mut lacks_fallback = false;
         self.caller.matches = None;
-        let results = batch.rewrites.view(messages, |view| {
+        let results = batch.input().view(messages, |view| {
             evaluate_with_fallback(
                 &mut self.caller,
                 callable,
@@ -305,7 +308,7 @@ impl Worker {
             self.shadow_batches.iter_mut().for_each(|earlier| earlier.end_at(end));
         }
         if let Some((shadow, mut stopwatch)) = shadow {
-            let inputs = (&batch.rewrites, self.caller.is_confidential);
+            let inputs = (batch.input(), self.caller.is_confidential);
             self.shadow_batches.extend(shadow.record(inputs, &batch.rows, &results, stopwatch.lap()));
         }
         Ok((results, lacks_fallback))

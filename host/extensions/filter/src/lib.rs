@@ -42,6 +42,7 @@ pub mod sql92;
 pub mod tag;
 
 mod builtins;
+mod footprint;
 pub mod shadow;
 
 pub mod chain;
@@ -56,7 +57,7 @@ pub mod workers;
 
 pub use binding::{
     Binding, BindingEntry, BindingError, BindingId, BindingRequest, FilterRef, MAX_PATTERN_BYTES, OnFailure,
-    Origin, Target,
+    Origin, Sees, Target,
 };
 pub use bindings::activity::ChainActivity;
 pub use bindings::change::{Change, revision};
@@ -67,8 +68,8 @@ pub use builtins::{builtins, builtins_with};
 pub use chain::absent::ABSENT_AFTER;
 pub use chain::trends::{StepReport, Stop};
 pub use chain::{
-    Chain, ChainRevision, Evaluation, Failure, FilterVersion, MaskedRead, Outcome, PauseReason, PauseStatus,
-    Paused, Pinned,
+    Chain, ChainRevision, Evaluation, Failure, FilterVersion, Outcome, PauseReason, PauseStatus, Paused,
+    Pinned,
 };
 pub use evaluate::{StepVerdict, Worker};
 pub use kept_subscriptions::{KeptSubscription, KeptSubscriptions};

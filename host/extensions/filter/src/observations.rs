@@ -82,7 +82,7 @@ impl Observations {
 
     /// Notes that a chain applies to a consumer. `subscription` is `None` if it has no stored cursor.
     pub fn add_filtered(&self, chain: &Chain, topic: &TopicName, subscription: Option<&str>) {
-        if subscription.is_none() {
+        if subscription.is_none() && !chain.binding().filters.is_empty() {
             self.add(Behaviour::ReadWithoutCursor, topic, "");
         }
         if let Some(class) =

@@ -1,6 +1,5 @@
 //! `weir.Redact`, the built-in transform that hides fields of payloads, and properties.
 
-pub(crate) mod comparisons;
 mod config;
 mod hash;
 mod schemas;
@@ -12,23 +11,25 @@ use std::sync::Arc;
 use serde_json::Value;
 use weir_registry::Builtin;
 use weir_runtime::log_failure;
-use weir_schema::decode::{Action, Format, FormatSpec, Hasher, Mark, Redactor, Undecodable};
+use weir_schema::decode::{Format, FormatSpec, Hasher, Mark, Redactor, Undecodable};
 use weir_text::Reason;
 use weir_types::message::ColumnMapping;
 use weir_types::{
-    CallFailure, CallFailureKind, ClassName, ComparedPart, Field, MessagePart, MessageTransform, Messages,
-    Rewrite, RuleCounts, RuleMatches, TopicSchemas,
+    CallFailure, CallFailureKind, ClassName, Field, MessageTransform, Messages, Rewrite, RuleCounts,
+    RuleMatches, TopicSchemas,
 };
 
-use self::config::Rules;
 use self::schemas::Fitted;
 
-pub(crate) use self::config::RETRY_PROPERTIES;
+pub(crate) use self::config::{RETRY_PROPERTIES, Rules};
 pub use self::hash::HashKey;
 
 pub(crate) const CLASS: &str = "weir.Redact";
 /// Number of formats for which an instance keeps its fitted rules.
 const MAX_FORMATS: usize = 16;
+
+const MISLABELLED: &str = "it is an Avro copy, and a schema version of the topic in its property REAL_TOPIC orders the \
+    fields differently, so a rule could hit the wrong field; only append fields to a schema";
 
 pub(crate) fn class() -> ClassName {
     ClassName::new(CLASS).expect("valid class name")
@@ -104,6 +105,9 @@ impl Redact {
         let Some(payload) = messages.payload(row).filter(|it| !it.is_empty()) else {
             return Ok((rewrite, false));
         };
+        if messages.encodings()[row as usize].may_be_mislabelled {
+            return Err(MISLABELLED.into());
+        }
         let Fitted { redactor, unconfirmed } = self.formats[index].1.as_ref().map_err(Clone::clone)?;
         let Some(redacted) = redactor.apply(format, payload, &hash, of_paths)? else {
             return Ok((rewrite, false));
@@ -187,41 +191,6 @@ impl MessageTransform for Redact {
 
     fn take_matches(&mut self) -> Option<RuleMatches> {
         self.matches.take()
-    }
-
-    fn hides(&self, part: MessagePart<'_>) -> bool {
-        let rules = &self.rules;
-        match part {
-            MessagePart::Payload(read) => rules.payload.has_allow_list() && !rules.payload.shows(read),
-            MessagePart::Property(None) => rules.allowed_properties.is_some(),
-            MessagePart::Property(Some(name)) => match rules.property_rule(name, |_| false) {
-                Some((_, action)) => rules.allowed_properties.is_some() && !action.depends_on_value(),
-                None => rules.hides_property(name),
-            },
-        }
-    }
-
-    fn erases(&self, part: MessagePart<'_>) -> bool {
-        match part {
-            MessagePart::Payload(read) => self.rules.payload.erases(read),
-            MessagePart::Property(name) => self.rules.may_apply(name, |action| !action.depends_on_value()),
-        }
-    }
-
-    fn masks(&self, part: MessagePart<'_>) -> bool {
-        match part {
-            MessagePart::Payload(read) => self.rules.payload.masks(read),
-            MessagePart::Property(name) => self.rules.may_apply(name, |action| !action.is_removal()),
-        }
-    }
-
-    fn action_on(&self, part: &ComparedPart) -> Option<Action> {
-        match part {
-            ComparedPart::Payload(read) => self.rules.payload.action_on(read),
-            ComparedPart::Property(name) => {
-                self.rules.property_rule(name, |_| false).map(|(_, it)| it.clone())
-            }
-        }
     }
 
     fn check_schemas(&self, topics: &[TopicSchemas]) -> Result<(), String> {

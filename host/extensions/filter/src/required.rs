@@ -96,8 +96,21 @@ impl Policy {
     /// Returns the bindings that keep the role from the stored bytes of the topic. Those of a topic with copies include
     /// the other bindings of its tenant. Otherwise one tenant's binding would bar all others from their dead letters.
     pub fn restricting(&self) -> impl Iterator<Item = &Arc<Binding>> {
+        self.own_applied().chain(self.restricting_copies().filter(|_| self.sources.restrict_topic))
+    }
+
+    /// Returns the other bindings of the topic's tenant, which keep the role from the stored bytes of a copy.
+    pub fn restricting_copies(&self) -> impl Iterator<Item = &Arc<Binding>> {
         let near = self.sources.all.iter().filter(|source| source.is_near && !source.is_exempt);
-        self.own_applied().chain(near.map(|source| &source.binding))
+        near.map(|source| &source.binding)
+    }
+
+    /// Leaves out the step for copies if it would change none, and the topic is not known to hold any.
+    #[must_use]
+    pub fn without_idle_step(mut self) -> Self {
+        self.sources.have_step &=
+            self.sources.restrict_topic || self.sources.all.iter().any(|it| !it.is_exempt);
+        self
     }
 
     /// Returns the names of the bindings from which the role is exempt.

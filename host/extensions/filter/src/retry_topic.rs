@@ -2,7 +2,7 @@
 //!
 //! The original was accepted, so a filter that could judge the copy differently is waived there. Other filters
 //! still apply: they route the copy between consumers, and keep out what was published to the topic directly.
-//! Only the topic's name counts for that, because any producer can set the properties of a copy.
+//! On a topic with any other name, that holds for each message which [names its source](crate::chain::copies).
 
 use weir_types::{Field, TopicName};
 
@@ -47,10 +47,28 @@ pub(crate) fn is_named_by(target: &Target) -> bool {
 }
 
 /// Returns whether some client's copy can differ from its original in this field.
-pub(crate) fn differs_in_copy(field: &Field) -> bool {
+pub(crate) fn differs_in_retry(field: &Field) -> bool {
     use Field::{Key, Number, Payload, Property, Subscription};
     // `Field::Properties` differs, because a client adds properties of its own.
     !matches!(field, Property(_) | Number(_) | Key | Payload | Subscription) && !field.is_per_attempt()
+}
+
+/// Returns whether a field describes where, by whom or when a message was published, which a copy does not keep.
+pub(crate) fn differs_in_copy(field: &Field) -> bool {
+    use Field::{
+        DeliverAtTime, EventTime, Producer, PublishTime, ReplicatedFrom, SchemaVersion, SequenceId, Topic,
+    };
+    matches!(
+        field,
+        Topic
+            | Producer
+            | PublishTime
+            | EventTime
+            | DeliverAtTime
+            | SequenceId
+            | ReplicatedFrom
+            | SchemaVersion
+    )
 }
 
 #[cfg(test)]

@@ -10,6 +10,9 @@ static UNCHANGED: Rewrite =
 pub struct Rewrites(Vec<Rewrite>);
 
 impl Rewrites {
+    /// No changes.
+    pub(crate) const NONE: &Self = &Self(Vec::new());
+
     /// Returns the changes to a row.
     pub fn of(&self, row: usize) -> &Rewrite {
         self.0.get(row).unwrap_or(&UNCHANGED)

@@ -31,8 +31,6 @@ mod vectors;
 
 use std::sync::Arc;
 
-use weir_types::{ComparedPart, Comparison};
-
 use expression::{Expression, Rules};
 
 /// Maximum length of an expression, in bytes.
@@ -89,15 +87,6 @@ impl Sql92 {
     /// A caller can check it first and skip evaluation for all other messages.
     pub fn required(&self) -> Option<(&str, &str)> {
         self.expression.required().map(|(index, text)| (&*self.properties[index], text))
-    }
-
-    /// Returns its comparisons of properties with literals.
-    pub(crate) fn comparisons(&self) -> Vec<(ComparedPart, Comparison)> {
-        let mut found = Vec::new();
-        self.expression.comparisons(&mut |index, comparison| {
-            found.push((ComparedPart::Property(Arc::clone(&self.properties[index])), comparison));
-        });
-        found
     }
 
     /// Returns whether a message matches by RocketMQ's rules. `property` returns the message's value for a property

@@ -54,11 +54,6 @@ impl TagExpression {
         self.tags.is_none()
     }
 
-    /// Returns the tags that it names.
-    pub(crate) fn tags(&self) -> impl Iterator<Item = &str> {
-        self.tags.iter().flatten().map(|(_, tag)| &**tag)
-    }
-
     /// Returns the tag if the expression has exactly one.
     pub fn single_tag(&self) -> Option<&str> {
         match self.tags.as_deref() {

@@ -38,8 +38,11 @@ pub fn owner_of(id: &BindingId) -> Option<String> {
 }
 
 impl Binding {
-    /// Returns on whose behalf its filters read tables. No tenant can change the configuration file.
+    /// Returns on whose behalf its filters read tables. No tenant can change the configuration file, or a binding that
+    /// sees the original.
     pub fn reader(&self) -> Reader {
-        Reader::Operator(owner_of(&self.id()).filter(|_| self.origin != Origin::File))
+        Reader::Operator(
+            owner_of(&self.id()).filter(|_| self.origin != Origin::File && !self.sees_original()),
+        )
     }
 }

@@ -11,7 +11,9 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use weir_filter::binding::MAX_FILTERS;
-use weir_filter::{Binding, BindingId, Change, Evaluation, FilterRef, Pinned, RequiredName, Target, Worker};
+use weir_filter::{
+    Binding, BindingId, Change, Evaluation, FilterRef, Pinned, RequiredName, Sees, Target, Worker,
+};
 use weir_schema::decode::{ByteOrder, Format, FormatSpec, PayloadSettings, check_descriptor_set};
 use weir_types::{Kind, Rewrite, TopicName};
 
@@ -157,6 +159,29 @@ impl Chain {
         self
     }
 
+    /// Lets the filters judge each message as it was before any transform.
+    ///
+    /// # Errors
+    /// Fails if a class of the chain can no longer be used.
+    pub fn sees_original(self) -> Result<Self, Error> {
+        self.sees(Sees::Original)
+    }
+
+    /// Lets the filters judge the values that `weir.Redact` has changed.
+    ///
+    /// # Errors
+    /// Fails if a class of the chain can no longer be used.
+    pub fn sees_output(self) -> Result<Self, Error> {
+        self.sees(Sees::Output)
+    }
+
+    fn sees(self, sees: Sees) -> Result<Self, Error> {
+        let bindings = self.bound.iter().filter_map(|id| self.host.parts.bindings.find(id));
+        let changes = Vec::from_iter(bindings.map(|it| Change::set(Binding { sees: Some(sees), ..it })));
+        on_own_stack(|| change(&self.host, &changes))?;
+        Ok(self)
+    }
+
     fn settings(&mut self) -> &mut PayloadSettings {
         Arc::make_mut(self.settings.get_or_insert_default())
     }
@@ -167,8 +192,8 @@ impl Chain {
     /// A component is stopped at its deadline. A native library cannot be interrupted.
     ///
     /// # Errors
-    /// Returns [`ErrorKind::Paused`](crate::ErrorKind::Paused) while a class or table is missing, or an expression reads a
-    /// field that an earlier allow list hides. Only a change of the class, the table or the chain ends such a pause.
+    /// Returns [`ErrorKind::Paused`](crate::ErrorKind::Paused) while a class or table is missing, or a filter reads a
+    /// value that `weir.Redact` has changed and the chain has not said [which it means](Self::sees_original). Only a change of the class, the table or the chain ends such a pause.
     ///
     /// The chain also pauses after a class has failed on 32 consecutive messages, which must span three calls if the class
     /// has given a verdict before. It then still evaluates every message that you pass. One verdict ends the pause, and

@@ -144,6 +144,7 @@ pub(crate) fn describe(error: &dyn fmt::Display) -> String {
         Remedy::ArtifactSizeLimit => "the limit on the size of a file".to_owned(),
         // A chain keeps its transforms in a binding that the program never sees.
         Remedy::RequiredBinding(_) => "an earlier step".to_owned(),
+        Remedy::ChooseValue(_) => "call Chain::sees_original or Chain::sees_output".to_owned(),
         Remedy::ServerNote(_) => String::new(),
     })
 }

@@ -300,6 +300,7 @@ impl MessageFields {
             is_null,
             key_is_base64,
             has_key,
+            may_be_mislabelled: false,
         });
         let delivery = &self.delivery;
         let context = DeliveryContext {

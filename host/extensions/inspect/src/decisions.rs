@@ -92,12 +92,13 @@ pub struct Decision {
 impl Decision {
     /// Returns each filter's verdict: `accepted`, `rejected`, `rescheduled`, `failed` or `not-asked`.
     pub fn verdicts(&self) -> impl Iterator<Item = (&FilterVersion, &'static str)> {
-        let verdict = |i| match (self.decided_by, self.outcome) {
+        let turn = |i: usize| self.filters.get(i).and_then(|it| it.setting.as_ref()).map_or(i, |it| it.turn);
+        let verdict = move |i| match (self.decided_by, self.outcome) {
             (None, OutcomeKind::Accepted) => "accepted",
             (None, _) => "not-asked",
-            (Some(decided_by), _) if i < decided_by => "accepted",
-            (Some(decided_by), OutcomeKind::Delivered) if i > decided_by => "accepted",
-            (Some(decided_by), _) if i > decided_by => "not-asked",
+            (Some(decided_by), _) if turn(i) < turn(decided_by) => "accepted",
+            (Some(decided_by), OutcomeKind::Delivered) if turn(i) > turn(decided_by) => "accepted",
+            (Some(decided_by), _) if turn(i) > turn(decided_by) => "not-asked",
             (Some(_), OutcomeKind::Rejected) => "rejected",
             (Some(_), OutcomeKind::Rescheduled) => "rescheduled",
             (Some(_), _) => "failed",

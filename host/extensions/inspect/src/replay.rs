@@ -344,6 +344,7 @@ fn view<'a>(
     let schemas = context.schemas_of(fields, entries.clone().map(|(entry, _)| entry))?;
     let mut messages = Messages::new(Arc::clone(fields));
     entries.for_each(|(entry, target)| context.view(entry, target, &schemas, &mut messages));
+    context.mark_mislabelled(&mut messages, |_| true)?;
     evaluate(&messages);
     Ok(())
 }

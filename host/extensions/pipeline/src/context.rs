@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use weir_schema::Schema;
+use weir_schema::decode::has_moved_fields;
 use weir_types::{DeliveryContext, Field, Messages, TopicName};
 
 use crate::decoder::DecodedRows;
@@ -32,6 +34,46 @@ impl SubscriptionContext {
         entries: impl IntoIterator<Item = &'a V>,
     ) -> Result<Schemas, String> {
         Schemas::load(&*self.schemas, &self.topic, fields, entries.into_iter().map(V::schema_version))
+    }
+
+    /// Marks the Avro copies whose source has a schema version that orders the fields differently. Python and Go label a
+    /// copy with their consumer's schema, whatever it was written with. May block.
+    ///
+    /// # Errors
+    /// See [`SchemaSource`].
+    pub fn mark_mislabelled(
+        &self,
+        messages: &mut Messages<'_>,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Result<(), String> {
+        let mut copies = BTreeMap::<_, Vec<_>>::new();
+        for (row, source) in messages.sources() {
+            let format =
+                messages.encodings().get(row as usize).and_then(|it| it.format).filter(|it| it.is_avro());
+            if let Some(label) = format.and_then(|it| it.spec().writer.as_ref().or(it.spec().latest.as_ref()))
+            {
+                copies.entry(source.to_owned()).or_default().push((row as usize, label));
+            }
+        }
+        let mut result = Ok(());
+        for (source, rows) in copies.into_iter().filter(|(source, _)| is_wanted(source)) {
+            let Ok(source) = TopicName::new(&source) else { continue };
+            // Every source is asked for, so that the next attempt has them all.
+            let versions = self.schemas.versions_of_source(&source.base()).unwrap_or_else(|reason| {
+                result = Err(reason);
+                None
+            });
+            for run in rows.chunk_by(|one, next| Arc::ptr_eq(one.1, next.1)) {
+                let label = run[0].1;
+                let differs = |(_, own): &(u64, Arc<Schema>)| {
+                    has_moved_fields(own, label) && has_moved_fields(label, own)
+                };
+                let is_doubtful = versions.as_ref().is_none_or(|all| all.iter().any(differs));
+                run.iter()
+                    .for_each(|(row, _)| messages.encodings_mut(0)[*row].may_be_mislabelled = is_doubtful);
+            }
+        }
+        result
     }
 
     /// Appends the messages of an entry to a view.

@@ -36,6 +36,9 @@ const MAX_GROUP_BYTES: usize = 8 * 1024 * 1024;
 /// The fixed work per entry, expressed in bytes for [`CpuYielder`].
 const ENTRY_WORK_BYTES: usize = 256;
 
+/// Delay before the next attempt, for which a gateway fetches the schemas of the copies' sources.
+const SOURCE_SCHEMA_DELAY: Duration = Duration::from_millis(20);
+
 /// The purpose of an evaluation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EvaluationPurpose {
@@ -340,6 +343,14 @@ impl<'a, H: Hooks> Job<'a, H> {
             selection.decoded().view(&self.context.topic, &mut messages);
             self.context.complete(&**selection.decoded(), &selection.task.target, &schemas, &mut messages);
         }
+        if let Err(reason) =
+            self.context.mark_mislabelled(&mut messages, |source| chain.transforms_copy_of(source))
+        {
+            return Evaluation::Paused(Paused {
+                reason: PauseReason::NoSchema { reason },
+                retry_after: SOURCE_SCHEMA_DELAY,
+            });
+        }
         self.evaluate_view(chain, messages, first)
     }
 
@@ -467,7 +478,14 @@ impl<'a, H: Hooks> Job<'a, H> {
     /// Handles an entry that cannot be decoded. It is delivered or withheld according to the
     /// failure policy, but never discarded.
     fn handle_unreadable(&mut self, chain: &Pinned, task: EntryTask<H::Tag>, error: &DecodeError) {
-        // The copies of stock clients are neither encrypted nor compressed, so one that cannot be decoded is none of them,
+        if chain.may_miss_copy(&task.bytes) {
+            return self.set_aside(chain, task, error, false);
+        }
+        if chain.versions().is_empty() {
+            let outbound = self.unchanged(&task, task.action.indexes().clone(), false);
+            return self.finish(task, outbound, Vec::new());
+        }
+        // No stock client encrypts a batch of copies, so an entry that cannot be decoded is none of them,
         // unless it is damaged.
         let is_uncovered = || match self.decoder.decode(&task.bytes) {
             Ok(decoded) => !chain.adds_bindings(&decoded.properties()),

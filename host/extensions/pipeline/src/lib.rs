@@ -62,7 +62,7 @@ pub use outbound::{
 };
 pub use resume::{Fill, ResumePoint};
 pub use run::Run;
-pub use schemas::{MAX_SCHEMA_VERSIONS, SchemaSource, Schemas};
+pub use schemas::{MAX_SCHEMA_VERSIONS, SchemaSource, Schemas, SourceVersions};
 pub use selection::Selection;
 pub use stats::{FilterStats, SubscriptionFilterStats};
 pub use task::{EntryTask, TaskAction, TaskResult, WaitReason, WithholdCause};

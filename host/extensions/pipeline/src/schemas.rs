@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::iter::repeat;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use weir_schema::Schema;
 use weir_schema::decode::{Format, FormatSpec, PayloadSettings};
 use weir_types::{Field, Messages, TopicName};
@@ -22,11 +23,19 @@ pub trait SchemaSource: Send + Sync {
     /// Returns the stored versions, oldest first, and at most the last [`MAX_SCHEMA_VERSIONS`].
     fn versions(&self, topic: &TopicName) -> Result<Vec<(u64, Arc<Schema>)>, String>;
 
+    /// Like [`versions`](Self::versions), for the source of a copy. Returns `None` if they may not be read.
+    fn versions_of_source(&self, source: &TopicName) -> Result<SourceVersions, String> {
+        self.versions(source).map(Some)
+    }
+
     /// Returns the publish time before which a message's version may have had another definition.
     fn replaced_at(&self, _topic: &TopicName) -> u64 {
         0
     }
 }
+
+/// See [`SchemaSource::versions_of_source`].
+pub type SourceVersions = Option<Vec<(u64, Arc<Schema>)>>;
 
 /// Maximum number of a topic's schema versions that are compared. With more, they count as having moved their fields.
 pub const MAX_SCHEMA_VERSIONS: u64 = 1000;
@@ -42,6 +51,10 @@ pub struct Schemas {
     pub has_moved_fields: bool,
     /// The operator's settings, likewise.
     pub settings: Option<Arc<PayloadSettings>>,
+    /// The versions of the sources of copies, as far as they have been fetched ahead.
+    pub sources: BTreeMap<TopicName, SourceVersions>,
+    /// Receives the sources that have been asked for.
+    pub wanted_sources: Arc<Mutex<BTreeSet<TopicName>>>,
     /// The decoders, by the version that an entry names.
     formats: BTreeMap<Option<u64>, Arc<Format>>,
     /// See [`SchemaSource::replaced_at`]. Earlier messages get no schema.
@@ -125,5 +138,13 @@ impl SchemaSource for Schemas {
 
     fn versions(&self, _: &TopicName) -> Result<Vec<(u64, Arc<Schema>)>, String> {
         Ok(self.versions.iter().filter_map(|(version, schema)| Some((*version, schema.clone()?))).collect())
+    }
+
+    fn versions_of_source(&self, source: &TopicName) -> Result<SourceVersions, String> {
+        self.wanted_sources.lock().insert(source.clone());
+        self.sources
+            .get(source)
+            .cloned()
+            .ok_or_else(|| "those of a copy's source are being fetched".to_owned())
     }
 }

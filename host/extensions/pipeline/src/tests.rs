@@ -181,6 +181,7 @@ fn start(
             all_consumers: false,
             required: None,
             except_roles: Vec::new(),
+            sees: None,
             origin: Origin::Rest,
         };
         bindings.put(binding, vec![topic.clone()]).unwrap();

@@ -7,16 +7,15 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use weir_model::Explanation;
 use weir_runtime::{Limits, LoadedArtifact, Strain, log_about_version, log_failure, take_last_warning};
-use weir_schema::decode::{Action, Format, PayloadRead};
+use weir_schema::decode::Format;
 use weir_table::TableName;
 use weir_table::scope::{self, Declarations, Tables};
 use weir_text::Reason;
 use weir_types::clock::Stopwatch;
 use weir_types::message::Decoding;
 use weir_types::{
-    Backtrace, CallFailure, CallFailureKind, ClassName, ComparedPart, Comparison, Field, Kind, ListRequest,
-    MessageFilter, MessagePart, Messages, ReadName, Rewrite, RuleMatches, TopicLister, TopicSchemas,
-    TopicSet, Topics, Transforming, Verdict,
+    Backtrace, CallFailure, CallFailureKind, ClassName, Field, Kind, ListRequest, MessageFilter, Messages,
+    ReadName, Rewrite, RuleMatches, TopicLister, TopicSchemas, TopicSet, Topics, Transforming, Verdict,
 };
 
 use crate::stats::{BatchStats, VersionCounters};
@@ -185,30 +184,6 @@ impl MessageFilter for CountedInstance<dyn MessageFilter> {
         self.instance.take_matches()
     }
 
-    fn hides(&self, part: MessagePart<'_>) -> bool {
-        self.instance.hides(part)
-    }
-
-    fn erases(&self, part: MessagePart<'_>) -> bool {
-        self.instance.erases(part)
-    }
-
-    fn masks(&self, part: MessagePart<'_>) -> bool {
-        self.instance.masks(part)
-    }
-
-    fn action_on(&self, part: &ComparedPart) -> Option<Action> {
-        self.instance.action_on(part)
-    }
-
-    fn comparisons(&self) -> Vec<(ComparedPart, Comparison)> {
-        self.instance.comparisons()
-    }
-
-    fn payload_reads(&self) -> Vec<PayloadRead> {
-        self.instance.payload_reads()
-    }
-
     fn absent_names(&mut self, messages: &Messages<'_>, rows: &[u32], in_payload: bool) -> Vec<ReadName> {
         self.instance.absent_names(messages, rows, in_payload)
     }
@@ -327,6 +302,11 @@ impl ConfiguredExtension {
     /// Returns the version and digest.
     pub fn identity(&self) -> &Arc<VersionIdentity> {
         &self.code.identity
+    }
+
+    /// Returns the fields that the extension gets.
+    pub fn fields(&self) -> &Arc<[Field]> {
+        &self.fields
     }
 
     /// Returns the fields that a batch must have for the extension.

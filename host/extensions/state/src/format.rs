@@ -7,6 +7,7 @@
 use std::io;
 
 use weir_commit::UpgradeUnfinished;
+use weir_filter::Binding;
 
 use crate::contents::Contents;
 use crate::peers::Peer;
@@ -25,8 +26,11 @@ struct Addition {
 }
 
 const ADDITIONS: &[Addition] = &[
-    #[cfg(test)]
-    Addition { name: "a test's addition", is_in: crate::tests::has_addition },
+    // Without `sees`, its filters would judge hashes.
+    Addition {
+        name: "a binding that sees the original",
+        is_in: |contents| contents.bindings.iter().any(Binding::sees_original),
+    },
 ];
 
 fn addition_in(contents: &Contents) -> Option<&'static str> {

@@ -19,7 +19,7 @@
 //! | `setup`, `peers`, `status` | What instances compare, and what follows for readiness and warnings |
 //! | `clock` | The store's time |
 //! | `stores` | The choice between the store and the data directory, for all that follows |
-//! | `facts`, `outbox`, `gaps`, `records`, `seeks`, `forget` | The [`Records`] of subscriptions, and their deletion |
+//! | `facts`, `outbox`, `flags`, `records`, `seeks`, `forget` | The [`Records`] of subscriptions, and their deletion |
 //! | `property_log` | The [`PropertyLog`] |
 //! | `board` | Values that outlive the process which has written them, until they expire |
 //! | `claims` | Values that the first writer decides, such as the ports of RocketMQ brokers |
@@ -46,9 +46,9 @@ mod contents;
 mod disk;
 mod error;
 mod facts;
+mod flags;
 mod forget;
 mod format;
-mod gaps;
 mod generations;
 mod handle;
 mod init;

@@ -24,7 +24,7 @@ use crate::assessment::Assessor;
 use crate::contents::{Contents, REMOVAL_MEMORY, RemovedBinding, is_within};
 use crate::disk::Disk;
 use crate::error::StateError;
-use crate::gaps::Gaps;
+use crate::flags::{self, Flag};
 use crate::generations::{Generations, object_name};
 use crate::instances::Instances;
 use crate::listings::ListingRules;
@@ -69,7 +69,8 @@ pub struct Options {
 pub(crate) struct Replica {
     pub bucket: Arc<Bucket>,
     pub outbox: Outbox,
-    pub gaps: Gaps,
+    pub gaps: Flag,
+    exemptions: Flag,
     max_outage: Option<Duration>,
     configured: BTreeMap<String, String>,
     pub deployed: Option<BTreeMap<String, String>>,
@@ -116,7 +117,8 @@ impl Replica {
         let disk = Disk::open(options.directories.state.clone())?;
         committer.bindings().extensions().finish_commit(|rest| disk.finish(rest))?;
         let saved = disk.generation()?.map(Arc::new);
-        let gaps = Gaps::open(disk.bucket())?;
+        let gaps = Flag::open(disk.bucket(), flags::GAPS)?;
+        let exemptions = Flag::open(disk.bucket(), flags::EXEMPTIONS)?;
         let unshared = (!disk.has_joined()?).then_some(options.unshared);
         // The store knows nothing of what an instance filtered before it joined.
         let has_filtered_alone = match &unshared {
@@ -144,6 +146,7 @@ impl Replica {
             bucket,
             disk,
             gaps,
+            exemptions,
             max_outage,
             configured,
             deployed,
@@ -195,6 +198,7 @@ impl Replica {
         let deadline = self.max_outage.and_then(|limit| self.renew_lease(limit));
         let polled = contain("the loading of a generation", || {
             self.apply(self.generations.poll()?)?;
+            self.share_exemptions()?;
             self.publish_outcomes()
         });
         let has_returned = polled.is_ok();
@@ -203,6 +207,27 @@ impl Replica {
         self.status.send_if_modified(|status| status.set_polled(failure, deadline));
         self.check_startup();
         has_returned
+    }
+
+    /// Lets instances that start later know that a role was exempt, or learns that from the store.
+    fn share_exemptions(&self) -> Result<(), StateError> {
+        let bindings = self.committer.bindings();
+        if bindings.had_exemptions() {
+            self.exemptions.note().map_err(StateError::Disk)?;
+        }
+        if self.generations.applied().awaits_init() || !(bindings.had_exemptions() || bindings.has_required())
+        {
+            return Ok(());
+        }
+        match self.exemptions.share(&self.bucket) {
+            // An instance that can only read the store still follows it.
+            Err(error) if self.exemptions.exist() => debug!(%error, "cannot store that a role was exempt"),
+            shared => shared.map_err(StateError::store("read", "flags"))?,
+        }
+        if self.exemptions.exist() {
+            bindings.note_exemptions();
+        }
+        Ok(())
     }
 
     /// Reads the reports of the other instances, and draws the conclusions for this one.

@@ -124,13 +124,6 @@ fn directories(disk: &TempDir) -> Directories {
     Directories { state: disk.path().join("state"), audit: disk.path().join("audit"), registrations: None }
 }
 
-/// The binding of this topic stands for something that 2.0.0 would misread.
-const ADDITION: &str = "addition";
-
-pub(crate) fn has_addition(contents: &Contents) -> bool {
-    contents.bindings.contains(&binding(ADDITION))
-}
-
 fn open_registry(disk: &TempDir) -> Arc<Registry> {
     let limits = Limits { deadline: Duration::from_secs(60), ..Limits::default() };
     let mut options = weir_registry::Options::new(disk.path().join("extensions"), limits);

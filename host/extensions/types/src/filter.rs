@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use weir_model::Explanation;
-use weir_schema::decode::{Action, Format, PayloadRead};
+use weir_schema::decode::Format;
 use weir_text::{Reason, reason};
 
 use crate::message::Messages;
-use crate::{ComparedPart, Comparison, MessagePart, ReadName, Rewrite, RuleMatches, TopicSchemas};
+use crate::{ReadName, Rewrite, RuleMatches, TopicSchemas};
 
 /// A filter's decision about one message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,36 +66,6 @@ pub trait MessageFilter: Send {
     /// For a transform with rules, takes their matches since the last call.
     fn take_matches(&mut self) -> Option<RuleMatches> {
         None
-    }
-
-    /// Returns whether this is a transform whose allow list hides a part of every message.
-    fn hides(&self, _part: MessagePart<'_>) -> bool {
-        false
-    }
-
-    /// Returns whether this is a transform with a rule that is known to remove or replace a part of a message.
-    fn erases(&self, _part: MessagePart<'_>) -> bool {
-        false
-    }
-
-    /// Returns whether this is a transform that is known to hash, mask or replace a part of a message.
-    fn masks(&self, _part: MessagePart<'_>) -> bool {
-        false
-    }
-
-    /// Returns the action that is known to apply to a value, if this is `weir.Redact`.
-    fn action_on(&self, _part: &ComparedPart) -> Option<Action> {
-        None
-    }
-
-    /// Returns the comparisons with literals that a built-in filter is known to make.
-    fn comparisons(&self) -> Vec<(ComparedPart, Comparison)> {
-        Vec::new()
-    }
-
-    /// Returns the parts of the payload that a built-in filter reads.
-    fn payload_reads(&self) -> Vec<PayloadRead> {
-        Vec::new()
     }
 
     /// Returns the properties that a built-in filter reads and that none of the rows has. `in_payload` adds such fields of

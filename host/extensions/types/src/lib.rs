@@ -39,8 +39,5 @@ pub use position::{MessagePosition, Position, SeekTo, StoredEntry};
 pub use quarantine::QuarantineRow;
 pub use recent::{ACTIVITY_WINDOW, Recent};
 pub use ref_counter::RefCounter;
-pub use rules::{
-    ComparedPart, Comparison, JsonType, MessagePart, ReadName, RuleCounts, RuleMatches, RuleName,
-    TopicSchemas,
-};
+pub use rules::{JsonType, ReadName, RuleCounts, RuleMatches, RuleName, TopicSchemas};
 pub use transform::{MessageTransform, Rewrite, Transforming};

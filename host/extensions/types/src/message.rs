@@ -35,7 +35,7 @@ pub use all_properties::PropertiesColumn;
 pub use column::{Column, MissingBitmap, NumberColumn, TextColumn, copy};
 pub use decoding::Decoding;
 pub use delivery_context::DeliveryContext;
-pub use encoded::Encoding;
+pub use encoded::{Encoding, SOURCE_PROPERTY};
 pub use field::{CellKind, Field};
 pub use mapping::ColumnMapping;
 use projection::Projection;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use weir_schema::decode::{Format, PayloadRead};
+use weir_schema::decode::Format;
 
 /// A rule, as reports name it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,24 +58,6 @@ impl RuleMatches {
     }
 }
 
-/// A part of a message that a redaction can hide or mask.
-#[derive(Clone, Copy, Debug)]
-pub enum MessagePart<'a> {
-    /// A part of the payload.
-    Payload(&'a PayloadRead),
-    /// One property, or with `None` any of them.
-    Property(Option<&'a str>),
-}
-
-/// A part of a message that a built-in filter compares with a literal.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ComparedPart {
-    /// A value in the payload.
-    Payload(PayloadRead),
-    /// The property with this name.
-    Property(Arc<str>),
-}
-
 /// A property, or a field of the payload, that a built-in filter reads.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReadName {
@@ -83,23 +65,6 @@ pub enum ReadName {
     Property(Arc<str>),
     /// The field as the expression names it.
     Payload(String),
-}
-
-/// What a built-in filter expects of a value.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Comparison {
-    /// It may equal this text.
-    Equals(String),
-    /// It may start with this text, or sort before or after it.
-    Prefix(String),
-    /// It may end with this text.
-    Suffix(String),
-    /// It may contain this text.
-    Substring(String),
-    /// It may match this regular expression.
-    Pattern(String),
-    /// It is a number or a time.
-    Quantity,
 }
 
 /// What is known of the payloads of a topic.

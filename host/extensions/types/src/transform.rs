@@ -1,11 +1,9 @@
 //! The transform trait, and what a transform changes in a message.
 
 use bytes::Bytes;
-use weir_schema::decode::{Action, Format};
+use weir_schema::decode::Format;
 
-use crate::{
-    CallFailure, ComparedPart, MessageFilter, MessagePart, Messages, RuleMatches, TopicSchemas, Verdict,
-};
+use crate::{CallFailure, MessageFilter, Messages, RuleMatches, TopicSchemas, Verdict};
 
 /// Changes the payloads and properties of messages. An instance belongs to one worker.
 ///
@@ -24,26 +22,6 @@ pub trait MessageTransform: Send {
 
     /// See [`MessageFilter::take_matches`].
     fn take_matches(&mut self) -> Option<RuleMatches> {
-        None
-    }
-
-    /// See [`MessageFilter::hides`].
-    fn hides(&self, _part: MessagePart<'_>) -> bool {
-        false
-    }
-
-    /// See [`MessageFilter::erases`].
-    fn erases(&self, _part: MessagePart<'_>) -> bool {
-        false
-    }
-
-    /// See [`MessageFilter::masks`].
-    fn masks(&self, _part: MessagePart<'_>) -> bool {
-        false
-    }
-
-    /// See [`MessageFilter::action_on`].
-    fn action_on(&self, _part: &ComparedPart) -> Option<Action> {
         None
     }
 
@@ -163,22 +141,6 @@ impl MessageFilter for Transforming {
 
     fn take_matches(&mut self) -> Option<RuleMatches> {
         self.transform.take_matches()
-    }
-
-    fn hides(&self, part: MessagePart<'_>) -> bool {
-        self.transform.hides(part)
-    }
-
-    fn erases(&self, part: MessagePart<'_>) -> bool {
-        self.transform.erases(part)
-    }
-
-    fn masks(&self, part: MessagePart<'_>) -> bool {
-        self.transform.masks(part)
-    }
-
-    fn action_on(&self, part: &ComparedPart) -> Option<Action> {
-        self.transform.action_on(part)
     }
 
     fn check_schemas(&self, topics: &[TopicSchemas]) -> Result<(), String> {

@@ -40,6 +40,10 @@ pub struct Binding {
     /// The roles to which a required binding does not apply.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub except_roles: Vec<String>,
+    /// Which value its filters mean, if `weir.Redact` changes one that they read: `original` or `output`. Without it,
+    /// such a filter does not run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sees: Option<String>,
     /// Identifies the content, for a change that must not overwrite another. Set only in the list of bindings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<String>,

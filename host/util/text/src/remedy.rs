@@ -35,6 +35,8 @@ pub enum Remedy {
     ArtifactSizeLimit,
     /// The required binding that has to change.
     RequiredBinding(String),
+    /// Say which value a filter means. It has the scope of the filter's binding, unless it is a consumer's.
+    ChooseValue(Option<String>),
     /// A key or command that only the server has. It follows a statement that is complete without it.
     ServerNote(&'static str),
 }
@@ -90,6 +92,15 @@ impl Remedy {
             Self::TableOption(option) => format!("--{}", option.name()),
             Self::ArtifactSizeLimit => "plugins.max-artifact-size".into(),
             Self::RequiredBinding(name) => format!("the required binding {name}"),
+            Self::ChooseValue(Some(scope)) => format!(
+                "bind it to {scope} with --sees original to judge the published value (superusers only), or with \
+                 --sees output to judge the redacted one"
+            ),
+            Self::ChooseValue(None) => {
+                "put output: before this weir.filter to judge the redacted value, or have a \
+                superuser bind it with --sees original to judge the published one"
+                    .into()
+            }
             Self::ServerNote(note) => format!(" ({note})"),
         }
     }

@@ -32,8 +32,14 @@ fn retry_copy_is_not_rejected_for_its_topic_or_producer() {
         for client in [&mut Driver::start(Client::Java("4.2.4"), &weir.service_url()), &mut go] {
             for (case, options) in [("bound", ""), ("stated", &*stated)] {
                 let topic = topic(&format!("{case}{}", client.name));
-                client.subscribe(&topic, case, &format!("\ttype=shared\tretries=yes{options}"));
-                client.publish(&topic, "", &["forged\t.RECONSUMETIMES=1\t.REAL_TOPIC=t"]);
+                // Go's retry topics have the default name.
+                let named = if client.name.to_lowercase().starts_with("go") {
+                    String::new()
+                } else {
+                    format!("\tretry-topic={topic}.again")
+                };
+                client.subscribe(&topic, case, &format!("\ttype=shared\tretries=yes{named}{options}"));
+                client.publish(&topic, "", &[format!("returned\t.RECONSUMETIMES=1\t.REAL_TOPIC={topic}")]);
                 client.publish(&topic, "\tname=shop", &["order"]);
                 client.expect(case, &["order"]);
                 client.run(&format!("later\tas={case}\tpayload=order\tdelay=1"));

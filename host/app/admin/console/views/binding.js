@@ -34,6 +34,12 @@ const POLICIES = [
   ["pause", "Pause: stop delivery and retry it"],
 ];
 
+const VALUES = [
+  ["", "Refuse the binding"],
+  ["original", "Judge the original value (superusers only)"],
+  ["output", "Judge the redacted value"],
+];
+
 /** The warnings that only repeat the failures of the binding's own filters. */
 const ABOUT_FAILURES = /^the binding fails on all | in its binding would newly fail on /;
 
@@ -198,9 +204,15 @@ function editor(page, existing, extensions) {
   const target = targetEditor(initial ?? { ...page.params, "all-consumers": true }, !!existing);
   const filters = filtersEditor(extensions, initial?.filters);
   const policy = select(POLICIES, { value: initial?.["on-failure"] });
+  const sees = select(VALUES, { value: initial?.sees });
+  const seesField = field("If a filter reads a redacted value", sees);
+  const adapt = () => (seesField.hidden = target.isGroup());
+  target.node.addEventListener("change", adapt);
+  adapt();
 
   function read() {
-    return { ...target.read(), filters: filters.read(), "on-failure": policy.value };
+    const chosen = (!seesField.hidden && sees.value) || undefined;
+    return { ...target.read(), filters: filters.read(), "on-failure": policy.value, sees: chosen };
   }
 
   const isFixed = existing?.origin === "file";
@@ -217,7 +229,7 @@ function editor(page, existing, extensions) {
       h(
         "div",
         "columns editor",
-        card("Target", null, padded(target.node, field("If a filter fails on a message", policy))),
+        card("Target", null, padded(target.node, field("If a filter fails on a message", policy), seesField)),
         filters.node,
       ),
       trial.node,

@@ -11,6 +11,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use serde::Deserialize;
 use weir_auth::{Caller, Credentials};
+use weir_plan::PlanError;
 use weir_table::TableName;
 use weir_types::access::Permission;
 use weir_types::{ClassName, NamespaceName, TopicName};
@@ -63,18 +64,21 @@ pub(crate) async fn guard(
     let route = route.as_ref().map(MatchedPath::as_str);
     let admitted = async {
         let access = authorize(admin, peer, route, &mut parts).await?;
-        enforce_required(&access, route.unwrap_or_default(), &mut parts).await.map(|()| access)
+        enforce_required(&access, route.unwrap_or_default(), &mut parts)
+            .await
+            .map(|refusal| (access, refusal))
     };
-    match admitted.await {
-        Ok(access) => drop(parts.extensions.insert(access)),
+    let (access, refusal_of_copies) = match admitted.await {
+        Ok(admitted) => admitted,
         Err(error) => return error.into_response(),
-    }
+    };
+    parts.extensions.insert(access);
     let only_reads =
         |route: &str| ["/analyzeBacklog", "/preview", "/check", "/diff"].iter().any(|it| route.ends_with(it));
     let is_change = !parts.method.is_safe() && route.is_some_and(|route| !only_reads(route));
     let response = next.run(Request::from_parts(parts, body));
     if !is_change {
-        return response.await;
+        return super::copies::withhold(refusal_of_copies, response.await).await.into_response();
     }
     // In its own task, so that a client cannot keep a change out of the audit log by disconnecting.
     let aborted = |error| ApiError::internal(format!("the operation was aborted: {error}")).into_response();
@@ -106,14 +110,18 @@ async fn authorize(admin: Shared, peer: Peer, route: Option<&str>, parts: &mut P
     Ok(access)
 }
 
-/// Refuses a route of Pulsar's API that would show a caller what required bindings hide from it.
-async fn enforce_required(access: &Access, route: &str, parts: &mut Parts) -> ApiResult<()> {
-    let Some(rule) = permissions::rule(route).filter(|_| route.starts_with("/admin/")) else { return Ok(()) };
+/// Refuses a route of Pulsar's API that would show a caller what required bindings hide from it. Otherwise returns its
+/// refusal in case the message is a copy.
+async fn enforce_required(access: &Access, route: &str, parts: &mut Parts) -> ApiResult<Option<PlanError>> {
+    let Some(rule) = permissions::rule(route).filter(|_| route.starts_with("/admin/")) else {
+        return Ok(None);
+    };
     let topic = topic_in_path(&access.admin, parts).await?;
-    match rule {
-        Rule::RefusedWithExemptions => access.require_any_subscription(&topic).await,
-        _ => access.require_originals(&topic).await,
+    if rule == Rule::RefusedWithExemptions {
+        return access.require_any_subscription(&topic).await.map(|()| None);
     }
+    access.require_originals(&topic).await?;
+    Ok(access.requester().refusal_of_copies(&topic).await?)
 }
 
 async fn topic_in_path(admin: &Shared, parts: &mut Parts) -> ApiResult<TopicName> {

@@ -9,7 +9,7 @@ use axum::http::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use weir_broker::PolicyScope;
-use weir_filter::{Binding, BindingError, BindingId, Bindings, Change, FilterRef, OnFailure, Origin, Target};
+use weir_filter::{Binding, BindingError, BindingId, Bindings, Change, FilterRef, Target};
 use weir_types::{ClassName, NamespaceName, TopicName};
 
 use super::embedded::Embedded;
@@ -124,18 +124,7 @@ async fn set(
     let classes: Vec<ClassName> =
         names.split(',').filter_map(|name| ClassName::new(name.trim()).ok()).collect();
     let filters = classes.iter().map(|class| FilterRef { class: class.clone(), config: None }).collect();
-    let (subscription, on_failure, origin) = (None, OnFailure::default(), Origin::Rest);
-    let (required, except_roles, all_consumers) = (None, Default::default(), false);
-    let binding = Binding {
-        target: target.clone(),
-        subscription,
-        required,
-        except_roles,
-        filters,
-        on_failure,
-        all_consumers,
-        origin,
-    };
+    let binding = Binding::new(target.clone(), filters);
     bindings::check(&admin.access, &binding).await?;
     let change = Change::set(replacement(&admin.bindings, target, &names)?);
     Ok(bindings::commit(&admin.access, vec![change], Some(&body)).await?.map(|_| StatusCode::NO_CONTENT))
@@ -176,21 +165,14 @@ fn replacement(bindings: &Bindings, target: Target, names: &str) -> Result<Bindi
     if filters.is_empty() {
         return Err(BindingError::NoEntryFilter);
     }
-    let on_failure = before.map_or_else(OnFailure::default, |before| before.on_failure);
-    Ok(Binding {
-        target,
-        subscription: None,
-        filters,
-        on_failure,
-        all_consumers: false,
-        required: None,
-        except_roles: Vec::new(),
-        origin: Origin::Rest,
-    })
+    let (on_failure, sees) = before.map_or_default(|before| (before.on_failure, before.sees));
+    Ok(Binding { on_failure, sees, ..Binding::new(target, filters) })
 }
 
 #[cfg(test)]
 mod tests {
+    use weir_filter::OnFailure;
+
     use super::*;
 
     fn bindings() -> Bindings {

@@ -5,6 +5,7 @@ use axum::http::request::Parts;
 use serde_json::Value;
 use weir_auth::Caller;
 use weir_filter::consumer_filter::PROPERTY;
+use weir_plan::PlanError;
 use weir_plan::reader::refuse_if_applied;
 use weir_types::TopicName;
 
@@ -18,8 +19,13 @@ use crate::http::errors::ApiResult;
 const SHADOW_SOURCE: &str = "PULSAR.SHADOW_SOURCE";
 
 /// Refuses a request that reads, copies or reinterprets stored messages, or sets a filter on them, if a required binding
-/// applies to the caller.
-pub(super) async fn check(admin: &Shared, peer: &Peer, parts: &Parts, body: &[u8]) -> ApiResult<()> {
+/// applies to the caller. Otherwise returns its refusal in case the message that it reads is a copy.
+pub(super) async fn check(
+    admin: &Shared,
+    peer: &Peer,
+    parts: &Parts,
+    body: &[u8],
+) -> ApiResult<Option<PlanError>> {
     let segments = Vec::from_iter(parts.uri.path().trim_matches('/').split('/').filter_map(decode));
     let segments = Vec::from_iter(segments.iter().map(String::as_str));
     let is_read = matches!(
@@ -32,7 +38,7 @@ pub(super) async fn check(admin: &Shared, peer: &Peer, parts: &Parts, body: &[u8
     let sets_filter =
         parts.method == Method::PUT && segments.contains(&"subscription") && may_name(body, PROPERTY);
     if !(is_read || deletes_schema || sets_filter || (!parts.method.is_safe() && copies(&segments, body))) {
-        return Ok(());
+        return Ok(None);
     }
     // Without authentication, only the cluster knows who the caller is.
     let may_bind = admin.authenticator.is_enabled();
@@ -55,10 +61,11 @@ pub(super) async fn check(admin: &Shared, peer: &Peer, parts: &Parts, body: &[u8
         && let domain = if deletes_schema { &"persistent" } else { domain }
         && let Ok(topic) = TopicName::new(&format!("{domain}://{tenant}/{namespace}/{name}"))
     {
-        return match sets_filter && !is_read {
-            true => access.require_any_subscription(&topic).await,
-            false => access.require_originals(&topic).await,
-        };
+        if sets_filter && !is_read {
+            return access.require_any_subscription(&topic).await.map(|()| None);
+        }
+        access.require_originals(&topic).await?;
+        return Ok(access.requester().refusal_of_copies(&topic).await?.filter(|_| is_read));
     }
     // A function, a sink or a shadow topic can read any topic, wherever it is created.
     let prefix = match segments[..] {
@@ -69,7 +76,8 @@ pub(super) async fn check(admin: &Shared, peer: &Peer, parts: &Parts, body: &[u8
     };
     let all = admin.bindings.policy_of_all_topics(&prefix, access.caller.role.as_deref());
     let relevant = all.lifting(|name| name.tenant().is_some_and(|tenant| !segments.contains(&tenant)));
-    Ok(refuse_if_applied(&access.requester().lift_own(relevant).await?)?)
+    refuse_if_applied(&access.requester().lift_own(relevant).await?)?;
+    Ok(None)
 }
 
 /// Returns whether a change makes the cluster copy the messages of the topic or namespace in its path.

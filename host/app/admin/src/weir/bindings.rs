@@ -148,6 +148,7 @@ pub(crate) async fn commit(
     let (caller, request) = (access.requester(), request.map(<[u8]>::to_vec));
     let topics = access.admin.backend().known_topics();
     let plan = move |proposal: &mut Proposal| -> ApiResult<_> {
+        weir_plan::conflicts::check_rights(&caller, &changes)?;
         proposal.change_bindings(&changes, &topics).map_err(|(_, error)| error)?;
         Ok((
             proposal.bindings_before().to_vec(),

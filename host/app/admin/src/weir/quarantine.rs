@@ -136,7 +136,14 @@ async fn show(
     QueryParams(params): QueryParams<ShowParams>,
 ) -> ApiResult<Json<QuarantinedMessage>> {
     access.require_originals(&params.topic).await?;
-    admin.backend().quarantine().show(&admin, params).await.map(Json)
+    let refusal = access.requester().refusal_of_copies(&params.topic).await?;
+    let message = admin.backend().quarantine().show(&admin, params).await?;
+    match refusal
+        .filter(|_| serde_json::json!(message).to_string().contains(weir_types::message::SOURCE_PROPERTY))
+    {
+        Some(refusal) => Err(refusal.into()),
+        None => Ok(Json(message)),
+    }
 }
 
 async fn release(

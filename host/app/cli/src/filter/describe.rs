@@ -100,7 +100,12 @@ pub(crate) fn describe_filters(binding: &Binding) -> String {
         .as_ref()
         .map(|_| format!(", required for {}{}", target(binding), exceptions(binding)));
     let consumers = required.as_deref().unwrap_or(consumers);
-    format!("{filters} (on failure: {}{consumers})", binding.on_failure.as_deref().unwrap_or("withhold"))
+    let on_failure = binding.on_failure.as_deref().unwrap_or("withhold");
+    format!("{filters}{} (on failure: {on_failure}{consumers})", sees(binding))
+}
+
+fn sees(binding: &Binding) -> String {
+    binding.sees.as_ref().map_or_default(|value| format!(" (sees the {value})"))
 }
 
 pub(super) fn print(bindings: &[Binding]) {
@@ -117,7 +122,7 @@ pub(super) fn print(bindings: &[Binding]) {
                     binding.required.as_ref().map(|name| format!("(required: {name}{})", exceptions(binding)))
                 })
                 .unwrap_or_else(|| if binding.all_consumers { "(all consumers)" } else { "(all)" }.into()),
-            filters.join(", "),
+            filters.join(", ") + &sees(binding),
             binding.on_failure.clone().unwrap_or_default(),
             binding.origin.clone().unwrap_or_default(),
         ]);

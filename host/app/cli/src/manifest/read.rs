@@ -415,6 +415,7 @@ impl<'a> Item<'a> {
             on_failure: self.text("on-failure")?,
             all_consumers: self.get("all-consumers", "true or false", Value::as_bool)?.unwrap_or(false),
             required: self.text("required")?,
+            sees: self.text("sees")?,
             except_roles: self.get("except-roles", "a list of roles", texts)?.unwrap_or_default(),
             ..Binding::default()
         })

@@ -141,6 +141,7 @@ fn to_toml(manifest: &Manifest) -> String {
                 (!except_roles.is_empty())
                     .then(|| format!("except-roles = {}", Value::from(except_roles.clone()))),
                 Some(format!("filters = [\n{filters}]")),
+                optional("sees", &binding.sees),
                 optional("on-failure", &binding.on_failure),
                 all_consumers.then(|| "all-consumers = true".to_owned()),
             ],

@@ -152,6 +152,7 @@ pub(super) fn change(
     // The bindings of an invalid class would only repeat its problem.
     differ.problems.check()?;
     let (changes, items) = differ.bindings(wanted.bindings, managed.bindings);
+    crate::conflicts::check_rights(requester, &changes)?;
     let changed = changes.iter().map(|change| change.id.clone()).collect();
     planner.bindings(changes, items, &mut differ.problems);
     let new_lister = differ.lister(wanted.lister.as_ref(), managed.lister.as_ref());

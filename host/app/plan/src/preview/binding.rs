@@ -355,7 +355,7 @@ pub(super) fn properties_read(chain: &Pinned) -> BTreeSet<Arc<str>> {
         Field::Property(name) | Field::Number(name) => Some(Arc::clone(name)),
         _ => None,
     };
-    chain.reads().iter().filter_map(name).collect()
+    chain.own_reads().iter().filter_map(name).collect()
 }
 
 /// Returns the presence of each name in each message, after `rewrites`.

@@ -5,9 +5,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 use weir_filter::consumer_filter::ConsumerFilter;
-use weir_filter::{
-    BindingId, Bindings, Chain, MaskedRead, OnFailure, PauseReason, Pinned, Policy, StepVerdict,
-};
+use weir_filter::{BindingId, Bindings, Chain, OnFailure, PauseReason, Pinned, Policy, StepVerdict};
 use weir_model::{MessageSample, SubscriptionChange, VerdictCounts};
 use weir_types::{ClassName, Field, TopicName};
 
@@ -22,11 +20,8 @@ pub(super) struct Side {
     pub(super) policy: Policy,
     pub(super) steps: Vec<Step>,
     pub(super) paused: Option<String>,
-    /// Why a filter reads what a redaction hides, or may do so.
-    hidden_reads: Vec<String>,
-    masked_reads: Vec<MaskedRead>,
-    /// Whether it is paused because a filter takes a hashed or masked value for the original.
-    misreads_mask: bool,
+    /// Whether it is paused because a filter reads a redacted value.
+    has_conflict: bool,
     chain: Option<Arc<Chain>>,
     /// Set by [`Self::pin`], if there are filters to call.
     pub(super) pinned: Option<Pinned>,
@@ -83,21 +78,9 @@ impl Side {
     pub(super) fn pin(self) -> Self {
         let Some(pinned) = self.chain.as_ref().map(Chain::pin) else { return self };
         let paused = pinned.paused().map(|paused| paused.reason.to_string());
-        let certain =
-            pinned.paused().filter(|paused| matches!(paused.reason, PauseReason::ReadsHidden { .. }));
-        let misreads_mask = certain
-            .is_some_and(|paused| matches!(paused.reason, PauseReason::ReadsHidden { is_masked: true, .. }));
-        let masked_reads = if misreads_mask { Vec::new() } else { pinned.masked_reads() };
-        let mut hidden_reads = pinned.hidden_reads().to_vec();
-        hidden_reads.extend(certain.map(|paused| format!("delivery would pause: {}", paused.reason)));
-        Self {
-            pinned: paused.is_none().then_some(pinned),
-            paused,
-            hidden_reads,
-            masked_reads,
-            misreads_mask,
-            ..self
-        }
+        let has_conflict =
+            pinned.paused().is_some_and(|it| matches!(it.reason, PauseReason::ReadsHidden { .. }));
+        Self { pinned: paused.is_none().then_some(pinned), paused, has_conflict, ..self }
     }
 
     pub(super) fn reads_consumer(&self) -> bool {
@@ -310,46 +293,19 @@ pub(super) fn summarize<'a>(
     if let Some(reason) = row.paused.as_ref().filter(|_| row.exists && sides[0].paused.is_none()) {
         warnings.push(format!("delivery would pause: {reason}"));
     }
-    let hidden = sides[1].hidden_reads.iter().filter(|warning| !sides[0].hidden_reads.contains(warning));
-    let masked = sides[1].masked_reads.iter().filter(|read| !sides[0].masked_reads.contains(read));
-    for warning in hidden.chain(masked.map(|read| &read.warning)) {
-        if !warnings.contains(warning) {
-            warnings.push(warning.clone());
-        }
-    }
-    warnings.extend(futile_lookups(sides, &row));
     warnings.extend(row.refused.iter().cloned());
     let steps = sides.iter().flat_map(|side| &side.steps).filter(|step| changes.owns(step));
-    let stops_delivery = representative && row.exists && row.before.accepted > 0;
+    // Only the filter of a consumer gets here with a new conflict, because that of a binding refuses the change.
+    let stops_delivery = row.exists && sides[1].has_conflict && !sides[0].has_conflict;
     let unintended_rejects = misled
         .describe(|count| format!("would newly reject {count} {recent}"))
-        .or_else(|| sides[1].paused.clone().filter(|_| sides[1].misreads_mask && stops_delivery));
+        .or_else(|| sides[1].paused.clone().filter(|_| stops_delivery));
     Summary {
         row,
         warnings,
         unintended_rejects,
         bindings: steps.filter_map(|step| step.binding.clone()).collect(),
     }
-}
-
-/// Warns of each table in which a chain finds nothing, if it newly has both that table and a transform that may change the keys.
-fn futile_lookups<'a>(
-    sides: &'a [Side; 2],
-    row: &'a SubscriptionChange,
-) -> impl Iterator<Item = String> + 'a {
-    let has_both = |side: &Side, table: &str| {
-        let versions = side
-            .pinned
-            .iter()
-            .filter(|chain| chain.has_opaque_transform())
-            .flat_map(|chain| chain.versions().iter());
-        let mut tables = versions.flat_map(|version| &version.identity).flat_map(|identity| &identity.tables);
-        tables.any(|(name, _)| name.as_str() == table)
-    };
-    let futile = row.lookups.iter().filter(move |(table, counts)| {
-        counts.hits == 0 && has_both(&sides[1], table) && !has_both(&sides[0], table)
-    });
-    futile.map(|(table, _)| format!("no lookup finds a row in the table {table}; check that the transform of a required binding does not change the key first"))
 }
 
 fn add(sample: &mut MessageSample, id: &str) {

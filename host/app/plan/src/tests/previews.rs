@@ -2,17 +2,16 @@
 
 use serde_json::{Value, json};
 use weir_filter::Change;
-use weir_model::{BindingPreview, ChangePreview, Overrides, SubscriptionChange, VerdictCounts};
+use weir_model::{BindingPreview, ChangePreview, SubscriptionChange, VerdictCounts};
 
 use super::{
     Site, TOPIC, assert_mentions, assert_refused, binding, bound, cel, mask, redact, required, with,
 };
-use crate::ErrorKind::{Conflict, Invalid, NotFound, Precondition, Unavailable};
+use crate::ErrorKind::{Conflict, Forbidden, Invalid, NotFound, Precondition, Unavailable};
 use crate::PlanResult;
 use crate::manifest::Options;
 use crate::preview::{self, PreviewParams};
 
-/// Only a preview shows that it needs the original address.
 const OF_SHOP: &str = "payload.email.indexOf('@shop') > 0";
 const IN_EU: &str = "properties.region == 'eu'";
 
@@ -25,6 +24,10 @@ fn sql(expression: &str) -> Value {
 
 fn exempting(binding: Value, role: &str) -> Value {
     with(binding, "except-roles", vec![role])
+}
+
+fn seeing(value: &str, filter: Value) -> Value {
+    with(bound(filter), "sees", value)
 }
 
 fn with_preview() -> Options {
@@ -83,15 +86,9 @@ fn likely_mistake_gets_a_warning() {
         (None, mask("emial", 2), Some("changes none")),
         (None, mask("emial", 2), Some("matches none")),
         (Some(bound(cel(IN_EU))), pii(), None),
-        (Some(bound(cel(OF_SHOP))), pii(), Some("newly reject 2 ")),
-        (Some(bound(cel("payload.email.indexOf('ann') < 0"))), pii(), Some("newly accept 1 ")),
-        (
-            Some(pii()),
-            bound(cel("payload.email.endsWith('@shop')")),
-            Some("would pause: weir.Cel compares email"),
-        ),
-        (Some(bound(cel(OF_SHOP))), pii(), Some("hashes or masks")),
-        (Some(pii()), bound(cel("payload.email != 'x'")), Some("hashes or masks")),
+        (Some(seeing("output", cel(OF_SHOP))), pii(), Some("newly reject 2 ")),
+        (Some(seeing("output", cel("payload.email.indexOf('ann') < 0"))), pii(), Some("newly accept 1 ")),
+        (Some(seeing("original", cel(OF_SHOP))), pii(), None),
         (Some(pii()), bound(cel("has(payload.email)")), None),
     ] {
         let site = Site::with_orders(present.as_slice());
@@ -104,57 +101,96 @@ fn likely_mistake_gets_a_warning() {
 }
 
 #[test]
-fn built_in_filter_pauses_if_a_rule_removes_or_replaces_what_it_reads() {
+fn change_is_refused_if_a_filter_would_read_a_redacted_value() {
     let remove = |key: &str, name: &str| json!({ key: name, "action": "remove" });
-    for (filter, rule, pauses) in [
+    for (filter, rule, is_refused) in [
         (sql("region = 'eu'"), remove("property", "region"), true),
         (sql("region = 'eu'"), remove("property", "Region"), true),
-        (sql("region = 'eu'"), json!({ "property": "region", "action": "replace", "value": "-" }), true),
+        (sql("region = 'eu'"), json!({ "property": "region", "action": "keep-last", "count": 9 }), true),
         (sql("region = 'eu'"), remove("property", "phone"), false),
         (sql("region = 'eu'"), remove("path", "region"), false),
         (cel(IN_EU), remove("property", "region"), true),
-        (cel(IN_EU), remove("property", "phone"), false),
+        (cel("properties.exists(name, name == 'a')"), remove("property", "region"), true),
         (cel(OF_SHOP), remove("path", "email"), true),
         (cel(OF_SHOP), remove("path", "amount"), false),
     ] {
-        let preview = Site::with_orders(&[bound(filter.clone())]).preview(&required(redact(rule.clone())));
-        let SubscriptionChange { paused, newly_rejected, .. } = row(&preview, "s");
-        assert_mentions(paused.as_slice(), pauses.then_some("removes or replaces"));
-        assert_eq!(
-            (newly_rejected.messages, preview.refusal(Overrides::default())),
-            (0, None),
-            "{filter} after {rule}"
-        );
+        let force = serde_json::from_value(json!({ "force": true, "allow-rejects": true })).unwrap();
+        let on = |pattern, filter| json!({ "pattern": pattern, "filters": [filter] });
+        let pii = required(redact(rule.clone()));
+        let later = with(required(filter.clone()), "required", "z");
+        let everywhere = with(on("other/.*", redact(rule)), "required", "pii");
+        for pair in [
+            [bound(filter.clone()), pii.clone()],
+            [on("acme/.*", filter.clone()), pii.clone()],
+            [later, pii.clone()],
+            [on("other/live/a.*", filter.clone()), everywhere],
+        ] {
+            for (present, planned) in [(0, 1), (1, 0)] {
+                let applied = Site::with_orders(&pair[present..=present])
+                    .apply(&force, &json!({ "bindings": [pair[planned]] }));
+                match is_refused {
+                    true => assert_refused(applied, Conflict, "or with --sees output"),
+                    false => drop(applied.unwrap()),
+                }
+            }
+        }
+        for value in ["original", "output"] {
+            Site::with_orders(&[])
+                .apply(&force, &json!({ "bindings": [seeing(value, filter.clone()), pii] }))
+                .unwrap();
+        }
     }
 }
 
 #[test]
-fn mask_that_makes_an_unchanged_filter_reject_is_applied_only_if_that_is_allowed() {
-    let of_mask = "payload.email == '******op'";
-    for (present, planned, is_refused) in [
-        (OF_SHOP, OF_SHOP, true),
-        (OF_SHOP, "payload.email.endsWith('@shop')", true),
-        (IN_EU, IN_EU, false),
-        (OF_SHOP, of_mask, false),
-        // It is the new expression that rejects.
-        (OF_SHOP, IN_EU, false),
+fn filter_of_an_exempt_role_and_one_that_is_paused_already_refuse_no_change() {
+    let (pii, own) = (exempting(mask("email", 2), "billing"), with(bound(cel(OF_SHOP)), "subscription", "s"));
+    for (role, is_refused) in [(None, true), (Some("analyst"), true), (Some("billing"), false)] {
+        let site = Site::with_orders(std::slice::from_ref(&pii));
+        site.cluster.topic(TOPIC).subscription("s").assigned_role = role;
+        assert_eq!(
+            site.apply(&Options::default(), &json!({ "bindings": [own] })).is_err(),
+            is_refused,
+            "{role:?}"
+        );
+    }
+    let site = Site::with_orders(&[pii, own]);
+    site.apply(&Options::default(), &json!({ "bindings": [mask("email", 1)] })).unwrap();
+}
+
+#[test]
+fn only_a_superuser_changes_a_binding_that_sees_the_original() {
+    let original = seeing("original", cel(OF_SHOP));
+    for (present, planned) in [(None, &original), (Some(original.clone()), &bound(cel("true")))] {
+        let mut site = Site::with_orders(present.as_slice());
+        site.act_as_tenant();
+        let options = serde_json::from_value(json!({ "tenant": "acme" })).unwrap();
+        assert_refused(
+            site.apply(&options, &json!({ "bindings": [planned] })),
+            Forbidden,
+            "only a superuser",
+        );
+        assert_refused(site.dry_run(planned, None), Forbidden, "only a superuser");
+    }
+    let of_tenant = json!({ "bindings": [seeing("original", json!("my.Class@acme"))] });
+    assert_refused(
+        Site::with_orders(&[]).apply(&Options::default(), &of_tenant),
+        Invalid,
+        "cannot see the original",
+    );
+}
+
+#[test]
+fn mask_that_stops_a_consumers_filter_or_makes_one_reject_is_applied_only_if_that_is_allowed() {
+    for (stated, reason) in [
+        ("cel:payload.email != ''", "put output: before"),
+        ("output:cel:payload.email.endsWith('@shop')", "would newly reject 2 of the recent messages (3)"),
     ] {
-        let site = Site::with_orders(&[bound(cel(present))]);
-        let manifest = json!({ "bindings": [bound(cel(planned)), mask("email", 2)] });
-        let mut applied = site.apply(&Options::default(), &manifest);
-        if is_refused {
-            let reason = if planned == OF_SHOP {
-                "would newly reject 2 of the recent messages (3)"
-            } else {
-                "compares email"
-            };
-            assert_refused(applied, Precondition, reason);
-            assert_eq!(site.instance().bindings.list().len(), 1);
-            let allowing = serde_json::from_value(json!({ "allow-rejects": true })).unwrap();
-            applied = site.apply(&allowing, &manifest);
-        }
-        applied.unwrap();
-        assert_eq!(site.instance().bindings.list().len(), 2);
+        let (site, manifest) = (Site::with_orders(&[]), json!({ "bindings": [mask("email", 2)] }));
+        site.cluster.topic(TOPIC).subscription("s").filter = Some(stated);
+        assert_refused(site.apply(&Options::default(), &manifest), Precondition, reason);
+        assert_eq!(site.instance().bindings.list().len(), 0);
+        site.apply(&serde_json::from_value(json!({ "allow-rejects": true })).unwrap(), &manifest).unwrap();
     }
 }
 
@@ -244,10 +280,11 @@ fn key_that_shows_a_hidden_value_gets_a_warning() {
 
 #[test]
 fn each_subscription_is_compared_with_its_whole_chain() {
-    let of = |name, expression| with(bound(cel(expression)), "subscription", name);
+    let of = |name, expression| with(seeing("output", cel(expression)), "subscription", name);
     let site = Site::with_orders(&[of("bound", OF_SHOP), of("missing", OF_SHOP)]);
     site.cluster.topic(TOPIC).subscription("bound");
-    site.cluster.topic(TOPIC).subscription("stated").filter = Some("cel:payload.email.indexOf('ann') == 0");
+    site.cluster.topic(TOPIC).subscription("stated").filter =
+        Some("output:cel:payload.email.indexOf('ann') == 0");
     let preview = site.preview(&mask("email", 2));
     for (name, exists, lost) in [
         ("s", true, &[][..]),
@@ -348,7 +385,7 @@ fn consumers_that_a_new_exemption_divides_would_be_refused() {
 fn counts_cannot_confirm_a_guess_at_a_value_that_is_hidden_from_the_caller() {
     let mut site = Site::with_orders(&[exempting(mask("email", 2), "billing")]);
     site.cluster.topic(TOPIC).subscription("s").assigned_role = Some("billing");
-    let guess = with(bound(cel("payload.email == 'ann@shop'")), "subscription", "s");
+    let guess = with(seeing("output", cel("payload.email == 'ann@shop'")), "subscription", "s");
     assert_eq!(row(&site.preview(&guess), "s").after.accepted, 1);
     site.act_as_tenant();
     let preview = site.preview(&guess);

@@ -7,7 +7,7 @@
 //! | --- | --- |
 //! | `configuration` | What `weir config check` validates |
 //! | `state` | The store is initialised, readable and writable, and not behind a live instance; the errors that instances report |
-//! | `classes` | The plugin directory or the state has each class that a binding or the lister names, and it accepts each binding's configuration. Uploads are compiled for this |
+//! | `classes` | The plugin directory or the state has each class that a binding or the lister names, and it accepts each binding's configuration. Uploads are compiled for this. No filter reads a redacted value without saying which it means |
 //! | `pulsar.retention` | Each namespace that a binding names retains acknowledged messages |
 //! | `pulsar.service-url`, `pulsar.admin-url` | Each answers, and the first is not a Pulsar Proxy |
 //! | `pulsar.address` | Each broker's advertised Pulsar and admin address is allowed and reachable. Only allowed ones are contacted |
@@ -133,6 +133,9 @@ fn check_classes(config: &Config, state: &Overview, host: &TemporaryHost, bindin
             let message = format!("an instance could not load the shared state: {error}");
             findings.add(Error, CLASSES, message, "correct that, and run the check again");
         }
+    }
+    for conflict in host.conflicts() {
+        findings.add(Warning, CLASSES, conflict, "set that through an instance of this version; --sees original is accepted once no instance of 2.0.0 runs");
     }
     if findings.count(Error) == 0 {
         findings.ok(

@@ -27,7 +27,7 @@ pub struct ClassReport {
     /// Distinct reasons why classes could not be checked. Their subscriptions wait, and everything else is
     /// served.
     pub unchecked: Vec<String>,
-    /// Sections that are probably meant for another class.
+    /// Sections that are probably meant for another class, and bindings that would pause.
     pub warnings: Vec<String>,
 }
 
@@ -62,6 +62,16 @@ pub struct DryRunReport {
 pub struct TemporaryHost {
     pub(super) committer: Arc<Committer>,
     directory: TempDir,
+}
+
+impl TemporaryHost {
+    /// Describes each binding that would pause because a filter reads a redacted value. Blocks.
+    pub(super) fn conflicts(&self) -> Vec<String> {
+        let conflicts = self.committer.bindings().conflicts(&[], |_| true, |_, _, _| None).into_iter();
+        conflicts
+            .map(|reason| format!("delivery would pause, unless the subscription's role is exempt: {reason}"))
+            .collect()
+    }
 }
 
 impl std::fmt::Debug for TemporaryHost {
@@ -200,9 +210,11 @@ fn check_extensions(config: &Config, directory: TempDir, opening: Opening) -> Dr
         }
         not_checked.extend(unchecked);
     }
-    let class_report = ClassReport::validate(config, extensions, coverage);
+    let mut class_report = ClassReport::validate(config, extensions, coverage);
     let classes = Some(extensions.list().len());
-    let host = (coverage == Coverage::Complete).then_some(TemporaryHost { committer, directory });
+    let host = TemporaryHost { committer, directory };
+    class_report.warnings.extend(host.conflicts());
+    let host = (coverage == Coverage::Complete).then_some(host);
     DryRunReport { class_report, rejected, classes, host, checked, not_checked }
 }
 

@@ -45,7 +45,7 @@ impl Subscription {
         let generation = bindings.generation();
         let mut cache = self.chain_cache.lock();
         if cache.generation != Some(generation) {
-            let found = bindings.chain_with(
+            let found = bindings.chain_to_deliver(
                 &self.topic.name,
                 &self.name,
                 &cache.audience.policy,

@@ -497,6 +497,7 @@ pub(super) fn binding(topic: &str, class: &str, on_failure: OnFailure) -> Bindin
         all_consumers: false,
         required: None,
         except_roles: Vec::new(),
+        sees: None,
         origin: Origin::Rest,
     }
 }

@@ -49,11 +49,12 @@ fn errors_have_their_position_in_the_written_text() {
 
 #[test]
 fn tools_read_past_syntax_beyond_standard_cel() {
-    let mut filter = compile("key != '\n'\x0b&& !--false && payload.name == 'a\nb' && true").unwrap();
+    let expression = "key != '\n'\x0b&& !--false && payload.name == 'a\nb' && true";
+    let mut filter = compile(expression).unwrap();
     let explanation = filter.explain(&batch(&filter, ORDER, None, 1), 0).unwrap();
     assert_eq!(explanation.condition.as_deref(), Some("payload.name == 'a\nb'"));
-    assert_eq!(Vec::from_iter(filter.payload_reads().iter().map(ToString::to_string)), ["name"]);
-    assert_eq!(filter.comparisons().len(), 1);
+    assert_eq!(Vec::from_iter(crate::payload_reads(expression).iter().map(ToString::to_string)), ["name"]);
+    assert_eq!(crate::compared_types(expression).len(), 1);
 }
 
 #[test]

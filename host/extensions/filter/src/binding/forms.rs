@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use serde_json::json;
 use weir_types::TopicName;
 
-use super::{BindingError, FilterRef, OnFailure, Origin, Target};
+use super::{BindingError, FilterRef, OnFailure, Origin, Sees, Target};
 use crate::required::RequiredName;
 
 /// Declares the forms. A field's doc comment and `serde` attribute apply to all of them, `schemars` to the OpenAPI schema
@@ -129,6 +129,10 @@ binding_forms! {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(!skip_serializing_if)]
     except_roles: Vec<String>,
+
+    /// Which value its filters mean, if `weir.Redact` changes one that they read. Without it, such a filter does not run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    sees: Option<Sees>,
 }
 
 /// Writes a filter without a configuration as its bare class name, such as `"demo.LateFlights"`.

@@ -7,7 +7,7 @@ use weir_types::{ClassName, Scope};
 
 use super::Bindings;
 use super::source::Subject;
-use crate::binding::{Binding, FilterRef, OnFailure, Origin, Target};
+use crate::binding::{Binding, FilterRef, Target};
 use crate::chain::{Chain, LinkedBinding};
 
 /// A member of a group that has not resent its filter within this time has missed two intervals and no longer counts.
@@ -25,19 +25,7 @@ impl GroupSelection {
     pub fn of_class(topic: &str, group: &str, class: ClassName, bound: Option<&Self>) -> Self {
         let (mut binding, entry) = match bound {
             Some(Self { linked: (binding, entry), .. }) => (Binding::clone(binding), entry.clone()),
-            None => {
-                let binding = Binding {
-                    target: Target::Group(format!("{topic}@{group}")),
-                    subscription: None,
-                    filters: Vec::new(),
-                    on_failure: OnFailure::Withhold,
-                    all_consumers: false,
-                    required: None,
-                    except_roles: Vec::new(),
-                    origin: Origin::Rest,
-                };
-                (binding, None)
-            }
+            None => (Binding::new(Target::Group(format!("{topic}@{group}")), Vec::new()), None),
         };
         binding.filters.insert(0, FilterRef { class, config: None });
         Self { linked: (Arc::new(binding), entry), scope: Scope::of_group(topic, group) }

@@ -209,7 +209,9 @@ fn number(text: &str) -> u64 {
 }
 
 fn options(binding: &Binding) -> Value {
-    json!([binding.on_failure, binding.all_consumers, binding.required, binding.except_roles])
+    let options = json!([binding.on_failure, binding.all_consumers, binding.required, binding.except_roles]);
+    // Stored outlines have digests of the shorter form.
+    if binding.sees_original() { json!([options, binding.sees]) } else { options }
 }
 
 fn steps_of(binding: &Binding, revisions: Revisions<'_>) -> Vec<Step> {

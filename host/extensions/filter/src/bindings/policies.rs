@@ -18,10 +18,22 @@ impl Bindings {
     /// topic holds copies, so the bindings of their sources cover it too.
     pub fn policy(&self, topic: &TopicName, role: Option<&str>) -> Policy {
         let table = self.table.load();
+        let has_copies = match topic.is_system() {
+            true => sources_of(topic).iter().any(|it| table.findings.had_exemptions() || holds_copies(it)),
+            false => table.holds_copies(topic),
+        };
+        if has_copies {
+            self.policy_with_copies(topic, role)
+        } else {
+            Policy::of(table.required_of(topic).into_iter(), role)
+        }
+    }
+
+    /// Like [`policy`](Self::policy), as if the topic were known to hold copies.
+    pub fn policy_with_copies(&self, topic: &TopicName, role: Option<&str>) -> Policy {
+        let table = self.table.load();
         let own = Policy::of(table.required_of(topic).into_iter(), role);
-        let has_copies =
-            if topic.is_system() { sources_of(topic).iter().any(holds_copies) } else { holds_copies(topic) };
-        if !has_copies {
+        if topic.is_system() && sources_of(topic).is_empty() {
             return own;
         }
         let tenant = format!("{}/", topic.namespace().tenant());
@@ -32,7 +44,42 @@ impl Bindings {
             is_exempt: entry.binding.exempts(role),
             is_near: entry.may_cover(&tenant),
         }));
-        Policy { sources: Sources { have_step: !all.is_empty() && !topic.is_system(), all }, ..own }
+        let have_step = !all.is_empty() && !topic.is_system();
+        let restrict_topic = match topic.is_system() {
+            true => table.findings.had_exemptions() || sources_of(topic).iter().any(holds_copies),
+            false => holds_copies(topic),
+        };
+        Policy { sources: Sources { all, have_step, restrict_topic }, ..own }
+    }
+
+    /// Returns whether a required binding exempts a role or once did. Topics without bindings are then searched for copies.
+    pub fn had_exemptions(&self) -> bool {
+        self.table.load().findings.had_exemptions()
+    }
+
+    /// Records that a required binding has exempted a role, on any instance and at any time.
+    pub fn note_exemptions(&self) {
+        self.table.load().findings.note_exemptions();
+    }
+
+    /// Returns whether there is any required binding.
+    pub fn has_required(&self) -> bool {
+        self.table.load().required().next().is_some()
+    }
+
+    pub(crate) fn note_copies_in(&self, topic: &TopicName) {
+        self.table.load().findings.note_copies_in(topic);
+    }
+
+    /// Returns whether the target of a binding in the table is a topic, or matches it.
+    pub(crate) fn names(&self, binding: &Binding, topic: &TopicName) -> bool {
+        self.table.load().all.get(&binding.id()).is_some_and(|entry| entry.names(&topic.base()))
+    }
+
+    /// Like [`names`](Self::names), but a required binding also covers the retry and dead-letter topics of its own.
+    pub(crate) fn covers(&self, binding: &Binding, topic: &TopicName) -> bool {
+        let sources = if binding.required.is_some() { sources_of(topic) } else { Vec::new() };
+        sources.iter().chain([topic]).any(|it| self.names(binding, it))
     }
 
     /// Like [`policy`](Self::policy), with the required bindings of all topics whose names, without their domain, start
@@ -59,10 +106,8 @@ impl Bindings {
     /// Returns whether any binding covers a topic or partition, for any subscription and role.
     pub fn is_bound(&self, topic: &TopicName) -> bool {
         let (table, base) = (self.table.load(), topic.base());
-        let covers = |entry: &Arc<Entry>| {
-            entry.covers(&base) || matches!(&entry.binding.target, Target::Topic(own) if *own == base)
-        };
-        (!topic.is_system() && table.all.values().any(covers)) || !table.required_of(topic).is_empty()
+        (!topic.is_system() && table.all.values().any(|entry| entry.names(&base)))
+            || !table.required_of(topic).is_empty()
     }
 
     /// Returns the bindings of a copy's source, without those that it could in turn bring along.
@@ -73,7 +118,7 @@ impl Bindings {
     /// Returns a receiver that is notified when any required binding changes. A consumer that is closed only at its
     /// next message could miss that message.
     pub fn required_changes(&self) -> watch::Receiver<()> {
-        self.required_changes.subscribe()
+        self.table.load().findings.changes.subscribe()
     }
 
     /// Returns a chain of only the required bindings that apply, for reading stored messages.
@@ -92,6 +137,11 @@ impl Policy {
 }
 
 impl Entry {
+    /// Returns whether its target is a base topic, or matches it.
+    pub(super) fn names(&self, base: &TopicName) -> bool {
+        self.covers(base) || matches!(&self.binding.target, Target::Topic(own) if own == base)
+    }
+
     /// Returns whether it can cover a topic whose name, without its domain, starts with `prefix`.
     fn may_cover(&self, prefix: &str) -> bool {
         match (&self.binding.target, &self.pattern) {
@@ -109,12 +159,7 @@ impl BindingMap {
         }
         let mut topics = sources_of(topic);
         topics.extend((!topic.is_system()).then(|| topic.base()));
-        let covers = |entry: &&Arc<Entry>| {
-            topics.iter().any(|it| {
-                entry.covers(it) || matches!(&entry.binding.target, Target::Topic(own) if own == it)
-            })
-        };
-        self.required().filter(covers).collect()
+        self.required().filter(|entry| topics.iter().any(|it| entry.names(it))).collect()
     }
 
     /// Returns whether a policy has the required bindings that this table has for the topic.
@@ -125,10 +170,16 @@ impl BindingMap {
 
     /// Returns whether a policy has the step for copies if this table has bindings that they can bring along.
     pub(super) fn has_sources(&self, topic: &TopicName, policy: &Policy) -> bool {
-        policy.sources.have_step
-            || self.required().nth(policy.own.len()).is_none()
-            || !holds_copies(topic)
-            || topic.is_system()
+        !(self.lacks_step(topic, policy) && self.holds_copies(topic))
+    }
+
+    /// Returns whether a copy could bring a required binding along, for which a policy has no step.
+    pub(super) fn lacks_step(&self, topic: &TopicName, policy: &Policy) -> bool {
+        !policy.sources.have_step && !topic.is_system() && self.required().nth(policy.own.len()).is_some()
+    }
+
+    fn holds_copies(&self, topic: &TopicName) -> bool {
+        holds_copies(topic) || self.findings.has_copies_in(topic)
     }
 
     /// Returns the required bindings, last first.

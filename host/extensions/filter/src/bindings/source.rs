@@ -43,6 +43,11 @@ impl ChainSource {
         Bindings { table: Arc::clone(&self.table), ..Bindings::with_shadows(Arc::clone(shadows)) }
     }
 
+    /// Returns the topic or partition of a Pulsar subscription.
+    pub(crate) fn topic(&self) -> Option<&TopicName> {
+        if let Subject::Subscription(topic, ..) = &self.subject { Some(topic) } else { None }
+    }
+
     /// Returns the classes and the bindings of one and the same commit.
     pub(crate) fn snapshot(&self, extensions: &Registry) -> (Snapshot, Applicable<'_>) {
         extensions.snapshot_with(|| Applicable { table: self.table.load_full(), subject: &self.subject })

@@ -44,6 +44,7 @@ fn binding(target: Target, subscription: Option<&str>, name: &str) -> Binding {
         all_consumers: false,
         required: None,
         except_roles: Vec::new(),
+        sees: None,
         origin: Origin::Rest,
     }
 }
@@ -299,6 +300,7 @@ fn binding_serde_round_trip() {
         all_consumers: false,
         required: None,
         except_roles: Vec::new(),
+        sees: None,
         origin: Origin::File,
     };
     assert_eq!(read, expected);

@@ -133,9 +133,9 @@ pub enum PauseReason {
     /// A required binding cannot be enforced.
     #[error("{reason}")]
     Required { reason: String },
-    /// A built-in filter reads what an earlier redaction hides.
+    /// A filter reads what an earlier redaction changes, and has not said which value it means.
     #[error("{reason}")]
-    ReadsHidden { reason: Reason, is_masked: bool },
+    ReadsHidden { reason: Reason },
     /// The subscription's stored `weir.filter` cannot be used.
     #[error("{reason}")]
     BadConsumerFilter { reason: String },
@@ -321,7 +321,7 @@ mod tests {
             Outdated {},
             NoSchema { reason: String::new() },
             Required { reason: String::new() },
-            ReadsHidden { reason: "".into(), is_masked: false },
+            ReadsHidden { reason: "".into() },
             BadConsumerFilter { reason: String::new() },
             Stopped { message: message(), cause: String::new() },
             Temporary { message: message(), cause: String::new() },

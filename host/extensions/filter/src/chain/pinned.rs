@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 
 use weir_registry::{ConfiguredExtension, Unavailable, VersionIdentity};
 use weir_runtime::LogContext;
-use weir_schema::decode::Format;
+use weir_schema::decode::{Format, PayloadRead};
 use weir_table::scope::Lookups;
+use weir_types::message::SOURCE_PROPERTY;
 use weir_types::{ClassName, Field, MessageFilter, Messages, ReadName, RuleMatches, TopicSchemas};
 
 use super::absent::Wanted;
@@ -17,17 +18,17 @@ use super::trends::Sample;
 use super::{
     CallableFilter, Chain, ChainCounts, ChainRevision, FilterVersion, MAX_HUNG_CALLS, ResolvedFilters,
 };
-use crate::binding::OnFailure;
+use crate::binding::{OnFailure, Sees};
 use crate::breaker::{RecentResults, SharedBreaker};
 use crate::call::RowResult;
-use crate::required::copies::SOURCE_PROPERTY;
+use crate::footprint::Footprint;
 
 /// A chain with its filter versions pinned for one batch. The message view is built for the fields that these
 /// versions read. A version that is replaced in the meantime still finishes the batch.
 #[derive(Clone)]
 pub struct Pinned {
     chain: Arc<Chain>,
-    resolved: Arc<ResolvedFilters>,
+    pub(super) resolved: Arc<ResolvedFilters>,
     paused: Option<Paused>,
     /// A filter ([`ConfiguredExtension::id`]) that must not be called.
     skipped_filter: Option<u64>,
@@ -50,7 +51,9 @@ pub(crate) struct Step {
     pub(crate) is_required: bool,
     /// Whether it sees what a required binding hides from some role, so that its errors must not be quoted.
     pub(crate) is_confidential: bool,
-    /// Whether a reject counts as a failure. In a copy, a transform may have removed what the filter accepted.
+    /// Whether it gets the message as it was published.
+    pub(crate) sees_original: bool,
+    /// Whether a reject counts as a failure, because every message is a copy; see [`super::copies`].
     pub(crate) keeps_rejected: bool,
 }
 
@@ -92,9 +95,14 @@ impl Pinned {
         self.chain.covers_copies() && required.len() == 1 && (binding.filters.len() == 1 || delivers)
     }
 
-    /// Returns warnings about filters that may read what an allow list hides. A built-in one pauses the chain instead.
-    pub fn hidden_reads(&self) -> &[String] {
-        &self.resolved.hidden_reads
+    /// Returns the part of [`reads`](Self::reads) that the filters themselves read.
+    pub fn own_reads(&self) -> &[Field] {
+        &self.resolved.own_reads
+    }
+
+    /// Returns the parts of the payload that a filter behind a required binding reads.
+    pub(crate) fn payload_reads(&self, step: usize) -> &[PayloadRead] {
+        self.resolved.links.get(step).map_or(&[], |link| link.footprint.payload())
     }
 
     pub(crate) fn chain(&self) -> &Chain {
@@ -167,11 +175,18 @@ impl Pinned {
     /// Returns how the results of the filter with this index are treated.
     pub(crate) fn step(&self, index: usize) -> Step {
         let is_required = index < self.chain.required.len();
+        let link = self.resolved.links.get(index);
+        let sees_original = link.is_some_and(|link| {
+            link.sees == Some(Sees::Original) && matches!(link.footprint, Footprint::Reads(..))
+        });
         Step {
             on_failure: self.chain.on_failure_of(index),
             is_required,
-            is_confidential: is_required || self.chain.policy.all().any(|(_, is_exempt)| is_exempt),
-            keeps_rejected: is_required && self.chain.has_copies,
+            is_confidential: is_required
+                || sees_original
+                || self.chain.policy.all().any(|(_, is_exempt)| is_exempt),
+            sees_original,
+            keeps_rejected: (is_required || sees_original) && self.chain.has_copies,
         }
     }
 
@@ -317,7 +332,8 @@ impl Pinned {
     /// never be reached, so a single failure counts for less there.
     pub(crate) fn health(&self) -> FilterHealth {
         let now = Instant::now();
-        let healths = self.filters().enumerate().map(|(index, (called, breaker))| {
+        let healths = self.resolved.order.iter().enumerate().map(|(index, step)| {
+            let (called, breaker) = self.filter_at(*step);
             let Ok(CallableFilter { filter, is_waived: false, .. }) = called else {
                 return FilterHealth::Healthy;
             };
@@ -443,6 +459,10 @@ impl Pinned {
 
     pub(crate) fn log_context(&self) -> &LogContext {
         &self.chain.log_context
+    }
+
+    pub(crate) fn filter_at(&self, step: u8) -> (&Result<CallableFilter, Unavailable>, &SharedBreaker) {
+        (&self.resolved.filters[usize::from(step)], &self.chain.breakers[usize::from(step)])
     }
 
     pub(crate) fn filters(

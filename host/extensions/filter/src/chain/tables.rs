@@ -12,8 +12,7 @@ impl Chain {
         if self.chosen_step() == Some(step) {
             return Reader::Consumer;
         }
-        let mut required = self.policy.applied().flat_map(|it| it.filters.iter().map(move |_| it));
-        required.nth(step).map_or_else(|| self.binding.reader(), |binding| binding.reader())
+        self.binding_of(step).unwrap_or(&self.binding).reader()
     }
 
     /// Gives each filter its tables. Returns when to do that again even if nothing has changed, and why the chain must

@@ -29,6 +29,8 @@ pub struct StepSetting {
     pub required: Option<RequiredName>,
     /// The [revision](weir_registry::Snapshot::revision) of its class with its configuration.
     pub revision: String,
+    /// Its position in the order in which the steps run.
+    pub turn: usize,
     /// The start of a built-in filter's expression.
     pub expression: Option<String>,
 }
@@ -38,6 +40,7 @@ impl Chain {
         &self,
         filters: &[Result<CallableFilter, Unavailable>],
         revisions: &[String],
+        order: &[u8],
     ) -> Arc<[FilterVersion]> {
         let mut required =
             self.policy.applied().flat_map(|it| it.filters.iter().filter_map(|_| it.required.clone()));
@@ -46,7 +49,9 @@ impl Chain {
             let called = found.as_ref().ok().map(|called| &called.filter);
             let config = filter.config.as_ref().filter(|_| called.is_some_and(|it| it.is_built_in()));
             let expression = config.and_then(|config| config["expression"].as_str()).map(shorten);
-            let setting = StepSetting { required: required.next(), revision: revision.clone(), expression };
+            let turn = order.iter().position(|own| usize::from(*own) == step).unwrap_or(step);
+            let setting =
+                StepSetting { required: required.next(), revision: revision.clone(), turn, expression };
             FilterVersion {
                 class: filter.class.clone(),
                 identity: called.map(|called| Arc::clone(called.identity())),

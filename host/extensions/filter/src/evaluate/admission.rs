@@ -69,7 +69,7 @@ impl<'a> Admission<'a> {
         &self,
         filter: &ConfiguredExtension,
         breaker: &SharedBreaker,
-        batch: &mut Batch,
+        batch: &mut Batch<'_>,
     ) -> Result<bool, Paused> {
         let id = filter.id();
         let class = filter.class();

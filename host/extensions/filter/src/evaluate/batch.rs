@@ -1,21 +1,27 @@
 //! The state of a batch as it passes through a chain, and the failure policy's effect on its messages.
 
-use std::cell::LazyCell;
 use std::sync::Arc;
 
 use weir_registry::{ConfiguredExtension, Unavailable};
-use weir_types::{CallFailure, CallFailureKind};
+use weir_schema::decode::PayloadRead;
+use weir_types::{CallFailure, CallFailureKind, Messages, TopicName};
 
 use super::tally::{Exception, Tally};
 use crate::binding::OnFailure;
 use crate::call::RowResult;
-use crate::chain::{ChainCounts, Evaluation, Failure, Outcome, Paused, Pinned, Step, hidden};
+use crate::chain::{ChainCounts, Evaluation, Failure, Outcome, Paused, Pinned, Step};
+use crate::footprint::misread;
 use crate::rewrites::Rewrites;
 
 /// The outcomes of a batch so far.
-pub(super) struct Batch {
-    /// The filter that is running.
+pub(super) struct Batch<'a> {
+    /// The filter that is running, and the parts of the payload that it reads in the output of earlier steps.
     step: Step,
+    payload_reads: &'a [PayloadRead],
+    /// The rows of the copies, by their source.
+    pub(super) copies: Vec<(TopicName, Vec<u32>)>,
+    /// The rows whose reject by the running filter is a failure, in order.
+    pub(super) doubtful: Vec<u32>,
     pub(super) rewrites: Rewrites,
     /// The messages before this one were evaluated in an earlier time slice.
     first: usize,
@@ -27,29 +33,52 @@ pub(super) struct Batch {
     pub(super) tally: Tally,
 }
 
-impl Batch {
-    pub(super) fn new(messages: usize, first: u32, chain: &Pinned) -> Self {
+impl<'a> Batch<'a> {
+    /// # Errors
+    /// See [`Pinned::copies`].
+    pub(super) fn new(view: &Messages<'_>, first: u32, chain: &Pinned) -> Result<Self, Paused> {
+        let messages = view.len();
         let rows = (first..u32::try_from(messages).expect("batch size fits in u32")).collect();
         let outcomes = vec![Outcome::Accept; messages];
-        Self {
+        Ok(Self {
             step: chain.step(0),
+            payload_reads: &[],
+            copies: chain.copies(view)?,
+            doubtful: Vec::new(),
             rewrites: Rewrites::default(),
             first: first as usize,
             outcomes,
             rows,
             decided_by: Vec::new(),
             tally: Tally::new(),
-        }
+        })
     }
 
     /// Goes on to the filter with this index.
-    pub(super) fn begin(&mut self, chain: &Pinned, index: u8) -> Step {
+    pub(super) fn begin(&mut self, chain: &'a Pinned, index: u8) -> Step {
         (self.tally.step, self.step) = (index, chain.step(index.into()));
+        self.payload_reads = if self.step.sees_original { &[] } else { chain.payload_reads(index.into()) };
         self.step
     }
 
-    pub(super) fn add_to(&self, counts: &mut ChainCounts) {
-        self.tally.add_to(counts, self.outcomes.get(self.first..).unwrap_or_default());
+    /// Returns the changes that the running filter sees.
+    pub(super) fn input(&self) -> &Rewrites {
+        if self.step.sees_original { Rewrites::NONE } else { &self.rewrites }
+    }
+
+    /// Returns why the running filter's reject of a row is a failure, if it is one.
+    pub(super) fn doubt(&self, row: u32) -> Option<String> {
+        if self.step.keeps_rejected || self.doubtful.binary_search(&row).is_ok() {
+            return Some(
+                "it rejected a copy in a retry or dead-letter topic, whose original it may have accepted"
+                    .to_owned(),
+            );
+        }
+        self.rewrites.of(row as usize).hidden_paths.iter().find_map(|path| misread(path, self.payload_reads))
+    }
+
+    pub(super) fn add_to(&self, counts: &mut ChainCounts, order: &[u8]) {
+        self.tally.add_to(counts, order, self.outcomes.get(self.first..).unwrap_or_default());
     }
 
     /// Returns the outcomes from the first message on, and stores the index of the filter that decided each, and the changes.
@@ -83,8 +112,10 @@ impl Batch {
             self.decided_by.resize(self.outcomes.len(), 0);
         }
         let reached = self.rows.len();
-        let payload_reads = LazyCell::new(|| hidden::payload_reads(filter));
-        self.rows.retain(|row| {
+        let mut rows = std::mem::take(&mut self.rows);
+        rows.retain(|row| {
+            let result = results.next().expect("one result per row");
+            let doubt = if matches!(result, RowResult::Reject) { self.doubt(*row) } else { None };
             let outcome = &mut self.outcomes[*row as usize];
             let failure = |cause| {
                 let (class, identity) = (filter.class().clone(), Arc::clone(filter.identity()));
@@ -94,21 +125,16 @@ impl Batch {
                 self.tally.record(*row, exception);
                 outcome
             };
-            *outcome = match (results.next().expect("one result per row"), policy) {
+            *outcome = match (result, policy) {
                 (RowResult::Accept, _) => return true,
                 (RowResult::Rewritten(rewrite), _) => {
                     self.rewrites.add(*row as usize, *rewrite);
                     return true;
                 }
-                (RowResult::Reject, _) if self.step.keeps_rejected => {
-                    let reason = "it rejected a copy in a retry or dead-letter topic, whose original it may have accepted";
-                    tallied(Exception::Failed, Outcome::Withhold(failure(CallFailure::new(CallFailureKind::Error, reason))))
-                }
-                (RowResult::Reject, _)
-                    if let Some(reason) = self.rewrites.of(*row as usize).hidden_paths.iter().find_map(|path| hidden::misread(path, &payload_reads)) =>
-                {
-                    tallied(Exception::Failed, Outcome::Withhold(failure(CallFailure::new(CallFailureKind::Error, reason))))
-                }
+                (RowResult::Reject, _) if let Some(reason) = doubt => tallied(
+                    Exception::Failed,
+                    Outcome::Withhold(failure(CallFailure::new(CallFailureKind::Error, reason))),
+                ),
                 (RowResult::Reject, _) => Outcome::Reject,
                 (RowResult::Reschedule(delay), _) => {
                     tallied(Exception::Rescheduled, Outcome::Reschedule(delay.into()))
@@ -118,7 +144,9 @@ impl Batch {
                     self.tally.record(*row, Exception::Excused);
                     return true;
                 }
-                (RowResult::Failed(cause), OnFailure::Discard) if cause.kind != CallFailureKind::Temporary => {
+                (RowResult::Failed(cause), OnFailure::Discard)
+                    if cause.kind != CallFailureKind::Temporary =>
+                {
                     tallied(Exception::Failed, Outcome::Discard(failure(cause)))
                 }
                 (RowResult::Failed(cause), OnFailure::Withhold | OnFailure::Pause | OnFailure::Discard) => {
@@ -134,6 +162,7 @@ impl Batch {
             }
             false
         });
+        self.rows = rows;
         self.tally.stopped[usize::from(filter_index)] = (reached - self.rows.len()) as u32;
     }
 

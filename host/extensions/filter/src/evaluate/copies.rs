@@ -5,12 +5,14 @@
 
 use std::collections::BTreeMap;
 
-use weir_types::{CallFailure, CallFailureKind, Field, Messages, Rewrite};
+use weir_types::message::SOURCE_PROPERTY;
+use weir_types::{CallFailure, CallFailureKind, Messages, Rewrite};
 
+use super::batch::Batch;
 use super::{StepVerdict, Worker};
 use crate::call::RowResult;
 use crate::chain::Pinned;
-use crate::required::copies::SOURCE_PROPERTY;
+use crate::chain::copies::Worth;
 
 fn failure(reason: &str) -> RowResult {
     let reason =
@@ -18,15 +20,32 @@ fn failure(reason: &str) -> RowResult {
     RowResult::Failed(CallFailure::new(CallFailureKind::Error, reason))
 }
 
-fn text<'a>(messages: &'a Messages<'_>, row: u32, field: &Field) -> Option<&'a str> {
-    messages.text(row, messages.fields().iter().position(|own| own == field)?)
+/// Corrects the `results` of a step on copies by [what they are worth](Worth).
+pub(super) fn weigh_copies((chain, step): (&Pinned, u8), batch: &mut Batch<'_>, results: &mut [RowResult]) {
+    batch.doubtful.clear();
+    for (source, rows) in &batch.copies {
+        let worth = chain.worth(step, source);
+        for row in rows {
+            let Some(result) = batch.rows.binary_search(row).ok().and_then(|at| results.get_mut(at)) else {
+                continue;
+            };
+            match (worth, &result) {
+                (Worth::Void, _) | (Worth::Waived, RowResult::Reject | RowResult::Failed(_)) => {
+                    *result = RowResult::Accept;
+                }
+                (Worth::Doubtful, _) => batch.doubtful.push(*row),
+                (Worth::Counts | Worth::Waived, _) => {}
+            }
+        }
+    }
+    batch.doubtful.sort_unstable();
 }
 
 impl Worker {
     /// Replaces the `results` of a chain's step with this index, if that is the one for copies.
     pub(super) fn cover_copies(
         &mut self,
-        (chain, index): (&Pinned, usize),
+        (chain, index): (&Pinned, u8),
         messages: &Messages<'_>,
         rows: &[u32],
         results: &mut [RowResult],
@@ -34,18 +53,18 @@ impl Worker {
         if index > 0 || !chain.chain().covers_copies() {
             return;
         }
-        let (mut by_source, property) =
-            (BTreeMap::<_, Vec<_>>::new(), Field::Property(SOURCE_PROPERTY.into()));
+        let (mut by_source, sources) =
+            (BTreeMap::<_, Vec<_>>::new(), BTreeMap::from_iter(messages.sources()));
         for (row, result) in rows.iter().zip(results).filter(|(_, result)| result.is_verdict()) {
             *result = RowResult::Accept;
-            if let Some(source) = text(messages, *row, &property) {
-                by_source.entry(source).or_default().push((*row, result));
+            if let Some(source) = sources.get(row) {
+                by_source.entry(*source).or_default().push((*row, result));
             }
         }
         for (source, copies) in by_source {
             let added = chain.chain().added_chain(source).and_then(|added| match added {
-                Some(added) if chain.reads_hidden_by(&added) => {
-                    Err("their redaction hides what this subscription's filter reads".to_owned())
+                Some(added) if chain.conflicts_with(&added) => {
+                    Err("their redaction changes what this subscription's filter reads; let that filter say which value it sees".to_owned())
                 }
                 added => Ok(added),
             });

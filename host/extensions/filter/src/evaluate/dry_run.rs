@@ -12,12 +12,12 @@ use weir_types::Messages;
 
 use super::Worker;
 use super::batch::Batch;
+use super::copies::weigh_copies;
 use crate::binding::OnFailure;
 use crate::breaker::{RecentResults, SharedBreaker};
 use crate::call::RowResult;
 use crate::chain::{CallableFilter, Chain, Evaluation, Failure, Paused, Pinned, Step};
 use crate::retry::is_final;
-use crate::rewrites::Rewrites;
 use crate::shadow::ShadowReplay;
 
 /// Rows in one call of [`Worker::evaluate_steps`]. The runtime keeps no more failure reasons for a call.
@@ -79,7 +79,7 @@ impl Worker {
         let mut remaining = chain.breakers().filter(|it| is_failing(*it)).count();
         let takes_first = remaining == 0;
         remaining = remaining.max(1);
-        let (mut all_work, mut batch) = (true, Batch::new(messages.len(), 0, chain));
+        let (mut all_work, Ok(mut batch)) = (true, Batch::new(messages, 0, chain)) else { return false };
         for (index, (callable, breaker)) in (0..).zip(chain.filters()) {
             let step = batch.begin(chain, index);
             self.caller.is_confidential = step.is_confidential;
@@ -91,7 +91,7 @@ impl Worker {
             let is_usable = !chain.is_disabled(filter);
             if takes_first || is_failing((filter, breaker)) {
                 let works = is_usable
-                    && batch.rewrites.view(messages, |view| self.gets_verdict(filter, view, &batch.rows));
+                    && batch.input().view(messages, |view| self.gets_verdict(filter, view, &batch.rows));
                 if works {
                     breaker.lock().record_probe_success(filter.id());
                 }
@@ -103,7 +103,7 @@ impl Worker {
             // Later filters may see only what a required one lets through.
             if step.is_required {
                 batch.rows.drain(..batch.rows.len().saturating_sub(MAX_STEP_ROWS));
-                let results = self.call_uncounted((chain, index), filter, messages, &batch);
+                let results = self.call_uncounted((chain, index), filter, messages, &mut batch);
                 batch.apply(filter, index, OnFailure::Withhold, results);
             }
         }
@@ -116,11 +116,15 @@ impl Worker {
         (chain, index): (&Pinned, u8),
         filter: &Arc<ConfiguredExtension>,
         messages: &Messages<'_>,
-        batch: &Batch,
+        batch: &mut Batch<'_>,
     ) -> Vec<RowResult> {
-        let call = |view: &Messages<'_>| self.caller.evaluate_uncounted(filter, view, &batch.rows).0;
-        let mut results = batch.rewrites.view(messages, call);
-        self.cover_copies((chain, index.into()), messages, &batch.rows, &mut results);
+        let mut results = batch.input().view(messages, |view| {
+            let call = |rows| self.caller.evaluate_uncounted(filter, view, rows).0;
+            Vec::from_iter(batch.rows.chunks(MAX_STEP_ROWS).flat_map(call))
+        });
+        self.matches.extend(self.caller.matches.take().map(|matches| (index.into(), matches)));
+        weigh_copies((chain, index), batch, &mut results);
+        self.cover_copies((chain, index), messages, &batch.rows, &mut results);
         results
     }
 
@@ -137,42 +141,43 @@ impl Worker {
             .is_some_and(|result| result.is_verdict())
     }
 
-    /// Returns for each message the verdicts of the filters that it reaches, as a dry run.
+    /// Returns for each message the verdicts of the filters that it reaches, as a dry run. No step is moved, so that a
+    /// redaction is tried on every message.
     pub fn evaluate_steps(&mut self, chain: &Pinned, messages: &Messages<'_>) -> Vec<Vec<StepVerdict>> {
         chain.log_context().enter();
+        (self.rewrites, self.matches) = Default::default();
+        let mut batch = match chain.order_for(messages).and_then(|_| Batch::new(messages, 0, chain)) {
+            Ok(batch) => batch,
+            Err(paused) => return vec![vec![StepVerdict::Failed(paused.reason.to_string())]; messages.len()],
+        };
         let mut steps = vec![Vec::new(); messages.len()];
-        let mut rows: Vec<u32> = (0..).take(messages.len()).collect();
-        (self.rewrites, self.matches) = (Rewrites::default(), Vec::new());
-        for (index, (callable, _breaker)) in chain.filters().enumerate() {
-            let step = chain.step(index);
+        for (index, (callable, _breaker)) in (0..).zip(chain.filters()) {
+            let (step, rows) = (batch.begin(chain, index), &batch.rows);
             (self.caller.is_confidential, self.caller.matches) = (step.is_confidential, None);
-            let mut results = match callable {
+            let results = match callable {
                 _ if rows.is_empty() => break,
                 Ok(called) if called.is_waived => rows.iter().map(|_| RowResult::Accept).collect(),
-                Err(unavailable) => RowResult::fail_all(&rows, unavailable.to_string()),
+                Err(unavailable) => RowResult::fail_all(rows, unavailable.to_string()),
                 Ok(CallableFilter { filter, .. }) if chain.is_disabled(filter) => {
-                    RowResult::fail_all(&rows, Failure::Hung { class: filter.class().clone() }.to_string())
+                    RowResult::fail_all(rows, Failure::Hung { class: filter.class().clone() }.to_string())
                 }
-                Ok(CallableFilter { filter, .. }) => self.rewrites.view(messages, |view| {
-                    let call = |rows| self.caller.evaluate_uncounted(filter, view, rows).0;
-                    rows.chunks(MAX_STEP_ROWS).flat_map(call).collect()
-                }),
+                Ok(CallableFilter { filter, .. }) => {
+                    self.call_uncounted((chain, index), filter, messages, &mut batch)
+                }
             };
-            self.matches.extend(self.caller.matches.take().map(|matches| (index, matches)));
-            self.cover_copies((chain, index), messages, &rows, &mut results);
-            for (row, result) in std::mem::take(&mut rows).into_iter().zip(results) {
+            for (row, result) in std::mem::take(&mut batch.rows).into_iter().zip(results) {
                 let is_excused = result.failure().is_some() && step.on_failure == OnFailure::Deliver;
-                rows.extend(
+                batch.rows.extend(
                     (is_excused || matches!(result, RowResult::Accept | RowResult::Rewritten(_)))
                         .then_some(row),
                 );
                 steps[row as usize].push(match result {
                     RowResult::Accept => StepVerdict::Accepted,
                     RowResult::Rewritten(rewrite) => {
-                        self.rewrites.add(row as usize, *rewrite);
+                        batch.rewrites.add(row as usize, *rewrite);
                         StepVerdict::Accepted
                     }
-                    RowResult::Reject => StepVerdict::Rejected,
+                    RowResult::Reject => batch.doubt(row).map_or(StepVerdict::Rejected, StepVerdict::Failed),
                     RowResult::Reschedule(_) => StepVerdict::Rescheduled,
                     RowResult::Failed(cause) => StepVerdict::Failed(cause.to_string()),
                     RowResult::NotEvaluated => {
@@ -181,6 +186,7 @@ impl Worker {
                 });
             }
         }
+        self.rewrites = batch.rewrites;
         steps
     }
 
@@ -198,8 +204,15 @@ impl Worker {
         if let Some(reason) = chain.obstacle() {
             return Evaluation::Paused(Paused::unavailable(reason.clone()));
         }
-        let mut batch = Batch::new(messages.len(), 0, chain);
-        for (filter_index, (callable, _breaker)) in (0..).zip(chain.filters()) {
+        self.matches.clear();
+        let (mut batch, order) = match (Batch::new(messages, 0, chain), chain.order_for(messages)) {
+            (Ok(batch), Ok(order)) => (batch, order),
+            (Err(paused), _) | (_, Err(paused)) => return Evaluation::Paused(paused),
+        };
+        // Only a topic whose name says that it holds copies keeps a restricted caller from their explanations.
+        let has_unnamed_copy = chain.chain().has_unnamed_copies() && !batch.copies.is_empty();
+        for &filter_index in &*order {
+            let (callable, _breaker) = chain.filter_at(filter_index);
             if batch.rows.is_empty() {
                 break;
             }
@@ -211,12 +224,12 @@ impl Worker {
                 Ok(CallableFilter { filter, .. }) if chain.is_disabled(filter) => batch.skip_hung(filter),
                 Ok(CallableFilter { filter, .. }) => {
                     let (results, lookups) = scope::tracing(|| {
-                        self.call_uncounted((chain, filter_index), filter, messages, &batch)
+                        self.call_uncounted((chain, filter_index), filter, messages, &mut batch)
                     });
-                    if let Some(explanations) = &mut self.explanations {
+                    if let Some(explanations) = self.explanations.as_mut().filter(|_| !has_unnamed_copy) {
                         explanations.extend(
                             batch
-                                .rewrites
+                                .input()
                                 .view(messages, |view| explain(filter, view, batch.rows[0], lookups)),
                         );
                     }

@@ -46,8 +46,8 @@ impl Tally {
         }
     }
 
-    /// Adds a batch that has ended with `outcomes`.
-    pub(super) fn add_to(&self, counts: &mut ChainCounts, outcomes: &[Outcome]) {
+    /// Adds a batch that has ended with `outcomes`, and whose steps have run in this order.
+    pub(super) fn add_to(&self, counts: &mut ChainCounts, order: &[u8], outcomes: &[Outcome]) {
         let plain = |messages, accepted| VerdictCounts {
             messages,
             accepted,
@@ -55,9 +55,10 @@ impl Tally {
             ..VerdictCounts::default()
         };
         let mut remaining = outcomes.len() as u64;
-        for (step, stopped) in counts.steps.iter_mut().zip(self.stopped) {
-            add_counts(step, plain(remaining, remaining - u64::from(stopped)));
-            remaining -= u64::from(stopped);
+        for step in order.iter().copied().map(usize::from) {
+            let stopped = u64::from(self.stopped[step]);
+            add_counts(&mut counts.steps[step], plain(remaining, remaining - stopped));
+            remaining -= stopped;
         }
         add_counts(&mut counts.total, plain(outcomes.len() as u64, remaining));
         if self.exceptions.is_empty() {

@@ -1,4 +1,5 @@
 mod conformance;
+mod redaction;
 mod scale;
 mod slow_filters;
 
@@ -119,6 +120,7 @@ fn fixture(policy: OnFailure, filters: usize, capacity: usize) -> Fixture {
         all_consumers: false,
         required: None,
         except_roles: Vec::new(),
+        sees: None,
         origin: Origin::Rest,
     };
     bindings.put(binding, []).unwrap();

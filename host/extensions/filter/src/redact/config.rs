@@ -114,8 +114,8 @@ impl PropertyRule {
 
 /// A checked configuration.
 #[derive(Default)]
-pub(super) struct Rules {
-    pub(super) payload: Redaction,
+pub(crate) struct Rules {
+    pub(crate) payload: Redaction,
     pub(super) properties: Vec<PropertyRule>,
     /// The allowed properties, and whether their case is ignored.
     pub(super) allowed_properties: Option<(Vec<String>, bool)>,
@@ -124,7 +124,7 @@ pub(super) struct Rules {
 }
 
 impl Rules {
-    pub(super) fn new(config: &Value, has_key: bool) -> Result<Self, Reason> {
+    pub(crate) fn new(config: &Value, has_key: bool) -> Result<Self, Reason> {
         let Config { fields, allow, allow_properties, ignore_case } =
             Config::deserialize(config).map_err(|error| error.to_string())?;
         if fields.is_empty() && allow.is_none() && allow_properties.is_none() {
@@ -166,7 +166,7 @@ impl Rules {
         }
     }
 
-    pub(super) fn changes_properties(&self) -> bool {
+    pub(crate) fn changes_properties(&self) -> bool {
         self.allowed_properties.is_some() || !self.properties.is_empty()
     }
 
@@ -184,12 +184,9 @@ impl Rules {
         Some((index, &self.properties[index].action))
     }
 
-    /// Returns whether an action of some kind may apply to a property, or to any if there is no name.
-    pub(super) fn may_apply(&self, name: Option<&str>, is_of_kind: impl Fn(&Action) -> bool) -> bool {
-        match name {
-            Some(name) => self.property_rule(name, |_| false).is_some_and(|(_, action)| is_of_kind(action)),
-            None => self.properties.iter().any(|rule| is_of_kind(&rule.action)),
-        }
+    /// Returns whether a rule or the allow list can change a property.
+    pub(crate) fn changes_property(&self, name: &str) -> bool {
+        self.property_rule(name, |_| false).is_some() || self.hides_property(name)
     }
 
     /// Returns whether the allow list hides a property that has no rule.

@@ -8,9 +8,9 @@ use ring::hmac;
 
 /// A shorter key could be guessed from one known value and its hash.
 const MIN_KEY_BYTES: usize = 16;
-pub(super) const VALUE_DIGITS: usize = 32;
-pub(super) const CHECK_DIGITS: usize = 16;
-pub(super) const HEX_DIGITS: &[u8; 16] = b"0123456789abcdef";
+const VALUE_DIGITS: usize = 32;
+const CHECK_DIGITS: usize = 16;
+const HEX_DIGITS: &[u8; 16] = b"0123456789abcdef";
 
 /// The secret of the action `hash`.
 #[derive(Clone, Debug)]

@@ -121,9 +121,9 @@ impl Rules {
         });
         let kept = HashSet::<_>::from_iter(new);
         let dropped = old.into_iter().filter(|path| !kept.contains(path));
-        let reads = dropped.map(|path| PayloadRead { path, extent: ReadExtent::Whole });
-        let exposed = reads.filter(|read| !self.payload.names(read)).take(MAX_NAMED_FIELDS);
-        let exposed = Vec::from_iter(exposed.map(|read| read.to_string())).join(", ");
+        let exposed = dropped.filter(|path| !self.payload.names(path)).take(MAX_NAMED_FIELDS);
+        let exposed = exposed.map(|path| PayloadRead { path, extent: ReadExtent::Whole }.to_string());
+        let exposed = Vec::from_iter(exposed).join(", ");
         (!exposed.is_empty()).then(|| {
             format!(
                 "it has no field {path}, but has {exposed}, which the latest lacks and which is delivered; if that is \

@@ -2,18 +2,22 @@
 //!
 //! A client has one retry topic and one dead-letter topic for all topics of a consumer, and names each copy's source in
 //! the property `REAL_TOPIC`. On such a topic, any required binding may therefore apply to a message. The chain starts
-//! with one step for all of them, whose results [`Worker::cover_copies`](crate::Worker) supplies.
+//! with one step for all of them, whose results [`Worker`](crate::Worker) supplies.
+//!
+//! That step reads everything, so a topic gets it only for its name, or once a chain has met such a copy in it.
 
+use std::collections::HashSet;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock};
 
+use parking_lot::RwLock;
 use serde_json::json;
-use weir_types::Field;
+use tokio::sync::watch;
+use weir_types::message::SOURCE_PROPERTY;
+use weir_types::{Field, TopicName};
 
 use super::RequiredName;
 use crate::binding::{Binding, FilterRef, Target};
-
-/// The property in which a copy names its source.
-pub(crate) const SOURCE_PROPERTY: &str = "REAL_TOPIC";
 
 /// The binding of that step. Its class changes nothing, and gives the step a version and a circuit breaker that never opens.
 pub(crate) static STEP: LazyLock<Arc<Binding>> = LazyLock::new(|| {
@@ -24,7 +28,7 @@ pub(crate) static STEP: LazyLock<Arc<Binding>> = LazyLock::new(|| {
     Arc::new(Binding { required, ..Binding::new(Target::Pattern(".*".to_owned()), filters) })
 });
 
-/// What that step reads, since it cannot know in advance which bindings it will run.
+/// What that step reads, since it cannot know in advance which bindings it will run. The source comes first.
 pub(crate) static FIELDS: LazyLock<Vec<Field>> = LazyLock::new(|| {
     use Field::{DecodedKey, DecodedPayload, RocketmqMessageId, RocketmqOffset, RocketmqQueue};
     let is_stored = |field: &Field| {
@@ -33,8 +37,47 @@ pub(crate) static FIELDS: LazyLock<Vec<Field>> = LazyLock::new(|| {
             && ![DecodedKey, DecodedPayload, RocketmqMessageId, RocketmqOffset, RocketmqQueue].contains(field)
     };
     let named = Field::NAMED.into_iter().map(|(_, field)| field).filter(is_stored);
-    named.chain([Field::Encoding, Field::Property(SOURCE_PROPERTY.into())]).collect()
+    [Field::Property(SOURCE_PROPERTY.into()), Field::Encoding].into_iter().chain(named).collect()
 });
+
+/// What an instance has learnt about copies. A binding table shares it with its drafts.
+#[derive(Default)]
+pub(crate) struct Findings {
+    /// The base topics in which a copy has brought required bindings along.
+    topics: RwLock<HashSet<TopicName>>,
+    /// Whether a required binding exempts a role or once did, so that any topic can have copies that are originals.
+    had_exemptions: AtomicBool,
+    /// The number of findings.
+    pub(crate) count: AtomicU64,
+    /// Notified of each, and when a required binding changes.
+    pub(crate) changes: watch::Sender<()>,
+}
+
+impl Findings {
+    pub(crate) fn has_copies_in(&self, topic: &TopicName) -> bool {
+        self.topics.read().contains(&topic.base())
+    }
+
+    pub(crate) fn note_copies_in(&self, topic: &TopicName) {
+        let is_new = self.topics.write().insert(topic.base());
+        self.announce(is_new);
+    }
+
+    pub(crate) fn had_exemptions(&self) -> bool {
+        self.had_exemptions.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn note_exemptions(&self) {
+        self.announce(!self.had_exemptions.swap(true, Ordering::AcqRel));
+    }
+
+    fn announce(&self, is_new: bool) {
+        if is_new {
+            self.count.fetch_add(1, Ordering::Release);
+            self.changes.send_replace(());
+        }
+    }
+}
 
 /// A required binding that does not cover a topic by its name.
 #[derive(Clone, Debug, PartialEq)]
@@ -51,6 +94,8 @@ pub(crate) struct Sources {
     pub(crate) all: Vec<Source>,
     /// Whether chains of the topic have the step. A gateway's dead letters are never filtered.
     pub(crate) have_step: bool,
+    /// Whether they keep a role from all stored bytes of the topic, and not only from those of each copy.
+    pub(crate) restrict_topic: bool,
 }
 
 /// The step always runs the current bindings. So one tenant's change need not disconnect the consumers of all others.

@@ -115,6 +115,7 @@ impl Fixture {
             all_consumers: false,
             required: None,
             except_roles: Vec::new(),
+            sees: None,
             origin: Origin::Rest,
         };
         bindings.put(binding, []).unwrap();
@@ -269,6 +270,7 @@ fn candidate_uses_the_configuration_it_would_have_when_active() {
         all_consumers: false,
         required: None,
         except_roles: Vec::new(),
+        sees: None,
         origin: Origin::Rest,
     };
     fixture.bindings.put(binding, []).unwrap();

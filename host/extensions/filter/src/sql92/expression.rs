@@ -108,36 +108,6 @@ impl Rules {
 }
 
 impl Expression {
-    /// Passes on each comparison of a property with a literal.
-    pub(super) fn comparisons(&self, found: &mut dyn FnMut(usize, weir_types::Comparison)) {
-        use weir_types::Comparison::{Equals, Prefix, Quantity, Substring, Suffix};
-        match self {
-            Self::Not(inner) => inner.comparisons(found),
-            Self::And(parts) | Self::Or(parts) => parts.iter().for_each(|part| part.comparisons(found)),
-            Self::Equal(sides) | Self::Order(_, sides) => match &**sides {
-                [Self::Property(index), Self::Constant(value)]
-                | [Self::Constant(value), Self::Property(index)] => match value {
-                    Value::Text(text) => found(*index, Equals(text.to_string())),
-                    Value::Null => {}
-                    _ => found(*index, Quantity),
-                },
-                _ => {}
-            },
-            Self::In(index, texts, _) => {
-                texts.iter().for_each(|text| found(*index, Equals(text.to_string())));
-            }
-            Self::Search(search, value, text, _) if let Self::Property(index) = **value => {
-                let comparison = match search {
-                    Search::Anywhere => Substring,
-                    Search::AtStart => Prefix,
-                    Search::AtEnd => Suffix,
-                };
-                found(index, comparison(text.to_string()));
-            }
-            _ => {}
-        }
-    }
-
     /// Returns a property and the value that it must have for the expression to be true. Picks the longest
     /// value if there are several.
     pub(super) fn required(&self) -> Option<(usize, &str)> {

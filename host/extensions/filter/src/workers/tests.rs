@@ -45,6 +45,7 @@ fn blocking_chain_on(topic: &str) -> (Sender<()>, Pinned) {
         all_consumers: false,
         required: None,
         except_roles: Vec::new(),
+        sees: None,
         origin: Origin::Rest,
     };
     bindings.put(binding, []).unwrap();

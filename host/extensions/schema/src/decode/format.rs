@@ -1,11 +1,12 @@
 //! The choice of a decoder, from a message's schema, the topic's latest schema and the operator's settings.
 
+mod names;
 mod redactor;
 
 use std::borrow::Cow;
 use std::convert::Infallible;
 use std::hash::{Hash, Hasher};
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -92,6 +93,7 @@ pub struct Format {
     value: Codec,
     /// The decoder of the key of a key/value schema, and whether that key is in the payload.
     key: Option<(Codec, bool)>,
+    other_names: OnceLock<Vec<[String; 2]>>,
 }
 
 /// Checks that an encoded `FileDescriptorSet` has a usable message type of this name.
@@ -143,7 +145,7 @@ impl Format {
         if let Codec::Avro { may_be_older, .. } = &mut value {
             *may_be_older = spec.writer.is_none();
         }
-        Self { spec, value, key }
+        Self { spec, value, key, other_names: OnceLock::new() }
     }
 
     /// Like [`new`](Self::new), but shares the decoder with all others who need it.

@@ -64,6 +64,12 @@ pub(super) struct Type<'a> {
 }
 
 impl Definition {
+    /// Returns each name and alias with the record and the index of its field.
+    pub(super) fn names(&self) -> impl Iterator<Item = ((usize, usize), &String)> {
+        let records = self.fields.iter().enumerate();
+        records.flat_map(|(record, names)| names.iter().map(move |(name, field)| ((record, *field), name)))
+    }
+
     pub(super) fn new(schema: &Schema) -> Result<Self, String> {
         let AvroSchema { nodes, root, aliases, .. } = AvroSchema::parse(&schema.data)?;
         let fields = nodes.iter().map(|node| {

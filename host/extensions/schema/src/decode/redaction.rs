@@ -3,6 +3,7 @@
 //! `path` parses a rule's path, and `place` follows all paths through a payload at once. With a `planner`, the `redact`
 //! module of each encoding turns that into a plan for one schema.
 
+mod effect;
 mod path;
 pub(super) mod place;
 pub(super) mod planner;
@@ -11,8 +12,8 @@ pub(super) mod spelling;
 use serde_json::Value as Json;
 
 use self::path::Step;
-use self::place::Place;
 
+pub use self::effect::{Effect, PayloadRead, ReadExtent};
 pub use self::path::equals_ignoring_case;
 
 /// What to do with a value. A null, and a value that is absent, stay so.
@@ -45,11 +46,6 @@ impl Action {
             Self::Hash if text.is_empty() => Some(String::new()),
             Self::Hash => Some(hash(text)),
         }
-    }
-
-    /// Returns whether its result tells anything about the value.
-    pub fn depends_on_value(&self) -> bool {
-        matches!(self, Self::KeepLast(_) | Self::Hash)
     }
 
     /// Returns whether it leaves no value.
@@ -106,34 +102,6 @@ impl Rule {
     }
 }
 
-/// A part of a payload on which a filter's verdict depends.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PayloadRead {
-    /// The names that lead to it, with `None` for any item or key.
-    pub path: Vec<Option<String>>,
-    /// How much of it counts.
-    pub extent: ReadExtent,
-}
-
-/// How much of a value a filter reads.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReadExtent {
-    /// Whether it is present or null.
-    Presence,
-    /// Its length, or the number of its items.
-    Size,
-    /// The value with everything in it.
-    Whole,
-}
-
-/// Formats the path as a rule writes it. The whole payload is `**`.
-impl std::fmt::Display for PayloadRead {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let text = self.path.iter().fold(String::new(), |text, name| path::join(&text, name.as_deref()));
-        f.write_str(if text.is_empty() { "**" } else { &text })
-    }
-}
-
 impl Redaction {
     /// Adds a path such as `cards[*].number`, `labels["a.b"]` or `..email`.
     ///
@@ -186,91 +154,23 @@ impl Redaction {
         self.rules.iter().map(|rule| rule.text.as_str())
     }
 
-    /// Returns whether a rule's action applies to the value at a path, or the allow list shows what is read of it.
-    pub fn names(&self, read: &PayloadRead) -> bool {
-        self.covers(read, |_| true)
-    }
-
-    /// Like [`names`](Self::names), but a value that a rule removes or replaces is not shown.
-    pub fn shows(&self, read: &PayloadRead) -> bool {
-        self.covers(read, Action::depends_on_value)
-    }
-
-    /// Returns whether a rule puts another value in the place of something that is read.
-    pub fn masks(&self, read: &PayloadRead) -> bool {
-        let place = self.place_of(read);
-        match (read.extent, self.action(&place)) {
-            (ReadExtent::Presence, _) | (ReadExtent::Size, None) => false,
-            (_, Some((_, action))) => !action.is_removal(),
-            (ReadExtent::Whole, None) => self.acts_inside(&place, |action| !action.is_removal()),
-        }
-    }
-
-    /// Returns the action for exactly the value that is read.
-    pub fn action_on(&self, read: &PayloadRead) -> Option<Action> {
-        self.action(&self.place_of(read)).map(|(_, action)| action.clone())
-    }
-
-    fn place_of(&self, read: &PayloadRead) -> Place {
-        read.path.iter().fold(self.root(), |place, name| {
-            self.step(&place, true, |rule, own| name.as_ref().is_some_and(|name| rule.selects(own, name)))
-        })
-    }
-
-    /// Returns whether a rule is known to remove or replace something that is read. A search with `..` counts only
-    /// where it starts, and for a name that is read.
-    pub fn erases(&self, read: &PayloadRead) -> bool {
-        self.erases_at(&self.root(), &read.path, read.extent)
-    }
-
-    fn erases_at(&self, place: &Place, path: &[Option<String>], extent: ReadExtent) -> bool {
-        if let Some((rule, action)) = self.action(place) {
-            // A replaced field is still present. For an item, presence may stand for `in`, which compares it.
-            let is_unchanged = path.is_empty()
-                && extent == ReadExtent::Presence
-                && !action.is_removal()
-                && self.rules[rule].steps.last() != Some(&Step::Each);
-            return !action.depends_on_value() && !is_unchanged;
-        }
-        match (path, extent) {
-            ([Some(name), rest @ ..], _) => self.erases_at(&self.member(place, name), rest, extent),
-            ([None, rest @ ..], _) => self.parts(place).iter().any(|part| self.erases_at(part, rest, extent)),
-            ([], ReadExtent::Presence) => false,
-            ([], ReadExtent::Size) => {
-                self.parts(place).iter().filter_map(|part| self.action(part)).any(|(_, it)| it.is_removal())
+    /// Returns whether a rule's action applies to the value at a path, or the allow list shows it.
+    pub fn names(&self, path: &[Option<String>]) -> bool {
+        let mut place = self.root();
+        for name in path {
+            if self.action(&place).is_some() {
+                break;
             }
-            ([], ReadExtent::Whole) => self.acts_inside(place, |action| !action.depends_on_value()),
+            place =
+                self.step(&place, true, |rule, own| name.as_ref().is_some_and(|it| rule.selects(own, it)));
         }
+        !self.ending(&place).is_empty()
     }
 
     /// Returns the indexes of the paths that lead through a field on their way.
     pub(super) fn nested_paths(&self) -> impl Iterator<Item = usize> {
         let is_nested = |rule: &Rule| !matches!(rule.steps[..], [Step::Deep(_), ..] | [_] | [_, Step::Rest]);
         (0..self.rules.len()).filter(move |index| is_nested(&self.rules[*index]))
-    }
-
-    fn covers(&self, read: &PayloadRead, counts: impl Fn(&Action) -> bool) -> bool {
-        let mut place = self.root();
-        for name in &read.path {
-            if self.action(&place).is_some() {
-                break;
-            }
-            place =
-                self.step(&place, true, |rule, own| name.as_ref().is_some_and(|it| rule.selects(own, it)));
-            if self.is_hidden(&place) {
-                return false;
-            }
-        }
-        if let Some((_, action)) = self.action(&place) {
-            return counts(action);
-        }
-        let is_end = !self.ending(&place).is_empty();
-        match read.extent {
-            _ if is_end || !self.has_allow_list => is_end,
-            ReadExtent::Presence => true,
-            ReadExtent::Size => !self.is_hidden(&self.item(&place)),
-            ReadExtent::Whole => false,
-        }
     }
 }
 

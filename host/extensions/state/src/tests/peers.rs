@@ -8,7 +8,7 @@ use std::time::{Duration, Instant, SystemTime};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::{ADDITION, DAY, Instance, Store, backdate, binding, class, object_name};
+use super::{DAY, Instance, Store, backdate, binding, class, object_name};
 use crate::instances::{Instances, UNREACHABLE_PERIOD};
 use crate::{Needed, Options};
 
@@ -165,9 +165,11 @@ fn addition_waits_for_the_upgrade_and_gives_the_state_a_format_that_2_0_0_refuse
     let (a, b) = (store.instance(), store.instance());
     let read = |name: &str| serde_json::from_slice::<Value>(&fs::read(store.path(name)).unwrap()).unwrap();
     let format = || read(&object_name(a.generation().unwrap()))["format"].clone();
+    let seeing = |name, sees| weir_filter::Binding { sees: Some(sees), ..binding(name) };
+    let addition = || seeing("addition", weir_filter::Sees::Original);
     let preview = || {
         let mut proposal = a.committer().propose();
-        proposal.change_bindings(&[weir_filter::Change::set(binding(ADDITION))], &[]).unwrap();
+        proposal.change_bindings(&[weir_filter::Change::set(addition())], &[]).unwrap();
         a.committer().check(&proposal).map_err(|error| error.to_string())
     };
     let report = format!("instances/{}.json", b.state.instance().name);
@@ -177,22 +179,37 @@ fn addition_waits_for_the_upgrade_and_gives_the_state_a_format_that_2_0_0_refuse
     );
 
     b.report_as(&store, 1);
-    a.bind("t").unwrap();
+    a.put(seeing("t", weir_filter::Sees::Output)).unwrap();
     // One that is unreachable may still be filtering.
     backdate(&store.path(&report));
-    for refusal in [preview().unwrap_err(), a.bind(ADDITION).unwrap_err().to_string()] {
+    for refusal in [preview().unwrap_err(), a.put(addition()).unwrap_err().to_string()] {
         assert!(refusal.contains("finish the upgrade first") && refusal.contains(&b.state.instance().name));
     }
-    assert_eq!((format(), a.is_bound(ADDITION)), (json!(6), false));
+    assert_eq!((format(), a.is_bound("addition")), (json!(6), false));
 
     b.state.0.report().unwrap();
     preview().unwrap();
-    a.bind(ADDITION).unwrap();
-    assert_eq!((format(), b.poll().is_bound(ADDITION)), (json!(7), true));
+    a.put(addition()).unwrap();
+    assert_eq!((format(), b.poll().is_bound("addition")), (json!(7), true));
     b.report_as(&store, 1);
     a.bind("u").unwrap();
-    a.unbind(ADDITION).unwrap();
+    a.unbind("addition").unwrap();
     assert_eq!(format(), 6, "users can go back");
+}
+
+#[test]
+fn new_instance_learns_that_a_role_was_once_exempt() {
+    let store = Store::new();
+    let a = store.instance();
+    let required = |roles: &[&str]| -> weir_filter::Binding {
+        let binding = json!({ "topic": "t", "required": "pii", "except-roles": roles, "filters": ["a.B"], "origin": "rest" });
+        serde_json::from_value(binding).unwrap()
+    };
+    a.put(required(&[])).unwrap();
+    assert!(!a.poll().bindings.had_exemptions() && !store.instance().bindings.had_exemptions());
+    a.put(required(&["billing"])).unwrap();
+    a.put(required(&[])).unwrap();
+    assert!(a.poll().bindings.had_exemptions() && store.instance().bindings.had_exemptions());
 }
 
 #[tokio::test]

@@ -2,7 +2,10 @@
 
 use weir_schema::decode::{Format, RawMessage};
 
-use super::Messages;
+use super::{Field, Messages};
+
+/// The property in which a Pulsar client's copy for a retry or a dead letter names the topic of its original.
+pub const SOURCE_PROPERTY: &str = "REAL_TOPIC";
 
 /// How the payload and the key of a message are to be read.
 #[derive(Clone, Copy, Debug, Default)]
@@ -15,13 +18,28 @@ pub struct Encoding<'a> {
     pub key_is_base64: bool,
     /// Whether it is a Pulsar message with a key.
     pub has_key: bool,
+    /// Whether it is a copy whose schema may order the fields differently from the one that it was written with.
+    pub may_be_mislabelled: bool,
 }
 
 impl<'a> Messages<'a> {
     /// Returns the encodings of the rows from `first` on, for filling. There are none unless
-    /// [`Field::Encoding`](super::Field::Encoding) is read.
+    /// [`Field::Encoding`] is read.
     pub fn encodings_mut(&mut self, first: usize) -> &mut [Encoding<'a>] {
         self.encodings.get_mut(first..).unwrap_or_default()
+    }
+
+    /// Returns the encoding of each row, if that is read.
+    pub fn encodings(&self) -> &[Encoding<'a>] {
+        &self.encodings
+    }
+
+    /// Returns each row that names its source in the property [`SOURCE_PROPERTY`], if that is read.
+    pub fn sources(&self) -> impl Iterator<Item = (u32, &str)> {
+        let is_source = |field: &Field| matches!(field, Field::Property(name) if **name == *SOURCE_PROPERTY);
+        let column = self.fields().iter().position(is_source);
+        let rows = (0..).take(column.map_or(0, |_| self.len()));
+        rows.filter_map(move |row| Some((row, self.text(row, column?)?)))
     }
 
     /// Returns a message with its decoder. The batch must have the payload and the encoding, and the key if that is

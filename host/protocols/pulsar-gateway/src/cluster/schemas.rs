@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use weir_filter::{PayloadRules, Pinned};
-use weir_pipeline::{MAX_SCHEMA_VERSIONS, SchemaSource, Schemas};
+use weir_pipeline::{MAX_SCHEMA_VERSIONS, SchemaSource, Schemas, SourceVersions};
 use weir_pulsar_common::RequestError;
 use weir_schema::decode::{Format, FormatSpec, has_moved_fields};
 use weir_schema::{Schema, SchemaKind};
@@ -42,6 +42,9 @@ pub(crate) struct SchemaCache {
     rules: Arc<PayloadRules>,
     cached: Mutex<BTreeMap<u64, Version>>,
     latest: Mutex<Option<Latest>>,
+    /// The sources of copies that the last evaluation has asked for, and the caches of the last fetch.
+    wanted_sources: Arc<Mutex<BTreeSet<TopicName>>>,
+    sources: Mutex<BTreeMap<TopicName, Arc<Self>>>,
 }
 
 /// What is known about the schemas of some entries.
@@ -94,14 +97,33 @@ impl Latest {
 
 impl SchemaCache {
     pub(crate) fn new(gateway: &Gateway) -> Arc<Self> {
+        Self::empty(&gateway.schemas, Handle::current(), gateway.bindings.payload_rules())
+    }
+
+    fn empty(lookups: &Arc<SchemaLookups>, runtime: Handle, rules: &Arc<PayloadRules>) -> Arc<Self> {
         Arc::new(Self {
-            lookups: Arc::clone(&gateway.schemas),
+            lookups: Arc::clone(lookups),
             valid_from: Mutex::new(Instant::now()),
-            runtime: Handle::current(),
-            rules: Arc::clone(gateway.bindings.payload_rules()),
+            runtime,
+            rules: Arc::clone(rules),
             cached: Mutex::default(),
             latest: Mutex::default(),
+            wanted_sources: Arc::default(),
+            sources: Mutex::default(),
         })
+    }
+
+    /// Any producer can name a source, so only an outage is an error.
+    async fn fetch_source(&self, source: &TopicName) -> Result<SourceVersions, String> {
+        let new = || Self::empty(&self.lookups, self.runtime.clone(), &self.rules);
+        let cache = Arc::clone(self.sources.lock().entry(source.clone()).or_insert_with(new));
+        let fetch = async {
+            match cache.fetch_versions(source).await {
+                Err(error) if !error.is_temporary() => Ok(None),
+                fetched => fetched.map(Some),
+            }
+        };
+        in_time(fetch).await
     }
 
     /// Returns what a chain needs for these entries. Delivery fetches that ahead, so that no filter
@@ -115,7 +137,14 @@ impl SchemaCache {
         let lookups = self.observe(topic, entries);
         let versions = lookups.keys().flatten().copied().collect();
         let lacks_version = lookups.contains_key(&None);
-        let schemas = self.fetch_for_versions(topic, versions, lacks_version, chain).await?;
+        let mut schemas = self.fetch_for_versions(topic, versions, lacks_version, chain).await?;
+        let wanted = std::mem::take(&mut *self.wanted_sources.lock());
+        self.sources.lock().retain(|source, _| wanted.contains(source));
+        for source in wanted {
+            let versions = self.fetch_source(&source).await?;
+            schemas.sources.insert(source, versions);
+        }
+        schemas.wanted_sources = Arc::clone(&self.wanted_sources);
         let replaced_at = self.lookups.replaced_at(topic);
         let is_doubtful = |entry: &Origin<'_>| {
             entry.publish_time < replaced_at || lookups[&entry.schema_version].usage.lock().is_doubtful(entry)
@@ -375,6 +404,10 @@ impl SchemaSource for SchemaCache {
 
     fn versions(&self, topic: &TopicName) -> Result<Vec<(u64, Arc<Schema>)>, String> {
         self.runtime.block_on(in_time(self.fetch_versions(topic)))
+    }
+
+    fn versions_of_source(&self, source: &TopicName) -> Result<SourceVersions, String> {
+        self.runtime.block_on(self.fetch_source(source))
     }
 
     fn replaced_at(&self, topic: &TopicName) -> u64 {

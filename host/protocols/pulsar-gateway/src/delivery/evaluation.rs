@@ -366,7 +366,11 @@ impl Evaluator {
                 _ if entry::is_damaged(&task.bytes) => task.chunks = FollowingChunks::None,
                 (FollowingChunks::Missing(_) | FollowingChunks::TooLarge, _) => {}
                 // Its first chunk went elsewhere. The client cannot assemble it either, and discards it.
-                (_, Some(clearance)) if chunk.index > 0 && !chain.has_consumer_filter() => {
+                (_, Some(clearance))
+                    if chunk.index > 0
+                        && !chain.has_consumer_filter()
+                        && !chain.may_miss_copy(&task.bytes) =>
+                {
                     return Some(Shortcut::Accept(clearance));
                 }
                 // A reader has no quarantine, and loses nothing by skipping it.

@@ -301,6 +301,7 @@ impl Script {
             all_consumers: false,
             required: None,
             except_roles: Vec::new(),
+            sees: None,
             origin: Origin::Rest,
         };
         self.gateway.bindings.put(binding, []).unwrap();

@@ -72,6 +72,7 @@ impl Fixture {
                 all_consumers: false,
                 required: None,
                 except_roles: Vec::new(),
+                sees: None,
                 origin: Origin::Rest,
             };
             bindings.put(binding, []).unwrap();

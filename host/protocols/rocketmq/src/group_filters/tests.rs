@@ -193,6 +193,7 @@ fn group_without_upload_uses_installed_class_or_binding() {
         all_consumers: false,
         required: None,
         except_roles: Vec::new(),
+        sees: None,
         origin: Origin::Rest,
     };
     filters.bindings.put(binding.clone(), []).unwrap();
@@ -292,6 +293,7 @@ fn binding_for_all_consumers_follows_their_own_filter() {
             all_consumers,
             required: None,
             except_roles: Default::default(),
+            sees: None,
             origin: Origin::Rest,
         };
         filters.bindings.put(binding, []).unwrap();

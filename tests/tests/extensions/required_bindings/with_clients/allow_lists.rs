@@ -1,11 +1,11 @@
 //! Allow lists, and the filters behind them.
 
-use serde_json::json;
+use serde_json::{Value, json};
 use weir_tests::artifacts::{self, Form};
 use weir_tests::stock::Client;
 use weir_tests::wait;
 
-use super::shop::{ANALYST, BILLING, Shop};
+use super::shop::{ANALYST, BILLING, Shop, TENANT_ADMIN};
 use super::{MARKER, Mode};
 use crate::extensions::shadow::with_clients::command;
 
@@ -33,17 +33,24 @@ pub(crate) fn check(mode: Mode) {
         shop.run(&[&["filter", "bind", "--topic", &topic, "-s", name], filter].concat(), 0)
     };
     assert!(!filter("skus", &["--cel", "payload.items.exists(i, i.sku == 'x')"]).contains("allow list"));
-    assert!(
-        filter("phones", &["weir.Sql92", "--config", r#"{"expression": "phone IS NULL"}"#])
-            .contains("would pause")
-    );
     let _ =
         shop.weir.register("demo.UrgentPayload", &artifacts::read("urgent-payload", Form::Component)).ok();
-    assert!(filter("urgent", &["demo.UrgentPayload"]).contains("could reject every message"));
-    assert!(
-        filter("large", &["--cel", "has(payload.amount) && payload.amount > 100"]).contains("would pause")
-    );
-    analyst.subscribe(&topic, "large", "");
+    for reader in
+        [&["weir.Sql92", "--config", r#"{"expression": "phone IS NULL"}"#][..], &["demo.UrgentPayload"]]
+    {
+        let refusal = shop.run(&[&["filter", "bind", "--topic", &topic, "-s", "other"], reader].concat(), 1);
+        assert!(
+            [reader[0], "--sees original", "--sees output"].iter().all(|it| refusal.contains(it)),
+            "{refusal}"
+        );
+    }
+    filter("hidden", &["--cel", "payload.amount > 100", "--sees", "original"]);
+    analyst.subscribe(&topic, "hidden", "");
+    analyst.expect("hidden", &[&got["payload"]]);
+    let of_hidden = format!("/weir/v1/bindings?topic={topic}&subscription=hidden");
+    assert_eq!(shop.call(TENANT_ADMIN, "DELETE", &of_hidden, &Value::Null).status, 403);
+    shop.run(&["filter", "unbind", "--topic", &topic, "-s", "skus"], 0);
+    analyst.subscribe(&topic, "large", "\tfilter=cel:has(payload.amount) && payload.amount > 100");
     wait::until("the pause", || {
         let listed = command(&shop.weir, &["subscription", "list", &topic], 0);
         if listed.contains("large is paused") && listed.contains("amount") { Ok(()) } else { Err(listed) }
@@ -53,7 +60,7 @@ pub(crate) fn check(mode: Mode) {
     analyst.expect("large", &[r#"{"amount":120,"email":"*b"}"#]);
 
     // The allowed path is no leaf, so the filter does not see it.
-    bind(&["address"], 0);
+    bind(&["address", "amount"], 0);
     filter("located", &["--cel", "has(payload.address)"]);
     analyst.subscribe(&topic, "located", "");
     analyst.publish(&topic, "", &[json!({ "address": { "city": "Ulm" } }).to_string()]);
@@ -61,31 +68,10 @@ pub(crate) fn check(mode: Mode) {
 
     // A copy brings the allow list of its source.
     let letters = shop.topic("other-s-DLQ");
-    shop.run(&["filter", "bind", "--topic", &letters, "--cel", "has(payload.amount)"], 0);
+    shop.run(&["filter", "bind", "--topic", &letters, "--cel", "has(payload.items)"], 0);
     analyst.subscribe(&letters, "letters", "");
     analyst.publish(&letters, "", &[format!("{order}\t.REAL_TOPIC={topic}")]);
-    shop.expect_quarantined(&letters, "letters", "hides what this subscription's filter reads");
-
-    // Without an allow list, a rule that removes the field pauses the filter in the same way.
-    let ruled = shop.topic("ruled");
-    let remove = |path| {
-        shop.bind(
-            "ruled",
-            &["--topic", &ruled],
-            &json!({ "fields": [{ "path": path, "action": "remove" }] }),
-            0,
-        )
-    };
-    shop.run(&["filter", "bind", "--topic", &ruled, "--cel", "has(payload.amount)"], 0);
-    remove("amount");
-    analyst.subscribe(&ruled, "ruled", "");
-    analyst.publish(&ruled, "", &[r#"{"amount":1,"id":2}"#]);
-    wait::until("the pause", || {
-        let listed = command(&shop.weir, &["subscription", "list", &ruled], 0);
-        if listed.contains("ruled is paused") { Ok(()) } else { Err(listed) }
-    });
-    remove("id");
-    analyst.expect("ruled", &[r#"{"amount":1}"#]);
+    shop.expect_quarantined(&letters, "letters", "changes what this subscription's filter reads");
 
     let typed = shop.topic("typed");
     analyst.subscribe(&typed, "typed", "");

@@ -38,7 +38,39 @@ pub(crate) fn check(mode: Mode) {
     billing.publish(&spring, "", &[&original]);
     analyst.expect("spring", &["{}"]);
 
-    // Any producer can name a source. That changes nothing on an ordinary topic, and never loses or stops a message.
+    // The name of the topic does not matter.
+    let (named, from) =
+        (shop.topic("dead-letters"), |text: &str, source: &str| format!("{text}\t.REAL_TOPIC={source}"));
+    analyst.subscribe(&named, "named", "");
+    billing.publish(&named, "", &[original.clone(), from(&original, &orders)]);
+    let raw = |number| {
+        let path = format!(
+            "/admin/v2/persistent/{}/live/dead-letters/subscription/named/position/{number}",
+            shop.tenant
+        );
+        shop.call(ANALYST, "GET", &path, &Value::Null).status
+    };
+    assert_eq!([raw(1), raw(2)], [200, 403]);
+    assert_eq!(
+        command(&shop.weir, &["message", "peek", &named, "--as", ANALYST], 0).matches(MARKER).count(),
+        1
+    );
+    // Its consumers connect again when the first such copy arrives.
+    assert!(
+        (0..3).map(|_| analyst.receive("named")).find(|it| it.contains_key(".REAL_TOPIC")).unwrap()["payload"]
+            == "{}"
+    );
+    let batched = shop.topic("batched");
+    let mut go = shop.client(Client::Go, BILLING);
+    analyst.subscribe(&batched, "batched", "");
+    go.publish(
+        &batched,
+        "\tbatch=2\tcompression=lz4",
+        &[from(&original, &orders), from(&original, &invoices)],
+    );
+    analyst.expect("batched", &["{}", &original]);
+
+    // Any producer can name a source. That never loses or stops a message.
     let _ = shop.weir.register(MASK, &artifacts::read("mask", Form::Component)).ok();
     shop.require("notes", &notes, &json!({ "class": MASK, "config": { "text": MARKER } }));
     let foreign = "persistent://public/default/foreign";
@@ -52,12 +84,7 @@ pub(crate) fn check(mode: Mode) {
     let discarding = json!({ "required": "eu", "topic": eu, "on-failure": "discard", "filters": [sql] });
     let _ = shop.weir.put("/weir/v1/bindings", &discarding).ok();
     shop.require("missing", &shop.topic("missing"), &json!("demo.Missing"));
-    let (letters, from) =
-        (shop.topic("a-DLQ"), |text: &str, source: &str| format!("{text}\t.REAL_TOPIC={source}"));
-    analyst.subscribe(&invoices, "plain", "");
-    analyst.expect("plain", &[&original]);
-    billing.publish(&invoices, "", &[from(&original, &orders)]);
-    analyst.expect("plain", &[&original]);
+    let letters = shop.topic("a-DLQ");
     analyst.subscribe(&letters, "letters", "");
     let copies = [
         from("foreign", foreign),

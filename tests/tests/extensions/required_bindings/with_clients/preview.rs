@@ -12,7 +12,6 @@ use super::shop::{ANALYST, BILLING, Shop, TENANT_ADMIN, VIEWER, redact, token};
 use crate::driver::Driver;
 
 const ORDERS: [&str; 3] = [r#"{"email":"ann@shop"}"#, r#"{"email":"bob@shop"}"#, r#"{"email":"eve@else"}"#];
-/// Only a preview shows that it needs the original address.
 const OF_SHOP: &str = "payload.email.indexOf('@shop') > 0";
 
 fn cel(expression: &str) -> Value {
@@ -54,14 +53,14 @@ fn check_commands(shop: &Shop, analyst: &mut Driver, topic: &str) {
         .weir
         .put(
             "/weir/v1/bindings",
-            &json!({ "topic": topic, "subscription": "bound", "filters": [cel(OF_SHOP)] }),
+            &json!({ "topic": topic, "subscription": "bound", "sees": "output", "filters": [cel(OF_SHOP)] }),
         )
         .ok();
     let stored = format!("{}/subscription/stored", topic_path(topic));
     analyst.subscribe(topic, "keep", "");
     analyst.subscribe(topic, "bound", "");
-    analyst.subscribe(topic, "stated", &format!("\t.weir.filter=cel:{OF_SHOP}"));
-    let _ = shop.weir.put(&stored, &json!({ "ledgerId": -1, "entryId": -1, "properties": { "weir.filter": format!("cel:{OF_SHOP}") } })).ok();
+    analyst.subscribe(topic, "stated", &format!("\t.weir.filter=output:cel:{OF_SHOP}"));
+    let _ = shop.weir.put(&stored, &json!({ "ledgerId": -1, "entryId": -1, "properties": { "weir.filter": format!("output:cel:{OF_SHOP}") } })).ok();
     analyst.publish(topic, "", &ORDERS);
     analyst.expect("stated", &ORDERS[..2]);
 
@@ -100,8 +99,7 @@ fn check_commands(shop: &Shop, analyst: &mut Driver, topic: &str) {
 /// The topic has the required binding `pii`, which keeps two characters.
 fn check_hidden_values(shop: &Shop, billing: &mut Driver, topic: &str) {
     billing.subscribe(topic, "exempt", "");
-    let guess =
-        json!({ "topic": topic, "subscription": "exempt", "filters": [cel("payload.email == 'ann@shop'")] });
+    let guess = json!({ "topic": topic, "subscription": "exempt", "sees": "output", "filters": [cel("payload.email == 'ann@shop'")] });
     let confirmed = [SUPERUSER, TENANT_ADMIN]
         .map(|role| row(&shop.preview(role, &guess), "exempt")["after"]["accepted"].clone());
     assert_eq!(confirmed, [1, 0]);

@@ -95,7 +95,11 @@ pub(crate) fn later_filters_and_copies_see_only_the_result(mode: Mode) {
     analyst.subscribe(&topic, "a", &retrying("a"));
     billing.subscribe(&topic, "b", &retrying("b"));
     shop.require("pii", &topic, &redact(&json!([{ "path": "email", "action": "hash" }])));
-    analyst.subscribe(&topic, "probe", "\tfilter=cel:payload.email.indexOf('ann@') == 0 || payload.last");
+    analyst.subscribe(
+        &topic,
+        "probe",
+        "\tfilter=output:cel:payload.email.indexOf('ann@') == 0 || payload.last",
+    );
     let [first, last] = [false, true].map(|last| json!({ "email": "ann@x", "last": last }).to_string());
     billing.publish(&topic, "", &[&first, &last]);
     let hidden = [(); 2].map(|()| analyst.receive("a")["payload"].clone());

@@ -55,6 +55,7 @@ export const bindingSummary = (binding) =>
           "small",
           "",
           `On failure: ${binding["on-failure"]}`,
+          binding.sees && ` · sees the ${binding.sees}`,
           binding["all-consumers"] && " · all consumers",
           binding["except-roles"]?.length ? ` · except ${binding["except-roles"].join(", ")}` : null,
         ),

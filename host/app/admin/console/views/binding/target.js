@@ -23,7 +23,7 @@ const REQUIRED =
 
 /** @param {Scope & { kind?: string }} params The initial values.
  * @param {boolean} isFixed The target identifies a binding, so an existing one keeps it.
- * @returns {Editor<Scope>} */
+ * @returns {Editor<Scope> & { isGroup: () => boolean }} */
 export function targetEditor(params, isFixed) {
   const [initial] = KINDS.find(([name]) => params[name] || params.kind === name) ?? KINDS[0];
   const kind = select(KINDS, { value: initial, disabled: isFixed, onchange: adapt });
@@ -101,5 +101,6 @@ export function targetEditor(params, isFixed) {
       hint,
     ),
     read,
+    isGroup: () => kind.value === "group",
   };
 }

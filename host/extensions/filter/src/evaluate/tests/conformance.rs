@@ -95,6 +95,7 @@ fn batch_outcomes(
         all_consumers: false,
         required: None,
         except_roles: Vec::new(),
+        sees: None,
         origin: Origin::Rest,
     };
     bindings.put(binding, []).unwrap();

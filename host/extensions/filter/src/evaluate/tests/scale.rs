@@ -77,6 +77,7 @@ fn bind(bindings: &Bindings, topic: &TopicName) {
         all_consumers: false,
         required: None,
         except_roles: Vec::new(),
+        sees: None,
         origin: Origin::Rest,
     };
     bindings.put(binding, []).unwrap();

@@ -90,6 +90,7 @@ fn two_chains(control: &Arc<FilterControl>, per_message: Duration) -> [BoundChai
         all_consumers: false,
         required: None,
         except_roles: Vec::new(),
+        sees: None,
         origin: Origin::Rest,
     };
     bindings.put(binding, []).unwrap();

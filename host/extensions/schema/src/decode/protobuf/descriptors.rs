@@ -146,6 +146,14 @@ pub(in crate::decode) fn root(set: &[u8], name: &str) -> Result<MessageDescripto
 }
 
 impl Types {
+    /// Returns the reader's and the writer's names, each with the message and the index of its field.
+    pub(in crate::decode) fn names(&self) -> impl Iterator<Item = ((usize, usize), &String)> {
+        self.messages.iter().enumerate().flat_map(|(index, message)| {
+            let written = message.written_names.iter().map(|(name, field)| (name, field));
+            message.names.iter().chain(written).map(move |(name, field)| ((index, *field), name))
+        })
+    }
+
     /// Combines the reader's types with those of the writer. Fields correspond by number.
     pub(in crate::decode) fn new(
         reader: MessageDescriptor,

@@ -188,10 +188,18 @@ impl Redaction {
         passing.map(|(cursor, ..)| Mark::MayLackParent.index(cursor.rule, self.rules.len())).collect()
     }
 
-    /// Returns whether an action of some kind is known to apply to a part of the value here.
-    pub(super) fn acts_inside(&self, place: &Place, is_of_kind: impl Fn(&Action) -> bool) -> bool {
-        self.paths_at(place)
-            .any(|(cursor, rule, _)| !cursor.is_searching && rule.action.as_ref().is_some_and(&is_of_kind))
+    /// Returns whether a path with an action names a part of the value here.
+    pub(super) fn names_a_part(&self, place: &Place) -> bool {
+        self.paths_at(place).any(|(cursor, rule, step)| {
+            rule.hides() && !cursor.is_searching && matches!(step, Some(Step::Name(_) | Step::Each))
+        })
+    }
+
+    /// Returns whether a path with `..` looks for a name here or further down.
+    pub(super) fn searches(&self, place: &Place) -> bool {
+        self.paths_at(place).any(|(cursor, rule, step)| {
+            rule.hides() && step.is_some_and(|step| cursor.is_searching || matches!(step, Step::Deep(_)))
+        })
     }
 
     /// Of several searches that end here, the one with the longest path counts.

@@ -86,6 +86,7 @@ impl Pipeline {
             all_consumers: false,
             required: None,
             except_roles: Vec::new(),
+            sees: None,
             origin: Origin::Rest,
         };
         bindings.put(binding, []).unwrap();

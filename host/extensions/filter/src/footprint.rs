@@ -1,0 +1,142 @@
+//! What each step of a chain reads and changes, and what follows from that for the chain.
+//!
+//! A filter that reads a value which `weir.Redact` has changed does not run until it says which value it [sees](Sees). A
+//! filter that reads nothing changed runs first, so that only the messages which it accepts are redacted.
+
+use std::sync::Arc;
+
+use serde_json::Value;
+use weir_registry::ConfiguredExtension;
+use weir_schema::decode::{Effect, PayloadRead};
+use weir_text::{Reason, Remedy, reason};
+use weir_types::{ClassName, Field};
+
+use crate::binding::{Binding, Sees};
+use crate::builtins::CEL;
+use crate::redact::{self, Rules};
+
+/// What a step reads or changes.
+pub(crate) enum Footprint {
+    /// A filter, with its fields and the parts of the payload among them.
+    Reads(Arc<[Field]>, Vec<PayloadRead>),
+    /// `weir.Redact`.
+    Redacts(Rules),
+    /// Another transform, which does not declare what it changes, or a step that is not called.
+    Unknown,
+}
+
+impl Footprint {
+    pub(crate) fn of(extension: &ConfiguredExtension) -> Self {
+        let fields = Arc::clone(extension.fields());
+        let config = || serde_json::from_str::<Value>(extension.config()).unwrap_or_default();
+        match extension.class().as_str() {
+            redact::CLASS => Rules::new(&config(), true).map_or(Self::Unknown, Self::Redacts),
+            CEL => {
+                Self::Reads(fields, weir_cel::payload_reads(config()["expression"].as_str().unwrap_or("?")))
+            }
+            _ if extension.is_transform() => Self::Unknown,
+            _ => {
+                let takes_payload =
+                    fields.contains(&Field::Payload) || fields.contains(&Field::DecodedPayload);
+                Self::Reads(fields, Vec::from_iter(takes_payload.then_some(PayloadRead::ALL)))
+            }
+        }
+    }
+
+    /// Returns the parts of the payload that it reads.
+    pub(crate) fn payload(&self) -> &[PayloadRead] {
+        if let Self::Reads(_, payload) = self { payload } else { &[] }
+    }
+
+    /// Returns the strongest effect of some rules on what it reads, and a description of that part.
+    fn effect(&self, rules: &Rules, other_names: &[[String; 2]]) -> (Effect, String) {
+        let Self::Reads(fields, payload) = self else { return (Effect::Untouched, String::new()) };
+        let properties = fields.iter().filter_map(|field| match field {
+            Field::Property(name) | Field::Number(name) if rules.changes_property(name) => {
+                Some((Effect::Changed, format!("the property {name:?}")))
+            }
+            Field::Properties if rules.changes_properties() => {
+                Some((Effect::Changed, "all properties".to_owned()))
+            }
+            _ => None,
+        });
+        let parts = payload.iter().map(|read| {
+            let part = if read.path.is_empty() {
+                "the whole payload".to_owned()
+            } else {
+                format!("{read} in the payload")
+            };
+            (rules.payload.effect_on(read, other_names), part)
+        });
+        parts
+            .chain(properties)
+            .max_by_key(|(effect, _)| *effect)
+            .unwrap_or((Effect::Untouched, String::new()))
+    }
+}
+
+/// A step of a chain.
+pub(crate) struct Link {
+    pub(crate) class: ClassName,
+    /// `None` for a consumer's filter.
+    pub(crate) binding: Option<Arc<Binding>>,
+    pub(crate) sees: Option<Sees>,
+    pub(crate) footprint: Footprint,
+    /// Whether it may get a message before an earlier step does.
+    pub(crate) may_move: bool,
+}
+
+/// A filter that reads what a redaction changes, and has not said which value it means.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Conflict {
+    pub(crate) step: usize,
+    /// Names both, and the ways out.
+    pub(crate) reason: Reason,
+}
+
+/// Returns the indexes of the steps in the order in which they run, and the filters that cannot. `other_names` are
+/// [those of the messages' format](weir_schema::decode::Format::other_names), if that is known.
+pub(crate) fn arrange(links: &[&Link], other_names: &[[String; 2]]) -> (Vec<u8>, Vec<Conflict>) {
+    let (mut order, mut conflicts) = (Vec::<u8>::new(), Vec::new());
+    for (step, link) in (0..).zip(links) {
+        let effect_of = |earlier: &Link| match &earlier.footprint {
+            Footprint::Redacts(rules) => Some(link.footprint.effect(rules, other_names)),
+            _ => None,
+        };
+        let changed = links[..usize::from(step)].iter().find_map(|earlier| match effect_of(earlier)? {
+            (Effect::Changed, part) if link.sees.is_none() => Some(describe(link, &part, earlier)),
+            _ => None,
+        });
+        conflicts.extend(changed.map(|reason| Conflict { step: step.into(), reason }));
+        let passes = |earlier: &&u8| match (effect_of(links[usize::from(**earlier)]), link.sees) {
+            (Some(_), Some(Sees::Original)) | (Some((Effect::Untouched, _)), None) => true,
+            (None, _) | (Some(_), Some(Sees::Output) | None) => false,
+        };
+        let is_movable = link.may_move && matches!(link.footprint, Footprint::Reads(..));
+        let passed = order.iter().rev().take_while(|earlier| is_movable && passes(earlier)).count();
+        order.insert(order.len() - passed, step);
+    }
+    (order, conflicts)
+}
+
+fn describe(filter: &Link, part: &str, redaction: &Link) -> Reason {
+    let name = redaction.binding.as_ref().and_then(|it| it.required.as_ref());
+    let changer = Remedy::RequiredBinding(name.map(ToString::to_string).unwrap_or_default());
+    let (class, remedy) = (&filter.class, Remedy::ChooseValue(filter.binding.as_ref().map(|it| it.scope())));
+    reason!("{class} reads {part}, which {changer} changes, so its verdicts could be wrong; {remedy}")
+}
+
+/// Returns why a reject may be wrong, if the filter `reads` the top-level field of an allowed path that is hidden.
+pub(crate) fn misread(path: &str, reads: &[PayloadRead]) -> Option<String> {
+    let field = path.split(['.', '[']).next().unwrap_or_default().to_lowercase();
+    let is_read = |read: &PayloadRead| match read.path.first() {
+        Some(Some(name)) if !field.is_empty() => name.to_lowercase() == field,
+        _ => true,
+    };
+    reads.iter().any(is_read).then(|| {
+        format!(
+            "it rejected a message in which {path} is hidden, because that allowed path names a record or a list; allow \
+             its leaves, or {path}.**"
+        )
+    })
+}
