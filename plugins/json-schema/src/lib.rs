@@ -3,8 +3,10 @@
 //! A message is valid, invalid, or fails. That does not depend on `select`, so two subscriptions with the same schema
 //! never both reject a message.
 
+mod dialects;
 mod multiple_of;
 
+use jsonschema::error::ValidationErrorKind;
 use jsonschema::{PatternOptions, Retrieve, Uri, Validator};
 use serde::de::IgnoredAny;
 use serde_json::Value;
@@ -41,14 +43,24 @@ impl MessageFilter for JsonSchema {
     const CLASS: &'static str = "plugins.JsonSchema";
     const READS: Fields = Fields::NONE;
 
-    fn new(Settings { schema, select, decode }: Settings) -> Result<Self, Error> {
+    fn new(Settings { mut schema, select, decode }: Settings) -> Result<Self, Error> {
+        dialects::standardize(&mut schema);
         let options = jsonschema::options()
             .with_retriever(NoRetrieval)
             // The default engine backtracks, and reports a mismatch when it gives up.
             .with_pattern_options(PatternOptions::regex())
             .with_keyword("multipleOf", multiple_of::compile);
         let validator = options.build(&schema).map_err(|error| {
-            Error::new(format_args!("cannot use schema{}: {error}", error.instance_path()))
+            let remedy = match (error.kind(), schema.get("$schema")) {
+                (ValidationErrorKind::Format { format }, _) if format == "regex" => {
+                    "; write it without lookaround and backreferences, and put a backslash before a literal { or ["
+                }
+                (ValidationErrorKind::Referencing(_), _) | (_, Some(_)) => "",
+                (_, None) => {
+                    "; if it follows OpenAPI 3.0 or an early draft, add \"$schema\": \"http://json-schema.org/draft-04/schema#\""
+                }
+            };
+            Error::new(format_args!("cannot use schema{}: {error}{remedy}", error.instance_path()))
         })?;
         Ok(Self { validator, select, decode })
     }
@@ -57,7 +69,7 @@ impl MessageFilter for JsonSchema {
         if self.decode {
             Self::READS.and_decoded_payload()
         } else {
-            Self::READS.and(Field::Payload).and_schema()
+            Self::READS.and(Field::Payload).and(Field::Key).and_schema()
         }
     }
 
@@ -74,6 +86,13 @@ impl MessageFilter for JsonSchema {
 /// message may well be valid.
 fn parse_payload(message: &Message<'_>) -> Result<Option<Value>, Error> {
     let payload = message.payload()?;
+    // A tombstone has no encoding.
+    if payload.is_empty()
+        && message.key().is_some()
+        && message.schema().is_none_or(|it| !it.kind.starts_with("PROTOBUF"))
+    {
+        return Ok(Some(Value::Null));
+    }
     let text = str::from_utf8(&payload).ok();
     match message.schema().map(|schema| schema.kind) {
         None | Some("NONE" | "BYTES" | "JSON") => {}

@@ -124,10 +124,48 @@ fn unusable_schemas_are_refused() {
         (json!({ "$ref": "#/$defs/missing" }), "/$defs/missing"),
         (json!({ "properties": { "id": { "type": "text" } } }), "schema/properties/id/type"),
         (json!({ "pattern": "(?=a)" }), "(?=a)"),
+        (json!({ "pattern": "^{.*}$" }), "put a backslash"),
+        (json!({ "minimum": 0, "exclusiveMinimum": true }), "draft-04"),
         (json!({ "multipleOf": 0 }), "schema/multipleOf"),
         (json!("order.json"), "order.json"),
     ] {
         let reason = filter(&json!({ "schema": schema })).err().expect("it is refused").to_string();
         assert!(reason.contains(expected), "{schema}: {reason}");
+    }
+}
+
+/// Sources: OpenAPI 3.0.3 on `nullable`, and Node.js for the patterns.
+#[test]
+fn schemas_that_tools_write_are_used() {
+    let pet = json!({ "type": "object", "required": ["id"], "properties": { "id": { "type": "integer", "nullable": true } } });
+    for (schema, valid, invalid) in [
+        (json!({ "type": "string", "nullable": true }), "null", "1"),
+        (json!({ "type": "string", "enum": ["a"], "x-nullable": true }), "null", r#""b""#),
+        (json!({ "type": "string", "nullable": false }), r#""a""#, "null"),
+        (
+            json!({ "nullable": true, "allOf": [{ "$ref": "#/$defs/pet" }], "$defs": { "pet": pet } }),
+            "null",
+            "{}",
+        ),
+        (
+            json!({ "$ref": "#/components/schemas/enum", "components": { "schemas": { "enum": pet } } }),
+            r#"{"id":null}"#,
+            "null",
+        ),
+        (json!({ "const": { "type": "a", "nullable": true } }), r#"{"type":"a","nullable":true}"#, "null"),
+        (json!({ "$schema": "http://json-schema.org/schema#", "type": "integer" }), "1", "null"),
+        (json!({ "$schema": "https://json-schema.org/draft-07/schema", "type": "integer" }), "1", "null"),
+        (json!({ "pattern": r"^[\w-.]+@[.-\d]-\\d-$" }), r#""a-b.c@--\\d-""#, r#""a b@1-\\d-""#),
+        (json!({ "patternProperties": { r"^[\w-.]+$": false } }), r#"{"a b":1}"#, r#"{"a-b":1}"#),
+    ] {
+        assert_eq!([valid, invalid].map(|it| check_payload(&schema, it)), [Ok(true), Ok(false)], "{schema}");
+    }
+}
+
+#[test]
+fn tombstone_is_null() {
+    let tombstone = TestMessage::new().key("k1").payload("");
+    for (types, is_valid) in [(json!(["object", "null"]), true), (json!("object"), false)] {
+        assert_eq!(check(&json!({ "schema": { "type": types } }), &tombstone), Ok(is_valid));
     }
 }

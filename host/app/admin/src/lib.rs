@@ -171,6 +171,7 @@ impl Admin {
                 .and(self.shared_state.as_ref())
                 .map(|state| state.instance().name),
             groups,
+            is_rocketmq_gateway_only: self.rocketmq_gateway.is_some() && self.backend().embedded().is_some(),
             extensions: Arc::clone(&self.extensions),
             bindings: Arc::clone(&self.bindings),
             listing: Arc::clone(&self.listing),

@@ -90,8 +90,12 @@ async fn relay_and_audit(admin: Shared, gateway: &Gateway, parts: Parts, body: B
     }
     let announced = match stored_filter(&parts, &body)? {
         Some((topic, subscription, filter)) => {
-            let checked =
-                gateway.check_new_filter(&topic, &subscription, filter.as_deref().unwrap_or_default().trim());
+            let checked = gateway.check_new_filter(
+                &topic,
+                &subscription,
+                filter.as_deref().unwrap_or_default().trim(),
+                weir_pulsar_gateway::FilterBringer::Admin,
+            );
             checked.await.map_err(|refusal| ApiError::bad_request(refusal.to_string()))?;
             let access = Access { admin, peer: peer.clone(), caller, sees_configs: true, may_bind: true };
             subscriptions::announce_filter(&access, &topic, &subscription, filter.as_deref()).await?

@@ -204,6 +204,7 @@ impl Unbind {
                 ));
                 preview::print(&preview.subscriptions);
                 warn(preview.objections());
+                preview::advise(&preview.advice);
             });
         }
         let preview = preview::of_bindings(&admin, &[], from_ref(&binding), self.strict).await?;

@@ -45,7 +45,10 @@ pub(super) async fn of_bindings(
             return Err(error.into());
         }
         Ok(Err(error)) => error.to_string(),
-        Err(_elapsed) => format!("no answer within {} s", timeout.as_secs()),
+        Err(_elapsed) => format!(
+            "no answer within {} s, which says nothing against the change; try again when weir is less busy, or leave out --strict",
+            timeout.as_secs()
+        ),
     };
     preview.unexamined.push(format!("recent messages could not be checked: {reason}"));
     Ok(preview)

@@ -133,11 +133,20 @@ impl Table {
 }
 
 impl Put {
-    async fn run(self, admin: &Admin, global: &GlobalOptions) -> anyhow::Result<()> {
+    async fn run(mut self, admin: &Admin, global: &GlobalOptions) -> anyhow::Result<()> {
+        let server = admin.tables().await?;
         let file = table_file::read(
             &self.file,
-            weir_table::max_file_bytes(self.format.as_deref(), admin.tables().await?.max_size),
+            weir_table::max_file_bytes(self.format.as_deref(), server.max_size),
         )?;
+        let options = weir_table::FileOptions {
+            key: self.key.as_deref().unwrap_or_else(|| table_file::key_of(&server, &self.table.name)),
+            format: self.format.as_deref(),
+            encoding: self.encoding.as_deref(),
+            columns: self.columns.as_deref(),
+            max_bytes: server.max_size,
+        };
+        self.format = options.format_of(&self.file, &file).map(str::to_owned);
         if self.dry_run {
             return self.preview(admin, global, file).await;
         }

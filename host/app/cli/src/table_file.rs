@@ -6,8 +6,15 @@ use std::path::Path;
 
 use anyhow::{Context as _, bail};
 use bytes::Bytes;
+use weir_client::admin::model::TableList;
 
 use super::output;
+
+/// Returns the key column of a table that the server has.
+pub(super) fn key_of<'a>(server: &'a TableList, table: &str) -> &'a str {
+    let known = server.tables.iter().find(|it| it.name == table);
+    known.and_then(|it| it.active.columns.first()).map_or("", String::as_str)
+}
 
 /// Reads a table's file, or standard input for `-`. Stops as soon as that is known to exceed `limit`.
 pub(super) fn read(path: &Path, limit: u64) -> anyhow::Result<Bytes> {

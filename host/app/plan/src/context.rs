@@ -25,6 +25,8 @@ pub struct Instance {
     pub own_broker: Option<String>,
     /// The RocketMQ groups, if that protocol is served.
     pub groups: Option<Arc<dyn Groups>>,
+    /// Whether it is a gateway for RocketMQ, and none for Pulsar.
+    pub is_rocketmq_gateway_only: bool,
     /// The active classes and tables.
     pub extensions: Arc<Registry>,
     /// The active bindings.

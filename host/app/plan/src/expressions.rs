@@ -14,19 +14,11 @@ use crate::topics::{MAX_PATTERN_TOPICS, matching_topics};
 /// Checks the expressions of a binding that the caller owns, except those of the binding that it replaces.
 pub async fn check(instance: &Instance, binding: &Binding) -> PlanResult<()> {
     // Setting the binding reports an invalid scope.
-    let coverage = Coverage::new(binding.target.clone(), None).ok();
-    let Some(coverage) = coverage.filter(|_| !matches!(binding.target, Target::Group(_))) else {
+    if matches!(binding.target, Target::Group(_)) || Coverage::new(binding.target.clone(), None).is_err() {
         return Ok(());
-    };
+    }
     let (table, new) = (Arc::clone(&instance.bindings), binding.clone());
     for (_, expression) in instance.blocking(move |_| table.new_expressions(&new)).await? {
-        let mut named = expression.unpartitioned_topics();
-        named.retain(|topic| coverage.covers(topic, ""));
-        for topic in named {
-            if let Ok(Some(_)) = instance.cluster.partition_count(&topic).await {
-                expression.check_partitioned(&topic).map_err(PlanError::invalid)?;
-            }
-        }
         if expression.depends_on_schema() {
             check_schemas(instance, &binding.target, expression).await?;
         }
@@ -42,10 +34,13 @@ async fn check_schemas(instance: &Instance, target: &Target, expression: NewExpr
     let bases = BTreeSet::from_iter(topics.iter().map(TopicName::base));
     let sources = Vec::from_iter(bases.into_iter().map(|topic| (topic, instance.cluster.schema_source())));
     let check = move |_: &_| {
+        if sources.is_empty() {
+            return expression.check_format(Format::schemaless()).map_err(PlanError::invalid);
+        }
         sources.iter().try_for_each(|(topic, source)| {
             let Ok(latest) = source.latest(topic) else { return Ok(()) };
             let checked = expression.check_format(&Format::cached(latest));
-            checked.map_err(|reason| PlanError::invalid(format!("with the schema of {topic}, {reason}")))
+            checked.map_err(|reason| PlanError::invalid(format!("on {topic}, {reason}")))
         })
     };
     instance.blocking(check).await?

@@ -9,7 +9,7 @@
 //! | `compare`, `groups` | Evaluation of a Pulsar topic's messages, and of a RocketMQ group's |
 //! | `effects`, `reveal` | What happens to each message, and which of that deserves a warning |
 //! | `binding`, `gateway`, `absent`, `retention` | Likely mistakes in a binding, and advice |
-//! | `misdirected` | The mistakes in a required binding that refuse it |
+//! | `names`, `leftovers`, `misdirected` | The mistakes in a required binding that refuse it |
 //! | `report` | The result |
 
 mod absent;
@@ -22,6 +22,7 @@ mod effects;
 pub(crate) mod extent;
 mod gateway;
 mod groups;
+mod leftovers;
 mod misdirected;
 mod names;
 mod report;
@@ -177,8 +178,10 @@ pub(crate) fn run(
         report.finish(&comparison.changes, reviews);
         let missing = report.missing.keys().cloned().collect();
         report.preview.misdirected.extend(misdirected::in_rocketmq(&comparison, missing).boxed().await);
+        let unmatched = std::mem::take(&mut report.unmatched);
+        report.preview.misdirected.extend(misdirected::patterns(&comparison, unmatched).boxed().await);
         let census = std::mem::take(&mut report.census);
-        report.preview.advice = comparison.blocking(move |it| Ok(census.advice(&it.changes))).await?;
+        report.preview.advice.extend(comparison.blocking(move |it| Ok(census.advice(&it.changes))).await?);
         let retention = retention::advice(&comparison, &report.preview.subscriptions).boxed().await;
         report.preview.advice.extend(retention);
         report.preview.advice.extend(groups::advice(&comparison));

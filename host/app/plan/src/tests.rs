@@ -60,6 +60,7 @@ impl Site {
         let instance = Instance {
             cluster: Arc::<FakeCluster>::clone(&cluster),
             own_broker: None,
+            is_rocketmq_gateway_only: false,
             groups: Some(Arc::<FakeCluster>::clone(&cluster)),
             committer: Committer::open(Arc::clone(&bindings), Arc::clone(&listing), None, initial).unwrap(),
             extensions,

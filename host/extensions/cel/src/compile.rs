@@ -1,9 +1,11 @@
 //! Parsing, and errors with their position in the expression.
 
+use std::sync::LazyLock;
 use std::thread;
 
 use cel::parser::PrattParser;
 use cel::{IdedExpr, ParseErrors};
+use regex_lite::Regex;
 
 use crate::program::Program;
 use crate::reach::narrow;
@@ -95,6 +97,24 @@ fn hint(message: &str, rest: &str) -> Option<&'static str> {
     })
 }
 
+/// Returns the remedy if an error is in a path with a hyphen, such as `properties.content-type`.
+fn hyphen_remedy(text: &str, offset: usize) -> Option<String> {
+    static PATH: LazyLock<Regex> = LazyLock::new(|| {
+        Regex::new(r"(has\(\s*)?(\w+(?:\.\??\w+)*?)\.(\??)(\w+(?:-\d+)*-[A-Za-z_][\w-]*)(?:[\w.-]*)")
+            .expect("the pattern is valid")
+    });
+    let path =
+        PATH.captures_iter(text).find(|it| it.get(0).is_some_and(|it| it.range().contains(&offset)))?;
+    let (parent, optional, name) = (&path[2], &path[3], &path[4]);
+    let form = if path.get(1).is_some() {
+        format!("{name:?} in {parent}")
+    } else {
+        format!("{parent}[{optional}{name:?}]")
+    };
+    Some(format!("{name} is read as a subtraction; for a name with a hyphen, write {form}"))
+}
+
 fn error_at(text: &str, offset: usize, reason: String) -> CelError {
+    let reason = hyphen_remedy(text, offset).unwrap_or(reason);
     CelError::At { position: text[..text.floor_char_boundary(offset)].chars().count() + 1, reason }
 }

@@ -4,7 +4,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::OnceLock;
 
 use cel::ExecutionError;
-use cel::common::types::{CelBool, CelNull, CelOptional};
+use cel::common::types::{CelBool, CelNull, CelOptional, CelString};
 use cel::common::value::CowVal;
 use cel::context::VariableResolver;
 use weir_schema::decode::{Budget, Format, RawMessage, Selection, Undecodable, Value};
@@ -17,7 +17,8 @@ use crate::operand::Operand;
 use crate::payload::{Decoded, Found};
 use crate::plan::{Evaluated, Inputs, input_index};
 use crate::program::{Access, Input, Program, Source};
-use crate::value::{boolean, is_unset};
+use crate::unit::Unit;
+use crate::value::{Note, boolean, is_unset, noted};
 use crate::{budget, failure};
 
 /// One message of a batch, with the columns of a program's fields.
@@ -132,8 +133,14 @@ impl<'a> MessageInputs<'a> {
     /// Returns the value of a field, and whether it is set.
     fn field(&self, index: usize) -> (Option<Operand<'a>>, bool) {
         let value = match (self.message.cell(index), &self.program.fields[index]) {
+            (Cell::Text(text), Field::Topic) => {
+                CowVal::Owned(noted(Box::new(CelString::from(text)), Note::Topic)).into()
+            }
             (Cell::Text(text), _) => Operand::Text(text.into()),
-            (Cell::Number(millis), Field::PublishTime | Field::EventTime) => {
+            // The producer chooses the event time, and some write seconds.
+            (Cell::Number(millis), field @ (Field::PublishTime | Field::EventTime))
+                if *field == Field::PublishTime || Unit::is_millis(millis) =>
+            {
                 CowVal::Owned(Moment::from_millis(millis).to_number(false)).into()
             }
             (Cell::Number(number), _) => Operand::Int(number.into()),

@@ -8,7 +8,7 @@ use weir_text::Reason;
 use weir_types::clock::Stopwatch;
 use weir_types::message::ColumnMapping;
 use weir_types::{
-    CallFailure, CallFailureKind, Field, MessageFilter, Messages, ReadName, Verdict, YIELD_INTERVAL,
+    CallFailure, CallFailureKind, Field, Finding, MessageFilter, Messages, ReadName, Verdict, YIELD_INTERVAL,
     yield_cpu,
 };
 
@@ -67,9 +67,9 @@ impl CelFilter {
         lint(&self.expression, &self.program, format).converts_timestamp
     }
 
-    /// Returns the literals that equal `topic` only if they are its full name, with the partition, as in `topic != "…"`.
-    pub fn exact_topics(&self) -> &[String] {
-        &self.program.exact_topics
+    /// Returns a quoted time that would be ordered as text, because the format does not make the other operand a time.
+    pub fn time_ordered_as_text(&self, format: &Format) -> Option<String> {
+        lint(&self.expression, &self.program, format).quoted_times.into_values().next()
     }
 
     /// Declares the tables that the expression reads.
@@ -142,7 +142,7 @@ impl MessageFilter for CelFilter {
         )
     }
 
-    fn warnings(&self, format: &Format) -> Vec<String> {
+    fn warnings(&self, format: &Format) -> Vec<Finding> {
         lint(&self.expression, &self.program, format).warnings
     }
 

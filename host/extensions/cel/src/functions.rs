@@ -43,8 +43,8 @@ pub(crate) const TABLE_HAS: &str = "@table.has";
 pub(crate) const TABLE_ROW: &str = "@table.row";
 /// `(name, key, column)`: the same, as an optional.
 pub(crate) const OPTIONAL_TABLE_ROW: &str = "@table.row?";
-/// `(topic, names)`: whether a list of strings has a name of the topic.
-pub(crate) const NAMES_TOPIC: &str = "@names_topic";
+/// `(left, right)`: `-`, where `right` is a literal or a product.
+pub(crate) const SUBTRACT_SCALED: &str = "@subtract.scaled";
 /// `(item, list)`: `in` with a list that is sorted by [`plain_order`].
 pub(crate) const IN_SORTED: &str = "@in.sorted";
 /// `(value)`: the conversion `int`.
@@ -71,7 +71,7 @@ const HELPERS: &[Definition] = &[
     (MATCHES, &[2], strings::matches),
     (METHOD, &[2, 3, 4, 5], strings::metered_method),
     (CALENDAR, &[1], convert::calendar),
-    (NAMES_TOPIC, &[2], lookup::names_topic),
+    (SUBTRACT_SCALED, &[2], arithmetic::binary::<'-', true>),
     (TABLE_HAS, &[2], table::has),
     (TABLE_ROW, &[3], table::row::<false>),
     (OPTIONAL_TABLE_ROW, &[3], table::row::<true>),
@@ -90,11 +90,11 @@ const REPLACEMENTS: &[Definition] = &[
     comparison_at::<5>(),
     ("@math.least", &[1], compare::extreme::<true>),
     ("@math.greatest", &[1], compare::extreme::<false>),
-    ("@_+_", &[2], arithmetic::binary::<'+'>),
-    ("@_-_", &[2], arithmetic::binary::<'-'>),
-    ("@_*_", &[2], arithmetic::binary::<'*'>),
-    ("@_/_", &[2], arithmetic::binary::<'/'>),
-    ("@_%_", &[2], arithmetic::binary::<'%'>),
+    ("@_+_", &[2], arithmetic::binary::<'+', false>),
+    ("@_-_", &[2], arithmetic::binary::<'-', false>),
+    ("@_*_", &[2], arithmetic::binary::<'*', false>),
+    ("@_/_", &[2], arithmetic::binary::<'/', false>),
+    ("@_%_", &[2], arithmetic::binary::<'%', false>),
     ("@-_", &[1], arithmetic::negate),
     ("@math.abs", &[1], arithmetic::absolute),
     (INT, &[1], |args| convert::number("int", &*args[0])),

@@ -10,7 +10,8 @@
 //! | --- | --- |
 //! | `budget` | The steps that one message may cost |
 //! | `failure` | Errors that do not quote the message |
-//! | `moment`, `value`, `time` | What a value means beyond its CEL type: a unit, exact digits, a second reading |
+//! | `moment`, `value`, `time`, `unit` | What a value means beyond its CEL type: a unit, exact digits, a second reading |
+//! | `topic` | The names that equal `topic` |
 //! | `payload` | The decoded parts of a payload, as CEL values |
 //! | `functions`, `pattern` | The operations that the rewritten tree calls, which are metered and respect that meaning |
 //! | `plan`, `program`, `operand` | A compiled expression, its inputs, and their unboxed values |
@@ -44,9 +45,12 @@ mod syntax;
 #[cfg(test)]
 mod tests;
 mod time;
+mod topic;
+mod unit;
 mod value;
 
 pub use comparisons::compared_types;
 pub use compile::{CelError, MAX_CEL_EXPRESSION};
 pub use filter::CelFilter;
 pub use reach::payload_reads;
+pub use topic::compared_full_name;

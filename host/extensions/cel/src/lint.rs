@@ -1,9 +1,12 @@
 //! Mistakes in an expression that the topic's schema reveals. They are warnings, because other versions of the schema
 //! may differ, and JSON need not follow its schema.
 
+use std::collections::BTreeMap;
+
 use cel::IdedExpr;
 use cel::common::ast::{CallExpr, EntryExpr, Expr, LiteralValue, operators};
 use weir_schema::decode::{Format, Shape, ShapeField, Shapes};
+use weir_types::Finding;
 
 use crate::compile::parse;
 use crate::program::{Input, Program, Source, path_name};
@@ -16,17 +19,20 @@ const MAX_CANDIDATES: usize = 1000;
 /// What the check of an expression has found.
 #[derive(Default)]
 pub(crate) struct Findings {
-    pub(crate) warnings: Vec<String>,
+    pub(crate) warnings: Vec<Finding>,
     /// Whether the expression reads a field that a later version of the schema could add.
     pub(crate) has_unknown_field: bool,
     /// Whether it has `int` of a field that is a timestamp.
     pub(crate) converts_timestamp: bool,
+    /// Those of [`Program::quoted_times`] whose other operand is not known to be a time.
+    pub(crate) quoted_times: BTreeMap<u64, String>,
 }
 
 /// Checks a compiled expression.
 pub(crate) fn lint(expression: &str, program: &Program, format: &Format) -> Findings {
     let [payload, key] = format.shapes();
-    let mut linter = Linter { variables: Vec::new(), found: Findings::default() };
+    let found = Findings { quoted_times: program.quoted_times.clone(), ..Findings::default() };
+    let mut linter = Linter { variables: Vec::new(), found };
     for (name, shapes) in [("payload", &payload), ("decoded_key", &key)] {
         let typed = shapes.as_ref().map(|shapes| Typed { shapes, index: shapes.root, name: name.to_owned() });
         linter.variables.push((name.to_owned(), typed));
@@ -40,7 +46,9 @@ pub(crate) fn lint(expression: &str, program: &Program, format: &Format) -> Find
         linter.visit(&tree.expr);
     }
     if program.converts_timestamp || linter.found.converts_timestamp {
-        linter.warn("int(timestamp) gives milliseconds in weir, and seconds in standard CEL".to_owned());
+        linter.add(Finding::Advice(
+            "int(timestamp) gives milliseconds in weir, and seconds in standard CEL".to_owned(),
+        ));
     }
     linter.found
 }
@@ -85,10 +93,15 @@ struct Linter<'a> {
 }
 
 impl<'a> Linter<'a> {
-    fn warn(&mut self, warning: String) {
-        if !self.found.warnings.contains(&warning) {
-            self.found.warnings.push(warning);
+    fn add(&mut self, finding: Finding) {
+        if !self.found.warnings.contains(&finding) {
+            self.found.warnings.push(finding);
         }
+    }
+
+    /// Adds a reason for which messages would fail, or a condition would be the same for all.
+    fn warn(&mut self, effect: String) {
+        self.add(Finding::Effect(effect));
     }
 
     fn visit(&mut self, expr: &Expr) -> Option<Typed<'a>> {
@@ -102,10 +115,10 @@ impl<'a> Linter<'a> {
             Expr::Select(test) => {
                 let parent = self.visit(&test.operand.expr)?;
                 if let (Typed { name, .. }, true) = self.field(&parent, &test.field)? {
-                    self.warn(format!(
+                    self.add(Finding::Advice(format!(
                         "has({name}) is false while the field has its default, such as 0 or \"\", because Protobuf \
                          does not send that; the field can be read without has(...)"
-                    ));
+                    )));
                 }
             }
             Expr::List(list) => list.elements.iter().for_each(|item| drop(self.visit(&item.expr))),
@@ -134,7 +147,7 @@ impl<'a> Linter<'a> {
     fn call(&mut self, call: &CallExpr) -> Option<Typed<'a>> {
         use operators::{EQUALS, GREATER, GREATER_EQUALS, IN, LESS, LESS_EQUALS, NOT_EQUALS};
         if let Some(advice) = crate::misread::advice(call) {
-            self.warn(advice);
+            self.add(Finding::Advice(advice));
         }
         let target = call.target.as_ref().and_then(|target| self.visit(&target.expr));
         if let ("bind" | "optMap" | "optFlatMap", [name, value @ .., result]) =
@@ -161,6 +174,9 @@ impl<'a> Linter<'a> {
                 [None, Some(typed)],
                 [other, _],
             ) => {
+                if matches!(typed.shape(), Shape::Time | Shape::Timestamp) {
+                    self.found.quoted_times.remove(&other.id);
+                }
                 self.compared(typed, literal(other)?, matches!(call.func_name.as_str(), EQUALS | NOT_EQUALS));
             }
             (IN, [Some(typed), None], [_, IdedExpr { expr: Expr::List(list), .. }]) => {

@@ -3,7 +3,7 @@
 use cel::IdedExpr;
 use cel::common::ast::{CallExpr, Expr, LiteralValue, operators};
 
-use crate::rewrite::tree::{literal, string_literal};
+use crate::rewrite::tree::{literal, string_literal, variable};
 
 /// Digits of this length are more likely a date than an amount, and dates are in the same order as text.
 const DATE_DIGITS: usize = 8;
@@ -32,6 +32,14 @@ pub(crate) fn advice(call: &CallExpr) -> Option<String> {
             };
             let date = format!("{year}-{month:02}-{day:02}");
             Some(format!("{date} is the number {}; put a date in quotes, as in {date:?}", year - month - day))
+        }
+        (SUBSTRACT, [IdedExpr { expr: Expr::Select(first), .. }, second]) => {
+            let name = variable(second)
+                .filter(|name| ["key", "producer", "role", "subscription", "topic"].contains(name))?;
+            let name = format!("{}-{name}", first.field);
+            Some(format!(
+                "{name} is read as a subtraction; for a name with a hyphen, write [{name:?}] without the dot"
+            ))
         }
         _ => None,
     }

@@ -3,6 +3,8 @@
 use chrono::{DateTime, NaiveDate, NaiveTime, TimeDelta, Utc};
 use weir_schema::decode::{NANOS_PER_MILLI, NANOS_PER_SECOND, Time};
 
+use crate::unit::Doubt;
+
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Moment {
     /// Since the Unix epoch, or the length.
@@ -10,6 +12,7 @@ pub(crate) struct Moment {
     /// The unit of plain numbers, in nanoseconds.
     pub(crate) unit: i64,
     pub(crate) role: Role,
+    pub(crate) doubt: Option<Doubt>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +35,7 @@ impl Moment {
     }
 
     pub(crate) fn instant(nanos: i128) -> Self {
-        Self { nanos, unit: NANOS_PER_MILLI, role: Role::Instant }
+        Self { nanos, unit: NANOS_PER_MILLI, role: Role::Instant, doubt: None }
     }
 
     pub(crate) fn at(time: DateTime<Utc>) -> Self {
@@ -55,10 +58,17 @@ impl Moment {
         Some(Self { role: Role::Span, ..Self::instant(sign * i128::try_from(length).ok()?) })
     }
 
-    /// Returns whether a plain double that meets this time would be taken as milliseconds since 1970.
-    pub(crate) fn expects_millis(self) -> bool {
-        self.role == Role::Instant && self.unit == NANOS_PER_MILLI
+    /// Parses text that starts with a date, in the usual forms of ISO 8601. Without an offset, it is in UTC.
+    pub(crate) fn parse_loosely(text: &str) -> Option<Self> {
+        let time = text.parse::<DateTime<Utc>>().or_else(|_local| format!("{text}Z").parse());
+        time.ok().map(Self::at).or_else(|| Self::parse_date(text))
     }
+}
+
+/// Returns whether a text may start with a date such as `2025-06-01`.
+#[inline]
+pub(crate) fn starts_with_date(text: &str) -> bool {
+    matches!(text.as_bytes(), [_, _, _, _, b'-', _, _, b'-', _, _, ..])
 }
 
 fn nanos(seconds: i64, nanos: i64) -> i128 {

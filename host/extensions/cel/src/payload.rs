@@ -10,7 +10,6 @@ use weir_schema::decode::{NANOS_PER_SECOND, Selection, Time, Value, Written};
 
 use crate::moment::Moment;
 use crate::operand::Operand;
-use crate::time::LIKELY_SECONDS;
 use crate::value::{self, Digits, Note, Origin, field, has_fields, noted};
 
 /// The selected parts of a value.
@@ -86,10 +85,6 @@ pub(crate) fn to_cel<'a>(value: Value<'a>) -> Box<dyn Val + 'a> {
         Value::Bool(flag) => Box::new(CelBool::from(flag)),
         Value::Int(number) => Box::new(CelInt::from(number)),
         Value::UInt(number) => Box::new(CelUInt::from(number)),
-        // The note tells such a double from one that the expression has computed.
-        Value::Double(number) if LIKELY_SECONDS.contains(&number) => {
-            exact(&number.to_string(), Origin::Message)
-        }
         Value::Double(number) => Box::new(CelDouble::from(number)),
         Value::Decimal(digits) => exact(&digits, Origin::Decimal),
         Value::LongNumber(digits) => exact(&digits, Origin::Message),

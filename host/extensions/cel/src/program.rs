@@ -1,6 +1,6 @@
 //! A compiled expression, and the inputs that it reads from a message.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cel::common::ast::Expr;
 use cel::common::value::Val;
@@ -28,8 +28,8 @@ pub(crate) struct Program {
     pub(crate) converts_timestamp: bool,
     /// Whether it has `int` of a value that a schema could make a timestamp.
     pub(crate) converts_unknown: bool,
-    /// The literals that are compared with nothing but the full name of the topic or partition.
-    pub(crate) exact_topics: Vec<String>,
+    /// The RFC 3339 literals that are ordered against a value that may be text, by the id of their node.
+    pub(crate) quoted_times: BTreeMap<u64, String>,
 }
 
 #[derive(Debug)]

@@ -241,6 +241,9 @@ impl Tracer {
                 self.consume(condition, ReadExtent::Leaf);
                 return self.either(branches);
             }
+            (ADD, _, operands) if operands.iter().any(|it| self.is_leaf(it)) => {
+                operands.iter().for_each(|operand| self.consume(operand, ReadExtent::Leaf));
+            }
             (ADD | "dyn" | "or" | "orValue" | "value", _, operands) => {
                 let selected = |part: Part| match part.origin {
                     Origin::Iterated => Part { origin: Origin::Selected, ..part },
@@ -313,8 +316,7 @@ mod tests {
             "payload.before != payload.after && decoded_key.zip == 'a' && properties.zip == 'a'",
         ];
         check(&rules, Untouched, &untouched);
-        let adjacent =
-            ["has(payload.amount)", "payload.amount + 9 != null", "payload.Zip == 'a'", "size(payload) > 1"];
+        let adjacent = ["has(payload.amount)", "payload.Zip == 'a'", "size(payload) > 1"];
         check(&rules, Adjacent, &adjacent);
         let changed = [
             "payload.customer.email == 'a'",
@@ -325,6 +327,7 @@ mod tests {
             "size(payload.labels) == 1",
             "payload.labels[key] == 'a'",
             "payload.amount > 100",
+            "payload.amount + 9 != null",
             "'a' in payload.tags",
             "payload.zip.startsWith('94')",
             "size(payload.zip) == 5",

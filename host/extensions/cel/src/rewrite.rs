@@ -7,7 +7,6 @@ mod calls;
 mod literals;
 mod reads;
 mod tables;
-mod topic;
 pub(crate) mod tree;
 
 use std::mem::take;
@@ -49,7 +48,6 @@ type Rewritten = Result<(Expr, StaticType), Invalid>;
 /// Rewrites the tree of an expression, or a part of it.
 pub(crate) fn rewrite(expression: &str, mut tree: IdedExpr) -> Result<Program, Invalid> {
     let mut rewriter = Rewriter { literals: Literals::of(expression), ..Rewriter::default() };
-    topic::widen(&mut tree, 0);
     rewriter.visit(&mut tree)?.expect_condition()?;
     rewriter.program.plan = Plan::new(&tree);
     Ok(rewriter.program)
@@ -130,12 +128,7 @@ impl Rewriter {
             }
             Expr::Ident(name) => self.variable(name, usage),
             Expr::Select(select) => self.select(select, usage),
-            Expr::Call(call) => {
-                if !self.locals.iter().any(|local| local == "topic") {
-                    self.program.exact_topics.extend(topic::literals(&call));
-                }
-                self.call(call, usage)
-            }
+            Expr::Call(call) => self.call(call, usage),
             Expr::List(_) | Expr::Map(_) if let Some(value) = self.literals.constant(&expr) => {
                 Ok((self.program.constant(value), StaticType::Collection))
             }

@@ -2,6 +2,7 @@ mod plan;
 mod schemas;
 mod syntax;
 mod tables;
+mod times;
 mod tools;
 
 use std::cell::RefCell;
@@ -114,7 +115,7 @@ fn expressions_read_json_and_metadata() {
 }
 
 #[test]
-fn literal_names_a_topic_in_short_or_without_its_partition_but_rejects_no_more() {
+fn topic_equals_each_of_its_names_in_every_comparison() {
     let accepts = |expression: &str, topic: &str| {
         let mut filter = compile(expression).unwrap();
         let (mut messages, mut verdicts) = (Messages::new(filter.fields().into()), Vec::new());
@@ -133,10 +134,25 @@ fn literal_names_a_topic_in_short_or_without_its_partition_but_rejects_no_more()
             false,
         ),
         ("topic.endsWith('-partition-1')", true),
-        ("topic != 'orders' && !(topic in ['orders']) && (topic == 'orders' ? false : true)", true),
+        ("topic != 'orders' || !(topic in ['orders']) || (topic == 'orders' ? false : true)", false),
+        ("topic != 'audit' && topic != 'orders-partition-0' && string(topic) != 'orders'", true),
+        ("['a', 'orders'].exists(name, name == topic) && cel.bind(t, topic, t == 'or' + 'ders')", true),
+        ("topic in {'orders': 1} && {'orders': 1, 'orders-partition-1': 2}[topic] == 2", true),
         ("['x'].exists(topic, topic == 'orders')", false),
     ] {
         assert_eq!(accepts(expression, "persistent://a/b/orders-partition-1"), expected, "{expression}");
+    }
+    for (expression, has_changed) in [
+        ("topic == 'orders' && true || (true ? topic in ['a'] : false)", false),
+        ("topic != 'persistent://a/b/c-partition-1' && topic != null && !topic.endsWith('/a')", false),
+        ("properties.topic != 'a' && ['x'].all(topic, topic != 'orders')", false),
+        ("topic != 'persistent://a/b/c'", true),
+        ("topic == 'orders' ? true : false", true),
+        ("!(topic in ['a'])", true),
+        ("topic == properties.target", true),
+        ("topic in table('topics')", true),
+    ] {
+        assert_eq!(crate::compared_full_name(expression), has_changed, "{expression}");
     }
     // RocketMQ's names have no parts.
     assert!(accepts("topic == 'T'", "T") && !accepts("topic == 'T'", "T-partition-1"));
@@ -243,6 +259,10 @@ fn invalid_expressions_are_refused_with_position_and_hint() {
         ("duration('1 fortnight') > 0", 9, "expects a duration"),
         ("publish_time.getHours('Mars') == 1", 22, "the time zone is neither"),
         ("math.floor() == 1", 11, "write math.floor(number)"),
+        ("properties.content-type == 'a'", 19, r#"write properties["content-type"]"#),
+        ("payload.a.x-request-id == 5", 13, r#"write payload.a["x-request-id"]"#),
+        ("has(properties.trace-id)", 21, r#"write "trace-id" in properties"#),
+        ("properties.count-1 > 3", 17, "convert the string with int("),
         ("A{b: 1} == 1", 2, "not supported"),
     ] {
         let error = compile(expression).err().expect(expression).to_string();

@@ -2,7 +2,7 @@
 //! `timestamp-micros`.
 //!
 //! Two times compare by what they mean. A plain number takes the unit of the time that it meets, which for a timestamp
-//! or duration is the millisecond.
+//! or duration is the millisecond. [`unit`](crate::unit) finds the numbers that seem to have another.
 
 use std::ops::Range;
 
@@ -18,9 +18,6 @@ use crate::value::{self, Note, noted};
 
 /// The seconds of CEL's timestamps: the years 1 to 9999.
 const TIMESTAMP_SECONDS: Range<i64> = -62_135_596_800..253_402_300_800;
-
-/// As seconds these are the years 1973 to 5138, and as milliseconds the first three years from 1970.
-pub(crate) const LIKELY_SECONDS: Range<f64> = 1e8..1e11;
 
 /// Returns whether a value is one of CEL's timestamps or durations.
 #[inline]
@@ -85,7 +82,7 @@ impl Moment {
     /// Returns a timestamp in UTC, or a duration.
     pub(crate) fn to_native(self) -> Result<Box<dyn Val>, ExecutionError> {
         let second = i128::from(NANOS_PER_SECOND);
-        match self.role {
+        match self.check_as(self.role)?.role {
             Role::Span => {
                 let nanos =
                     i64::try_from(self.nanos).map_err(|_range| refused("a duration exceeds 292 years"))?;
@@ -108,11 +105,4 @@ impl Moment {
             )),
         }
     }
-}
-
-/// The error for a double that is more likely to be seconds, as Java's and Python's are, than milliseconds.
-pub(crate) fn unknown_unit() -> ExecutionError {
-    refused(
-        "a number with a fraction meets a time, and its unit is unknown; if it is seconds, write timestamp(number)",
-    )
 }

@@ -29,6 +29,8 @@ pub(crate) enum Note {
     UnnamedMember,
     /// The string is a cell of a table, which may look like a number.
     Cell,
+    /// The string is the topic, which equals each of its [names](crate::topic).
+    Topic,
     /// The value can also be read as this one.
     Also(Arc<dyn Val>),
     /// The field is null or has its default because it is not set, so `has` is false.

@@ -31,6 +31,8 @@ pub struct UncheckedNames {
     pub compared: Vec<(PayloadRead, JsonType)>,
     /// The entries of `allow-properties`, each with whether its case is ignored.
     pub allowed_properties: Vec<(String, bool)>,
+    /// Whether a redaction has `allow`.
+    pub has_allow_list: bool,
 }
 
 impl UncheckedNames {
@@ -45,6 +47,7 @@ impl UncheckedNames {
                 names.fields.extend(weir_cel::payload_reads(text));
                 names.compared.extend(compared_types(text));
             }
+            names.has_allow_list |= class.as_str() == redact::CLASS && config["allow"].is_array();
             let allowed = config["allow-properties"].as_array().filter(|_| class.as_str() == redact::CLASS);
             let allowed = allowed.into_iter().flatten().filter_map(Value::as_str);
             names
@@ -58,7 +61,9 @@ impl UncheckedNames {
 pub(crate) fn of_filter(FilterRef { class, config }: &FilterRef) -> Vec<String> {
     match (class.as_str(), config.as_ref().and_then(|config| config["expression"].as_str())) {
         (CEL, Some(text)) => CelFilter::new(text, |_| {})
-            .map(|filter| filter.warnings(Format::schemaless()))
+            .map(|filter| {
+                Vec::from_iter(filter.warnings(Format::schemaless()).iter().map(|it| it.text().to_owned()))
+            })
             .unwrap_or_default(),
         (TAG, Some(text)) => Vec::from_iter(of_tags(text)),
         _ => Vec::new(),

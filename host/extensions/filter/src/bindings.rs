@@ -17,6 +17,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use weir_registry::{ClassUsage, ConfigCheck, Draft, Registry, Unavailable};
+use weir_schema::decode::Format;
 use weir_types::{ClassName, Kind, Scope, TopicName};
 
 use crate::binding::{
@@ -206,8 +207,10 @@ impl Bindings {
         entry.binding.check_new()?;
         entry.pattern.as_ref().map_or(Ok(()), TopicPattern::check_new)?;
         for (class, new) in self.new_expressions(&entry.binding) {
-            let is_group = matches!(entry.binding.target, Target::Group(_));
-            let checked = if is_group { new.check() } else { new.check_for_pulsar() };
+            // The planner checks any other binding against the schemas of its topics.
+            let lacks_schema =
+                entry.binding.origin == Origin::File || matches!(entry.binding.target, Target::Group(_));
+            let checked = if lacks_schema { new.check_format(Format::schemaless()) } else { new.check() };
             checked.map_err(|reason| Unavailable::Rejected { class, reason: reason.into() })?;
         }
         self.validate_filters(entry)

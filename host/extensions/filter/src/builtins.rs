@@ -10,7 +10,7 @@ use weir_registry::Builtin;
 use weir_runtime::log_failure;
 use weir_types::message::ColumnMapping;
 use weir_types::{
-    CallFailure, CallFailureKind, ClassName, Field, MessageFilter, Messages, ReadName, Verdict,
+    CallFailure, CallFailureKind, ClassName, Field, Finding, MessageFilter, Messages, ReadName, Verdict,
 };
 
 use crate::redact::{self, HashKey};
@@ -209,8 +209,8 @@ impl<F: Fn(&Row<'_>) -> bool + Send> MessageFilter for PropertyFilter<F> {
         self.fields.iter().enumerate().filter(|_| !self.accepts_all).filter_map(absent).collect()
     }
 
-    fn warnings(&self, _format: &weir_schema::decode::Format) -> Vec<String> {
-        Vec::from_iter(self.advice.clone())
+    fn warnings(&self, _format: &weir_schema::decode::Format) -> Vec<Finding> {
+        Vec::from_iter(self.advice.clone().map(Finding::Advice))
     }
 }
 

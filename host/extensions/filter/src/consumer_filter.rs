@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use weir_registry::{Reader, Registry, Unavailable, check_config_limits};
+use weir_schema::decode::{Format, FormatSpec};
 use weir_text::{ShellCommand, nearest};
 use weir_types::consumer_properties::{ALL as PROPERTIES, FILTER, FILTER_STATED_BY};
 use weir_types::{ClassName, Key, Kind, TopicName};
@@ -144,15 +145,17 @@ pub fn check_new(properties: &Properties) -> Result<(), Refusal> {
     }
 }
 
-/// Checks the expression of a filter that the subscription does not store yet. Blocks briefly.
+/// Checks the expression of a filter that the subscription does not store yet. `schema` returns the topic's latest one, or
+/// `None` if that is unknown, or the filter may be that of a running consumer which reconnects. Blocks.
 ///
 /// # Errors
-/// Fails if it would not mean what it says on this topic or partition.
-pub fn check_new_expression(topic: &TopicName, text: &str) -> Result<(), Refusal> {
+/// Fails if it would not mean what it says.
+pub fn check_new_expression(text: &str, schema: impl FnOnce() -> Option<FormatSpec>) -> Result<(), Refusal> {
     let new = parse(text).ok().and_then(|it| NewExpression::of(&it.class, it.config.as_ref()));
     let Some(new) = new else { return Ok(()) };
-    new.check_for_pulsar().map_err(Refusal)?;
-    topic.partition().map_or(Ok(()), |_| new.check_partitioned(&topic.base()).map_err(Refusal))
+    new.check().map_err(Refusal)?;
+    let Some(schema) = new.has_quoted_time().then(schema).flatten() else { return Ok(()) };
+    new.check_quoted_times(&Format::cached(schema)).map_err(Refusal)
 }
 
 /// Returns the filter that a subscribe request states in either set of properties.

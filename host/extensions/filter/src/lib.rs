@@ -24,6 +24,7 @@ mod breaker;
 mod kept_subscriptions;
 mod new_expression;
 mod payload_rules;
+mod strictness;
 
 pub mod advice;
 mod refusals;
@@ -73,7 +74,7 @@ pub use chain::{
 };
 pub use evaluate::{StepVerdict, Worker};
 pub use kept_subscriptions::{KeptSubscription, KeptSubscriptions};
-pub use new_expression::NewExpression;
+pub use new_expression::{NewExpression, changed_topic_comparison};
 pub use pattern::{literal, pattern_covers};
 pub use payload_rules::{PayloadRule, PayloadRules};
 pub use redact::HashKey;

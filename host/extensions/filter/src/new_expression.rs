@@ -3,8 +3,9 @@
 use serde_json::Value;
 use weir_cel::CelFilter;
 use weir_schema::decode::Format;
-use weir_types::{ClassName, TopicName};
+use weir_types::ClassName;
 
+use crate::binding::{Binding, Target};
 use crate::builtins::CEL;
 
 const CONVERTS_TIMESTAMP: &str = "int(timestamp) gives milliseconds in weir, and seconds in standard CEL; compare the \
@@ -13,17 +14,20 @@ const CONVERTS_TIMESTAMP: &str = "int(timestamp) gives milliseconds in weir, and
 /// A valid expression that may not mean what it says. Each check fails with the cause and the remedy.
 pub struct NewExpression(CelFilter);
 
+fn expression<'a>(class: &ClassName, config: Option<&'a Value>) -> Option<&'a str> {
+    config.filter(|_| class.as_str() == CEL)?["expression"].as_str()
+}
+
 impl NewExpression {
     /// Returns `None` for another class, for an invalid expression, and for one that passes every check. Blocks briefly.
     pub fn of(class: &ClassName, config: Option<&Value>) -> Option<Self> {
-        let text = config.filter(|_| class.as_str() == CEL)?["expression"].as_str();
-        let text = text.filter(|text| text.contains("int") || text.contains("topic"))?;
+        let text = expression(class, config).filter(|text| text.contains("int") || text.contains(':'))?;
         CelFilter::new(text, |_| {}).ok().map(Self)
     }
 
-    /// Checks the configuration of a class, which can serve any topic.
+    /// Checks a configuration for which no schema is known, such as that of a class, which can serve any topic.
     pub fn check_class_config(class: &ClassName, config: Option<&Value>) -> Result<(), String> {
-        Self::of(class, config).map_or(Ok(()), |new| new.check_for_pulsar())
+        Self::of(class, config).map_or(Ok(()), |new| new.check_format(Format::schemaless()))
     }
 
     /// Checks what is wrong on any topic.
@@ -31,88 +35,47 @@ impl NewExpression {
         if self.0.converts_timestamp() { Err(CONVERTS_TIMESTAMP.to_owned()) } else { Ok(()) }
     }
 
-    /// Checks what is wrong on any Pulsar topic.
-    pub fn check_for_pulsar(&self) -> Result<(), String> {
-        self.check()?;
-        let short = self.0.exact_topics().iter().find(|name| !name.is_empty() && !name.contains("://"));
-        short.map_or(Ok(()), |name| Err(never_equal(name)))
-    }
-
-    /// Returns the topics for which [`check_partitioned`](Self::check_partitioned) fails.
-    pub fn unpartitioned_topics(&self) -> Vec<TopicName> {
-        let names = self.0.exact_topics().iter().filter_map(|name| TopicName::new(name).ok());
-        names.filter(|topic| topic.partition().is_none()).collect()
-    }
-
-    /// Checks the expression for a topic that has partitions.
-    pub fn check_partitioned(&self, base: &TopicName) -> Result<(), String> {
-        if self.unpartitioned_topics().contains(base) { Err(never_equal(base.as_str())) } else { Ok(()) }
-    }
-
-    /// Returns whether [`check_format`](Self::check_format) can fail.
+    /// Returns whether [`check_format`](Self::check_format) can find more than [`check`](Self::check).
     pub fn depends_on_schema(&self) -> bool {
-        self.0.converts_unknown()
+        self.0.converts_unknown() || self.has_quoted_time()
+    }
+
+    /// Returns whether [`check_quoted_times`](Self::check_quoted_times) can fail.
+    pub fn has_quoted_time(&self) -> bool {
+        self.check_quoted_times(Format::schemaless()).is_err()
     }
 
     /// Checks the expression for the schema of a topic.
     pub fn check_format(&self, format: &Format) -> Result<(), String> {
-        if self.0.converts_timestamp_of(format) { Err(CONVERTS_TIMESTAMP.to_owned()) } else { Ok(()) }
-    }
-}
-
-/// Returns a condition that holds for a topic with this full or short name, and for its partitions.
-fn topic_test(name: &str) -> String {
-    format!("topic.matches(r\"(^|/){}(-partition-[0-9]+)?$\")", regex::escape(name).replace(r"\-", "-"))
-}
-
-fn never_equal(name: &str) -> String {
-    format!(
-        "topic is never equal to {name:?} here, because !=, ! and the condition of ? : compare its full name with the \
-         partition; test it with {}",
-        topic_test(name)
-    )
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    fn new(expression: &str) -> NewExpression {
-        NewExpression::of(&ClassName::new(CEL).unwrap(), Some(&json!({ "expression": expression }))).unwrap()
-    }
-
-    #[test]
-    fn comparison_that_no_pulsar_topic_can_satisfy_is_refused() {
-        for (expression, is_refused) in [
-            ("topic != 'orders'", true),
-            ("true && 'a/b/orders' != topic", true),
-            ("!(topic in ['persistent://a/b/x', 'orders'])", true),
-            ("topic == 'orders' ? payload.a : true", true),
-            ("topic == 'orders' || topic in ['refunds']", false),
-            ("topic != 'persistent://a/b/orders' && topic != ''", false),
-            ("['x'].all(topic, topic != 'orders')", false),
-            ("properties.topic != 'orders'", false),
-            (r#"!topic.matches(r"(^|/)orders(-partition-[0-9]+)?$")"#, false),
-        ] {
-            assert_eq!(new(expression).check_for_pulsar().is_err(), is_refused, "{expression}");
-            assert_eq!(new(expression).check(), Ok(()), "{expression}");
+        self.check()?;
+        if self.0.converts_timestamp_of(format) {
+            Err(CONVERTS_TIMESTAMP.to_owned())
+        } else {
+            self.check_quoted_times(format)
         }
-        let remedy = new("topic != 'a.b-c'").check_for_pulsar().unwrap_err();
-        assert!(remedy.ends_with(r#"topic.matches(r"(^|/)a\.b-c(-partition-[0-9]+)?$")"#), "{remedy}");
     }
 
-    #[test]
-    fn full_name_is_refused_only_without_the_partition_that_its_topic_has() {
-        let base = TopicName::new("a/b/orders").unwrap();
-        for (expression, is_refused) in [
-            ("topic != 'persistent://a/b/orders'", true),
-            ("topic != 'persistent://a/b/orders-partition-0'", false),
-            ("topic != 'persistent://a/b/refunds'", false),
-            ("topic == 'persistent://a/b/orders'", false),
-        ] {
-            assert_eq!(new(expression).check_partitioned(&base).is_err(), is_refused, "{expression}");
-        }
+    /// Checks that the schema of a topic makes a time of each field that is ordered against a quoted one.
+    pub fn check_quoted_times(&self, format: &Format) -> Result<(), String> {
+        self.0.time_ordered_as_text(format).map_or(Ok(()), |time| {
+            Err(format!(
+                "{time:?} would be compared as text, in which offsets and fractions give the wrong order; write timestamp({time:?})"
+            ))
+        })
+    }
+}
+
+/// Returns whether a configuration has a comparison of `topic` that 2.0.0 may decide in another way. Blocks briefly.
+pub fn changed_topic_comparison(class: &ClassName, config: Option<&Value>) -> bool {
+    let is_valid = |text| CelFilter::new(text, |_| {}).is_ok();
+    expression(class, config)
+        .is_some_and(|text| text.contains("topic") && is_valid(text) && weir_cel::compared_full_name(text))
+}
+
+impl Binding {
+    /// Returns whether a filter has a [changed comparison](changed_topic_comparison). RocketMQ's topics have one name.
+    pub fn has_changed_topic_comparison(&self) -> bool {
+        !matches!(self.target, Target::Group(_))
+            && self.filters.iter().any(|it| changed_topic_comparison(&it.class, it.config.as_ref()))
     }
 }

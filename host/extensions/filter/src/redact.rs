@@ -15,7 +15,7 @@ use weir_schema::decode::{Format, FormatSpec, Hasher, Mark, Redactor, Undecodabl
 use weir_text::Reason;
 use weir_types::message::ColumnMapping;
 use weir_types::{
-    CallFailure, CallFailureKind, ClassName, Field, MessageTransform, Messages, Rewrite, RuleCounts,
+    CallFailure, CallFailureKind, ClassName, Field, Finding, MessageTransform, Messages, Rewrite, RuleCounts,
     RuleMatches, TopicSchemas,
 };
 
@@ -197,8 +197,8 @@ impl MessageTransform for Redact {
         self.rules.check(topics)
     }
 
-    fn warnings(&self, format: &Format) -> Vec<String> {
-        Vec::from_iter(self.rules.warning(format))
+    fn warnings(&self, format: &Format) -> Vec<Finding> {
+        Vec::from_iter(self.rules.warning(format).map(Finding::Effect))
     }
 }
 

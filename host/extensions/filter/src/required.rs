@@ -84,7 +84,8 @@ impl Policy {
         self.sources.have_step.then(|| &*copies::STEP).into_iter().chain(self.own_applied())
     }
 
-    pub(crate) fn own_applied(&self) -> impl Iterator<Item = &Arc<Binding>> {
+    /// Returns the applied bindings of the topic itself.
+    pub fn own_applied(&self) -> impl Iterator<Item = &Arc<Binding>> {
         self.own.iter().filter(|(_, is_exempt)| !is_exempt).map(|(binding, _)| binding)
     }
 

@@ -14,8 +14,9 @@ use weir_text::Reason;
 use weir_types::clock::Stopwatch;
 use weir_types::message::Decoding;
 use weir_types::{
-    Backtrace, CallFailure, CallFailureKind, ClassName, Field, Kind, ListRequest, MessageFilter, Messages,
-    ReadName, Rewrite, RuleMatches, TopicLister, TopicSchemas, TopicSet, Topics, Transforming, Verdict,
+    Backtrace, CallFailure, CallFailureKind, ClassName, Field, Finding, Kind, ListRequest, MessageFilter,
+    Messages, ReadName, Rewrite, RuleMatches, TopicLister, TopicSchemas, TopicSet, Topics, Transforming,
+    Verdict,
 };
 
 use crate::stats::{BatchStats, VersionCounters};
@@ -196,7 +197,7 @@ impl MessageFilter for CountedInstance<dyn MessageFilter> {
         self.call(|instance| instance.explain(messages, row))
     }
 
-    fn warnings(&self, format: &Format) -> Vec<String> {
+    fn warnings(&self, format: &Format) -> Vec<Finding> {
         self.instance.warnings(format)
     }
 

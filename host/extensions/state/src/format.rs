@@ -42,14 +42,27 @@ pub(crate) fn of(contents: &Contents) -> u64 {
     if addition_in(contents).is_some() { NEWEST } else { RELEASED }
 }
 
-/// Fails with [`UpgradeUnfinished`] if `next` has the first addition, and an instance of 2.0.0 may be filtering. Once
-/// `newest` has one, such an instance follows no change anyway.
+/// Returns what `next` adds to `newest` that 2.0.0 would misread, but that it has stored too, and so can go back to.
+fn new_meaning(newest: &Contents, next: &Contents) -> Option<&'static str> {
+    let is_new = |binding: &&Binding| {
+        !newest.bindings.iter().any(|it| it.filters == binding.filters && it.id() == binding.id())
+    };
+    let mut changed = next.bindings.iter().filter(|it| it.has_changed_topic_comparison());
+    changed.find(is_new).map(|_| "this comparison of topic (topic.matches means the same to both)")
+}
+
+/// Fails with [`UpgradeUnfinished`] if `next` has the first addition or a new meaning, and an instance of 2.0.0 may be
+/// filtering. Once `newest` has an addition, such an instance follows no change anyway.
 pub(crate) fn check<E: Into<io::Error>>(
     newest: &Contents,
     next: &Contents,
     serving: impl FnOnce() -> Result<Vec<Peer>, E>,
 ) -> io::Result<()> {
-    let Some(addition) = addition_in(next).filter(|_| of(newest) == RELEASED) else { return Ok(()) };
+    let Some(addition) =
+        addition_in(next).or_else(|| new_meaning(newest, next)).filter(|_| of(newest) == RELEASED)
+    else {
+        return Ok(());
+    };
     match serving().map_err(Into::into)?.into_iter().find(Peer::is_earlier) {
         Some(peer) => Err(io::Error::other(UpgradeUnfinished { instance: peer.instance.name, addition })),
         None => Ok(()),

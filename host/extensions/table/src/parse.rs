@@ -8,6 +8,8 @@ mod json;
 mod packed;
 mod text;
 
+use std::path::Path;
+
 use weir_text::{Reason, Remedy, TableOption, reason};
 
 use self::dialect::{Dialect, Format};
@@ -52,6 +54,14 @@ impl<'a> FileOptions<'a> {
     pub fn new(key: &'a str, max_bytes: u64) -> Self {
         Self { key, format: None, encoding: None, columns: None, max_bytes }
     }
+
+    /// Returns the format, which is `csv` if the content leaves it open and the file's name says so. Blocks.
+    pub fn format_of(self, path: &Path, file: &[u8]) -> Option<&'a str> {
+        let is_csv = || path.to_string_lossy().to_lowercase().trim_suffix(".gz").ends_with(".csv");
+        self.format.or_else(|| {
+            (is_csv() && Table::parse(file, self).is_err_and(|error| error.may_be_csv)).then_some("csv")
+        })
+    }
 }
 
 /// The content of a file.
@@ -70,15 +80,17 @@ pub struct ParseError {
     /// Counted from 1.
     line: Option<usize>,
     reason: Reason,
+    /// Whether the file is refused only because it may not be CSV.
+    may_be_csv: bool,
 }
 
 impl ParseError {
     fn whole(reason: impl Into<Reason>) -> Self {
-        Self { line: None, reason: reason.into() }
+        Self { line: None, reason: reason.into(), may_be_csv: false }
     }
 
     fn at(line: usize, reason: impl Into<Reason>) -> Self {
-        Self { line: Some(line), reason: reason.into() }
+        Self { line: Some(line), reason: reason.into(), may_be_csv: false }
     }
 }
 
@@ -137,7 +149,7 @@ impl Table {
             rows => rows?,
         };
         if format.is_none() {
-            rows.doubts.check_guess()?;
+            rows.doubts.check_guess(rows.columns.len())?;
         }
         let table = rows.builder.finish(rows.columns);
         if let Some(line) = rows.leading_zero.filter(|_| has_digits_of_one_length(&table)) {

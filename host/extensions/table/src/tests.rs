@@ -244,3 +244,18 @@ fn fuzz_content() {
         assert!(table.rows_with(0, "007").count() <= table.rows().count());
     });
 }
+
+#[test]
+fn name_of_a_csv_file_settles_only_what_its_content_leaves_open() {
+    for (file, expected) in [
+        ("id\n\"Acme, Inc.\"\n", Some("csv")),
+        ("id\nCORP\\ann\n", Some("csv")),
+        ("id\n1.0\n2.0\n", Some("csv")),
+        ("id\n padded \n", None),
+        ("id\tname\na\tCORP\\ann\n", None),
+        ("id\n----\na\n", None),
+    ] {
+        let format_of = |name: &str| FileOptions::new("id", 1000).format_of(name.as_ref(), file.as_bytes());
+        assert_eq!([format_of("Keys.CSV"), format_of("keys.txt")], [expected, None], "{file}");
+    }
+}

@@ -7,6 +7,7 @@ use weir_model::Explanation;
 use weir_schema::decode::Format;
 use weir_text::{Reason, reason};
 
+use crate::Finding;
 use crate::message::Messages;
 use crate::{ReadName, Rewrite, RuleMatches, TopicSchemas};
 
@@ -88,7 +89,7 @@ pub trait MessageFilter: Send {
     }
 
     /// Returns likely mistakes in the configuration, for messages of this format.
-    fn warnings(&self, _format: &Format) -> Vec<String> {
+    fn warnings(&self, _format: &Format) -> Vec<Finding> {
         Vec::new()
     }
 

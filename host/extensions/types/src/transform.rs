@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use weir_schema::decode::Format;
 
+use crate::Finding;
 use crate::{CallFailure, MessageFilter, Messages, RuleMatches, TopicSchemas, Verdict};
 
 /// Changes the payloads and properties of messages. An instance belongs to one worker.
@@ -31,7 +32,7 @@ pub trait MessageTransform: Send {
     }
 
     /// See [`MessageFilter::warnings`].
-    fn warnings(&self, _format: &Format) -> Vec<String> {
+    fn warnings(&self, _format: &Format) -> Vec<Finding> {
         Vec::new()
     }
 }
@@ -147,7 +148,7 @@ impl MessageFilter for Transforming {
         self.transform.check_schemas(topics)
     }
 
-    fn warnings(&self, format: &Format) -> Vec<String> {
+    fn warnings(&self, format: &Format) -> Vec<Finding> {
         self.transform.warnings(format)
     }
 }

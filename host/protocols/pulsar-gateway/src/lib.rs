@@ -71,6 +71,7 @@ use listing::topic_properties::ClusterSource;
 pub use tools::admin_relay::{RelayError, Relayed};
 pub use tools::backlog::Origin;
 use tools::grants::GrantCache;
+pub use tools::new_filter::FilterBringer;
 pub use tools::quarantine::{Destination, PageStart};
 
 /// Limit on the large commands that all clients together are sending, in bytes.

@@ -16,7 +16,7 @@ pub(crate) mod broker_advice;
 mod cursor;
 mod diagnosis;
 pub(crate) mod grants;
-mod new_filter;
+pub(crate) mod new_filter;
 pub(crate) mod quarantine;
 mod roles;
 mod stored;

@@ -530,8 +530,7 @@ fn check_new_reference(bytes: &[u8]) -> Result<(), GroupError> {
         return Ok(());
     }
     let Reference { class, config } = Reference::parse_new(&text).map_err(GroupError::Reference)?;
-    let expression = weir_filter::NewExpression::of(&class, config.as_ref());
-    expression.map_or(Ok(()), |new| new.check().map_err(GroupError::Reference))
+    weir_filter::NewExpression::check_class_config(&class, config.as_ref()).map_err(GroupError::Reference)
 }
 
 fn tenant_class_reason(class: &ClassName) -> String {

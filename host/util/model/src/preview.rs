@@ -17,11 +17,11 @@ pub struct ChangePreview {
     /// The effect on topic listings, if the lister changes. Its warnings are among `warnings`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub listings: Option<crate::ListingChange>,
-    /// Likely mistakes.
+    /// What would happen to messages, and is probably not meant.
     pub warnings: Vec<String>,
     /// The unchanged filters that would reject messages because transforms give them other content.
     pub unintended_rejects: Vec<String>,
-    /// The required bindings that would leave data visible, because they name another field or topic.
+    /// The required bindings that would leave data visible, because they miss a field or a topic.
     pub misdirected: Vec<String>,
     /// What could not be examined, and why.
     pub unexamined: Vec<String>,

@@ -12,10 +12,12 @@ use crate::decode;
 /// As [`from_stored`], and if an object repeats a key, of which only the last value would count.
 pub fn from_slice<T: DeserializeOwned>(bytes: &[u8]) -> serde_json::Result<T> {
     let value = from_stored(bytes)?;
-    match repeated_key(&decode(bytes).map_err(serde_json::Error::custom)?) {
+    let text = decode(bytes).map_err(serde_json::Error::custom)?;
+    match repeated_key(&text) {
         None => Ok(value),
         Some(key) => Err(serde_json::Error::custom(format!(
-            "an object has the key {key:.100} twice, and the first value would be ignored; merge them"
+            "an object has the key {key:.100} twice, and the first value would be ignored; merge them, or remove the one at line {}",
+            line_of(key, &text)
         ))),
     }
 }
@@ -54,13 +56,22 @@ pub fn from_stored<T: DeserializeOwned>(bytes: &[u8]) -> serde_json::Result<T> {
         digits.bytes().all(|byte| byte.is_ascii_digit())
             && token.parse::<i64>().is_err()
             && token.parse::<u64>().is_err()
+            // JavaScript prints a double in this way, so that is what it means.
+            && token.parse::<f64>().is_ok_and(|double| double.to_string() != *token)
     };
     match tokens(&text).find(is_rounded) {
         None => Ok(value),
         Some(integer) => Err(serde_json::Error::custom(format!(
-            "the integer {integer:.40} does not fit into 64 bits and would be rounded; write it as a string"
+            "the integer {integer:.40} does not fit into 64 bits and would be rounded; at line {}, write it as a string, or append .0 to round it",
+            line_of(integer, &text)
         ))),
     }
+}
+
+/// Returns the number of the line in which a part of a text starts.
+fn line_of(part: &str, text: &str) -> usize {
+    let offset = part.as_ptr().addr() - text.as_ptr().addr();
+    text[..offset].matches('\n').count() + 1
 }
 
 /// Removes the white space between the tokens of valid JSON, and changes nothing else.
@@ -114,6 +125,7 @@ mod tests {
     fn integers_beyond_64_bits_are_rejected() {
         let limits = from_slice::<Value>(b"[18446744073709551615, -9223372036854775808]").unwrap();
         assert_eq!(limits, json!([u64::MAX, i64::MIN]));
+        assert_eq!(from_slice::<Value>(b"-9223372036854776000").unwrap(), json!(i64::MIN as f64));
         for integer in ["18446744073709551616", "-9223372036854775809"] {
             let error = from_slice::<Value>(format!("{{\"id\":{integer}}}").as_bytes()).unwrap_err();
             assert!(error.to_string().starts_with(&format!("the integer {integer} does not fit")), "{error}");
@@ -129,6 +141,8 @@ mod tests {
             );
             from_stored::<Value>(json.as_bytes()).unwrap();
         }
+        let error = from_slice::<Value>(b"{\"a\": 1,\n\n\"a\": 1}").unwrap_err();
+        assert!(error.to_string().ends_with("at line 3"), "{error}");
         from_slice::<Value>(br#"{"a": {"a": "a"}, "b": [{"c": "{\"b\":"}, {"c": ":"}], "c": 1}"#).unwrap();
     }
 

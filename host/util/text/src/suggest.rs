@@ -12,7 +12,12 @@ pub fn nearest<'k>(unknown: &str, known: &[&'k str]) -> Option<&'k str> {
 pub fn is_misspelling(one: &str, other: &str) -> bool {
     let [one, other] = [one, other].map(|name| name.to_lowercase().replace(['_', '-'], ""));
     let [stem, other_stem] = [&one, &other].map(|name| name.replace(|c: char| c.is_ascii_digit(), ""));
-    let slips = (one.len().min(other.len()) / 4).min(2);
+    // Two slips turn `password` into `passport`.
+    let slips = match one.len().min(other.len()) {
+        0..4 => 0,
+        4..12 => 1,
+        _ => 2,
+    };
     one == other
         || (stem != other_stem
             && one.len().abs_diff(other.len()) <= slips

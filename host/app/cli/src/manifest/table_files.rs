@@ -72,6 +72,9 @@ pub(super) fn select(
     server: &TableList,
     artifact_bytes: u64,
 ) -> anyhow::Result<Vec<Bytes>> {
+    for file in &mut files {
+        file.table.format = file.options(server).format_of(file.path, &file.bytes).map(str::to_owned);
+    }
     // If the artifacts alone are too large, the server says so.
     let room = server.max_manifest_size.checked_sub(artifact_bytes).filter(|_| server.max_manifest_size > 0);
     let mut excess = files.iter().map(TableFile::size).sum::<u64>().saturating_sub(room.unwrap_or(u64::MAX));
@@ -113,20 +116,24 @@ impl TableFile<'_> {
         self.bytes.len() as u64
     }
 
-    /// Returns whether the server's active version has the rows of the file.
-    fn is_active(&self, server: &TableList) -> bool {
+    fn options<'a>(&'a self, server: &'a TableList) -> FileOptions<'a> {
         let ManifestTable { name, key, format, encoding, columns, .. } = &*self.table;
-        let Some(active) = server.tables.iter().find(|it| it.name == *name && it.problem.is_none()) else {
-            return false;
-        };
-        let options = FileOptions {
-            key: key.as_deref().unwrap_or_default(),
+        FileOptions {
+            key: key.as_deref().unwrap_or_else(|| crate::table_file::key_of(server, name)),
             format: format.as_deref(),
             encoding: encoding.as_deref(),
             columns: columns.as_deref(),
             max_bytes: server.max_size,
+        }
+    }
+
+    /// Returns whether the server's active version has the rows of the file.
+    fn is_active(&self, server: &TableList) -> bool {
+        let Some(active) = server.tables.iter().find(|it| it.name == self.table.name && it.problem.is_none())
+        else {
+            return false;
         };
-        Table::parse(&self.bytes, options)
+        Table::parse(&self.bytes, self.options(server))
             .is_ok_and(|it| weir_registry::digest_of(it.table.content()) == active.active.sha256)
     }
 

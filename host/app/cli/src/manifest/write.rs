@@ -197,7 +197,7 @@ mod tests {
     fn every_field_of_a_binding_survives_a_request_an_export_and_the_configuration_file() {
         let mut keys = BTreeSet::new();
         for mut sent in [
-            json!({ "topic": "persistent://a/b/t", "subscription": "s" }),
+            json!({ "topic": "persistent://a/b/t", "subscription": "s", "sees": "output" }),
             json!({ "pattern": "a/.*", "required": "pii", "except-roles": ["billing"] }),
             json!({ "group": "T@G", "all-consumers": true }),
         ] {

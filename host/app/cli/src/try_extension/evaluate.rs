@@ -102,7 +102,8 @@ impl Evaluator {
             let unmatched = unmatched.map(|(rule, _)| format!("{} matches none of the messages", rule.text));
             filter
                 .warnings(format)
-                .into_iter()
+                .iter()
+                .map(|finding| finding.text().to_owned())
                 .chain(filter.check_schemas(&[schemas]).err())
                 .chain(unmatched)
                 .collect()

@@ -39,11 +39,13 @@ impl FromStr for TableFile {
 impl TableFile {
     pub(super) fn load(&self, host: &Parts) -> anyhow::Result<()> {
         let file = crate::table_file::read(&self.file, MAX_ARTIFACT_SIZE.0)?;
-        put(host, &self.name, &file, &self.key).with_context(|| self.file.display().to_string())
+        let options = FileOptions::new(&self.key, MAX_ARTIFACT_SIZE.0);
+        let options = FileOptions { format: options.format_of(&self.file, &file), ..options };
+        put(host, &self.name, &file, options).with_context(|| self.file.display().to_string())
     }
 }
 
-fn put(host: &Parts, name: &TableName, file: &[u8], key: &str) -> anyhow::Result<()> {
+fn put(host: &Parts, name: &TableName, file: &[u8], options: FileOptions<'_>) -> anyhow::Result<()> {
     if host.registry.table(name.as_str()).is_some() {
         bail!("the table {name} is given twice");
     }
@@ -54,8 +56,8 @@ fn put(host: &Parts, name: &TableName, file: &[u8], key: &str) -> anyhow::Result
         }
         false => text.to_string(),
     };
-    let parsed = Table::parse(file, FileOptions::new(key, MAX_ARTIFACT_SIZE.0))
-        .map_err(|error| anyhow::Error::msg(explain(Reason::of(&error))))?;
+    let parsed =
+        Table::parse(file, options).map_err(|error| anyhow::Error::msg(explain(Reason::of(&error))))?;
     for warning in parsed.warnings.into_iter().map(explain) {
         crate::output::note(&format!("warning: the table {name}, {warning}"));
     }
@@ -80,7 +82,8 @@ impl LocalExtension {
         let configured = self.without_tables(self.message_kind().unwrap_or(Kind::Filter))?;
         for name in self.missing_tables(&configured) {
             let (table, rows) = (admin.table(name.as_str()).await?, admin.table_rows(name.as_str()).await?);
-            put(self.parts(), &name, &rows, table.active.columns.first().map_or("", String::as_str))?;
+            let key = table.active.columns.first().map_or("", String::as_str);
+            put(self.parts(), &name, &rows, FileOptions::new(key, MAX_ARTIFACT_SIZE.0))?;
         }
         Ok(())
     }

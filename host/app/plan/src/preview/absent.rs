@@ -30,7 +30,7 @@ impl Census {
         set.filter_map(|affected| self.check(&affected.binding)).take(MAX_ADVISED_BINDINGS).collect()
     }
 
-    /// A topic that does not exist has a warning instead.
+    /// A topic that does not exist has advice of its own.
     fn check(&self, binding: &Binding) -> Option<String> {
         let (place, existing) = match &binding.target {
             Target::Group(name) => {

@@ -12,7 +12,8 @@ use weir_inspect::{ReplayBatch, ToolError};
 use weir_model::{FilterPreview, PreviewFailure, VerdictCounts};
 use weir_pipeline::SchemaSource;
 use weir_schema::decode::Format;
-use weir_types::{Cell, Field, RuleMatches, TopicName};
+use weir_types::Finding::{Advice, Effect};
+use weir_types::{Cell, Field, Finding, RuleMatches, TopicName};
 
 use super::comparison::Comparison;
 use super::effects::Fate;
@@ -28,13 +29,10 @@ const MAX_REVIEWED_BINDINGS: usize = 1000;
 /// Maximum number of failure reasons that are reported for one filter.
 const MAX_REASONS: usize = 5;
 
-/// Length from which a hidden value in a single key is no coincidence. A shorter one must be in half of the keys.
-const TELLING_KEY_BYTES: usize = 8;
-
 /// What is known of a binding without its messages.
 #[derive(Default)]
 pub(super) struct Review {
-    pub(super) warnings: Vec<String>,
+    pub(super) findings: Vec<Finding>,
     pub(super) overrides: Vec<String>,
     /// Why the review is incomplete.
     pub(super) failure: Option<PlanError>,
@@ -68,7 +66,9 @@ impl Review {
                 let own =
                     affected.pin(planned).filter(|_| !matches!(affected.binding.target, Target::Group(_)));
                 let mut general = own.map(|own| own.warnings(Format::schemaless())).unwrap_or_default();
-                let advice = weir_filter::advice::of_binding(&affected.binding);
+                let advice = Vec::from_iter(
+                    weir_filter::advice::of_binding(&affected.binding).into_iter().map(Advice),
+                );
                 general.retain(|warning| !advice.contains(warning));
                 general.extend(advice);
                 Ok((
@@ -78,7 +78,7 @@ impl Review {
                 ))
             });
         let (general, reads_consumer, others) = local.await?;
-        self.warnings = general;
+        self.findings = general;
         for other in others {
             let classes = Vec::from_iter(other.filters.iter().map(|filter| filter.class.as_str())).join(", ");
             self.overrides.push(format!(
@@ -87,12 +87,12 @@ impl Review {
             ));
         }
         if !binding.except_roles.is_empty() && !instance.has_authentication {
-            self.warnings.push(
+            self.findings.push(Advice(
                 "authentication is off, so a consumer may have no role, and is then not exempt".to_owned(),
-            );
+            ));
         }
         if let Some(gateway) = instance.cluster.gateway() {
-            self.warnings
+            self.findings
                 .extend(super::gateway::warnings(instance, gateway, binding, reads_consumer).boxed().await?);
         }
         Ok(())
@@ -105,7 +105,7 @@ fn reads_consumer(chain: &Pinned) -> bool {
 
 /// Returns what the filters find when they compare themselves with the latest schema of a topic, and the transforms with
 /// all its versions. Blocks.
-pub(super) fn schema_warnings(source: &dyn SchemaSource, topic: &TopicName, chain: &Pinned) -> Vec<String> {
+pub(super) fn schema_warnings(source: &dyn SchemaSource, topic: &TopicName, chain: &Pinned) -> Vec<Finding> {
     let check = || -> Result<_, String> {
         let (general, latest) = (chain.warnings(Format::schemaless()), Format::cached(source.latest(topic)?));
         let mut known = chain.warnings(&latest);
@@ -114,7 +114,7 @@ pub(super) fn schema_warnings(source: &dyn SchemaSource, topic: &TopicName, chai
         for (version, format) in earlier.iter().rev() {
             for warning in chain.warnings(format) {
                 if !known.contains(&warning) {
-                    warnings.push(format!("schema version {version}: {warning}"));
+                    warnings.push(warning.clone().after(&format!("schema version {version}: ")));
                     known.push(warning);
                 }
             }
@@ -124,15 +124,13 @@ pub(super) fn schema_warnings(source: &dyn SchemaSource, topic: &TopicName, chai
     if !chain.reads().contains(&Field::Encoding) {
         return Vec::new();
     }
-    check().unwrap_or_else(|reason| vec![format!("the schema could not be checked: {reason}")])
+    check().unwrap_or_else(|reason| vec![Effect(format!("the schema could not be checked: {reason}"))])
 }
 
 /// What a binding does with a message that reaches it.
 pub(super) struct Observation {
     pub(super) steps: Vec<StepVerdict>,
     pub(super) is_changed: bool,
-    /// The length of the longest value that it hides and the key shows.
-    pub(super) hidden_in_key: usize,
     /// For each property that it reads.
     pub(super) presence: Vec<Presence>,
 }
@@ -161,18 +159,15 @@ pub(super) struct Tally {
 #[derive(Default)]
 struct TopicTally {
     /// About names and types that do not fit the schema or the messages.
-    name_warnings: Vec<String>,
+    name_warnings: Vec<Finding>,
     counts: VerdictCounts,
     last_failure: Option<String>,
-    /// The messages whose key shows a hidden value, and the length of the longest.
-    revealing_keys: u64,
-    longest_in_key: usize,
     /// By the index of their step in the binding.
     matches: BTreeMap<usize, RuleMatches>,
 }
 
 impl Tally {
-    pub(super) fn new(topic: &TopicName, schema_warnings: Vec<String>) -> Self {
+    pub(super) fn new(topic: &TopicName, schema_warnings: Vec<Finding>) -> Self {
         Self {
             topics: [(topic.clone(), TopicTally { name_warnings: schema_warnings, ..TopicTally::default() })]
                 .into(),
@@ -184,7 +179,7 @@ impl Tally {
     pub(super) fn finish(
         &mut self,
         matches: &BTreeMap<usize, RuleMatches>,
-        name_warnings: &BTreeSet<String>,
+        name_warnings: &BTreeSet<Finding>,
     ) {
         for topic in self.topics.values_mut() {
             topic.name_warnings.extend(name_warnings.iter().cloned());
@@ -195,10 +190,6 @@ impl Tally {
 
     pub(super) fn add(&mut self, topic: &str, id: &str, observation: &Observation) {
         Fate::of(&observation.steps).count(&mut self.counts);
-        for own in self.topics.values_mut() {
-            own.revealing_keys += u64::from(observation.hidden_in_key > 0);
-            own.longest_in_key = own.longest_in_key.max(observation.hidden_in_key);
-        }
         self.widen(observation.steps.len(), observation.is_changed, &observation.presence);
         for ((counts, failures), verdict) in self.steps.iter_mut().zip(&observation.steps) {
             Fate::of(std::slice::from_ref(verdict)).count(counts);
@@ -246,16 +237,16 @@ impl Tally {
     }
 
     /// `chain` has only the binding's own filters.
-    pub(super) fn warnings(&self, chain: &Pinned) -> Vec<String> {
+    pub(super) fn warnings(&self, chain: &Pinned) -> Vec<Finding> {
         let mut warnings = Vec::new();
         for (topic, tally) in &self.topics {
             let prefix = if self.topics.len() > 1 { format!("{topic}: ") } else { String::new() };
             let found = tally.name_warnings.iter().cloned().chain(self.topic_warnings(topic, tally));
-            warnings.extend(found.map(|warning| format!("{prefix}{warning}")));
+            warnings.extend(found.map(|warning| warning.after(&prefix)));
         }
         warnings.extend(self.unmatched_anywhere());
         for (name, presence) in properties_read(chain).iter().zip(&self.presence) {
-            warnings.extend(property_warning(name, *presence, self.counts.messages));
+            warnings.extend(property_warning(name, *presence, self.counts.messages).map(Advice));
         }
         // Other consumers may get other verdicts, and the command line reports a class that is missing.
         if !reads_consumer(chain) && chain.versions().iter().all(|version| version.identity.is_some()) {
@@ -264,8 +255,8 @@ impl Tally {
         warnings
     }
 
-    /// Warns if every message of one topic fails, keys show what is hidden, or a rule finds nothing. Copies are no fair sample.
-    fn topic_warnings(&self, topic: &TopicName, tally: &TopicTally) -> Vec<String> {
+    /// Warns if every message of one topic fails, or a rule finds nothing. Copies are no fair sample.
+    fn topic_warnings(&self, topic: &TopicName, tally: &TopicTally) -> Vec<Finding> {
         let (VerdictCounts { messages, failed, .. }, mut warnings) = (tally.counts, Vec::new());
         if holds_copies(topic) && self.topics.len() > 1 {
             return warnings;
@@ -273,16 +264,9 @@ impl Tally {
         if let Some(reason) =
             tally.last_failure.as_ref().filter(|_| failed == messages && self.counts.accepted > 0)
         {
-            warnings.push(format!(
+            warnings.push(Effect(format!(
                 "the binding fails on all of the recent messages ({messages}); the last failure: {reason}"
-            ));
-        }
-        if tally.longest_in_key >= TELLING_KEY_BYTES || tally.revealing_keys * 2 > messages {
-            warnings.push(format!(
-                "the key of {} of the recent messages ({messages}) has a value that the binding hides, and keys are \
-                 delivered unchanged; let the producer use another key",
-                tally.revealing_keys
-            ));
+            )));
         }
         let rules = tally.matches.values().flat_map(RuleMatches::iter);
         for (rule, _) in rules.filter(|(rule, counts)| counts.is_unmatched() && !rule.is_optional) {
@@ -291,41 +275,41 @@ impl Tally {
             } else {
                 ""
             };
-            warnings.push(format!("{}{advice}", unmatched(&rule.text, messages)));
+            warnings.push(Advice(format!("{}{advice}", unmatched(&rule.text, messages))));
         }
         warnings
     }
 
     /// Warns of each optional rule and allowed path that finds nothing on any topic.
-    fn unmatched_anywhere(&self) -> Vec<String> {
+    fn unmatched_anywhere(&self) -> Vec<Finding> {
         let mut sums = BTreeMap::<usize, RuleMatches>::new();
         for (step, matches) in self.topics.values().flat_map(|topic| &topic.matches) {
             sums.entry(*step).or_default().add(matches);
         }
         let rules = sums.values().flat_map(RuleMatches::iter);
         let rules = rules.filter(|(rule, counts)| counts.is_unmatched() && rule.is_optional);
-        rules.map(|(rule, _)| unmatched(&rule.text, self.counts.messages)).collect()
+        rules.map(|(rule, _)| Advice(unmatched(&rule.text, self.counts.messages))).collect()
     }
 
     /// Warns if the filters reject or fail every message, or the transforms change none.
-    fn verdict_warning(&self, chain: &Pinned) -> Option<String> {
+    fn verdict_warning(&self, chain: &Pinned) -> Option<Finding> {
         let VerdictCounts { messages, accepted, rejected, failed, .. } = self.counts;
         if accepted > 0 && chain.transforms() && !self.is_changed {
-            return Some(format!(
+            return Some(Advice(format!(
                 "the binding changes none of the recent messages ({messages}); check it with weir try"
-            ));
+            )));
         }
         if messages == 0 || rejected + failed < messages {
             return None;
         }
         let all = format!("all of the recent messages ({messages})");
-        Some(match self.last_failure.as_ref().filter(|_| failed > 0) {
+        Some(Effect(match self.last_failure.as_ref().filter(|_| failed > 0) {
             None => format!("the binding rejects {all}"),
             Some(reason) if rejected == 0 => {
                 format!("the binding fails on {all}; the last failure: {reason}")
             }
             Some(reason) => format!("the binding rejects or fails on {all}; the last failure: {reason}"),
-        })
+        }))
     }
 }
 

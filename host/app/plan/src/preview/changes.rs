@@ -29,6 +29,8 @@ pub(super) struct Affected {
     pub(super) is_set: bool,
     /// Whether it is a required binding whose filters change, and may then hide less.
     pub(super) may_weaken: bool,
+    /// Whether it is a required binding that is removed, or replaced by one that may hide less.
+    pub(super) loosens: bool,
     /// A required binding can move to other topics.
     former_target: Option<Target>,
     /// See [`Self::pin`].
@@ -74,12 +76,22 @@ impl Changes {
                 || reads_changed_table(&binding);
             if is_set || has_changed_class {
                 let may_weaken = binding.required.is_some()
-                    && before.as_ref().is_some_and(|it| has_changed_class || it.filters != binding.filters);
+                    && before.as_ref().is_some_and(|it| {
+                        has_changed_class || (it.filters != binding.filters && !binding.hides_as_much_as(it))
+                    });
+                let loosens = before.as_ref().is_some_and(|it| {
+                    it.required.is_some() && (it.target != binding.target || !binding.hides_as_much_as(it))
+                });
                 let former_target = before.map(|it| it.target).filter(|it| *it != binding.target);
-                bindings.insert(id, Affected { is_set, may_weaken, former_target, ..Affected::new(binding) });
+                bindings.insert(
+                    id,
+                    Affected { is_set, may_weaken, loosens, former_target, ..Affected::new(binding) },
+                );
             }
         }
-        bindings.extend(old.into_iter().map(|(id, binding)| (id, Affected::new(binding))));
+        bindings.extend(old.into_iter().map(|(id, binding)| {
+            (id, Affected { loosens: binding.required.is_some(), ..Affected::new(binding) })
+        }));
         bindings.retain(|id, _| extent.tenant.is_none() || extent.covers(owner_of(id).as_deref()));
         let has_required = bindings.values().any(|affected| affected.binding.required.is_some());
         let mut behind = if has_required { tables[1].list() } else { Vec::new() };
@@ -131,7 +143,14 @@ impl Changes {
 
 impl Affected {
     fn new(binding: Binding) -> Self {
-        Self { binding, is_set: false, may_weaken: false, former_target: None, pinned: OnceLock::new() }
+        Self {
+            binding,
+            is_set: false,
+            may_weaken: false,
+            loosens: false,
+            former_target: None,
+            pinned: OnceLock::new(),
+        }
     }
 
     /// Returns only this binding's filters, with the classes of `planned`, to ask what they read. Blocks.

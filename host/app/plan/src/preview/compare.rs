@@ -13,15 +13,16 @@ use weir_filter::{
 use weir_inspect::{ReplayBatch, ToolError};
 use weir_schema::decode::Format;
 use weir_table::scope::{self, Lookups};
-use weir_types::{Domain, Field, RuleMatches, TopicName};
+use weir_types::{Domain, Field, Finding, RuleMatches, TopicName};
 
 use super::audiences::{Audience, Finder, Subscription, survey};
 use super::binding::{Observation, Tally, find_properties, properties_read, schema_warnings};
 use super::comparison::Comparison;
 use super::effects::{Effect, Side, summarize};
+use super::leftovers::Leftovers;
 use super::names::Names;
 use super::report::Examined;
-use super::reveal::{hidden_in_keys, reveals};
+use super::reveal::reveals;
 use crate::error::PlanResult;
 use crate::recent::{Item, Scan, with_view};
 
@@ -40,14 +41,16 @@ struct Probe {
     id: BindingId,
     audience: usize,
     steps: Range<usize>,
-    /// The required bindings before it, and those up to and including it.
-    around: [Option<Pinned>; 2],
+    /// The required bindings before it, those up to and including it, and all of them.
+    around: [Option<Pinned>; 3],
     properties: BTreeSet<Arc<str>>,
     /// The matches of its redaction rules in all batches that have been read, by the index of their step in the binding.
     matches: Mutex<BTreeMap<usize, RuleMatches>>,
     unchecked: UncheckedNames,
     /// Those of the batches that may show a mistake in a rule or an unchecked name, if the filters are new to the topic.
     names: Option<Mutex<Names>>,
+    /// Set if it has transforms that are new to the topic.
+    leftovers: Option<Mutex<Leftovers>>,
 }
 
 /// What is kept of a message.
@@ -131,6 +134,7 @@ impl Chains {
                     let is_stored = comparison.tables[0].find(id).is_some_and(|old| {
                         (&old.filters, &old.target) == (&affected.binding.filters, &affected.binding.target)
                     });
+                    let is_new = !is_stored && !holds_copies(topic);
                     let mut unchecked = UncheckedNames::of(&affected.binding);
                     if schemas.latest(topic).is_ok_and(|it| Format::cached(it).shapes()[0].is_some()) {
                         (unchecked.fields, unchecked.compared) = Default::default();
@@ -140,10 +144,11 @@ impl Chains {
                         id: id.clone(),
                         audience: index,
                         steps,
-                        around: [before, through].map(pin),
+                        around: [before, through, side.policy.clone()].map(pin),
                         properties: properties_read(own),
                         matches: Mutex::default(),
-                        names: (!is_stored && !holds_copies(topic)).then(Mutex::default),
+                        names: is_new.then(Mutex::default),
+                        leftovers: (is_new && own.transforms()).then(Mutex::default),
                     });
                     examined
                         .tallies
@@ -205,7 +210,11 @@ impl Chains {
                 {
                     names.lock().add(batch, &input)?;
                 }
-                let hidden_in_keys = hidden_in_keys(batch, &input, &output)?;
+                if let Some(leftovers) = &probe.leftovers {
+                    let (verdicts, last, _) = run(&probe.around[2])?;
+                    let delivered = |row: usize| verdicts[row].iter().all(|it| *it == StepVerdict::Accepted);
+                    leftovers.lock().add(batch, [&input, &output, &last], delivered)?;
+                }
                 for (row, presence) in
                     find_properties(&probe.properties, batch, &input)?.into_iter().enumerate()
                 {
@@ -214,10 +223,9 @@ impl Chains {
                     );
                     if !steps.is_empty() {
                         let is_changed = input.of(row) != output.of(row);
-                        messages[row].observations.push((
-                            number,
-                            Observation { steps, is_changed, hidden_in_key: hidden_in_keys[row], presence },
-                        ));
+                        messages[row]
+                            .observations
+                            .push((number, Observation { steps, is_changed, presence }));
                     }
                 }
             }
@@ -256,19 +264,24 @@ impl Chains {
                 effects,
             ));
         }
-        for Probe { names, matches, .. } in &self.probes {
-            examined
-                .misdirected
-                .extend(names.iter().flat_map(|names| names.lock().misspelt(matches.lock().values())));
-        }
         for Evaluated { location, observations, .. } in messages {
             for (probe, observation) in observations {
                 examined.tallies[probe].1.add(&location.topic, &location.id, &observation);
             }
         }
         for ((_, tally), probe) in examined.tallies.iter_mut().zip(&self.probes) {
-            let warnings = probe.names.as_ref().map(|names| names.lock().warnings(&probe.unchecked));
-            tally.finish(&probe.matches.lock(), &warnings.unwrap_or_default());
+            let (matches, mut findings) = (probe.matches.lock(), BTreeSet::new());
+            if let Some(names) = probe.names.as_ref().map(Mutex::lock) {
+                examined.misdirected.extend(names.misspelt(matches.values()));
+                findings.extend(names.misplaced(matches.values()).into_iter().map(Finding::Effect));
+                findings.extend(names.findings(&probe.unchecked, matches!(probe.id, BindingId::Required(_))));
+            }
+            if let Some(leftovers) = &probe.leftovers {
+                let [certain, doubtful] = leftovers.lock().describe(probe.unchecked.has_allow_list);
+                examined.misdirected.extend(certain);
+                findings.extend(doubtful.into_iter().map(Finding::Advice));
+            }
+            tally.finish(&matches, &findings);
         }
     }
 }

@@ -26,7 +26,10 @@ pub(super) struct Comparison {
 
 impl Comparison {
     pub(super) fn late(&self) -> PlanError {
-        let reason = format!("the preview stopped at the limit of {} s", self.extent.timeout.as_secs());
+        let reason = format!(
+            "the preview stopped at the limit of {} s, which says nothing against the change; try again when weir is less busy, or leave out --strict",
+            self.extent.timeout.as_secs()
+        );
         PlanError::new(ErrorKind::TimedOut, reason)
     }
 

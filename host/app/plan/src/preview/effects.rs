@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 use weir_filter::consumer_filter::ConsumerFilter;
-use weir_filter::{BindingId, Bindings, Chain, OnFailure, PauseReason, Pinned, Policy, StepVerdict};
+use weir_filter::{Binding, BindingId, Bindings, Chain, OnFailure, PauseReason, Pinned, Policy, StepVerdict};
 use weir_model::{MessageSample, SubscriptionChange, VerdictCounts};
 use weir_types::{ClassName, Field, TopicName};
 
@@ -144,10 +144,10 @@ impl Changes {
         (is_kept && !self.classes.contains(&step.class)).then_some(step)
     }
 
-    /// Returns whether the successor of a chain may show more. A paused chain shows nothing, but resuming it reveals nothing
-    /// unless a required binding changes. Any of them counts, because copies follow the bindings of their source.
-    fn may_reveal(&self, old: &Side) -> bool {
-        old.paused.is_none() || self.bindings.values().any(|it| it.binding.required.is_some())
+    /// Returns whether a message may show more after this fate. A pause or a failure shows nothing, but ending it reveals
+    /// nothing unless a required binding is loosened. Any of them counts, because copies follow the bindings of their source.
+    fn may_reveal(&self, old: Fate) -> bool {
+        old.verdict != Verdict::Failed || self.bindings.values().any(|it| it.loosens)
     }
 
     /// Returns whether a step is in a binding that the change is about.
@@ -223,14 +223,13 @@ pub(super) fn summarize<'a>(
     effects: impl Iterator<Item = (&'a str, Effect)>,
 ) -> Summary {
     let [mut broken, mut collateral, mut discarding, mut loosened, mut misled] = <[Blame; 5]>::default();
-    let may_reveal = changes.may_reveal(&sides[0]);
     for (id, Effect { fates: [old, new], changes_content, reveals }) in effects {
         old.count(&mut row.before);
         new.count(&mut row.after);
         let policies = [sides[0].failure_policy(old), sides[1].failure_policy(new)];
         let is_rewritten = changes_content && sides[0].delivers(old) && sides[1].delivers(new);
         row.different += u64::from(old.verdict != new.verdict || is_rewritten || policies[0] != policies[1]);
-        if reveals && may_reveal {
+        if reveals && changes.may_reveal(old) {
             add(&mut row.revealed, id);
         }
         let is_lost = sides[0].delivers(old) && !sides[1].delivers(new);
@@ -286,7 +285,10 @@ pub(super) fn summarize<'a>(
         warnings.push(format!("{} {recent} would show something that is hidden now", row.revealed.messages));
     }
     // Recent messages need not have what the binding hides, and a topic may retain none.
-    let lifted = sides[0].policy.names().filter(|name| sides[1].policy.names().all(|other| other != *name));
+    let is_lifted = |old: &&Arc<Binding>| {
+        sides[1].policy.own_applied().all(|new| new.required != old.required && !new.hides_as_much_as(old))
+    };
+    let lifted = sides[0].policy.own_applied().filter(is_lifted).filter_map(|old| old.required.as_ref());
     for name in lifted.filter(|_| row.revealed.messages == 0) {
         warnings.push(format!("the required binding {name} would no longer apply"));
     }

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use weir_filter::{Binding, OnFailure, Target};
 use weir_pulsar_gateway::Gateway;
-use weir_types::TopicName;
+use weir_types::Finding::{Advice, Effect};
+use weir_types::{Finding, TopicName};
 
 use crate::context::Instance;
 use crate::error::{ErrorKind, PlanError, PlanResult};
@@ -24,18 +25,18 @@ pub(crate) async fn warnings(
     gateway: &Gateway,
     binding: &Binding,
     reads_consumer: bool,
-) -> PlanResult<Vec<String>> {
+) -> PlanResult<Vec<Finding>> {
     let mut warnings = Vec::new();
     if let Target::Group(_) = binding.target {
         return Ok(warnings);
     }
-    warnings.extend(reads_consumer.then(|| ROUTING.to_owned()));
+    warnings.extend(reads_consumer.then(|| Effect(ROUTING.to_owned())));
     let named = named_topic(&binding.target);
     let (checked, of_settings) = tokio::join!(
         tokio::time::timeout(TIMEOUT, check_quarantines(instance, gateway, binding, &mut warnings)),
         gateway.delivery_warnings(named.as_ref()),
     );
-    warnings.extend(of_settings);
+    warnings.extend(of_settings.into_iter().map(Advice));
     let late = PlanError::new(ErrorKind::TimedOut, "the cluster's admin API did not answer in time");
     if let Err(error) = checked.unwrap_or(Err(late)) {
         let suffix = TopicName::DEAD_LETTER_SUFFIX;
@@ -44,7 +45,7 @@ pub(crate) async fn warnings(
         if warnings.is_empty() {
             return Err(PlanError { reason, ..error });
         }
-        warnings.push(reason);
+        warnings.push(Effect(reason));
     }
     Ok(warnings)
 }
@@ -54,7 +55,7 @@ async fn check_quarantines(
     instance: &Instance,
     gateway: &Gateway,
     binding: &Binding,
-    warnings: &mut Vec<String>,
+    warnings: &mut Vec<Finding>,
 ) -> PlanResult<()> {
     if !matches!(binding.on_failure, OnFailure::Withhold | OnFailure::Discard) {
         return Ok(());
@@ -68,7 +69,9 @@ async fn check_quarantines(
     }
     topics.dedup_by_key(|topic| topic.namespace());
     for topic in &topics {
-        warnings.extend(gateway.quarantine_warnings(topic, binding.subscription.as_deref()).await);
+        warnings.extend(
+            gateway.quarantine_warnings(topic, binding.subscription.as_deref()).await.into_iter().map(Effect),
+        );
     }
     Ok(())
 }

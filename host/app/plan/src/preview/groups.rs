@@ -125,12 +125,7 @@ fn compare(comparison: &Comparison, worker: &mut Worker, name: &str, sample: &Sa
         tally.add(
             topic,
             message,
-            &Observation {
-                steps: steps[first..].to_vec(),
-                is_changed: false,
-                hidden_in_key: 0,
-                presence: Vec::new(),
-            },
+            &Observation { steps: steps[first..].to_vec(), is_changed: false, presence: Vec::new() },
         );
     }
     Examined { summaries: vec![summary], tallies: vec![(id, tally)], ..Examined::default() }

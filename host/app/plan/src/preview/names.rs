@@ -1,6 +1,6 @@
 //! The names in recent messages, and those of a binding that look like mistakes beside them.
 //!
-//! A name that is only absent may be rare or new, so a finding needs the evidence of another one.
+//! A name that is only absent may be rare or new, so it gets only advice.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,8 @@ use weir_filter::advice::UncheckedNames;
 use weir_inspect::{ReplayBatch, ToolError};
 use weir_schema::decode::{PayloadRead, equals_ignoring_case};
 use weir_text::is_misspelling;
-use weir_types::{Field, JsonType, RuleMatches};
+use weir_types::Finding::{Advice, Effect};
+use weir_types::{Field, Finding, JsonType, RuleMatches};
 
 use crate::recent::with_view;
 
@@ -74,26 +75,65 @@ impl Names {
         self.0.len() >= MAX_NAMES
     }
 
-    /// Returns the name that the messages have in place of an absent one, unless `is_named` knows it too.
-    fn instead_of(&self, absent: &str, is_named: impl Fn(&str) -> bool) -> Option<&String> {
-        if self.0.keys().any(|name| slips(absent, name) == Some(0)) {
-            return None;
-        }
-        self.0.keys().find(|name| slips(absent, name) == Some(1) && !is_named(name))
+    /// Returns the names that the messages have in place of an absent one.
+    fn similar(&self, absent: &str) -> Vec<&String> {
+        let is_absent = self.0.keys().all(|name| slips(absent, name) != Some(0));
+        self.0.keys().filter(|name| is_absent && slips(absent, name) == Some(1)).collect()
     }
 
-    /// Describes the names in whose place the messages have a similar one, and the fields that always have another type.
-    pub(super) fn warnings(&self, own: &UncheckedNames) -> BTreeSet<String> {
+    /// Returns the first of those that `is_named` does not know.
+    fn instead_of(&self, absent: &str, is_named: impl Fn(&str) -> bool) -> Option<&String> {
+        self.similar(absent).into_iter().find(|name| !is_named(name))
+    }
+
+    /// Returns a name that is an absent one with more or fewer parents, or as a property instead of a field.
+    fn elsewhere(&self, absent: &str) -> Option<&String> {
+        let absent = absent.replace("[*]", "");
+        let ends_with = |long: &str, short: &str| {
+            long.trim_prefix(PROPERTY)
+                .strip_suffix(short.trim_prefix(PROPERTY))
+                .is_some_and(|it| it.is_empty() || it.ends_with('.'))
+        };
+        // `payload` is CEL's word, which a rule does not have.
+        let is_moved =
+            |name: &&String| ends_with(name, &absent) || absent.strip_prefix("payload.") == Some(name);
+        self.0.keys().find(is_moved).filter(|_| !self.0.contains_key(&absent))
+    }
+
+    /// Describes the names that the messages lack, and the fields that always have another type.
+    pub(super) fn findings(&self, own: &UncheckedNames, is_required: bool) -> BTreeSet<Finding> {
         let mut warnings = BTreeSet::new();
         // A name that was not kept would look absent.
         if self.is_full() {
             return warnings;
         }
         let fields = Vec::from_iter(own.fields.iter().map(without_items));
-        for field in &fields {
-            if let Some(similar) = self.instead_of(field, |name| fields.iter().any(|it| it == name)) {
-                warnings.insert(format!("no recent message has payload.{field}, but there is {similar:?}"));
+        let has_fields = self.0.keys().any(|name| !name.starts_with(PROPERTY));
+        for (field, read) in
+            fields.iter().zip(&own.fields).filter(|(it, _)| !it.is_empty() && !self.0.contains_key(*it))
+        {
+            // `in` may look for an item of a list.
+            let parent = field.rsplit_once('.').and_then(|(parent, _)| self.0.get(parent));
+            if parent.is_some_and(|types| !types.contains(&None)) {
+                continue;
             }
+            let absent = format!("no recent message has payload.{field}");
+            warnings.extend(
+                match (
+                    self.instead_of(field, |name| fields.iter().any(|it| it == name)),
+                    self.elsewhere(field),
+                ) {
+                    // A required filter would let through what it is meant to hide.
+                    (_, Some(other)) if is_required => {
+                        Some(Effect(format!("{absent}, but there is {other:?}")))
+                    }
+                    (Some(other), _) | (_, Some(other)) => {
+                        Some(Advice(format!("{absent}, but there is {other:?}")))
+                    }
+                    // Any item may be the value of a map, whose key is part of its name.
+                    (None, None) => (has_fields && !read.path.contains(&None)).then_some(Advice(absent)),
+                },
+            );
         }
         for (read, expected) in &own.compared {
             let field = without_items(read);
@@ -101,9 +141,9 @@ impl Names {
                 && !own.compared.contains(&(read.clone(), *found))
             {
                 let [found, expected] = [found, expected].map(|it| format!("{it:?}").to_lowercase());
-                warnings.insert(format!(
+                warnings.insert(Effect(format!(
                     "payload.{field} is a {found} in all recent messages, and is compared with a {expected}; correct the literal, or convert the field"
-                ));
+                )));
             }
         }
         let is_allowed = |name: &str| {
@@ -114,27 +154,48 @@ impl Names {
         };
         for (name, _) in &own.allowed_properties {
             if let Some(similar) = self.instead_of(&format!("{PROPERTY}{name}"), is_allowed) {
-                warnings.insert(format!(
+                warnings.insert(Advice(format!(
                     "no recent message has the allowed property {name:?}, but there is the {similar}, which would be removed"
-                ));
+                )));
             }
         }
         warnings
     }
 
-    /// Describes each rule that must match, but finds only a similar name, for which there is no other rule.
+    /// Describes each rule that must match, but finds only a similar name.
     pub(super) fn misspelt<'a>(&self, steps: impl Iterator<Item = &'a RuleMatches>) -> Vec<String> {
-        let rules = Vec::from_iter(steps.flat_map(RuleMatches::iter));
-        let has_rule = |name: &str| {
-            rules.iter().any(|(rule, counts)| counts.matches > 0 && slips(&rule.text, name) == Some(0))
-        };
-        let absent = rules.iter().filter(|(rule, counts)| !rule.is_optional && counts.matches == 0);
-        let described = absent.filter_map(|(rule, _)| {
-            let similar = self.instead_of(&rule.text, has_rule)?;
-            Some(format!("no recent message has {}, but there is {similar:?}", rule.text))
-        });
-        described.collect()
+        describe_absent(steps, |rule| {
+            let mut similar = self.similar(rule);
+            // A singular and its plural are often both fields.
+            similar.retain(|name| slips(rule.trim_suffix('s'), name.trim_suffix('s')) != Some(0));
+            similar
+        })
     }
+
+    /// Describes each rule that must match, but whose name the messages have only in another place.
+    pub(super) fn misplaced<'a>(&self, steps: impl Iterator<Item = &'a RuleMatches>) -> Vec<String> {
+        describe_absent(steps, |rule| self.elsewhere(rule).into_iter().collect())
+    }
+}
+
+/// Describes each rule that must match and does not, if there is no other rule for one of its `candidates`.
+fn describe_absent<'a, 'n>(
+    steps: impl Iterator<Item = &'a RuleMatches>,
+    candidates: impl Fn(&str) -> Vec<&'n String>,
+) -> Vec<String> {
+    let rules = Vec::from_iter(steps.flat_map(RuleMatches::iter));
+    let has_rule = |name: &str| {
+        rules.iter().any(|(rule, counts)| counts.matches > 0 && slips(&rule.text, name) == Some(0))
+    };
+    let absent = rules.iter().filter(|(rule, counts)| !rule.is_optional && counts.matches == 0);
+    let described = absent.filter_map(|(rule, _)| {
+        let other = candidates(&rule.text).into_iter().find(|name| !has_rule(name))?;
+        Some(format!(
+            "no recent message has {}, but there is {other:?} (if that is another field, set \"optional\": true in the rule)",
+            rule.text
+        ))
+    });
+    described.collect()
 }
 
 fn without_items(read: &PayloadRead) -> String {
@@ -189,19 +250,17 @@ mod tests {
             (allow(serde_json::json!({ "allow-properties": ["Region"] })), "there is the property region"),
             (allow(serde_json::json!({ "allow-properties": ["Region"], "ignore-case": true })), ""),
             (allow(serde_json::json!({ "allow-properties": ["region", "regions", "trace-id"] })), ""),
-            (
-                cel(
-                    "!has(payload.error) && payload.priority != 9 && payload.note != 'a' && payload.size == 2",
-                ),
-                "",
-            ),
+            (cel("payload.priority != 9 && payload.note != 'a' && payload.size == 2"), ""),
             (cel("string(payload.priority) == '9' && int(payload.id) > 1 && 'a' in payload.tags"), ""),
-            (cel("payload.id == 7 || payload.id == '7' || has(payload.deleted) || has(payload.Deleted)"), ""),
+            (cel("payload.id == 7 || payload.id == '7' || has(payload.deleted)"), ""),
+            (cel("!has(payload.error)"), "no recent message has payload.error"),
+            (cel("!has(payload.price)"), "but there is \"items.price\""),
         ] {
             let binding = serde_json::json!({ "topic": "t", "filters": [filter], "origin": "rest" });
-            let warnings = names.warnings(&UncheckedNames::of(&serde_json::from_value(binding).unwrap()));
+            let warnings =
+                names.findings(&UncheckedNames::of(&serde_json::from_value(binding).unwrap()), false);
             assert_eq!(warnings.len(), usize::from(!expected.is_empty()), "{filter}: {warnings:?}");
-            assert!(warnings.iter().all(|it| it.contains(expected)), "{filter}: {warnings:?}");
+            assert!(warnings.iter().all(|it| it.text().contains(expected)), "{filter}: {warnings:?}");
         }
     }
 
@@ -220,6 +279,7 @@ mod tests {
             ("billing.zip", "shipping.zip", None),
             ("phone2", "phone1", None),
             ("zip", "vip", None),
+            ("password", "passport", None),
         ] {
             assert_eq!(slips(rule, name), expected, "{rule} and {name}");
         }

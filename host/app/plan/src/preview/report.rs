@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use weir_filter::{BindingId, Target};
 use weir_model::{ChangePreview, SubscriptionChange, VerdictChange};
-use weir_types::{Domain, TopicName};
+use weir_types::{Domain, Finding, TopicName};
 
 use super::absent::Census;
 use super::binding::{Review, Tally};
@@ -43,6 +43,8 @@ pub(crate) struct Report {
     pub(super) examined: usize,
     pub(super) census: Census,
     pub(super) missing: BTreeMap<TopicName, PlanError>,
+    /// The bindings that are set for a pattern which covers no topic.
+    pub(super) unmatched: Vec<BindingId>,
     warnings: Remarks,
     unintended_rejects: Remarks,
     misdirected: Remarks,
@@ -101,16 +103,21 @@ impl Report {
 
     /// Adds the warnings about each binding, and completes the preview.
     pub(super) fn finish(&mut self, changes: &Changes, mut reviews: BTreeMap<BindingId, Review>) {
-        let [mut mistakes, mut overrides, mut unreviewed] = <[Remarks; 3]>::default();
+        let [mut mistakes, mut advice, mut overrides, mut unreviewed] = <[Remarks; 4]>::default();
         let is_complete = self.gaps.texts.is_empty();
         // The size is bounded, so missing topics must not displace what the messages show.
         let mut absent = Remarks::default();
         for (id, affected) in &changes.bindings {
             let (scope, mut review) = (affected.binding.scope(), reviews.remove(id).unwrap_or_default());
             if let (Some(tally), Some(Some(own))) = (self.tallies.get(id), affected.pinned.get()) {
-                review.warnings.extend(tally.warnings(own));
+                review.findings.extend(tally.warnings(own));
             }
-            review.warnings.into_iter().for_each(|text| mistakes.add(&scope, text));
+            for finding in review.findings {
+                match finding {
+                    Finding::Effect(text) => mistakes.add(&scope, text),
+                    Finding::Advice(text) => advice.add(&scope, text),
+                }
+            }
             review.overrides.into_iter().for_each(|text| overrides.add(&scope, text));
             if let Some(error) = review.failure {
                 unreviewed.add(&scope, error.reason);
@@ -118,6 +125,7 @@ impl Report {
             let missing = match &affected.binding.target {
                 Target::Topic(topic) => self.missing.get(topic).cloned(),
                 Target::Pattern(_) if is_complete && !self.verdicts.contains_key(id) => {
+                    self.unmatched.extend(affected.is_set.then(|| id.clone()));
                     Some(PlanError::not_found(
                         "no persistent topic matches the pattern, or more specific bindings apply to all that do",
                     ))
@@ -142,8 +150,8 @@ impl Report {
         let named = |subjects: &str, text: &str| format!("{subjects}: {text}");
         let of_binding =
             |subjects: &str, text: &str| if is_single { text.to_owned() } else { named(subjects, text) };
-        self.preview.warnings =
-            [self.warnings.lines(named), mistakes.lines(of_binding), absent.lines(of_binding)].concat();
+        self.preview.warnings = [self.warnings.lines(named), mistakes.lines(of_binding)].concat();
+        self.preview.advice = [advice.lines(of_binding), absent.lines(of_binding)].concat();
         self.preview.unintended_rejects = self.unintended_rejects.lines(named);
         self.preview.misdirected = self.misdirected.lines(named);
         self.preview.overrides = overrides.lines(of_binding);

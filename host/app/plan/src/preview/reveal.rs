@@ -1,19 +1,15 @@
-//! Whether a message shows something after a change that transforms hide before it, or shows it in its key.
+//! Whether a message shows something after a change that transforms hide before it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
-use weir_filter::Rewrites;
-use weir_inspect::{ReplayBatch, ToolError};
-use weir_types::{Field, Messages, Rewrite};
-
-use crate::recent::with_view;
+use weir_types::{Messages, Rewrite};
 
 /// Length from which equal texts are not taken for a coincidence.
-const TELLING_CHARS: usize = 4;
+pub(super) const TELLING_CHARS: usize = 4;
 
 /// The plain values of a message, by path.
-type Leaves = BTreeMap<String, String>;
+pub(super) type Leaves = BTreeMap<String, String>;
 
 /// Compares a message after three `rewrites`: the most that the caller may see, the present output and the planned one.
 /// The view has the payload and its encoding.
@@ -42,71 +38,12 @@ pub(super) fn reveals(
     shows_more(&leaves)
 }
 
-fn property_leaves(properties: &[(&str, &str)], rewrite: &Rewrite) -> Leaves {
+pub(super) fn property_leaves(properties: &[(&str, &str)], rewrite: &Rewrite) -> Leaves {
     let all = rewrite.all_properties(properties.iter().copied()).into_iter();
     all.map(|(name, value)| (format!("property {name}"), value.to_owned())).collect()
 }
 
-/// Returns for each message the length of the longest value that its key has, and that `input` shows but `output` does
-/// not. It is 0 if there is none.
-pub(super) fn hidden_in_keys(
-    batch: &ReplayBatch,
-    input: &Rewrites,
-    output: &Rewrites,
-) -> Result<Vec<usize>, ToolError> {
-    let messages = batch.messages() as usize;
-    if (0..messages).all(|row| input.of(row) == output.of(row)) {
-        return Ok(vec![0; messages]);
-    }
-    with_view(batch, &[Field::Key, Field::Payload, Field::Encoding].into(), |view| {
-        let longest = |(row, properties): (u32, Vec<(&str, &str)>)| {
-            let key = decoded_values(view, row, Part::Key, Leaves::new());
-            if key.is_empty() {
-                return 0;
-            }
-            let [before, after] = [input, output].map(|rewrites| {
-                let rewrite = rewrites.of(row as usize);
-                decoded_values(
-                    &view.rewritten([(row, rewrite)]),
-                    0,
-                    Part::Payload,
-                    property_leaves(&properties, rewrite),
-                )
-            });
-            let shown =
-                before.difference(&after).filter(|hidden| key.iter().any(|key| has_word(key, hidden)));
-            shown.map(String::len).max().unwrap_or(0)
-        };
-        (0..).zip(batch.properties()).map(longest).collect()
-    })
-}
-
-#[derive(Clone, Copy, PartialEq)]
-enum Part {
-    Payload,
-    Key,
-}
-
-/// Returns the plain values of a part of a message, together with those of `leaves`.
-fn decoded_values(view: &Messages<'_>, row: u32, part: Part, mut leaves: Leaves) -> BTreeSet<String> {
-    if let Ok(texts) = view.decode_to_json(row, [part == Part::Payload, part == Part::Key])
-        && let Ok(value) = serde_json::from_str(&texts.concat())
-    {
-        flatten(String::new(), value, &mut leaves);
-    }
-    leaves.into_values().filter(|value| value != "{}").collect()
-}
-
-/// Returns whether a key is a value, or has it between separators.
-fn has_word(key: &str, value: &str) -> bool {
-    let is_separate = |(start, _): (usize, &str)| {
-        !key[..start].ends_with(char::is_alphanumeric)
-            && !key[start + value.len()..].starts_with(char::is_alphanumeric)
-    };
-    key == value || (value.len() >= TELLING_CHARS && key.match_indices(value).any(is_separate))
-}
-
-fn flatten(path: String, value: Value, leaves: &mut Leaves) {
+pub(super) fn flatten(path: String, value: Value, leaves: &mut Leaves) {
     // The keys of a map can be what its removal hides.
     if !path.is_empty() && value.as_object().is_some_and(|fields| !fields.is_empty()) {
         leaves.insert(path.clone(), "{}".to_owned());
@@ -114,7 +51,7 @@ fn flatten(path: String, value: Value, leaves: &mut Leaves) {
     match value {
         Value::Null => {}
         Value::Object(fields) => {
-            fields.into_iter().for_each(|(name, value)| flatten(format!("{path}{name:?}"), value, leaves));
+            fields.into_iter().for_each(|(name, value)| flatten(step(&path, &name), value, leaves));
         }
         Value::Array(items) => items
             .into_iter()
@@ -122,6 +59,15 @@ fn flatten(path: String, value: Value, leaves: &mut Leaves) {
             .for_each(|(index, item)| flatten(format!("{path}[{index}]"), item, leaves)),
         Value::String(text) => leaves.extend([(path, text)]),
         Value::Bool(_) | Value::Number(_) => leaves.extend([(path, value.to_string())]),
+    }
+}
+
+/// Returns a path as a rule writes it.
+fn step(path: &str, name: &str) -> String {
+    match name.chars().all(|next| next.is_alphanumeric() || "_-".contains(next)) {
+        true if path.is_empty() => name.to_owned(),
+        true => format!("{path}.{name}"),
+        false => format!("{path}[{name:?}]"),
     }
 }
 

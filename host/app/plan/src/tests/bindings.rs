@@ -39,7 +39,7 @@ fn binding_that_cannot_hold_is_refused() {
 }
 
 #[test]
-fn expression_is_checked_against_the_partitions_and_the_schema_of_its_topics() {
+fn expression_is_checked_against_the_schema_of_its_topics() {
     let site = Site::new();
     drop(site.cluster.topic("acme/shop/orders"));
     drop(site.cluster.topic("acme/shop/parts-partition-0"));
@@ -48,12 +48,18 @@ fn expression_is_checked_against_the_partitions_and_the_schema_of_its_topics() {
             super::binding(&json!({ "pattern": "acme/shop/.*", "filters": [super::cel(expression)] }));
         site.runtime.block_on(crate::expressions::check(site.instance(), &binding))
     };
-    assert_refused(check("topic != 'persistent://acme/shop/parts'"), Invalid, "topic.matches");
-    check("topic != 'persistent://acme/shop/orders'").unwrap();
+    check("topic != 'persistent://acme/shop/parts' && topic != 'orders'").unwrap();
+    let quoted = "payload >= '2025-06-01T00:00:00Z'";
+    assert_refused(check(quoted), Invalid, "write timestamp(\"2025-06-01T00:00:00Z\")");
+    check(
+        "payload == '2025-06-01T00:00:00Z' || payload > '2025-06-01' || event_time > '2025-06-01T00:00:00Z'",
+    )
+    .unwrap();
     for (kind, is_refused) in
         [(SchemaKind::Instant, true), (SchemaKind::Timestamp, false), (SchemaKind::Int64, false)]
     {
         *site.cluster.schema.lock() = Some(Arc::new(Schema { kind, ..Schema::default() }));
         assert_eq!(check("int(payload) > 5").is_err(), is_refused, "{kind}");
+        assert_eq!(check(quoted).is_err(), kind == SchemaKind::Int64, "{kind}");
     }
 }

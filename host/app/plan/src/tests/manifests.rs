@@ -281,9 +281,10 @@ fn warning_prevents_only_a_strict_apply() {
 fn expression_that_misleads_is_refused_unless_it_is_stored() {
     let manifest = |binding: &Value| json!({ "bindings": [binding] });
     let site = Site::new();
-    for (expression, reason) in
-        [("int(timestamp(5)) == 5000", "seconds in standard CEL"), ("topic != 'orders'", "topic.matches")]
-    {
+    for (expression, reason) in [
+        ("int(timestamp(5)) == 5000", "seconds in standard CEL"),
+        ("payload.at < '2025-06-01T00:00:00Z'", "write timestamp("),
+    ] {
         let misleading = bound(cel(expression));
         assert_refused(site.apply(&Options::default(), &manifest(&misleading)), Invalid, reason);
         let of_class = json!({ "extensions": [configured("weir.Cel", expression)] });
@@ -291,7 +292,6 @@ fn expression_that_misleads_is_refused_unless_it_is_stored() {
         let stored = Site::with_bindings(&[binding(&misleading)]);
         stored.apply(&Options::default(), &manifest(&with(misleading, "on-failure", "pause"))).unwrap();
     }
-    site.bind(&json!({ "group": "Orders@g", "filters": [cel("topic != 'Refunds'")] }));
     for advised in ["timestamp(5) * 1 == 5000", "(timestamp(5) - timestamp(0)).getSeconds() == 5"] {
         site.apply(&Options::default(), &manifest(&bound(cel(advised)))).unwrap();
     }

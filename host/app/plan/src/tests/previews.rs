@@ -78,13 +78,10 @@ fn likely_mistake_gets_a_warning() {
         (None, bound(cel(LARGE)), Some("newly fail on 1 ")),
         (Some(bound(cel(LARGE))), with(bound(cel(LARGE)), "on-failure", "discard"), Some("be discarded")),
         (None, bound(json!("demo.Missing")), Some("would pause")),
-        (None, with(bound(cel("true")), "topic", "acme/shop/none"), Some("does not exist")),
-        (None, bound(sql("regoin = 'eu'")), Some("property \"regoin\"")),
-        (None, bound(sql("amount > 1")), Some("payload.amount")),
         // Transforms
         (None, pii(), None),
-        (None, mask("emial", 2), Some("changes none")),
-        (None, mask("emial", 2), Some("matches none")),
+        (None, mask("payload.email", 2), Some("there is \"email\"")),
+        (None, mask("region", 2), Some("there is \"property region\"")),
         (Some(bound(cel(IN_EU))), pii(), None),
         (Some(seeing("output", cel(OF_SHOP))), pii(), Some("newly reject 2 ")),
         (Some(seeing("output", cel("payload.email.indexOf('ann') < 0"))), pii(), Some("newly accept 1 ")),
@@ -101,6 +98,64 @@ fn likely_mistake_gets_a_warning() {
 }
 
 #[test]
+fn advice_is_no_objection() {
+    for (planned, advice) in [
+        (with(bound(cel("true")), "topic", "acme/shop/none"), "does not exist"),
+        (bound(sql("test IS NULL")), "property \"test\""),
+        (bound(sql("amount IS NULL")), "payload.amount"),
+        (bound(cel("!has(payload.emails)")), "but there is \"email\""),
+        (bound(cel("!has(payload.after)")), "no recent message has payload.after"),
+        (bound(cel("properties.region >= '10000'")), "compared as text"),
+        (mask("ssn", 2), "matches none"),
+        (mask("emails", 2), "changes none"),
+    ] {
+        let preview = Site::with_orders(&[]).preview(&planned);
+        assert_mentions(&preview.advice, Some(advice));
+        assert_eq!(preview.objections().chain(&preview.misdirected).count(), 0, "{preview:#?}");
+    }
+}
+
+#[test]
+fn renamed_or_stricter_required_binding_is_no_objection() {
+    let rules = |config: Value| required(json!({ "class": "weir.Redact", "config": config }));
+    let (email, phone) =
+        (json!({ "path": "email", "action": "remove" }), json!({ "path": "phone", "action": "remove" }));
+    let pii = rules(json!({ "fields": [email] }));
+    let renamed = vec![
+        Change::remove(binding(&pii).id()),
+        Change::set(binding(&with(pii.clone(), "required", "privacy"))),
+    ];
+    assert_eq!(
+        Site::with_orders(std::slice::from_ref(&pii)).preview_changes(renamed).objections().count(),
+        0
+    );
+
+    let site = Site::with_orders(&[with(pii.clone(), "on-failure", "pause")]);
+    site.cluster.topic(TOPIC).publish("order-4", "eu", &json!({ "Email": "joe@shop" }));
+    let stricter = rules(json!({ "fields": [email, phone], "ignore-case": true }));
+    assert_mentions(&site.preview(&stricter).warnings, None);
+    assert_eq!(row(&site.preview(&rules(json!({ "fields": [phone] }))), "s").revealed.messages, 4);
+    site.cluster.topic(TOPIC).entries.clear();
+    assert_mentions(&site.preview(&stricter).unexamined, None);
+}
+
+#[test]
+fn required_binding_whose_pattern_misses_its_topics_needs_force() {
+    for (pattern, meant) in [
+        ("ord.*", Some("write acme/shop/ord.*")),
+        ("shop/ord.*", Some("write acme/shop/ord.*")),
+        ("acme/shop/ord*", Some("write acme/shop/ord.*")),
+        ("acme/shop/new.*", None),
+    ] {
+        let binding = json!({ "required": "pii", "pattern": pattern, "filters": [cel("true")] });
+        assert_mentions(&Site::with_orders(&[]).preview(&binding).misdirected, meant);
+    }
+    let mut site = Site::with_orders(&[]);
+    site.requester.instance.is_rocketmq_gateway_only = true;
+    assert_mentions(&site.preview(&mask("email", 2)).misdirected, Some("only for RocketMQ"));
+}
+
+#[test]
 fn change_is_refused_if_a_filter_would_read_a_redacted_value() {
     let remove = |key: &str, name: &str| json!({ key: name, "action": "remove" });
     for (filter, rule, is_refused) in [
@@ -110,7 +165,6 @@ fn change_is_refused_if_a_filter_would_read_a_redacted_value() {
         (sql("region = 'eu'"), remove("property", "phone"), false),
         (sql("region = 'eu'"), remove("path", "region"), false),
         (cel(IN_EU), remove("property", "region"), true),
-        (cel("properties.exists(name, name == 'a')"), remove("property", "region"), true),
         (cel(OF_SHOP), remove("path", "email"), true),
         (cel(OF_SHOP), remove("path", "amount"), false),
     ] {
@@ -155,7 +209,8 @@ fn filter_of_an_exempt_role_and_one_that_is_paused_already_refuse_no_change() {
         );
     }
     let site = Site::with_orders(&[pii, own]);
-    site.apply(&Options::default(), &json!({ "bindings": [mask("email", 1)] })).unwrap();
+    site.apply(&Options::default(), &json!({ "bindings": [exempting(mask("email", 1), "billing")] }))
+        .unwrap();
 }
 
 #[test]
@@ -172,10 +227,10 @@ fn only_a_superuser_changes_a_binding_that_sees_the_original() {
         );
         assert_refused(site.dry_run(planned, None), Forbidden, "only a superuser");
     }
-    let of_tenant = json!({ "bindings": [seeing("original", json!("my.Class@acme"))] });
+    let of_tenant = seeing("original", json!("my.Class@acme"));
     assert_refused(
-        Site::with_orders(&[]).apply(&Options::default(), &of_tenant),
-        Invalid,
+        Site::with_orders(&[]).try_bind(&of_tenant),
+        crate::ErrorKind::Malformed,
         "cannot see the original",
     );
 }
@@ -270,12 +325,54 @@ fn paused_retry_topic_reveals_what_the_binding_of_its_source_stops_hiding() {
 }
 
 #[test]
-fn key_that_shows_a_hidden_value_gets_a_warning() {
-    for (key, warning) in [("order-4", None), ("eu/joe@example.com", Some("the key of 1 "))] {
+fn hidden_value_that_stays_visible_needs_force() {
+    type Case = (fn(u32) -> (String, Value), Option<&'static str>);
+    let cases: [Case; 7] = [
+        (
+            |n| (format!("eu/joe{n}@shop"), json!({ "email": format!("joe{n}@shop") })),
+            Some("(7), the key has"),
+        ),
+        (
+            |n| {
+                (
+                    n.to_string(),
+                    json!({ "email": format!("joe{n}@shop"), "log": [format!("by joe{n}@shop.")] }),
+                )
+            },
+            Some("log[*] has"),
+        ),
+        (
+            |n| (n.to_string(), json!({ "email": "joe@shop", "tags": { "user.email": "joe@shop" } })),
+            Some(r#"tags["user.email"] has"#),
+        ),
+        (
+            |n| {
+                (
+                    n.to_string(),
+                    json!({ "email": format!("joe{n}@shop"), "other": format!("billyjoe{n}@shop") }),
+                )
+            },
+            None,
+        ),
+        // Short or constant values.
+        (|n| (n.to_string(), json!({ "email": n.to_string(), "id": n })), None),
+        (|n| (n.to_string(), json!({ "email": format!("n/a {n}"), "note": "n/a 1" })), None),
+        (|n| (n.to_string(), json!({ "id": n, "email": "not provided", "phone": "not provided" })), None),
+    ];
+    for (message, place) in cases {
         let site = Site::with_orders(&[]);
-        site.cluster.topic(TOPIC).publish(key, "eu", &json!({ "email": "joe@example.com" }));
-        assert_mentions(&site.preview(&mask("email", 2)).warnings, warning);
+        (0..4)
+            .map(message)
+            .for_each(|(key, payload)| site.cluster.topic(TOPIC).publish(&key, "eu", &payload));
+        let preview = site.preview(&mask("email", 0));
+        assert_mentions(&preview.misdirected, place);
+        assert!(preview.warnings.is_empty() && !json!(preview).to_string().contains("@shop"), "{preview:#?}");
     }
+
+    // Another required binding hides the other place.
+    let site = Site::with_orders(&[with(mask("copy", 0), "required", "z")]);
+    site.cluster.topic(TOPIC).publish("k", "eu", &json!({ "email": "joe@shop", "copy": "joe@shop" }));
+    assert_mentions(&site.preview(&mask("email", 0)).misdirected, None);
 }
 
 #[test]

@@ -10,11 +10,11 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use tempfile::TempDir;
 use weir_commit::Committer;
-use weir_filter::FilterRef;
+use weir_filter::{Binding, FilterRef, changed_topic_comparison};
 use weir_host::unstable::{Loaded, Opening, Settings};
 use weir_net::FileError;
 use weir_registry::{ConfigCheck, ExtensionInfo, Registry, RejectedFile, WatchOptions};
-use weir_types::{Form, Kind};
+use weir_types::{ClassName, Form, Kind};
 
 use crate::config::{Config, extensions_dir, host_settings};
 
@@ -71,6 +71,24 @@ impl TemporaryHost {
         conflicts
             .map(|reason| format!("delivery would pause, unless the subscription's role is exempt: {reason}"))
             .collect()
+    }
+
+    /// Describes each expression whose comparison of `topic` 2.0.0 may decide in another way. Blocks.
+    pub(super) fn changed_comparisons(&self) -> Vec<String> {
+        let table = self.committer.bindings();
+        let bindings = table.list().into_iter().filter(Binding::has_changed_topic_comparison);
+        let class = ClassName::new("weir.Cel").ok().and_then(|class| {
+            let config = table.extensions().info(&class)?.config;
+            changed_topic_comparison(&class, config.as_ref()).then(|| format!("the configuration of {class}"))
+        });
+        let places = bindings.map(|it| format!("the binding of {}", it.scope())).chain(class);
+        let describe = |place| {
+            format!(
+                "{place} compares topic, which now also equals its short name and its name without the partition; 2.0.0 \
+                 compared only the full name there"
+            )
+        };
+        places.map(describe).collect()
     }
 }
 
@@ -214,6 +232,7 @@ fn check_extensions(config: &Config, directory: TempDir, opening: Opening) -> Dr
     let classes = Some(extensions.list().len());
     let host = TemporaryHost { committer, directory };
     class_report.warnings.extend(host.conflicts());
+    class_report.warnings.extend(host.changed_comparisons());
     let host = (coverage == Coverage::Complete).then_some(host);
     DryRunReport { class_report, rejected, classes, host, checked, not_checked }
 }

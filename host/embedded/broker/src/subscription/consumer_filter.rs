@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 use weir_filter::consumer_filter::{ConsumerFilter, Refusal, check_joining, check_new_expression, text_in};
+use weir_pipeline::SchemaSource as _;
 
 use super::Subscription;
 use super::dispatch_state::DispatchState;
@@ -80,10 +81,12 @@ impl Subscription {
 
 impl TopicCore {
     /// Checks the filter that a client states, if any. `existing` are the properties of the subscription, if that exists.
+    /// `may_be_running` tells that a consumer may have had the filter before it reconnected.
     pub(crate) async fn admit_filter(
         self: &Arc<Self>,
         text: Option<&str>,
         existing: Option<Arc<Properties>>,
+        may_be_running: bool,
     ) -> Result<Option<Arc<ConsumerFilter>>, BrokerError> {
         let is_new = text != existing.as_deref().and_then(text_in);
         let Some(text) = text.map(str::to_owned) else { return Ok(None) };
@@ -93,7 +96,9 @@ impl TopicCore {
                 error
             })?;
             if is_new {
-                check_new_expression(&core.name, &text)?;
+                check_new_expression(&text, || {
+                    core.context.schemas.latest(&core.name).ok().filter(|_| !may_be_running)
+                })?;
             }
             Ok(Some(filter))
         };

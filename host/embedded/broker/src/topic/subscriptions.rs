@@ -122,7 +122,8 @@ impl Topic {
     ) -> Result<Option<Arc<ConsumerFilter>>, BrokerError> {
         let text = stated(&options.subscription_properties, &options.metadata)?;
         let existing = self.subscription_properties(&options.subscription).ok();
-        self.core.admit_filter(text, existing.clone()).await.or_else(|error| {
+        let may_be_running = existing.is_some() || !options.durable;
+        self.core.admit_filter(text, existing.clone(), may_be_running).await.or_else(|error| {
             let stored =
                 self.core.context.consumer_filters.restore(self.name(), &existing.unwrap_or_default());
             stored.filter(|stored| Some(stored.text()) == text).map(Some).ok_or(error)
@@ -162,7 +163,7 @@ impl Topic {
         check_subscription_name(name)?;
         check_properties_of("subscription", &properties)?;
         check_new(&properties)?;
-        let _counted = self.core.admit_filter(text_in(&properties), None).await?;
+        let _counted = self.core.admit_filter(text_in(&properties), None, false).await?;
         if !self.is_persistent() {
             let reason = format!(
                 "cannot create a durable subscription on the non-persistent topic {}; its \
@@ -286,7 +287,7 @@ impl Topic {
         check_new(&properties)?;
         // A missing class is a mistake here, whatever the subscription has had.
         let stored = self.subscription_properties(subscription).ok().filter(|it| text_in(it).is_some());
-        let _counted = self.core.admit_filter(text_in(&properties), stored).await?;
+        let _counted = self.core.admit_filter(text_in(&properties), stored, false).await?;
         let set = move |it: &Subscription| it.set_properties(properties);
         self.change_subscription("writing the properties of a subscription", subscription, set).await
     }

@@ -14,17 +14,24 @@ use super::{Args, CallResult, library, wrong_types};
 use crate::budget;
 use crate::failure::refused;
 use crate::moment::{Moment, Role};
-use crate::time::{self, LIKELY_SECONDS};
-use crate::value::{self, Note, Origin, kind, noted, readings};
+use crate::time;
+use crate::unit::{self, Doubt};
+use crate::value::{self, Note, kind, noted, readings};
 
 type Computed<'v> = Result<Box<dyn Val + 'v>, ExecutionError>;
 
-pub(super) fn binary<'b, 'v, const OPERATOR: char>(args: Args<'b, 'v>) -> CallResult<'b, 'v> {
+/// With `IS_SCALED`, the expression has written or scaled the right operand, so its unit is no matter of doubt.
+pub(super) fn binary<'b, 'v, const OPERATOR: char, const IS_SCALED: bool>(
+    args: Args<'b, 'v>,
+) -> CallResult<'b, 'v> {
     let (left, right) = readings(&*args[0], &*args[1]);
     let result = match (Moment::of(left), Moment::of(right)) {
         (None, None) => plain(OPERATOR, left, right)?,
-        moments if matches!(OPERATOR, '+' | '-') => with_time(OPERATOR, (left, right), moments)?,
-        _ => plain(OPERATOR, &*as_number(left), &*as_number(right))?,
+        moments if matches!(OPERATOR, '+' | '-') => with_time(OPERATOR, (left, right), moments, IS_SCALED)?,
+        (one, other) => {
+            one.into_iter().chain(other).try_for_each(|moment| moment.check_as(Role::Span).map(drop))?;
+            plain(OPERATOR, &*as_number(left), &*as_number(right))?
+        }
     };
     budget::charge_value(&*result)?;
     Ok(CowVal::Owned(result))
@@ -50,7 +57,11 @@ fn with_sign<'v>(
     change: fn(i128) -> i128,
     compute: impl Fn() -> Computed<'v>,
 ) -> Computed<'v> {
-    match Moment::of(operand).map(|moment| Moment { nanos: change(moment.nanos), ..moment }) {
+    let changed = |moment: Moment| {
+        let doubt = moment.doubt.map(|doubt| Doubt { nanos: change(doubt.nanos), ..doubt });
+        Moment { nanos: change(moment.nanos), doubt, ..moment }
+    };
+    match Moment::of(operand).map(changed) {
         Some(moment) if kind(operand) == Kind::Duration => moment.to_native(),
         Some(moment) => Ok(noted(compute()?, Note::Time(moment))),
         None => compute(),
@@ -92,50 +103,60 @@ fn with_time<'v>(
     operator: char,
     (left, right): (&(dyn Val + 'v), &(dyn Val + 'v)),
     moments: (Option<Moment>, Option<Moment>),
+    is_scaled: bool,
 ) -> Computed<'v> {
     let wrong_types = || wrong_types(&operator.to_string(), &[left, right]);
-    let combine = |left: i128, right: i128| {
+    let times = [moments.0.or_else(|| Moment::spelled(left)), moments.1.or_else(|| Moment::spelled(right))];
+    let (moment, number) = match times {
+        [Some(one), Some(other)] => {
+            let sum = combine(operator, [one, other])?;
+            let unit = match (value::is_number(left), value::is_number(right)) {
+                (false, false) if sum.role == Role::Either => return Err(wrong_types()),
+                (false, false) => return sum.to_native(),
+                (true, true) if one.unit != other.unit => NANOS_PER_MILLI,
+                (true, _) => one.unit,
+                (false, true) => other.unit,
+            };
+            let is_double = kind(left) == Kind::Double || kind(right) == Kind::Double;
+            return Ok(Moment { unit, ..sum }.to_number(is_double));
+        }
+        [Some(moment), None] => (moment, right),
+        [None, Some(moment)] => (moment, left),
+        [None, None] => return Err(wrong_types()),
+    };
+    let result = plain(operator, &*as_number(left), &*as_number(right))?;
+    let Some(nanos) = moment.scale(number) else { return Ok(result) };
+    // A number that is added to a point in time is a length.
+    let may_be_point = match moment.role {
+        Role::Instant => operator == '-' && !is_scaled,
+        Role::Span => operator == '+' || times[0].is_none(),
+        Role::Either => false,
+    };
+    let doubt = moment.suggested(number).filter(|_| may_be_point);
+    let number = Moment { nanos, role: unit::role_of(number), doubt, ..moment };
+    let sum = combine(operator, times.map(|time| time.unwrap_or(number)))?;
+    let is_point = moment.role == Role::Instant
+        && (operator == '+' || (is_scaled && number.role == Role::Span && nanos != 0));
+    let role = if is_point { Role::Instant } else { Role::Either };
+    Ok(noted(result, Note::Time(Moment { role, unit: moment.unit, ..sum })))
+}
+
+/// Adds or subtracts two times, and what they may be instead.
+fn combine(operator: char, [left, right]: [Moment; 2]) -> Result<Moment, ExecutionError> {
+    let compute = |(left, left_role): (i128, Role), (right, right_role): (i128, Role)| {
         let nanos = if operator == '+' { left.checked_add(right) } else { left.checked_sub(right) };
         // The margin keeps a change of sign from overflowing.
-        nanos.filter(|nanos| nanos.unsigned_abs() < 1 << 120).ok_or_else(|| refused("a time overflows"))
+        Some((nanos.filter(|nanos| nanos.unsigned_abs() < 1 << 120)?, role(operator, left_role, right_role)))
     };
-    let (moment, number, nanos) =
-        match (moments.0.or_else(|| Moment::spelled(left)), moments.1.or_else(|| Moment::spelled(right))) {
-            (Some(one), Some(other)) => {
-                let (nanos, role) = (combine(one.nanos, other.nanos)?, role(operator, one.role, other.role));
-                let unit = match (value::is_number(left), value::is_number(right)) {
-                    (false, false) if role == Role::Either => return Err(wrong_types()),
-                    (false, false) => return Moment { nanos, role, ..one }.to_native(),
-                    (true, true) if one.unit != other.unit => NANOS_PER_MILLI,
-                    (true, _) => one.unit,
-                    (false, true) => other.unit,
-                };
-                let is_double = kind(left) == Kind::Double || kind(right) == Kind::Double;
-                return Ok(Moment { nanos, unit, role }.to_number(is_double));
-            }
-            (Some(moment), None) => {
-                (moment, right, moment.scale(right).map(|right| combine(moment.nanos, right)))
-            }
-            (None, Some(moment)) => {
-                (moment, left, moment.scale(left).map(|left| combine(left, moment.nanos)))
-            }
-            (None, None) => return Err(wrong_types()),
-        };
-    let is_from_message = value::origin(number).is_some_and(|origin| origin != Origin::Literal);
-    // A number that is added to a point in time is a length.
-    if moment.unit == NANOS_PER_MILLI
-        && (operator == '-' || moment.role == Role::Span)
-        && is_from_message
-        && value::double(number).is_some_and(|it| LIKELY_SECONDS.contains(&it))
-    {
-        return Err(time::unknown_unit());
-    }
-    let result = plain(operator, &*as_number(left), &*as_number(right))?;
-    let role = if operator == '+' && moment.role == Role::Instant { Role::Instant } else { Role::Either };
-    Ok(match nanos.transpose()? {
-        Some(nanos) => noted(result, Note::Time(Moment { nanos, role, ..moment })),
-        None => result,
-    })
+    let (nanos, role) = compute((left.nanos, left.role), (right.nanos, right.role))
+        .ok_or_else(|| refused("a time overflows"))?;
+    let doubt = left.doubt.or(right.doubt).and_then(|Doubt { unit, .. }| {
+        let [left, right] =
+            [left, right].map(|it| it.doubt.map_or((it.nanos, it.role), |doubt| (doubt.nanos, doubt.role)));
+        let (nanos, role) = compute(left, right).filter(|(_, role)| *role != Role::Either)?;
+        Some(Doubt { nanos, role, unit })
+    });
+    Ok(Moment { nanos, role, doubt, ..left })
 }
 
 fn role(operator: char, left: Role, right: Role) -> Role {

@@ -13,9 +13,10 @@ use cel::common::value::{CowVal, Val};
 use super::{Args, CallResult, wrong_types};
 use crate::budget::{self, BYTES_PER_STEP};
 use crate::failure::refused;
-use crate::moment::{Moment, Role};
-use crate::time::{self, LIKELY_SECONDS};
+use crate::moment::{Moment, Role, starts_with_date};
+use crate::unit::Unit;
 use crate::value::{self, Digits, Note, Origin, any_alternative, class, kind, note, readings};
+use crate::{time, topic};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Relation {
@@ -31,13 +32,73 @@ pub(super) fn ordered<'v, const IS_LESS: bool, const OR_EQUAL: bool>(
     right: &(dyn Val + 'v),
 ) -> Result<bool, ExecutionError> {
     match relate(left, right)? {
-        Relation::Ordered(Ordering::Equal) => Ok(OR_EQUAL),
-        Relation::Ordered(order) => Ok(order.is_lt() == IS_LESS),
+        Relation::Ordered(order) => {
+            decide(
+                order,
+                left,
+                right,
+                |order| if order.is_eq() { OR_EQUAL } else { order.is_lt() == IS_LESS },
+            )
+        }
         Relation::Unordered => Ok(false),
         Relation::Unrelated => {
             Err(refused(format!("cannot compare {} and {}", left.get_type().name(), right.get_type().name())))
         }
     }
+}
+
+/// Returns the `result` of two values' order. Fails if they may have been meant as times that give another one.
+#[inline]
+fn decide(
+    order: Ordering,
+    left: &dyn Val,
+    right: &dyn Val,
+    result: impl Fn(Ordering) -> bool,
+) -> Result<bool, ExecutionError> {
+    let differs = |other: Ordering| result(other) != result(order);
+    if let (Some(left), Some(right)) = (value::text(left), value::text(right)) {
+        return match starts_with_date(left)
+            && starts_with_date(right)
+            && order_as_times(left, right).is_some_and(differs)
+        {
+            true => Err(refused(
+                "two times are compared as text, which differs from their order in time; put timestamp(...) around one",
+            )),
+            false => Ok(result(order)),
+        };
+    }
+    match orders_in_other_units(left, right).find(|(other, _)| differs(*other)) {
+        Some((_, unit)) => Err(unit.error()),
+        None => Ok(result(order)),
+    }
+}
+
+/// Returns the order of two texts that start with dates, if they are times and may have another order as text.
+fn order_as_times(left: &str, right: &str) -> Option<Ordering> {
+    fn form(text: &str) -> (usize, Option<&u8>, &str) {
+        let zone = text.rfind(['Z', '+', '-']).filter(|start| *start > "2025-06-01".len());
+        (text.len(), text.as_bytes().get("2025-06-01".len()), zone.map_or("", |start| &text[start..]))
+    }
+    let nanos = |text| Moment::parse_loosely(text).map(|it| it.nanos);
+    if form(left) == form(right) { None } else { Some(nanos(left)?.cmp(&nanos(right)?)) }
+}
+
+#[inline]
+fn orders_in_other_units(left: &dyn Val, right: &dyn Val) -> impl Iterator<Item = (Ordering, &'static Unit)> {
+    let of = |own: &dyn Val, other: &dyn Val| {
+        let time = Moment::of(own)?;
+        Some(time.doubtful_orders(own, other, Moment::of(other).or_else(|| spelled(other))))
+    };
+    let (left, right) = readings(left, right);
+    let reversed =
+        of(right, left).into_iter().flatten().flatten().map(|(order, unit)| (order.reverse(), unit));
+    of(left, right).into_iter().flatten().flatten().chain(reversed)
+}
+
+/// Returns the time that a value spells out in a comparison.
+fn spelled(value: &dyn Val) -> Option<Moment> {
+    let short = |text| Moment::parse_date(text).or_else(|| Moment::parse_span(text));
+    Moment::spelled(value).or_else(|| short(value::text(value)?))
 }
 
 /// `math.least` and `math.greatest`, of a list or of one number.
@@ -51,7 +112,9 @@ pub(super) fn extreme<'b, 'v, const IS_LEAST: bool>(args: Args<'b, 'v>) -> CallR
     for item in items {
         match relate(item, best)? {
             Relation::Ordered(order) if value::is_number(item) => {
-                best = if order.is_ne() && order.is_lt() == IS_LEAST { item } else { best };
+                let is_better =
+                    decide(order, item, best, |order| order.is_ne() && order.is_lt() == IS_LEAST)?;
+                best = if is_better { item } else { best };
             }
             _ => return Err(wrong_types(name, &[best, item])),
         }
@@ -62,7 +125,16 @@ pub(super) fn extreme<'b, 'v, const IS_LEAST: bool>(args: Args<'b, 'v>) -> CallR
 /// Takes time that is linear in the smaller operand.
 pub(super) fn equal<'v>(left: &(dyn Val + 'v), right: &(dyn Val + 'v)) -> Result<bool, ExecutionError> {
     if let Some(order) = plain_order(left, right) {
-        return Ok(order.is_eq());
+        return if value::text(left).is_some() {
+            decide(order, left, right, Ordering::is_eq)
+        } else {
+            Ok(order.is_eq())
+        };
+    }
+    let is_named =
+        |own, name| topic::names(own).zip(value::text(name)).is_some_and(|(all, it)| all.contains(&it));
+    if is_named(left, right) || is_named(right, left) {
+        return Ok(true);
     }
     if let (Some(left), Some(right)) = (left.downcast_ref::<CelList>(), right.downcast_ref::<CelList>()) {
         let pairs = left.iter().zip(right.inner()).map(|(left, right)| equal(&**left, &**right));
@@ -92,7 +164,7 @@ pub(super) fn equal<'v>(left: &(dyn Val + 'v), right: &(dyn Val + 'v)) -> Result
                 "a table's cell is a string; convert it with int(...), double(...) or bool(...)",
             ));
         }
-        Relation::Ordered(order) => order.is_eq(),
+        Relation::Ordered(order) => decide(order, left, right, Ordering::is_eq)?,
         Relation::Unordered => false,
         Relation::Unrelated => kind(left) == kind(right) && left.equals(right),
     };
@@ -191,9 +263,6 @@ fn relate<'v>(left: &(dyn Val + 'v), right: &(dyn Val + 'v)) -> Result<Relation,
 fn relate_time(moment: Moment, is_native: bool, other: &dyn Val) -> Result<Option<Relation>, ExecutionError> {
     let ordered = |nanos: i128| Relation::Ordered(moment.nanos.cmp(&nanos));
     match value::double(other) {
-        Some(number) if moment.expects_millis() && number != 0.0 && number.abs() < LIKELY_SECONDS.end => {
-            Err(time::unknown_unit())
-        }
         _ if value::is_number(other) && !is_native => Ok(None),
         Some(number) if moment.scale(other).is_none() => {
             Ok(Some(0.0.partial_cmp(&number).map_or(Relation::Unordered, Relation::Ordered)))
@@ -202,11 +271,9 @@ fn relate_time(moment: Moment, is_native: bool, other: &dyn Val) -> Result<Optio
         _ => {
             let text = value::text(other);
             let fits = |spelled: &Moment| moment.role == spelled.role || moment.role == Role::Either;
-            let short =
-                || text.and_then(|text| Moment::parse_date(text).or_else(|| Moment::parse_span(text)));
             // Another string, such as "" or "n/a", is simply not that number.
             let is_meant = |text: &str| is_native || text.starts_with(|first: char| first.is_ascii_digit());
-            match (Moment::spelled(other).or_else(short).filter(fits), moment.role) {
+            match (spelled(other).filter(fits), moment.role) {
                 (Some(spelled), _) => Ok(Some(ordered(spelled.nanos))),
                 (None, _) if !text.is_some_and(is_meant) => Ok(None),
                 (None, Role::Span) => {

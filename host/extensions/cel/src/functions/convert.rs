@@ -43,7 +43,11 @@ pub(super) fn number<'b, 'v>(name: &str, operand: &(dyn Val + 'v)) -> CallResult
 
 pub(super) fn string<'b, 'v>(args: Args<'b, 'v>) -> CallResult<'b, 'v> {
     let operand = &*args[0];
-    let text = match all_digits(operand) {
+    // The topic's text has no other names.
+    let topic = || {
+        value::text(operand).filter(|_| matches!(value::note(operand), Some(Note::Topic))).map(str::to_owned)
+    };
+    let text = match all_digits(operand).or_else(topic) {
         Some(digits) => Box::new(CelString::from(digits)),
         None => library("string", exact_integer(operand).as_deref().unwrap_or(value::as_text(operand)))?,
     };

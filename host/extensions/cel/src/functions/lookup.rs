@@ -6,15 +6,14 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use cel::ExecutionError;
-use cel::common::types::{CelList, CelOptional, Kind};
+use cel::common::types::{CelList, CelOptional, CelString, Kind};
 use cel::common::value::{CowVal, Val};
-use weir_types::TopicName;
 
 use super::compare::{equal, plain_order};
 use super::{Args, CallResult, wrong_types};
-use crate::budget;
 use crate::failure::refused;
 use crate::value::{self, alternative, any_alternative, boolean, has_fields, is_null, is_unset, kind};
+use crate::{budget, topic};
 
 type Found<'b, 'v> = Result<Option<&'b (dyn Val + 'v)>, ExecutionError>;
 
@@ -71,24 +70,6 @@ pub(super) fn sorted_member<'b, 'v>(args: Args<'b, 'v>) -> CallResult<'b, 'v> {
     Ok(boolean(found.is_ok()))
 }
 
-/// A Pulsar topic is named in full, without its domain or by its last part, each with or without the partition.
-pub(super) fn names_topic<'b, 'v>(args: Args<'b, 'v>) -> CallResult<'b, 'v> {
-    let (Some(topic), Some(list)) = (value::text(&*args[0]), args[1].downcast_ref::<CelList>()) else {
-        return Ok(boolean(false));
-    };
-    budget::charge(budget::charge_value(&*args[0])?.saturating_mul(list.len()))?;
-    let mut names = list.inner().iter().filter_map(|name| value::text(&**name));
-    let Some(partition) = topic.contains("://").then(|| TopicName::new(topic).ok()).flatten() else {
-        return Ok(boolean(names.any(|name| name == topic)));
-    };
-    let topics = [partition.base(), partition];
-    Ok(boolean(
-        names.any(|name| {
-            topics.iter().any(|it| [it.as_str(), it.without_domain(), it.local()].contains(&name))
-        }),
-    ))
-}
-
 pub(super) fn size<'b, 'v>(args: Args<'b, 'v>) -> CallResult<'b, 'v> {
     let value = if args[0].as_sizer().is_some() { &*args[0] } else { value::as_text(&*args[0]) };
     budget::charge(budget::own_cost(value))?;
@@ -127,8 +108,11 @@ fn find<'b, 'v>(container: &'b (dyn Val + 'v), key: &dyn Val) -> Found<'b, 'v> {
     let map = map.ok_or_else(|| {
         refused(format!("cannot select a field or item of {}", container.get_type().name()))
     })?;
-    match map.get(key).or_else(|error| alternative(key).and_then(|second| map.get(second).ok()).ok_or(error))
-    {
+    let by_other_reading = || match topic::names(key) {
+        Some(names) => names.into_iter().find_map(|name| map.get(&CelString::from(name)).ok()),
+        None => map.get(alternative(key)?).ok(),
+    };
+    match map.get(key).or_else(|error| by_other_reading().ok_or(error)) {
         Ok(CowVal::Borrowed(item)) => Ok(Some(item)),
         Err(ExecutionError::NoSuchKey(_)) => Ok(None),
         _ => Err(wrong_types("[]", &[container, key])),

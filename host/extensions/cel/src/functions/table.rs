@@ -11,11 +11,11 @@ use weir_schema::decode::{BYTES_PER_STEP, Budget, Format, RawMessage, Selection,
 use weir_table::{Cell, Key, Row, scope};
 
 use super::{Args, CallResult};
-use crate::budget;
 use crate::failure::refused;
 use crate::moment::{Moment, Role};
 use crate::payload::to_cel;
 use crate::value::{self, Note, Origin, alternative, boolean, noted};
+use crate::{budget, topic};
 
 /// Whole doubles below this, which is 2 to the power of 24, have not been rounded, even if they were written as floats.
 const EXACT_DOUBLES: f64 = 16_777_216.0;
@@ -47,6 +47,9 @@ fn plain_key<'a>(key: &'a dyn Val) -> Option<Key<'a>> {
 
 /// Returns all readings of a value, such as the number and the symbols of an enum member.
 fn readings<'a>(key: &'a dyn Val) -> Vec<Key<'a>> {
+    if let Some(names) = topic::names(key) {
+        return names.map(Key::Text).into();
+    }
     let mut keys = Vec::new();
     for reading in std::iter::successors(Some(key), |reading| Some(alternative(*reading)? as &dyn Val)) {
         keys.extend(plain_key(reading));

@@ -5,9 +5,11 @@ use std::mem::take;
 use cel::IdedExpr;
 use cel::common::ast::{CallExpr, Expr, ListExpr, operators};
 use cel::common::types::{CelInt, CelString};
+use chrono::DateTime;
 
 use super::tree::{
-    bind, call, common_item_type, is_lookup, metered, method, node, string, string_literal, variable,
+    bind, call, common_item_type, is_lookup, is_ordering, literal, metered, method, node, string,
+    string_literal, variable,
 };
 use super::{ACCUMULATOR, Invalid, Rewriter, Rewritten, Use, literals};
 use crate::check::{self, NAMESPACES, StaticType};
@@ -33,10 +35,6 @@ impl Rewriter {
             ("optMap" | "optFlatMap", [name, _], Some(_)) if variable(name).is_some() => {
                 self.optional_macro(expr)
             }
-            (functions::NAMES_TOPIC, ..) => {
-                self.visit_all(&mut expr.args)?;
-                Ok((Expr::Call(expr), StaticType::Bool))
-            }
             ("table", ..) => Err(super::tables::USAGE.into()),
             ("or" | "orValue", [_], Some(_)) => self.optional_macro(expr),
             (name, ..) if name.starts_with(|first: char| first.is_ascii_alphabetic()) => self.function(expr),
@@ -46,7 +44,11 @@ impl Rewriter {
 
     fn operator(&mut self, mut expr: CallExpr, usage: Use) -> Rewritten {
         let name = expr.func_name.as_str();
-        let is_sorted = name == operators::IN && literals::sort(&mut expr.args[1]);
+        let own = match name {
+            operators::IN if literals::sort(&mut expr.args[1]) => Some(functions::IN_SORTED),
+            operators::SUBSTRACT if is_scaled(&expr.args[1]) => Some(functions::SUBTRACT_SCALED),
+            _ => functions::replacement(name),
+        };
         let item_type = expr.args.last().map_or(StaticType::Unknown, common_item_type);
         let container = if name == operators::IN { Some(1) } else { is_lookup(name).then_some(0) };
         let visit = |(index, arg)| {
@@ -57,6 +59,13 @@ impl Rewriter {
         if name == operators::IN {
             operands[0].unify(item_type)?;
         }
+        if is_ordering(name) && operands.iter().all(|it| matches!(it, StaticType::Text | StaticType::Unknown))
+        {
+            let times = expr.args.iter().filter_map(|arg| Some((arg.id, string_literal(arg)?.to_owned())));
+            self.program
+                .quoted_times
+                .extend(times.filter(|(_, text)| DateTime::parse_from_rfc3339(text).is_ok()));
+        }
         if is_lookup(name) {
             self.program.selected_names.extend(string_literal(&expr.args[1]).map(str::to_owned));
             let args = expr.args.into_iter().map(|arg| arg.expr);
@@ -65,7 +74,7 @@ impl Rewriter {
                 _ => (call(functions::OPTIONAL_LOOKUP, args), static_type),
             });
         }
-        if let Some(own) = if is_sorted { Some(functions::IN_SORTED) } else { functions::replacement(name) } {
+        if let Some(own) = own {
             own.clone_into(&mut expr.func_name);
         }
         Ok((Expr::Call(expr), static_type))
@@ -168,4 +177,9 @@ impl Rewriter {
         let choice = call(operators::CONDITIONAL, [method(optional(), "hasValue"), if_some, if_none]);
         Ok((metered(bind(OPTIONAL, target.expr, choice)), StaticType::Unknown))
     }
+}
+
+/// Returns whether an expression gives a number its unit, by writing it or multiplying it.
+fn is_scaled(node: &IdedExpr) -> bool {
+    literal(node).is_some() || matches!(&node.expr, Expr::Call(call) if call.func_name == operators::MULTIPLY)
 }

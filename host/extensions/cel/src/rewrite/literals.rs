@@ -11,8 +11,9 @@ use cel::common::types::{CelList, CelMap, CelMapKey};
 use cel::common::value::Val;
 use regex_lite::Regex;
 
-use super::tree::literal;
+use super::tree::{literal, string_literal};
 use crate::functions::plain_order;
+use crate::moment::starts_with_date;
 use crate::value::{self, Digits, Note, Origin, noted};
 
 /// For the bits of each positive double in an expression, how it is written, or `None` if that varies.
@@ -80,6 +81,8 @@ fn literal_order(left: &IdedExpr, right: &IdedExpr) -> Option<Ordering> {
 pub(super) fn sort(node: &mut IdedExpr) -> bool {
     let Expr::List(list) = &mut node.expr else { return false };
     let is_sortable = list.optional_indices.is_empty()
+        // A time can equal one that is written in another way.
+        && !list.elements.iter().filter_map(string_literal).any(|text| starts_with_date(text) && text.contains(':'))
         && list.elements.iter().all(|item| literal_order(item, &list.elements[0]).is_some());
     if is_sortable {
         list.elements.sort_by(|left, right| literal_order(left, right).unwrap_or(Ordering::Equal));

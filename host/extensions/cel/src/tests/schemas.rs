@@ -89,9 +89,9 @@ fn json_times_are_read_as_their_producers_write_them() {
     let local = &mut compile("payload.at == '2024-12-31T23:59:00.5'").unwrap();
     assert_fails(run(local, payload, Some(&format("JSON", &record(&fields)))), "not an RFC 3339 time");
     for unclear in [
-        "payload.at > timestamp(0)",
-        "payload.python < publish_time",
-        "publish_time - payload.python < 1",
+        "payload.at > timestamp(1735689000)",
+        "payload.python > publish_time - 3600000",
+        "publish_time - payload.python < 60000",
         "payload.python + duration('1h') > publish_time",
     ] {
         assert_fails(run(&mut compile(unclear).unwrap(), payload, None), "its unit is unknown");

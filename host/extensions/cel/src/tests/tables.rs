@@ -8,6 +8,7 @@ fn with_tables(expression: &str) -> Result<bool, String> {
     let files = [
         ("plans", "ID,Tier,seats\n1,gold,150\n007,Secret,\neu,x,2\n"),
         ("long", r#"{"id":99999999999999999999,"next":[-12345678901234567891]}"#),
+        ("topics", "id,n\norders,1\n"),
         ("typed", "{\"id\":8,\"limit\":9.5,\"tags\":[\"x\"],\"note\":null}"),
     ];
     let parse = |(name, file): (_, &str)| {
@@ -31,6 +32,7 @@ fn strings_and_integers_find_their_rows() {
         "table('typed')[payload.priority].limit < payload.price && 'x' in table('typed')[8].tags",
         "!has(table('typed')[8].note) && has(table('typed')[8].limit)",
         "payload.tags.all(tag, !(tag in table('plans')))",
+        "topic in table('topics') && table('topics')[topic].n == '1' && !(topic in table('plans'))",
     ] {
         assert_eq!(with_tables(expression), Ok(true), "{expression}");
     }

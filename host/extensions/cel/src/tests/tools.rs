@@ -86,13 +86,14 @@ fn warnings_name_the_field_and_suggest_another() {
         ("publish_time > int(timestamp(0))", "seconds in standard CEL"),
     ] {
         let warnings = warnings(expression);
-        assert!(warnings.len() == 1 && warnings[0].contains(expected), "{expression}: {warnings:?}");
+        assert!(warnings.len() == 1 && warnings[0].text().contains(expected), "{expression}: {warnings:?}");
     }
     let right =
         "payload.status != null && payload.status == 'NEW' && payload.items.all(payload, payload.price > 1)";
-    assert_eq!(warnings(right), [""; 0]);
+    assert_eq!(warnings(right), []);
     assert!(
         compile("payload > 1").unwrap().warnings(&format("INT32", &json!(null)))[0]
+            .text()
             .contains("set byte-order")
     );
 }

@@ -10,7 +10,7 @@ use weir_runtime::LogContext;
 use weir_schema::decode::{Format, PayloadRead};
 use weir_table::scope::Lookups;
 use weir_types::message::SOURCE_PROPERTY;
-use weir_types::{ClassName, Field, MessageFilter, Messages, ReadName, RuleMatches, TopicSchemas};
+use weir_types::{ClassName, Field, Finding, MessageFilter, Messages, ReadName, RuleMatches, TopicSchemas};
 
 use super::absent::Wanted;
 use super::outcome::{PauseReason, Paused};
@@ -201,7 +201,7 @@ impl Pinned {
     }
 
     /// Returns likely mistakes in the built-in filters, for messages of this format. Blocks.
-    pub fn warnings(&self, format: &Format) -> Vec<String> {
+    pub fn warnings(&self, format: &Format) -> Vec<Finding> {
         self.built_in().flat_map(|instance| instance.warnings(format)).collect()
     }
 

@@ -234,12 +234,12 @@ fn instance_whose_disk_fails_during_a_commit_restarts_with_one_state() {
 struct Tables(Arc<Mutex<BTreeMap<String, Option<Value>>>>, fn() -> io::Result<()>);
 
 impl Storage for Tables {
-    fn scan(&self, table: &str, _: &str) -> io::Result<Vec<Value>> {
+    fn scan(&self, table: &str, prefix: &str) -> io::Result<Vec<Value>> {
         Ok(self
             .0
             .lock()
             .iter()
-            .filter(|(key, _)| key.starts_with(table))
+            .filter(|(key, _)| key.starts_with(&format!("{table} {prefix}")))
             .filter_map(|(_, it)| it.clone())
             .collect())
     }

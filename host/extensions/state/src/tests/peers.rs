@@ -186,8 +186,13 @@ fn addition_waits_for_the_upgrade_and_gives_the_state_a_format_that_2_0_0_refuse
         assert!(refusal.contains("finish the upgrade first") && refusal.contains(&b.state.instance().name));
     }
     assert_eq!((format(), a.is_bound("addition")), (json!(6), false));
+    let filters = json!([{ "class": "weir.Cel", "config": { "expression": "topic != 'audit'" } }]);
+    let excluding =
+        || weir_filter::Binding { filters: serde_json::from_value(filters.clone()).unwrap(), ..binding("x") };
+    assert!(a.put(excluding()).unwrap_err().to_string().contains("this comparison of topic"));
 
     b.state.0.report().unwrap();
+    a.put(excluding()).unwrap();
     preview().unwrap();
     a.put(addition()).unwrap();
     assert_eq!((format(), b.poll().is_bound("addition")), (json!(7), true));

@@ -250,12 +250,15 @@ fn read_rows(header: &Header<'_>, indexes: &[usize], rows: &mut Rows) -> Result<
     }
     match first_line {
         // pandas makes floats of integers beside a NULL, which rounds long ones.
-        Some(line) if with_fraction == count && dialect.is_guess() => Err(ParseError::at(
-            line,
-            reason!(
-                "every key ends with .0, so integers have probably become floats; export integers, or {PASS_FORMAT} csv"
-            ),
-        )),
+        Some(line) if with_fraction == count && dialect.is_guess() => Err(ParseError {
+            may_be_csv: true,
+            ..ParseError::at(
+                line,
+                reason!(
+                    "every key ends with .0, so integers have probably become floats; export integers, or {PASS_FORMAT} csv"
+                ),
+            )
+        }),
         _ => Ok(()),
     }
 }

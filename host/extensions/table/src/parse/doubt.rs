@@ -110,13 +110,14 @@ impl Doubts {
     }
 
     /// Fails if another format would give other rows.
-    pub(super) fn check_guess(&self) -> Result<(), ParseError> {
+    pub(super) fn check_guess(&self, columns: usize) -> Result<(), ParseError> {
         use Doubt::{CarriageReturn, Delimiter, Escape, Quote, RowCount};
-        let ambiguous = self
-            .0
-            .iter()
-            .find(|(it, _)| matches!(it, Quote | Escape | CarriageReturn | Delimiter | RowCount));
-        ambiguous.map_or(Ok(()), |(doubt, line)| Err(ParseError::at(*line, reason!("{doubt}"))))
+        let is_among = |doubts: &[Doubt]| self.0.iter().find(|(it, _)| doubts.contains(it));
+        let Some((doubt, line)) = is_among(&[Quote, Escape, CarriageReturn, Delimiter, RowCount]) else {
+            return Ok(());
+        };
+        let may_be_csv = columns == 1 && is_among(&[CarriageReturn, Delimiter, RowCount]).is_none();
+        Err(ParseError { may_be_csv, ..ParseError::at(*line, reason!("{doubt}")) })
     }
 
     pub(super) fn into_warnings(self) -> Vec<Reason> {

@@ -17,6 +17,7 @@ use weir_wire::pulsar::command::{
 };
 
 use super::{Event, OWN_REQUEST, Relay, Request, encode};
+use crate::FilterBringer;
 use crate::cluster::unavailable;
 use crate::delivery::admission::Admitted;
 use crate::delivery::consumer::Consumer;
@@ -79,10 +80,15 @@ impl Relay {
                 let stated = [&request.subscription_properties, &request.metadata].into_iter().flatten();
                 let text =
                     stated.filter(|it| it.key == PROPERTY).map(|it| it.value.trim()).max().map(str::to_owned);
+                let bringer = if request.durable == Some(false) {
+                    FilterBringer::Reader
+                } else {
+                    FilterBringer::Consumer
+                };
                 let check = async move {
                     let admitted = check.await?;
                     if let Some(text) = text {
-                        gateway.check_new_filter(&topic, &name, &text).await?;
+                        gateway.check_new_filter(&topic, &name, &text, bringer).await?;
                     }
                     Ok(admitted)
                 };

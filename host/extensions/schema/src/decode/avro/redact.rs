@@ -121,10 +121,12 @@ impl Builder<'_, '_> {
                 Some(item) => self.items(place, form_of(writer), (item, reader.and_then(Type::items)))?,
                 None => {
                     self.planner.charge_parts(place, writer.fields().len())?;
-                    let names = writer.fields().iter().map(|field| names_of(field, (writer, reader)));
-                    self.planner.check_spellings(place, &Vec::from_iter(names))?;
+                    let mut names =
+                        Vec::from_iter(writer.fields().iter().map(|field| names_of(field, (writer, reader))));
+                    self.planner.respell(place, &mut names)?;
+                    let fields = writer.fields().iter().zip(&names);
                     let fields =
-                        writer.fields().iter().map(|field| self.field(place, field, (writer, reader)));
+                        fields.map(|(field, names)| self.field(place, field, names, (writer, reader)));
                     Edit::Record(fields.collect::<Decoded<_>>()?)
                 }
             },
@@ -144,10 +146,15 @@ impl Builder<'_, '_> {
         Ok(Edit::Union(edits, if hides { empty(self.planner, writer, 0)? } else { Vec::new() }))
     }
 
-    fn field(&mut self, place: &Place, field: &Field, (writer, reader): Types<'_>) -> Decoded<usize> {
+    fn field(
+        &mut self,
+        place: &Place,
+        field: &Field,
+        names: &[&str],
+        (writer, reader): Types<'_>,
+    ) -> Decoded<usize> {
         let read = Counterpart::of(field, writer, reader);
         let shown = [Some(&field.name), read.new_name];
-        let names = names_of(field, (writer, reader));
         let place = self.planner.rules.step(place, false, |rule, name| {
             shown.iter().flatten().any(|own| rule.selects(name, own))
                 || (rule.hides() && names.iter().any(|own| rule.selects(name, own)))

@@ -174,9 +174,13 @@ impl Builder<'_, '_> {
             wanted
                 .iter()
                 .any(|(rule, own)| rule.selects(own, name) || declared.aliases(own).contains(&name.as_str()))
-                || !guarded.iter().any(|own| is_similar(own, name) && !declared.has_both(own, name))
+                || !guarded.keys().any(|own| is_similar(own, name) && !declared.has_both(own, name))
         });
         let other = self.index(&others, &declared.inner(None), true)?;
-        Ok(Edit::Members(ByName::new(exact, folded, other).guarding(guarded)))
+        let guarded = guarded.into_iter().map(|(own, is_searched)| {
+            let mut respelt = || self.index(&rules.respelt(place, is_map, own), &declared.inner(None), false);
+            Ok((own.to_owned(), is_searched.then(&mut respelt).transpose()?))
+        });
+        Ok(Edit::Members(ByName::new(exact, folded, other).guarding(guarded.collect::<Decoded<_>>()?)))
     }
 }

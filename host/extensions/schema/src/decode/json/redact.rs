@@ -1,9 +1,5 @@
 //! Redaction of JSON. What stays keeps its text, so that no number is rounded.
 
-use std::collections::BTreeMap;
-
-use serde::de::IgnoredAny;
-
 use super::plan::{Edit, Node, Plan};
 use super::scanner::Scanner;
 use crate::decode::redaction::Edits;
@@ -116,9 +112,7 @@ impl<'b> Editor<'_, 'b, '_> {
         let mut has_more = self.scanner.open(bracket + 2);
         // The end of the previous item, if one has been kept.
         let mut previous = None;
-        // Beside a rule's own name, such as `id`, a name like `_id` is another field.
-        let mut prefixed = Vec::new();
-        let object = self.scanner.offset();
+        let object = self.scanner;
         while has_more {
             let start = self.scanner.offset();
             let node = match edit {
@@ -127,11 +121,11 @@ impl<'b> Editor<'_, 'b, '_> {
                     match nodes.listed(name.as_bytes()) {
                         Some(node) => *node,
                         None => match nodes.misspelt(&name) {
-                            Some(own) if differs_in_prefix(own, &name) => {
-                                prefixed.push((own, name.to_string()));
+                            // Beside a rule's own name, such as `id`, a name like `_id` is another field.
+                            Some((own, _)) if differs_in_prefix(own, &name) && object.has_member(own) => {
                                 nodes.other
                             }
-                            Some(own) => return Err(other_spelling(own, &name)),
+                            Some((own, node)) => *node.ok_or_else(|| other_spelling(own, &name))?,
                             None => nodes.other,
                         },
                     }
@@ -153,17 +147,7 @@ impl<'b> Editor<'_, 'b, '_> {
                 self.done -= usize::from(!has_more);
             }
         }
-        match prefixed.into_iter().find(|(own, _)| !self.has_member(object, own)) {
-            Some((own, name)) => Err(other_spelling(own, &name)),
-            None => Ok(()),
-        }
-    }
-
-    /// Returns whether the object that has just been scanned, from `start`, has a member with this name.
-    #[cold]
-    fn has_member(&self, start: usize, name: &str) -> bool {
-        let members = [b"{", &self.text[start..self.scanner.offset()]].concat();
-        serde_json::from_slice::<BTreeMap<String, IgnoredAny>>(&members).is_ok_and(|it| it.contains_key(name))
+        Ok(())
     }
 }
 

@@ -71,8 +71,14 @@ impl<'a> Scanner<'a> {
     /// Returns the name of a member, and passes its colon.
     #[inline(always)]
     pub(super) fn name(&mut self) -> Decoded<Cow<'a, str>> {
-        let name = self.string()?;
+        let name = if self.peek() == b'"' { self.string()? } else { self.bare_name()?.into() };
         self.colon().map(|()| name)
+    }
+
+    /// fastjson writes the keys of a `Map<Long, …>` without quotes.
+    #[inline(always)]
+    fn bare_name(&mut self) -> Decoded<&'a str> {
+        if matches!(self.peek(), b'-' | b'0'..=b'9') { self.number() } else { Err(self.expected("a string")) }
     }
 
     #[inline(always)]
@@ -163,6 +169,20 @@ impl<'a> Scanner<'a> {
         if count > 0 { Ok(()) } else { Err(self.expected(expected)) }
     }
 
+    /// Returns whether the object in which it stands, before a member, has a member with this name from there on.
+    #[cold]
+    pub(super) fn has_member(mut self, name: &str) -> bool {
+        while let Ok(found) = self.name() {
+            if found == name {
+                return true;
+            }
+            if self.skip().is_err() || !self.eat(b',') {
+                break;
+            }
+        }
+        false
+    }
+
     /// Passes a value of any depth.
     #[inline(always)]
     pub(super) fn skip(&mut self) -> Decoded<()> {
@@ -200,7 +220,10 @@ impl<'a> Scanner<'a> {
                 }
             }
             if open.is_object() {
-                self.skip_string()?;
+                match self.peek() {
+                    b'"' => drop(self.skip_string()?),
+                    _ => drop(self.bare_name()?),
+                }
                 self.colon()?;
             }
         }

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, HashMap};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use prost_reflect::prost::Message as _;
+use prost_reflect::prost_types::FileDescriptorSet;
 use prost_reflect::{DescriptorPool, EnumDescriptor, FieldDescriptor, Kind, MessageDescriptor, Syntax};
 use serde::Deserialize;
 
@@ -122,6 +124,16 @@ pub(in crate::decode) fn native_root(definition: &[u8]) -> Result<MessageDescrip
 
 /// Finds a type in an encoded `FileDescriptorSet`, which may omit the well-known types.
 pub(in crate::decode) fn root(set: &[u8], name: &str) -> Result<MessageDescriptor, String> {
+    let files = FileDescriptorSet::decode(set).map_err(|error| error.to_string())?.file;
+    if let Some(file) =
+        files.iter().find(|it| !matches!(it.syntax.as_deref(), None | Some("proto2" | "proto3")))
+    {
+        return Err(format!(
+            "{:.100} has the syntax {:.20?}, but weir reads only proto2 and proto3; describe the same fields in one of those",
+            file.name(),
+            file.syntax()
+        ));
+    }
     let parse = || {
         DescriptorPool::decode(set).or_else(|_incomplete| {
             let mut pool = DescriptorPool::global();

@@ -115,7 +115,7 @@ impl Builder<'_, '_> {
         let written = message.written_names.iter().map(|(name, index)| (name, index));
         message.names.iter().chain(written).for_each(|(name, index)| names[*index].push(name.as_str()));
         if message.special.is_none() {
-            self.planner.check_spellings(place, &names)?;
+            self.planner.respell(place, &mut names)?;
         }
         let mut edits = Vec::new();
         for (index, field) in message.fields.iter().enumerate() {

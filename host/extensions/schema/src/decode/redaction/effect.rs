@@ -84,8 +84,12 @@ impl Redaction {
         let (parts, may_select_more) = match name {
             Some(name) => {
                 let is_alias = |own: &str| other_names.iter().any(|[one, other]| one == own && other == name);
+                let guarded = self.guarded_names(place, &self.item(place));
+                let is_respelt =
+                    guarded.iter().any(|(own, is_searched)| *is_searched && is_similar(own, name));
                 let member = self.step(place, true, |rule, own| {
-                    rule.selects(own, name) || (rule.hides() && is_alias(own))
+                    rule.selects(own, name)
+                        || (rule.hides() && (is_alias(own) || (is_respelt && is_similar(own, name))))
                 });
                 let mut names = self.names_at(place).into_iter();
                 (vec![member], names.any(|(rule, own)| rule.hides() && is_similar(own, name)))

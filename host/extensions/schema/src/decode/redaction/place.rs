@@ -2,9 +2,10 @@
 //! even a recursive schema has few of them.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::path::Step;
+use super::spelling::is_similar;
 use super::{Action, Mark, Redaction, Rule};
 
 /// The progress of the paths that can still match.
@@ -139,13 +140,27 @@ impl Redaction {
         names.collect()
     }
 
-    /// Returns the names whose other spellings would be shown here. `others` is the place of parts that no path names.
-    pub(in crate::decode) fn guarded_names(&self, place: &Place, others: &Place) -> Vec<String> {
-        if self.is_hidden(others) {
-            return Vec::new();
+    /// Returns the names whose other spellings would be shown here, each with whether `..` searches for it. Such a rule
+    /// then applies, and any other fails the message. `others` is the place of parts that no path names.
+    pub(in crate::decode) fn guarded_names<'a>(
+        &'a self,
+        place: &Place,
+        others: &Place,
+    ) -> BTreeMap<&'a str, bool> {
+        let mut names = BTreeMap::new();
+        for (_, _, step) in
+            self.paths_at(place).filter(|(_, rule, _)| rule.hides() && !self.is_hidden(others))
+        {
+            if let Some(step @ (Step::Name(name) | Step::Deep(name))) = step {
+                *names.entry(name.as_str()).or_default() |= matches!(step, Step::Deep(_));
+            }
         }
-        let hiding = self.names_at(place).into_iter().filter(|(rule, _)| rule.hides());
-        Vec::from_iter(BTreeSet::from_iter(hiding.map(|(_, name)| name.to_owned())))
+        names
+    }
+
+    /// Returns the place of a part whose name is another spelling of `name`.
+    pub(in crate::decode) fn respelt(&self, place: &Place, is_entry: bool, name: &str) -> Place {
+        self.step(place, is_entry, |rule, own| rule.hides() && is_similar(own, name))
     }
 
     /// Returns the rules that end here.

@@ -119,25 +119,31 @@ impl<'a> Planner<'a> {
             list.push((key.to_owned(), rules.step(place, true, is_key)));
         }
         let others = rules.item(place);
-        let guarded = rules.guarded_names(place, &others);
-        Ok(ByName::new(exact, folded, others).guarding(guarded))
+        let guarded = rules.guarded_names(place, &others).into_iter();
+        let guarded = guarded
+            .map(|(own, is_searched)| (own.to_owned(), is_searched.then(|| rules.respelt(place, true, own))));
+        Ok(ByName::new(exact, folded, others).guarding(guarded.collect()))
     }
 
-    /// Fails if a record has a rule's name only in another spelling. Takes the names of each of its fields.
-    pub(in crate::decode) fn check_spellings(&self, place: &Place, fields: &[Vec<&str>]) -> Decoded<()> {
+    /// Takes the names of each field of a record. If that has a rule's name only in another spelling, this adds the rule's
+    /// to them, or [fails](Redaction::guarded_names).
+    pub(in crate::decode) fn respell<'n>(&self, place: &Place, fields: &mut [Vec<&'n str>]) -> Decoded<()>
+    where
+        'a: 'n,
+    {
         let (rules, wanted) = (self.rules, self.rules.names_at(place));
-        let is_listed = |names: &[&str]| {
+        let has_rule = |names: &Vec<&str>| {
             wanted.iter().any(|(rule, own)| names.iter().any(|name| rule.selects(own, name)))
         };
-        for own in rules.guarded_names(place, &rules.step(place, false, |_, _| false)) {
-            if fields.iter().flatten().any(|name| *name == own) {
-                continue;
-            }
-            for names in fields {
-                if let Some(name) = names.iter().find(|name| is_similar(&own, name))
-                    && !is_listed(names)
-                {
-                    return Err(other_spelling(&own, name));
+        let is_listed = Vec::from_iter(fields.iter().map(has_rule));
+        let mut guarded = rules.guarded_names(place, &rules.step(place, false, |_, _| false));
+        guarded.retain(|own, _| fields.iter().flatten().all(|name| name != own));
+        for (own, is_searched) in guarded {
+            for (names, _) in fields.iter_mut().zip(&is_listed).filter(|(_, is_listed)| !**is_listed) {
+                match names.iter().find(|name| is_similar(own, name)) {
+                    Some(_) if is_searched => names.push(own),
+                    Some(name) => return Err(other_spelling(own, name)),
+                    None => {}
                 }
             }
         }
@@ -155,8 +161,8 @@ pub(in crate::decode) struct ByName<T> {
     /// For other names that equal these, apart from their case.
     folded: Vec<(String, T)>,
     pub(in crate::decode) other: T,
-    /// Names whose other spellings must not get `other`.
-    guarded: Vec<String>,
+    /// Names whose other spellings must not get `other`. Without a value, they fail.
+    guarded: Vec<(String, Option<T>)>,
 }
 
 impl<T> ByName<T> {
@@ -168,14 +174,17 @@ impl<T> ByName<T> {
         Self { exact, indexes, folded, other, guarded: Vec::new() }
     }
 
-    pub(in crate::decode) fn guarding(self, guarded: Vec<String>) -> Self {
+    pub(in crate::decode) fn guarding(self, guarded: Vec<(String, Option<T>)>) -> Self {
         Self { guarded, ..self }
     }
 
-    /// Returns the guarded name of which an unlisted one is another spelling.
+    /// Returns the guarded name of which an unlisted one is another spelling, and its value.
     #[inline]
-    pub(in crate::decode) fn misspelt(&self, name: &str) -> Option<&str> {
-        self.guarded.iter().map(String::as_str).find(|own| is_similar(own, name))
+    pub(in crate::decode) fn misspelt(&self, name: &str) -> Option<(&str, Option<&T>)> {
+        self.guarded
+            .iter()
+            .find(|(own, _)| is_similar(own, name))
+            .map(|(own, value)| (own.as_str(), value.as_ref()))
     }
 
     /// Returns the value of a name that is listed.
@@ -191,14 +200,15 @@ impl<T> ByName<T> {
         }
     }
 
-    /// Fails for another spelling of a guarded name.
+    /// Fails for another spelling of a guarded name that has no value.
     #[inline]
     pub(in crate::decode) fn get(&self, name: &[u8]) -> Decoded<&T> {
         if let Some(value) = self.listed(name) {
             return Ok(value);
         }
         let name = str::from_utf8(name).unwrap_or_default();
-        self.misspelt(name).map_or(Ok(&self.other), |own| Err(other_spelling(own, name)))
+        self.misspelt(name)
+            .map_or(Ok(&self.other), |(own, value)| value.ok_or_else(|| other_spelling(own, name)))
     }
 
     /// `convert` also learns whether the value is that of a listed name.
@@ -207,6 +217,11 @@ impl<T> ByName<T> {
         mut convert: impl FnMut(T, bool) -> Decoded<U>,
     ) -> Decoded<ByName<U>> {
         let other = convert(self.other, false)?;
+        let guarded = self
+            .guarded
+            .into_iter()
+            .map(|(name, value)| Ok((name, value.map(|it| convert(it, true)).transpose()?)));
+        let guarded = guarded.collect::<Decoded<_>>()?;
         let mut list = |list: Vec<(String, T)>| {
             list.into_iter()
                 .map(|(name, value)| Ok((name, convert(value, true)?)))
@@ -217,7 +232,7 @@ impl<T> ByName<T> {
             indexes: self.indexes,
             folded: list(self.folded)?,
             other,
-            guarded: self.guarded,
+            guarded,
         })
     }
 }

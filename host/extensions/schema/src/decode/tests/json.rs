@@ -19,7 +19,7 @@ fn numbers_keep_their_value() {
 #[test]
 fn damage_in_a_skipped_value_fails_the_message() {
     for skipped in
-        ["[1,]", "{\"a\"}", "[}", "01", "1.", "-", "tru", "\"\\x\"", "\"\n\"", "\"Secret", "[[]", "{1:2}"]
+        ["[1,]", "{\"a\"}", "[}", "01", "1.", "-", "tru", "\"\\x\"", "\"\n\"", "\"Secret", "[[]", "{a:2}"]
     {
         let payload = format!(r#"{{"n": 1, "other": {skipped}}}"#);
         assert_fails(selected(Format::schemaless(), payload.as_bytes(), "n"), "as JSON: expected");
@@ -54,7 +54,12 @@ fn fuzz_json_agrees_with_serde_json() {
     ];
     weir_fuzz::fuzz(&seeds.map(Vec::from), |input, _| {
         let text = String::from_utf8_lossy(input);
-        let is_extended = text.contains("NaN") || text.contains("Infinity") || text.starts_with('\u{feff}');
+        let has_bare_name =
+            text.split(':').any(|before| before.trim_end().ends_with(|c: char| c.is_ascii_digit()));
+        let is_extended = has_bare_name
+            || text.contains("NaN")
+            || text.contains("Infinity")
+            || text.starts_with('\u{feff}');
         // serde_json reads `-0` as a double.
         if is_extended || text.contains("-0") || text.matches(['[', '{']).count() > 100 {
             return drop(whole(Format::schemaless(), input));
@@ -79,4 +84,16 @@ fn only_a_definition_that_is_not_avro_is_ignored() {
     let of = |definition| format(schema(SchemaKind::Json, definition, &[]), None);
     assert_eq!(whole(&of(r#"{"type":"object","id":"urn:jsonschema:R"}"#), b"{}").unwrap(), "{}");
     assert_fails(whole(&of(r#"{"type":"record","name":"R"}"#), b"{}"), "JSON schema is invalid");
+}
+
+/// Source: `JSON.toJSONString(Map.of(1001L, 2))` of fastjson 1.2 and 2.0.
+#[test]
+fn number_is_a_name() {
+    let body = br#"{"counts":{1001:2, -7 :{3:[]}},"region":"eu"}"#;
+    assert_eq!(selected(Format::schemaless(), body, "region").unwrap().unwrap(), r#""eu""#);
+    assert_eq!(selected(Format::schemaless(), body, "counts.1001").unwrap().unwrap(), "2");
+    assert!(whole(Format::schemaless(), body).unwrap().contains(r#""-7":{"3":[]}"#));
+    assert!(
+        whole(Format::schemaless(), b"{1a:2}").is_err() && whole(Format::schemaless(), b"{a:2}").is_err()
+    );
 }

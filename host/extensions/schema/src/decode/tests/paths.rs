@@ -108,7 +108,6 @@ fn other_spelling_never_passes_in_json_that_no_schema_describes() {
             ("-email", r#"{"email":"a","E-Mail":"Secret"}"#),
             ("card_number", r#"{"cardNumber":"Secret"}"#),
             ("customer.email", r#"{"Customer":{"email":"Secret"}}"#),
-            ("..email", r#"{"a":[{"EMAIL":"Secret"}]}"#),
             ("-état_civil", r#"{"ÉtatCivil":"Secret"}"#),
             ("+a.** a.email", r#"{"a":{"Email":"Secret"}}"#),
         ] {
@@ -121,6 +120,13 @@ fn other_spelling_never_passes_in_json_that_no_schema_describes() {
                 json!({ "emails": 1, "a": { "Email": 2 } }),
             ),
             ("-key", r#"{"_key":1,"key":2}"#, json!({ "_key": 1 })),
+            (
+                "..email",
+                r#"{"a":[{"EMAIL":"ab"}],"email":"cd"}"#,
+                json!({ "a": [{ "EMAIL": "*b" }], "email": "*d" }),
+            ),
+            ("-..key", r#"{"a":{"_key":1},"_key":2,"key":3}"#, json!({ "a": {}, "_key": 2 })),
+            ("-..name ..Name", r#"{"name":"ab","Name":"cd"}"#, json!({ "Name": "*d" })),
             ("-email -Email", r#"{"Email":"a"}"#, json!({})),
             ("+id email", r#"{"id":1,"Email":"a"}"#, json!({ "id": 1 })),
         ] {
@@ -151,11 +157,16 @@ fn other_spelling_never_passes_as_a_field_or_a_key() {
         (format(of(avro, &["E"]), of(avro, &["e"])), ["e", "E"], b"\x04ab"),
         (format(of(json, &["E"]), of(json, &["e"])), ["e", "E"], br#"{"E":"ab"}"#),
         (format(schema(avro, map, &[]), None), ["m.e", "m.E"], b"\x02\x02E\x04ab\0"),
-        (proto("string E"), ["..e", "..E"], b"\x0a\x02ab"),
+        (proto("string E"), ["e", "E"], b"\x0a\x02ab"),
         (proto("map<string, string> m"), ["m.e", "m.E"], b"\x0a\x07\x0a\x01E\x12\x02ab"),
     ] {
         assert_fails(apply(&rules(other, false), &format, payload), "the message spells it");
-        for redaction in [rules(own, false), rules(other, true), rules(&format!("{other} {own}"), false)] {
+        for redaction in [
+            rules(own, false),
+            rules(other, true),
+            rules("..e", false),
+            rules(&format!("{other} {own}"), false),
+        ] {
             let redacted = apply(&redaction, &format, payload).unwrap();
             assert!(redacted.windows(2).any(|pair| pair == b"*b"), "{own}: {redacted:?}");
         }
@@ -310,5 +321,9 @@ fn json_that_departs_from_its_schema_shows_no_more() {
         assert_eq!(run(paths, payload).as_deref(), Ok(expected), "{paths}");
     }
     assert_fails(run("id", r#"{"_id":"ab"}"#), "add a rule for that spelling");
-    assert_fails(run("..zipCode", r#"{"home_address":{"zip_code":"ab"}}"#), "zip_code");
+    assert_eq!(
+        run("..zipCode", r#"{"home_address":{"zip_code":"ab"}}"#).unwrap(),
+        r#"{"home_address":{"zip_code":"*b"}}"#
+    );
+    assert_eq!(run("..e", r#"{"n":{7:{"e":"ab"},-1:2}}"#).unwrap(), r#"{"n":{7:{"e":"*b"},-1:2}}"#);
 }

@@ -228,3 +228,11 @@ fn a_closed_enum_ignores_unknown_numbers_and_renamed_fields_are_paid_for() {
     }
     assert_fails(whole(&format, &nested), "steps");
 }
+
+#[test]
+fn edition_is_named_as_the_cause() {
+    let mut file = protox_parse::parse("order.proto", "message Order {}").unwrap();
+    file.syntax = Some("editions".to_owned());
+    let format = format(native(&FileDescriptorSet { file: vec![file] }.encode_to_vec()), None);
+    assert_fails(whole(&format, b"\x08\x01"), r#"order.proto has the syntax "editions""#);
+}
