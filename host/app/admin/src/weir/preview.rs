@@ -66,6 +66,7 @@ async fn diff(
     for request in edits.bindings {
         let binding = request.into_binding()?;
         bindings::check(&access, &binding).await?;
+        weir_plan::expressions::check(&access.requester().instance, &binding).await?;
         changes.push(Change::set(binding));
     }
     access.peer.activity.enter(COMPARING);
