@@ -9,9 +9,14 @@
 
 static const struct {
     const char *identifier;
-    /// The contract's name.
+    /// The contract's name, or the type of a path.
     const char *name;
 } KINDS[] = {
+    KIND(WEIR_PAYLOAD_TEXT, "text"),
+    KIND(WEIR_PAYLOAD_NUMBER, "i64"),
+    KIND(WEIR_PAYLOAD_FLOAT, "f64"),
+    KIND(WEIR_PAYLOAD_BOOL, "bool"),
+    KIND(WEIR_PAYLOAD_VALUE, "json"),
     KIND(WEIR_PROPERTY, "property"),
     KIND(WEIR_NUMBER, "property"),
     KIND(WEIR_SUBSCRIPTION_PROPERTY, "subscription-property"),
@@ -137,7 +142,14 @@ void weir_write_fields(FILE *out) {
     for (size_t slot = 0; slot < weir_field_count; slot++) {
         weir_field field = weir_fields[slot];
         const char *kind = KINDS[field.kind].name;
-        write_string(out, slot > 0 ? ",{" : "{", field.name ? kind : "field");
+        fputs(slot > 0 ? "," : "", out);
+        if (field.kind <= WEIR_PAYLOAD_VALUE) {
+            write_string(out, "{\"payload\":", field.name);
+            // A host without paths quotes the field in its refusal.
+            fprintf(out, ",\"as\":\"%s\",\"field\":\"payload paths, which need weir 3.0\"}", kind);
+            continue;
+        }
+        write_string(out, "{", field.name ? kind : "field");
         write_string(out, ":", field.name ? field.name : kind);
         fputs(field.kind == WEIR_NUMBER ? ",\"as\":\"i64\"}" : "}", out);
     }

@@ -90,8 +90,8 @@ void weir_read(weir_field_kind kind, const char *name) {
         return;
     }
     if ((kind <= WEIR_CONSUMER_PROPERTY) != (name != NULL)) {
-        declaration_error = name ? "the filter declares a name for a field that is not a property"
-                                 : "the filter declares a property without a name";
+        declaration_error = name ? "the filter declares a name for a field that is not a property or a path"
+                                 : "the filter declares a property or a path without a name";
     } else if (weir_field_count == WEIR_MAX_FIELDS) {
         declaration_error = "the filter declares more than 256 fields";
     } else {
@@ -160,6 +160,18 @@ weir_integer weir_integer_at(weir_message *message, weir_field_kind kind, const 
         return (weir_integer){0};
     }
     return weir_row_integer(message->row, slot);
+}
+
+weir_float weir_float_at(weir_message *message, const char *path, const char *location) {
+    weir_integer bits = weir_integer_at(message, WEIR_PAYLOAD_FLOAT, path, location);
+    weir_float number = {bits.present, 0};
+    memcpy(&number.value, &bits.value, sizeof number.value);
+    return number;
+}
+
+weir_bool weir_bool_at(weir_message *message, const char *path, const char *location) {
+    weir_integer flag = weir_integer_at(message, WEIR_PAYLOAD_BOOL, path, location);
+    return (weir_bool){flag.present, flag.value != 0};
 }
 
 weir_text weir_table_text_at(weir_message *message, const char *table, weir_text key, const char *column,

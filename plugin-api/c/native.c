@@ -35,7 +35,16 @@ weir_integer weir_row_integer(const weir_row *row, size_t slot) {
     char *text = memcpy(weir_allocated(calloc(bytes.length + 1, 1)), bytes.data, bytes.length);
     char *end = NULL;
     errno = 0;
-    int64_t value = strtoll(text, &end, 10);
+    int64_t value = 0;
+    if (weir_fields[slot].kind == WEIR_PAYLOAD_FLOAT) {
+        double number = strtod(text, &end);
+        memcpy(&value, &number, sizeof value);
+    } else if (weir_fields[slot].kind == WEIR_PAYLOAD_BOOL) {
+        value = strcmp(text, "true") == 0;
+        end = value || strcmp(text, "false") == 0 ? text + bytes.length : text;
+    } else {
+        value = strtoll(text, &end, 10);
+    }
     bool valid = errno == 0 && end == text + bytes.length;
     free(text);
     return (weir_integer){valid, valid ? value : 0};
@@ -79,6 +88,17 @@ void weir_write_log(uint32_t level, char *text) {
 
 const char *weir_test_configure(const char *json) { return weir_configure(json); }
 
-weir_verdict weir_test_samples(const weir_sample *samples) { return weir_evaluate(&(weir_row){samples}); }
+weir_verdict weir_test_samples(const weir_sample *samples) {
+    weir_row row = {samples};
+    for (size_t slot = 0; slot < weir_field_count; slot++) {
+        weir_field field = weir_fields[slot];
+        bool is_typed = field.kind >= WEIR_PAYLOAD_NUMBER && field.kind <= WEIR_PAYLOAD_BOOL;
+        if (is_typed && weir_row_bytes(&row, slot).data && !weir_row_integer(&row, slot).present) {
+            weir_log(WEIR_WARN, "%s is not a %s", field.name, weir_kind_identifier(field.kind));
+            return (weir_verdict){WEIR_FAILED, 0};
+        }
+    }
+    return weir_evaluate(&row);
+}
 
 #endif

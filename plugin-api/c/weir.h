@@ -30,6 +30,18 @@ typedef struct {
     int64_t value;
 } weir_integer;
 
+/// A number. `value` is 0 if the field is missing.
+typedef struct {
+    bool present;
+    double value;
+} weir_float;
+
+/// A boolean. `value` is false if the field is missing.
+typedef struct {
+    bool present;
+    bool value;
+} weir_bool;
+
 /// Returns whether `text` is present and equal to `string`. A NULL string equals nothing.
 bool weir_equals(weir_text text, const char *string);
 
@@ -42,6 +54,14 @@ bool weir_equals(weir_text text, const char *string);
 typedef enum {
     /// Ends a list. The macros add it.
     WEIR_END,
+
+    // These five need a path of the payload, such as "customer.tier", which weir decodes from JSON, Avro or Protobuf.
+    // A message that has another type there fails, and does not reach the filter.
+    WEIR_PAYLOAD_TEXT,
+    WEIR_PAYLOAD_NUMBER,
+    WEIR_PAYLOAD_FLOAT,
+    WEIR_PAYLOAD_BOOL,
+    WEIR_PAYLOAD_VALUE,
 
     // These four need the name of a property.
     WEIR_PROPERTY,
@@ -86,6 +106,14 @@ typedef struct {
 ///
 /// Reading a field that the filter did not declare fails the message, whatever `judge` returns.
 typedef struct weir_message weir_message;
+
+// These return a `weir_text`, a `weir_integer`, a `weir_float`, a `weir_bool`, and a `weir_text` with the JSON of any
+// value. A null counts as missing.
+#define weir_payload_text(m, path) weir_text_at(m, WEIR_PAYLOAD_TEXT, path, WEIR_HERE)
+#define weir_payload_number(m, path) weir_integer_at(m, WEIR_PAYLOAD_NUMBER, path, WEIR_HERE)
+#define weir_payload_float(m, path) weir_float_at(m, path, WEIR_HERE)
+#define weir_payload_bool(m, path) weir_bool_at(m, path, WEIR_HERE)
+#define weir_payload_value(m, path) weir_text_at(m, WEIR_PAYLOAD_VALUE, path, WEIR_HERE)
 
 // These return a `weir_text`.
 #define weir_property(m, name) weir_text_at(m, WEIR_PROPERTY, name, WEIR_HERE)
@@ -252,6 +280,8 @@ void weir_read(weir_field_kind kind, const char *name);
 weir_text weir_text_at(weir_message *message, weir_field_kind kind, const char *name, const char *location);
 weir_bytes weir_bytes_at(weir_message *message, weir_field_kind kind, const char *name, const char *location);
 weir_integer weir_integer_at(weir_message *message, weir_field_kind kind, const char *name, const char *location);
+weir_float weir_float_at(weir_message *message, const char *path, const char *location);
+weir_bool weir_bool_at(weir_message *message, const char *path, const char *location);
 weir_text weir_table_text_at(weir_message *message, const char *table, weir_text key, const char *column,
                              const char *location);
 weir_text weir_table_integer_at(weir_message *message, const char *table, weir_integer key, const char *column,

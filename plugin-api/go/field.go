@@ -12,15 +12,26 @@ type Field struct {
 type fieldKind struct {
 	// identifier declares the field in Go, and key declares it in the contract.
 	identifier, key string
+	// as is its type in the contract, if it needs one.
+	as string
 }
 
-const fixedKey = "field"
+const (
+	fixedKey = "field"
+	pathKey  = "payload"
+)
 
 var (
-	property             = &fieldKind{"Property", "property"}
-	number               = &fieldKind{"Number", "property"}
-	subscriptionProperty = &fieldKind{"SubscriptionProperty", "subscription-property"}
-	consumerProperty     = &fieldKind{"ConsumerProperty", "consumer-property"}
+	property             = &fieldKind{"Property", "property", ""}
+	number               = &fieldKind{"Number", "property", "i64"}
+	subscriptionProperty = &fieldKind{"SubscriptionProperty", "subscription-property", ""}
+	consumerProperty     = &fieldKind{"ConsumerProperty", "consumer-property", ""}
+
+	payloadText   = &fieldKind{"PayloadText", pathKey, "text"}
+	payloadNumber = &fieldKind{"PayloadNumber", pathKey, "i64"}
+	payloadFloat  = &fieldKind{"PayloadFloat", pathKey, "f64"}
+	payloadBool   = &fieldKind{"PayloadBool", pathKey, "bool"}
+	payloadValue  = &fieldKind{"PayloadValue", pathKey, "json"}
 )
 
 // The fields with a fixed name.
@@ -55,7 +66,23 @@ var (
 	DeliverAtTime  = fixed("DeliverAtTime", "deliver-at-time")
 )
 
-func fixed(identifier, name string) Field { return Field{&fieldKind{identifier, fixedKey}, name} }
+func fixed(identifier, name string) Field { return Field{&fieldKind{identifier, fixedKey, ""}, name} }
+
+// PayloadText is a string in the payload, by a path such as "customer.tier". weir decodes it from JSON, Avro or
+// Protobuf. A message that has another type there fails, and does not reach the filter.
+func PayloadText(path string) Field { return Field{payloadText, path} }
+
+// PayloadNumber is like [PayloadText], for an integer.
+func PayloadNumber(path string) Field { return Field{payloadNumber, path} }
+
+// PayloadFloat is like [PayloadText], for any number.
+func PayloadFloat(path string) Field { return Field{payloadFloat, path} }
+
+// PayloadBool is like [PayloadText], for a bool.
+func PayloadBool(path string) Field { return Field{payloadBool, path} }
+
+// PayloadValue is like [PayloadText], for any value, such as a list.
+func PayloadValue(path string) Field { return Field{payloadValue, path} }
 
 // Property is a message property, as text.
 func Property(name string) Field { return Field{property, name} }
@@ -80,8 +107,12 @@ func (f Field) String() string {
 // declaration returns the field as the contract spells it.
 func (f Field) declaration() map[string]string {
 	declaration := map[string]string{f.kind.key: f.name}
-	if f.kind == number {
-		declaration["as"] = "i64"
+	if f.kind.as != "" {
+		declaration["as"] = f.kind.as
+	}
+	if f.kind.key == pathKey {
+		// A host without paths quotes this in its refusal.
+		declaration[fixedKey] = "payload paths, which need weir 3.0"
 	}
 	return declaration
 }

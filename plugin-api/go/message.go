@@ -3,6 +3,7 @@ package weir
 import (
 	"encoding/json"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 )
@@ -21,6 +22,32 @@ type row interface {
 	bytes(slot int) ([]byte, bool)
 	number(slot int) (int64, bool)
 	fetchPayload() ([]byte, error)
+}
+
+// PayloadText returns a string of the payload. A null counts as missing.
+func (m *Message) PayloadText(path string) (string, bool) { return m.text(PayloadText(path)) }
+
+// PayloadNumber returns an integer of the payload.
+func (m *Message) PayloadNumber(path string) (int64, bool) { return m.number(PayloadNumber(path)) }
+
+// PayloadFloat returns a number of the payload.
+func (m *Message) PayloadFloat(path string) (float64, bool) {
+	bits, ok := m.number(PayloadFloat(path))
+	return math.Float64frombits(uint64(bits)), ok
+}
+
+// PayloadBool returns a bool of the payload.
+func (m *Message) PayloadBool(path string) (value, ok bool) {
+	flag, ok := m.number(PayloadBool(path))
+	return flag != 0, ok
+}
+
+// PayloadValue reads any value of the payload into target, as [Message.DecodedPayload] does.
+func (m *Message) PayloadValue(path string, target any) (bool, error) {
+	if _, ok := m.bytes(PayloadValue(path)); !ok {
+		return false, nil
+	}
+	return true, m.decoded(PayloadValue(path), target)
 }
 
 // Property returns a message property.

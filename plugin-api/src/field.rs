@@ -80,6 +80,18 @@ pub(crate) enum Named {
     Number,
     SubscriptionProperty,
     ConsumerProperty,
+    PayloadText,
+    PayloadNumber,
+    PayloadFloat,
+    PayloadBool,
+    PayloadValue,
+}
+
+/// The JSON text that follows a path. A host without paths quotes the `field` in its refusal.
+macro_rules! path_end {
+    ($kind:literal) => {
+        concat!(r#","as":""#, $kind, r#"","field":"payload paths, which need weir 3.0"}"#)
+    };
 }
 
 impl Named {
@@ -90,6 +102,11 @@ impl Named {
             Self::Number => "number",
             Self::SubscriptionProperty => "Field::SubscriptionProperty",
             Self::ConsumerProperty => "Field::ConsumerProperty",
+            Self::PayloadText => "payload_text",
+            Self::PayloadNumber => "payload_number",
+            Self::PayloadFloat => "payload_float",
+            Self::PayloadBool => "payload_bool",
+            Self::PayloadValue => "payload_value",
         }
     }
 
@@ -100,6 +117,11 @@ impl Named {
             Self::Number => ("property", r#","as":"i64"}"#),
             Self::SubscriptionProperty => ("subscription-property", "}"),
             Self::ConsumerProperty => ("consumer-property", "}"),
+            Self::PayloadText => ("payload", path_end!("text")),
+            Self::PayloadNumber => ("payload", path_end!("i64")),
+            Self::PayloadFloat => ("payload", path_end!("f64")),
+            Self::PayloadBool => ("payload", path_end!("bool")),
+            Self::PayloadValue => ("payload", path_end!("json")),
         }
     }
 }
@@ -166,7 +188,10 @@ impl Field {
 pub struct Fields {
     declared: [Field; Self::MAX],
     len: usize,
-    /// Properties that are named by the configuration. Their slots follow those of `declared`.
+    /// For each of `declared`, its kind if it is a payload path, which is stored as a [`Field::Property`]. A new variant would
+    /// break extensions that match on that enum.
+    paths: [Option<Named>; Self::MAX],
+    /// Properties and paths that are named by the configuration. Their slots follow those of `declared`.
     configured: Vec<(Named, Box<str>)>,
     /// Whether the role is read, in the next slot. It is not a [`Field`], because a new variant would break
     /// extensions that match on that enum.
@@ -186,6 +211,7 @@ impl Fields {
     pub const NONE: Self = Self {
         declared: [Field::Key; Self::MAX],
         len: 0,
+        paths: [None; Self::MAX],
         configured: Vec::new(),
         role: false,
         schema: false,
@@ -200,6 +226,31 @@ impl Fields {
     /// Creates a list with one property, read as an integer.
     pub const fn number(name: &'static str) -> Self {
         Self::NONE.and(Field::Number(name))
+    }
+
+    /// Creates a list with one path of the payload, read as a string.
+    pub const fn payload_text(path: &'static str) -> Self {
+        Self::NONE.and_payload_text(path)
+    }
+
+    /// Creates a list with one path of the payload, read as an integer.
+    pub const fn payload_number(path: &'static str) -> Self {
+        Self::NONE.and_payload_number(path)
+    }
+
+    /// Creates a list with one path of the payload, read as any number.
+    pub const fn payload_float(path: &'static str) -> Self {
+        Self::NONE.and_payload_float(path)
+    }
+
+    /// Creates a list with one path of the payload, read as a bool.
+    pub const fn payload_bool(path: &'static str) -> Self {
+        Self::NONE.and_payload_bool(path)
+    }
+
+    /// Creates a list with one path of the payload, read as any value, such as a list.
+    pub const fn payload_value(path: &'static str) -> Self {
+        Self::NONE.and_payload_value(path)
     }
 
     /// Creates a list with one field.
@@ -217,6 +268,49 @@ impl Fields {
     #[must_use]
     pub const fn and_number(self, name: &'static str) -> Self {
         self.and(Field::Number(name))
+    }
+
+    /// Adds a path of the payload, such as `customer.tier`, read as a string. The host decodes it from JSON, Avro or Protobuf,
+    /// as it does for CEL. A message that has another type there fails, and does not reach the filter.
+    ///
+    /// ```
+    /// use weir_plugin_api::Fields;
+    ///
+    /// const READS: Fields = Fields::payload_number("priority").and_payload_text("customer.tier");
+    /// ```
+    #[must_use]
+    pub const fn and_payload_text(self, path: &'static str) -> Self {
+        self.and_path(Named::PayloadText, path)
+    }
+
+    /// Like [`and_payload_text`](Self::and_payload_text), for an integer.
+    #[must_use]
+    pub const fn and_payload_number(self, path: &'static str) -> Self {
+        self.and_path(Named::PayloadNumber, path)
+    }
+
+    /// Like [`and_payload_text`](Self::and_payload_text), for any number.
+    #[must_use]
+    pub const fn and_payload_float(self, path: &'static str) -> Self {
+        self.and_path(Named::PayloadFloat, path)
+    }
+
+    /// Like [`and_payload_text`](Self::and_payload_text), for a bool.
+    #[must_use]
+    pub const fn and_payload_bool(self, path: &'static str) -> Self {
+        self.and_path(Named::PayloadBool, path)
+    }
+
+    /// Like [`and_payload_text`](Self::and_payload_text), for any value, such as a list.
+    #[must_use]
+    pub const fn and_payload_value(self, path: &'static str) -> Self {
+        self.and_path(Named::PayloadValue, path)
+    }
+
+    const fn and_path(self, kind: Named, path: &'static str) -> Self {
+        let mut fields = self.and(Field::Property(path));
+        fields.paths[fields.len - 1] = Some(kind);
+        fields
     }
 
     /// Adds a field.
@@ -337,6 +431,36 @@ impl Fields {
         self.with_configured(Named::ConsumerProperty, name.into())
     }
 
+    /// Adds a path of the payload that comes from the configuration, read as a string.
+    #[must_use]
+    pub fn and_configured_payload_text(self, path: impl Into<String>) -> Self {
+        self.with_configured(Named::PayloadText, path.into())
+    }
+
+    /// Adds a path of the payload that comes from the configuration, read as an integer.
+    #[must_use]
+    pub fn and_configured_payload_number(self, path: impl Into<String>) -> Self {
+        self.with_configured(Named::PayloadNumber, path.into())
+    }
+
+    /// Adds a path of the payload that comes from the configuration, read as any number.
+    #[must_use]
+    pub fn and_configured_payload_float(self, path: impl Into<String>) -> Self {
+        self.with_configured(Named::PayloadFloat, path.into())
+    }
+
+    /// Adds a path of the payload that comes from the configuration, read as a bool.
+    #[must_use]
+    pub fn and_configured_payload_bool(self, path: impl Into<String>) -> Self {
+        self.with_configured(Named::PayloadBool, path.into())
+    }
+
+    /// Adds a path of the payload that comes from the configuration, read as any value, such as a list.
+    #[must_use]
+    pub fn and_configured_payload_value(self, path: impl Into<String>) -> Self {
+        self.with_configured(Named::PayloadValue, path.into())
+    }
+
     fn with_configured(mut self, named: Named, name: String) -> Self {
         self.configured.push((named, name.into_boxed_str()));
         self
@@ -346,6 +470,7 @@ impl Fields {
     pub(crate) fn begins_with(&self, others: &Self) -> bool {
         let declared = self.declared[..self.len].starts_with(&others.declared[..others.len]);
         declared
+            && self.paths[..others.len] == others.paths[..others.len]
             && self.configured.starts_with(&others.configured)
             && (self.role || !others.role)
             && (self.schema || !others.schema)
@@ -390,17 +515,24 @@ impl Fields {
         self.schema.then_some(self.len + self.configured.len() + usize::from(self.role))
     }
 
-    /// Returns the declared fields, indexed by slot.
+    /// Returns the declared fields, indexed by slot. A path looks like a property.
     #[cfg(any(target_family = "wasm", test))]
     pub(crate) fn declared(&self) -> &[Field] {
         &self.declared[..self.len]
     }
 
+    /// Returns the kind and name of a declared field that the author has named.
+    #[inline(always)]
+    fn chosen(&self, slot: usize) -> Option<(Named, &'static str)> {
+        let (named, name) = self.declared[slot].chosen()?;
+        Some((self.paths[slot].unwrap_or(named), name))
+    }
+
     /// Returns the slot of a user-named field.
     #[inline(always)]
     pub(crate) fn slot_of_named(&self, named: Named, name: &str) -> Option<usize> {
-        for (slot, field) in self.declared[..self.len].iter().enumerate() {
-            if let Some((of, declared)) = field.chosen()
+        for slot in 0..self.len {
+            if let Some((of, declared)) = self.chosen(slot)
                 && of == named
                 && names_equal(declared.as_bytes(), name.as_bytes())
             {
@@ -422,8 +554,8 @@ impl Fields {
     /// Returns the JSON list that `configure` returns to the host.
     pub(crate) fn to_json(&self) -> String {
         let mut json = String::from("[");
-        for field in &self.declared[..self.len] {
-            match field.chosen() {
+        for (slot, field) in self.declared[..self.len].iter().enumerate() {
+            match self.chosen(slot) {
                 Some((named, name)) => push_named(&mut json, named, name),
                 None => push_pair(&mut json, "field", field.name(), "}"),
             }

@@ -36,6 +36,50 @@ impl<'a> Message<'a> {
         Self { row, declared, reads }
     }
 
+    /// Returns a string of the payload, or `None` if it is absent or null. An enum is its symbol, a time is RFC 3339 text, and
+    /// bytes are base64.
+    ///
+    /// # Panics
+    /// Panics if the path is not declared with this type, as by [`Fields::and_payload_text`]. So do the next four methods.
+    #[inline(always)]
+    #[track_caller]
+    pub fn payload_text(&self, path: &str) -> Option<&'a str> {
+        self.row.text(self.named(Named::PayloadText, path))
+    }
+
+    /// Returns an integer of the payload, or `None` if it is absent or null.
+    #[inline(always)]
+    #[track_caller]
+    pub fn payload_number(&self, path: &str) -> Option<i64> {
+        self.row.number(self.named(Named::PayloadNumber, path))
+    }
+
+    /// Returns a number of the payload, or `None` if it is absent or null.
+    #[inline(always)]
+    #[track_caller]
+    pub fn payload_float(&self, path: &str) -> Option<f64> {
+        self.row
+            .number(self.named(Named::PayloadFloat, path))
+            .map(|bits| f64::from_bits(bits.cast_unsigned()))
+    }
+
+    /// Returns a bool of the payload, or `None` if it is absent or null.
+    #[inline(always)]
+    #[track_caller]
+    pub fn payload_bool(&self, path: &str) -> Option<bool> {
+        self.row.number(self.named(Named::PayloadBool, path)).map(|flag| flag != 0)
+    }
+
+    /// Returns any value of the payload, or `None` if it is absent or null. `T` is read as in
+    /// [`decoded_payload`](Self::decoded_payload).
+    ///
+    /// # Errors
+    /// Fails if the value does not fit `T`. The error can quote it.
+    #[track_caller]
+    pub fn payload_value<T: Deserialize<'a>>(&self, path: &str) -> Result<Option<T>, Error> {
+        self.decoded(self.named(Named::PayloadValue, path), path)
+    }
+
     /// Returns a message property, or `None` if the producer did not set it.
     ///
     /// # Panics
@@ -194,7 +238,7 @@ impl<'a> Message<'a> {
         let Some(slot) = self.reads.slot_of_extra(Extra::DecodedPayload) else {
             undeclared("and_decoded_payload()")
         };
-        self.decoded(slot, "payload")
+        self.decoded(Place::Added(slot), "payload")
     }
 
     /// Like [`decoded_payload`](Self::decoded_payload), for the key of a key/value schema. Any other key is a string,
@@ -208,12 +252,12 @@ impl<'a> Message<'a> {
     #[track_caller]
     pub fn decoded_key<T: Deserialize<'a>>(&self) -> Result<T, Error> {
         let Some(slot) = self.reads.slot_of_extra(Extra::DecodedKey) else { undeclared("and_decoded_key()") };
-        self.decoded(slot, "key")
+        self.decoded(Place::Added(slot), "key")
     }
 
     #[track_caller]
-    fn decoded<T: Deserialize<'a>>(&self, slot: usize, part: &str) -> Result<T, Error> {
-        match serde_json::from_str(self.row.text(Place::Added(slot)).unwrap_or("null")) {
+    fn decoded<T: Deserialize<'a>>(&self, place: Place, part: &str) -> Result<T, Error> {
+        match serde_json::from_str(self.row.text(place).unwrap_or("null")) {
             Ok(value) => Ok(value),
             Err(error) => {
                 Err(Error::new(format_args!("the decoded {part} does not fit the filter's type: {error}")))

@@ -1,5 +1,6 @@
 """Columns of a batch, in the layout that `judge` in weir.wit describes."""
 
+from collections.abc import Sequence
 from struct import Struct
 from typing import Any, Protocol
 
@@ -57,19 +58,22 @@ class _Sparse:
         return self._cells[row] if self._presence[row >> 3] >> (row & 7) & 1 else None
 
 
-def decode(batch: bytes, slots: int) -> tuple[int, list[Column[Any]]]:
-    """Returns the number of messages and a column for each slot."""
+def decode(batch: bytes, types: Sequence[str | None]) -> tuple[int, list[Column[Any]]]:
+    """Returns the number of messages and a column for each slot. `types` has those of the declared paths."""
     layout, count, rows = _HEADER.unpack_from(batch)
     if layout != _LAYOUT:
         raise ValueError(f"unknown batch layout {layout}; rebuild the filter with this version of weir")
     view = memoryview(batch)
-    columns: list[Column[Any]] = [[None] * rows] * slots
+    columns: list[Column[Any]] = [[None] * rows] * len(types)
     descriptors = batch[_HEADER.size : _HEADER.size + count * _DESCRIPTOR.size]
     for slot, kind, flags, presence_at, offsets_at, data_at in _DESCRIPTOR.iter_unpack(descriptors):
         cells = 1 if flags & _CONSTANT else rows
         column: Column[Any]
         if kind == _NUMBER:
-            column = view[data_at : data_at + 8 * cells].cast("q").tolist()
+            words = view[data_at : data_at + 8 * cells]
+            column = words.cast("d").tolist() if types[slot] == "f64" else words.cast("q").tolist()
+            if types[slot] == "bool":
+                column = list(map(bool, column))
         else:
             offsets = view[offsets_at : offsets_at + 4 * (cells + 1)].cast("I").tolist()
             data = batch[data_at : data_at + offsets[-1]]

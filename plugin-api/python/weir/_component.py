@@ -11,7 +11,7 @@ from wit_world.imports.weir.extension_v1 import host
 
 from . import _clock, _columns, _files, _filter, _lister, _sandbox, _stacks, _table, _transform, _unavailable
 from ._extension import Extension
-from ._message import Message, Slot
+from ._message import PATH_TYPES, Message, Slot
 from ._traceback import Formatter
 
 _CODES = {"accept": 0, "reject": 1, "reschedule": 2}
@@ -27,6 +27,7 @@ _formatter: Formatter
 _topics: Any
 _config: object
 _slots: list[Slot]
+_path_types: list[str | None]
 
 
 def load(kind: str) -> None:
@@ -69,6 +70,9 @@ def _report(error: BaseException) -> str:
 
 
 def _declaration(slot: Slot) -> dict[str, str]:
+    if path_type := PATH_TYPES.get(slot.group):
+        # A host without paths quotes the field in its refusal.
+        return {"payload": slot.name, "as": path_type, "field": "payload paths, which need weir 3.0"}
     return {
         "properties": {"property": slot.name},
         "numbers": {"property": slot.name, "as": "i64"},
@@ -83,12 +87,13 @@ class Meta:
         return _extension.description
 
     def configure(self, config: str) -> str:
-        global _config, _slots
+        global _config, _slots, _path_types
         _sandbox.start_instance()
         try:
             _table.connect(host)
             _config = _extension.config_type.convert(json.loads(config))
             _slots = _extension.slots(_config) if isinstance(_extension, _filter.Reading) else []
+            _path_types = [PATH_TYPES.get(slot.group) for slot in _slots]
             _unavailable.check()
             _stacks.log_if_asked(_PROJECT_DIR)
             return json.dumps([_declaration(slot) for slot in _slots])
@@ -101,7 +106,7 @@ class Meta:
 def _open(batch: bytes) -> tuple[int, Message]:
     """Returns the number of messages in a batch, and a view of them."""
     try:
-        rows, columns = _columns.decode(batch, len(_slots))
+        rows, columns = _columns.decode(batch, _path_types)
     except ValueError as error:
         raise Err(str(error)) from None
     return rows, Message(zip(_slots, columns, strict=True), host.payload)

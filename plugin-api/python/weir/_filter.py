@@ -93,6 +93,11 @@ def filter(
     class_name: str,
     *,
     version: str = "0.1.0",
+    payload_texts: Names[str] = (),
+    payload_numbers: Names[str] = (),
+    payload_floats: Names[str] = (),
+    payload_bools: Names[str] = (),
+    payload_values: Names[str] = (),
     properties: Names[str] = (),
     numbers: Names[str] = (),
     fields: Names[Field | DecodedField] = (),
@@ -101,13 +106,19 @@ def filter(
 ) -> Callable[[Function], Filter]:
     """Declares a function of `(message)` or `(message, config)` as the project's filter.
 
-    The filter can read only what is listed here. `numbers` are properties that are read as integers.
-    Each list may also be a function of the configuration.
+    The filter can read only what is listed here. The `payload_` lists have paths such as `customer.tier`,
+    which weir decodes. `numbers` are properties that are read as integers. Each list may also be a
+    function of the configuration.
     """
     return lambda function: Filter(
         class_name,
         version,
         function,
+        payload_texts=payload_texts,
+        payload_numbers=payload_numbers,
+        payload_floats=payload_floats,
+        payload_bools=payload_bools,
+        payload_values=payload_values,
         properties=properties,
         numbers=numbers,
         fields=fields,

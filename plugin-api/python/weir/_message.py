@@ -36,6 +36,15 @@ DecodedField = Literal["decoded_payload", "decoded_key"]
 
 SCHEMA_FIELDS = ("schema_type", "schema_definition", "schema_version")
 
+# The arguments of `weir.filter` that declare paths, and their types in the contract.
+PATH_TYPES = {
+    "payload_texts": "text",
+    "payload_numbers": "i64",
+    "payload_floats": "f64",
+    "payload_bools": "bool",
+    "payload_values": "json",
+}
+
 _decode_json = json.JSONDecoder().decode
 
 
@@ -70,11 +79,16 @@ class UndeclaredFieldError(BaseException):
 class Message:
     """The message that is being evaluated. The object is reused, so keep its values instead of itself."""
 
-    # The accessors of properties repeat their lookup, because a call to a helper would double their cost.
+    # The accessors by name repeat their lookup, because a call to a helper would double their cost.
 
     def __init__(self, columns: Iterable[tuple[Slot, Column[Any]]], fetch: Callable[[int], bytes]) -> None:
         self._row = 0
         self._fetch = fetch
+        self._payload_texts: dict[str, Column[str]] = {}
+        self._payload_numbers: dict[str, Column[int]] = {}
+        self._payload_floats: dict[str, Column[float]] = {}
+        self._payload_bools: dict[str, Column[bool]] = {}
+        self._payload_values: dict[str, Column[str]] = {}
         self._properties: dict[str, Column[str]] = {}
         self._numbers: dict[str, Column[int]] = {}
         self._subscription_properties: dict[str, Column[str]] = {}
@@ -82,6 +96,40 @@ class Message:
         self._fields: dict[str, Column[Any]] = {}
         for (group, name), column in columns:
             getattr(self, "_" + group)[name] = column
+
+    def payload_text(self, path: str) -> str | None:
+        """Returns a string of the payload, or `None` if it is absent or null."""
+        try:
+            return self._payload_texts[path][self._row]
+        except KeyError:
+            raise UndeclaredFieldError("payload_texts", path) from None
+
+    def payload_number(self, path: str) -> int | None:
+        """Returns an integer of the payload, or `None` if it is absent or null."""
+        try:
+            return self._payload_numbers[path][self._row]
+        except KeyError:
+            raise UndeclaredFieldError("payload_numbers", path) from None
+
+    def payload_float(self, path: str) -> float | None:
+        """Returns a number of the payload, or `None` if it is absent or null."""
+        try:
+            return self._payload_floats[path][self._row]
+        except KeyError:
+            raise UndeclaredFieldError("payload_floats", path) from None
+
+    def payload_bool(self, path: str) -> bool | None:
+        """Returns a bool of the payload, or `None` if it is absent or null."""
+        try:
+            return self._payload_bools[path][self._row]
+        except KeyError:
+            raise UndeclaredFieldError("payload_bools", path) from None
+
+    def payload_value(self, path: str) -> Any:
+        """Returns any value of the payload, such as a list, in JSON's types. It is `None` if it is absent."""
+        if path not in self._payload_values:
+            raise UndeclaredFieldError("payload_values", path)
+        return _decode_json(self._payload_values[path][self._row] or "null")
 
     def property(self, name: str) -> str | None:
         """Returns a property, or `None` if the producer did not set it."""

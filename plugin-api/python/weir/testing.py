@@ -10,7 +10,7 @@ from typing import Any, Self, TypedDict, Unpack
 from . import _table
 from ._filter import Filter, Reading, Verdict, to_verdict
 from ._lister import Lister, Mode, Request, TopicSet
-from ._message import SCHEMA_FIELDS, Message, Schema, Slot
+from ._message import PATH_TYPES, SCHEMA_FIELDS, Message, Schema, Slot
 from ._transform import Changes, Transform, to_changes
 
 __all__ = ["MessageValues", "apply", "evaluate", "list_topics", "put_table"]
@@ -30,7 +30,7 @@ class MessageValues(TypedDict, total=False):
     payload: object
     """Bytes, text, or any other value, which is written as JSON."""
     decoded_payload: object
-    """Any value that JSON can hold. By default it is the payload, read as JSON."""
+    """Any value that JSON can hold, in which paths are found. By default it is the payload, read as JSON."""
     decoded_key: object
     """Likewise. By default it is the key."""
     schema: Schema
@@ -85,7 +85,28 @@ def _to_bytes(payload: object) -> bytes:
     return (payload if isinstance(payload, str) else json.dumps(payload, separators=(",", ":"))).encode()
 
 
+def _value_at(path: str, path_type: str, document: str) -> object:
+    """Raises where weir would fail the message."""
+    value = json.loads(document or "null")
+    for quoted, name in re.findall(r'\[("(?:[^"\\]|\\.)*")]|([^.[]+)', path):
+        if not isinstance(value, dict | None):
+            raise TypeError(f"{path} does not lead through objects")
+        value = (value or {}).get(name or json.loads(quoted))
+    match path_type, value:
+        case (_, None) | ("text", str()) | ("bool", bool()):
+            return value
+        case "json", _:
+            return json.dumps(value)
+        case "f64", int() | float() if not isinstance(value, bool):
+            return float(value)
+        case "i64", int() | float() if not isinstance(value, bool) and value % 1 == 0 and abs(value) < 2**63:
+            return int(value)
+    raise TypeError(f"{path} is {value!r}, but is declared as {path_type}")
+
+
 def _cell(slot: Slot, cells: Mapping[str, Any]) -> object:
+    if path_type := PATH_TYPES.get(slot.group):
+        return _value_at(slot.name, path_type, cells["decoded_payload"])
     if slot.group == "fields" and slot.name.endswith("properties"):
         has_owner = slot.name != "consumer_properties" or slot.name in cells or "consumer" in cells
         return json.dumps(dict(cells.get(slot.name, {}))) if has_owner else None

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use abi_stable::std_types::{RResult, RSlice, RString};
+use serde_json::Value;
 
 use crate::filter::{Ready, checked_reads};
 use crate::native::{Batch, Payloads, Slot};
@@ -61,8 +62,15 @@ impl TestMessage {
         reads: &Fields,
         read: impl FnOnce(&Message<'_>) -> Result<R, Error>,
     ) -> Result<R, Error> {
-        let requests: Vec<BTreeMap<String, String>> = serde_json::from_str(&reads.to_json())?;
-        let complete = self.with_maps();
+        let mut requests: Vec<BTreeMap<String, String>> = serde_json::from_str(&reads.to_json())?;
+        let mut complete = self.with_maps();
+        for request in &mut requests {
+            if let (Some(path), Some(kind)) = (request.get("payload"), request.get("as")) {
+                let key = (format!("payload {kind}"), path.clone());
+                complete.cells.extend(self.value_at(path, kind)?.map(|cell| (key.clone(), cell)));
+                *request = [key].into();
+            }
+        }
         let slots: Vec<_> = requests.into_iter().map(|request| complete.slot(request)).collect();
         let columns: Vec<_> = slots.iter().map(RSlice::from_ref).collect();
         let batch = Batch::new(&columns, &[0], &EmptyPayload);
@@ -86,7 +94,7 @@ impl TestMessage {
         self.with("consumer-property", name, Cell::Text(value.to_owned()))
     }
 
-    /// Sets the payload.
+    /// Sets the payload. Declared paths are read from it as JSON, unless the decoded payload is set.
     pub fn payload(self, payload: impl AsRef<[u8]>) -> Self {
         self.with("field", "payload", Cell::Bytes(payload.as_ref().to_vec()))
     }
@@ -180,6 +188,43 @@ impl TestMessage {
             .with("field", "rocketmq-offset", Cell::Number(offset))
     }
 
+    /// Returns the cell of a declared path in the decoded payload, or else in the payload, which must then be JSON.
+    fn value_at(&self, path: &str, kind: &str) -> Result<Option<Cell>, Error> {
+        let field = |name: &str| self.cells.get(&("field".to_owned(), name.to_owned()));
+        let json = match field("decoded-payload").or_else(|| field("payload")) {
+            Some(Cell::Text(text)) => text.as_bytes(),
+            Some(Cell::Bytes(bytes)) if !bytes.is_empty() => bytes,
+            _ => b"null",
+        };
+        let (mut value, mut rest) = (serde_json::from_slice::<Value>(json)?, path);
+        while !rest.is_empty() && !value.is_null() {
+            let (name, after) = match rest.strip_prefix('[').and_then(|quoted| quoted.split_once("\"]")) {
+                Some((quoted, after)) => (serde_json::from_str(&format!("{quoted}\""))?, after),
+                None => {
+                    let (name, after) = rest.split_at(rest.find(['.', '[']).unwrap_or(rest.len()));
+                    (name.to_owned(), after)
+                }
+            };
+            let members = value.as_object_mut().filter(|_| !name.is_empty());
+            let members =
+                members.ok_or_else(|| Error::new(format_args!("{path} does not lead through objects")))?;
+            (value, rest) =
+                (members.remove(&name).unwrap_or_default(), after.strip_prefix('.').unwrap_or(after));
+        }
+        let whole = || {
+            value.as_f64().filter(|number| number.fract() == 0.0 && number.abs() < 9e15).map(|it| it as i64)
+        };
+        let cell = match kind {
+            _ if value.is_null() => return Ok(None),
+            "text" => value.as_str().map(|text| Cell::Text(text.to_owned())),
+            "i64" => value.as_i64().or_else(whole).map(Cell::Number),
+            "f64" => value.as_f64().map(|number| Cell::Number(number.to_bits().cast_signed())),
+            "bool" => value.as_bool().map(|flag| Cell::Number(flag.into())),
+            _ => Some(Cell::Text(value.to_string())),
+        };
+        cell.map(Some).ok_or_else(|| Error::new(format_args!("{path} is {value}, but is declared as {kind}")))
+    }
+
     /// Adds the fields that have all properties of one kind.
     fn with_maps(&self) -> Self {
         let has_consumer = self
@@ -194,7 +239,7 @@ impl TestMessage {
                 }
                 _ => None,
             });
-            let json = serde_json::Value::Object(entries.collect()).to_string();
+            let json = Value::Object(entries.collect()).to_string();
             message.with("field", &format!("{prefix}properties"), Cell::Text(json))
         })
     }

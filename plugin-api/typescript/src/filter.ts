@@ -40,6 +40,15 @@ type Names<C, Name = string> = readonly Name[] | ((config: NoInfer<C>) => readon
 
 /** A filter can read only what is listed here. Each list may also be a function of the configuration. */
 export interface FilterOptions<S extends Settings, C> extends Options<S, C> {
+  /** Paths of the payload, such as `customer.tier`, which weir decodes. Another type there fails the message. */
+  payloadTexts?: Names<C>;
+  /** Paths of integers. */
+  payloadNumbers?: Names<C>;
+  /** Paths of any numbers. */
+  payloadFloats?: Names<C>;
+  payloadBools?: Names<C>;
+  /** Paths of any values, such as lists. */
+  payloadValues?: Names<C>;
   properties?: Names<C>;
   /** Properties that are read as integers. */
   numbers?: Names<C>;

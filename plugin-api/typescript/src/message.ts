@@ -35,7 +35,23 @@ export type DecodedField = (typeof DECODED_FIELDS)[number];
 
 export const SCHEMA_FIELDS = ["schemaType", "schemaDefinition", "schemaVersion"] as const;
 
+/** The options that declare paths, and their types in the contract. */
+export const PATH_TYPES = {
+  payloadTexts: "text",
+  payloadNumbers: "i64",
+  payloadFloats: "f64",
+  payloadBools: "bool",
+  payloadValues: "json",
+} as const;
+
+export type PathGroup = keyof typeof PATH_TYPES;
+
+export function isPathGroup(group: string): group is PathGroup {
+  return group in PATH_TYPES;
+}
+
 export const GROUPS = [
+  ...(Object.keys(PATH_TYPES) as PathGroup[]),
   "properties",
   "numbers",
   "fields",
@@ -55,7 +71,11 @@ export interface Slot {
 export type Properties = Readonly<Record<string, string>>;
 
 /** The values of one field, by row. */
-export type Column = (row: number) => unknown;
+export interface Column {
+  (row: number): unknown;
+  /** Turns a cell of bytes into a string, if the host has found that all are ASCII. */
+  toText?: (cell: Uint8Array) => string;
+}
 
 /** The schema that a message was written with. */
 export interface Schema {
@@ -81,12 +101,22 @@ export class Cursor {
   /** Fails the message even if the filter catches it, which could otherwise reject every message. */
   undeclaredRead: Error | undefined = undefined;
 
+  readonly #payloadTexts = noColumns();
+  readonly #payloadNumbers = noColumns();
+  readonly #payloadFloats = noColumns();
+  readonly #payloadBools = noColumns();
+  readonly #payloadValues = noColumns();
   readonly #properties = noColumns();
   readonly #numbers = noColumns();
   readonly #subscriptionProperties = noColumns();
   readonly #consumerProperties = noColumns();
   readonly #fields = noColumns();
   readonly #groups = {
+    payloadTexts: this.#payloadTexts,
+    payloadNumbers: this.#payloadNumbers,
+    payloadFloats: this.#payloadFloats,
+    payloadBools: this.#payloadBools,
+    payloadValues: this.#payloadValues,
     properties: this.#properties,
     numbers: this.#numbers,
     subscriptionProperties: this.#subscriptionProperties,
@@ -98,6 +128,36 @@ export class Cursor {
 
   setColumn(slot: Slot, column: Column): void {
     this.#groups[slot.group][slot.name] = column;
+  }
+
+  /** Returns a string of the payload, or `undefined` if it is absent or null. */
+  payloadText(path: string): string | undefined {
+    const column = this.#payloadTexts[path] ?? this.undeclared("payloadTexts", path);
+    return column(this.row) as string | undefined;
+  }
+
+  /** Returns an integer of the payload likewise. It is rounded beyond 2^53. */
+  payloadNumber(path: string): number | undefined {
+    const column = this.#payloadNumbers[path] ?? this.undeclared("payloadNumbers", path);
+    return column(this.row) as number | undefined;
+  }
+
+  /** Returns any number of the payload likewise. */
+  payloadFloat(path: string): number | undefined {
+    const column = this.#payloadFloats[path] ?? this.undeclared("payloadFloats", path);
+    return column(this.row) as number | undefined;
+  }
+
+  /** Returns a boolean of the payload likewise. */
+  payloadBool(path: string): boolean | undefined {
+    const column = this.#payloadBools[path] ?? this.undeclared("payloadBools", path);
+    return column(this.row) as boolean | undefined;
+  }
+
+  /** Returns any value of the payload likewise, such as a list, in the types of {@link decodedPayload}. */
+  payloadValue(path: string): unknown {
+    const json = (this.#payloadValues[path] ?? this.undeclared("payloadValues", path))(this.row);
+    return json === undefined ? undefined : parseExact(json as string);
   }
 
   /** Returns a property, or `undefined` if the producer did not set it. */
@@ -129,7 +189,10 @@ export class Cursor {
 
   /** Returns the payload as text. Throws if it is not UTF-8. */
   text(): string {
-    return utf8.decode(this.payload);
+    const column = this.#fields["payload"] ?? this.undeclared("fields", "payload");
+    const cell = column(this.row) as Uint8Array | undefined;
+    if (cell === undefined) return utf8.decode(this.fetchPayload(this.row));
+    return column.toText ? column.toText(cell) : utf8.decode(cell);
   }
 
   /** Returns the parsed payload. Throws if it is not JSON. */
@@ -281,7 +344,7 @@ Object.setPrototypeOf(
           return Reflect.get(base, name);
         }
         cursor.undeclaredRead = new TypeError(
-          `a message has no member "${name}": use property(name), number(name), json() or a declared field`,
+          `a message has no member "${name}": use payloadText(path), property(name), number(name), json() or a declared field`,
         );
         throw cursor.undeclaredRead;
       },

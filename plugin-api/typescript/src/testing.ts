@@ -1,7 +1,7 @@
 /** Runs filters and listers in unit tests, without a component or a server. Exceptions reach the test. */
 
 import { type Filter, toReschedule, type Verdict } from "./filter.ts";
-import { stringifyExact } from "./json.ts";
+import { parseExact, stringifyExact } from "./json.ts";
 import {
   decodeNames,
   encodeNames,
@@ -11,7 +11,15 @@ import {
   type Request,
   TopicSet,
 } from "./lister.ts";
-import { Cursor, type Field, type Message, type Properties, type Slot } from "./message.ts";
+import {
+  Cursor,
+  type Field,
+  isPathGroup,
+  type Message,
+  type PathGroup,
+  type Properties,
+  type Slot,
+} from "./message.ts";
 import { connectTables } from "./table.ts";
 
 // The local time zone of every extension.
@@ -21,7 +29,7 @@ process.env["TZ"] = "UTC";
 export interface MessageValues extends Partial<Pick<Message, Exclude<Field, "payload">>> {
   /** Bytes, text, or any other value, which is written as JSON. */
   payload?: unknown;
-  /** Any value that JSON can hold. By default it is the payload, read as JSON. */
+  /** Any value that JSON can hold, in which paths are found. By default it is the payload, read as JSON. */
   decodedPayload?: unknown;
   /** Likewise. By default it is the key. */
   decodedKey?: unknown;
@@ -35,7 +43,10 @@ export function evaluate<Config>(
 ): Verdict {
   const instance = filter.instantiate(config);
   const message = new Cursor(() => toBytes(values.payload));
-  for (const slot of instance.slots) message.setColumn(slot, () => cell(slot, values));
+  for (const slot of instance.slots) {
+    const value = cell(slot, values);
+    message.setColumn(slot, () => value);
+  }
   const result = instance.evaluate(message, instance.config);
   if (message.undeclaredRead) throw message.undeclaredRead;
   return typeof result === "boolean" ? result : toReschedule(result);
@@ -46,7 +57,33 @@ function toBytes(payload: unknown = ""): Uint8Array {
   return new TextEncoder().encode(typeof payload === "string" ? payload : JSON.stringify(payload));
 }
 
+/** Throws where weir would fail the message. */
+function valueAt(path: string, group: PathGroup, document: string): unknown {
+  let value = parseExact(document || "null");
+  for (const [step, quoted] of path.matchAll(/\[("(?:[^"\\]|\\.)*")\]|[^.[]+/g)) {
+    if (typeof value !== "object" || Array.isArray(value)) {
+      throw new TypeError(`${path} does not lead through objects`);
+    }
+    const name = quoted === undefined ? step : (JSON.parse(quoted) as string);
+    value = value && Object.hasOwn(value, name) ? (value as Record<string, unknown>)[name] : null;
+  }
+  if (value === null) return undefined;
+  if (group === "payloadValues") return stringifyExact(value);
+  if (typeof value === "bigint") value = Number(value);
+  const fits = {
+    payloadTexts: typeof value === "string",
+    payloadNumbers: Number.isInteger(value),
+    payloadFloats: typeof value === "number",
+    payloadBools: typeof value === "boolean",
+  }[group];
+  if (!fits) throw new TypeError(`${path} is ${stringifyExact(value)}, but is among the ${group}`);
+  return value;
+}
+
 function cell({ group, name }: Slot, values: MessageValues): unknown {
+  if (isPathGroup(group)) {
+    return valueAt(name, group, cell({ group: "fields", name: "decodedPayload" }, values) as string);
+  }
   if (group === "fields") {
     const fields: Record<string, unknown> = {
       ...values,

@@ -15,7 +15,7 @@ use crate::error::{ErrorKind, PlanError, PlanResult};
 const ROLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Number of conflicts that a refusal names.
-const MAX_NAMED: usize = 10;
+const MAX_NAMED: usize = 3;
 
 /// Refuses a proposal that would pause a binding. A rollback is not refused, because a pause is better than the mistake
 /// that it undoes. Blocks, and needs a thread of the runtime.
@@ -48,8 +48,10 @@ pub(crate) fn check(instance: &Instance, proposal: &Proposal) -> PlanResult<()> 
     if conflicts.is_empty() {
         return Ok(());
     }
+    let more = conflicts.len().checked_sub(MAX_NAMED).filter(|more| *more > 0);
+    let more = more.map_or_default(|more| format!(". So do {more} more filters"));
     let named = Vec::from_iter(conflicts.into_iter().take(MAX_NAMED)).join(". Also, ");
-    Err(PlanError::conflict(format!("nothing was changed, because {named}")))
+    Err(PlanError::conflict(format!("nothing was changed, because {named}{more}")))
 }
 
 /// Returns the role that a subscription is known to serve.
@@ -73,9 +75,7 @@ pub fn check_rights(requester: &Requester, changes: &[Change]) -> PlanResult<()>
     match changes.iter().find(sees_original).filter(|_| !requester.caller.is_superuser) {
         Some(Change { id, .. }) => Err(PlanError::new(
             ErrorKind::Forbidden,
-            format!(
-                "only a superuser can change or preview a binding that sees the original, as that of {id} does or would"
-            ),
+            format!("only a superuser can change or preview a binding that sees the original ({id})"),
         )),
         None => Ok(()),
     }

@@ -3,6 +3,7 @@
 //! A caller sees originals only if each binding of the topic exempts its role, or is one that it could remove.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use weir_filter::{Binding, Pinned, Policy};
 use weir_types::access::Permission;
@@ -90,11 +91,12 @@ impl Requester {
     /// Refuses a request that makes a subscription evaluate for the caller, if that subscription could be exempt.
     pub async fn require_any_subscription(&self, topic: &TopicName) -> PlanResult<()> {
         let policy = self.policy(topic).await?;
-        if policy.depends_on_role() || policy.restricting().any(|it| !it.except_roles.is_empty()) {
-            refuse_if_applied(&policy)
-        } else {
-            Ok(())
+        let exempts = |binding: &&Arc<Binding>| !binding.except_roles.is_empty();
+        if policy.depends_on_role() || policy.restricting().any(|it| exempts(&it)) {
+            refuse_if_applied(&policy)?;
         }
+        // Any topic can hold copies, of which an exempt subscription gets the originals.
+        policy.restricting_copies().find(exempts).map_or(Ok(()), |binding| Err(refusal(binding)))
     }
 }
 

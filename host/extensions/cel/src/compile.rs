@@ -5,7 +5,7 @@ use std::thread;
 
 use cel::parser::PrattParser;
 use cel::{IdedExpr, ParseErrors};
-use regex_lite::Regex;
+use regex_lite::{Captures, Regex};
 
 use crate::program::Program;
 use crate::reach::narrow;
@@ -97,24 +97,27 @@ fn hint(message: &str, rest: &str) -> Option<&'static str> {
     })
 }
 
-/// Returns the remedy if an error is in a path with a hyphen, such as `properties.content-type`.
-fn hyphen_remedy(text: &str, offset: usize) -> Option<String> {
+/// Adds the remedy if an error is in a path with a hyphen, such as `properties.content-type`.
+fn with_hyphen_remedy(reason: String, text: &str, offset: usize) -> String {
     static PATH: LazyLock<Regex> = LazyLock::new(|| {
-        Regex::new(r"(has\(\s*)?(\w+(?:\.\??\w+)*?)\.(\??)(\w+(?:-\d+)*-[A-Za-z_][\w-]*)(?:[\w.-]*)")
+        Regex::new(r"(has\(\s*)?(\w[\w.?\[\]]*?)\.(\??)(\w+(?:-\w+)+)[\w.]*\(?")
             .expect("the pattern is valid")
     });
-    let path =
-        PATH.captures_iter(text).find(|it| it.get(0).is_some_and(|it| it.range().contains(&offset)))?;
+    let is_here = |path: &Captures<'_>| path.get(0).is_some_and(|it| it.range().contains(&offset));
+    let Some(path) = PATH.captures_iter(text).find(is_here) else { return reason };
     let (parent, optional, name) = (&path[2], &path[3], &path[4]);
     let form = if path.get(1).is_some() {
         format!("{name:?} in {parent}")
     } else {
         format!("{parent}[{optional}{name:?}]")
     };
-    Some(format!("{name} is read as a subtraction; for a name with a hyphen, write {form}"))
+    // `count-1` may well be meant as a subtraction.
+    let is_number = name.split('-').skip(1).all(|part| part.parse::<u64>().is_ok());
+    let cause = if is_number { reason } else { format!("{name} is read as a subtraction") };
+    format!("{cause}; for a name with a hyphen, write {form}")
 }
 
 fn error_at(text: &str, offset: usize, reason: String) -> CelError {
-    let reason = hyphen_remedy(text, offset).unwrap_or(reason);
+    let reason = with_hyphen_remedy(reason, text, offset);
     CelError::At { position: text[..text.floor_char_boundary(offset)].chars().count() + 1, reason }
 }

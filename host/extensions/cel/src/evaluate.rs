@@ -17,7 +17,6 @@ use crate::operand::Operand;
 use crate::payload::{Decoded, Found};
 use crate::plan::{Evaluated, Inputs, input_index};
 use crate::program::{Access, Input, Program, Source};
-use crate::unit::Unit;
 use crate::value::{Note, boolean, is_unset, noted};
 use crate::{budget, failure};
 
@@ -137,11 +136,11 @@ impl<'a> MessageInputs<'a> {
                 CowVal::Owned(noted(Box::new(CelString::from(text)), Note::Topic)).into()
             }
             (Cell::Text(text), _) => Operand::Text(text.into()),
-            // The producer chooses the event time, and some write seconds.
-            (Cell::Number(millis), field @ (Field::PublishTime | Field::EventTime))
-                if *field == Field::PublishTime || Unit::is_millis(millis) =>
-            {
+            (Cell::Number(millis), Field::PublishTime) => {
                 CowVal::Owned(Moment::from_millis(millis).to_number(false)).into()
+            }
+            (Cell::Number(number), Field::EventTime) => {
+                CowVal::Owned(Moment::of_producer(number).to_number(false)).into()
             }
             (Cell::Number(number), _) => Operand::Int(number.into()),
             (_, Field::Property(_)) => return (None, false),

@@ -7,6 +7,7 @@ use cel::IdedExpr;
 use cel::common::ast::{CallExpr, EntryExpr, Expr, LiteralValue, operators};
 use weir_schema::decode::{Format, Shape, ShapeField, Shapes};
 use weir_types::Finding;
+use weir_types::message::{PathKind, PayloadPath};
 
 use crate::compile::parse;
 use crate::program::{Input, Program, Source, path_name};
@@ -18,10 +19,11 @@ const MAX_CANDIDATES: usize = 1000;
 
 /// What the check of an expression has found.
 #[derive(Default)]
-pub(crate) struct Findings {
-    pub(crate) warnings: Vec<Finding>,
+pub struct Findings {
+    /// The likely mistakes.
+    pub warnings: Vec<Finding>,
     /// Whether the expression reads a field that a later version of the schema could add.
-    pub(crate) has_unknown_field: bool,
+    pub has_unknown_field: bool,
     /// Whether it has `int` of a field that is a timestamp.
     pub(crate) converts_timestamp: bool,
     /// Those of [`Program::quoted_times`] whose other operand is not known to be a time.
@@ -39,8 +41,8 @@ pub(crate) fn lint(expression: &str, program: &Program, format: &Format) -> Find
     }
     let reads_payload =
         program.inputs.iter().any(|it| matches!(it, Input::Read { source: Source::Payload(_), .. }));
-    if let Some(obstacle) = format.obstacle().filter(|_| reads_payload) {
-        linter.warn(format!("every message that needs its payload fails: {obstacle}"));
+    if reads_payload {
+        linter.check_obstacle(format);
     }
     if let Ok(tree) = parse(expression) {
         linter.visit(&tree.expr);
@@ -49,6 +51,32 @@ pub(crate) fn lint(expression: &str, program: &Program, format: &Format) -> Find
         linter.add(Finding::Advice(
             "int(timestamp) gives milliseconds in weir, and seconds in standard CEL".to_owned(),
         ));
+    }
+    linter.found
+}
+
+/// Checks the paths that an extension declares, as those of an expression.
+pub fn check_paths<'p>(paths: impl Iterator<Item = &'p PayloadPath>, format: &Format) -> Findings {
+    let (mut paths, mut linter) =
+        (paths.peekable(), Linter { variables: Vec::new(), found: Findings::default() });
+    if paths.peek().is_none() {
+        return linter.found;
+    }
+    linter.check_obstacle(format);
+    let [shapes, _key] = format.shapes();
+    let root = shapes.as_ref().map(|shapes| Typed { shapes, index: shapes.root, name: "payload".to_owned() });
+    for PayloadPath { names, kind } in paths {
+        let found = root.clone().and_then(|root| {
+            names.iter().try_fold(root, |parent, name| Some(linter.field(&parent, name)?.0))
+        });
+        if let Some(typed) = found.filter(|typed| !typed.can_be(*kind)) {
+            linter.warn(format!(
+                "{} is {} in the topic's schema, and is read as {}: the message fails",
+                typed.name,
+                typed.kind(),
+                kind.describe()
+            ));
+        }
     }
     linter.found
 }
@@ -69,6 +97,19 @@ impl<'a> Typed<'a> {
     fn item(&self) -> Option<Self> {
         let (Shape::List(index) | Shape::Map(index)) = *self.shape() else { return None };
         Some(Self { index, name: format!("{}[…]", self.name), ..*self })
+    }
+
+    fn can_be(&self, kind: PathKind) -> bool {
+        use PathKind::{Bool, Float, Integer, Json, Text};
+        matches!(
+            (kind, self.shape()),
+            (Json, _)
+                | (_, Shape::Unknown)
+                | (Bool, Shape::Bool)
+                | (Text | Integer | Float, Shape::Time | Shape::Timestamp)
+                | (Text, Shape::Text | Shape::Enum { .. } | Shape::Bytes)
+                | (Integer | Float, Shape::Number | Shape::Enum { has_numbers: true, .. })
+        )
     }
 
     fn kind(&self) -> &'static str {
@@ -96,6 +137,12 @@ impl<'a> Linter<'a> {
     fn add(&mut self, finding: Finding) {
         if !self.found.warnings.contains(&finding) {
             self.found.warnings.push(finding);
+        }
+    }
+
+    fn check_obstacle(&mut self, format: &Format) {
+        if let Some(obstacle) = format.obstacle() {
+            self.warn(format!("every message that needs its payload fails: {obstacle}"));
         }
     }
 

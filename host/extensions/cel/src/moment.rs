@@ -58,12 +58,21 @@ impl Moment {
         Some(Self { role: Role::Span, ..Self::instant(sign * i128::try_from(length).ok()?) })
     }
 
-    /// Parses text that starts with a date, in the usual forms of ISO 8601. Without an offset, it is in UTC.
-    pub(crate) fn parse_loosely(text: &str) -> Option<Self> {
-        let time = text.parse::<DateTime<Utc>>().or_else(|_local| format!("{text}Z").parse());
-        time.ok().map(Self::at).or_else(|| Self::parse_date(text))
+    /// Parses a date with a time in the usual forms of ISO 8601, and tells whether it has an offset. Without one, it is in UTC.
+    pub(crate) fn parse_loosely(text: &str) -> Option<(Self, bool)> {
+        // Java appends the zone's name.
+        let (date, rest) = text.split('[').next()?.split_at_checked(DATE_BYTES)?;
+        let clock = rest.strip_prefix(['T', 't', ' '])?;
+        let (clock, offset) = clock.split_at(clock.find(['Z', 'z', '+', '-']).unwrap_or(clock.len()));
+        let seconds = if clock.trim_end().len() == "12:00".len() { ":00" } else { "" };
+        let whole =
+            format!("{date}T{}{seconds}{}", clock.trim_end(), if offset.is_empty() { "Z" } else { offset });
+        let time = DateTime::parse_from_str(&whole, "%Y-%m-%dT%H:%M:%S%.f%#z").ok()?;
+        Some((Self::at(time.to_utc()), !offset.is_empty()))
     }
 }
+
+pub(crate) const DATE_BYTES: usize = "2025-06-01".len();
 
 /// Returns whether a text may start with a date such as `2025-06-01`.
 #[inline]

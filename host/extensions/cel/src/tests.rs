@@ -1,3 +1,4 @@
+mod paths;
 mod plan;
 mod schemas;
 mod syntax;
@@ -262,7 +263,14 @@ fn invalid_expressions_are_refused_with_position_and_hint() {
         ("properties.content-type == 'a'", 19, r#"write properties["content-type"]"#),
         ("payload.a.x-request-id == 5", 13, r#"write payload.a["x-request-id"]"#),
         ("has(properties.trace-id)", 21, r#"write "trace-id" in properties"#),
-        ("properties.count-1 > 3", 17, "convert the string with int("),
+        (
+            "properties.count-1 > 3",
+            17,
+            r#"int(...) or double(...); for a name with a hyphen, write properties["count-1"]"#,
+        ),
+        ("payload.items[0].unit-price > 3", 23, r#"write payload.items[0]["unit-price"]"#),
+        ("properties.?content-type.orValue('') == ''", 33, r#"write properties[?"content-type"]"#),
+        ("publish_time > '2025-06-10T00:00:00Z'", 14, r#"write timestamp("2025-06-10T00:00:00Z")"#),
         ("A{b: 1} == 1", 2, "not supported"),
     ] {
         let error = compile(expression).err().expect(expression).to_string();

@@ -5,8 +5,9 @@ use cel::common::ast::{CallExpr, EntryExpr, Expr, operators};
 use cel::common::value::Val;
 use weir_types::TopicName;
 
+use crate::check::takes_text;
 use crate::compile::parse;
-use crate::rewrite::tree::{is_lookup, literal, string_literal, variable};
+use crate::rewrite::tree::{is_ordering, literal, string_literal, variable};
 use crate::value::{self, Note};
 
 /// Returns the names of a value that is a Pulsar topic: in full, without its domain and its last part, each with and without
@@ -44,7 +45,7 @@ fn differs(node: &IdedExpr, knew_names: bool) -> bool {
 }
 
 fn call_differs(call: &CallExpr, knew_names: bool) -> bool {
-    use operators::{CONDITIONAL, EQUALS, IN, LOGICAL_AND, LOGICAL_OR, NOT_EQUALS};
+    use operators::{ADD, CONDITIONAL, EQUALS, IN, LOGICAL_AND, LOGICAL_OR, NOT_EQUALS};
     let (name, is_topic) = (call.func_name.as_str(), |node| variable(node) == Some("topic"));
     let others = match (name, &call.args[..]) {
         (LOGICAL_AND | LOGICAL_OR, operands) => return operands.iter().any(|it| differs(it, knew_names)),
@@ -56,8 +57,8 @@ fn call_differs(call: &CallExpr, knew_names: bool) -> bool {
         }
         (IN, [topic, IdedExpr { expr: Expr::List(list), .. }]) if is_topic(topic) => &list.elements[..],
         (_, operands) => {
-            // Any other function takes the topic as text.
-            let keeps_topic = is_lookup(name) || [IN, "bind", "dyn", "orValue"].contains(&name);
+            let keeps_topic =
+                !(takes_text(name) || is_ordering(name) || [ADD, "size", "string", "type"].contains(&name));
             let mut operands = call.target.as_deref().into_iter().chain(operands);
             return operands.any(|it| (keeps_topic || !is_topic(it)) && differs(it, false));
         }

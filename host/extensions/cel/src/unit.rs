@@ -6,6 +6,7 @@ use std::cmp::Ordering;
 use std::ops::RangeInclusive;
 
 use cel::ExecutionError;
+use cel::common::types::CelInt;
 use cel::common::value::Val;
 use weir_schema::decode::{NANOS_PER_MILLI, NANOS_PER_SECOND};
 
@@ -36,6 +37,9 @@ const DIGITS: Unit = Unit {
     conversion: "the other date as such a number",
 };
 
+/// As in 20250601120000. As milliseconds it is later than any real time, and it is read as earlier.
+const LONG_DIGITS: Unit = Unit { name: "a time such as 20250601120000", nanos: 1, ..DIGITS };
+
 /// The unit that a number suggests. The first range that has it counts.
 const SIZES: [(RangeInclusive<f64>, Option<&Unit>); 9] = [
     // These stand for "not set", and the limits of 64 bits for "never" or "always".
@@ -44,14 +48,17 @@ const SIZES: [(RangeInclusive<f64>, Option<&Unit>); 9] = [
     (19_000_101.0..=22_001_231.0, Some(&DIGITS)),
     // The years 1897 to 2128. As milliseconds, these are 85 days around the start of 1970, so few dates of birth fail.
     (-2.3e9..=5e9, Some(&SECONDS)),
-    // The usual ways to say "never" in seconds: ten nines, and the last days of the year 9999.
-    (9_999_999_999.0..=9_999_999_999.0, Some(&SECONDS)),
+    // The last days of the year 9999.
     (253_402_128_000.0..=253_402_300_800.0, Some(&SECONDS)),
+    (19_000_101e6..=22_001_232e6, Some(&LONG_DIGITS)),
     // The years 0 to 9999.
     (-6.22e13..=2.535e14, Some(&MILLIS)),
     (-2.535e17..=2.535e17, Some(&MICROS)),
     (-9e18..=9e18, Some(&NANOS)),
 ];
+
+/// Other ways to say "never": only nines, and the year 3000.
+const NEVER_IN_SECONDS: [f64; 4] = [9_999_999_999.0, 99_999_999_999.0, 32_503_679_999.0, 32_503_680_000.0];
 
 /// From this size, a number beside a sum or difference is taken for a point in time in milliseconds, and not for a length:
 /// the year 2001, or 31 years.
@@ -73,13 +80,15 @@ fn size(number: &dyn Val) -> Option<f64> {
 }
 
 impl Unit {
-    fn suggested_by(number: f64) -> Option<&'static Self> {
-        SIZES.iter().find(|(range, _)| range.contains(&number))?.1
-    }
-
-    /// Returns whether a number is plausible as milliseconds since 1970, and as nothing else.
-    pub(crate) fn is_millis(number: i64) -> bool {
-        Self::suggested_by(number as f64).is_none_or(|unit| *unit == MILLIS)
+    fn suggested_by(number: &dyn Val) -> Option<&'static Self> {
+        let size = size(number)?;
+        // Milliseconds have no fraction, so such a double is no date of birth.
+        if NEVER_IN_SECONDS.contains(&size)
+            || (value::double(number).is_some() && (RECENT_SECONDS..1e11).contains(&size))
+        {
+            return Some(&SECONDS);
+        }
+        SIZES.iter().find(|(range, _)| range.contains(&size))?.1
     }
 
     #[cold]
@@ -98,9 +107,25 @@ pub(crate) fn role_of(number: &dyn Val) -> Role {
 }
 
 impl Moment {
+    /// Returns an event time. It should be in milliseconds, but some producers write seconds.
+    pub(crate) fn of_producer(number: i64) -> Self {
+        let stated = Self::from_millis(number);
+        Self {
+            doubt: stated.suggested(&CelInt::from(number)).filter(|_| number as f64 >= RECENT_SECONDS),
+            ..stated
+        }
+    }
+
+    /// Fails if it is a difference that is about to be scaled, and would be a short length in the suggested unit.
+    pub(crate) fn check_scaling(self) -> Result<Self, ExecutionError> {
+        let is_short =
+            |doubt: Doubt| (doubt.nanos / i128::from(NANOS_PER_MILLI)).abs() < RECENT_MILLIS as i128;
+        if self.doubt.is_some_and(is_short) { self.check_as(Role::Span) } else { Ok(self) }
+    }
+
     /// Returns the point in time that a plain number suggests, unless that is in this time's unit.
     pub(crate) fn suggested(self, number: &dyn Val) -> Option<Doubt> {
-        let unit = Unit::suggested_by(size(number)?).filter(|unit| unit.nanos != self.unit)?;
+        let unit = Unit::suggested_by(number).filter(|unit| unit.nanos != self.unit)?;
         let nanos = Self { unit: unit.nanos, ..self }.scale(number)?;
         Some(Doubt { nanos, role: Role::Instant, unit })
     }
@@ -125,8 +150,7 @@ impl Moment {
             let suggested = self.suggested(other).filter(|_| is_point && known.is_none())?;
             let nanos = self.doubt.filter(|it| it.role == Role::Instant).map_or(self.nanos, |it| it.nanos);
             // A schema may declare a unit that neither number has.
-            let is_alike =
-                self.doubt.is_none() && size(own).and_then(Unit::suggested_by) == Some(suggested.unit);
+            let is_alike = self.doubt.is_none() && Unit::suggested_by(own) == Some(suggested.unit);
             (!is_alike).then(|| (nanos.cmp(&suggested.nanos), suggested.unit))
         };
         [of_own, of_other()]

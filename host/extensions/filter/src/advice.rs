@@ -31,14 +31,15 @@ pub struct UncheckedNames {
     pub compared: Vec<(PayloadRead, JsonType)>,
     /// The entries of `allow-properties`, each with whether its case is ignored.
     pub allowed_properties: Vec<(String, bool)>,
-    /// Whether a redaction has `allow`.
-    pub has_allow_list: bool,
+    /// The paths and properties of its redaction rules, unless it has another class, which may hide anything.
+    pub rules: Option<Vec<String>>,
 }
 
 impl UncheckedNames {
     /// Blocks briefly.
     pub fn of(binding: &Binding) -> Self {
-        let mut names = Self::default();
+        let is_known = binding.filters.iter().all(|it| [CEL, redact::CLASS].contains(&it.class.as_str()));
+        let mut names = Self { rules: is_known.then(Vec::new), ..Self::default() };
         for FilterRef { class, config } in &binding.filters {
             let Some(config) = config else { continue };
             if let (CEL, Some(text)) = (class.as_str(), config["expression"].as_str())
@@ -47,7 +48,9 @@ impl UncheckedNames {
                 names.fields.extend(weir_cel::payload_reads(text));
                 names.compared.extend(compared_types(text));
             }
-            names.has_allow_list |= class.as_str() == redact::CLASS && config["allow"].is_array();
+            let rules = config["fields"].as_array().into_iter().flatten();
+            let rules = rules.filter_map(|rule| rule["path"].as_str().or(rule["property"].as_str()));
+            names.rules.iter_mut().for_each(|all| all.extend(rules.clone().map(str::to_owned)));
             let allowed = config["allow-properties"].as_array().filter(|_| class.as_str() == redact::CLASS);
             let allowed = allowed.into_iter().flatten().filter_map(Value::as_str);
             names

@@ -9,6 +9,7 @@ use serde_json::Value;
 use weir_registry::ConfiguredExtension;
 use weir_schema::decode::{Effect, PayloadRead};
 use weir_text::{Reason, Remedy, reason};
+use weir_types::message::PayloadPath;
 use weir_types::{ClassName, Field};
 
 use crate::binding::{Binding, Sees};
@@ -38,7 +39,11 @@ impl Footprint {
             _ => {
                 let takes_payload =
                     fields.contains(&Field::Payload) || fields.contains(&Field::DecodedPayload);
-                Self::Reads(fields, Vec::from_iter(takes_payload.then_some(PayloadRead::ALL)))
+                let reads = Field::paths(&fields)
+                    .map(PayloadPath::read)
+                    .chain(takes_payload.then_some(PayloadRead::ALL))
+                    .collect();
+                Self::Reads(fields, reads)
             }
         }
     }

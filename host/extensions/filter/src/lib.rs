@@ -74,7 +74,7 @@ pub use chain::{
 };
 pub use evaluate::{StepVerdict, Worker};
 pub use kept_subscriptions::{KeptSubscription, KeptSubscriptions};
-pub use new_expression::{NewExpression, changed_topic_comparison};
+pub use new_expression::{CHANGED_TOPIC_COMPARISON, NewExpression, changed_topic_comparison};
 pub use pattern::{literal, pattern_covers};
 pub use payload_rules::{PayloadRule, PayloadRules};
 pub use redact::HashKey;
@@ -86,4 +86,5 @@ pub use retry_topic::holds_copies;
 pub use rewrites::Rewrites;
 pub use shadow::{MessageLocation, ShadowBatch, ShadowReplay, Shadows, Viewable};
 pub use tenant::{owner_of, tenant_of, tenant_of_target};
+pub use weir_cel::check_paths;
 pub use workers::{EvaluationHandle, HungCall, Panicked, SubscriptionSchedule, TopicSchedule, Workers};

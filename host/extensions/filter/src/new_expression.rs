@@ -65,6 +65,10 @@ impl NewExpression {
     }
 }
 
+/// Says what a [changed comparison](changed_topic_comparison) means, after the place that has it.
+pub const CHANGED_TOPIC_COMPARISON: &str = "compares topic, which equals its full name, its short name and its name \
+                                            without the partition; 2.0.0 compares only the full name there";
+
 /// Returns whether a configuration has a comparison of `topic` that 2.0.0 may decide in another way. Blocks briefly.
 pub fn changed_topic_comparison(class: &ClassName, config: Option<&Value>) -> bool {
     let is_valid = |text| CelFilter::new(text, |_| {}).is_ok();

@@ -38,7 +38,9 @@ pub use format::{
 };
 pub use redaction::planner::Found;
 pub use redaction::spelling::{differs_in_prefix, is_similar};
-pub use redaction::{Action, Effect, Hasher, Mark, PayloadRead, ReadExtent, Redaction, equals_ignoring_case};
+pub use redaction::{
+    Action, Effect, Hasher, Mark, PayloadRead, ReadExtent, Redaction, equals_ignoring_case, names_of_path,
+};
 pub use selection::Selection;
 pub use shape::{Shape, ShapeField, Shapes};
 pub use value::{NANOS_PER_MILLI, NANOS_PER_SECOND, Time, Value, Written};

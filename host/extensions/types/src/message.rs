@@ -24,6 +24,7 @@ mod delivery_context;
 mod encoded;
 mod field;
 mod mapping;
+mod payload_path;
 mod projection;
 mod rewritten;
 mod shared;
@@ -38,6 +39,7 @@ pub use delivery_context::DeliveryContext;
 pub use encoded::{Encoding, SOURCE_PROPERTY};
 pub use field::{CellKind, Field};
 pub use mapping::ColumnMapping;
+pub use payload_path::{PathKind, PayloadPath};
 use projection::Projection;
 pub use shared::{Rows, SharedView};
 

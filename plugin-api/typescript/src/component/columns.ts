@@ -1,6 +1,6 @@
 /** Columns of a batch, in the layout that `judge` in weir.wit describes. */
 
-import type { Column } from "../message.ts";
+import type { Column, Slot } from "../message.ts";
 import { decodeBinary, isAscii, toBinary } from "./utf8.ts";
 
 const LAYOUT = 1;
@@ -10,9 +10,10 @@ const TEXT = 2;
 const NUMBER = 3;
 const CONSTANT = 1;
 const ALL_PRESENT = 2;
+const ASCII = 4;
 
 /** Returns the number of messages, and the columns by slot. A field that no message has may lack a column. */
-export function decode(batch: Uint8Array): { rows: number; columns: Column[] } {
+export function decode(batch: Uint8Array, slots: readonly Slot[]): { rows: number; columns: Column[] } {
   // The bindings give each list its own buffer, so the sections are aligned.
   const { buffer } = batch;
   const view = new DataView(buffer);
@@ -27,26 +28,33 @@ export function decode(batch: Uint8Array): { rows: number; columns: Column[] } {
     const flags = view.getUint8(at + 3);
     const dataAt = view.getUint32(at + 12, true);
     const cells = flags & CONSTANT ? 1 : rows;
+    const slot = view.getUint16(at, true);
     let column: Column;
-    if (type === NUMBER) {
+    if (type === NUMBER && slots[slot]?.group === "payloadFloats") {
+      const values = new Float64Array(buffer, dataAt, cells);
+      column = (row) => values[row];
+    } else if (type === NUMBER) {
       const values = new BigInt64Array(buffer, dataAt, cells);
-      column = (row) => Number(values[row]);
+      const isBool = slots[slot]?.group === "payloadBools";
+      column = isBool ? (row) => Boolean(values[row]) : (row) => Number(values[row]);
     } else {
       const offsets = new Uint32Array(buffer, view.getUint32(at + 8, true), cells + 1);
       const data = new Uint8Array(buffer, dataAt, offsets[cells]);
-      column = type === TEXT ? texts(data, offsets) : (row) => data.subarray(offsets[row], offsets[row + 1]);
+      const bytes = (row: number) => data.subarray(offsets[row], offsets[row + 1]);
+      column = type === TEXT ? texts(data, offsets, flags) : bytes;
     }
     if (flags & CONSTANT) column = constant(column(0));
     if (!(flags & ALL_PRESENT)) column = sparse(column, new Uint8Array(buffer, view.getUint32(at + 4, true)));
-    columns[view.getUint16(at, true)] = column;
+    if (flags & ASCII) column.toText = toBinary;
+    columns[slot] = column;
   }
   return { rows, columns };
 }
 
-function texts(data: Uint8Array, offsets: Uint32Array): Column {
+function texts(data: Uint8Array, offsets: Uint32Array, flags: number): Column {
   const binary = toBinary(data);
   const cell = (row: number) => binary.slice(offsets[row], offsets[row + 1]);
-  return isAscii(binary) ? cell : (row) => decodeBinary(cell(row));
+  return flags & ASCII || isAscii(binary) ? cell : (row) => decodeBinary(cell(row));
 }
 
 function constant(value: unknown): Column {

@@ -3,7 +3,7 @@
 import * as host from "weir:extension/host@1.0.0";
 
 import { type FilterInstance, toReschedule } from "../filter.ts";
-import { Cursor, type Slot } from "../message.ts";
+import { Cursor, isPathGroup, PATH_TYPES, type Slot } from "../message.ts";
 import { decode } from "./columns.ts";
 import { reportFailure, reporting } from "./log.ts";
 import { createMeta, type Load, type Meta } from "./meta.ts";
@@ -25,6 +25,9 @@ export async function start(load: Load<FilterInstance>): Promise<{ meta: Meta; f
 }
 
 function declaration({ group, name }: Slot): object {
+  // A host without paths quotes the field in its refusal.
+  const field = "payload paths, which need weir 3.0";
+  if (isPathGroup(group)) return { payload: name, as: PATH_TYPES[group], field };
   return {
     properties: { property: name },
     numbers: { property: name, as: "i64" },
@@ -39,7 +42,7 @@ function missing(): undefined {
 }
 
 function judge({ slots, config, evaluate }: FilterInstance, message: Cursor, batch: Uint8Array): Uint8Array {
-  const { rows, columns } = decode(batch);
+  const { rows, columns } = decode(batch, slots);
   slots.forEach((slot, index) => {
     message.setColumn(slot, columns[index] ?? missing);
   });

@@ -158,6 +158,23 @@ static weir_verdict check_value(weir_message *m, weir_text name) {
     if (weir_equals(name, "redelivery-count")) {
         return check_integer(m, weir_redelivery_count(m));
     }
+    if (weir_equals(name, "path-text")) {
+        return check_text(m, weir_payload_text(m, "a.text"));
+    }
+    if (weir_equals(name, "path-number")) {
+        return check_integer(m, weir_payload_number(m, "a[\"the number\"]"));
+    }
+    if (weir_equals(name, "path-float")) {
+        weir_float number = weir_payload_float(m, "float");
+        return check_integer(m, (weir_integer){number.present, (int64_t)(number.value * 4)});
+    }
+    if (weir_equals(name, "path-bool")) {
+        weir_bool flag = weir_payload_bool(m, "flag");
+        return check_integer(m, (weir_integer){flag.present, flag.value});
+    }
+    if (weir_equals(name, "path-value")) {
+        return check_text(m, weir_payload_value(m, "value"));
+    }
     if (weir_equals(name, "decoded-payload")) {
         return check_json(m, weir_decoded_payload(m));
     }
@@ -277,6 +294,13 @@ static const char *configure(void) {
     weir_read(WEIR_ROCKETMQ_OFFSET, NULL);
     weir_read(WEIR_REPLICATED_FROM, NULL);
     weir_read(WEIR_DELIVER_AT_TIME, NULL);
+    if (strcmp(label, "paths") == 0) {
+        weir_read(WEIR_PAYLOAD_TEXT, "a.text");
+        weir_read(WEIR_PAYLOAD_NUMBER, "a[\"the number\"]");
+        weir_read(WEIR_PAYLOAD_FLOAT, "float");
+        weir_read(WEIR_PAYLOAD_BOOL, "flag");
+        weir_read(WEIR_PAYLOAD_VALUE, "value");
+    }
     if (strcmp(label, "decoded") == 0) {
         weir_read(WEIR_DECODED_PAYLOAD, NULL);
         weir_read(WEIR_DECODED_KEY, NULL);

@@ -46,6 +46,12 @@ var filter = weir.Filter[config]{
 		if zone, found := strings.CutPrefix(c.Label, "TZ="); found {
 			return nil, os.Setenv("TZ", zone)
 		}
+		if c.Label == "paths" {
+			return []weir.Field{
+				weir.PayloadText("a.text"), weir.PayloadNumber(`a["the number"]`), weir.PayloadFloat("float"),
+				weir.PayloadBool("flag"), weir.PayloadValue("value"),
+			}, nil
+		}
 		if c.Label == "decoded" {
 			return []weir.Field{weir.DecodedPayload, weir.DecodedKey}, nil
 		}
@@ -195,6 +201,20 @@ func value(c *config, m *weir.Message, name string) (rendered string, known bool
 		return render(m.Role()), true
 	case "redelivery-count":
 		return render(m.RedeliveryCount()), true
+	case "path-text":
+		return render(m.PayloadText("a.text")), true
+	case "path-number":
+		return render(m.PayloadNumber(`a["the number"]`)), true
+	case "path-float":
+		number, ok := m.PayloadFloat("float")
+		return render(int64(number*4), ok), true
+	case "path-bool":
+		flag, ok := m.PayloadBool("flag")
+		return render(map[bool]int{true: 1}[flag], ok), true
+	case "path-value":
+		var number int64
+		ok, err := m.PayloadValue("value", &number)
+		return render(number, ok && err == nil), true
 	case "decoded-payload", "decoded-key":
 		var number *int64
 		read := map[string]func(any) error{"decoded-payload": m.DecodedPayload, "decoded-key": m.DecodedKey}[name]

@@ -13,7 +13,7 @@ final class StandIns {
     private static final String CALLS = "FastjsonCalls";
 
     /** Huge exponents make both sides compute for minutes. */
-    private static final String HUGE_EXPONENT = "(?s).*[eE][-+]?[0-9,]{5}.*";
+    static final String HUGE_EXPONENT = "(?s).*[eE][-+]?[0-9,]{5}.*";
 
     private final Method real;
     private final Method standIn;

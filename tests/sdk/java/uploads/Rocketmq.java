@@ -23,6 +23,7 @@ public class Rocketmq implements MessageFilter {
     private static final Logger LOG = LoggerFactory.getLogger(Rocketmq.class);
 
     private static boolean isInitialized;
+    private static JSONObject kept;
 
     static {
         // This would show in the compiler's output if it ran there.
@@ -68,7 +69,17 @@ public class Rocketmq implements MessageFilter {
             case "lang3" -> StringUtils.isBlank(text);
             // These classes have thousands of constants, which must not end up in one start-up function.
             case "large" -> Pattern.matches("\\p{L}+", text) + " " + LocalDate.parse("2024-02-29").getDayOfWeek();
-            case "fastjson" -> FastjsonCalls.describe(new String(message.getBody(), StandardCharsets.UTF_8));
+            case "fastjson" -> {
+                // Once the filter has the body's bytes, they are no longer read in place.
+                String inPlace = FastjsonCalls.describeBody(message);
+                String parsed = FastjsonCalls.describe(new String(message.getBody(), StandardCharsets.UTF_8));
+                yield inPlace.equals(parsed) ? parsed : "in place: " + inPlace;
+            }
+            case "kept" -> {
+                String earlier = String.valueOf(kept);
+                kept = JSON.parseObject(new String(message.getBody(), StandardCharsets.UTF_8));
+                yield earlier.equals("null") || earlier.equals(text);
+            }
             default -> throw new IllegalArgumentException(name);
         };
     }
@@ -108,6 +119,19 @@ final class FastjsonCalls {
         results.add(attempt(() -> JSON.parse(text.getBytes(StandardCharsets.UTF_8)) instanceof JSON));
         results.add(attempt(() -> describe(JSON.parseArray(text))));
         results.add(attempt(() -> describe(JSONObject.parseObject(text))));
+        return String.join("|", results);
+    }
+
+    /** Does the same in the forms that weir's compiler replaces. */
+    static String describeBody(MessageExt message) {
+        List<String> results = new ArrayList<>();
+        results.add(attempt(() -> JSON.toJSONString(JSON.parse(new String(message.getBody())))));
+        results.add(attempt(() -> JSON.parse(new String(message.getBody(), StandardCharsets.UTF_8)) instanceof JSON));
+        results.add(attempt(() -> describe(JSON.parseArray(new String(message.getBody(), StandardCharsets.UTF_8)))));
+        results.add(attempt(() -> {
+            String text = new String(message.getBody(), StandardCharsets.UTF_8);
+            return describe(JSONObject.parseObject(text));
+        }));
         return String.join("|", results);
     }
 

@@ -2,6 +2,7 @@
 
 import importlib
 import logging
+from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta, tzinfo
 from typing import Any, get_args
@@ -101,10 +102,30 @@ def render(value: str | int | bytes | None) -> str:
     return "missing" if value is None else str(value)
 
 
+def paths(path: str) -> Callable[[Config], list[str]]:
+    return lambda config: [path] if config.label == "paths" else []
+
+
+def path_values(message: weir.Message) -> dict[str, str | int | bytes | None]:
+    number, flag = message.payload_float("float"), message.payload_bool("flag")
+    return {
+        "path-text": message.payload_text("a.text"),
+        "path-number": message.payload_number('a["the number"]'),
+        "path-float": None if number is None else int(number * 4),
+        "path-bool": {True: 1, False: 0, None: None}[flag],
+        "path-value": message.payload_value("value"),
+    }
+
+
 @weir.filter(
     "conformance.Filter",
     properties=["do", "want", "text", "größe"],
     numbers=["number"],
+    payload_texts=paths("a.text"),
+    payload_numbers=paths('a["the number"]'),
+    payload_floats=paths("float"),
+    payload_bools=paths("flag"),
+    payload_values=paths("value"),
     subscription_properties=["tier"],
     consumer_properties=["zone"],
     fields=lambda config: (
@@ -142,7 +163,7 @@ def conform(message: weir.Message, config: Config) -> bool | weir.Verdict:
             result: bool = scope["result"]
             return result
         case name:
-            known = values(message, config)
+            known = path_values(message) if name and name.startswith("path-") else values(message, config)
             if name and name.startswith("table-"):
                 known[name] = look_up(config.plans, name, message)
             if name not in known:

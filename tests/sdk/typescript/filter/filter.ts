@@ -89,6 +89,21 @@ function render(value: Value): string {
   return String(value ?? "missing");
 }
 
+function paths(path: string) {
+  return (config: { label: string }) => (config.label === "paths" ? [path] : []);
+}
+
+function pathValues(message: Message): Record<string, Value> {
+  const [number, flag] = [message.payloadFloat("float"), message.payloadBool("flag")];
+  return {
+    "path-text": message.payloadText("a.text"),
+    "path-number": message.payloadNumber('a["the number"]'),
+    "path-float": number === undefined ? undefined : number * 4,
+    "path-bool": typeof flag === "boolean" ? Number(flag) : undefined,
+    "path-value": message.payloadValue("value") as Value,
+  };
+}
+
 export default defineFilter(
   {
     class: "conformance.Filter",
@@ -100,6 +115,11 @@ export default defineFilter(
     },
     properties: ["do", "want", "text", "größe"],
     numbers: ["number"],
+    payloadTexts: paths("a.text"),
+    payloadNumbers: paths('a["the number"]'),
+    payloadFloats: paths("float"),
+    payloadBools: paths("flag"),
+    payloadValues: paths("value"),
     subscriptionProperties: ["tier"],
     consumerProperties: ["zone"],
     fields: (config) => [
@@ -171,6 +191,7 @@ export default defineFilter(
       known["decoded-payload"] = message.decodedPayload() as Value;
       known["decoded-key"] = message.decodedKey() as Value;
     }
+    if (action.startsWith("path-")) Object.assign(known, pathValues(message));
     if (plans) known[action] = lookUp(plans, action, message);
     if (!Object.hasOwn(known, action)) return false;
     const got = render(known[action]);

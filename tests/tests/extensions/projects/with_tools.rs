@@ -90,7 +90,8 @@ fn check_filter(language: &str) -> Project {
     producer.send(fs::read_to_string(project.path("messages.jsonl")).unwrap().trim_end());
     assert_eq!(producer.rest().len(), 5);
     let received = [consumer.json(), consumer.json(), consumer.json()];
-    assert_eq!(column(&received, "payload"), ["a pump", "a rope", "a boat"]);
+    let item = |it: Value| it["payload"].as_str().unwrap().parse::<Value>().unwrap()["item"].clone();
+    assert_eq!(received.map(item), ["a pump", "a rope", "a boat"]);
 
     // The other checkout is compared with a build that shares no dependencies either.
     if language == "rust" {
@@ -327,12 +328,9 @@ mod full {
     #[test]
     fn java_templates_work() {
         let project = check_filter("java");
-        // A constant name needs only its own column.
+        // A path needs only its own column.
         let component = String::from_utf8_lossy(&fs::read(project.artifact("wasm")).unwrap()).into_owned();
-        assert!(
-            component.contains(r#"{"property":"priority","as":"i64"}"#)
-                && !component.contains(r#"{"field":"#)
-        );
+        assert!(!component.contains(r#"{"field":"#));
         check_lister("java");
     }
 

@@ -124,6 +124,47 @@ fn check_decoded(project: &Project) {
     );
 }
 
+/// Checks the declared paths, with messages of another type between others.
+fn check_paths(project: &Project) {
+    let names = ["path-text", "path-number", "path-float", "path-bool", "path-value"];
+    let fails =
+        |payload: Value| json!({"payload": payload, "properties": {"do": "accept"}, "expect": "fail"});
+    let mut cases = vec![fails(json!({"a": {"text": 7}}))];
+    for (text, number, float, flag) in [(TEXT, -MAX_INTEGER, -2.25, true), ("", 0, 0.0, false)] {
+        let payload =
+            json!({"a": {"text": text, "the number": number}, "float": float, "flag": flag, "value": 7});
+        let wanted = [
+            text.to_owned(),
+            number.to_string(),
+            (float * 4.0).to_string(),
+            u8::from(flag).to_string(),
+            "7".to_owned(),
+        ];
+        cases.extend(
+            names.iter().zip(wanted).map(|(name, want)| reads(name, json!({"payload": payload}), &want)),
+        );
+        cases.push(fails(json!({"a": [1]})));
+    }
+    for message in [json!({"payload": {"a": null, "flag": null}}), json!({"tombstone": true})] {
+        cases.extend(names.map(|name| reads(name, message.clone(), "missing")));
+    }
+    let record = json!({"type": "record", "name": "R", "fields": [{"name": "float", "type": "long"}]});
+    cases.push(reads(
+        "path-float",
+        json!({"schema-type": "AVRO", "schema-definition": record, "payload-base64": "Ag=="}),
+        "4",
+    ));
+    let reason = run(project, &cases, &json!({"label": "paths"}))[0]["failure"]["reason"].to_string();
+    assert!(
+        reason.contains("payload.a.text is an integer, but the extension reads it as a string"),
+        "{reason}"
+    );
+
+    let undeclared =
+        json!({"payload": {}, "properties": {"do": "path-text", "want": "missing"}, "expect": "fail"});
+    assert!(run(project, &[undeclared], &json!({}))[0]["failure"].to_string().contains("a.text"));
+}
+
 /// Cases for the fields of the delivery, whose columns are constant.
 fn delivery_cases() -> Vec<Value> {
     let topic = "persistent://shop/eu/orders";
@@ -200,6 +241,7 @@ fn check_filter(language: &str) -> Project {
     }
     time::check(&project, language);
     check_decoded(&project);
+    check_paths(&project);
     tables::check_filter(&project);
     check_filter_in_server(&project);
     limits::check(&project, language);

@@ -13,9 +13,12 @@ pub(crate) async fn withhold(refusal: Option<PlanError>, response: Response) -> 
     let Some(refusal) = refusal else { return Ok(response) };
     let (parts, body) = response.into_parts();
     let body = to_bytes(body, usize::MAX).await.map_err(ApiError::internal)?;
-    let headers = parts.headers.iter().flat_map(|(name, value)| [name.as_ref(), value.as_bytes()]);
-    let name = SOURCE_PROPERTY.as_bytes();
-    if headers.chain([&*body]).any(|text| text.windows(name.len()).any(|it| it.eq_ignore_ascii_case(name))) {
+    let (name, in_header) = (SOURCE_PROPERTY.as_bytes(), SOURCE_PROPERTY.to_lowercase());
+    let names_source = |text: &[u8]| text.windows(name.len()).any(|it| it == name);
+    if parts.headers.keys().any(|key| key.as_str().contains(&in_header))
+        || parts.headers.values().any(|value| names_source(value.as_bytes()))
+        || names_source(&body)
+    {
         return Err(refusal.into());
     }
     Ok(Response::from_parts(parts, Body::from(body)))

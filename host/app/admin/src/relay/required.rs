@@ -65,6 +65,9 @@ pub(super) async fn check(
             return access.require_any_subscription(&topic).await.map(|()| None);
         }
         access.require_originals(&topic).await?;
+        if copies_own_messages {
+            access.require_any_subscription(&topic).await?;
+        }
         return Ok(access.requester().refusal_of_copies(&topic).await?.filter(|_| is_read));
     }
     // A function, a sink or a shadow topic can read any topic, wherever it is created.

@@ -46,7 +46,10 @@ async fn diagnose(
     access: Access,
     QueryParams(params): QueryParams<DiagnosisParams>,
 ) -> ApiResult<Json<MessageDiagnosis>> {
-    let originals = access.require_originals(&params.topic).await;
+    let originals = access
+        .require_originals(&params.topic)
+        .await
+        .and(access.require_any_subscription(&params.topic).await);
     let sees_originals = originals.is_ok();
     if params.again {
         originals?;

@@ -103,6 +103,10 @@ impl Evaluator {
             filter
                 .warnings(format)
                 .iter()
+                .chain(
+                    &weir_filter::check_paths(weir_types::Field::paths(self.filter.fields()), format)
+                        .warnings,
+                )
                 .map(|finding| finding.text().to_owned())
                 .chain(filter.check_schemas(&[schemas]).err())
                 .chain(unmatched)

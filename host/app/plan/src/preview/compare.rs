@@ -13,6 +13,7 @@ use weir_filter::{
 use weir_inspect::{ReplayBatch, ToolError};
 use weir_schema::decode::Format;
 use weir_table::scope::{self, Lookups};
+use weir_types::message::PayloadPath;
 use weir_types::{Domain, Field, Finding, RuleMatches, TopicName};
 
 use super::audiences::{Audience, Finder, Subscription, survey};
@@ -136,9 +137,11 @@ impl Chains {
                     });
                     let is_new = !is_stored && !holds_copies(topic);
                     let mut unchecked = UncheckedNames::of(&affected.binding);
+                    unchecked.fields.extend(own.paths().map(PayloadPath::read));
                     if schemas.latest(topic).is_ok_and(|it| Format::cached(it).shapes()[0].is_some()) {
                         (unchecked.fields, unchecked.compared) = Default::default();
                     }
+                    let rules = unchecked.rules.take();
                     probes.push(Probe {
                         unchecked,
                         id: id.clone(),
@@ -148,7 +151,7 @@ impl Chains {
                         properties: properties_read(own),
                         matches: Mutex::default(),
                         names: is_new.then(Mutex::default),
-                        leftovers: (is_new && own.transforms()).then(Mutex::default),
+                        leftovers: (is_new && own.transforms()).then(|| Mutex::new(Leftovers::new(rules))),
                     });
                     examined
                         .tallies
@@ -277,7 +280,7 @@ impl Chains {
                 findings.extend(names.findings(&probe.unchecked, matches!(probe.id, BindingId::Required(_))));
             }
             if let Some(leftovers) = &probe.leftovers {
-                let [certain, doubtful] = leftovers.lock().describe(probe.unchecked.has_allow_list);
+                let [certain, doubtful] = leftovers.lock().describe();
                 examined.misdirected.extend(certain);
                 findings.extend(doubtful.into_iter().map(Finding::Advice));
             }

@@ -44,13 +44,21 @@ pub(super) async fn patterns(comparison: &Arc<Comparison>, unmatched: Vec<Bindin
     let mut found = Vec::new();
     for binding in Vec::from_iter(retargeted(comparison).filter(|it| unmatched.contains(&it.id()))) {
         let Target::Pattern(text) = &binding.target else { continue };
-        let meant = text.trim_start_matches('^').replace(".*", "*").replace('*', ".*");
+        let text = text.trim_start_matches('^').trim_prefix("persistent://");
+        // With two parts, the first may be the tenant or the namespace.
+        let (start, local) =
+            text.split_once('/').filter(|(_, local)| !local.contains('/')).unwrap_or(("", text));
+        let meant = local.replace(".*", "*").replace('*', ".*");
         let place = comparison
             .extent
             .tenant
             .as_ref()
             .map_or("(.*/)?".to_owned(), |tenant| format!("{tenant}/(.*/)?"));
-        let wide = Target::Pattern(format!("{place}({meant})"));
+        let wide = Target::Pattern(match start {
+            "" => format!("{place}({meant})"),
+            _ if comparison.extent.tenant.is_some() => format!("{place}({meant})"),
+            _ => format!("(({start})/.*|.*/({start}))/({meant})"),
+        });
         let search = Box::pin(matching_topics(&comparison.requester.instance, &wide, 1));
         let Some(topic) = comparison.in_time(search).await.ok().and_then(|mut topics| topics.pop()) else {
             continue;

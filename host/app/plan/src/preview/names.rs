@@ -125,10 +125,10 @@ impl Names {
                 ) {
                     // A required filter would let through what it is meant to hide.
                     (_, Some(other)) if is_required => {
-                        Some(Effect(format!("{absent}, but there is {other:?}")))
+                        Some(Effect(format!("{absent}, but there is {}", in_cel(other))))
                     }
                     (Some(other), _) | (_, Some(other)) => {
-                        Some(Advice(format!("{absent}, but there is {other:?}")))
+                        Some(Advice(format!("{absent}, but there is {}", in_cel(other))))
                     }
                     // Any item may be the value of a map, whose key is part of its name.
                     (None, None) => (has_fields && !read.path.contains(&None)).then_some(Advice(absent)),
@@ -166,8 +166,8 @@ impl Names {
     pub(super) fn misspelt<'a>(&self, steps: impl Iterator<Item = &'a RuleMatches>) -> Vec<String> {
         describe_absent(steps, |rule| {
             let mut similar = self.similar(rule);
-            // A singular and its plural are often both fields.
-            similar.retain(|name| slips(rule.trim_suffix('s'), name.trim_suffix('s')) != Some(0));
+            // A list, such as `phones`, often stands beside a rare `phone`.
+            similar.retain(|name| slips(rule, name.trim_suffix('s')) != Some(0));
             similar
         })
     }
@@ -196,6 +196,11 @@ fn describe_absent<'a, 'n>(
         ))
     });
     described.collect()
+}
+
+fn in_cel(name: &str) -> String {
+    name.strip_prefix(PROPERTY)
+        .map_or_else(|| format!("payload.{name}"), |name| format!("the property {name:?}"))
 }
 
 fn without_items(read: &PayloadRead) -> String {
@@ -237,7 +242,7 @@ mod tests {
         let cel = |text: &str| serde_json::json!({ "class": "weir.Cel", "config": { "expression": text } });
         let allow = |config: Value| serde_json::json!({ "class": "weir.Redact", "config": config });
         for (filter, expected) in [
-            (cel("!has(payload.delted)"), "but there is \"deleted\""),
+            (cel("!has(payload.delted)"), "but there is payload.deleted"),
             (cel("payload.items.exists(i, i.prise > 1)"), "payload.items.prise, but"),
             (
                 cel("payload.priority != '9'"),
@@ -254,7 +259,7 @@ mod tests {
             (cel("string(payload.priority) == '9' && int(payload.id) > 1 && 'a' in payload.tags"), ""),
             (cel("payload.id == 7 || payload.id == '7' || has(payload.deleted)"), ""),
             (cel("!has(payload.error)"), "no recent message has payload.error"),
-            (cel("!has(payload.price)"), "but there is \"items.price\""),
+            (cel("!has(payload.price)"), "but there is payload.items.price"),
         ] {
             let binding = serde_json::json!({ "topic": "t", "filters": [filter], "origin": "rest" });
             let warnings =

@@ -103,11 +103,11 @@ fn advice_is_no_objection() {
         (with(bound(cel("true")), "topic", "acme/shop/none"), "does not exist"),
         (bound(sql("test IS NULL")), "property \"test\""),
         (bound(sql("amount IS NULL")), "payload.amount"),
-        (bound(cel("!has(payload.emails)")), "but there is \"email\""),
+        (bound(cel("!has(payload.emails)")), "but there is payload.email"),
         (bound(cel("!has(payload.after)")), "no recent message has payload.after"),
         (bound(cel("properties.region >= '10000'")), "compared as text"),
         (mask("ssn", 2), "matches none"),
-        (mask("emails", 2), "changes none"),
+        (mask("ssn", 2), "changes none"),
     ] {
         let preview = Site::with_orders(&[]).preview(&planned);
         assert_mentions(&preview.advice, Some(advice));
@@ -144,6 +144,8 @@ fn required_binding_whose_pattern_misses_its_topics_needs_force() {
     for (pattern, meant) in [
         ("ord.*", Some("write acme/shop/ord.*")),
         ("shop/ord.*", Some("write acme/shop/ord.*")),
+        ("persistent://ord.*", Some("write acme/shop/ord.*")),
+        ("acme/ord.*", Some("write acme/shop/ord.*")),
         ("acme/shop/ord*", Some("write acme/shop/ord.*")),
         ("acme/shop/new.*", None),
     ] {
@@ -327,7 +329,29 @@ fn paused_retry_topic_reveals_what_the_binding_of_its_source_stops_hiding() {
 #[test]
 fn hidden_value_that_stays_visible_needs_force() {
     type Case = (fn(u32) -> (String, Value), Option<&'static str>);
-    let cases: [Case; 7] = [
+    let cases: [Case; 10] = [
+        (
+            |n| {
+                (
+                    n.to_string(),
+                    json!({ "email": format!("Joe{n}@shop"), "seen": { format!("joe{n}@shop"): true } }),
+                )
+            },
+            Some("a name in seen has"),
+        ),
+        (
+            |n| (n.to_string(), json!({ "id": n, "email": "joe@shop", "before": "?to=joe%40shop" })),
+            Some("before has"),
+        ),
+        (
+            |n| {
+                (
+                    n.to_string(),
+                    json!({ "email": (["Victoria", "Anna", "Berta", "Clara"][n as usize]), "city": "Victoria" }),
+                )
+            },
+            None,
+        ),
         (
             |n| (format!("eu/joe{n}@shop"), json!({ "email": format!("joe{n}@shop") })),
             Some("(7), the key has"),
@@ -368,6 +392,14 @@ fn hidden_value_that_stays_visible_needs_force() {
         assert_mentions(&preview.misdirected, place);
         assert!(preview.warnings.is_empty() && !json!(preview).to_string().contains("@shop"), "{preview:#?}");
     }
+
+    // An allow list hides an id that is also the key.
+    let site = Site::with_orders(&[]);
+    site.cluster.topic(TOPIC).publish("order-0004", "eu", &json!({ "id": "order-0004", "amount": 1 }));
+    let preview =
+        site.preview(&required(json!({ "class": "weir.Redact", "config": { "allow": ["amount"] } })));
+    assert_mentions(&preview.misdirected, None);
+    assert_mentions(&preview.advice, Some("the key has a value"));
 
     // Another required binding hides the other place.
     let site = Site::with_orders(&[with(mask("copy", 0), "required", "z")]);

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use tempfile::TempDir;
 use weir_commit::Committer;
-use weir_filter::{Binding, FilterRef, changed_topic_comparison};
+use weir_filter::{Binding, CHANGED_TOPIC_COMPARISON, FilterRef, changed_topic_comparison};
 use weir_host::unstable::{Loaded, Opening, Settings};
 use weir_net::FileError;
 use weir_registry::{ConfigCheck, ExtensionInfo, Registry, RejectedFile, WatchOptions};
@@ -82,13 +82,7 @@ impl TemporaryHost {
             changed_topic_comparison(&class, config.as_ref()).then(|| format!("the configuration of {class}"))
         });
         let places = bindings.map(|it| format!("the binding of {}", it.scope())).chain(class);
-        let describe = |place| {
-            format!(
-                "{place} compares topic, which now also equals its short name and its name without the partition; 2.0.0 \
-                 compared only the full name there"
-            )
-        };
-        places.map(describe).collect()
+        places.map(|place| format!("{place} {CHANGED_TOPIC_COMPARISON}")).collect()
     }
 }
 
@@ -206,6 +200,10 @@ fn check_extensions(config: &Config, directory: TempDir, opening: Opening) -> Dr
         checked.push(format!("the registrations in {}", registry_dir.display()));
     } else {
         not_checked.push(format!("{}: does not exist yet, so nothing is registered", registry_dir.display()));
+    }
+    if registry_dir.is_dir() {
+        let command = if config.needs_state() { "weir gateway check" } else { "weir filter list" };
+        not_checked.push(format!("the stored bindings; before an upgrade, run `{command}`"));
     }
     let dir = &config.plugins.directory;
     let extensions = &Arc::clone(&opening.parts().registry);

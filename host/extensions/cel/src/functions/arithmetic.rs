@@ -29,7 +29,7 @@ pub(super) fn binary<'b, 'v, const OPERATOR: char, const IS_SCALED: bool>(
         (None, None) => plain(OPERATOR, left, right)?,
         moments if matches!(OPERATOR, '+' | '-') => with_time(OPERATOR, (left, right), moments, IS_SCALED)?,
         (one, other) => {
-            one.into_iter().chain(other).try_for_each(|moment| moment.check_as(Role::Span).map(drop))?;
+            one.into_iter().chain(other).try_for_each(|moment| moment.check_scaling().map(drop))?;
             plain(OPERATOR, &*as_number(left), &*as_number(right))?
         }
     };

@@ -13,7 +13,7 @@ use cel::common::value::{CowVal, Val};
 use super::{Args, CallResult, wrong_types};
 use crate::budget::{self, BYTES_PER_STEP};
 use crate::failure::refused;
-use crate::moment::{Moment, Role, starts_with_date};
+use crate::moment::{DATE_BYTES, Moment, Role, starts_with_date};
 use crate::unit::Unit;
 use crate::value::{self, Digits, Note, Origin, any_alternative, class, kind, note, readings};
 use crate::{time, topic};
@@ -76,11 +76,16 @@ fn decide(
 /// Returns the order of two texts that start with dates, if they are times and may have another order as text.
 fn order_as_times(left: &str, right: &str) -> Option<Ordering> {
     fn form(text: &str) -> (usize, Option<&u8>, &str) {
-        let zone = text.rfind(['Z', '+', '-']).filter(|start| *start > "2025-06-01".len());
-        (text.len(), text.as_bytes().get("2025-06-01".len()), zone.map_or("", |start| &text[start..]))
+        let zone = text.rfind(['Z', '+', '-']).filter(|start| *start > DATE_BYTES);
+        (text.len(), text.as_bytes().get(DATE_BYTES), zone.map_or("", |start| &text[start..]))
     }
-    let nanos = |text| Moment::parse_loosely(text).map(|it| it.nanos);
-    if form(left) == form(right) { None } else { Some(nanos(left)?.cmp(&nanos(right)?)) }
+    if form(left) == form(right) {
+        return None;
+    }
+    // Beside one with an offset, a local time may well be meant in that zone.
+    let ((left, has_offset), (right, other_has_offset)) =
+        (Moment::parse_loosely(left)?, Moment::parse_loosely(right)?);
+    (has_offset == other_has_offset).then(|| left.nanos.cmp(&right.nanos))
 }
 
 #[inline]

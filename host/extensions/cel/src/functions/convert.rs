@@ -63,7 +63,9 @@ pub(super) fn string<'b, 'v>(args: Args<'b, 'v>) -> CallResult<'b, 'v> {
 pub(crate) fn to_timestamp(operand: &dyn Val) -> Result<Box<dyn Val>, ExecutionError> {
     let seconds =
         || Moment { unit: NANOS_PER_SECOND, ..Moment::instant(0) }.scale(operand).map(Moment::instant);
-    match Moment::of(operand).or_else(|| Moment::spelled(operand)).or_else(seconds) {
+    // An event time that does not look like milliseconds counts as a plain number.
+    let time = Moment::of(operand).filter(|time| time.role != Role::Instant || time.doubt.is_none());
+    match time.or_else(|| Moment::spelled(operand)).or_else(seconds) {
         Some(moment) if moment.role != Role::Span => Moment { role: Role::Instant, ..moment }.to_native(),
         None if kind(operand) == Kind::String => {
             Err(refused("timestamp(...) expects an RFC 3339 time, such as \"2025-01-31T12:00:00Z\""))

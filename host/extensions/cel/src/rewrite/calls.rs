@@ -5,7 +5,6 @@ use std::mem::take;
 use cel::IdedExpr;
 use cel::common::ast::{CallExpr, Expr, ListExpr, operators};
 use cel::common::types::{CelInt, CelString};
-use chrono::DateTime;
 
 use super::tree::{
     bind, call, common_item_type, is_lookup, is_ordering, literal, metered, method, node, string,
@@ -13,6 +12,7 @@ use super::tree::{
 };
 use super::{ACCUMULATOR, Invalid, Rewriter, Rewritten, Use, literals};
 use crate::check::{self, NAMESPACES, StaticType};
+use crate::moment::Moment;
 use crate::pattern::{MAX_PATTERN_BYTES, Pattern};
 use crate::{failure, functions};
 
@@ -55,16 +55,19 @@ impl Rewriter {
             self.visit_as(arg, if container == Some(index) { Use::Container } else { Use::Value })
         };
         let operands: Vec<_> = expr.args.iter_mut().enumerate().map(visit).collect::<Result<_, _>>()?;
-        let static_type = check::operator(name, &operands).unwrap_or_else(|| check::function(&expr))?;
+        let times = expr.args.iter().filter_map(|arg| Some((arg.id, string_literal(arg)?.to_owned())));
+        let mut times = times.filter(|(_, text)| matches!(Moment::parse_loosely(text), Some((_, true))));
+        let static_type = check::operator(name, &operands).unwrap_or_else(|| check::function(&expr));
+        let static_type = static_type.map_err(|reason| match times.next() {
+            Some((_, time)) => format!("a time in quotes is a string; write timestamp({time:?})"),
+            None => reason,
+        })?;
         if name == operators::IN {
             operands[0].unify(item_type)?;
         }
         if is_ordering(name) && operands.iter().all(|it| matches!(it, StaticType::Text | StaticType::Unknown))
         {
-            let times = expr.args.iter().filter_map(|arg| Some((arg.id, string_literal(arg)?.to_owned())));
-            self.program
-                .quoted_times
-                .extend(times.filter(|(_, text)| DateTime::parse_from_rfc3339(text).is_ok()));
+            self.program.quoted_times.extend(times);
         }
         if is_lookup(name) {
             self.program.selected_names.extend(string_literal(&expr.args[1]).map(str::to_owned));
@@ -161,7 +164,9 @@ impl Rewriter {
         };
         // The expansion is evaluated recursively too.
         self.depth += 2;
-        self.visit(&mut target)?;
+        if self.visit(&mut target)? == StaticType::Type {
+            return Err("a type is no optional value".into());
+        }
         let name = args.first().and_then(variable);
         self.visit_with(name.unwrap_or(OPTIONAL), &mut last)?;
         self.depth -= 2;

@@ -14,16 +14,16 @@ fn assert_true(format: &Format, payload: &[u8], expressions: &[&str]) {
     }
 }
 
-fn record(fields: &[(&str, Value)]) -> Value {
+pub(super) fn record(fields: &[(&str, Value)]) -> Value {
     let fields: Vec<_> = fields.iter().map(|(name, kind)| json!({ "name": name, "type": kind })).collect();
     json!({ "type": "record", "name": "R", "fields": fields })
 }
 
-fn logical(base: &str, name: &str) -> Value {
+pub(super) fn logical(base: &str, name: &str) -> Value {
     json!({ "type": base, "logicalType": name })
 }
 
-fn avro_long(number: i64) -> Vec<u8> {
+pub(super) fn avro_long(number: i64) -> Vec<u8> {
     let (mut rest, mut bytes) = (((number << 1) ^ (number >> 63)).cast_unsigned(), Vec::new());
     while rest >= 0x80 {
         bytes.push(rest as u8 | 0x80);

@@ -45,6 +45,8 @@ fn number_in_another_unit_never_gets_a_wrong_verdict_and_its_conversion_works() 
     for (expression, number) in [
         (SINCE_2020, 20_241_231_i64),
         ("payload.t > publish_time", 253_402_300_799),
+        ("payload.t > publish_time", 32_503_680_000),
+        ("payload.t > publish_time", 20_240_701_120_000),
         ("publish_time < 1900000000", 0),
         ("publish_time - payload.t < payload.seconds", 60_000),
     ] {
@@ -78,16 +80,19 @@ fn number_keeps_a_verdict_that_no_other_unit_would_change() {
         ("payload.t + duration('1s') < 90000 && payload.t > duration('59s')", 60_000, true),
         ("payload.t < publish_time - 60000 && (publish_time - 604800000) / 1000 < payload.seconds", 0, true),
         ("publish_time - payload.t < 2592000000", 0, false),
+        ("(publish_time - payload.t) / 1000 >= payload.seconds", 50, true),
     ] {
         assert_eq!(with(expression, number), Ok(expected), "{expression} of {number}");
     }
 }
 
 #[test]
-fn event_time_in_seconds_is_a_plain_number() {
+fn event_time_in_seconds_compares_only_with_seconds() {
     for (expression, expected) in [
         ("event_time > 1735000000 && timestamp(event_time).getFullYear() == 2024", Verdict::Accept),
         ("event_time > timestamp('2020-01-01T00:00:00Z')", Verdict::Failed),
+        ("event_time > 1700000000000", Verdict::Failed),
+        ("1735689000500 - event_time < duration('1m')", Verdict::Failed),
     ] {
         let mut filter = compile(expression).unwrap();
         let (mut messages, mut verdicts) = (Messages::new(filter.fields().into()), Vec::new());
@@ -106,7 +111,11 @@ fn times_compare_as_text_only_where_that_is_their_order() {
         (">= '2025-06-01T00:00:00Z'", "2025-05-31T20:00:00.000-0700", None),
         (">= '2025-06-01T00:00:00Z'", "2025-06-01T00:00:00.250Z", None),
         ("< '2025-06-01 12:00:00'", "2025-06-01T03:00:00", None),
-        (">= '2025-06-01'", "2025-06-01T03:00:00Z", Some(true)),
+        (">= '2025-06-01T00:00Z'", "2025-06-01 03:30:00+02", None),
+        (">= '2025-06-01T00:00Z'", "2025-06-01T01:30+02:00[Europe/Berlin]", None),
+        // A local day or time.
+        (">= '2025-06-01'", "2025-06-01T00:30:00+02:00", Some(true)),
+        (">= '2025-06-01T09:00:00'", "2025-06-01T09:30:00+02:00", Some(true)),
         ("== '2025-06-01T00:00:00Z'", "2025-06-01T02:00:00+02:00", None),
         ("in ['2025-06-01T00:00:00Z']", "2025-06-01T00:00:00.000Z", None),
         ("!= '2025-06-01T00:00:00Z'", "2025-06-01T00:00:00+02:00", Some(true)),

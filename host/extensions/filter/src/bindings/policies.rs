@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tokio::sync::watch;
-use weir_types::TopicName;
+use weir_types::{Domain, TopicName};
 
 use super::source::Parts;
 use super::{BindingMap, Bindings, Entry};
@@ -179,7 +179,9 @@ impl BindingMap {
     }
 
     fn holds_copies(&self, topic: &TopicName) -> bool {
-        holds_copies(topic) || self.findings.has_copies_in(topic)
+        // Adding the step later makes consumers reconnect, and a non-persistent topic drops messages meanwhile.
+        let cannot_wait = topic.domain() == Domain::NonPersistent && self.findings.had_exemptions();
+        holds_copies(topic) || cannot_wait || self.findings.has_copies_in(topic)
     }
 
     /// Returns the required bindings, last first.

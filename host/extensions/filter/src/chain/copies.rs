@@ -119,16 +119,17 @@ impl Pinned {
         let (chain, (found, _)) = (self.chain(), self.filter_at(step));
         let (Some(topic), Ok(called)) = (chain.source.topic(), found) else { return Worth::Counts };
         let (table, binding) = (chain.source.bindings(&chain.shadows), chain.binding_of(step.into()));
-        // A consumer may have subscribed to both topics.
-        let covers_source = binding.is_none_or(|it| table.covers(it, source));
+        // A consumer may have subscribed to both topics, unless it reads dead letters.
+        let has_dead_letters = || ["-DLQ", "-DLT"].iter().any(|end| topic.base().local().ends_with(end));
+        let covers_source = binding.map_or_else(|| !has_dead_letters(), |it| table.covers(it, source));
         match binding.filter(|it| it.required.is_some()) {
             Some(_) if step == 0 && chain.covers_copies() => Worth::Counts,
             Some(_) if covers_source => Worth::Doubtful,
             Some(required) if !table.names(required, topic) && sources_of(topic).contains(source) => {
                 Worth::Void
             }
-            None if covers_source && called.filter.reads().iter().any(differs_in_copy) => Worth::Waived,
             _ if self.step(step.into()).sees_original => Worth::Doubtful,
+            None if covers_source && called.filter.reads().iter().any(differs_in_copy) => Worth::Waived,
             _ => Worth::Counts,
         }
     }

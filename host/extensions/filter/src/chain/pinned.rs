@@ -5,10 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use weir_cel::check_paths;
 use weir_registry::{ConfiguredExtension, Unavailable, VersionIdentity};
 use weir_runtime::LogContext;
 use weir_schema::decode::{Format, PayloadRead};
 use weir_table::scope::Lookups;
+use weir_types::message::PayloadPath;
 use weir_types::message::SOURCE_PROPERTY;
 use weir_types::{ClassName, Field, Finding, MessageFilter, Messages, ReadName, RuleMatches, TopicSchemas};
 
@@ -200,14 +202,23 @@ impl Pinned {
         self.chain.rocketmq_format.as_ref()
     }
 
-    /// Returns likely mistakes in the built-in filters, for messages of this format. Blocks.
+    /// Returns likely mistakes in the built-in filters and the declared paths, for messages of this format. Blocks.
     pub fn warnings(&self, format: &Format) -> Vec<Finding> {
-        self.built_in().flat_map(|instance| instance.warnings(format)).collect()
+        self.built_in()
+            .flat_map(|instance| instance.warnings(format))
+            .chain(check_paths(self.paths(), format).warnings)
+            .collect()
     }
 
-    /// Returns whether a built-in filter reads a field that the schema of this format lacks. Blocks.
+    /// Returns whether a built-in filter or a declared path reads a field that the schema of this format lacks. Blocks.
     pub fn reads_unknown_field(&self, format: &Format) -> bool {
         self.built_in().any(|instance| instance.reads_unknown_field(format))
+            || check_paths(self.paths(), format).has_unknown_field
+    }
+
+    /// Returns the paths that its extensions declare.
+    pub fn paths(&self) -> impl Iterator<Item = &PayloadPath> {
+        self.resolved.filters.iter().flatten().flat_map(|called| Field::paths(called.filter.fields()))
     }
 
     /// Checks the built-in classes against the schemas of the topics that they will run on. Blocks.

@@ -2,6 +2,7 @@
 
 use serde::Deserialize;
 use serde_json::Value;
+use weir_types::message::PayloadPath;
 use weir_types::{CallFailure, ClassName, Field, Kind};
 
 use super::Description;
@@ -76,6 +77,12 @@ impl Description {
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum RawField {
+    /// An SDK adds a `field` that 2.0.0 quotes when it refuses the declaration, so this comes first.
+    Path {
+        payload: String,
+        #[serde(rename = "as")]
+        read_as: String,
+    },
     Property {
         property: String,
         #[serde(default, rename = "as")]
@@ -98,8 +105,8 @@ enum RawField {
 const PROPERTY_TYPES: [&str; 2] = ["text", "i64"];
 
 /// Parses the fields that an extension declares it will read. Each item is `{"property": name}`,
-/// `{"property": name, "as": type}`, `{"subscription-property": name}`, `{"consumer-property": name}` or
-/// `{"field": name}`. The types are in [`PROPERTY_TYPES`], the field names in [`Field::NAMED`].
+/// `{"property": name, "as": type}`, `{"subscription-property": name}`, `{"consumer-property": name}`,
+/// `{"payload": path, "as": type}` or `{"field": name}`. The types are in [`PROPERTY_TYPES`], the field names in [`Field::NAMED`].
 pub(crate) fn parse_fields(json: &str) -> Result<Vec<Field>, CallFailure> {
     let invalid =
         |reason| invalid_response(format!("the extension declares an invalid field list: {reason}"));
@@ -114,6 +121,9 @@ pub(crate) fn parse_fields(json: &str) -> Result<Vec<Field>, CallFailure> {
     raw_fields
         .into_iter()
         .map(|raw| match raw {
+            RawField::Path { payload, read_as } => {
+                PayloadPath::new(&payload, &read_as).map(|path| Field::Path(path.into())).map_err(invalid)
+            }
             RawField::Property { property, read_as } => match read_as.as_deref() {
                 None | Some("text") => Ok(Field::Property(property.into())),
                 Some("i64") => Ok(Field::Number(property.into())),
@@ -200,6 +210,18 @@ mod tests {
         assert!(error.contains(r#""a" has the unknown type "f64"; expected one of text, i64"#), "{error}");
         let error = parse_fields(r#"[{"field":"colour"}]"#).unwrap_err().reason;
         assert!(error.contains("unknown field \"colour\"; expected one of key, ordering-key"), "{error}");
+        let path = parse_fields(r#"[{"payload":"a[\"b.c\"]","as":"f64","field":"any"}]"#).unwrap();
+        assert_eq!(Field::names(&path), [r#"payload.a["b.c"]"#]);
+        for (path, kind, reason) in [
+            ("items[0]", "text", "read a list as a whole"),
+            ("", "text", "invalid path"),
+            ("a", "int", "i64"),
+        ] {
+            let error = parse_fields(&serde_json::json!([{ "payload": path, "as": kind }]).to_string())
+                .unwrap_err()
+                .reason;
+            assert!(error.contains(reason), "{error}");
+        }
         assert!(parse_fields("7").is_err());
         let many = format!("[{}]", vec![r#"{"field":"key"}"#; 257].join(","));
         assert!(parse_fields(&many).unwrap_err().reason.contains("the limit is 256"));

@@ -29,6 +29,7 @@ const DESCRIPTOR_BYTES: usize = 16;
 /// Column flags.
 const CONSTANT: u8 = 1;
 const ALL_PRESENT: u8 = 2;
+const ASCII: u8 = 4;
 
 /// Encodes the batches of one instance into a reused buffer.
 pub(super) struct BatchEncoder {
@@ -109,7 +110,7 @@ impl BatchEncoder {
             let Some(index) = index else { continue };
             let mut size = Some(column.estimated_size(messages.column(index), rows.len()))
                 .filter(|size| at + size <= MAX_BATCH_BYTES);
-            let layout = loop {
+            let mut layout = loop {
                 // If the estimate was too small or exceeds the limit, compute the exact size.
                 let size = size.take().unwrap_or_else(|| column.exact_size(messages, rows, index));
                 if at + size > MAX_BATCH_BYTES {
@@ -122,6 +123,10 @@ impl BatchEncoder {
                     break layout;
                 }
             };
+            // An interpreter would take longer to find that out than to parse the text.
+            if column.kind != CellKind::Number && is_ascii(buffer, &layout, rows.len()) {
+                layout.flags |= ASCII;
+            }
             column.write_descriptor(&mut buffer[descriptor..][..DESCRIPTOR_BYTES], &layout);
             descriptor += DESCRIPTOR_BYTES;
             at = layout.end;
@@ -132,6 +137,13 @@ impl BatchEncoder {
         buffer[8..12].copy_from_slice(&to_u32(at).to_le_bytes());
         Ok(&buffer[..at])
     }
+}
+
+/// Returns whether the data of a column of `n` texts is ASCII.
+fn is_ascii(buffer: &[u8], layout: &ColumnLayout, n: usize) -> bool {
+    let last = layout.offsets + 4 * if layout.flags & CONSTANT == 0 { n } else { 1 };
+    let length = buffer[last..].first_chunk().map_or(0, |end| u32::from_le_bytes(*end) as usize);
+    buffer[layout.data..][..length].is_ascii()
 }
 
 /// Narrows a length or offset, which is at most [`MAX_BATCH_BYTES`].

@@ -14,7 +14,7 @@ use serde_json::Value as Json;
 use self::path::Step;
 
 pub use self::effect::{Effect, PayloadRead, ReadExtent};
-pub use self::path::equals_ignoring_case;
+pub use self::path::{equals_ignoring_case, names_of_path};
 
 /// What to do with a value. A null, and a value that is absent, stay so.
 #[derive(Clone, Debug, PartialEq)]

@@ -251,7 +251,7 @@ fn read_rows(header: &Header<'_>, indexes: &[usize], rows: &mut Rows) -> Result<
     match first_line {
         // pandas makes floats of integers beside a NULL, which rounds long ones.
         Some(line) if with_fraction == count && dialect.is_guess() => Err(ParseError {
-            may_be_csv: true,
+            may_be_csv: indexes.len() == 1,
             ..ParseError::at(
                 line,
                 reason!(

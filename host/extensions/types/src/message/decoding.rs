@@ -1,18 +1,19 @@
-//! The fields `decoded-payload` and `decoded-key`. They are computed for one filter and the messages that reach it,
-//! and a message that cannot be decoded fails without a call.
+//! The declared paths, and the fields `decoded-payload` and `decoded-key`. They are computed for one filter and the messages
+//! that reach it, and a message that cannot be decoded, or has another type at a path, fails without a call.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use weir_plugin_api::native::Slot;
-use weir_schema::decode::{Budget, Selection, Undecodable};
+use weir_schema::decode::{Budget, Selection, Undecodable, Value};
 use weir_text::Reason;
 
+use super::payload_path::Computed;
 use super::{Column, ColumnMapping, Field, Messages};
 use crate::clock::Stopwatch;
 use crate::{CallFailure, CallFailureKind, MessageFilter, Rewrite, Verdict, YIELD_INTERVAL, yield_cpu};
 
-/// Size of the JSON at which the filter is called with the messages so far.
+/// Size of the computed text at which the filter is called with the messages so far.
 const MAX_CALL_BYTES: usize = 1 << 20;
 
 /// Time after which no further message of a batch is decoded. The caller then continues with smaller batches.
@@ -22,23 +23,27 @@ const DECODING_TIMEOUT: Duration = Duration::from_millis(500);
 pub struct Decoding {
     filter: Box<dyn MessageFilter>,
     fields: Arc<[Field]>,
+    /// Those that are decoded.
+    computed: Vec<Field>,
+    /// The parts of the payload that they need.
+    selection: Option<Selection>,
     mapping: Option<ColumnMapping>,
     report: Box<dyn Fn(&Reason) + Send>,
 }
 
-/// A row, and the JSON of its payload and its key. What is not read is empty.
-type DecodedRow = (u32, [String; 2]);
-
-const DECODED: [Field; 2] = [Field::DecodedPayload, Field::DecodedKey];
+fn is_computed(field: &Field) -> bool {
+    matches!(field, Field::DecodedPayload | Field::DecodedKey | Field::Path(_))
+}
 
 impl Decoding {
     /// Returns the fields that a batch needs for a filter that declares `fields`.
     pub fn batch_fields(fields: &Arc<[Field]>) -> Arc<[Field]> {
-        let sources = [Field::Payload, Field::Encoding, Field::Key];
-        match DECODED.map(|field| fields.contains(&field)) {
-            [false, false] => Arc::clone(fields),
-            [_, reads_key] => Field::union([&**fields, &sources[..2 + usize::from(reads_key)]].into_iter()),
+        if !fields.iter().any(is_computed) {
+            return Arc::clone(fields);
         }
+        let stored = Vec::from_iter(fields.iter().filter(|field| !matches!(field, Field::Path(_))).cloned());
+        let sources = [Field::Payload, Field::Encoding, Field::Key];
+        Field::union([&stored, &sources[..2 + usize::from(fields.contains(&Field::DecodedKey))]].into_iter())
     }
 
     /// Wraps a filter if its `fields` include a decoded one. `report` receives the reason for each message that
@@ -48,10 +53,41 @@ impl Decoding {
         fields: &Arc<[Field]>,
         report: impl Fn(&Reason) + Send + 'static,
     ) -> Box<dyn MessageFilter> {
-        if !DECODED.iter().any(|field| fields.contains(field)) {
+        let computed = Vec::from_iter(fields.iter().filter(|field| is_computed(field)).cloned());
+        if computed.is_empty() {
             return filter;
         }
-        Box::new(Self { filter, fields: Arc::clone(fields), mapping: None, report: Box::new(report) })
+        let mut selection = fields.contains(&Field::DecodedPayload).then_some(Selection::Whole);
+        for path in Field::paths(fields) {
+            *selection.get_or_insert_default().add(&path.names) = Selection::Whole;
+        }
+        let (fields, report) = (Arc::clone(fields), Box::new(report));
+        Box::new(Self { filter, fields, computed, selection, mapping: None, report })
+    }
+
+    /// Appends a cell for each computed field, and returns the size of their text.
+    fn decode<'m>(
+        &self,
+        messages: &'m Messages<'_>,
+        row: u32,
+        cells: &mut Vec<Computed<'m>>,
+    ) -> Result<usize, Undecodable> {
+        let ((format, message), budget) = (messages.encoded(row)?, &mut Budget::default());
+        let (payload, selection) = match &self.selection {
+            Some(selection) => (format.payload(&message, selection, budget)?, selection),
+            None => (Value::Null, &Selection::Whole),
+        };
+        let mut bytes = 0;
+        for field in &self.computed {
+            let cell = match field {
+                Field::Path(path) => path.value_in(&payload, selection)?,
+                Field::DecodedKey => Computed::Text(format.key(&message, budget)?.to_string().into()),
+                _ => Computed::Text(payload.to_string().into()),
+            };
+            bytes += if let Computed::Text(text) = &cell { text.len() } else { 0 };
+            cells.push(cell);
+        }
+        Ok(bytes)
     }
 
     fn evaluate_rows(
@@ -60,30 +96,27 @@ impl Decoding {
         rows: &[u32],
         verdicts: &mut Vec<Verdict>,
     ) -> Result<(), CallFailure> {
-        let wanted = DECODED.map(|field| self.fields.contains(&field));
         let (mut stopwatch, mut active) = (Stopwatch::start(false), Duration::ZERO);
-        let (mut pending, mut bytes) = (Vec::new(), 0);
-        for (done, &row) in rows.iter().enumerate() {
+        let (mut cells, mut first, mut bytes) = (Vec::with_capacity(rows.len() * self.computed.len()), 0, 0);
+        for (index, &row) in rows.iter().enumerate() {
             if active > DECODING_TIMEOUT {
                 let reason =
                     format!("decoding {} messages took longer than {DECODING_TIMEOUT:?}", rows.len());
                 return Err(CallFailure::new(CallFailureKind::Deadline, reason));
             }
-            let failure = messages.decode_to_json(row, wanted).map(|texts| {
-                bytes += texts[0].len() + texts[1].len();
-                pending.push((row, texts));
-            });
+            let failure = self.decode(messages, row, &mut cells).map(|more| bytes += more).err();
             if stopwatch.last_lap().elapsed() > YIELD_INTERVAL {
                 yield_cpu();
                 active += stopwatch.lap();
             }
             // Reasons are matched with failed messages by their order, so earlier messages go first.
-            if failure.is_err() || bytes >= MAX_CALL_BYTES || done + 1 == rows.len() {
+            if failure.is_some() || bytes >= MAX_CALL_BYTES || index + 1 == rows.len() {
                 active += stopwatch.lap();
-                self.call(messages, &std::mem::take(&mut pending), verdicts)?;
-                (stopwatch, bytes) = (Stopwatch::start(false), 0);
+                self.call(messages, &rows[first..index + usize::from(failure.is_none())], &cells, verdicts)?;
+                cells.clear();
+                (stopwatch, first, bytes) = (Stopwatch::start(false), index + 1, 0);
             }
-            if let Err(Undecodable(reason)) = failure {
+            if let Some(Undecodable(reason)) = failure {
                 (self.report)(&reason);
                 verdicts.push(Verdict::Failed);
             }
@@ -91,11 +124,12 @@ impl Decoding {
         Ok(())
     }
 
-    /// Calls the filter with a batch of its own.
+    /// Calls the filter with a batch of its own. `cells` has the computed ones of each row.
     fn call(
         &mut self,
         messages: &Messages<'_>,
-        rows: &[DecodedRow],
+        rows: &[u32],
+        cells: &[Computed<'_>],
         verdicts: &mut Vec<Verdict>,
     ) -> Result<(), CallFailure> {
         if rows.is_empty() {
@@ -104,16 +138,17 @@ impl Decoding {
         let mapping = ColumnMapping::of(&mut self.mapping, &self.fields, messages.fields());
         let mut batch = Messages::new(Arc::clone(&self.fields));
         batch.append(rows.len());
-        batch.fill_payloads(
-            0,
-            rows.iter().map(|(row, _)| messages.payload(*row).cloned().unwrap_or_default()),
-        );
+        batch.fill_payloads(0, rows.iter().map(|row| messages.payload(*row).cloned().unwrap_or_default()));
+        let mut computed = 0..;
         for ((column, field), source) in batch.columns.iter_mut().zip(&*self.fields).zip(mapping.columns()) {
-            let decoded = DECODED.iter().position(|decoded| decoded == field);
-            let slots = rows.iter().map(|(row, texts)| match (decoded, source) {
-                (Some(index), _) => Slot::text(&texts[index]),
-                (None, Some(source)) => messages.column(source).cell(*row as usize).slot(),
-                (None, None) => Slot::MISSING,
+            let index = is_computed(field).then(|| computed.next()).flatten();
+            let slots = rows.iter().zip(cells.chunks_exact(self.computed.len())).map(|(row, cells)| {
+                match (index.map(|index: usize| &cells[index]), source) {
+                    (Some(Computed::Text(text)), _) => Slot::text(text),
+                    (Some(Computed::Number(number)), _) => Slot::number(*number),
+                    (None, Some(source)) => messages.column(source).cell(*row as usize).slot(),
+                    (Some(Computed::Missing), _) | (None, None) => Slot::MISSING,
+                }
             });
             *column = Column::Slots(slots.collect());
         }

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use super::PayloadPath;
+
 /// A message field that a filter can read.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Field {
@@ -48,6 +50,8 @@ pub enum Field {
     DecodedPayload,
     /// The key as JSON, likewise.
     DecodedKey,
+    /// One value of the decoded payload, likewise.
+    Path(Arc<PayloadPath>),
     /// All properties of the message, as a JSON object. Text.
     Properties,
     /// All properties of the subscription, likewise.
@@ -78,6 +82,7 @@ impl std::fmt::Display for Field {
             (Self::Number(name), _) => write!(f, "number {name}"),
             (Self::SubscriptionProperty(name), _) => write!(f, "subscription property {name}"),
             (Self::ConsumerProperty(name), _) => write!(f, "consumer property {name}"),
+            (Self::Path(path), _) => path.fmt(f),
             (Self::Encoding, _) => f.write_str("encoding"),
             (_, named) => f.write_str(named.map_or("?", |(name, _)| name)),
         }
@@ -123,6 +128,11 @@ impl Field {
             }
         }
         fields.into()
+    }
+
+    /// Returns the declared paths among `fields`.
+    pub fn paths(fields: &[Self]) -> impl Iterator<Item = &PayloadPath> {
+        fields.iter().filter_map(|field| if let Self::Path(path) = field { Some(&**path) } else { None })
     }
 
     /// Returns the display names of `fields`.
@@ -191,6 +201,7 @@ impl Field {
             | Self::RocketmqQueue
             | Self::DeliverAtTime
             | Self::RocketmqOffset => CellKind::Number,
+            Self::Path(path) => path.kind.cell_kind(),
             Self::OrderingKey | Self::Payload | Self::SchemaDefinition | Self::Encoding => CellKind::Bytes,
         }
     }

@@ -110,7 +110,8 @@ pub fn compress(compression: CompressionType, payload: &Bytes) -> Result<Bytes, 
             snap::raw::Encoder::new().compress_vec(payload).map_err(corrupt(compression))?.into()
         }
         CompressionType::Zlib => {
-            let mut encoder = ZlibEncoder::new(Vec::new(), Compression::default());
+            // The default level takes six times as long, for a sixth fewer bytes.
+            let mut encoder = ZlibEncoder::new(Vec::new(), Compression::fast());
             encoder.write_all(payload).and_then(|()| encoder.finish()).map_err(corrupt(compression))?.into()
         }
         CompressionType::Zstd => ZSTD_WRITER

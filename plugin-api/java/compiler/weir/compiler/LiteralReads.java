@@ -152,7 +152,7 @@ final class LiteralReads implements ClassHolderTransformer {
         makeStatic(call, target, arguments);
     }
 
-    private static void makeStatic(InvokeInstruction call, MethodReference target, List<Variable> arguments) {
+    static void makeStatic(InvokeInstruction call, MethodReference target, List<Variable> arguments) {
         call.setType(InvocationType.SPECIAL);
         call.setInstance(null);
         call.setMethod(target);

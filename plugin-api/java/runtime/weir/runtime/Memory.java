@@ -10,8 +10,9 @@ import weir.internal.Utf8;
  * <p>Allocations form a stack, which is emptied when an export returns.
  */
 final class Memory {
+    static final int SCRATCH_CHARS = 256;
+
     private static final int PAGE_BITS = 16;
-    private static final int SCRATCH_CHARS = 256;
 
     private static int base;
     private static int next;
@@ -78,6 +79,13 @@ final class Memory {
             bytes[i] = Address.fromInt(at + i).getByte();
         }
         return bytes;
+    }
+
+    /** Fills a range of an array. */
+    static void copyWords(int at, long[] words, int from, int to) {
+        for (int i = from; i < to; i++) {
+            words[i] = Address.fromInt(at + (i - from << 3)).getLong();
+        }
     }
 
     /** Reads valid UTF-8. Short ASCII text, which most properties are, needs no temporary array. */

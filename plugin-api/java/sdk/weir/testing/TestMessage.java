@@ -6,15 +6,22 @@ import java.util.EnumMap;
 import java.util.EnumSet;
 import java.util.LinkedHashMap;
 import java.util.Map;
+import java.util.Optional;
+import java.util.OptionalDouble;
 import java.util.OptionalLong;
 import java.util.Set;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
 import weir.Field;
+import weir.Json;
 import weir.Message;
+import weir.internal.Paths;
 
 /**
  * A message for unit tests, to pass to a filter's method {@code evaluate}.
  *
  * <p>A new one has an empty payload, no properties and no consumer. Its other fields are missing, or JSON's null.
+ * Paths are found in the decoded payload if that is set, and otherwise in the payload, as JSON.
  */
 public final class TestMessage extends Message {
     private static final Set<Field> MAPS =
@@ -22,6 +29,7 @@ public final class TestMessage extends Message {
     private static final Set<Field> NUMBERS = EnumSet.of(Field.PUBLISH_TIME, Field.EVENT_TIME, Field.SEQUENCE_ID,
             Field.SCHEMA_VERSION, Field.REDELIVERY_COUNT, Field.ROCKETMQ_QUEUE, Field.ROCKETMQ_OFFSET,
             Field.DELIVER_AT_TIME);
+    private static final Pattern STEP = Pattern.compile("\\[(\"(?:[^\"\\\\]|\\\\.)*\")]|[^.\\[]+");
 
     private final Map<Field, byte[]> values = new EnumMap<>(Field.class);
     private final Map<Field, Long> numbers = new EnumMap<>(Field.class);
@@ -96,6 +104,23 @@ public final class TestMessage extends Message {
     @Override
     protected Map<String, String> readMap(Field field) {
         return maps.containsKey(field) ? Collections.unmodifiableMap(maps.get(field)) : null;
+    }
+
+    @Override
+    protected Object readPath(Paths.Declaration path) {
+        Json value = decodedPayload().isPresent() || payload().length == 0 ? decodedPayload() : json();
+        for (Matcher step = STEP.matcher(path.path()); value.isPresent() && step.find();) {
+            String name = step.group(1) == null ? step.group() : Json.parse(step.group(1)).asString();
+            value = value.asMap().getOrDefault(name, Json.parse("null"));
+        }
+        boolean isPresent = value.isPresent();
+        return switch (path.type()) {
+            case TEXT -> isPresent ? value.asString() : null;
+            case I64 -> isPresent ? OptionalLong.of(value.asLong()) : OptionalLong.empty();
+            case F64 -> isPresent ? OptionalDouble.of(value.asDouble()) : OptionalDouble.empty();
+            case BOOL -> isPresent ? Optional.of(value.asBoolean()) : Optional.empty();
+            case JSON -> value;
+        };
     }
 
     private Map<String, String> map(Field field) {

@@ -74,6 +74,11 @@ impl Filter {
             "schema-type" => show(message.schema().map(|schema| schema.kind)),
             "schema-definition" => show(message.schema().map(|schema| checksum(schema.definition))),
             "schema-version" => show(message.schema().and_then(|schema| schema.version)),
+            "path-text" => show(message.payload_text("a.text")),
+            "path-number" => show(message.payload_number(r#"a["the number"]"#)),
+            "path-float" => show(message.payload_float("float").map(|number| number * 4.0)),
+            "path-bool" => show(message.payload_bool("flag").map(u8::from)),
+            "path-value" => show(message.payload_value::<i64>("value")?),
             "decoded-payload" => show(message.decoded_payload::<Option<i64>>()?),
             "decoded-key" => show(message.decoded_key::<Option<i64>>()?),
             "properties" => pairs(&message.all_properties()),
@@ -137,6 +142,10 @@ impl MessageFilter for Filter {
     fn reads(&self) -> Fields {
         if self.label == "decoded" {
             Self::READS.and_decoded_payload().and_decoded_key()
+        } else if self.label == "paths" {
+            let reads =
+                Self::READS.and_payload_text("a.text").and_payload_float("float").and_payload_bool("flag");
+            reads.and_configured_payload_number(r#"a["the number"]"#).and_configured_payload_value("value")
         } else {
             Self::READS
         }

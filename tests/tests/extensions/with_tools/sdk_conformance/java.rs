@@ -145,6 +145,37 @@ mod full {
     use super::*;
 
     #[test]
+    fn body_that_is_read_in_place_agrees_with_fastjson_on_a_jvm_or_fails() {
+        const BODIES: usize = 4000;
+        let mut generate = isolated(workspace().join("tests/sdk/java/fuzz"));
+        generate.args(["--bodies", &BODIES.to_string()]).current_dir(workspace()).envs(environment());
+        let project = Project::new("bodies", "java", "filter");
+        fs::write(project.path("messages.jsonl"), succeeded(&generate.output().unwrap())).unwrap();
+        let source = fs::read_to_string(workspace().join("tests/sdk/java/uploads/Rocketmq.java")).unwrap();
+        let component =
+            Compiler::open(java::compiler()).unwrap().compile_upload("Rocketmq", &source).unwrap();
+        fs::write(project.path("bodies.wasm"), component).unwrap();
+        let tried = project.weir(&[
+            "try",
+            "bodies.wasm",
+            "--input",
+            "messages.jsonl",
+            "--deadline",
+            "5s",
+            "-o",
+            "json",
+        ]);
+        let results = Vec::from_iter(
+            String::from_utf8_lossy(&tried.stdout).lines().map(|it| it.parse::<Value>().unwrap()),
+        );
+        let (equal, failed): (Vec<_>, Vec<_>) = results.iter().partition(|it| it["verdict"] == "accept");
+        for result in &failed {
+            assert!(result["failure"]["reason"].to_string().contains("weir's fastjson"), "{result}");
+        }
+        assert!(results.len() == BODIES && equal.len() > BODIES / 2, "{} of {}", equal.len(), results.len());
+    }
+
+    #[test]
     fn class_library_agrees_with_a_jvm_or_fails() {
         let mut command = isolated(workspace().join("tests/sdk/java/differential/run"));
         let summary = succeeded(&command.arg(binary()).envs(environment()).output().unwrap());

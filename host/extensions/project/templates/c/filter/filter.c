@@ -3,7 +3,7 @@
 static int64_t above = 5;
 
 static weir_verdict judge(weir_message *message) {
-    weir_integer priority = weir_number(message, "priority");
+    weir_integer priority = weir_payload_number(message, "priority");
     return weir_accept_if(priority.present && priority.value > above);
 }
 
@@ -11,6 +11,6 @@ const weir_filter weir_extension = {
     .class_name = "{{class}}",
     .version = "0.1.0",
     .options = WEIR_OPTIONS(WEIR_OPTION("above", &above, "Accept priorities above this one.")),
-    .reads = WEIR_READS({WEIR_NUMBER, "priority"}),
+    .reads = WEIR_READS({WEIR_PAYLOAD_NUMBER, "priority"}),
     .judge = judge,
 };

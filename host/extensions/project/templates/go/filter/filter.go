@@ -7,13 +7,13 @@ type config struct {
 }
 
 func judge(c *config, m *weir.Message) (weir.Verdict, error) {
-	priority, ok := m.Number("priority")
+	priority, ok := m.PayloadNumber("priority")
 	return weir.AcceptIf(ok && priority > c.Above), nil
 }
 
 var filter = weir.Filter[config]{
 	Class: "{{class}}", Version: "0.1.0", Defaults: config{Above: 5},
-	Reads: []weir.Field{weir.Number("priority")}, Judge: judge,
+	Reads: []weir.Field{weir.PayloadNumber("priority")}, Judge: judge,
 }
 
 func init() { weir.Register(filter) }

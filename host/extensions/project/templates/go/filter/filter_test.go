@@ -11,8 +11,8 @@ func TestAcceptsPrioritiesAboveTheLimit(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for priority, want := range map[string]weir.Verdict{"8": weir.Accept, "7": weir.Reject, "high": weir.Reject} {
-		got, err := instance.Test(weir.Sample{weir.Property("priority"): priority})
+	for priority, want := range map[string]weir.Verdict{"8": weir.Accept, "7": weir.Reject, "null": weir.Reject} {
+		got, err := instance.Test(weir.Sample{weir.Payload: `{"priority": ` + priority + `}`})
 		if err != nil || got != want {
 			t.Errorf("priority %s: got %v, %v; want %v", priority, got, err, want)
 		}

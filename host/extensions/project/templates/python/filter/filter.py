@@ -8,7 +8,7 @@ class Config:
     above: int = 5
 
 
-@weir.filter("{{class}}", version="0.1.0", numbers=["priority"])
+@weir.filter("{{class}}", version="0.1.0", payload_numbers=["priority"])
 def is_urgent(message: weir.Message, config: Config) -> bool:
-    priority = message.number("priority")
+    priority = message.payload_number("priority")
     return priority is not None and priority > config.above

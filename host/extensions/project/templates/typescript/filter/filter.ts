@@ -5,10 +5,10 @@ export default defineFilter(
     class: "{{class}}",
     version: "0.1.0",
     config: { above: { type: "integer", default: 5 } },
-    numbers: ["priority"],
+    payloadNumbers: ["priority"],
   },
   (message, config) => {
-    const priority = message.number("priority");
+    const priority = message.payloadNumber("priority");
     return priority !== undefined && priority > config.above;
   },
 );

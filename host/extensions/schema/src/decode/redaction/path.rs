@@ -18,6 +18,20 @@ pub(super) fn parse(path: &str) -> Result<Vec<Step>, String> {
     steps(path).map_err(|reason| format!("invalid path {path:?}: {reason}"))
 }
 
+/// Returns the names of a path that leads to one value.
+///
+/// # Errors
+/// Fails if it is invalid, or has `[*]`, `..` or `**`.
+pub fn names_of_path(path: &str) -> Result<Vec<String>, String> {
+    let name = |step| if let Step::Name(name) = step { Some(name) } else { None };
+    steps(path).ok().and_then(|steps| steps.into_iter().map(name).collect()).ok_or_else(|| {
+        format!(
+            "invalid path {path:.200?}: expected at most {MAX_PATH_STEPS} names with dots between them, such as customer.tier, and \
+             [\"…\"] for any other name; read a list as a whole value"
+        )
+    })
+}
+
 fn steps(mut rest: &str) -> Result<Vec<Step>, &'static str> {
     let mut steps = Vec::new();
     while !rest.is_empty() || steps.is_empty() {

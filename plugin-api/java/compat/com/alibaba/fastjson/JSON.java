@@ -26,7 +26,10 @@ public abstract class JSON {
     }
 
     public static JSONArray parseArray(String text) {
-        Object value = parse(text);
+        return toArray(parse(text));
+    }
+
+    static JSONArray toArray(Object value) {
         if (value != null && !(value instanceof JSONArray)) {
             throw new JSONException("syntax error, expect [");
         }

@@ -12,14 +12,14 @@ struct Filter {
 impl MessageFilter for Filter {
     type Config = Self;
     const CLASS: &'static str = "{{class}}";
-    const READS: Fields = Fields::number("priority");
+    const READS: Fields = Fields::payload_number("priority");
 
     fn new(config: Self) -> Result<Self, Error> {
         Ok(config)
     }
 
     fn judge(&mut self, message: &Message<'_>) -> Result<Verdict, Error> {
-        let priority = message.number("priority");
+        let priority = message.payload_number("priority");
         Ok(Verdict::accept_if(priority.is_some_and(|p| p > self.above)))
     }
 }

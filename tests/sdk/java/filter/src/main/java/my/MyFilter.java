@@ -17,6 +17,7 @@ import weir.Filter;
 import weir.Json;
 import weir.Log;
 import weir.Message;
+import weir.PayloadPath;
 import weir.Table;
 import weir.Verdict;
 
@@ -41,6 +42,13 @@ public final class MyFilter implements Filter {
     public MyFilter(Config config) {
         this.config = config;
         this.plans = config.label().equals("table") ? Table.declare("plans", "tier") : null;
+        if (config.label().equals("paths")) {
+            PayloadPath.text("a.text");
+            PayloadPath.number("a[\"the number\"]");
+            PayloadPath.floating("float");
+            PayloadPath.bool("flag");
+            PayloadPath.value("value");
+        }
     }
 
     @Override
@@ -113,6 +121,14 @@ public final class MyFilter implements Filter {
             case "event-time" -> render(message.eventTime());
             case "sequence-id" -> render(message.sequenceId());
             case "payload" -> render(message.payload());
+            case "path-text" -> render(message.get(PayloadPath.text("a.text")));
+            case "path-number" -> render(message.get(PayloadPath.number("a[\"the number\"]")));
+            case "path-float" -> {
+                double number = message.get(PayloadPath.floating("float")).orElse(Double.NaN);
+                yield Double.isNaN(number) ? MISSING : Long.toString((long) (number * 4));
+            }
+            case "path-bool" -> message.get(PayloadPath.bool("flag")).map(flag -> flag ? "1" : "0").orElse(MISSING);
+            case "path-value" -> render(message.get(PayloadPath.value("value")));
             case "decoded-payload" -> render(message.decodedPayload());
             case "decoded-key" -> render(message.decodedKey());
             case "schema-type" -> render(message.schemaType());

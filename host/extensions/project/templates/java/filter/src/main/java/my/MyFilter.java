@@ -6,11 +6,14 @@ import weir.Description;
 import weir.Extension;
 import weir.Filter;
 import weir.Message;
+import weir.PayloadPath;
 import weir.Verdict;
 
-/** Accepts messages whose property {@code priority} is above a threshold. */
+/** Accepts messages whose payload has a {@code priority} above a threshold. */
 @Extension(name = "{{class}}", version = "0.1.0")
 public final class MyFilter implements Filter {
+    private static final PayloadPath<OptionalLong> PRIORITY = PayloadPath.number("priority");
+
     private final Config config;
 
     /** The configuration, from which weir derives a JSON Schema. */
@@ -23,7 +26,7 @@ public final class MyFilter implements Filter {
 
     @Override
     public Verdict evaluate(Message message) {
-        OptionalLong priority = message.number("priority");
+        OptionalLong priority = message.get(PRIORITY);
         return Verdict.acceptIf(priority.isPresent() && priority.getAsLong() > config.above());
     }
 }

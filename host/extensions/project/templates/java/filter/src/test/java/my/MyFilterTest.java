@@ -3,6 +3,7 @@ package my;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import org.junit.jupiter.api.Test;
+import weir.Field;
 import weir.Verdict;
 import weir.testing.TestMessage;
 
@@ -11,8 +12,8 @@ class MyFilterTest {
 
     @Test
     void acceptsOnlyPrioritiesAboveTheThreshold() {
-        assertEquals(Verdict.ACCEPT, filter.evaluate(new TestMessage().withProperty("priority", "6")));
-        assertEquals(Verdict.REJECT, filter.evaluate(new TestMessage().withProperty("priority", "5")));
+        assertEquals(Verdict.ACCEPT, filter.evaluate(new TestMessage().with(Field.PAYLOAD, "{\"priority\": 6}")));
+        assertEquals(Verdict.REJECT, filter.evaluate(new TestMessage().with(Field.PAYLOAD, "{\"priority\": 5}")));
     }
 
     @Test

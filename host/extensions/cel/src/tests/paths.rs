@@ -1,0 +1,205 @@
+//! A declared path and the same path in an expression agree, in each format.
+
+use std::sync::mpsc::{Sender, channel};
+
+use serde_json::{Value, json};
+use weir_schema::decode::Format;
+use weir_types::message::{Decoding, PayloadPath};
+use weir_types::{CallFailure, Cell, Field, MessageFilter, Messages, Verdict};
+
+use super::schemas::{avro_long, logical, record};
+use super::{batch, compile, format, run};
+use crate::check_paths;
+
+/// Sends the cell of its only column, as a literal of CEL.
+struct Spy(&'static str, Sender<Option<String>>);
+
+impl MessageFilter for Spy {
+    fn evaluate(
+        &mut self,
+        messages: &Messages<'_>,
+        _: &[u32],
+        verdicts: &mut Vec<Verdict>,
+    ) -> Result<(), CallFailure> {
+        let literal = match (self.0, messages.cell(0, 0)) {
+            ("text", Cell::Text(text)) => Some(json!(text).to_string()),
+            ("json", Cell::Text(text)) => Some(text.to_owned()),
+            ("i64", Cell::Number(number)) => Some(number.to_string()),
+            ("f64", Cell::Number(bits)) => Some(format!("{:?}", f64::from_bits(bits.cast_unsigned()))),
+            ("bool", Cell::Number(flag)) => Some((flag != 0).to_string()),
+            (_, cell) => (cell != Cell::Missing).then(|| panic!("{cell:?}")),
+        };
+        self.1.send(literal).unwrap();
+        verdicts.push(Verdict::Accept);
+        Ok(())
+    }
+}
+
+/// Fails if the message does.
+fn declared(
+    path: &str,
+    kind: &'static str,
+    payload: &[u8],
+    format: Option<&Format>,
+) -> Result<Option<String>, ()> {
+    let (sender, receiver) = channel();
+    let fields = [Field::Path(PayloadPath::new(path, kind).unwrap().into())].into();
+    let mut filter = Decoding::around(Box::new(Spy(kind, sender)), &fields, |reason| {
+        assert!(!reason.to_string().contains("Secret"));
+    });
+    let mut verdicts = Vec::new();
+    filter
+        .evaluate(&batch(&compile("payload == 1").unwrap(), payload, format, 1), &[0], &mut verdicts)
+        .unwrap();
+    receiver.try_recv().map_err(|_uncalled| assert_eq!(verdicts, [Verdict::Failed]))
+}
+
+fn avro_text(text: &str) -> Vec<u8> {
+    [avro_long(text.len() as i64), text.into()].concat()
+}
+
+/// Protobuf's encoding of a number, or of bytes.
+fn field(number: u8, value: Result<u64, &[u8]>) -> Vec<u8> {
+    let varint = |number: u64| avro_long((number >> 1).cast_signed() ^ -(number & 1).cast_signed());
+    match value {
+        Ok(value) => [vec![number << 3], varint(value)].concat(),
+        Err(bytes) => [vec![number << 3 | 2], varint(bytes.len() as u64), bytes.into()].concat(),
+    }
+}
+
+fn protobuf_format() -> Format {
+    use base64::Engine as _;
+    let text = |number, text: &str| field(number, Err(text.as_bytes()));
+    let member = |name, number, label, kind, of: &str| {
+        let of = if of.is_empty() { Vec::new() } else { text(6, of) };
+        field(
+            2,
+            Err(&[text(1, name), field(3, Ok(number)), field(4, Ok(label)), field(5, Ok(kind)), of].concat()),
+        )
+    };
+    let inner = [text(1, "Inner"), member("n", 1, 1, 3, ""), member("s", 2, 1, 9, "")].concat();
+    let members = [
+        ("n", 1, 1, 3, ""),
+        ("s", 2, 1, 9, ""),
+        ("b", 3, 1, 8, ""),
+        ("e", 4, 1, 14, ".E"),
+        ("c", 5, 1, 11, ".Inner"),
+        ("l", 6, 3, 9, ""),
+    ];
+    let outer = [text(1, "R"), members.map(|(a, b, c, d, e)| member(a, b, c, d, e)).concat()].concat();
+    let symbols = [("A", 0), ("B", 1)]
+        .map(|(name, number)| field(2, Err(&[text(1, name), field(2, Ok(number))].concat())));
+    let file = [
+        text(1, "r.proto"),
+        field(4, Err(&inner)),
+        field(4, Err(&outer)),
+        field(5, Err(&[text(1, "E"), symbols.concat()].concat())),
+        text(12, "proto3"),
+    ];
+    let set = base64::prelude::BASE64_STANDARD.encode(field(1, Err(&file.concat())));
+    format("PROTOBUF_NATIVE", &json!({ "fileDescriptorSet": set, "rootMessageTypeName": "R" }))
+}
+
+fn avro_format() -> Format {
+    let inner = json!({ "type": "record", "name": "Inner", "fields": [{ "name": "n", "type": "long" }, { "name": "s", "type": "string" }] });
+    let fields = [
+        ("n", json!("long")),
+        ("s", json!("string")),
+        ("b", json!("boolean")),
+        ("e", json!({ "type": "enum", "name": "E", "symbols": ["A", "B"] })),
+        ("c", json!(["null", inner])),
+        ("l", json!({ "type": "array", "items": "string" })),
+        ("t", logical("long", "timestamp-micros")),
+        ("d", json!("double")),
+    ];
+    format("AVRO", &record(&fields))
+}
+
+#[test]
+fn declared_path_has_the_value_that_an_expression_reads() {
+    let (avro, protobuf, mut state) = (avro_format(), protobuf_format(), 1_u64);
+    let mut pick = |count: usize| {
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (state >> 33) as usize % count
+    };
+    for _ in 0..12 {
+        let (n, s) = ([0, 7, -1, 1 << 40][pick(4)], ["", "Secret", "Zürich \"東京\""][pick(3)]);
+        let (b, e, has_inner, d) = (pick(2) == 1, pick(2), pick(3) > 0, [0.0, 10.0, -2.5, 1e300][pick(4)]);
+        let inner = if has_inner {
+            json!({ "n": n, "s": s })
+        } else {
+            [Value::Null, json!([1]), json!("Secret")][pick(3)].clone()
+        };
+        let json =
+            json!({ "n": n, "s": s, "b": b, "e": (["A", "B"][e]), "c": inner, "l": [s], "d": d }).to_string();
+        let inner =
+            if has_inner { [avro_long(1), avro_long(n), avro_text(s)].concat() } else { avro_long(0) };
+        let list = [avro_long(1), avro_text(s), avro_long(0)].concat();
+        let rest = [avro_long(1_735_689_540_000_500), f64::to_le_bytes(d).into()].concat();
+        let binary =
+            [avro_long(n), avro_text(s), vec![b.into()], avro_long(e as i64), inner, list, rest].concat();
+        // A proto3 writer leaves out the defaults.
+        let number = |number, value: u64| if value == 0 { Vec::new() } else { field(number, Ok(value)) };
+        let scalars = [
+            number(1, n.cast_unsigned()),
+            if s.is_empty() { Vec::new() } else { field(2, Err(s.as_bytes())) },
+        ]
+        .concat();
+        let inner = if has_inner { field(5, Err(&scalars)) } else { Vec::new() };
+        let wire =
+            [scalars, number(3, b.into()), number(4, e as u64), inner, field(6, Err(s.as_bytes()))].concat();
+        for (payload, format) in [(json.as_bytes(), None), (&binary, Some(&avro)), (&wire, Some(&protobuf))] {
+            for path in ["n", "s", "b", "e", "c.n", "c.s", "l", "t", "d", "none", "none.deeper", "n.deeper"] {
+                let holds = |expression: String| run(&mut compile(&expression).unwrap(), payload, format);
+                let has = holds(format!("has(payload.{path})"));
+                let mut is_read = false;
+                for kind in ["text", "i64", "f64", "bool", "json"] {
+                    let case = format!("{path} as {kind} in {payload:?} of {json}");
+                    match declared(path, kind, payload, format) {
+                        Ok(Some(literal)) => {
+                            assert_eq!(holds(format!("payload.{path} == {literal}")), Ok(true), "{case}");
+                        }
+                        Ok(None) => assert_eq!(has, Ok(false), "{case}"),
+                        Err(()) => {
+                            assert!(kind != "json" || has.is_err(), "{case}");
+                            continue;
+                        }
+                    }
+                    is_read |= kind != "json";
+                }
+                assert_eq!(is_read, has.is_ok() && path != "l", "{path} in {payload:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn another_type_fails_the_message_and_gets_a_warning_from_the_schema() {
+    for (value, kind) in [
+        ("\"7\"", "i64"),
+        ("7.5", "i64"),
+        ("18446744073709551615", "i64"),
+        ("7", "text"),
+        ("1", "bool"),
+        ("[1]", "f64"),
+    ] {
+        assert_eq!(
+            declared("a", kind, format!(r#"{{"a": {value}}}"#).as_bytes(), None),
+            Err(()),
+            "{value} as {kind}"
+        );
+    }
+    for (path, kind, warning) in [
+        ("c.n", "f64", None),
+        ("e", "text", None),
+        ("c.s", "i64", Some("payload.c.s is a string in the topic's schema, and is read as an integer")),
+        ("c.m", "json", Some("payload.c.m is not in the topic's latest schema")),
+    ] {
+        let found = check_paths([PayloadPath::new(path, kind).unwrap()].iter(), &avro_format()).warnings;
+        assert!(
+            found.len() == warning.iter().len()
+                && found.iter().zip(warning).all(|(it, text)| it.text().starts_with(text)),
+            "{found:?}"
+        );
+    }
+}

@@ -1,0 +1,213 @@
+//! A value of the payload that an extension declares by its path and type. It means what that path means in CEL.
+
+use std::borrow::Cow;
+use std::fmt;
+
+use weir_schema::decode::{
+    NANOS_PER_MILLI, PayloadRead, ReadExtent, Selection, Undecodable, Value, Written, names_of_path,
+};
+
+use super::CellKind;
+
+/// Whole doubles up to this size are exact.
+const EXACT_DOUBLES: f64 = (1_u64 << 53) as f64;
+
+/// A declared path.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct PayloadPath {
+    /// The names that lead to the value.
+    pub names: Vec<String>,
+    /// The type that it must have.
+    pub kind: PathKind,
+}
+
+/// The type as which a path is read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum PathKind {
+    /// A string, the symbol of an enum, or a time or bytes as JSON has them.
+    Text,
+    /// An integer of 64 bits.
+    Integer,
+    /// Any number. Its cell has the bits of a double.
+    Float,
+    /// Its cell is 0 or 1.
+    Bool,
+    /// Any value, as JSON.
+    Json,
+}
+
+/// The value of a computed column in one message.
+#[derive(Debug, PartialEq)]
+pub(super) enum Computed<'a> {
+    Missing,
+    Text(Cow<'a, str>),
+    Number(i64),
+}
+
+impl PathKind {
+    /// The kinds, and their names in the contract.
+    pub const NAMED: [(&'static str, Self); 5] = [
+        ("text", Self::Text),
+        ("i64", Self::Integer),
+        ("f64", Self::Float),
+        ("bool", Self::Bool),
+        ("json", Self::Json),
+    ];
+
+    /// Returns what the values of this kind are, with an article.
+    pub fn describe(self) -> &'static str {
+        match self {
+            Self::Text => "a string",
+            Self::Integer => "an integer of 64 bits",
+            Self::Float => "a number",
+            Self::Bool => "a bool",
+            Self::Json => "a value",
+        }
+    }
+
+    pub(super) fn cell_kind(self) -> CellKind {
+        if matches!(self, Self::Text | Self::Json) { CellKind::Text } else { CellKind::Number }
+    }
+
+    /// Returns `None` if the value has another type.
+    fn convert<'a>(self, value: &Value<'a>) -> Option<Computed<'a>> {
+        let float = |number: f64| match self {
+            Self::Float => Some(Computed::Number(number.to_bits().cast_signed())),
+            Self::Integer if number.fract() == 0.0 && number.abs() < EXACT_DOUBLES => {
+                Some(Computed::Number(number as i64))
+            }
+            _ => None,
+        };
+        let integer = |number: i64| {
+            if self == Self::Integer { Some(Computed::Number(number)) } else { float(number as f64) }
+        };
+        match (self, value) {
+            (Self::Text, Value::Text(text)) => Some(Computed::Text(text.clone())),
+            (_, Value::Null) | (Self::Json, Value::Unset { has_presence: true, .. }) => {
+                Some(Computed::Missing)
+            }
+            (Self::Json, _) => Some(Computed::Text(value.to_string().into())),
+            (_, Value::Int(number) | Value::UnnamedMember(number)) => integer(*number),
+            (_, Value::Double(number)) => float(*number),
+            (Self::Bool, Value::Bool(flag)) => Some(Computed::Number((*flag).into())),
+            (Self::Float, Value::UInt(number)) => float(*number as f64),
+            (Self::Float, Value::Decimal(digits) | Value::LongNumber(digits)) => float(digits.parse().ok()?),
+            (_, Value::Decimal(digits) | Value::LongNumber(digits)) => {
+                let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
+                integer(whole.parse().ok().filter(|_| fraction.bytes().all(|digit| digit == b'0'))?)
+            }
+            (Self::Text, Value::Time(_) | Value::Bytes(_)) => {
+                Some(Computed::Text(value.to_string().trim_matches('"').to_owned().into()))
+            }
+            (_, Value::Time(time)) => match time.written {
+                Written::Count { count, .. } => integer(count),
+                Written::Seconds(seconds) => float(seconds),
+                Written::Parts => integer(time.nanos.div_euclid(NANOS_PER_MILLI.into()).try_into().ok()?),
+            },
+            (_, Value::Both(readings)) => readings.iter().find_map(|reading| self.convert(reading)),
+            (_, Value::Unset { default, .. }) => self.convert(default),
+            _ => None,
+        }
+    }
+}
+
+impl PayloadPath {
+    /// Parses a declaration.
+    ///
+    /// # Errors
+    /// Fails if the path or the name of its kind is invalid.
+    pub fn new(path: &str, kind: &str) -> Result<Self, String> {
+        let Some((_, kind)) = PathKind::NAMED.into_iter().find(|(name, _)| *name == kind) else {
+            let names = PathKind::NAMED.map(|(name, _)| name).join(", ");
+            return Err(format!(
+                "the path {path:.200?} has the unknown type {kind:.20?}; expected one of {names}"
+            ));
+        };
+        Ok(Self { names: names_of_path(path)?, kind })
+    }
+
+    /// Returns what it reads. A record or a list fails the message, unless it is read as JSON.
+    pub fn read(&self) -> PayloadRead {
+        let extent = if self.kind == PathKind::Json { ReadExtent::Whole } else { ReadExtent::Leaf };
+        PayloadRead { path: self.names.iter().cloned().map(Some).collect(), extent }
+    }
+
+    /// Finds its value in a payload that has been decoded with `selection`, which has the path.
+    pub(super) fn value_in<'a>(
+        &self,
+        payload: &Value<'a>,
+        selection: &Selection,
+    ) -> Result<Computed<'a>, Undecodable> {
+        let (mut value, mut selection) = (payload, selection);
+        for (depth, name) in self.names.iter().enumerate() {
+            match member(value, selection, name) {
+                Some(Some(found)) => (value, selection) = found,
+                Some(None) => return Ok(Computed::Missing),
+                None => {
+                    let parent = Self { names: self.names[..depth].to_vec(), ..*self };
+                    return Err(format!("{self} cannot be read, because {parent} is not an object").into());
+                }
+            }
+        }
+        self.kind.convert(value).ok_or_else(|| {
+            format!("{self} is {}, but the extension reads it as {}", describe(value), self.kind.describe())
+                .into()
+        })
+    }
+}
+
+/// Formats as `payload.customer.tier`.
+impl fmt::Display for PayloadPath {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.read().to_string() {
+            _ if self.names.is_empty() => f.write_str("the payload"),
+            path if path.starts_with('[') => write!(f, "payload{path}"),
+            path => write!(f, "payload.{path}"),
+        }
+    }
+}
+
+/// Returns a member with its selection, if there is one. Returns `None` if the value can have no members.
+#[expect(clippy::option_option, reason = "the two kinds of absence differ")]
+fn member<'v, 'a, 's>(
+    value: &'v Value<'a>,
+    selection: &'s Selection,
+    name: &str,
+) -> Option<Option<(&'v Value<'a>, &'s Selection)>> {
+    match value {
+        Value::Selected(values) => Some(
+            selection.field(name.as_bytes()).and_then(|(index, part)| Some((values[index].as_ref()?, part))),
+        ),
+        Value::Map(entries) => {
+            let entry = entries.iter().rfind(|(key, _)| matches!(key, Value::Text(key) if key == name));
+            Some(entry.map(|(_, value)| (value, selection)))
+        }
+        Value::Null => Some(None),
+        Value::Unset { default, .. } => member(default, selection, name),
+        // A second reading has the old names of renamed fields, or the nulls that the producer has left out.
+        Value::Both(both) => {
+            Some(member(&both[0], selection, name)?.or_else(|| member(&both[1], selection, name).flatten()))
+        }
+        _ => None,
+    }
+}
+
+/// Names the type of a value, and nothing of its content.
+fn describe(value: &Value<'_>) -> &'static str {
+    match value {
+        Value::Null => "null",
+        Value::Bool(_) => "a bool",
+        Value::Int(_) => "an integer",
+        Value::UInt(_) | Value::Double(_) | Value::Decimal(_) | Value::LongNumber(_) => {
+            "a number with a fraction or many digits"
+        }
+        Value::Text(_) => "a string",
+        Value::Bytes(_) => "bytes",
+        Value::Time(_) => "a time",
+        Value::UnnamedMember(_) => "the number of an enum's member",
+        Value::Both(both) => describe(&both[0]),
+        Value::Unset { default, .. } => describe(default),
+        Value::List(_) | Value::Skipped => "a list",
+        Value::Map(_) | Value::Selected(_) => "an object",
+    }
+}
