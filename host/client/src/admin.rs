@@ -170,6 +170,8 @@ pub struct Admin {
     on_warning: Option<WarningHandler>,
     on_unconfirmed: Option<Arc<dyn Fn(AdminError) + Send + Sync>>,
     on_progress: Option<progress::ProgressHandler>,
+    /// See [`recovering`](Self::recovering).
+    recovers: bool,
 }
 
 impl std::fmt::Debug for Admin {
@@ -232,6 +234,7 @@ impl Admin {
             on_warning: None,
             on_unconfirmed: None,
             on_progress: None,
+            recovers: false,
         })
     }
 

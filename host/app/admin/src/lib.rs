@@ -280,6 +280,7 @@ pub async fn serve(
 pub fn open(start: &StartupGate, admin: Arc<Admin>) {
     start.listing.get_or_init(|| Arc::clone(&admin.listing));
     weir::attention::share(&admin);
+    weir::recovery::supervise(&admin);
     let admin = Shared(admin);
     start.routes.send_replace(Some((router(admin.clone(), start.budget.clone()), admin)));
 }
@@ -331,6 +332,7 @@ fn all_routes() -> Api {
                 .merge(message_search::routes())
                 .merge(subscription_tools::routes())
                 .merge(rewind::routes())
+                .merge(weir::pause::routes())
                 .merge(weir::objects::routes())
                 .merge(status::routes())
                 .merge(gateway::routes())

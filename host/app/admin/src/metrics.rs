@@ -147,6 +147,11 @@ fn broker(admin: &Admin, registry: &mut Registry) {
             "Subscriptions whose delivery is paused at the cursor by a filter",
             paused_subscriptions,
         ),
+        (
+            "subscriptions_paused_by_operator",
+            "Subscriptions and RocketMQ groups that an operator has paused, on all instances",
+            admin.bindings.controls().iter().filter(|it| it.pause.is_some()).count() as u64,
+        ),
         ("producers", "Connected producers", producers),
         ("consumers", "Connected consumers", consumers),
         ("unacked_messages", "Messages delivered to consumers and not yet acknowledged", unacked_messages),

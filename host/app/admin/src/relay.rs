@@ -17,6 +17,8 @@ use serde_json::Value;
 use weir_auth::Caller;
 use weir_filter::consumer_filter::{PROPERTY, check_new};
 use weir_filter::observations::Behaviour;
+use weir_filter::{Bindings, Target};
+use weir_inspect::ToolError;
 use weir_pulsar_gateway::{Gateway, RelayError, Relayed};
 use weir_types::{NamespaceName, TopicName};
 
@@ -88,6 +90,7 @@ async fn relay_and_audit(admin: Shared, gateway: &Gateway, parts: Parts, body: B
             .await?;
         auth::refuse_read_only(&admin, &caller)?;
     }
+    end_recoveries(&bindings, &relay).await?;
     let announced = match stored_filter(&parts, &body)? {
         Some((topic, subscription, filter)) => {
             let checked = gateway.check_new_filter(
@@ -135,6 +138,47 @@ async fn relay_and_audit(admin: Shared, gateway: &Gateway, parts: Parts, body: B
         gateway.topic_changed(&topic).await;
     }
     Ok(response)
+}
+
+/// Ends the recoveries of the subscriptions that a request may move or delete, if the cluster lets its caller use them.
+async fn end_recoveries(bindings: &Bindings, relay: &Relay<'_>) -> ApiResult<()> {
+    let parts = relay.parts;
+    let (Some(rest), Method::POST | Method::DELETE) =
+        (parts.uri.path().strip_prefix("/admin/v2/"), parts.method.clone())
+    else {
+        return Ok(());
+    };
+    let segments = Vec::from_iter(rest.split('/').filter_map(decode));
+    for (target, name) in
+        bindings.controls().into_iter().filter(|it| it.recovery.is_some()).map(|it| it.subscriber)
+    {
+        let Target::Topic(topic) = target else { continue };
+        let is_cleared = || match (
+            &segments[..],
+            ["unsubscribe", "clearBacklog"].map(|it| segments.iter().position(|own| own == it)),
+        ) {
+            ([kind, tenant, namespace, ..], [Some(at), _] | [_, Some(at)])
+                if kind == "namespaces" && at > 2 =>
+            {
+                topic.namespace().to_string() == format!("{tenant}/{namespace}")
+                    && segments.get(at + 1).is_none_or(|own| own.is_empty() || *own == name)
+            }
+            _ => false,
+        };
+        let (moved, check) = match subscription_in(parts) {
+            Some((named, own, _)) if named.base() == topic && own == name => {
+                let start = Vec::from_iter(parts.uri.path().split('/').take(9)).join("/");
+                (named, format!("{start}/properties"))
+            }
+            None if is_cleared() => (topic, same_right(parts.uri.path())),
+            _ => continue,
+        };
+        let status = relay.send(&Method::GET, &check, None, Bytes::new()).await?.status();
+        if ![StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&status) {
+            bindings.end_recovery(&moved, &name).await.map_err(ToolError::Cluster)?;
+        }
+    }
+    Ok(())
 }
 
 struct Relay<'a> {

@@ -18,6 +18,7 @@ pub(crate) mod manifest;
 pub(crate) mod message_diagnosis;
 pub(crate) mod message_search;
 pub(crate) mod objects;
+pub(crate) mod pause;
 pub(crate) mod preview;
 pub(crate) mod quarantine;
 pub(crate) mod recovery;

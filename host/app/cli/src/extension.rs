@@ -329,7 +329,7 @@ async fn roll_back(
     force: bool,
     recover: Recover,
 ) -> anyhow::Result<()> {
-    let rollback = global.admin()?.roll_back_extension(class, to, force).await?;
+    let rollback = recover.admin(global)?.roll_back_extension(class, to, force).await?;
     let model::RolledBack { version, sha256, from_version, from_sha256, configuration_too, .. } =
         &rollback.restored;
     let config_note = if *configuration_too { " and its previous configuration" } else { "" };
@@ -344,11 +344,11 @@ async fn roll_back(
         );
         confirm(global.output, &refusal)?;
     }
-    recover.run(global, &rollback).await
+    recover.report(global, &rollback)
 }
 
 async fn roll_back_config(global: &GlobalOptions, class: &str, recover: Recover) -> anyhow::Result<()> {
-    let rollback = global.admin()?.roll_back_extension_config(class).await?;
+    let rollback = recover.admin(global)?.roll_back_extension_config(class).await?;
     let outcome = match rollback.recovery.unchanged {
         true => {
             format!("the configuration of {class} has already been rolled back or reverted; nothing changed")
@@ -356,7 +356,7 @@ async fn roll_back_config(global: &GlobalOptions, class: &str, recover: Recover)
         false => format!("rolled back {class} to its previous configuration"),
     };
     confirm(global.output, &outcome)?;
-    recover.run(global, &rollback).await
+    recover.report(global, &rollback)
 }
 
 async fn accept_rollback(global: &GlobalOptions, class: &str) -> anyhow::Result<()> {

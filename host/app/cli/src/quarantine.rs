@@ -36,15 +36,15 @@ pub(super) enum Quarantine {
         #[arg(long, short = 's')]
         subscription: String,
     },
-    /// Release messages from quarantine, to be re-evaluated by the active filters. A gateway publishes them to
-    /// the topic in --to instead.
+    /// Release messages from quarantine, to be re-evaluated by the active filters. On a gateway, the topic must
+    /// still store them, and the subscription's consumers reconnect.
     #[command(
         after_help = "Examples:\n  weir quarantine release orders 5:3:-1 -s urgent\n  weir quarantine release orders -s urgent --all\n  weir quarantine release orders -s urgent --all --to orders-repair"
     )]
     Release {
         #[command(flatten)]
         selector: MessageSelector,
-        /// Publish the messages to this topic. Required for a gateway, and refused by the embedded broker.
+        /// On a gateway, publish copies of the messages to this topic instead.
         #[arg(long, value_name = "TOPIC", value_parser = arguments::full_topic)]
         to: Option<String>,
         /// Allow --to to name the topic that the messages came from, where every subscription gets them again, or a topic

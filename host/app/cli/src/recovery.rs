@@ -1,12 +1,11 @@
-//! What follows a rollback: the commands that recover rejected messages, and `--rewind`, which runs them.
+//! What follows a rollback: the commands that recover rejected messages, or what `--rewind` has done.
 
 use std::collections::BTreeSet;
 
 use clap::Args;
-use http::StatusCode;
 use serde::Serialize;
+use weir_client::Admin;
 use weir_client::admin::model::{ErrorCode, OffsetReset, Recovery, Rewind, Rollback};
-use weir_client::{Admin, AdminError};
 use weir_text::ShellCommand;
 
 use super::failure::{Unconfirmed, Unfinished};
@@ -14,69 +13,48 @@ use super::global_options::GlobalOptions;
 use super::output::{self, Format};
 use super::preview;
 
-const REPEATS: &str =
-    "Rejected messages stay acknowledged until a rewind. Accepted messages since then will arrive again.";
+const REPEATS: &str = "Rejected messages stay acknowledged until a rewind. These commands also repeat the accepted ones since then.";
 const CUMULATIVE: &str = "If a consumer acknowledges cumulatively, keep it stopped while you run its command. Otherwise \
                           it can drop the messages as duplicates.";
 
 #[derive(Clone, Copy, Debug, Args)]
 pub(super) struct Recover {
-    /// Once every instance has the rollback, rewind each Pulsar subscription that may have lost messages. Accepted
-    /// messages then arrive again. Succeeds only if weir has established that the rejected ones return.
+    /// Once every instance has the rollback, give each Pulsar subscription the messages that it has missed. Succeeds
+    /// only if weir has established that they return.
     #[arg(long)]
     pub(super) rewind: bool,
 }
 
-/// What has become of one rewind.
-enum Outcome {
-    /// It was not asked for, or has to wait.
-    Printed,
-    UnknownStart,
-    Done,
-    /// It was run, but the server says what is left to do.
-    Unverified(String),
-    Failed(String),
-}
-
 impl Recover {
-    /// Prints the recovery, and with `--rewind` carries it out. Fails afterwards if an instance has not confirmed the rollback.
-    pub(super) async fn run(
+    /// Returns the client for the rollback.
+    pub(super) fn admin(self, global: &GlobalOptions) -> anyhow::Result<Admin> {
+        Ok(global.admin()?.recovering(self.rewind))
+    }
+
+    /// Prints the recovery. Fails afterwards if that is incomplete, or an instance has not confirmed the rollback.
+    pub(super) fn report(
         self,
         global: &GlobalOptions,
         rollback: &Rollback<impl Serialize>,
     ) -> anyhow::Result<()> {
         let recovery = &rollback.recovery;
-        let is_text = global.output == Format::Table;
         let obstacle = obstacle(recovery);
-        if is_text && recovery.rewinds.len() + recovery.resets.len() > 0 {
-            output::paragraph(REPEATS);
-            if let Some(obstacle) = obstacle {
-                output::line(&format!("Nothing was rewound, because {obstacle}."));
+        if global.output == Format::Table {
+            if !recovery.resets.is_empty() || recovery.rewinds.iter().any(|it| !it.rewound) {
+                output::paragraph(REPEATS);
+                if let Some(obstacle) = obstacle {
+                    output::line(&format!("Nothing was rewound, because {obstacle}."));
+                }
             }
-        }
-        let admin = global.admin()?;
-        let mut outcomes = Vec::new();
-        for rewind in &recovery.rewinds {
-            let outcome = attempt(&admin, rewind, self.rewind && obstacle.is_none()).await;
-            if is_text {
-                print_rewind(rewind, &outcome);
-            }
-            outcomes.push(outcome);
-        }
-        if is_text {
-            self.print_rest(recovery, &outcomes);
+            recovery.rewinds.iter().for_each(print_rewind);
+            self.print_rest(recovery);
         } else {
-            let mut json = serde_json::to_value(rollback)?;
-            for (index, outcome) in outcomes.iter().enumerate() {
-                json["rewinds"][index]["rewound"] =
-                    matches!(outcome, Outcome::Done | Outcome::Unverified(_)).into();
-            }
-            output::json(&json)?;
+            output::json(rollback)?;
         }
         let problem = match obstacle {
             _ if !self.rewind => None,
             Some(obstacle) => Some(format!("nothing was rewound, because {obstacle}")),
-            None => what_is_left(recovery, &outcomes),
+            None => what_is_left(recovery),
         };
         match (problem, &recovery.unconfirmed) {
             (None, None) => Ok(()),
@@ -90,11 +68,9 @@ impl Recover {
         }
     }
 
-    fn print_rest(self, recovery: &Recovery, outcomes: &[Outcome]) {
+    fn print_rest(self, recovery: &Recovery) {
         // A consumer that has not acknowledged anything yet has not shown how it does.
-        if recovery.rewinds.iter().zip(outcomes).any(|(rewind, outcome)| {
-            !rewind.cumulative && matches!(outcome, Outcome::Printed | Outcome::UnknownStart)
-        }) {
+        if recovery.rewinds.iter().any(|rewind| !rewind.cumulative && !rewind.rewound) {
             output::line(CUMULATIVE);
         }
         for OffsetReset { topic, group, to, .. } in &recovery.resets {
@@ -103,7 +79,7 @@ impl Recover {
                 output::line("    where its backlog began is unknown, so this repeats all stored messages");
             }
         }
-        if self.rewind && outcomes.is_empty() {
+        if self.rewind && recovery.rewinds.is_empty() {
             output::line("found no Pulsar subscription to rewind");
         }
         preview::warn(&recovery.warnings);
@@ -133,44 +109,42 @@ fn obstacle(recovery: &Recovery) -> Option<&'static str> {
     }
 }
 
-async fn attempt(admin: &Admin, rewind: &Rewind, may_run: bool) -> Outcome {
-    let Rewind { topic, subscription, .. } = rewind;
-    let result = match rewind.position.as_str() {
-        Rewind::EARLIEST => return Outcome::UnknownStart,
-        ids if ids.is_empty() || !may_run => return Outcome::Printed,
-        ids if !rewind.busy => admin.rewind_and_verify(topic, subscription, ids).await,
-        ids => admin.rewind_subscription(topic, subscription, ids, false).await,
-    };
-    match result {
-        Ok(()) => Outcome::Done,
-        Err(AdminError::Refused { status: StatusCode::PRECONDITION_FAILED, reason, .. }) => {
-            Outcome::Unverified(reason)
-        }
-        Err(error) => Outcome::Failed(error.to_string()),
-    }
-}
-
-fn print_rewind(rewind: &Rewind, outcome: &Outcome) {
-    let Rewind { topic, subscription, missing, .. } = rewind;
+fn print_rewind(rewind: &Rewind) {
+    let Rewind { topic, subscription, position, missing, .. } = rewind;
     let command = ShellCommand::new("weir subscription rewind")
         .arg(topic)
         .option("--subscription", subscription)
-        .option("--to", &rewind.position);
-    output::line(&match outcome {
-        _ if rewind.position.is_empty() => {
-            format!("  subscription {subscription} of {topic} cannot be rewound")
+        .option("--to", position);
+    if rewind.rewound {
+        let returning = match rewind.returning {
+            Some(0) => "has missed no message".to_owned(),
+            Some(messages) => format!("gets {} back", output::pluralize(messages, "message", "messages")),
+            None => "gets all messages since the mistake again".to_owned(),
+        };
+        output::line(&format!("  done: subscription {subscription} of {topic} {returning}"));
+        match (&rewind.doubt, rewind.doubtful) {
+            (Some(doubt), 0) => output::line(&format!("    {doubt}")),
+            (Some(doubt), count) => {
+                output::line(&format!("    it may have had {count} of them already: {doubt}"));
+            }
+            (None, _) => {}
         }
-        Outcome::Done if !rewind.busy => format!("  done: {command}"),
-        _ => format!("  {command}"),
-    });
-    match outcome {
-        Outcome::UnknownStart => output::line(
+    }
+    if position.is_empty() {
+        output::line(&format!("  subscription {subscription} of {topic} cannot be rewound"));
+    } else if !rewind.rewound || rewind.busy || rewind.problem.is_some() {
+        output::line(&format!("  {command}"));
+    }
+    match &rewind.problem {
+        _ if position == Rewind::EARLIEST => output::line(
             "    where its backlog began is unknown, so this repeats all stored messages; --rewind does not run it",
         ),
-        Outcome::Failed(error) => output::line(&format!("    failed: {error}")),
-        Outcome::Unverified(left) => output::line(&format!("    {left}")),
-        _ if missing.is_empty() => output::line("    the topic still retains those messages"),
-        _ => {}
+        Some(problem) if rewind.rewound => output::line(&format!("    {problem}")),
+        Some(problem) => output::line(&format!("    failed: {problem}")),
+        None if missing.is_empty() && !rewind.rewound => {
+            output::line("    the topic still retains those messages");
+        }
+        None => {}
     }
     if rewind.cumulative {
         output::line(
@@ -178,8 +152,8 @@ fn print_rewind(rewind: &Rewind, outcome: &Outcome) {
              them, run this command, and start them again",
         );
     } else if rewind.busy {
-        output::line(if matches!(outcome, Outcome::Done) {
-            "    this was run, but its consumers held messages whose acknowledgements can undo it; stop them, and run it again"
+        output::line(if rewind.rewound {
+            "    its consumers held messages whose acknowledgements can undo the recovery; stop them, and run this command"
         } else {
             "    its consumers hold messages whose acknowledgements can undo this; stop them first"
         });
@@ -190,19 +164,19 @@ fn print_rewind(rewind: &Rewind, outcome: &Outcome) {
 }
 
 /// Says why the recovery is not known to be complete, unless it is.
-fn what_is_left(recovery: &Recovery, outcomes: &[Outcome]) -> Option<String> {
+fn what_is_left(recovery: &Recovery) -> Option<String> {
     let mut problems = BTreeSet::new();
-    for (rewind, outcome) in recovery.rewinds.iter().zip(outcomes) {
-        problems.insert(match outcome {
-            Outcome::Done if !rewind.busy && rewind.missing.is_empty() => continue,
-            Outcome::UnknownStart => "a rewind to earliest is left for you to run",
-            Outcome::Failed(_) => "a rewind failed, so run its command again",
+    for rewind in &recovery.rewinds {
+        problems.insert(match &rewind.problem {
+            _ if rewind.position == Rewind::EARLIEST => "a rewind to earliest is left for you to run",
+            Some(_) if !rewind.rewound => "a rewind failed, so run its command",
             _ if rewind.cumulative => {
                 "consumers acknowledge cumulatively, so stop them and run their rewind again"
             }
             _ if rewind.busy => "consumers held messages, so stop them and run their rewind again",
-            Outcome::Unverified(_) => "a consumer may undo its rewind, so stop it and run that again",
-            Outcome::Done | Outcome::Printed => "some messages may no longer be stored",
+            Some(_) => "a consumer may undo its rewind, so stop it and run that again",
+            None if rewind.rewound && rewind.missing.is_empty() => continue,
+            None => "some messages may no longer be stored",
         });
     }
     if !recovery.resets.is_empty() {

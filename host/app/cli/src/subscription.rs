@@ -1,4 +1,4 @@
-//! `weir subscription`: commands that list, move and delete subscriptions.
+//! `weir subscription`: commands that list, pause, move and delete subscriptions.
 
 use clap::{Args, Subcommand};
 use weir_client::admin::model::{Notice, SubscriptionDetails, SubscriptionSummary, timestamp};
@@ -16,6 +16,14 @@ pub(super) enum Subscription {
         #[arg(value_parser = arguments::full_topic)]
         topic: String,
     },
+    /// Stop delivery to a subscription or RocketMQ group on every instance. Nothing is rejected, and its backlog is kept.
+    #[command(
+        after_help = "Examples:\n  weir subscription pause orders -s urgent\n  weir subscription pause --group orders@billing"
+    )]
+    Pause(Subscriber),
+    /// End the pause of a subscription or RocketMQ group.
+    #[command(after_help = "Example:\n  weir subscription resume orders -s urgent")]
+    Resume(Subscriber),
     /// Move a subscription, so that the stored messages from there on are filtered and delivered again.
     #[command(
         after_help = "Examples:\n  weir subscription rewind orders -s urgent\n  weir subscription rewind orders -s urgent --to 15m\n  weir subscription rewind orders -s urgent --to 5:3:-1"
@@ -61,6 +69,35 @@ pub(super) struct Selector {
     subscription: String,
 }
 
+#[derive(Debug, Args)]
+pub(super) struct Subscriber {
+    /// Topic name.
+    #[arg(value_parser = arguments::full_topic, required_unless_present = "group", requires = "subscription")]
+    topic: Option<String>,
+    /// Subscription name.
+    #[arg(long, short = 's')]
+    subscription: Option<String>,
+    /// A RocketMQ topic and a consumer group.
+    #[arg(long, value_name = "TOPIC@GROUP", conflicts_with_all = ["topic", "subscription"])]
+    group: Option<String>,
+}
+
+impl Subscriber {
+    async fn set_paused(self, global: &GlobalOptions, is_paused: bool) -> anyhow::Result<()> {
+        let (admin, topic, name) =
+            (global.admin()?, self.topic.unwrap_or_default(), self.subscription.unwrap_or_default());
+        match (&self.group, is_paused) {
+            (Some(group), true) => admin.pause_group(group).await?,
+            (Some(group), false) => admin.resume_group(group).await?,
+            (None, true) => admin.pause_subscription(&topic, &name).await?,
+            (None, false) => admin.resume_subscription(&topic, &name).await?,
+        }
+        let subject =
+            self.group.map_or(format!("subscription {name} of {topic}"), |it| format!("RocketMQ group {it}"));
+        confirm(global.output, &format!("{subject}: {}", if is_paused { "paused" } else { "resumed" }))
+    }
+}
+
 impl Subscription {
     pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
         let admin = global.admin()?;
@@ -68,6 +105,8 @@ impl Subscription {
             Self::List { topic } => {
                 output::result(global.output, &admin.subscriptions(&topic).await?, |all| print(all))
             }
+            Self::Pause(which) => which.set_paused(global, true).await,
+            Self::Resume(which) => which.set_paused(global, false).await,
             Self::Rewind { which: Selector { topic, subscription }, to, force } => {
                 admin.rewind_subscription(&topic, &subscription, &to, force).await?;
                 let only = moved_partitions(&to).map(|it| format!(", only in {it}")).unwrap_or_default();

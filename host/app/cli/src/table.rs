@@ -117,12 +117,12 @@ impl Table {
                 })
             }
             Self::Rollback { table, to, recover } => {
-                let rollback = admin.roll_back_table(&table.name, to.as_deref()).await?;
+                let rollback = recover.admin(global)?.roll_back_table(&table.name, to.as_deref()).await?;
                 output::confirm(
                     format,
                     &describe_change(&rollback.restored.outcome, &rollback.restored.table),
                 )?;
-                recover.run(global, &rollback).await
+                recover.report(global, &rollback)
             }
             Self::Remove(Name { name }) => {
                 admin.remove_table(&name).await?;

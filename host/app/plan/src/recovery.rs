@@ -11,12 +11,14 @@
 //! | `checkpoint` | Stores a survey with a commit, and finds it again |
 //! | `rewinds` | Compares it with a survey after the rollback |
 //! | `doubts` | Lists whatever keeps weir from knowing that the messages return |
+//! | `former` | The chains that may have evaluated a subscription's messages since the mistake |
 //! | `observed` | What consumers have done, on any instance |
 //! | `previous_config` | The configuration that a rollback restores |
 //! | `stored` | What a partition still stores |
 
 mod checkpoint;
 mod doubts;
+mod former;
 mod observed;
 mod previous_config;
 mod rewinds;
@@ -27,8 +29,9 @@ mod survey;
 pub(crate) use checkpoint::Checkpoint;
 pub use checkpoint::record_rewind;
 pub use doubts::RewindCheck;
+pub use former::{Former, Period};
 pub use observed::store_observations;
 pub use previous_config::PreviousConfig;
-pub use rewinds::{Undone, plan};
+pub use rewinds::{Periods, Undone, plan};
 pub use stored::{describe_missing, publish_time};
 pub use subject::Subject;

@@ -8,6 +8,13 @@ use super::weir::selector;
 use super::{Admin, AdminError};
 
 impl Admin {
+    /// Sets whether its rollbacks also return the messages that subscriptions have missed to them. Each
+    /// [rewind](super::model::Rewind) then has its result. Like `for-rewind`, that makes the rollback of a binding safe to repeat.
+    #[must_use]
+    pub fn recovering(self, recovers: bool) -> Self {
+        Self { recovers, ..self }
+    }
+
     /// Restores an ordinary or required binding as it was after the change with the number `to`, or before its last change.
     ///
     /// # Errors
@@ -95,7 +102,8 @@ impl Admin {
         query: &[(&str, &str)],
         to: Option<&str>,
     ) -> Result<T, AdminError> {
-        let query = [query, to.map(|to| ("to", to)).as_slice()].concat();
+        let options = [to.map(|to| ("to", to)), self.recovers.then_some(("recover", "true"))];
+        let query = Vec::from_iter(query.iter().copied().chain(options.into_iter().flatten()));
         let call = self.call(Method::POST, &[&["weir", "v1"], subject, &["rollback"]].concat(), &query);
         self.fetch_json(call).await
     }

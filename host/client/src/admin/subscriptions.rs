@@ -38,6 +38,42 @@ impl Admin {
         self.execute(self.call(Method::POST, &[PATH, &["rewind"]].concat(), &query)).await
     }
 
+    /// Stops delivery to a subscription on all instances, until it is resumed. It keeps its backlog.
+    ///
+    /// # Errors
+    /// 404 if the topic or subscription does not exist. See [`AdminError`].
+    pub async fn pause_subscription(&self, topic: &str, subscription: &str) -> Result<(), AdminError> {
+        self.control("pause", &[("topic", topic), ("subscription", subscription)]).await
+    }
+
+    /// Ends the pause of a subscription.
+    ///
+    /// # Errors
+    /// As for [`pause_subscription`](Self::pause_subscription).
+    pub async fn resume_subscription(&self, topic: &str, subscription: &str) -> Result<(), AdminError> {
+        self.control("resume", &[("topic", topic), ("subscription", subscription)]).await
+    }
+
+    /// Like [`pause_subscription`](Self::pause_subscription), for a RocketMQ `topic@group`.
+    ///
+    /// # Errors
+    /// 404 if the group has neither consumers nor offsets on the topic. See [`AdminError`].
+    pub async fn pause_group(&self, group: &str) -> Result<(), AdminError> {
+        self.control("pause", &[("group", group)]).await
+    }
+
+    /// Ends the pause of a RocketMQ `topic@group`.
+    ///
+    /// # Errors
+    /// As for [`pause_group`](Self::pause_group).
+    pub async fn resume_group(&self, group: &str) -> Result<(), AdminError> {
+        self.control("resume", &[("group", group)]).await
+    }
+
+    async fn control(&self, action: &str, query: &[(&str, &str)]) -> Result<(), AdminError> {
+        self.execute(self.call(Method::POST, &[PATH, &[action]].concat(), query)).await
+    }
+
     /// Deletes a subscription with its backlog. `force` disconnects its consumers.
     ///
     /// # Errors

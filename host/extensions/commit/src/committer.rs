@@ -7,6 +7,7 @@ use parking_lot::{FairMutex, FairMutexGuard, Mutex};
 use serde::Deserialize as _;
 use serde_json::json;
 use tracing::{error, warn};
+use weir_filter::control::Control;
 use weir_filter::{Binding, BindingError, Bindings, Origin};
 use weir_listing::Listing;
 use weir_model::recording::{Evidence, Recorder};
@@ -40,6 +41,8 @@ pub struct Generation<'a> {
     pub classes: ClassChanges,
     /// All shared bindings.
     pub bindings: &'a [Binding],
+    /// All pauses and recoveries.
+    pub controls: &'a [Control],
     /// `None` is the configured one.
     pub lister: Option<&'a ChosenLister>,
     /// Saves it in the data directory.
@@ -87,7 +90,8 @@ impl Committer {
             shared: OnceLock::new(),
             turn: FairMutex::default(),
         });
-        let Choices { bindings: stored, lister } = this.stored()?;
+        let Choices { bindings: stored, lister, controls } = this.stored()?;
+        this.bindings.replace_controls(controls);
         let results = this.bindings.restore(from_file.iter().chain(&stored).cloned());
         for (binding, result) in stored.iter().zip(&results[from_file.len()..]) {
             let key = stored::key(&binding.id());
@@ -234,7 +238,7 @@ impl Committer {
     fn store(&self, proposal: Proposal, recorder: &dyn Recorder) -> io::Result<Option<Committed>> {
         let shared = self.shared()?;
         if let Some(store) = shared.as_ref().filter(|_| proposal.is_shared()) {
-            let rows = stored::rows(&proposal);
+            let rows = stored::rows(&proposal, true);
             let Some(generation) = store.store(proposal, recorder)? else { return Ok(None) };
             if !rows.is_empty()
                 && let Err(error) = self.write(&rows)
@@ -271,6 +275,7 @@ impl Committer {
             self.bindings.extensions().begin(generation.classes).ok_or(FollowError::Outdated)?;
         let bindings = self.bindings.draft(None);
         bindings.replace(generation.bindings).map_err(FollowError::Malformed)?;
+        bindings.replace_controls(generation.controls.iter().cloned());
         let saved = transaction.persist(Some(&generation.copy));
         self.activate(transaction, &bindings, generation.lister);
         saved.map_err(FollowError::Unsaved)
@@ -287,7 +292,7 @@ impl Committer {
     }
 
     fn store_locally(&self, mut proposal: Proposal, recorder: &dyn Recorder) -> io::Result<bool> {
-        let mut rows = stored::rows(&proposal);
+        let mut rows = stored::rows(&proposal, false);
         let Some(mut transaction) = self.begin(&mut proposal) else { return Ok(false) };
         let mut recent = self.recent.lock().clone();
         let id =

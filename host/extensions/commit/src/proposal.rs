@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use weir_filter::control::Control;
 use weir_filter::{Binding, BindingError, Bindings, Change};
 use weir_listing::Listing;
 use weir_registry::Draft;
@@ -18,6 +19,7 @@ pub struct Proposal {
     bindings: Bindings,
     changes: Vec<Change>,
     before: Vec<Option<Binding>>,
+    controls: Vec<Control>,
     base: Base,
 }
 
@@ -41,7 +43,15 @@ impl Proposal {
             listing: Arc::clone(listing),
             lister: lister.clone(),
         };
-        Self { classes, lister, bindings, changes: Vec::new(), before: Vec::new(), base }
+        Self {
+            classes,
+            lister,
+            bindings,
+            changes: Vec::new(),
+            before: Vec::new(),
+            controls: Vec::new(),
+            base,
+        }
     }
 
     /// Returns the bindings afterwards, whose chains use the classes afterwards. Only a reload may change them directly.
@@ -60,6 +70,18 @@ impl Proposal {
         Ok(())
     }
 
+    /// Sets the controls of some subscribers. An empty one is removed.
+    pub fn set_controls(&mut self, mut controls: Vec<Control>) {
+        controls.retain(|control| self.bindings.control(control.subscriber.clone()) != *control);
+        self.bindings.replace_controls(self.bindings.controls().into_iter().chain(controls.iter().cloned()));
+        self.controls.append(&mut controls);
+    }
+
+    /// Returns the controls that it has changed.
+    pub(crate) fn control_changes(&self) -> &[Control] {
+        &self.controls
+    }
+
     /// Returns the changes of bindings so far.
     pub fn binding_changes(&self) -> &[Change] {
         &self.changes
@@ -76,7 +98,9 @@ impl Proposal {
     }
 
     fn changes_uses(&self) -> bool {
-        self.changes_lister() || self.changes.iter().map(|change| &change.binding).ne(&self.before)
+        self.changes_lister()
+            || !self.controls.is_empty()
+            || self.changes.iter().map(|change| &change.binding).ne(&self.before)
     }
 
     /// Returns whether it changes one class or group, and nothing else.

@@ -8,6 +8,7 @@ use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use weir_filter::control::Control;
 use weir_filter::{Binding, BindingId, Target};
 use weir_types::ClassName;
 
@@ -58,26 +59,32 @@ pub struct Choices {
     pub bindings: Vec<Binding>,
     /// `None` is the configured one.
     pub lister: Option<ChosenLister>,
+    /// The pauses and recoveries.
+    pub controls: Vec<Control>,
 }
 
-/// A binding in the store. An older release cannot read a required one or one that sees the original, and so does not
-/// start without enforcing it.
+/// A record in the table of bindings. An older release cannot read a required binding, one that sees the original or a
+/// control, and so does not start without enforcing it.
 #[derive(Serialize, Deserialize)]
 #[serde(untagged, rename_all_fields = "kebab-case")]
 enum Stored<B> {
     Required { required_binding: B },
     Original { original_binding: B },
+    Control { control: Control },
     Ordinary(B),
 }
 
 pub(crate) fn choices(storage: &dyn Storage) -> io::Result<Choices> {
-    let binding = |stored| match stored {
-        Stored::Required { required_binding: it }
-        | Stored::Original { original_binding: it }
-        | Stored::Ordinary(it) => it,
-    };
-    let bindings = read(storage, BINDINGS, "")?.into_iter().map(binding).collect();
-    Ok(Choices { bindings, lister: read(storage, LISTING, LISTER)?.pop() })
+    let mut choices = Choices { lister: read(storage, LISTING, LISTER)?.pop(), ..Choices::default() };
+    for stored in read(storage, BINDINGS, "")? {
+        match stored {
+            Stored::Required { required_binding: it }
+            | Stored::Original { original_binding: it }
+            | Stored::Ordinary(it) => choices.bindings.push(it),
+            Stored::Control { control } => choices.controls.push(control),
+        }
+    }
+    Ok(choices)
 }
 
 /// Returns the ids of the last commits, newest first.
@@ -107,7 +114,13 @@ pub(crate) fn recent_commits_row(ids: &[CommitId]) -> Row {
     row(COMMITS, RECENT, Some(ids))
 }
 
-pub(crate) fn rows(proposal: &Proposal) -> Vec<Row> {
+/// With shared state, controls have no local copy, because another instance would end them without deleting it.
+pub(crate) fn rows(proposal: &Proposal, is_shared: bool) -> Vec<Row> {
+    let controls = proposal.control_changes().iter().map(|control| {
+        let stored =
+            (!is_shared && !control.is_empty()).then(|| Stored::<()>::Control { control: control.clone() });
+        row(BINDINGS, &json!(["control", control.subscriber]).to_string(), stored)
+    });
     let bindings = proposal.binding_changes().iter().map(|change| {
         let stored = change.binding.as_ref().map(|binding| match binding.required {
             _ if binding.sees_original() => Stored::Original { original_binding: binding },
@@ -117,6 +130,7 @@ pub(crate) fn rows(proposal: &Proposal) -> Vec<Row> {
         row(BINDINGS, &key(&change.id), stored)
     });
     bindings
+        .chain(controls)
         .chain(proposal.changes_lister().then(|| row(LISTING, LISTER, proposal.lister.as_ref())))
         .chain(
             proposal

@@ -401,7 +401,7 @@ fn follow(
     write: &dyn Fn() -> io::Result<()>,
 ) -> Result<(), FollowError> {
     let copy = Rest { describe: &|| json!({}), write, is_decided: true };
-    committer.follow(Generation { classes, bindings, lister: None, copy })
+    committer.follow(Generation { classes, bindings, controls: &[], lister: None, copy })
 }
 
 #[test]

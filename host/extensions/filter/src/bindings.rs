@@ -3,6 +3,7 @@
 pub(crate) mod activity;
 pub(crate) mod change;
 mod conflicts;
+pub(crate) mod controls;
 pub(crate) mod groups;
 pub(crate) mod outline;
 mod overrides;
@@ -26,6 +27,7 @@ use crate::binding::{
 };
 use crate::chain::{Chain, LinkedBinding, LiveChains, PauseReason};
 use crate::consumer_filter::ConsumerFilter;
+use crate::control::{Control, Subscriber, subscriber};
 use crate::new_expression::NewExpression;
 use crate::observations::Observations;
 use crate::pattern::TopicPattern;
@@ -60,6 +62,7 @@ pub struct Bindings {
     payload_rules: Arc<PayloadRules>,
     refusals: Refusals,
     observations: Observations,
+    supervision: controls::Supervision,
     /// Whether its changes concern no consumer.
     is_draft: bool,
 }
@@ -70,6 +73,7 @@ struct BindingMap {
     all: BTreeMap<BindingId, Arc<Entry>>,
     /// The bindings of the REST API that are inactive because the configuration file has the same key.
     overridden: BTreeMap<BindingId, Arc<Entry>>,
+    controls: Arc<BTreeMap<Subscriber, Control>>,
     outlines: Arc<outline::Compilations>,
     findings: Arc<Findings>,
 }
@@ -99,6 +103,7 @@ impl Bindings {
             live: Arc::default(),
             refusals: Refusals::default(),
             observations: Observations::default(),
+            supervision: controls::Supervision::default(),
             is_draft: false,
         }
     }
@@ -196,7 +201,7 @@ impl Bindings {
         let entries = |table: &BindingMap| {
             [&table.all, &table.overridden].map(|it| Vec::from_iter(it.values().map(Arc::as_ptr)))
         };
-        if entries(&current) != entries(&next) {
+        if entries(&current) != entries(&next) || current.controls != next.controls {
             self.publish(BindingMap { generation: current.generation, ..BindingMap::clone(&next) });
         }
     }
@@ -372,8 +377,8 @@ impl Bindings {
         )
     }
 
-    /// Like [`chain_with`](Self::chain_with), for delivery. A subscription without filters gets an empty chain if its
-    /// topic has to be searched for copies.
+    /// Like [`chain_with`](Self::chain_with), for delivery, which obeys the subscription's [control](crate::control). A
+    /// subscription without filters gets an empty chain if it has one, or if its topic has to be searched for copies.
     pub fn chain_to_deliver(
         &self,
         topic: &TopicName,
@@ -381,14 +386,22 @@ impl Bindings {
         policy: &Policy,
         consumer_filter: Option<Arc<ConsumerFilter>>,
     ) -> Option<Arc<Chain>> {
-        self.chain_with(topic, subscription, policy, consumer_filter).or_else(|| {
+        let control = self.control(subscriber(topic, subscription));
+        let empty = || {
+            let binding = Binding::new(Target::Topic(topic.base()), Vec::new());
+            let binding = Arc::new(Binding { on_failure: OnFailure::Deliver, ..binding });
+            self.new_chain((binding, None), (topic, subscription), policy, Parts::All)
+        };
+        let found = self.build_chain(topic, subscription, policy, consumer_filter, Parts::All);
+        let is_filtered = found.is_some();
+        let mut chain = found.or_else(|| {
             let table = self.table.load();
-            (table.findings.had_exemptions() && table.lacks_step(topic, policy)).then(|| {
-                let binding = Binding::new(Target::Topic(topic.base()), Vec::new());
-                let binding = Arc::new(Binding { on_failure: OnFailure::Deliver, ..binding });
-                Arc::new(self.new_chain((binding, None), (topic, subscription), policy, Parts::All))
-            })
-        })
+            (!control.is_empty() || (table.findings.had_exemptions() && table.lacks_step(topic, policy)))
+                .then(empty)
+        })?;
+        chain.blocked = control.obstacle().or(chain.blocked);
+        chain.recovery = control.recovery;
+        if is_filtered { self.listed(topic, subscription, Some(chain)) } else { Some(Arc::new(chain)) }
     }
 
     fn new_chain(

@@ -29,6 +29,7 @@ use crate::bindings::outline::ConsumerUse;
 use crate::bindings::source::{Applicable, ChainSource};
 use crate::breaker::SharedBreaker;
 use crate::consumer_filter::ConsumerFilter;
+use crate::control::Recovery;
 use crate::footprint::{Conflict, Link};
 use crate::required::Policy;
 use crate::retry_topic::{differs_in_retry, holds_copies};
@@ -79,9 +80,10 @@ pub struct Chain {
     /// The topic and subscription, for logging.
     log_context: LogContext,
     shadows: Arc<Shadows>,
-    /// Set if two patterns match the topic or the consumer filter is invalid, in which case no filter is called.
-    /// A change to either produces a new chain.
+    /// Set if two patterns match the topic, the consumer filter is invalid or a control stops delivery, in which case
+    /// no filter is called. A change to any of them produces a new chain.
     pub(crate) blocked: Option<PauseReason>,
+    pub(crate) recovery: Option<Arc<Recovery>>,
     /// If set, the last filter of `binding` comes from here.
     pub(crate) consumer_filter: Option<Arc<ConsumerFilter>>,
     /// On a [retry topic](crate::retry_topic), the index of the first filter that may be waived.
@@ -174,6 +176,7 @@ impl Chain {
             log_context: LogContext::new(log_context),
             tenant: None,
             blocked: None,
+            recovery: None,
             rocketmq_format: None,
             consumer_filter: None,
             waivable_from: None,
@@ -327,9 +330,17 @@ impl Chain {
     /// Returns whether another chain from the binding table is equivalent, so that this one can be kept along
     /// with its circuit breaker state.
     pub fn is_same(&self, other: &Self) -> bool {
+        self.has_same_filters(other) && self.blocked == other.blocked && self.recovery == other.recovery
+    }
+
+    /// Returns whether a [control](crate::control) stops delivery. Verdicts that have had no effect yet are then void.
+    pub fn is_held(&self) -> bool {
+        matches!(self.blocked, Some(PauseReason::ByOperator { .. } | PauseReason::Rewinding))
+    }
+
+    pub(crate) fn has_same_filters(&self, other: &Self) -> bool {
         self.entry_address() == other.entry_address()
             && self.consumer_filter == other.consumer_filter
-            && self.blocked == other.blocked
             && self.policy == other.policy
             && self.watches_for_copies == other.watches_for_copies
     }

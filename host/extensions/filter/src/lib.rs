@@ -21,9 +21,11 @@
 // Bindings as data, the circuit breaker, the retry policy and tenants.
 pub mod binding;
 mod breaker;
+pub mod control;
 mod kept_subscriptions;
 mod new_expression;
 mod payload_rules;
+mod spans;
 mod strictness;
 
 pub mod advice;
@@ -62,6 +64,7 @@ pub use binding::{
 };
 pub use bindings::activity::ChainActivity;
 pub use bindings::change::{Change, revision};
+pub use bindings::controls::{RecoveryEnder, Supervision};
 pub use bindings::groups::{GroupSelection, MEMBER_TIMEOUT};
 pub use bindings::shared::{BindingStore, Coverage};
 pub use bindings::{Bindings, DEFAULT_SHADOW_CPU_PPM, usage_in};
@@ -85,6 +88,8 @@ pub use retry::RetryPolicy;
 pub use retry_topic::holds_copies;
 pub use rewrites::Rewrites;
 pub use shadow::{MessageLocation, ShadowBatch, ShadowReplay, Shadows, Viewable};
+pub use spans::Spans;
 pub use tenant::{owner_of, tenant_of, tenant_of_target};
 pub use weir_cel::check_paths;
+pub use weir_runtime::wall_clock_readings;
 pub use workers::{EvaluationHandle, HungCall, Panicked, SubscriptionSchedule, TopicSchedule, Workers};

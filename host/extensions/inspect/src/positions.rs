@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use weir_filter::Spans;
 use weir_text::ShellCommand;
 use weir_types::{NamespaceName, Position, TopicName};
 
@@ -13,6 +14,8 @@ pub struct Positions {
     pub floor: Position,
     /// For each subscription, a position at or before its first unacknowledged entry.
     pub backlogs: BTreeMap<String, Position>,
+    /// For each subscription, the entries of which it has acknowledged every message.
+    pub acknowledged: BTreeMap<String, Spans>,
 }
 
 impl Positions {
@@ -20,6 +23,16 @@ impl Positions {
     pub fn first_from(&self, start: Position) -> Option<Position> {
         let end = self.ends.iter().find(|end| end.entry > 0 && **end > start)?;
         Some(start.max(Position::start_of(end.ledger)))
+    }
+
+    /// Returns the number of stored entries from `start` to before `end`.
+    pub fn count(&self, start: Position, end: Position) -> u64 {
+        let within = |ledger: &Position| {
+            let [from, to] =
+                [start, end].map(|it| it.clamp(Position::start_of(ledger.ledger), *ledger).entry);
+            to.saturating_sub(from)
+        };
+        self.ends.iter().map(within).sum()
     }
 
     /// Like [`first_from`](Self::first_from), but returns the end of the topic if there is no such entry.

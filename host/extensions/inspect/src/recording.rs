@@ -43,6 +43,10 @@ impl<'a, T> RecordingHooks<'a, T> {
 impl<T: StoredTag> Hooks for RecordingHooks<'_, T> {
     type Tag = T;
 
+    fn position(&self, tag: &T) -> Option<Position> {
+        Some(tag.position())
+    }
+
     fn decode(&self, decoder: &dyn EntryDecoder, task: &EntryTask<T>) -> Result<EntryHandle, DecodeError> {
         match self.stored_in {
             Some(topic) => topic.decoded(task.tag.position(), &task.bytes, task.messages),

@@ -1,6 +1,8 @@
 //! Message sources for evaluation outside dispatch: batches for shadow-mode candidates, and replays of stored
 //! messages.
 
+pub(crate) mod missed;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use weir_filter::{Outcome, Pinned, ShadowBatch};
+use weir_types::Position;
 
 use crate::decoded::EntryHandle;
 use crate::decoder::{DecodeError, EntryDecoder};
@@ -16,6 +17,11 @@ use crate::task::EntryTask;
 pub trait Hooks {
     /// The type by which the caller identifies an entry.
     type Tag;
+
+    /// Returns where an entry is stored. Without that, a [recovery](Pinned::skipped) skips none of its messages.
+    fn position(&self, _tag: &Self::Tag) -> Option<Position> {
+        None
+    }
 
     /// Decodes a task's entry, or returns it from a cache.
     ///

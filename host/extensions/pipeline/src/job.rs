@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use weir_filter::{Evaluation, Failure, OnFailure, Outcome, PauseReason, Paused, Pinned, Rewrites, Worker};
-use weir_types::{CpuYielder, Field, Messages};
+use weir_types::{CpuYielder, Field, MessagePosition, Messages};
 
 use crate::context::SubscriptionContext;
 use crate::decoded::{EntryHandle, FollowingChunks};
@@ -175,7 +175,11 @@ impl<'a, H: Hooks> Job<'a, H> {
                 self.deliver(task);
                 continue;
             }
-            let selection = match self.select(chain, &mut task) {
+            let Some(wanted) = self.not_skipped(chain, &task) else {
+                self.batch.evaluated.push(task.reject());
+                continue;
+            };
+            let selection = match self.select(chain, &mut task, &wanted) {
                 Ok(messages) => Selection { task, messages },
                 Err(error) => {
                     self.handle_unreadable(chain, task, &error);
@@ -208,8 +212,27 @@ impl<'a, H: Hooks> Job<'a, H> {
         }
     }
 
+    /// Returns the messages of a task that a recovery does not skip, unless there are none.
+    fn not_skipped(&self, chain: &Pinned, task: &EntryTask<H::Tag>) -> Option<Indexes> {
+        let all = task.action.indexes();
+        let Some((skipped, position)) = chain.skipped().zip(self.hooks.position(&task.tag)) else {
+            return Some(all.clone());
+        };
+        if let Some(is_skipped) = skipped.has_whole(position) {
+            return (!is_skipped).then(|| all.clone());
+        }
+        let rest =
+            all.iter(task.messages).filter(|&index| !skipped.contains(MessagePosition { position, index }));
+        Some(Indexes::Only(rest.collect())).filter(|rest| !rest.is_empty())
+    }
+
     /// Decodes a task's entry and selects the messages to evaluate.
-    fn select(&self, chain: &Pinned, task: &mut EntryTask<H::Tag>) -> Result<SelectedMessages, DecodeError> {
+    fn select(
+        &self,
+        chain: &Pinned,
+        task: &mut EntryTask<H::Tag>,
+        wanted: &Indexes,
+    ) -> Result<SelectedMessages, DecodeError> {
         let decoded = match (task.decoded.take(), &task.chunks) {
             (Some(decoded), FollowingChunks::None) => decoded,
             (None, FollowingChunks::None)
@@ -223,7 +246,7 @@ impl<'a, H: Hooks> Job<'a, H> {
             (_, chunks) => EntryHandle::Owned(chunks.decode(self.decoder, &task.bytes)?),
         };
         self.check_readable(chain, task, &decoded)?;
-        SelectedMessages::of(task, decoded, self.decoder)
+        SelectedMessages::of(task, wanted, decoded, self.decoder)
     }
 
     /// Fails if the chain cannot see all that it reads. A required binding must not take a chunk for a whole payload.

@@ -49,13 +49,13 @@ impl<T> Selection<T> {
 }
 
 impl SelectedMessages {
-    /// Selects the messages that `task` asks for from its decoded entry.
+    /// Selects some of a task's messages from its decoded entry.
     pub(crate) fn of<T>(
         task: &EntryTask<T>,
+        wanted: &Indexes,
         decoded: EntryHandle,
         decoder: &dyn EntryDecoder,
     ) -> Result<Self, DecodeError> {
-        let wanted = task.action.indexes();
         let keep = matches!(wanted, Indexes::Only(_)).then(|| wanted.flags(decoded.len()));
         let Some(keep) = keep.filter(|keep| decoded.is_batch() && keep.contains(&false)) else {
             return Ok(Self { decoded, indexes: Indexes::All, reduced: None });

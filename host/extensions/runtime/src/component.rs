@@ -23,7 +23,7 @@ use crate::guest_log::{LogSource, truncate_reason};
 use crate::limits::{Limits, SharedLimits};
 
 mod backtrace;
-mod clocks;
+pub(crate) mod clocks;
 mod code;
 mod columns;
 mod deadline;

@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
 use weir_commit::{ChosenLister, HISTORY};
+use weir_filter::control::Control;
 use weir_filter::{Binding, Target};
 use weir_registry::{SharedExtensions, SharedTables};
 use weir_types::millis;
@@ -32,6 +33,8 @@ pub(crate) struct Contents {
     #[serde(default, skip_serializing_if = "SharedTables::is_empty")]
     pub tables: SharedTables,
     pub bindings: Vec<Binding>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub controls: Vec<Control>,
     /// Oldest first. Only a store whose records have gaps needs them.
     pub removed_bindings: Vec<RemovedBinding>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -89,9 +92,10 @@ impl Contents {
         serde_json::to_vec(&stored).expect("a generation has only string keys")
     }
 
-    /// Returns whether both have the same classes, bindings and lister. The uploads of groups may differ.
+    /// Returns whether both have the same classes, bindings, controls and lister. The uploads of groups may differ.
     pub(crate) fn has_same_choices(&self, other: &Self) -> bool {
         self.bindings == other.bindings
+            && self.controls == other.controls
             && self.lister == other.lister
             && self.extensions.has_same_classes(&other.extensions)
     }

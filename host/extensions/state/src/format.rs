@@ -31,6 +31,8 @@ const ADDITIONS: &[Addition] = &[
         name: "a binding that sees the original",
         is_in: |contents| contents.bindings.iter().any(Binding::sees_original),
     },
+    // It would go on delivering and rejecting, and its next change would drop them.
+    Addition { name: "a pause or a recovery", is_in: |contents| !contents.controls.is_empty() },
 ];
 
 fn addition_in(contents: &Contents) -> Option<&'static str> {

@@ -80,7 +80,7 @@ impl Overview {
             lacking = unloaded.into_iter().map(|(name, _)| name).collect();
             let copy = Rest { describe: &|| Value::Null, write: &|| Ok(()), is_decided: true };
             let (bindings, lister) = (&contents.bindings, contents.lister.as_ref());
-            match host.follow(Generation { classes, bindings, lister, copy }) {
+            match host.follow(Generation { classes, bindings, controls: &[], lister, copy }) {
                 Ok(()) | Err(FollowError::Unsaved(_)) => Ok(Some(())),
                 Err(FollowError::Outdated) => Ok(None),
                 Err(FollowError::Malformed(error)) => Err(io::Error::other(error)),

@@ -111,6 +111,7 @@ impl Replica {
             true => contents.change_bindings(SystemTime::now(), change_bindings),
             false => change_bindings(&mut contents.bindings),
         }
+        contents.controls = proposal.bindings().controls();
         contents.lister.clone_from(&proposal.lister);
         proposal.classes.apply_tables_to(&mut contents.tables);
         Ok(())

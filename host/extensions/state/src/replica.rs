@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use tracing::{debug, warn};
 use weir_bucket::Bucket;
 use weir_commit::{Choices, Committer, FollowError, Generation};
+use weir_filter::control::{Control, Pause};
 use weir_filter::{Binding, BindingError, Coverage};
 use weir_model::{GatewayInstance, timestamp};
 use weir_registry::{ClassChanges, GroupCode, Inventory, Patience, Registry, Rest, retry};
@@ -410,9 +411,9 @@ impl Replica {
         self.removed.store(Arc::new(removed));
         let write = || if is_saved { Ok(()) } else { self.disk.set_generation(contents) };
         let copy = Rest { describe: &|| Disk::describe(contents), write: &write, is_decided: true };
-        let bindings = &contents.bindings;
+        let (bindings, controls) = (&contents.bindings, &contents.controls);
         let lister = contents.lister.as_ref();
-        let followed = self.committer.follow(Generation { classes, bindings, lister, copy });
+        let followed = self.committer.follow(Generation { classes, bindings, controls, lister, copy });
         if matches!(followed, Ok(()) | Err(FollowError::Unsaved(_))) {
             self.generations.set_applied(Arc::clone(contents));
         }
@@ -421,7 +422,11 @@ impl Replica {
 
     /// Adds the uploads, configurations, tables and bindings that this instance had without shared state, so that they are
     /// not lost. Where the shared state has its own, that wins.
-    fn join(&self, newest: &Contents, Choices { bindings, lister }: &Choices) -> io::Result<Arc<Contents>> {
+    fn join(
+        &self,
+        newest: &Contents,
+        Choices { bindings, lister, controls }: &Choices,
+    ) -> io::Result<Arc<Contents>> {
         let extensions = self.extensions();
         let own = extensions.shared_extensions().missing_from(&newest.extensions);
         for sha256 in own.artifacts().collect::<HashSet<_>>() {
@@ -439,6 +444,15 @@ impl Replica {
             contents
                 .bindings
                 .extend(bindings.iter().filter(|binding| !taken.contains(&binding.id())).cloned());
+            // Its recoveries and positions are those of its own broker.
+            for Control { subscriber, pause, .. } in controls {
+                if let Some(pause) = pause
+                    && contents.controls.iter().all(|it| it.subscriber != *subscriber)
+                {
+                    let pause = Some(Pause { ends: BTreeMap::new(), ..pause.clone() });
+                    contents.controls.push(Control { subscriber: subscriber.clone(), pause, recovery: None });
+                }
+            }
             contents.lister = contents.lister.take().or_else(|| lister.clone());
             Ok(())
         })?;

@@ -92,7 +92,10 @@ impl Store {
     }
 
     fn instance_on(&self, disk: TempDir, bindings: Vec<Binding>) -> Instance {
-        Instance::open(Options { unshared: Choices { bindings, lister: None }, ..self.options(&disk) }, disk)
+        Instance::open(
+            Options { unshared: Choices { bindings, ..Choices::default() }, ..self.options(&disk) },
+            disk,
+        )
     }
 
     /// Adds a report without details, from an instance that writes no records.

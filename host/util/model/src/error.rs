@@ -56,6 +56,8 @@ pub enum ErrorCode {
     FailingFilter,
     /// Delivery waits for messages that are withheld, rescheduled or incomplete.
     WaitingMessage,
+    /// An operator has paused delivery, or a recovery is moving the cursor.
+    PausedByOperator,
     /// No other code applies, or the client does not know the code. A later release may give the same error a specific one.
     #[default]
     #[serde(other)]

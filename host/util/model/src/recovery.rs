@@ -42,7 +42,8 @@ pub struct RestoredTable {
     pub table: TableDetails,
 }
 
-/// The steps that recover the messages which an undone state has rejected. The server takes none of them.
+/// The steps that recover the messages which an undone state has rejected. The server takes only the rewinds, and only
+/// if the request has `recover`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
@@ -90,6 +91,16 @@ pub struct Rewind {
     /// Whether its consumers have acknowledged cumulatively. One that keeps running drops the messages as duplicates.
     /// This implies `busy`.
     pub cumulative: bool,
+    /// Whether the server has rewound it, or has found that it lacks no message.
+    pub rewound: bool,
+    /// The number of acknowledged messages that it then gets. `None` if that is all of them.
+    pub returning: Option<u64>,
+    /// How many of those it may have had already.
+    pub doubtful: u64,
+    /// Why it may get messages again.
+    pub doubt: Option<String>,
+    /// Why it was not rewound, or what may undo that.
+    pub problem: Option<String>,
 }
 
 impl Rewind {

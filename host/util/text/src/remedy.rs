@@ -93,7 +93,7 @@ impl Remedy {
             Self::ArtifactSizeLimit => "plugins.max-artifact-size".into(),
             Self::RequiredBinding(name) => format!("the required binding {name}"),
             Self::ChooseValue(Some(scope)) => format!(
-                "bind it to {scope} with --sees original to judge the published value (superusers only), or with \
+                "bind that filter to {scope} again with --sees original to judge the published value (superusers only), or with \
                  --sees output to judge the redacted one"
             ),
             Self::ChooseValue(None) => {

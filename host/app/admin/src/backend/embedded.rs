@@ -90,6 +90,7 @@ impl Cluster for EmbeddedBackend {
                 ends: topic.ledger_ends().await?,
                 floor: topic.floor(),
                 backlogs: BTreeMap::new(),
+                acknowledged: BTreeMap::new(),
             };
             for name in subscriptions {
                 let start = match topic.peek(name, 1).await {
@@ -98,6 +99,7 @@ impl Cluster for EmbeddedBackend {
                     entry => entry?.0,
                 };
                 positions.backlogs.insert(name.clone(), start);
+                positions.acknowledged.insert(name.clone(), topic.acknowledged(name)?);
             }
             Ok(positions)
         })

@@ -242,7 +242,10 @@ impl Backend for GatewayBackend {
         for served in &status.subscriptions {
             broker.subscriptions += u64::from(served.consumers > 0);
             broker.consumers += served.consumers;
-            broker.paused_subscriptions += u64::from(served.paused.is_some());
+            let pause = TopicName::new(&served.topic)
+                .ok()
+                .and_then(|topic| self.0.pause(&topic, &served.subscription));
+            broker.paused_subscriptions += u64::from(pause.is_some_and(|pause| pause.is_fault()));
             broker.withheld_messages += served.withheld;
         }
         Totals {

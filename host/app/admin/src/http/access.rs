@@ -56,8 +56,15 @@ impl Access {
 
     /// Like [`screen`](Self::screen), for the reason of a pause.
     pub(crate) fn screen_pause(&self, code: Option<ErrorCode>, reason: &mut String) {
-        use weir_model::ErrorCode::{MissingClass, MissingTable, Unavailable, UnusableChain};
-        if self.may_bind || matches!(code, Some(MissingClass | MissingTable | Unavailable | UnusableChain)) {
+        use weir_model::ErrorCode::{
+            MissingClass, MissingTable, PausedByOperator, Unavailable, UnusableChain,
+        };
+        if self.may_bind
+            || matches!(
+                code,
+                Some(MissingClass | MissingTable | PausedByOperator | Unavailable | UnusableChain)
+            )
+        {
             return self.screen(reason);
         }
         "delivery waits for a filter; the reason can quote a message, so only weir's own routes and commands show it, with \

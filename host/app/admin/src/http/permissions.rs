@@ -97,6 +97,8 @@ const WEIR: &[Row] = &[
     ("GET DELETE", "/subscriptions", TopicOwner),
     ("POST", "/subscriptions/rewind", TopicOwner),
     ("POST", "/subscriptions/assign", TopicOwner),
+    ("POST", "/subscriptions/pause", TopicOwner),
+    ("POST", "/subscriptions/resume", TopicOwner),
     ("GET", "/quarantine", TopicOwner),
     ("GET", "/quarantine/message", TopicOwner),
     ("POST", "/quarantine/release", TopicOwner),

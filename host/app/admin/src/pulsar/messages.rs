@@ -259,7 +259,9 @@ async fn reset(
     RequestBody(body): RequestBody,
 ) -> ApiResult<StatusCode> {
     let to = MessageIdRequest::read(&body)?.seek_target();
-    admin.broker.topic(&name, false).await?.seek(&path.subscription, to).await?;
+    let topic = admin.broker.topic(&name, false).await?;
+    topic.end_recovery(&path.subscription).await?;
+    topic.seek(&path.subscription, to).await?;
     admin.bindings.observations().add(Behaviour::Sought, &name, &path.subscription);
     Ok(StatusCode::NO_CONTENT)
 }
@@ -318,6 +320,7 @@ async fn seek_all(
 ) -> ApiResult<StatusCode> {
     let mut results = Vec::new();
     for topic in topics(&admin.broker, name, false).await? {
+        topic.end_recovery(subscription).await?;
         let result = topic.seek(subscription, to).await;
         if result.is_ok() && to != SeekTo::Latest {
             admin.bindings.observations().add(Behaviour::Sought, topic.name(), subscription);

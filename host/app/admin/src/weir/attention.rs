@@ -41,6 +41,7 @@ pub(crate) enum AttentionKind {
     RefusedConsumer,
     WaitingRetries,
     Warning,
+    Recovering,
     Quarantine,
     Skipped,
     RefusedFile,
@@ -74,7 +75,7 @@ pub(crate) struct Attention {
     /// Whether the admins of the topic's tenant can change that configuration.
     #[serde(default, rename = "of-tenant")]
     pub(crate) is_of_tenant: bool,
-    /// The command that delivers the affected messages again.
+    /// The command that delivers the affected messages again, or ends the pause.
     pub(crate) command: Option<String>,
 }
 
@@ -210,7 +211,7 @@ pub(crate) async fn find(
     let admin = access.admin.clone();
     let scan = blocking(&access.admin, move |_| admin.console.scan.get(&admin)).await?;
     let mut items = Vec::from_iter(scan.items.iter().filter(|item| is_wanted(item)).cloned());
-    items.extend(problems(&access.admin).filter(&is_wanted));
+    items.extend(problems(&access.admin).chain(controls(&access.admin)).filter(&is_wanted));
     if let Some(state) = &access.admin.shared_state {
         let others = match state.notices().await {
             // A later release may have further kinds.
@@ -252,6 +253,32 @@ pub(crate) async fn find(
     Ok((scan, items))
 }
 
+/// Returns the pauses and recoveries, which are the same on every instance.
+fn controls(admin: &Admin) -> Vec<Attention> {
+    let (mut items, progress) = (Vec::new(), admin.bindings.supervision().progress.lock().clone());
+    for control in admin.bindings.controls() {
+        let item =
+            |kind, reason| Attention::of_target(kind, reason, &control.subscriber.0, &control.subscriber.1);
+        if let (Some(pause), Some(reason)) = (&control.pause, control.obstacle()) {
+            items.push(Attention {
+                code: Some(ErrorCode::PausedByOperator),
+                at: Some(pause.since),
+                command: Some(control.resume_command().to_string()),
+                ..item(AttentionKind::Paused, reason.to_string())
+            });
+        }
+        if let Some(recovery) = &control.recovery {
+            let progress = progress.get(&control.subscriber);
+            let reason = progress.map_or_else(
+                || "a recovery has started".to_owned(),
+                |(passed, all)| format!("a recovery has passed {passed} of {all} entries"),
+            );
+            items.push(Attention { at: Some(recovery.since), ..item(AttentionKind::Recovering, reason) });
+        }
+    }
+    items
+}
+
 fn refusal((applicant, refusal): (Applicant, ConsumerRefusal)) -> Attention {
     let role = match &applicant.role {
         Some(role) => format!(" with the role {role:?}"),
@@ -279,7 +306,7 @@ fn subscriptions(admin: &Admin) -> Vec<Attention> {
     let mut add = |topic: &TopicName, name: &str, findings: Findings| {
         if findings != Findings::default() {
             let merged = found.entry((topic.base(), name.to_owned())).or_default();
-            merged.paused = merged.paused.take().or(findings.paused);
+            merged.paused = merged.paused.take().or(findings.paused.filter(PauseStatus::is_fault));
             merged.warning = merged.warning.take().or(findings.warning);
             merged.quarantined += findings.quarantined;
             merged.skipped += findings.skipped;
@@ -311,7 +338,12 @@ fn subscriptions(admin: &Admin) -> Vec<Attention> {
 fn paused_groups(admin: &Admin) -> impl Iterator<Item = Attention> {
     admin.bindings.filtered_groups().into_iter().filter_map(|name| {
         let (topic, group) = name.split_once('@')?;
-        let pause = admin.bindings.group_activity(topic, group)?.paused?.status();
+        let pause = admin
+            .bindings
+            .group_activity(topic, group)?
+            .paused
+            .map(|it| it.status())
+            .filter(PauseStatus::is_fault)?;
         Some(Attention { group: Some(name), ..Attention::of_pause(pause) })
     })
 }

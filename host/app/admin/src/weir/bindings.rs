@@ -29,7 +29,7 @@ pub(crate) fn routes() -> Api {
         .post(post, "Create or replace a binding, and report what has changed")
         .body::<BindingRequest>(BODY)
         .delete(remove, "Delete a binding")
-        .without(&["for-rewind", "to"]);
+        .without(&["for-rewind", "recover", "to"]);
     Api::new().route("/bindings", methods)
 }
 
@@ -51,6 +51,9 @@ pub(crate) struct BindingSelector {
     /// Returns the rewinds even if the binding is in the state `to`. Without `to`, refuses to undo a rollback.
     #[serde(default)]
     pub(crate) for_rewind: bool,
+    /// Like `for-rewind`, and also returns the messages that subscriptions have missed to them.
+    #[serde(default)]
+    pub(crate) recover: bool,
     /// Removes it even if that makes an unchanged filter reject recent messages.
     #[serde(default)]
     allow_rejects: bool,

@@ -11,6 +11,8 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use tracing::warn;
 use weir_commit::Proposal;
+use weir_filter::Bindings;
+use weir_filter::control::Control;
 use weir_model::recording::Recorder;
 use weir_model::{ErrorCode, Refusal};
 pub(crate) use weir_plan::change::Intent;
@@ -19,6 +21,7 @@ use weir_plan::listings::{Compared, Side, compare};
 use weir_state::Needed;
 use weir_store::StoreError;
 
+use crate::Admin;
 use crate::blocking::blocking;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
@@ -33,7 +36,7 @@ const BULK_CONFIRM_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What a request changes, with what the other instances must load for it.
 pub(crate) enum Subject {
-    /// Bindings, the lister, or the removal of a table.
+    /// Bindings, controls, the lister, or the removal of a table.
     Choice,
     /// One class. Its edit may compile, so it takes no turn.
     Class(Needed),
@@ -60,7 +63,33 @@ pub(crate) async fn change<T: Send + 'static, R: Recorder>(
     subject: Subject,
     edit: impl FnMut(&mut Proposal) -> ApiResult<(T, R)> + Send + 'static,
 ) -> ApiResult<Changed<T>> {
-    let admin = &access.admin;
+    let waits = || access.peer.activity.enter("waiting for the other instances");
+    let mut changed = change_without_request(&access.admin, intent, subject, edit, waits).await?;
+    // No tenant's class or table can concern the lister.
+    changed.listers.take_if(|_| !access.caller.is_superuser);
+    Ok(changed)
+}
+
+/// Sets the controls that `edit` returns for the newest state, with its audit records.
+pub(crate) async fn change_controls<T: Send + 'static, R: Recorder>(
+    admin: &Admin,
+    mut edit: impl FnMut(&Bindings) -> ApiResult<(Vec<Control>, T, R)> + Send + 'static,
+) -> ApiResult<Changed<T>> {
+    let edit = move |proposal: &mut Proposal| {
+        let (controls, value, recorder) = edit(proposal.bindings())?;
+        proposal.set_controls(controls);
+        Ok((value, recorder))
+    };
+    change_without_request(admin, Intent::Commit, Subject::Choice, edit, || {}).await
+}
+
+async fn change_without_request<T: Send + 'static, R: Recorder>(
+    admin: &Admin,
+    intent: Intent,
+    subject: Subject,
+    edit: impl FnMut(&mut Proposal) -> ApiResult<(T, R)> + Send + 'static,
+    before_waiting: impl FnOnce(),
+) -> ApiResult<Changed<T>> {
     // Requests of one instance do not compete for a generation, and those that wait occupy no thread.
     let turn = match intent == Intent::Preview || matches!(subject, Subject::Class(_)) {
         true => None,
@@ -76,11 +105,9 @@ pub(crate) async fn change<T: Send + 'static, R: Recorder>(
             Ok(error) => error.into(),
             Err(error) => ApiError::internal(format!("cannot persist the change: {error}")),
         })??;
-    // No tenant's class or table can concern the lister.
-    let listers = listers.filter(|_| access.caller.is_superuser);
     let mut changed = Changed { value, warnings: Vec::new(), unconfirmed: None, listers };
     if let Some((state, generation)) = admin.shared_state.as_ref().zip(generation) {
-        access.peer.activity.enter("waiting for the other instances");
+        before_waiting();
         let (needed, limit) = match subject {
             Subject::Choice => (Needed::default(), CONFIRM_TIMEOUT),
             Subject::Class(needed) => (needed, CONFIRM_TIMEOUT),

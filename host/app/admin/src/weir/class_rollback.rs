@@ -5,14 +5,14 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use weir_model::{Recovery, Rollback, RolledBack, timestamp};
 use weir_plan::audit::{ACCEPTANCE, digest};
-use weir_plan::recovery::{PreviousConfig, Subject, Undone};
+use weir_plan::recovery::{Former, PreviousConfig, Subject, Undone};
 use weir_registry::{ClassChange, ClassRequests as _, Edits, RollbackError};
 use weir_text::ShellCommand;
 use weir_types::ClassName;
 
 use super::change::Intent;
 use super::class_change::{ClassRequest, change_class};
-use super::recovery::{RollbackResponse, with_recovery};
+use super::recovery::{RollbackResponse, take_former, with_recovery};
 use crate::blocking::blocking;
 use crate::http::access::Access;
 use crate::http::errors::{ApiError, ApiResult};
@@ -31,17 +31,22 @@ pub(super) struct RollbackParams {
     config: bool,
     /// The revision that the extension must have.
     expect: Option<String>,
+    /// Also returns the messages that subscriptions have missed to them.
+    recover: bool,
 }
 
 /// Rolls back to the previous version. Returns 409 if none is retained, or if there is nothing to accept.
 pub(super) async fn rollback(
     class: ClassName,
-    QueryParams(RollbackParams { force, accept, to, config, expect }): QueryParams<RollbackParams>,
+    QueryParams(RollbackParams { force, accept, to, config, expect, recover }): QueryParams<RollbackParams>,
     access: Access,
     _: NoBody,
 ) -> RollbackResponse<RolledBack> {
     if accept && to.is_some() {
         return Err(ApiError::bad_request("accept and to are mutually exclusive"));
+    }
+    if accept && recover {
+        return Err(ApiError::bad_request("accept and recover are mutually exclusive"));
     }
     if config && (accept || force || to.is_some()) {
         return Err(ApiError::bad_request("config cannot be combined with accept, force or to"));
@@ -50,9 +55,12 @@ pub(super) async fn rollback(
     let request =
         ClassRequest { intent: Intent::Rollback, ..ClassRequest::new("extension.rollback", &class, expect) };
     if config {
-        return roll_back_config(&access, class, request).await;
+        return roll_back_config(&access, class, request, recover).await;
     }
     let subject = Subject::Class(class.clone());
+    let (name, version) = (class.clone(), to.clone());
+    let former =
+        take_former(&access, recover, move |it| Former::of_class(it, &name, version.as_deref())).await?;
     let previous = access.admin.extensions.info(&class).map(|info| info.previous).unwrap_or_default();
     let requester = format!("a request from {}", access.peer);
     let describe = move |it: &ClassChange| {
@@ -77,6 +85,7 @@ pub(super) async fn rollback(
         since: replaced_at.map_or(0, timestamp),
         state: access.admin.bindings.draft(None),
         is_removal: false,
+        former,
     };
     let is_unchanged = restored.sha256 == restored.from_sha256;
     Ok(with_recovery(&access, changed, undone, is_unchanged).await?.allow_unconfirmed())
@@ -108,6 +117,7 @@ async fn roll_back_config(
     access: &Access,
     class: ClassName,
     request: ClassRequest,
+    recover: bool,
 ) -> RollbackResponse<RolledBack> {
     let admin = &access.admin;
     admin.refresh().await?;
@@ -122,15 +132,22 @@ async fn roll_back_config(
             "{class} has no previous configuration; set the right one with `{configure}`, and rewind by hand"
         ))
     })?;
+    let (name, corrected) = (class.clone(), Some(previous.clone()).filter(PreviousConfig::was_reverted));
     let previous = previous.rollback_target(info.config.as_ref());
+    let is_unchanged = previous.config == info.config;
+    let take = move |it: &_| match is_unchanged && corrected.is_none() {
+        true => Former::gone(),
+        false => Former::of_config(it, &name, corrected.as_ref()),
+    };
+    let former = take_former(access, recover, take).await?;
     let undone = Undone {
         subject: Subject::Config(class.clone()),
         restored: previous.version(),
         since: previous.until,
         state: admin.bindings.draft(None),
         is_removal: false,
+        former,
     };
-    let is_unchanged = previous.config == info.config;
     let sha256 = digest(previous.config.as_ref(), None);
     let describe = move |_: &ClassChange| (sha256.clone(), Some("to the previous configuration".to_owned()));
     let restore = move |extensions: &Edits<'_>| match is_unchanged {

@@ -104,7 +104,7 @@ struct ReleaseParams {
     message: Option<MessageId>,
     #[serde(default)]
     all: bool,
-    /// The topic to which a gateway publishes the messages.
+    /// The topic to which a gateway publishes copies, instead of returning the messages to their subscription.
     to: Option<TopicName>,
     /// Allows `to` to be the topic that they came from, or to lack its required bindings.
     #[serde(default)]

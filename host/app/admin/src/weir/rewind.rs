@@ -56,6 +56,9 @@ async fn rewind(
     let checks =
         Vec::from_iter(moves.iter().map(|(partition, to)| check(&instance, &params, partition, *to).boxed()));
     let missing: Vec<_> = stream::iter(checks).buffered(CONCURRENT_PARTITIONS).try_collect().await?;
+    for moved in if position.contains(':') { &partitions[..] } else { from_ref(topic) } {
+        admin.bindings.end_recovery(moved, subscription).await.map_err(ToolError::Cluster)?;
+    }
     record_rewind(&instance, subscription, &moves).await?;
     let verification = match params.verify {
         true => Some(RewindCheck::begin(&instance, &partitions, subscription).await?),

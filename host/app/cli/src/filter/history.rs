@@ -45,10 +45,7 @@ pub(super) async fn roll_back(
     to: Option<u64>,
     recover: Recover,
 ) -> anyhow::Result<()> {
-    let rollback = match recover.rewind {
-        true => global.admin()?.roll_back_binding_for_rewind(binding, to).await?,
-        false => global.admin()?.roll_back_binding(binding, to).await?,
-    };
+    let rollback = recover.admin(global)?.roll_back_binding(binding, to).await?;
     let state = rollback.restored.binding.as_ref().map_or("binding removed".to_owned(), |restored| {
         format!("filtered by {}", describe_filters(restored))
     });
@@ -63,5 +60,5 @@ pub(super) async fn roll_back(
             "warning: this undoes the rollback that was change {number}, so the binding that it had replaced applies again"
         ));
     }
-    recover.run(global, &rollback).await
+    recover.report(global, &rollback)
 }

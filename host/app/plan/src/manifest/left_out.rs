@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use weir_filter::{Binding, Origin, Target};
+use weir_filter::{Binding, Origin, Target, tenant_of_target};
 use weir_model::Manifest;
 use weir_registry::ExtensionInfo;
 
@@ -38,6 +38,12 @@ pub(super) fn list(instance: &Instance, options: &Options, manifest: &Manifest) 
     let mut tables = instance.extensions.tables();
     tables.retain(|it| !it.previous.is_empty() && options.covers(tenant_of(&it.name).as_deref()));
     let without_rows = manifest.tables.iter().filter(|it| !it.has_file).map(|it| it.name.clone());
+    let paused =
+        instance.bindings.controls().into_iter().filter(|it| it.pause.is_some()).map(|it| it.subscriber);
+    let paused = paused.filter(|(target, _)| options.covers(tenant_of_target(target).as_deref()));
+    let paused = paused.map(
+        |(target, name)| if name.is_empty() { target.to_string() } else { format!("{name} of {target}") },
+    );
     let kinds = [
         ("the candidates of these classes", classes_with(&|it| it.candidate.is_some())),
         ("the classes that RocketMQ groups have uploaded", classes_with(&|it| !it.key.is_installed())),
@@ -58,6 +64,7 @@ pub(super) fn list(instance: &Instance, options: &Options, manifest: &Manifest) 
                 it.key.is_installed() && !(it.previous.is_empty() && it.rolled_back.is_empty())
             }),
         ),
+        ("the pauses of these subscriptions and groups", paused.collect()),
         ("the previous versions of these tables", tables.into_iter().map(|it| it.name).collect()),
     ];
     let present = kinds.into_iter().filter(|(_, names)| !names.is_empty());

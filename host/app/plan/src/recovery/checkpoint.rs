@@ -43,7 +43,7 @@ pub(crate) struct Checkpoint {
     /// When the survey began, in milliseconds since the Unix epoch.
     pub(super) time: Option<u64>,
     /// The version that the change has replaced, by the key of each subject.
-    replaced: BTreeMap<String, String>,
+    pub(super) replaced: BTreeMap<String, String>,
     /// The earlier versions of the classes, configurations and tables that the change concerns. A class counts with both
     /// its version and its configuration.
     pub(super) versions: BTreeMap<String, String>,
@@ -168,6 +168,24 @@ impl Checkpoint {
             found.partitions.clear();
         }
         Ok(found)
+    }
+
+    /// Returns the checkpoints of a period whose changes may have replaced any of these subjects, in no particular order.
+    pub(super) fn all(
+        instance: &Instance,
+        keys: &Keys,
+        period: &RangeInclusive<u64>,
+    ) -> io::Result<Vec<Self>> {
+        let mut all = Vec::new();
+        for key in
+            keys.iter().filter(|key| Subject::parse(key).is_some()).map(String::as_str).chain([CHANGES])
+        {
+            instance.audit.find_checkpoint::<()>(key, period, |json| {
+                all.extend(serde_json::from_slice(json));
+                None
+            })?;
+        }
+        Ok(all)
     }
 
     /// Adds what later changes and rewinds have done. `since` stands in for the time of an empty checkpoint.

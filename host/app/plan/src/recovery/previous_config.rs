@@ -53,6 +53,11 @@ impl PreviousConfig {
         Ok(json.map(|json| weir_model::json::from_slice(&json)).transpose()?)
     }
 
+    /// Returns whether someone has corrected it by hand.
+    pub fn was_reverted(&self) -> bool {
+        self.reverted_to.is_some()
+    }
+
     /// Returns what a rollback restores. If the last change was a revert, that is the `active` configuration.
     #[must_use]
     pub fn rollback_target(self, active: Option<&Value>) -> Self {

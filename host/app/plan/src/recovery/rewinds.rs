@@ -8,6 +8,7 @@ use futures_util::{StreamExt as _, stream};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep_until};
 use weir_filter::Bindings;
+use weir_filter::control::subscriber;
 use weir_inspect::Positions;
 use weir_model::{OffsetReset, Recovery, Rewind, timestamp};
 use weir_text::ShellCommand;
@@ -15,6 +16,7 @@ use weir_types::{Position, TopicName};
 
 use super::checkpoint::Checkpoint;
 use super::doubts::Review;
+use super::former::{Former, History, Period};
 use super::stored::{describe_missing, publish_time};
 use super::subject::{Dependents, Subject};
 use super::survey::{Backlogs, CONCURRENT_REQUESTS, Survey, Surveyor};
@@ -44,7 +46,12 @@ pub struct Undone {
     pub state: Bindings,
     /// Whether only the removal of a binding was undone. A subscription that had no filter meanwhile has lost nothing.
     pub is_removal: bool,
+    /// Set if the server is to recover the missed messages.
+    pub former: Option<Former>,
 }
+
+/// For each rewind, the partitions that have messages. Empty unless the server is to recover them.
+pub type Periods = Vec<Vec<Period>>;
 
 /// One partition of a subscription.
 struct Leg<'a> {
@@ -54,12 +61,19 @@ struct Leg<'a> {
     start: Option<Position>,
     /// Whether its consumers may hold entries from before the rollback.
     is_busy: bool,
+    /// A position from which no entry has been delivered, because the subscription is paused.
+    paused_at: Position,
 }
 
 impl Leg<'_> {
     /// Returns the entry to rewind to, if there is any.
     fn target(&self) -> Option<Position> {
         self.positions.first_from(self.start.unwrap_or(Position::MIN))
+    }
+
+    /// Returns whether an entry at or after the cursor may have been delivered before the rollback.
+    fn may_be_held(&self, cursor: Position) -> bool {
+        self.positions.first_from(cursor).is_some_and(|first| first < self.paused_at)
     }
 
     fn oldest(&self) -> Option<Position> {
@@ -82,7 +96,7 @@ type Legs<'a> = BTreeMap<(TopicName, &'a String), Vec<Leg<'a>>>;
 type Times<'a> = BTreeMap<(&'a TopicName, Position), u64>;
 
 /// Returns how to recover the messages that the undone state may have rejected. Blocks, and needs a thread of the runtime.
-pub fn plan(instance: &Instance, undone: &Undone) -> Recovery {
+pub fn plan(instance: &Instance, undone: &Undone) -> (Recovery, Periods) {
     let mut recovery = Recovery::default();
     let key = undone.subject.key();
     // A binding can have had the same version again since. The time of a class or table is that of its draft.
@@ -106,7 +120,7 @@ pub fn plan(instance: &Instance, undone: &Undone) -> Recovery {
     let survey = runtime.block_on(Surveyor { instance, dependents: &dependents }.run(former, SEARCH_TIMEOUT));
     recovery.warnings.extend_from_slice(&survey.gaps);
     let review = Review::new(instance, undone, &checkpoint, &survey, &dependents);
-    let mut legs = find_legs(&review, &checkpoint, &survey, &mut recovery);
+    let mut legs = find_legs(instance, &review, &checkpoint, &survey, &mut recovery);
     if !undone.is_removal {
         recovery.resets = resets(&key, &checkpoint, &dependents);
     }
@@ -114,11 +128,19 @@ pub fn plan(instance: &Instance, undone: &Undone) -> Recovery {
     let times = runtime.block_on(read_times(instance, &legs));
     recovery.rewinds = legs.iter().map(|((topic, name), legs)| rewind(topic, name, legs, &times)).collect();
     review.finish(&mut recovery);
-    recovery
+    let mut history = History::new(instance, undone, &checkpoint);
+    let periods = legs.iter().filter(|_| undone.former.is_some()).map(|((_, name), legs)| {
+        let period = |leg: &Leg<'_>| {
+            Some(history.period(leg.partition, name, leg.target()?..leg.positions.next_from(Position::MAX)))
+        };
+        legs.iter().filter_map(period).collect()
+    });
+    (recovery, periods.collect())
 }
 
 /// Returns the partitions on which a subscription that may be affected has had messages. Also notes what a rewind may reveal.
 fn find_legs<'a>(
+    instance: &Instance,
     review: &Review<'_>,
     checkpoint: &Checkpoint,
     survey: &'a Survey,
@@ -132,8 +154,11 @@ fn find_legs<'a>(
             let is_affected = review.is_affected(partition, name);
             let start =
                 then.start_of(name, review.was_deleted(partition, name)).map(|start| start.min(*cursor));
-            let is_busy = now.connected.contains(name) && positions.first_from(*cursor).is_some();
-            let leg = Leg { partition, positions, start, is_busy };
+            let pause = instance.bindings.control(subscriber(partition, name)).pause;
+            let paused_at =
+                pause.and_then(|pause| pause.ends.get(partition).copied()).unwrap_or(Position::MAX);
+            let mut leg = Leg { partition, positions, start, is_busy: false, paused_at };
+            leg.is_busy = now.connected.contains(name) && leg.may_be_held(*cursor);
             if is_affected && (leg.target().is_some() || leg.may_lack_messages()) {
                 legs.entry((partition.base(), name)).or_default().push(leg);
                 recovery.may_reveal |= now.affects_required
@@ -156,7 +181,7 @@ async fn wait_for_consumers(instance: &Instance, legs: &mut Legs<'_>) {
             if let Ok(now) = instance.cluster.positions(leg.partition, from_ref(name)).await
                 && let Some(cursor) = now.backlogs.get(name)
             {
-                leg.is_busy = leg.positions.first_from(*cursor).is_some();
+                leg.is_busy = leg.may_be_held(*cursor);
             }
         });
         stream::iter(checks)

@@ -63,6 +63,14 @@ impl Subject {
         }
     }
 
+    /// Returns the version that a state has, if any.
+    pub(super) fn version_of(&self, state: &Bindings) -> Option<String> {
+        match self {
+            Self::Binding(id) => Some(revision(state.find(id).as_ref())),
+            _ => self.version_in(state.extensions()),
+        }
+    }
+
     /// Returns the command that restores a version of a class, configuration or table, and rewinds.
     pub(super) fn rollback_command(&self, version: &str) -> Option<ShellCommand> {
         let command = match self {
@@ -118,7 +126,7 @@ pub(super) fn config_version(config: Option<&Value>) -> String {
 }
 
 /// Returns a binding, its classes with the class configurations that it uses, and optionally their tables, for which it may block.
-fn subjects_of(state: &Bindings, binding: &Binding, with_tables: bool) -> Vec<Subject> {
+pub(super) fn subjects_of(state: &Bindings, binding: &Binding, with_tables: bool) -> Vec<Subject> {
     let mut used = vec![Subject::Binding(binding.id())];
     used.extend(binding.filters.iter().map(|filter| Subject::Class(filter.class.clone())));
     let unconfigured = binding.filters.iter().filter(|filter| filter.config.is_none());

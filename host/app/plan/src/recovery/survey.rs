@@ -9,7 +9,7 @@ use futures_util::{StreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use weir_filter::Target;
-use weir_filter::consumer_filter::ConsumerFilters;
+use weir_filter::consumer_filter::{ConsumerFilter, ConsumerFilters};
 use weir_inspect::Positions;
 use weir_types::{Domain, Position, TopicName};
 
@@ -36,6 +36,8 @@ pub(super) struct Backlogs {
     pub(super) starts: BTreeMap<String, Position>,
     /// Set if the partition stores no entry. The backlog of any later subscription then begins here, or after it.
     pub(super) empty_at: Option<Position>,
+    /// The position after the last entry. A checkpoint of 2.0.0 lacks it.
+    pub(super) end: Option<Position>,
     /// Where subscriptions have been rewound to, if that is known.
     pub(super) rewound: BTreeMap<String, Option<Position>>,
     /// The subscriptions that have consumers.
@@ -198,6 +200,7 @@ impl Surveyor<'_> {
                 .first_from(Position::MIN)
                 .is_none()
                 .then(|| positions.next_from(Position::MIN)),
+            end: Some(positions.next_from(Position::MAX)),
             rewound: BTreeMap::new(),
             connected,
             uses,
@@ -210,12 +213,20 @@ impl Surveyor<'_> {
 
     /// Returns the [keys](Dependents::keys_of) of the class in a subscription's `weir.filter`.
     fn consumer_class(&self, partition: &TopicName, stats: &Value) -> Keys {
-        let filters =
-            ConsumerFilters::new(Arc::clone(&self.instance.extensions), self.instance.consumer_filters);
-        let stated = [&stats["subscriptionProperties"], &stats["consumers"][0]["metadata"]];
-        let filter = stated
-            .into_iter()
-            .find_map(|properties| filters.restore(partition, &BTreeMap::deserialize(properties).ok()?));
+        let filter = consumer_filter(self.instance, partition, stats);
         filter.and_then(|filter| Some(self.dependents.keys_of(filter.class()?))).unwrap_or_default()
     }
+}
+
+/// Returns the `weir.filter` in the statistics of a subscription.
+pub(super) fn consumer_filter(
+    instance: &Instance,
+    partition: &TopicName,
+    stats: &Value,
+) -> Option<Arc<ConsumerFilter>> {
+    let filters = ConsumerFilters::new(Arc::clone(&instance.extensions), instance.consumer_filters);
+    let stated = [&stats["subscriptionProperties"], &stats["consumers"][0]["metadata"]];
+    stated
+        .into_iter()
+        .find_map(|properties| filters.restore(partition, &BTreeMap::deserialize(properties).ok()?))
 }

@@ -197,7 +197,12 @@ impl Cluster for FakeCluster {
             let wanted = partition.subscriptions.iter().filter(|(name, _)| subscriptions.contains(name));
             let backlogs =
                 wanted.map(|(name, subscription)| (name.clone(), partition.at(subscription.cursor)));
-            Positions { ends: vec![partition.end()], floor: Position::MIN, backlogs: backlogs.collect() }
+            let backlogs = BTreeMap::from_iter(backlogs);
+            let acknowledged = backlogs
+                .iter()
+                .map(|(name, start)| (name.clone(), weir_filter::Spans::of_entries(Position::MIN, *start)));
+            let acknowledged = acknowledged.collect();
+            Positions { ends: vec![partition.end()], floor: Position::MIN, backlogs, acknowledged }
         })
     }
 

@@ -47,7 +47,7 @@ impl Site {
 
     fn recover(&self, undone: &Undone) -> Recovery {
         let _runtime = self.runtime.enter();
-        recovery::plan(self.instance(), undone)
+        recovery::plan(self.instance(), undone).0
     }
 
     /// Replaces the active binding `right` with one that rejects everything, and rolls that back after `meanwhile`.
@@ -59,7 +59,7 @@ impl Site {
         self.bind(right);
         let right = binding(right);
         let (subject, restored) = (Subject::Binding(right.id()), revision(Some(&right)));
-        self.recover(&Undone { subject, restored, since, state, is_removal: false })
+        self.recover(&Undone { subject, restored, since, state, is_removal: false, former: None })
     }
 
     fn configure(&self, expression: &str) {
@@ -323,6 +323,7 @@ fn rollback_of_a_configuration_rewinds_only_the_subscriptions_that_use_it() {
         since: previous.until,
         state: site.instance().bindings.draft(None),
         is_removal: false,
+        former: None,
     });
     assert_eq!(rewinds(&recovery), ["s 5:1:-1"]);
     assert_mentions(&doubts(&recovery), None);

@@ -138,6 +138,9 @@ impl Subscription {
         if std::mem::replace(&mut state.checked_bindings, generation) == generation {
             return;
         }
+        if self.chain().is_some_and(|chain| chain.is_held()) {
+            state.drop_prepared();
+        }
         let Audience { role, policy: old } = self.chain_cache.lock().audience.clone();
         let policy = bindings.policy(&self.topic.name, role.as_deref());
         // Consumers that share the chain may have fewer exemptions for copies than this role.

@@ -145,6 +145,7 @@ impl Consumer {
     /// # Errors
     /// As for [`seek`](Self::seek).
     pub async fn move_cursor(&self, to: SeekTo) -> Result<(), BrokerError> {
+        self.topic.end_recovery(&self.subscription.name).await?;
         let is_filtered = self.subscription.chain().is_some();
         let to = match to {
             // The client skips to the index itself, and would not complete a batch with an `ack_set`.

@@ -3,9 +3,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use weir_filter::Spans;
 use weir_filter::consumer_filter::{ConsumerFilter, check_new, stated, stored_for_consumer, text_in};
 use weir_inspect::SubscriptionRoles;
 use weir_store::CursorFilterState;
+use weir_types::Position;
+use weir_types::position::next;
 
 use super::consumer::Consumer;
 use super::{Topic, TopicState};
@@ -213,6 +216,24 @@ impl Topic {
         self.core.blocking("creating a subscription", create).await
     }
 
+    /// See [`Bindings::end_recovery`](weir_filter::Bindings::end_recovery).
+    pub async fn end_recovery(&self, subscription: &str) -> Result<(), BrokerError> {
+        self.core.context.bindings.end_recovery(self.name(), subscription).await.map_err(BrokerError::Closing)
+    }
+
+    /// Returns the entries of which a subscription has acknowledged or quarantined every message.
+    ///
+    /// # Errors
+    /// Fails if the subscription does not exist.
+    pub fn acknowledged(&self, subscription: &str) -> Result<Spans, BrokerError> {
+        let cursor = self.subscription(subscription)?.state.lock().cursor();
+        let mut spans = Spans::of_entries(Position::MIN, cursor.mark_delete.map_or(Position::MIN, next));
+        cursor.acked_ranges.iter().for_each(|(after, up_to)| spans.push_entries(next(*after), next(*up_to)));
+        let open = cursor.partly_acked.iter().map(|(position, _)| *position);
+        let open = open.chain(cursor.aliased.iter().map(|part| part.position));
+        Ok(spans.without(&Spans::of_messages(open.map(|position| (position, None)))))
+    }
+
     /// Deletes a subscription and its cursor. With `force`, closes its consumers first.
     ///
     /// # Errors
@@ -229,6 +250,7 @@ impl Topic {
         requester: Option<u64>,
         force: bool,
     ) -> Result<(), BrokerError> {
+        self.end_recovery(name).await?;
         let topic = Arc::clone(self);
         let name = name.to_owned();
         let delete = move |_: &Arc<TopicCore>| {

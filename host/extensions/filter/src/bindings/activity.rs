@@ -60,7 +60,7 @@ impl Bindings {
             .find(|policy| self.table.load().has_policy(topic, policy));
         let policy = served.cloned().unwrap_or_else(|| self.policy(topic, None));
         let current = self.chain_with(topic, subscription, &policy, consumer_filter)?;
-        chains.retain(|chain| chain.is_same(&current));
+        chains.retain(|chain| chain.has_same_filters(&current));
         let binding = self.chain(topic, subscription).map(|chain| Arc::clone(chain.binding()));
         let mut activity =
             ChainActivity::new((self, &subscriber), binding, current.binding().filters.clone(), &chains);

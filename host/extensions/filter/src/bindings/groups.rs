@@ -31,6 +31,12 @@ impl GroupSelection {
         Self { linked: (Arc::new(binding), entry), scope: Scope::of_group(topic, group) }
     }
 
+    /// Selects no filter, for a group that is paused.
+    pub fn empty(group: &str) -> Self {
+        let binding = Binding::new(Target::Group(group.to_owned()), Vec::new());
+        Self { linked: (Arc::new(binding), None), scope: Scope::Installed }
+    }
+
     /// Returns the filters and their failure policy.
     pub fn binding(&self) -> &Arc<Binding> {
         &self.linked.0
@@ -52,7 +58,11 @@ impl Bindings {
         selection: GroupSelection,
         previous: Option<&Arc<Chain>>,
     ) -> Arc<Chain> {
+        let name = format!("{topic}@{group}");
+        // A preview shows what would happen after the pause.
+        let blocked = self.group_pause(&name).filter(|_| !self.is_draft);
         if let Some(chain) = previous
+            && chain.blocked == blocked
             && chain.binding() == selection.binding()
             && chain.scope == selection.scope
             && chain.is_bound()
@@ -60,11 +70,11 @@ impl Bindings {
             return Arc::clone(chain);
         }
         let log_context = format!("RocketMQ topic {topic}, group {group}");
-        let source = self.source(Subject::Group(format!("{topic}@{group}"), selection.linked.1.is_some()));
+        let source = self.source(Subject::Group(name.clone(), selection.linked.1.is_some()));
         let mut chain =
             Chain::new(selection.linked, source, self.shadows(), selection.scope, group, &log_context);
         chain.rocketmq_format = self.payload_rules().rocketmq_format(topic);
-        let name = format!("{topic}@{group}");
+        chain.blocked = blocked;
         if let Some(own) = chain.binding().filters.first().filter(|_| !chain.is_from_table()) {
             self.observations().add_group(name.clone(), &own.class);
         }

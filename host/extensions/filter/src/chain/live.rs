@@ -11,6 +11,7 @@ use weir_model::VerdictCounts;
 use super::Chain;
 use super::trends::{SharedTrend, Trends};
 use crate::binding::{BindingId, FilterRef, Target};
+pub(crate) use crate::control::Subscriber;
 
 /// Numbers of evaluations. A message that is retried counts each time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -49,9 +50,6 @@ pub struct TenantActivity {
     /// The subscriptions or groups that have a chain now.
     pub subscriptions: u64,
 }
-
-/// A base topic and a subscription, or a RocketMQ group and an empty name.
-pub(crate) type Subscriber = (Target, String);
 
 /// The chains of one binding table.
 #[derive(Default)]

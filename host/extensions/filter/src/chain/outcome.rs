@@ -106,6 +106,10 @@ pub struct Paused {
 pub enum PauseReason {
     #[error(transparent)]
     Unavailable(#[from] Unavailable),
+    #[error("delivery was paused by {by}; the backlog is kept until someone resumes it")]
+    ByOperator { by: String },
+    #[error("a recovery is rewinding the subscription; delivery continues in a moment")]
+    Rewinding,
     /// Two patterns match the topic, for the same subscriptions.
     #[error(
         "patterns {first:?} and {second:?} both match {topic}; bind the topic by name, or change one \
@@ -184,7 +188,8 @@ pub struct PauseStatus {
 
 impl PauseStatus {
     /// Every code that a pause may have. A test requires a row for each in `docs/troubleshooting.md`.
-    const CODES: [ErrorCode; 7] = [
+    const CODES: [ErrorCode; 8] = [
+        ErrorCode::PausedByOperator,
         ErrorCode::MissingClass,
         ErrorCode::MissingTable,
         ErrorCode::UnusableChain,
@@ -198,6 +203,11 @@ impl PauseStatus {
     pub fn new(code: ErrorCode, reason: String) -> Self {
         debug_assert!(Self::CODES.contains(&code), "add {code} to PauseStatus::CODES");
         Self { code, reason }
+    }
+
+    /// Returns whether something is wrong, so that an alert should fire.
+    pub fn is_fault(&self) -> bool {
+        self.code != ErrorCode::PausedByOperator
     }
 
     /// Returns the status for a failure of weir, its store or the cluster.
@@ -235,6 +245,7 @@ impl PauseReason {
 
     fn code(&self) -> ErrorCode {
         match self {
+            Self::ByOperator { .. } | Self::Rewinding => ErrorCode::PausedByOperator,
             Self::Ambiguous { .. }
             | Self::Required { .. }
             | Self::ReadsHidden { .. }
@@ -319,6 +330,8 @@ mod tests {
             Hung { class: class(), version: "VERSION".into() },
             Replaced { class: class() },
             Outdated {},
+            ByOperator { by: "ROLE".into() },
+            Rewinding {},
             NoSchema { reason: String::new() },
             Required { reason: String::new() },
             ReadsHidden { reason: "".into() },

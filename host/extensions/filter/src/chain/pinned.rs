@@ -24,6 +24,7 @@ use crate::binding::{OnFailure, Sees};
 use crate::breaker::{RecentResults, SharedBreaker};
 use crate::call::RowResult;
 use crate::footprint::Footprint;
+use crate::spans::Spans;
 
 /// A chain with its filter versions pinned for one batch. The message view is built for the fields that these
 /// versions read. A version that is replaced in the meantime still finishes the batch.
@@ -141,6 +142,24 @@ impl Pinned {
     /// Returns why the chain has no filters to call, if that is so.
     pub(crate) fn obstacle(&self) -> Option<&PauseReason> {
         self.resolved.obstacle.as_ref()
+    }
+
+    /// Returns the messages that a recovery skips, before any filter sees them.
+    pub fn skipped(&self) -> Option<&Spans> {
+        let recovery = self.chain.recovery.as_ref()?;
+        Some(&recovery.partitions.get(self.chain.source.topic()?)?.skipped)
+    }
+
+    /// Returns a native library that this chain calls, unless `other` calls it with the same configuration and tables.
+    pub fn native_class_not_in(&self, other: Option<&Self>) -> Option<&ClassName> {
+        fn native(chain: &Pinned) -> impl Iterator<Item = &ConfiguredExtension> {
+            chain.resolved.callable().filter(|filter| !filter.is_built_in() && !filter.is_component())
+        }
+        let is_shared = |own: &ConfiguredExtension| {
+            let mut others = other.into_iter().flat_map(native);
+            others.any(|it| it.identity() == own.identity() && it.config() == own.config())
+        };
+        native(self).find(|own| !is_shared(own)).map(ConfiguredExtension::class)
     }
 
     /// Returns the failure policy.

@@ -17,10 +17,13 @@ impl<H: Hooks<Tag: Clone>> Job<'_, H> {
     /// Does what [`run`](Self::run) would do with the [split](Run::split) run.
     ///
     /// Returns `None`, without having called a filter, if the entries need tasks of their own. They do if there are too
-    /// many, if padding or a required binding may change them, if they [cannot be decoded
+    /// many, if padding or a required binding may change them, during a recovery, if they [cannot be decoded
     /// together](crate::EntryDecoder::decode_run), or if one is older than the definition of its schema version.
     pub fn run_together(mut self, chain: &Pinned, run: &Run<H::Tag>) -> Option<BatchResult<H::Tag>> {
-        if run.tags.len() > Run::<H::Tag>::MAX_ENTRIES || run.common.pads_whole_batch {
+        if run.tags.len() > Run::<H::Tag>::MAX_ENTRIES
+            || run.common.pads_whole_batch
+            || chain.skipped().is_some()
+        {
             return None;
         }
         let (started, context) = (Instant::now(), self.context);
@@ -69,7 +72,9 @@ impl<H: Hooks<Tag: Clone>> Job<'_, H> {
         if batches.is_empty() {
             return;
         }
-        let select = |mut task| self.select(chain, &mut task).map(|messages| Selection { task, messages });
+        let select = |mut task| {
+            self.select(chain, &mut task, &Indexes::All).map(|messages| Selection { task, messages })
+        };
         if let Ok(group) = run.split().into_iter().map(select).collect::<Result<Vec<_>, _>>() {
             self.hooks.on_shadow_batches(batches, &group);
         }

@@ -1,5 +1,6 @@
 //! The WASI clocks, which every component can read. The functions that sleep are not defined, so they trap.
 
+use std::cell::Cell;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
@@ -33,6 +34,15 @@ fn round_down(time: Duration, resolution: u32) -> Duration {
     Duration::new(time.as_secs(), time.subsec_nanos() / resolution * resolution)
 }
 
+thread_local! {
+    static WALL_CLOCK_READINGS: Cell<u64> = const { Cell::new(0) };
+}
+
+/// Returns how often components have read the date and the time on this thread.
+pub fn wall_clock_readings() -> u64 {
+    WALL_CLOCK_READINGS.get()
+}
+
 /// Defines `wasi:clocks/wall-clock`.
 pub(super) fn define_wall(
     instance: &mut LinkerInstance<'_, InstanceState>,
@@ -43,6 +53,7 @@ pub(super) fn define_wall(
         Ok((DateTime { seconds: 0, nanoseconds: resolution },))
     })?;
     instance.func_wrap("now", move |_: Context<'_>, (): ()| {
+        WALL_CLOCK_READINGS.update(|readings| readings + 1);
         let now = round_down(UNIX_EPOCH.elapsed().unwrap_or_default(), resolution);
         Ok((DateTime { seconds: now.as_secs(), nanoseconds: now.subsec_nanos() },))
     })

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use weir_filter::observations::Behaviour;
-use weir_filter::{Policy, TopicSchedule};
+use weir_filter::{Chain, Policy, TopicSchedule};
 use weir_pipeline::{ConsumerIdentity, ResumePoint};
 use weir_pulsar_common::frames::properties;
 use weir_pulsar_common::{ClientKind, Masking, RequestError};
@@ -281,6 +281,11 @@ impl Consumer {
                 self.start_filtering(gateway, memory);
             }
             if let Some(filtered) = &mut self.filtered {
+                let is_held =
+                    |chain: &Option<Arc<Chain>>| chain.as_ref().is_some_and(|chain| chain.is_held());
+                if is_held(&chain) && !is_held(&filtered.chain) {
+                    filtered.evaluate_again();
+                }
                 filtered.chain = chain.map(|chain| filtered.evaluator.subscription.share(chain));
                 filtered.report(Event::Filtered(filtered.circumstances()));
                 if leaves_filter {

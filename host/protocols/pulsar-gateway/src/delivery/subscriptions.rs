@@ -142,13 +142,13 @@ impl Subscription {
     }
 
     pub(crate) fn filter_stats(&self) -> SubscriptionFilterStats {
-        let GatewaySubscription { subscription, withheld, paused, .. } = self.status();
+        let GatewaySubscription { subscription, withheld, .. } = self.status();
         let stats = FilterStats { withheld_now: withheld, ..self.stats.lock().clone() };
         SubscriptionFilterStats {
             topic: self.topic.clone(),
             subscription,
             stats,
-            is_paused: paused.is_some(),
+            is_paused: self.pause().is_some_and(|pause| pause.is_fault()),
         }
     }
 

@@ -54,7 +54,8 @@ pub(super) struct PendingSeek {
 /// A seek after the job that it has waited for.
 pub(super) struct HeldSeek {
     command: CommandSeek,
-    pending: Result<PendingSeek, RequestError>,
+    /// `None` if the client keeps its earlier seek.
+    pending: Result<Option<PendingSeek>, RequestError>,
 }
 
 impl Sought {
@@ -107,15 +108,18 @@ impl Relay {
         let point = command.message_id.as_ref().and_then(|id| self.kind.seek_point(id));
         let first_wanted = self.take_ack_set(&mut command);
         let consumer = self.consumers.get(&command.consumer_id);
-        let Some(consumer) = consumer.filter(|_| !self.kind.keeps_earlier_seek(&command)) else {
+        let is_recovering =
+            consumer.is_some_and(|it| self.gateway.bindings.recovery(&it.topic, it.subscription()).is_some());
+        let keeps_earlier = self.kind.keeps_earlier_seek(&command);
+        let Some(consumer) = consumer.filter(|_| is_recovering || !keeps_earlier) else {
             return self.to_broker.send(command);
         };
         let new = point
-            .filter(|_| consumer.records_seeks())
+            .filter(|_| consumer.records_seeks() && !keeps_earlier)
             .map(|point| (Seek::new(consumer.name(), point.position, point.slots), point.prefers_mask));
-        let pending = self.seeks.begin(consumer, new);
+        let pending = (!keeps_earlier).then(|| self.seeks.begin(consumer, new));
         // Without room, `request` refuses it.
-        if (new.is_none() && first_wanted.is_none()) || !self.has_room_for_request() {
+        if (new.is_none() && first_wanted.is_none() && !is_recovering) || !self.has_room_for_request() {
             return self.release_seek(HeldSeek { command, pending: Ok(pending) });
         }
         let (gateway, credentials) = (Arc::clone(&self.gateway), self.login.credentials.clone());
@@ -140,6 +144,8 @@ impl Relay {
                     "cannot record the seek: {error}; check that storage.data can be written"
                 ))
             });
+            let pending =
+                gateway.bindings.end_recovery(&topic, &name).await.map_err(unavailable).and(pending);
             Event { seek: Some(Box::new(HeldSeek { command, pending })), ..Event::default() }
         });
     }
@@ -164,7 +170,10 @@ impl Relay {
 
     /// Forwards a seek, or refuses it.
     pub(super) fn release_seek(&mut self, HeldSeek { command, pending }: HeldSeek) {
-        self.request(command.request_id, pending.map(Request::Seek), &encode(command));
+        match pending.transpose() {
+            Some(pending) => self.request(command.request_id, pending.map(Request::Seek), &encode(command)),
+            None => self.to_broker.send(command),
+        }
     }
 
     /// Handles the broker's SUCCESS.

@@ -14,7 +14,7 @@ pub(super) struct Decided {
     request: CommandUnsubscribe,
     /// The serial number of the consumer.
     serial: u64,
-    replacement: Option<CommandCloseConsumer>,
+    replacement: Result<Option<CommandCloseConsumer>, String>,
 }
 
 impl Relay {
@@ -35,9 +35,13 @@ impl Relay {
 
     pub(super) fn unsubscribe(&mut self, request: CommandUnsubscribe) {
         let id = request.consumer_id;
-        let (guard, serial) = match self.consumers.get(&id) {
-            Some(Consumer { unsubscribe_guard: Some(guard), serial, .. }) if self.has_room_for_request() => {
-                (guard.clone(), *serial)
+        let is_recovering =
+            |it: &Consumer| self.gateway.bindings.recovery(&it.topic, it.subscription()).is_some();
+        let consumer = match self.consumers.get(&id) {
+            Some(it)
+                if (it.unsubscribe_guard.is_some() || is_recovering(it)) && self.has_room_for_request() =>
+            {
+                it
             }
             // The broker may have accepted a consumer that has no guard yet.
             None if UnsubscribeGuard::is_needed(self.kind) && self.with_id(id).is_some() => {
@@ -46,12 +50,20 @@ impl Relay {
             // Without room, `request` refuses it.
             _ => return self.forward_unsubscribe(request),
         };
+        let (guard, serial) = (consumer.unsubscribe_guard.clone(), consumer.serial);
+        let (topic, name) = (consumer.topic.clone(), consumer.subscription().to_owned());
         let gateway = Arc::clone(&self.gateway);
         self.answering += 1;
         self.jobs.spawn(async move {
-            let (kept, is_hidden) =
-                (gateway.bindings.observations().kept(), gateway.is_hidden(guard.visibility()));
-            let replacement = guard.replacement(&request, kept, Box::pin(is_hidden)).await;
+            let mut replacement = Ok(None);
+            if let Some(guard) = guard {
+                let (kept, is_hidden) =
+                    (gateway.bindings.observations().kept(), gateway.is_hidden(guard.visibility()));
+                replacement = Ok(guard.replacement(&request, kept, Box::pin(is_hidden)).await);
+            }
+            if matches!(replacement, Ok(None)) {
+                replacement = gateway.bindings.end_recovery(&topic, &name).await.map(|()| None);
+            }
             Event {
                 unsubscribe: Some(Box::new(Decided { request, serial, replacement })),
                 ..Event::default()
@@ -62,11 +74,12 @@ impl Relay {
     pub(super) fn unsubscribe_decided(&mut self, Decided { request, serial, replacement }: Decided) {
         self.answering -= 1;
         match replacement {
-            Some(close) => self.client_command(close.clone().into(), &encode(close)),
-            None if self.consumers.get(&request.consumer_id).is_some_and(|it| it.serial == serial) => {
+            Err(reason) => self.refuse(request.request_id, unavailable(reason)),
+            Ok(Some(close)) => self.client_command(close.clone().into(), &encode(close)),
+            Ok(None) if self.consumers.get(&request.consumer_id).is_some_and(|it| it.serial == serial) => {
                 self.forward_unsubscribe(request);
             }
-            None => {
+            Ok(None) => {
                 self.refuse(request.request_id, unavailable("the consumer was closed while it unsubscribed"));
             }
         }

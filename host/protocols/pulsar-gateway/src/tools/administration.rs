@@ -57,15 +57,16 @@ impl Gateway {
         subscriptions: &[String],
     ) -> Result<Positions, ToolError> {
         let stats: InternalStats = self.topic_resource(topic, "internalStats").await?;
-        let mut backlogs = BTreeMap::new();
+        let (mut backlogs, mut acknowledged) = (BTreeMap::new(), BTreeMap::new());
         for name in subscriptions {
             if let Some(cursor) = stats.cursor(topic, name)? {
                 backlogs.insert(name.clone(), cursor.start());
+                acknowledged.insert(name.clone(), cursor.acknowledged());
             }
         }
         let ends = stats.ledger_ends();
         let floor = ends.first().map_or(Position::MIN, |end| Position::start_of(end.ledger));
-        Ok(Positions { ends, floor, backlogs })
+        Ok(Positions { ends, floor, backlogs, acknowledged })
     }
 
     /// Moves a subscription of a non-partitioned topic or a partition.
@@ -91,6 +92,7 @@ impl Gateway {
         subscription: &str,
         force: bool,
     ) -> Result<(), ToolError> {
+        self.bindings.end_recovery(topic, subscription).await.map_err(ToolError::Cluster)?;
         let (path, query) = (["subscription", subscription], force.then_some("force=true"));
         if !self.rest.change(Method::DELETE, topic, &path, query, None).await? {
             return Err(ToolError::SubscriptionNotFound(subscription.to_owned()));

@@ -4,6 +4,7 @@
 use std::collections::HashMap;
 
 use serde::Deserialize;
+use weir_filter::Spans;
 use weir_pulsar_common::RequestError;
 use weir_types::{Position, TopicName};
 
@@ -12,6 +13,11 @@ use crate::cluster::unavailable;
 
 /// A ledger and an entry. Entry -1 precedes a ledger's first.
 type SignedPosition = (i64, i64);
+
+fn after((ledger, entry): SignedPosition) -> Position {
+    let [ledger, entry] = [ledger, entry.saturating_add(1)].map(|id| id.max(0).cast_unsigned());
+    Position { ledger, entry }
+}
 
 /// A snapshot of a subscription's cursor.
 #[derive(Debug, PartialEq, Eq)]
@@ -102,9 +108,14 @@ impl Cursor {
 
     /// Returns a position at or before the first entry of the backlog.
     pub(crate) fn start(&self) -> Position {
-        let (ledger, entry) = self.mark_delete;
-        let [ledger, entry] = [ledger, entry.saturating_add(1)].map(|id| id.max(0).cast_unsigned());
-        Position { ledger, entry }
+        after(self.mark_delete)
+    }
+
+    /// Returns the acknowledged entries.
+    pub(crate) fn acknowledged(&self) -> Spans {
+        let mut spans = Spans::of_entries(Position::MIN, self.start());
+        self.ranges.iter().for_each(|(start, end)| spans.push_entries(after(*start), after(*end)));
+        spans
     }
 
     pub(crate) fn is_acknowledged(&self, position: Position) -> bool {
@@ -124,6 +135,10 @@ mod tests {
     fn backlog_excludes_the_acknowledged_ranges() {
         let cursor = Cursor::parse("3:0", RANGES).unwrap();
         let entries = (0..7).map(|entry| (3, entry)).chain([(2, 9), (5, 0), (5, 1)]);
+        for (ledger, entry) in entries.clone() {
+            let position = Position { ledger, entry };
+            assert_eq!(cursor.acknowledged().has_whole(position), Some(cursor.is_acknowledged(position)));
+        }
         let backlog = entries.filter(|&(ledger, entry)| !cursor.is_acknowledged(Position { ledger, entry }));
         assert_eq!(backlog.collect::<Vec<_>>(), [(3, 1), (3, 4), (3, 6), (5, 1)]);
         assert_eq!(cursor.start(), Position { ledger: 3, entry: 1 });

@@ -6,6 +6,7 @@ mod target;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use weir_filter::Spans;
 use weir_inspect::ToolError;
 use weir_model::{Quarantined, QuarantinedMessage};
 use weir_pulsar_common::RequestError;
@@ -16,13 +17,13 @@ use weir_wire::pulsar::command::{
 };
 
 pub use self::release::Destination;
-use super::backlog::{Backlog, Origin, format_origin};
+use super::backlog::{Backlog, Letter, Origin, format_origin};
 use super::stored::EARLIEST;
 use crate::Gateway;
 use crate::cluster::Cluster;
 use crate::cluster::side_connection::{SideConnection, unexpected};
 use crate::delivery::acks::{individual, whole};
-use crate::delivery::dead_letter::{SUBSCRIPTION, SUFFIX, topic_of};
+use crate::delivery::dead_letter::{SUBSCRIPTION, SUFFIX};
 
 /// Maximum number of dead-letter topics that are read for one page.
 const MAX_TOPICS_PER_PAGE: usize = 16;
@@ -150,39 +151,71 @@ impl Gateway {
         message: Option<Origin>,
     ) -> Result<u64, ToolError> {
         self.run_tool(async {
-            let mut backlog = Backlog::open(self, topic, subscription).await?;
-            let (mut positions, mut messages) = (Vec::new(), 0);
-            while let Some(letter) = backlog.next().await? {
-                if message.is_none_or(|message| letter.has(message)) {
-                    positions.push(letter.entry.position);
-                    messages += u64::from(letter.is_first);
-                }
-            }
-            let (exists, complete) = (backlog.exists(), backlog.ensure_complete());
-            if let Some(letters) = backlog.into_topic().filter(|_| messages > 0) {
-                Acknowledger::open(&self.cluster, letters).await?.acknowledge(&positions).await?;
-            }
-            match (complete, message) {
-                (Err(error), _) => {
-                    Err(ToolError::TooMany(format!("dropped {messages} messages, but {error}")))
-                }
-                (_, Some(message)) if messages == 0 => Err(not_quarantined(topic, subscription, message)),
-                _ if exists => Ok(messages),
-                _ => self.ensure_exists(topic, Some(subscription)).await.map(|()| 0),
+            let is_selected = |letter: &Letter| message.is_none_or(|message| letter.has(message));
+            match (self.drop_selected(topic, subscription, is_selected).await?, message) {
+                (None | Some(0), Some(message)) => Err(not_quarantined(topic, subscription, message)),
+                (Some(messages), _) => Ok(messages),
+                (None, None) => self.ensure_exists(topic, Some(subscription)).await.map(|()| 0),
             }
         })
         .await
     }
 
-    /// Returns the error that explains why quarantined messages cannot be released in place.
-    pub fn release_error(topic: &TopicName, subscription: &str) -> ToolError {
-        topic_of(topic, subscription).map_or_else(ToolError::from, |letters| {
-            ToolError::NotAllowed(format!(
-                "a gateway cannot release messages in place: it acknowledges them in the cluster, and an \
-                 acknowledgement cannot be undone; instead, consume the topic {letters} with the subscription \
-                 {SUBSCRIPTION}, or publish them to a topic with --to TOPIC (to=TOPIC)"
-            ))
+    /// Returns the partition and the message of each dead letter of a subscription, with the letter's own position.
+    ///
+    /// # Errors
+    /// Fails if the cluster cannot be read, or there are too many for one request.
+    pub async fn dead_letters(
+        &self,
+        topic: &TopicName,
+        subscription: &str,
+    ) -> Result<Vec<(TopicName, Origin, Position)>, ToolError> {
+        self.run_tool(async {
+            let (mut backlog, mut letters) = (Backlog::open(self, topic, subscription).await?, Vec::new());
+            while let Some(letter) = backlog.next().await? {
+                letters.push((TopicName::new(&letter.record.topic)?, letter.origin, letter.entry.position));
+            }
+            backlog.ensure_complete().map(|()| letters)
         })
+        .await
+    }
+
+    /// Acknowledges those dead letters of a subscription that have these positions.
+    ///
+    /// # Errors
+    /// As for [`drop_quarantined`](Self::drop_quarantined).
+    pub async fn drop_letters(
+        &self,
+        topic: &TopicName,
+        subscription: &str,
+        letters: &Spans,
+    ) -> Result<(), ToolError> {
+        let is_selected = |letter: &Letter| letters.has_whole(letter.entry.position) == Some(true);
+        self.run_tool(self.drop_selected(topic, subscription, is_selected)).await.map(drop)
+    }
+
+    /// Returns the number of messages, or `None` if the subscription has no dead-letter topic.
+    async fn drop_selected(
+        &self,
+        topic: &TopicName,
+        subscription: &str,
+        is_selected: impl Fn(&Letter) -> bool,
+    ) -> Result<Option<u64>, ToolError> {
+        let mut backlog = Backlog::open(self, topic, subscription).await?;
+        let (mut positions, mut messages) = (Vec::new(), 0);
+        while let Some(letter) = backlog.next().await? {
+            if is_selected(&letter) {
+                positions.push(letter.entry.position);
+                messages += u64::from(letter.is_first);
+            }
+        }
+        let complete = backlog.ensure_complete();
+        let Some(letters) = backlog.into_topic() else { return Ok(None) };
+        if !positions.is_empty() {
+            Acknowledger::open(&self.cluster, letters).await?.acknowledge(&positions).await?;
+        }
+        complete.map_err(|error| ToolError::TooMany(format!("dropped {messages} messages, but {error}")))?;
+        Ok(Some(messages))
     }
 
     /// Returns the subscriptions that the topic's dead-letter topics are named after.
@@ -265,7 +298,7 @@ impl Acknowledger {
     }
 }
 
-/// The inverse of [`topic_of`].
+/// The inverse of [`topic_of`](crate::delivery::dead_letter::topic_of).
 fn subscription_of(topic: &TopicName, letters: &str) -> Option<String> {
     let letters = letters.trim_suffix("-partition-0");
     let name = letters.strip_prefix("persistent://")?.strip_prefix(topic.base().without_domain())?;
@@ -280,6 +313,7 @@ fn not_quarantined(topic: &TopicName, subscription: &str, message: Origin) -> To
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::delivery::dead_letter::topic_of;
 
     #[test]
     fn dead_letter_topic_names_its_subscription() {

@@ -115,24 +115,30 @@ impl GroupFilters {
     }
 
     /// Returns the chain that applies after a consumer's tags or SQL92 expression, if the group's binding covers all
-    /// consumers.
+    /// consumers, or the group is paused.
     pub fn chain_after_expression(&self, topic: &str, group: &str) -> Option<Arc<Chain>> {
         let name = format!("{topic}@{group}");
-        let bound = self.bindings.group_binding(&name)?;
-        if !bound.binding().all_consumers {
+        let select = || match self.bindings.group_binding(&name) {
+            Some(bound) if bound.binding().all_consumers => Ok(bound),
+            _ if self.bindings.group_pause(&name).is_some() => Ok(GroupSelection::empty(&name)),
+            bound => Err(bound),
+        };
+        let selected = select().and_then(|_| self.cached(topic, group, Selector::Expression, select));
+        if let Err(Some(bound)) = &selected {
             self.log_bypass(&name, bound.binding(), "subscribes with tags or an SQL92 expression");
-            return None;
         }
-        let select = || self.bindings.group_binding(&name).ok_or(());
-        self.cached(topic, group, Selector::Expression, select).ok()
+        selected.ok()
     }
 
     /// Checks that a group may get messages in a way that weir cannot filter. `how` says what its consumer does.
     ///
     /// # Errors
-    /// Returns the reason if the group's binding covers all consumers. The log and the status show it too.
+    /// Returns the reason if the group is paused, or its binding covers all consumers. The log and the status show it too.
     pub fn admit_unfiltered(&self, topic: &str, group: &str, how: &str) -> Result<(), String> {
         let name = format!("{topic}@{group}");
+        if let Some(reason) = self.bindings.group_pause(&name) {
+            return Err(reason.to_string());
+        }
         let bound = self.bindings.group_binding(&name);
         let (refusals, applicant) = (self.bindings.refusals(), Applicant::of_group(&name));
         match bound.as_ref().map(GroupSelection::binding) {

@@ -1,22 +1,19 @@
 //! The gateway's quarantine, which consists of dead-letter topics in the cluster.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use weir_broker::MAX_QUARANTINE_PAGE;
 use weir_inspect::ToolError;
 use weir_model::{QuarantineChanged, QuarantinePage, QuarantinedMessage};
 use weir_pulsar_gateway::{Destination, Gateway, Origin};
-use weir_text::ShellCommand;
 use weir_types::access::Permission;
 use weir_types::{MessagePosition, TopicName};
 
-use super::{ListParams, MessageId, PageCursor, Quarantine, SelectParams, ShowParams};
+use super::{ListParams, PageCursor, Quarantine, SelectParams, ShowParams};
 use crate::Admin;
 use crate::http::access::Access;
-use crate::http::errors::{ApiError, ApiResult};
-use crate::weir::audit;
+use crate::http::errors::ApiResult;
+use crate::weir::{audit, recovery};
 
 impl Quarantine for Arc<Gateway> {
     fn list(&self, params: ListParams, page_size: usize) -> BoxFuture<'_, ApiResult<QuarantinePage>> {
@@ -48,11 +45,10 @@ impl Quarantine for Arc<Gateway> {
         force: bool,
     ) -> BoxFuture<'a, ApiResult<QuarantineChanged>> {
         Box::pin(async move {
-            let Some(to) = to else {
-                let refusal = ApiError::from(Gateway::release_error(&params.topic, &params.subscription));
-                return Err(offering_rewind(self, params, refusal).await);
-            };
             let (topic, origin) = in_cluster(params)?;
+            let Some(to) = to else {
+                return recovery::release(access, topic, params.subscription.clone(), origin).await;
+            };
             // The gateway publishes with its own credentials, so the caller's rights on the target are checked here.
             access.require(&Permission::Produce(to.clone())).await?;
             let may_subscribe =
@@ -70,9 +66,10 @@ impl Quarantine for Arc<Gateway> {
                 complete.finish(true).await;
             }
             match result {
-                Err(refusal @ ToolError::NeedsForce(_)) => {
-                    Err(offering_rewind(self, params, refusal.into()).await)
-                }
+                Err(ToolError::NeedsForce(reason)) => Err(ToolError::NeedsForce(format!(
+                    "{reason}. Without --to, they return to their own subscription while the topic retains them"
+                ))
+                .into()),
                 result => Ok(result?),
             }
         })
@@ -89,36 +86,6 @@ impl Quarantine for Arc<Gateway> {
         // It would have to read the dead-letter topic to know what is still there.
         "quarantined since this instance started"
     }
-}
-
-/// Adds the command that returns the selected messages to their own subscription.
-async fn offering_rewind(gateway: &Gateway, params: &SelectParams, mut refusal: ApiError) -> ApiError {
-    let SelectParams { topic, subscription, message, .. } = params;
-    let selected = match message {
-        Some(id) => vec![id.clone()],
-        // If they are too many or unreadable, the command has a placeholder.
-        None => match gateway.quarantined(topic, Some(subscription), None, MAX_QUARANTINE_PAGE).await {
-            Ok((messages, None)) => messages.iter().filter_map(|it| it.id.parse().ok()).collect(),
-            Ok(_) | Err(_) => Vec::new(),
-        },
-    };
-    let mut oldest = BTreeMap::new();
-    for MessageId { position, partition, .. } in selected {
-        let known = oldest.entry(partition).or_insert(position);
-        *known = position.min(*known);
-    }
-    let ids = oldest.into_iter().map(|(partition, position)| MessageId { position, partition, index: None });
-    let ids = Vec::from_iter(ids.map(|id| id.to_string())).join(",");
-    let command = ShellCommand::new("weir subscription rewind")
-        .arg(topic)
-        .option("-s", subscription)
-        .option("--to", if ids.is_empty() { "OLDEST-ID" } else { &ids });
-    refusal.reason = format!(
-        "{}. To return them to their own subscription while the topic retains them, run `{command}`, which also repeats \
-         all later messages",
-        refusal.reason
-    );
-    refusal
 }
 
 /// Returns the topic or partition in a gateway's cluster, and the selected message, or `None` for all.

@@ -247,6 +247,9 @@ fn apply_batch(
     reservation: &mut Reservation,
 ) {
     let BatchResult { evaluated: mut results, stats, paused, .. } = batch;
+    if subscription.chain().is_some_and(|chain| chain.is_held()) {
+        results.clear();
+    }
     results.sort_unstable_by_key(|evaluated| evaluated.tag.part);
     let mut state = subscription.state.lock();
     subscription.close_outdated(&mut state);

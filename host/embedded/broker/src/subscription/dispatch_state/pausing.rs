@@ -116,6 +116,11 @@ impl PauseState {
         });
     }
 
+    /// Returns whether delivery is paused or reading is blocked, and no operator has asked for that.
+    pub(super) fn is_fault(&self) -> bool {
+        self.stats().is_some_and(|stats| stats.code != ErrorCode::PausedByOperator)
+    }
+
     /// Returns the reason why delivery is paused or reading is blocked.
     pub(super) fn stats(&self) -> Option<&PausedStats> {
         let paused = self.paused.as_ref().map(|pause| &pause.stats);

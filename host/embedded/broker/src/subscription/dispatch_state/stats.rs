@@ -17,14 +17,14 @@ use crate::subscription::types::SubscriptionType;
 impl DispatchState {
     /// Returns the filter statistics and whether delivery is paused, or `None` if no filter has had an effect.
     pub(crate) fn filter_stats(&self) -> Option<(FilterStats, bool)> {
-        let (is_paused, withheld_now) = (self.pause.stats().is_some(), self.waiting.withheld() as u64);
+        let (is_paused, withheld_now) = (self.pause.is_fault(), self.waiting.withheld() as u64);
         (is_paused || !self.filter_stats.is_empty())
             .then(|| (FilterStats { withheld_now, ..self.filter_stats.clone() }, is_paused))
     }
 
     pub(crate) fn add_metrics_to(&self, metrics: &mut BrokerMetrics) {
         metrics.subscriptions += 1;
-        metrics.paused_subscriptions += u64::from(self.pause.stats().is_some());
+        metrics.paused_subscriptions += u64::from(self.pause.is_fault());
         metrics.consumers += self.consumers.len() as u64;
         metrics.unacked_messages += self.consumers.unacked_messages();
         metrics.withheld_messages += self.waiting.withheld() as u64;

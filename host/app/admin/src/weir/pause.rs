@@ -1,0 +1,184 @@
+//! The routes that pause and resume a subscription or a RocketMQ group.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, SystemTime};
+
+use axum::http::StatusCode;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use schemars::JsonSchema;
+use serde::Deserialize;
+use tokio::time::timeout;
+use tracing::info;
+use weir_filter::binding::check_rocketmq_topic;
+use weir_filter::control::{Control, Pause, Subscriber, subscriber};
+use weir_filter::{Bindings, Target, tenant_of_target};
+use weir_inspect::ToolError;
+use weir_model::{AuditRecord, timestamp};
+use weir_types::{Domain, Position, TopicName};
+
+use super::change::{Changed, change_controls};
+use super::subscription_tools::{CONCURRENT_PARTITIONS, find};
+use crate::Admin;
+use crate::http::access::Access;
+use crate::http::errors::{ApiError, ApiResult};
+use crate::http::extractors::{NoBody, QueryParams};
+use crate::http::route_builder::{Api, post};
+
+/// Maximum number of paused subscriptions and groups.
+const MAX_PAUSES: usize = 10_000;
+
+/// Time for which a pause waits for the cluster. It must also work while that does not.
+const CLUSTER_TIMEOUT: Duration = Duration::from_secs(3);
+
+pub(crate) fn routes() -> Api {
+    Api::new()
+        .route(
+            "/subscriptions/pause",
+            post(pause, "Stop delivery to a subscription or RocketMQ group, and keep its backlog"),
+        )
+        .route("/subscriptions/resume", post(resume, "End the pause of a subscription or RocketMQ group"))
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Selector {
+    topic: Option<TopicName>,
+    subscription: Option<String>,
+    /// RocketMQ `topic@group`, instead of the other two.
+    group: Option<String>,
+}
+
+impl Selector {
+    fn subscriber(self) -> ApiResult<Subscriber> {
+        match (self.topic, self.subscription, self.group) {
+            (Some(topic), ..) if topic.partition().is_some() => Err(ApiError::bad_request(format!(
+                "{topic} is a single partition; name {}, because a pause covers all partitions",
+                topic.base()
+            ))),
+            (Some(topic), Some(name), None) => Ok(subscriber(&topic, &name)),
+            (None, None, Some(group)) => match group.split_once('@') {
+                Some((topic, name)) if !topic.is_empty() && !name.is_empty() => {
+                    check_rocketmq_topic(topic).map_err(ApiError::bad_request)?;
+                    Ok((Target::Group(group), String::new()))
+                }
+                _ => Err(ApiError::bad_request(format!("expected TOPIC@GROUP, but got {group:?}"))),
+            },
+            _ => Err(ApiError::bad_request("name either a topic and a subscription, or a RocketMQ group")),
+        }
+    }
+}
+
+/// Returns the start of an audit record about a subscriber.
+pub(super) fn record_of((target, name): &Subscriber) -> AuditRecord {
+    let (tenant, (target, detail)) = (
+        tenant_of_target(target),
+        match target {
+            Target::Topic(topic) => (topic.to_string(), Some(format!("subscription {name:?}"))),
+            Target::Group(group) | Target::Pattern(group) => (group.clone(), None),
+        },
+    );
+    AuditRecord { target, tenant, detail, ..AuditRecord::default() }
+}
+
+async fn pause(
+    access: Access,
+    QueryParams(selector): QueryParams<Selector>,
+    _: NoBody,
+) -> ApiResult<Changed<StatusCode>> {
+    let (admin, subscriber) = (&access.admin, selector.subscriber()?);
+    let unchecked = match timeout(CLUSTER_TIMEOUT, check(admin, &subscriber)).await {
+        Ok(Err(error)) if error.status.is_client_error() => return Err(error),
+        Ok(result) => result.err().map(|error| error.reason),
+        Err(_elapsed) => Some("the cluster does not answer".to_owned()),
+    };
+    let by =
+        access.caller.role.as_deref().map_or_else(|| access.peer.address.ip().to_string(), str::to_owned);
+    let (caller, key) = (access.clone(), subscriber.clone());
+    let edit = move |state: &Bindings| {
+        let mut control = state.control(key.clone());
+        let is_new = control.pause.is_none();
+        if is_new && state.controls().len() >= MAX_PAUSES {
+            return Err(ApiError::conflict(format!(
+                "{MAX_PAUSES} subscriptions are paused, which is the limit"
+            )));
+        }
+        let new = || Pause { by: by.clone(), since: timestamp(SystemTime::now()), ends: BTreeMap::new() };
+        let since = control.pause.get_or_insert_with(new).since;
+        Ok((vec![control], since, is_new.then(|| caller.announcer("subscription.pause", record_of(&key)))))
+    };
+    let mut changed = change_controls(admin, edit).await?;
+    changed.warnings.extend(unchecked.map(|reason| format!("cannot check that the name is right: {reason}")));
+    if changed.unconfirmed.is_none()
+        && let Ok(Err(error)) = timeout(CLUSTER_TIMEOUT, note_ends(admin, subscriber, changed.value)).await
+    {
+        info!(reason = error.reason, "a rewind will not know where the pause began");
+    }
+    Ok(changed.map(|_| StatusCode::NO_CONTENT))
+}
+
+/// Refuses a mistyped name, and a pause that would lose messages.
+async fn check(admin: &Admin, (target, name): &Subscriber) -> ApiResult<()> {
+    match target {
+        Target::Topic(topic) if topic.domain() != Domain::Persistent || topic.is_system() => {
+            Err(ApiError::bad_request(format!(
+                "{topic} cannot be paused, because it keeps no backlog, or is a system topic"
+            )))
+        }
+        Target::Topic(topic) => find(admin, &admin.backend().partitions(topic).await?, name).await.map(drop),
+        Target::Group(text) | Target::Pattern(text) => {
+            let (topic, group) = text.split_once('@').unwrap_or_default();
+            let groups = admin
+                .instance()
+                .groups
+                .ok_or_else(|| ApiError::conflict("this weir does not serve RocketMQ"))?;
+            if groups.recent(topic.to_owned(), group.to_owned(), 1).await?.is_absent()
+                && !admin.bindings.filtered_groups().contains(text)
+            {
+                return Err(ApiError::not_found(format!(
+                    "the group {group} has neither consumers nor offsets on {topic}"
+                )));
+            }
+            Ok(())
+        }
+    }
+}
+
+/// Stores where the partitions end, now that no instance delivers. A rewind then knows that no consumer holds later entries.
+async fn note_ends(admin: &Admin, subscriber: Subscriber, since: u64) -> ApiResult<()> {
+    let (Target::Topic(topic), None) = (&subscriber.0, admin.instance().own_broker) else { return Ok(()) };
+    let end = |partition: TopicName| async move {
+        let end = admin.backend().positions(&partition, &[]).await?.next_from(Position::MAX);
+        Ok::<_, ToolError>((partition, end))
+    };
+    let ends = stream::iter(admin.backend().partitions(topic).await?).map(end);
+    let ends: BTreeMap<_, _> = ends.buffered(CONCURRENT_PARTITIONS).try_collect().await?;
+    let edit = move |state: &Bindings| {
+        let mut control = state.control(subscriber.clone());
+        if let Some(pause) = control.pause.as_mut().filter(|it| it.since == since && it.ends.is_empty()) {
+            pause.ends.clone_from(&ends);
+        }
+        Ok((vec![control], (), ()))
+    };
+    change_controls(admin, edit).await.map(drop)
+}
+
+async fn resume(
+    access: Access,
+    QueryParams(selector): QueryParams<Selector>,
+    _: NoBody,
+) -> ApiResult<Changed<StatusCode>> {
+    let (admin, subscriber) = (&access.admin, selector.subscriber()?);
+    let (caller, key) = (access.clone(), subscriber.clone());
+    let edit = move |state: &Bindings| {
+        let control = state.control(key.clone());
+        let record =
+            control.pause.is_some().then(|| caller.announcer("subscription.resume", record_of(&key)));
+        Ok((vec![Control { pause: None, ..control }], record.is_some(), record))
+    };
+    let mut changed = change_controls(admin, edit).await?;
+    if !changed.value {
+        check(admin, &subscriber).await?;
+        changed.warnings.push("nobody had paused it; any other pause ends when its cause is gone".to_owned());
+    }
+    Ok(changed.map(|_| StatusCode::NO_CONTENT))
+}

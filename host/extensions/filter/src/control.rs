@@ -1,0 +1,105 @@
+//! Controls: an operator's pause of a subscription or RocketMQ group, and a subscription's recovery.
+//!
+//! They are stored and shared with the bindings. The serde names are the stored format.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use weir_text::ShellCommand;
+use weir_types::{Position, TopicName};
+
+use crate::binding::Target;
+use crate::chain::PauseReason;
+use crate::spans::Spans;
+
+/// A base topic and a subscription, or a RocketMQ group and an empty name.
+pub type Subscriber = (Target, String);
+
+/// Returns the subscriber for a subscription of a topic or partition.
+pub fn subscriber(topic: &TopicName, subscription: &str) -> Subscriber {
+    (Target::Topic(topic.base()), subscription.to_owned())
+}
+
+/// What operators have set for one subscriber.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Control {
+    /// Whom it concerns.
+    pub subscriber: Subscriber,
+    /// Set while an operator has paused it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pause: Option<Pause>,
+    /// Set until its cursor has passed the messages that return.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovery: Option<Arc<Recovery>>,
+}
+
+/// A pause that lasts until an operator ends it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Pause {
+    /// The role that has asked for it, or else the address.
+    pub by: String,
+    /// In milliseconds since the Unix epoch.
+    pub since: u64,
+    /// For each partition, a position from which no entry has been delivered. It may be unknown.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub ends: BTreeMap<TopicName, Position>,
+}
+
+/// A rewind that skips what the subscription has already been given.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Recovery {
+    /// When it was stored, in milliseconds since the Unix epoch. It tells it from a later one.
+    pub since: u64,
+    /// Whether the cursors have been moved. Until then, delivery waits.
+    pub is_rewound: bool,
+    /// The partitions that take part.
+    pub partitions: BTreeMap<TopicName, Stretch>,
+    /// The entries of a gateway's dead-letter topic that are dropped when the cursors have passed their messages.
+    #[serde(default, skip_serializing_if = "Spans::is_empty")]
+    pub letters: Spans,
+}
+
+/// The entries of one partition that a recovery passes again.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stretch {
+    /// The first one.
+    pub start: Position,
+    /// The position after the last one.
+    pub end: Position,
+    /// The messages that are not delivered again. All were acknowledged before the recovery began.
+    pub skipped: Spans,
+}
+
+impl Control {
+    /// Returns whether it sets nothing, and so is not stored.
+    pub fn is_empty(&self) -> bool {
+        self.pause.is_none() && self.recovery.is_none()
+    }
+
+    /// Returns the command that ends its pause.
+    pub fn resume_command(&self) -> ShellCommand {
+        let command = ShellCommand::new("weir subscription resume");
+        match &self.subscriber {
+            (Target::Topic(topic), name) => command.arg(topic).option("--subscription", name),
+            (Target::Group(name) | Target::Pattern(name), _) => command.option("--group", name),
+        }
+    }
+
+    /// Returns why it stops delivery, if it does.
+    pub fn obstacle(&self) -> Option<PauseReason> {
+        match (&self.pause, &self.recovery) {
+            (Some(pause), _) => Some(PauseReason::ByOperator { by: pause.by.clone() }),
+            (None, Some(recovery)) if !recovery.is_rewound => Some(PauseReason::Rewinding),
+            (None, _) => None,
+        }
+    }
+}
+
+impl Recovery {
+    /// Returns the number of spans that it stores.
+    pub fn size(&self) -> usize {
+        self.letters.len() + self.partitions.values().map(|it| 1 + it.skipped.len()).sum::<usize>()
+    }
+}
