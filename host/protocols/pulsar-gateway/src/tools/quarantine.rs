@@ -170,13 +170,13 @@ impl Gateway {
         topic: &TopicName,
         subscription: &str,
     ) -> Result<Vec<(TopicName, Origin, Position)>, ToolError> {
-        self.run_tool(async {
+        self.run_tool(Box::pin(async {
             let (mut backlog, mut letters) = (Backlog::open(self, topic, subscription).await?, Vec::new());
             while let Some(letter) = backlog.next().await? {
                 letters.push((TopicName::new(&letter.record.topic)?, letter.origin, letter.entry.position));
             }
             backlog.ensure_complete().map(|()| letters)
-        })
+        }))
         .await
     }
 
@@ -191,7 +191,7 @@ impl Gateway {
         letters: &Spans,
     ) -> Result<(), ToolError> {
         let is_selected = |letter: &Letter| letters.has_whole(letter.entry.position) == Some(true);
-        self.run_tool(self.drop_selected(topic, subscription, is_selected)).await.map(drop)
+        self.run_tool(Box::pin(self.drop_selected(topic, subscription, is_selected))).await.map(drop)
     }
 
     /// Returns the number of messages, or `None` if the subscription has no dead-letter topic.

@@ -38,8 +38,11 @@ pub(crate) fn supervise(admin: &Arc<Admin>) {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             let Some(admin) = admin.upgrade() else { return };
-            let _logged =
-                weir_tasks::contain_async("the check of the recoveries", check_all(&admin, &problem)).await;
+            let _logged = weir_tasks::contain_async(
+                "the check of the recoveries",
+                Box::pin(check_all(&admin, &problem)),
+            )
+            .await;
         }
     };
     tokio::spawn(weir_tasks::essential("weir-recoveries", async move {
