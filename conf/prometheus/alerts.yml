@@ -328,3 +328,13 @@ groups:
           description: >-
             Instances may filter differently. `weir gateway status` has the error, and docs/shared-state.md the
             remedies.
+      - alert: WeirGatewayInstanceUnreachable
+        expr: max without (instance, pod) (weir_gateway_unreachable_instances) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "An unreachable instance makes every change fail"
+          description: >-
+            `weir gateway status` names it. If it has stopped for good, run `weir gateway forget NAME`. Otherwise it
+            may still filter with outdated bindings, so restore its access to the shared state.

@@ -376,6 +376,25 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: 'weir_gateway_unreachable_instances{job="bad",instance="a"}'
+        values: 1+0x60
+      - series: 'weir_gateway_unreachable_instances{job="bad",instance="b"}'
+        values: 1+0x60
+      - series: 'weir_gateway_unreachable_instances{job="good",instance="restarted"}'
+        values: 0x42 1x3 0x15
+    alert_rule_test:
+      - alertname: WeirGatewayInstanceUnreachable
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: bad}
+            exp_annotations:
+              summary: "An unreachable instance makes every change fail"
+              description: >-
+                `weir gateway status` names it. If it has stopped for good, run `weir gateway forget NAME`. Otherwise it
+                may still filter with outdated bindings, so restore its access to the shared state.
+
+  - interval: 1m
+    input_series:
       - series: 'weir_gateway_state_failing{job="weir",instance="bad"}'
         values: 1+0x60
       - series: 'weir_gateway_state_failing{job="weir",instance="good"}'

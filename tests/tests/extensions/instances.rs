@@ -106,7 +106,19 @@ fn every_change_is_stored_but_fails_until_a_vanished_instance_is_forgotten() {
     let listed = instances(&a);
     assert_eq!(listed.len(), 2, "{listed:?}");
     assert!(listed.iter().all(|it| (it["unreachable"] == true) == (it["name"] == *vanished)), "{listed:?}");
-    assert!(run(&a, "gateway status").unwrap().contains("unreachable: no report for"));
+    assert!(listed.iter().all(|it| (it["answering"] == true) == (it["name"] == *name(&a))), "{listed:?}");
+    let status = run(&a, "gateway status").unwrap();
+    let version = listed[0]["version"].as_str().unwrap();
+    for part in ["unreachable: no report for", &format!("Answered by instance {}", name(&a)), version] {
+        assert!(status.contains(part), "{part}: {status}");
+    }
+    assert_eq!(a.metric("weir_gateway_unreachable_instances"), 1);
+    let manifest = tempfile::tempdir().unwrap();
+    fs::write(manifest.path().join("manifest.toml"), "bindings = []").unwrap();
+    let diff = run(&a, &format!("diff {}", manifest.path().display())).unwrap();
+    assert!(diff.contains(&format!("unreachable: {vanished}")), "{diff}");
+    let log = run(&a, "extension logs weir.Cel").unwrap();
+    assert!(log.contains(&format!("this is instance {}; ask {vanished}", name(&a))), "{log}");
     let mut generation = 1;
     change_everything(&a, |command, output| {
         let error = output.unwrap_err();
@@ -124,6 +136,7 @@ fn every_change_is_stored_but_fails_until_a_vanished_instance_is_forgotten() {
     assert!(run(&a, "gateway forget misspelled").unwrap_err().contains("no other instance"));
     run(&a, &format!("gateway forget {vanished}")).unwrap();
     assert!(!run(&a, BIND).unwrap().contains("instances"));
+    assert_eq!(a.metric("weir_gateway_unreachable_instances"), 0);
 }
 
 #[test]

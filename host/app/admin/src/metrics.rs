@@ -100,6 +100,10 @@ fn shared_state(state: Option<&SharedState>, registry: &mut Registry) {
     let help = "1 while this instance cannot read the shared state or apply all of it, or its local files differ from another's";
     registry.register("weir_gateway_state_failing", help, gauge(instance.last_error.is_some().into()));
     let help =
+        "Other instances that make every change fail, because they are unreachable and may still filter";
+    let lost = state.map_or(0, |state| state.lost_peers().len());
+    registry.register("weir_gateway_unreachable_instances", help, gauge(lost as u64));
+    let help =
         "Facts about subscriptions that wait in the data directory until the shared state accepts them";
     registry.register(
         "weir_gateway_state_unsent_facts",
@@ -161,7 +165,11 @@ fn broker(admin: &Admin, registry: &mut Registry) {
             "Messages waiting after being rescheduled by a filter",
             rescheduled_messages,
         ),
-        ("quarantined_messages", "Quarantined messages of loaded topics", quarantined_messages),
+        (
+            "quarantined_messages",
+            "Quarantined messages of loaded topics, or on a Pulsar gateway the dead letters of all instances",
+            quarantined_messages,
+        ),
         (
             "delivering_bytes",
             "Bytes of entries held in memory for delivery to consumers",

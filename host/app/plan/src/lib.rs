@@ -7,6 +7,8 @@
 //! 3. `ownership`, `schemas`, `table_uses`, `bindings`, `tables` and `lister`: the checks of one item. `audit` has its records.
 //! 4. `recovery`, and `change`, through which every edit is previewed or committed.
 //! 5. `preview`, and `manifest`, which uses all of them.
+//!
+//! `stops` stands apart. It stores which filters have stopped accepting.
 
 pub mod audit;
 pub mod bindings;
@@ -26,6 +28,7 @@ pub mod reader;
 pub mod recent;
 pub mod recovery;
 mod schemas;
+pub mod stops;
 pub mod table_uses;
 pub mod tables;
 mod topics;

@@ -46,6 +46,7 @@ impl Admin {
         let response = started.map_err(|_elapsed| idle_error(&method, &path, response_timeout))??;
         let status = response.status();
         if status.is_success() {
+            self.warn(response.headers().get(weir_model::WARNING_HEADER).and_then(|text| text.to_str().ok()));
             return Ok(Lines::new(method, path, response));
         }
         let body = tokio::time::timeout(IDLE_TIMEOUT, read(response)).await;

@@ -2,23 +2,43 @@
 //!
 //! componentize-py and componentize-qjs let the interpreter read the real clock and random numbers, and have no
 //! option to fix either, so no two snapshots are equal. A build therefore reuses the snapshot of the same inputs.
+//! It also appends their digest, by which a server recognizes a rolled-back version that another machine has built again.
 
 use std::collections::HashMap;
 use std::fs::{self, File};
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::hash::{Hash as _, Hasher};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
+
+use data_encoding::HEXLOWER;
+use sha2::{Digest as _, Sha256};
 
 use crate::{Build, Error, WIT, files};
 
 /// Number of snapshots that are kept for each project name.
 const MAX_SNAPSHOTS: usize = 8;
 
+/// The start of the custom section in which the registry expects the digest of a component's source.
+const SOURCE_SECTION: &[u8] = b"\0\x4c\x0bweir-source";
+
+#[derive(Default)]
+struct Sha256Hasher(Sha256);
+
+impl Hasher for Sha256Hasher {
+    fn write(&mut self, bytes: &[u8]) {
+        self.0.update(bytes);
+    }
+
+    fn finish(&self) -> u64 {
+        self.0.clone().finalize().iter().take(8).fold(0, |hash, byte| hash << 8 | u64::from(*byte))
+    }
+}
+
 /// A fingerprint of everything that a snapshot is made from. It depends on no absolute path and no file time.
 #[derive(Default)]
 pub(crate) struct Inputs {
-    hasher: DefaultHasher,
+    hasher: Sha256Hasher,
     /// The canonical directories that were added, with their positions. Links can form a cycle.
     directories: HashMap<PathBuf, usize>,
 }
@@ -40,8 +60,9 @@ impl Inputs {
         }
     }
 
+    /// Returns a SHA-256 in hex.
     pub(crate) fn fingerprint(&self) -> String {
-        format!("{:016x}", self.hasher.finish())
+        HEXLOWER.encode(&self.hasher.0.clone().finalize())
     }
 
     fn try_add(&mut self, path: &Path, skip: &dyn Fn(&Path) -> bool) -> io::Result<()> {
@@ -86,7 +107,9 @@ pub(crate) fn reuse_or_compile(
         File::open(&cached).and_then(mark_used).map_err(Error::io("write", &cached))?;
     } else {
         compile(&output)?;
-        files::replace(&cached, &files::read(&output)?)?;
+        let component = [&files::read(&output)?, SOURCE_SECTION, inputs.fingerprint().as_bytes()].concat();
+        files::write(&output, &component)?;
+        files::replace(&cached, &component)?;
         evict(&dir).map_err(Error::io("clean", &dir))?;
     }
     Ok(output)

@@ -126,7 +126,9 @@ fn project_snapshot_is_reused_only_for_the_same_inputs() {
             compilations.update(|count| count + 1);
             files::write(output, &[compilations.get()])
         });
-        fs::read(component.unwrap()).unwrap()[0]
+        let component = fs::read(component.unwrap()).unwrap();
+        assert_eq!(component[1..], *format!("\0\x4c\x0bweir-source{:64}", inputs.fingerprint()).as_bytes());
+        component[0]
     };
     assert_eq!(build("a", "1", &[("x/y", "1")]), 1);
     assert_eq!(build("b", "1", &[("x/y", "1"), (".weir/skipped", "")]), 1);

@@ -105,6 +105,9 @@ pub(crate) struct RollbackRecord {
     /// Newest first. A release up to 1.0.0 drops them, after which such an upload gets only a warning.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub same_configs: Vec<String>,
+    /// The [digest of its source](crate::source_digest), by which other builds are refused too. 2.0.0 drops this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source_digest: Option<String>,
 }
 
 /// The rollback target of a configuration trial. `config` is `None` if the class had no configuration.

@@ -1,5 +1,6 @@
 //! The digest of the source that a component was built from. It is the component's last custom section, so it goes
 //! wherever the component goes. A RocketMQ consumer resends its source, which then identifies the stored version.
+//! `weir build` writes the same section for Python and TypeScript, whose builds differ, so that a rollback covers all of them.
 
 /// A custom section of 76 bytes named `weir-source`, without its content: a SHA-256 in hex.
 const HEADER: &[u8] = b"\0\x4c\x0bweir-source";

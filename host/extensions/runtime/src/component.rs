@@ -162,7 +162,7 @@ impl LoadedComponent {
         sha256: &str,
     ) -> Result<Self, Reason> {
         let mut settings = InstanceSettings::new(runtime, limits, tenant);
-        let linked = LinkedComponent::new(component, tier, &limits)?;
+        let linked = LinkedComponent::new(component, tier, &settings)?;
         let description = linked.describe(&settings)?;
         settings.log_source = LogSource::new(description.class.as_str(), &description.version)
             .with_digest(sha256)

@@ -123,9 +123,9 @@ impl Default for Limits {
 /// Limits that components share, from `[plugins]`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SharedLimits {
-    /// Limit on the memory of all instances of one tenant's components, in bytes.
+    /// Limit on the memory of the code and all instances of one tenant's components, in bytes.
     pub tenant_memory: usize,
-    /// Limit on the memory of all instances of all components, in bytes. Tenants together may use three
+    /// Limit on the memory of the code and all instances of all components, in bytes. Tenants together may use three
     /// quarters of it.
     pub total_memory: usize,
 }

@@ -58,7 +58,7 @@ impl Needed {
     }
 }
 
-fn list(names: impl Iterator<Item = String>) -> Option<String> {
+pub(crate) fn list(names: impl Iterator<Item = String>) -> Option<String> {
     let all = Vec::from_iter(names);
     let more = if all.len() > MAX_NAMED { " and more" } else { "" };
     (!all.is_empty()).then(|| format!("{}{more}", all[..all.len().min(MAX_NAMED)].join(", ")))
@@ -101,6 +101,15 @@ fn warning(peers: &[Peer]) -> Option<String> {
 }
 
 impl SharedState {
+    /// Returns a warning for a preview if the change is bound to stay unconfirmed. It does not wait for the store.
+    pub fn warning_of_lost_peers(&self) -> Option<String> {
+        Some(format!(
+            "a change will be stored, but fail as unconfirmed, while these instances are unreachable: {}; run \
+             `weir gateway forget NAME` for one that has stopped",
+            list(self.lost_peers().into_iter())?
+        ))
+    }
+
     /// Waits until every known instance has the generation of a change, and has loaded what it needs: for `limit`, or longer
     /// for one that is compiling. Returns a warning about instances that have it, but need attention.
     ///

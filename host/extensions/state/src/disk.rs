@@ -41,6 +41,11 @@ pub(crate) fn forget_state(directory: &Path) -> io::Result<()> {
     [GENERATION, JOINED].iter().try_for_each(|name| if_found(fs::remove_file(directory.join(name))).map(drop))
 }
 
+/// Returns the part of a text that can be in an instance's name.
+fn clean(text: &str) -> String {
+    text.chars().filter(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '.')).take(100).collect()
+}
+
 pub(crate) struct Disk(PathBuf);
 
 impl Disk {
@@ -51,15 +56,14 @@ impl Disk {
 
     /// Returns the instance's name, which is chosen on the first call.
     pub(crate) fn name(&self) -> io::Result<String> {
-        let clean = |text: &str| {
-            text.chars()
-                .filter(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '.'))
-                .take(100)
-                .collect::<String>()
-        };
-        if let Some(name) = self.read(NAME)? {
-            return Ok(clean(&String::from_utf8_lossy(&name)));
+        match self.read(NAME)? {
+            Some(name) => Ok(clean(&String::from_utf8_lossy(&name))),
+            None => self.choose_name(),
         }
+    }
+
+    /// Gives the instance a new name.
+    pub(crate) fn choose_name(&self) -> io::Result<String> {
         let host =
             fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_else(|_not_linux| "weir".to_owned());
         let name = format!("{}-{:08x}", clean(&host), getrandom::u32()?);

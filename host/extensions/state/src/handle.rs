@@ -5,17 +5,20 @@
 //! last handle is dropped. Their steps handle stored data, so a panic ends only that step.
 
 use std::io;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
 
 use crossbeam_channel::{Sender, bounded};
 use serde_json::Value;
-use tokio::time::timeout;
-use tracing::debug;
+use tokio::time::{sleep, timeout};
+use tracing::{debug, warn};
 use weir_model::{GatewayInit, GatewayInstance};
 use weir_tasks::{Problem, contain, spawn_essential};
 use weir_types::{ClassName, TopicName};
 
+use crate::confirmation::list;
+use crate::error::forget_command;
 use crate::notices::NoticesByInstance;
 use crate::peers::Peer;
 use crate::replica::{Options, Replica};
@@ -30,8 +33,9 @@ const PANIC_INTERVAL: Duration = Duration::from_secs(5);
 /// Time that a request waits for the reports or notices of the other instances.
 const NOTICES_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Time that a shutdown waits for the store.
-const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Least time that a shutdown waits for the store, and the interval between its attempts.
+const MIN_LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
+const LEAVE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// This instance's connection to the shared state. Clones are cheap and refer to the same connection.
 #[derive(Clone)]
@@ -156,6 +160,7 @@ impl SharedState {
     pub async fn instances(&self) -> Vec<GatewayInstance> {
         let others = timeout(NOTICES_TIMEOUT, blocking(&self.0, Replica::survey)).await;
         let mut own = self.instance();
+        own.set_answering();
         let mut all = match others.map_err(io::Error::from).flatten() {
             Ok(peers) => peers.iter().map(Peer::status).collect(),
             Err(error) => {
@@ -179,6 +184,18 @@ impl SharedState {
         self.0.instances.last_known.lock().iter().map(|instance| instance.name.clone()).collect()
     }
 
+    /// Returns advice for an answer that covers only this instance. `None` if no other is known.
+    pub fn ask_others(&self) -> Option<String> {
+        let others = list(self.known_peers().into_iter())?;
+        Some(format!("this is instance {}; ask {others} directly, with --url", self.0.instances.name()))
+    }
+
+    /// Returns the names of the instances that make every change fail, as the store last listed them. They are unreachable,
+    /// and may still filter.
+    pub fn lost_peers(&self) -> Vec<String> {
+        self.0.instances.lost.lock().clone()
+    }
+
     /// Shares what `source` returns with the other instances, from now on. It is called about once a second, and may block.
     pub fn share_notices(&self, source: impl Fn() -> Vec<Value> + Send + Sync + 'static) {
         self.0.notices.source.get_or_init(|| Box::new(source));
@@ -198,12 +215,36 @@ impl SharedState {
         blocking(&self.0, move |replica| Ok(replica.instances.forget(&name)?)).await
     }
 
-    /// Removes this instance from the list, at shutdown. If that fails, the others show it as unreachable.
-    pub async fn leave(&self) {
-        let leave = |replica: &Replica| Ok(replica.instances.leave().and(replica.notices.leave())?);
-        let left = timeout(LEAVE_TIMEOUT, blocking(&self.0, leave)).await;
-        if let Err(error) = left.map_err(io::Error::from).flatten() {
-            debug!(%error, "cannot withdraw this instance's report");
+    /// Removes this instance from the list, at shutdown. If the store fails, it tries again for `limit`, or at least for two
+    /// seconds.
+    pub async fn leave(&self, limit: Duration) {
+        let attempts = async {
+            let mut has_failed = false;
+            while let Err(error) = blocking(&self.0, |replica| Ok(replica.instances.leave()?)).await {
+                // Changes do not wait for an instance that has never reached the store.
+                if self.0.instances.reported.lock().is_none() {
+                    return;
+                }
+                if !std::mem::replace(&mut has_failed, true) {
+                    warn!(%error, "cannot withdraw this instance's report; retrying");
+                }
+                sleep(LEAVE_INTERVAL).await;
+            }
+            if let Err(error) = blocking(&self.0, |replica| Ok(replica.notices.leave()?)).await {
+                debug!(%error, "cannot withdraw this instance's notices, which will expire");
+            }
+        };
+        let _warned_of_at_exit = timeout(limit.max(MIN_LEAVE_TIMEOUT), attempts).await;
+    }
+
+    /// Logs the remedy if the store still has a report of this process, which is about to exit.
+    pub fn warn_unless_left(&self) {
+        let instances = &self.0.instances;
+        if instances.reported.lock().is_some() && !instances.is_withdrawn.load(Ordering::Relaxed) {
+            warn!(
+                "gateway.state still lists this instance, so changes can fail until it starts again, or you run `{}`",
+                forget_command(&instances.name())
+            );
         }
     }
 }

@@ -2,7 +2,9 @@
 
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
+use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use parking_lot::Mutex;
@@ -10,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use tracing::debug;
 use weir_bucket::{Bucket, ListedObject};
 use weir_filter::MEMBER_TIMEOUT;
-use weir_model::GatewayInstance;
+use weir_model::{GatewayInstance, timestamp};
 use weir_registry::{MAX_GROUPS, digest_of};
 use weir_tasks::Problem;
 
@@ -41,11 +43,17 @@ struct Report {
     /// Hashes of the filter versions that RocketMQ consumers keep sending to the instance.
     sent: Vec<String>,
     details: Option<Details>,
+    /// A random number of the process that has written it. 2.0.0 has none.
+    process: Option<u64>,
 }
 
 pub(crate) struct Instances {
     bucket: Arc<Bucket>,
-    pub name: String,
+    /// It changes only while `has_left` is held.
+    name: Mutex<String>,
+    process: u64,
+    /// When this process began, in milliseconds since the Unix epoch.
+    started: u64,
     /// When a consumer last sent each filter version to this instance.
     sent: Mutex<HashMap<String, Instant>>,
     /// The versions in the reports of the others, and when those were read.
@@ -64,13 +72,21 @@ pub(crate) struct Instances {
     pub too_old: Problem,
     /// The other instances, when the store last answered.
     pub last_known: Mutex<Vec<GatewayInstance>>,
+    /// The names of those among them that are unreachable, and may still filter.
+    pub lost: Mutex<Vec<String>>,
+    /// Whether the store is known to have no report of this instance.
+    pub is_withdrawn: AtomicBool,
 }
 
 impl Instances {
     pub(crate) fn new(bucket: Arc<Bucket>, name: String) -> Self {
         Self {
             bucket,
-            name,
+            name: Mutex::new(name),
+            process: RandomState::new().hash_one(()),
+            started: timestamp(SystemTime::now()),
+            lost: Mutex::default(),
+            is_withdrawn: AtomicBool::new(false),
             sent: Mutex::default(),
             sent_elsewhere: Mutex::default(),
             unreachable: Mutex::default(),
@@ -84,8 +100,35 @@ impl Instances {
         }
     }
 
+    pub(crate) fn name(&self) -> String {
+        self.name.lock().clone()
+    }
+
     fn object_name(&self) -> String {
-        format!("{FOLDER}/{}.json", self.name)
+        format!("{FOLDER}/{}.json", self.name())
+    }
+
+    /// Takes the name that `choose` returns if another process has replaced this one's report, as one with a copy of the
+    /// data directory does. Returns the new name. The last writer always finds its own report, so it keeps the old one.
+    pub(crate) fn avoid_namesake(
+        &self,
+        choose: impl FnOnce() -> Result<String, StateError>,
+    ) -> Result<Option<String>, StateError> {
+        let has_left = self.has_left.lock();
+        if *has_left || self.reported.lock().is_none() {
+            return Ok(None);
+        }
+        // A restored store can have the report of an earlier process.
+        let is_foreign = |report: Report| {
+            report.process != Some(self.process) && report.instance.reported_at >= self.started
+        };
+        if !self.read(&format!("{}.json", self.name()))?.is_some_and(is_foreign) {
+            return Ok(None);
+        }
+        let name = choose()?;
+        self.name.lock().clone_from(&name);
+        *self.last_write.lock() = None;
+        Ok(Some(name))
     }
 
     /// Writes what `current` returns. It is called under the lock, so that an earlier status cannot replace a later one.
@@ -93,15 +136,21 @@ impl Instances {
         &self,
         current: impl FnOnce() -> (GatewayInstance, Details),
     ) -> Result<(), StateError> {
-        let (name, has_left) = (self.object_name(), self.has_left.lock());
+        let has_left = self.has_left.lock();
+        let name = self.object_name();
         let (instance, details) = current();
         let sent = {
             let mut sent = self.sent.lock();
             sent.retain(|_, at| at.elapsed() < MEMBER_TIMEOUT);
             sent.keys().cloned().collect()
         };
-        let bytes = serde_json::to_vec(&Report { instance, sent, details: Some(details) })
-            .expect("a report has only string keys");
+        let bytes = serde_json::to_vec(&Report {
+            instance,
+            sent,
+            details: Some(details),
+            process: Some(self.process),
+        })
+        .expect("a report has only string keys");
         if !*has_left {
             let began = Instant::now();
             *self.last_write.lock() = None;
@@ -115,13 +164,18 @@ impl Instances {
     /// Withdraws this instance's report for good.
     pub(crate) fn leave(&self) -> Result<(), StateError> {
         *self.has_left.lock() = true;
-        self.delete(&format!("{}.json", self.name))
+        self.delete(&format!("{}.json", self.name()))?;
+        self.is_withdrawn.store(true, Ordering::Relaxed);
+        Ok(())
     }
 
     /// Deletes another instance's report, and returns whether there was one. A running instance writes it again.
     pub(crate) fn forget(&self, name: &str) -> Result<bool, StateError> {
         let found = self.list()?.into_iter().find(|object| object.name.strip_suffix(".json") == Some(name));
-        found.map_or(Ok(false), |object| self.delete(&object.name).map(|()| true))
+        let Some(object) = found else { return Ok(false) };
+        self.delete(&object.name)?;
+        self.lost.lock().retain(|lost| lost != name);
+        Ok(true)
     }
 
     /// Deletes the reports that are older than [`UNREACHABLE_PERIOD`].
@@ -149,7 +203,7 @@ impl Instances {
             let known = self.unreachable.lock().get(&object.name).filter(|it| it.written == written).cloned();
             let peer = if let Some(known) = known {
                 Peer { age, is_age_confirmed, ..known }
-            } else if let Some(Report { instance, details, .. }) = self.read(&object)? {
+            } else if let Some(Report { instance, details, .. }) = self.read(&object.name)? {
                 Peer { instance, details, written, age, is_age_confirmed }
             } else {
                 continue;
@@ -162,6 +216,8 @@ impl Instances {
         *self.unreachable.lock() = unreachable;
         others.sort_by(|a, b| a.instance.name.cmp(&b.instance.name));
         *self.last_known.lock() = others.iter().map(|peer| peer.instance.clone()).collect();
+        let lost = others.iter().filter(|peer| peer.is_lost());
+        *self.lost.lock() = lost.map(|peer| peer.instance.name.clone()).collect();
         Ok(others)
     }
 
@@ -175,21 +231,22 @@ impl Instances {
     /// Lists the reports of the others, newest first, and reads the store's clock from this instance's.
     fn list(&self) -> Result<Vec<ListedObject>, StateError> {
         let write = *self.last_write.lock();
+        let own_name = self.name();
         let mut listed = self.bucket.list(FOLDER).map_err(StateError::store("list", FOLDER))?;
-        let own = listed.iter().find(|object| object.name.strip_suffix(".json") == Some(self.name.as_str()));
+        let own = listed.iter().find(|object| object.name.strip_suffix(".json") == Some(own_name.as_str()));
         if let Some((write, own)) = write.zip(own)
             && *self.last_write.lock() == Some(write)
         {
             *self.store_clock.lock() = Some(StoreClock { write, written: own.modified });
         }
-        listed.retain(|object| object.name.strip_suffix(".json").is_some_and(|name| name != self.name));
+        listed.retain(|object| object.name.strip_suffix(".json").is_some_and(|name| name != own_name));
         listed.sort_by_key(|object| Reverse(object.modified));
         Ok(listed)
     }
 
     /// Returns `None` if the report is unreadable, or if its instance has just stopped.
-    fn read(&self, object: &ListedObject) -> Result<Option<Report>, StateError> {
-        let name = format!("{FOLDER}/{}", object.name);
+    fn read(&self, object: &str) -> Result<Option<Report>, StateError> {
+        let name = format!("{FOLDER}/{object}");
         let bytes = self.bucket.read(&name, MAX_REPORT_BYTES).map_err(StateError::store("read", &name))?;
         let report = bytes.map(|bytes| serde_json::from_slice(&bytes)).transpose();
         Ok(report
@@ -201,7 +258,7 @@ impl Instances {
         let (mut sent, now) = (HashSet::new(), SystemTime::now());
         for object in self.list()?.iter().take(MAX_INSTANCES) {
             if is_within(LIVE_PERIOD, object.modified, now)
-                && let Some(report) = self.read(object)?
+                && let Some(report) = self.read(&object.name)?
             {
                 sent.extend(report.sent.into_iter().take(MAX_SENT - sent.len()));
             }

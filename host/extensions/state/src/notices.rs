@@ -32,8 +32,7 @@ pub type NoticesByInstance = Arc<[(String, Vec<Value>)]>;
 
 pub(crate) struct Notices {
     bucket: Arc<Bucket>,
-    instance: String,
-    object: String,
+    instance: Mutex<String>,
     pub(crate) source: OnceLock<NoticeSource>,
     /// Held while the object is written, so that it cannot reappear after a shutdown.
     written: Mutex<Written>,
@@ -51,16 +50,25 @@ struct Written {
 
 impl Notices {
     pub(crate) fn new(bucket: Arc<Bucket>, instance: &str) -> Self {
-        let object = format!("{FOLDER}/{instance}.json");
         Self {
             bucket,
-            instance: instance.to_owned(),
-            object,
+            instance: Mutex::new(instance.to_owned()),
             source: OnceLock::new(),
             written: Mutex::default(),
             others: Mutex::default(),
             unpublished: Problem::default(),
         }
+    }
+
+    fn object(&self) -> String {
+        format!("{FOLDER}/{}.json", self.instance.lock())
+    }
+
+    /// Publishes under another name from now on.
+    pub(crate) fn rename(&self, instance: &str) {
+        let mut written = self.written.lock();
+        instance.clone_into(&mut self.instance.lock());
+        written.last = None;
     }
 
     /// Stores this instance's notices if their number has changed, or they are due to be renewed. Their texts have
@@ -86,12 +94,13 @@ impl Notices {
     }
 
     fn warning(&self, reason: &str) -> Value {
-        json!({ "kind": "warning", "instance": self.instance, "reason": reason })
+        json!({ "kind": "warning", "instance": *self.instance.lock(), "reason": reason })
     }
 
     fn write(&self, notices: &[Value]) -> Result<(), StateError> {
+        let object = self.object();
         if notices.is_empty() {
-            return self.bucket.delete(&self.object).map_err(StateError::store("delete", &self.object));
+            return self.bucket.delete(&object).map_err(StateError::store("delete", &object));
         }
         let omission = self
             .warning("it has more to report than fits into the shared state; ask it directly, with --url")
@@ -106,7 +115,7 @@ impl Notices {
             texts.push(omission);
         }
         let json = format!("[{}]", texts.join(","));
-        self.bucket.put(&self.object, json.as_bytes()).map_err(StateError::store("write", &self.object))
+        self.bucket.put(&object, json.as_bytes()).map_err(StateError::store("write", &object))
     }
 
     /// Withdraws this instance's notices permanently.
@@ -125,7 +134,7 @@ impl Notices {
         let (mut all, now) = (Vec::new(), SystemTime::now());
         for listed in self.bucket.list(FOLDER).map_err(StateError::store("list", FOLDER))? {
             let object = format!("{FOLDER}/{}", listed.name);
-            let is_current = object != self.object && is_within(LIVE_PERIOD, listed.modified, now);
+            let is_current = object != self.object() && is_within(LIVE_PERIOD, listed.modified, now);
             let Some(instance) = listed.name.strip_suffix(".json").filter(|_| is_current) else { continue };
             let json = self
                 .bucket

@@ -96,6 +96,11 @@ impl Peer {
         self.is_age_confirmed && limit.is_some_and(|limit| self.age > limit.saturating_add(CLOCK_MARGIN))
     }
 
+    /// Returns whether it makes every change fail, because it is unreachable and may still filter.
+    pub(crate) fn is_lost(&self) -> bool {
+        !self.is_live() && !self.has_paused() && self.lacks(u64::MAX)
+    }
+
     pub(crate) fn is_held_back(&self) -> bool {
         self.details.as_ref().is_some_and(|details| details.is_held_back)
     }
@@ -152,6 +157,9 @@ impl Peer {
     /// Returns what operators see.
     pub(crate) fn status(&self) -> GatewayInstance {
         let mut instance = self.instance.clone();
+        if instance.version().is_none() && self.details.as_ref().is_some_and(|it| it.level == OLDEST_LEVEL) {
+            instance.set_version("2.0.0");
+        }
         let seconds = self.age.as_secs();
         let error = if self.has_paused() {
             format!(

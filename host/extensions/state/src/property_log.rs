@@ -71,7 +71,7 @@ impl LogSurvey {
 impl PropertyLog {
     /// Opens the log in the shared state.
     pub fn new(SharedState(replica): SharedState) -> Self {
-        let own = format!("{NEEDS}{}", replica.instances.name);
+        let own = format!("{NEEDS}{}", replica.instances.name());
         Self {
             replica,
             own,

@@ -248,6 +248,19 @@ impl Replica {
         Ok(peers)
     }
 
+    /// Takes a new name if another instance reports under this one's, and returns whether it has.
+    pub(crate) fn avoid_namesake(&self) -> Result<bool, StateError> {
+        let former = self.instances.name();
+        let choose = || self.disk.choose_name().map_err(StateError::Disk);
+        let Some(name) = self.instances.avoid_namesake(choose)? else { return Ok(false) };
+        warn!(
+            former,
+            name, "another instance has a copy of this one's storage.data, so this one has taken a new name"
+        );
+        self.notices.rename(&name);
+        Ok(true)
+    }
+
     pub(crate) fn report(&self) -> Result<(), StateError> {
         let written = self.instances.report(|| {
             let mut status = self.status.borrow().clone();
@@ -482,13 +495,15 @@ impl Replica {
     }
 
     fn describe(&self, status: &Status) -> GatewayInstance {
-        GatewayInstance {
-            name: self.instances.name.clone(),
+        let mut instance = GatewayInstance {
+            name: self.instances.name(),
             generation: status.generation,
             last_error: status.last_error(),
             reported_at: timestamp(SystemTime::now()),
             ..GatewayInstance::default()
-        }
+        };
+        instance.set_version(env!("CARGO_PKG_VERSION"));
+        instance
     }
 }
 

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant, SystemTime};
 
 use tokio::sync::watch;
-use tracing::warn;
+use tracing::{debug, warn};
 use weir_tasks::Problem;
 
 use crate::instances::REPORT_INTERVAL;
@@ -40,10 +40,17 @@ impl Reporter {
     /// Does what is due. Blocks.
     pub(crate) fn step(&mut self, replica: &Replica) {
         let is_due = |last: Option<Instant>, interval| last.is_none_or(|at| at.elapsed() >= interval);
-        if self.status.has_changed().unwrap_or(false)
-            || self.is_failing
-            || is_due(self.reported, REPORT_INTERVAL)
-        {
+        let is_report_due = is_due(self.reported, REPORT_INTERVAL);
+        let is_survey_due =
+            is_due(self.surveyed, if replica.bucket.is_cloud() { REPORT_INTERVAL } else { SURVEY_INTERVAL });
+        // This precedes the report, which would replace that of a namesake.
+        let is_renamed = (is_report_due || is_survey_due)
+            && self.status.borrow().failure.is_none()
+            && replica.avoid_namesake().unwrap_or_else(|error| {
+                debug!(%error, "cannot check whether another instance has this one's name");
+                false
+            });
+        if self.status.has_changed().unwrap_or(false) || self.is_failing || is_report_due || is_renamed {
             self.status.mark_unchanged();
             let written = replica.report();
             if let (Err(error), false) = (&written, self.is_failing) {
@@ -55,7 +62,7 @@ impl Reporter {
             return;
         }
         replica.notices.publish();
-        if is_due(self.surveyed, if replica.bucket.is_cloud() { REPORT_INTERVAL } else { SURVEY_INTERVAL }) {
+        if is_survey_due {
             self.unread_reports.set(
                 replica
                     .survey()

@@ -723,7 +723,12 @@ async fn started_instances_follow_the_store_and_list_each_other() {
         others().iter().any(|other| other.instance.generation == Some(2))
     });
     assert_eq!(a.instances().await.len(), 2);
-    b.leave().await;
+    store.set_available(false);
+    let outage = async {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        store.set_available(true);
+    };
+    tokio::join!(b.leave(DAY), outage);
     assert_eq!(Vec::from_iter(a.instances().await.into_iter().map(|live| live.name)), [a.instance().name]);
 }
 

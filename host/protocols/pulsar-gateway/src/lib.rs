@@ -72,6 +72,7 @@ pub use tools::admin_relay::{RelayError, Relayed};
 pub use tools::backlog::Origin;
 use tools::grants::GrantCache;
 pub use tools::new_filter::FilterBringer;
+pub use tools::quarantine::counts::QuarantineSize;
 pub use tools::quarantine::{Destination, PageStart};
 
 /// Limit on the large commands that all clients together are sending, in bytes.
@@ -152,6 +153,7 @@ pub struct Gateway {
     /// One permit, for the consumer that may complete a chunked message while memory is exhausted.
     overdraft: Arc<Semaphore>,
     quarantined: AtomicUsize,
+    quarantines: tools::quarantine::counts::Quarantines,
     dead_letters: delivery::dead_letter::DeadLetterState,
     reached_limits: tools::broker_advice::ReachedLimits,
     skipped: AtomicUsize,
@@ -209,6 +211,7 @@ impl Gateway {
             memory: Arc::default(),
             overdraft: Arc::new(Semaphore::new(1)),
             quarantined: AtomicUsize::new(0),
+            quarantines: tools::quarantine::counts::Quarantines::default(),
             dead_letters: delivery::dead_letter::DeadLetterState::default(),
             reached_limits: tools::broker_advice::ReachedLimits::default(),
             skipped: AtomicUsize::new(0),
@@ -235,6 +238,8 @@ impl Gateway {
             let _departures = AbortOnDropHandle::new(tokio::spawn(departures));
             let watch = weir_tasks::essential("pulsar-stored-filters", Arc::clone(&self).watch_properties());
             let _watch = AbortOnDropHandle::new(tokio::spawn(watch));
+            let sizes = weir_tasks::essential("pulsar-quarantines", Arc::clone(&self).watch_quarantines());
+            let _sizes = AbortOnDropHandle::new(tokio::spawn(sizes));
             acceptor.run(listeners, &stop, serve).await;
             acceptor.drain().await;
         })

@@ -49,7 +49,7 @@ pub struct MessageDiagnosis {
     /// epoch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub remembered_since: Option<u64>,
-    /// The result of evaluating the message again, if that was requested.
+    /// The result of evaluating the message again, if that was requested, or if a gateway has no decision on it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub again: Option<Reevaluation>,
     /// One for each CEL filter that the message reaches now. Empty if the message is no longer stored, or the caller

@@ -113,7 +113,8 @@ pub struct GatewayInit {
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
 pub struct GatewayInstance {
-    /// The host name and a random suffix. It stays the same for as long as the data directory exists.
+    /// The host name and a random suffix. It stays the same for as long as the data directory exists, unless a copy of
+    /// that is in use too.
     pub name: String,
     /// The generation that the instance has applied, or `None` if it has never loaded the state.
     pub generation: Option<u64>,
@@ -139,11 +140,39 @@ struct AddedInstanceFields {
     /// What needs attention on it.
     #[serde(skip_serializing_if = "Option::is_none")]
     attention: Option<Vec<Map<String, Value>>>,
+    /// Its version of weir, if that is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<String>,
+    /// Whether it is the instance that has answered the request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    answering: Option<bool>,
 }
 
 impl GatewayInstance {
     const UNREACHABLE: &str = "unreachable";
     const ATTENTION: &str = "attention";
+    const VERSION: &str = "version";
+    const ANSWERING: &str = "answering";
+
+    /// Returns its version of weir, if that is known.
+    pub fn version(&self) -> Option<&str> {
+        self.other.get(Self::VERSION)?.as_str()
+    }
+
+    /// Sets its version of weir.
+    pub fn set_version(&mut self, version: &str) {
+        self.other.insert(Self::VERSION.to_owned(), version.into());
+    }
+
+    /// Returns whether it is the instance that has answered the request. A server of 2.0.0 marks none.
+    pub fn is_answering(&self) -> bool {
+        self.other.get(Self::ANSWERING) == Some(&Value::Bool(true))
+    }
+
+    /// Marks it as the instance that answers.
+    pub fn set_answering(&mut self) {
+        self.other.insert(Self::ANSWERING.to_owned(), true.into());
+    }
 
     /// Returns whether its reports have ended without a shutdown. It has crashed, or is cut off from the state.
     pub fn is_unreachable(&self) -> bool {

@@ -75,8 +75,8 @@ pub struct Plan {
     /// The effects on each subscription. Applying computes them only on request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub preview: Option<ChangePreview>,
-    /// Doubts about the files of tables, which do not prevent a strict apply. Without a preview, also the rolled-back
-    /// versions that become active again.
+    /// Doubts about the files of tables, and in a diff the unreachable instances. They do not prevent a strict apply.
+    /// Without a preview, also the rolled-back versions that become active again.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }

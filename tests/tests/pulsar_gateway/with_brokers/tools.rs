@@ -149,6 +149,14 @@ fn quarantine_collapses_duplicates_and_drops_them_together() {
     assert_eq!(setup.receive(), "accept");
     let (weir, backlog) = (&setup.weir, || setup.cluster.backlog(&letters, "weir-quarantine"));
     assert_eq!(backlog(), 4);
+    let wait_for_gauge = |weir: &Weir, expected| {
+        wait::until("the gauge to have the backlog", || match weir.metric("weir_quarantined_messages") {
+            count if count == expected => Ok(()),
+            count => Err(count),
+        });
+    };
+    wait_for_gauge(weir, 4);
+    assert!(command(weir, &["gateway", "status"], 0).contains("4 messages in quarantine"));
 
     assert_eq!(quarantined_ids(weir, &[&topic]), failed);
     let path = format!("/weir/v1/quarantine?topic={topic}&limit=1");
@@ -166,8 +174,7 @@ fn quarantine_collapses_duplicates_and_drops_them_together() {
     let entry = failed[0].strip_suffix(":1").unwrap();
     check_fails(weir, &["quarantine", "show", &topic, entry, "-s", "s"], &failed.join(", "));
     check_fails(weir, &["quarantine", "show", &topic, &ids[0], "-s", "s"], "is not quarantined");
-    let advice = format!("cannot be undone; instead, consume the topic {letters}");
-    check_fails(weir, &["quarantine", "release", &topic, "-s", "s", "--all"], &advice);
+    check_fails(weir, &["quarantine", "release", &topic, &ids[0], "-s", "s"], "is not quarantined");
     assert_eq!(backlog(), 4, "only dropping should acknowledge");
 
     // This leaves holes in the backlog, one of them at its end.
@@ -184,6 +191,8 @@ fn quarantine_collapses_duplicates_and_drops_them_together() {
     assert_eq!(json(&setup.weir, &drop_all), json!({ "messages": 1 }));
     assert_eq!(setup.cluster.backlog(&letters, "weir-quarantine"), 0);
     assert_eq!(quarantined_ids(&setup.weir, &[&topic]), [""; 0]);
+    wait_for_gauge(&setup.weir, 0);
+    assert!(!command(&setup.weir, &["gateway", "status"], 0).contains("in quarantine"));
 }
 
 /// Both subscriptions have the dead-letter topic `a-b-c-WEIR-DLQ`.
@@ -307,7 +316,7 @@ fn why_combines_this_instance_with_the_cluster() {
             (&own["id"], &own["stored"], &own["filters"]),
             (&json!(id), &json!(true), &json!([MISBEHAVING]))
         );
-        let foreign = json(&other, &[&why[..], &[id, "--reevaluate"]].concat());
+        let foreign = json(&other, &[&why[..], &[id]].concat());
         assert_eq!((&foreign["state"], &foreign["decisions"]), (&json!(elsewhere), &json!([])), "{foreign}");
         assert_eq!(foreign["again"]["decision"]["outcome"], outcome, "{foreign}");
     }

@@ -217,11 +217,17 @@ impl Backend for GatewayBackend {
 
     fn visit_subscriptions(&self, visit: &mut dyn FnMut(&TopicName, &str, Findings)) {
         for served in self.0.status().subscriptions {
-            let GatewaySubscription { topic, subscription, quarantined, warning, skipped, .. } = served;
+            let GatewaySubscription { topic, subscription, warning, skipped, .. } = served;
             let Ok(topic) = TopicName::new(&topic) else { continue };
             let paused = self.0.pause(&topic, &subscription);
-            let findings = Findings { paused, quarantined, warning, skipped };
+            let findings = Findings { paused, warning, skipped, ..Findings::default() };
             visit(&topic, &subscription, findings);
+        }
+        // A measured quarantine is the same on every instance, so it is not a finding of this one.
+        for ((topic, subscription), size) in self.0.quarantine_sizes() {
+            if !size.is_measured {
+                visit(&topic, &subscription, Findings { quarantined: size.messages, ..Findings::default() });
+            }
         }
     }
 
@@ -237,6 +243,7 @@ impl Backend for GatewayBackend {
         let mut broker = BrokerMetrics {
             pending_delivery_bytes: status.held_bytes,
             skipped_messages: self.0.skipped_messages(),
+            quarantined_messages: self.0.quarantine_sizes().values().map(|size| size.messages).sum(),
             ..BrokerMetrics::default()
         };
         for served in &status.subscriptions {

@@ -2,7 +2,7 @@
 
 mod steps;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use weir_filter::chain::TenantActivity;
 use weir_filter::{Applicant, ConsumerRefusal, PauseStatus, Target};
 use weir_model::{ErrorCode, timestamp};
+use weir_pulsar_gateway::Gateway;
 use weir_types::TopicName;
 
 use self::steps::{absent, absent_names, stops, unmatched_rule};
@@ -212,6 +213,7 @@ pub(crate) async fn find(
     let scan = blocking(&access.admin, move |_| admin.console.scan.get(&admin)).await?;
     let mut items = Vec::from_iter(scan.items.iter().filter(|item| is_wanted(item)).cloned());
     items.extend(problems(&access.admin).chain(controls(&access.admin)).filter(&is_wanted));
+    items.extend(dead_letters(&access.admin).filter(&is_wanted));
     if let Some(state) = &access.admin.shared_state {
         let others = match state.notices().await {
             // A later release may have further kinds.
@@ -232,6 +234,12 @@ pub(crate) async fn find(
         };
         items.extend(others.into_iter().filter(is_wanted));
     }
+    // Several instances can have the same stored stop.
+    let mut stops = HashSet::new();
+    items.retain(|it| {
+        it.kind != AttentionKind::RejectsAll
+            || stops.insert((it.command.clone(), it.class.clone(), it.required.clone()))
+    });
     for item in &mut items {
         match item.kind {
             AttentionKind::Paused => access.screen_pause(item.code, &mut item.reason),
@@ -277,6 +285,19 @@ fn controls(admin: &Admin) -> Vec<Attention> {
         }
     }
     items
+}
+
+/// Returns the quarantines whose backlog a gateway has measured. They are the same on every instance.
+fn dead_letters(admin: &Admin) -> impl Iterator<Item = Attention> + use<> {
+    let sizes = admin.backend().gateway().map(Gateway::quarantine_sizes).unwrap_or_default();
+    sizes.into_iter().filter(|(_, size)| size.is_measured).map(|((topic, name), size)| {
+        let reason = match size.messages {
+            1 => "1 message in quarantine".to_owned(),
+            count => format!("{count} messages in quarantine, counting any chunks and duplicates"),
+        };
+        let item = Attention::of_subscription(AttentionKind::Quarantine, reason, &topic, &name);
+        Attention { count: Some(size.messages), ..item }
+    })
 }
 
 fn refusal((applicant, refusal): (Applicant, ConsumerRefusal)) -> Attention {

@@ -18,7 +18,7 @@ use weir_model::{ErrorCode, Refusal};
 pub(crate) use weir_plan::change::Intent;
 use weir_plan::change::{Made, make};
 use weir_plan::listings::{Compared, Side, compare};
-use weir_state::Needed;
+use weir_state::{Needed, SharedState};
 use weir_store::StoreError;
 
 use crate::Admin;
@@ -106,6 +106,9 @@ async fn change_without_request<T: Send + 'static, R: Recorder>(
             Err(error) => ApiError::internal(format!("cannot persist the change: {error}")),
         })??;
     let mut changed = Changed { value, warnings: Vec::new(), unconfirmed: None, listers };
+    if intent == Intent::Preview {
+        changed.warnings.extend(admin.shared_state.as_ref().and_then(SharedState::warning_of_lost_peers));
+    }
     if let Some((state, generation)) = admin.shared_state.as_ref().zip(generation) {
         before_waiting();
         let (needed, limit) = match subject {
@@ -145,9 +148,11 @@ impl<T> Changed<T> {
         compare(&access.admin.instance(), listers).await
     }
 
-    /// Adds that as a warning, for a report that has no place for it.
+    /// Adds any effect as a warning, for a report that has no place for it.
     pub(crate) async fn warn_of_listings(mut self, access: &Access) -> Self {
-        if let Some(Compared { change, .. }) = self.compare_listings(access).await {
+        if let Some(Compared { change, .. }) = self.compare_listings(access).await
+            && (change.lost > 0 || change.gained > 0 || !change.warnings.is_empty())
+        {
             self.warnings.push(change.summary);
             self.warnings.extend(change.examples.first().map(|example| format!("for example, {example}")));
             self.warnings.extend(change.warnings);

@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::info;
 use weir_model::LogLine;
 use weir_runtime::{LogLagged, last_lines, lines_after};
+use weir_state::SharedState;
 use weir_types::ClassName;
 
 use crate::http::errors::{ApiError, ApiResult};
@@ -22,6 +23,7 @@ use crate::http::extractors::QueryParams;
 use crate::http::ndjson;
 use crate::http::route_builder::{Api, get};
 use crate::http::signature::Content;
+use crate::http::warned::Warned;
 use crate::{MAX_FOLLOWERS, Shared};
 
 /// Number of lines returned if the request has no `lines` parameter.
@@ -54,7 +56,7 @@ async fn logs(
     admin: Shared,
     class: ClassName,
     QueryParams(params): QueryParams<LogParams>,
-) -> ApiResult<Response> {
+) -> ApiResult<Warned<Response>> {
     let lines = params.lines.unwrap_or(DEFAULT_LINES);
     // Lines remain available after a class is removed or its file is rejected.
     let mut recent = last_lines(&class, lines.max(1));
@@ -82,7 +84,11 @@ async fn logs(
     } else {
         Body::from(text(&recent))
     };
-    Ok(ndjson::response(body))
+    let others = admin.shared_state.as_ref().and_then(SharedState::ask_others);
+    Ok(Warned(
+        ndjson::response(body),
+        others.map(|advice| format!("each instance has its own log, and {advice}")),
+    ))
 }
 
 /// A client that follows the log of a class. Its connection polls it when it can write, so nothing is queued.

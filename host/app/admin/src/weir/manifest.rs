@@ -117,17 +117,21 @@ async fn diff(
     let (wanted, permit) = request::read(&access, &options, &headers, body).await?;
     let requester = access.requester();
     let authenticator = &access.admin.authenticator;
+    let with_warning = |mut plan: Plan| {
+        plan.warnings.extend(access.admin.shared_state.as_ref().and_then(SharedState::warning_of_lost_peers));
+        Json(plan)
+    };
     if authenticator.is_enabled() && authenticator.is_read_only(&access.caller) {
         let plan =
             blocking(&access.admin, move |_| manifest::diff_structure(&requester.instance, &options, wanted));
-        return Ok(Json(plan.await??));
+        return Ok(with_warning(plan.await??));
     }
     let mut drafted = draft(&access, &options, wanted).await?;
     drop(permit);
     access.peer.activity.enter(COMPARING);
     options.preview = true;
     drafted.add_preview(&requester, &options).await?;
-    Ok(Json(drafted.plan))
+    Ok(with_warning(drafted.plan))
 }
 
 async fn apply(

@@ -55,6 +55,19 @@ async fn diagnose(
         originals?;
     }
     let mut diagnosis = find(&admin, &access, &params, params.again).await?;
+    // Another gateway may have decided, so the present verdict is all that this one can show.
+    let lacks_decision = admin.backend().gateway().is_some()
+        && diagnosis.decisions.is_empty()
+        && diagnosis.stored
+        && !diagnosis.filters.is_empty();
+    if lacks_decision
+        && !params.again
+        && sees_originals
+        && !admin.authenticator.is_read_only(&access.caller)
+        && let Ok(evaluated) = find(&admin, &access, &params, true).await
+    {
+        diagnosis = evaluated;
+    }
     let mut explanations = std::mem::take(&mut diagnosis.explanations);
     let can_explain =
         !diagnosis.tables.is_empty() || diagnosis.filters.iter().any(|class| class == "weir.Cel");
@@ -66,7 +79,7 @@ async fn diagnose(
         let decisions =
             diagnosis.decisions.iter_mut().chain(diagnosis.again.iter_mut().flat_map(|it| &mut it.decision));
         decisions.flat_map(|it| &mut it.filters).for_each(|filter| filter.expression = None);
-    } else if !params.again && diagnosis.stored && can_explain {
+    } else if diagnosis.again.is_none() && diagnosis.stored && can_explain {
         // The diagnosis is useful without them. With `again`, a failure is reported.
         explanations =
             find(&admin, &access, &params, true).await.map(|it| it.explanations).unwrap_or_default();

@@ -18,13 +18,16 @@ pub(super) fn print(report: &GatewayStatus) {
     if print_attention(report) {
         output::line("");
     }
+    if let Some(own) = instances.iter().find(|it| it.is_answering()) {
+        output::line(&format!("Answered by instance {}, whose connections and counts follow", own.name));
+    }
     output::line(&format!(
         "Pulsar client connections: {connections}; bytes held for them: {held_bytes}; bytes in their buffers: {buffered_bytes}"
     ));
     section(["broker", "connections"], brokers, |row| [row.address.clone(), row.connections.to_string()]);
-    section(["instance", "generation", "error"], instances, |row| {
+    section(["instance", "version", "generation", "error"], instances, |row| {
         let generation = row.generation.map(|number| number.to_string());
-        [row.name.clone(), text(generation.as_deref()), text(row.last_error.as_deref())]
+        [row.name.clone(), text(row.version()), text(generation.as_deref()), text(row.last_error.as_deref())]
     });
     section(
         ["namespace", "topics", "unknown", "oldest", "age limit", "fetched by"],

@@ -63,6 +63,16 @@ impl<'a> Running<'a> {
         let storing = admin.stop.clone().run_until_cancelled_owned(storing);
         spawn_until(&admin.stop, "the writer of observations", storing);
 
+        let state = server.shared_state.clone();
+        let stops = weir_plan::stops::keep_stops(server.audit.clone(), Arc::clone(&server.bindings));
+        let keeping = admin.stop.clone().run_until_cancelled_owned(async move {
+            if let Some(state) = state {
+                state.loaded().await;
+            }
+            stops.await;
+        });
+        spawn_until(&admin.stop, "the keeper of stopped filters", keeping);
+
         admin.open(Arc::clone(&api));
         Ok(Self { server, api, admin, clients })
     }
@@ -71,18 +81,23 @@ impl<'a> Running<'a> {
     pub(super) async fn shut_down(self, timeout: Duration, signals: &mut Signals) {
         let started = Instant::now();
         self.api.ready.store(false, Ordering::Relaxed);
+        let shared_state = self.server.shared_state.clone();
         tokio::select! {
             () = tokio::time::sleep(timeout) => {
                 warn!("shutdown timed out with work still in flight (limits.drain-timeout)");
             }
-            () = self.drain(timeout / 4) => info!("stopped"),
+            () = self.drain(timeout) => info!("stopped"),
             name = signals.next_after(started + DUPLICATE_SIGNAL_WINDOW) => {
                 warn!(signal = name, "received a second signal; exiting immediately");
             }
         }
+        if let Some(state) = shared_state {
+            state.warn_unless_left();
+        }
     }
 
-    async fn drain(self, admin_timeout: Duration) {
+    async fn drain(self, timeout: Duration) {
+        let (started, admin_timeout) = (Instant::now(), timeout / 4);
         // Disconnect clients first, so that the admin API stays available during the drain.
         self.clients.disconnect().await;
         self.server.queues.drain().await;
@@ -91,7 +106,7 @@ impl<'a> Running<'a> {
             broker.drain().await;
         }
         if let Some(state) = &self.server.shared_state {
-            state.leave().await;
+            state.leave(timeout.saturating_sub(admin_timeout + started.elapsed())).await;
         }
         self.admin.close(admin_timeout).await;
     }

@@ -53,7 +53,8 @@ impl Progress {
     /// Withdraws the report of an instance that will not serve, so that the others neither wait for it nor warn of it.
     pub(super) async fn abandon(&self) {
         if let Some(state) = self.joined.get() {
-            state.leave().await;
+            state.leave(std::time::Duration::ZERO).await;
+            state.warn_unless_left();
         }
     }
 }

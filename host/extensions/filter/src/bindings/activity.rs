@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use weir_model::VerdictCounts;
 use weir_registry::Unavailable;
@@ -9,7 +10,7 @@ use weir_types::{ClassName, Scope, TopicName};
 
 use super::Bindings;
 use crate::binding::{Binding, BindingId, FilterRef, OnFailure, Target};
-use crate::chain::trends::StepReport;
+use crate::chain::trends::{SavedStop, StepReport};
 use crate::chain::{Chain, ChainCounts, PauseReason, TenantActivity};
 use crate::required::RequiredName;
 
@@ -120,6 +121,32 @@ impl Bindings {
         self.live
             .trends
             .reports(|id, filter| table.all.get(id).is_some_and(|it| it.binding.filters.contains(filter)))
+    }
+
+    /// Returns the filters of bindings that have stopped accepting.
+    pub fn stops(&self) -> Vec<SavedStop> {
+        let table = self.table.load();
+        self.live
+            .trends
+            .stops(|id, filter| table.all.get(id).is_some_and(|it| it.binding.filters.contains(filter)))
+    }
+
+    /// Restores a stop at startup, if its filter is still bound.
+    pub fn restore_stop(&self, stop: &SavedStop) {
+        let table = self.table.load();
+        let steps =
+            table.all.iter().flat_map(|(id, it)| it.binding.filters.iter().map(move |filter| (id, filter)));
+        self.live.trends.restore_stop(stop, steps);
+    }
+
+    /// Continues a stop, if this instance runs its filter. Returns false if that has accepted a message since `saved`.
+    pub fn continue_stop(&self, stop: &SavedStop, saved: SystemTime) -> bool {
+        self.live.trends.continue_stop(stop, saved)
+    }
+
+    /// Ends a stop unless this instance runs its filter, and returns whether it has ended.
+    pub fn end_idle_stop(&self, stop: &SavedStop) -> bool {
+        self.live.trends.end_idle_stop(stop)
     }
 
     /// Forgets the past of a subscription that has been deleted.

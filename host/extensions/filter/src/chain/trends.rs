@@ -2,18 +2,22 @@
 //! or a lookup that stops matching. That is what a changed field looks like, and it fails no message.
 //!
 //! A trend outlives its chain, because consumers are often restarted together with their producers. It is kept in
-//! memory only.
+//! memory, except that a filter's stop can be [saved](SavedStop).
+
+mod saved;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use weir_model::VerdictCounts;
 use weir_table::TableName;
 use weir_table::scope::Lookups;
 use weir_types::{ClassName, ReadName, RuleMatches};
 
+pub use self::saved::SavedStop;
 use super::absent::{ABSENT_AFTER, NameSearch};
 use super::add_counts;
 use super::live::Subscriber;
@@ -39,8 +43,9 @@ const MAX_IDLE_TRENDS: usize = 10_000;
 const WINDOW: Duration = Duration::from_secs(5);
 
 /// The hits among some messages: those that a filter accepts, or in which a rule finds a value. For a table, each
-/// lookup counts as a message.
-#[derive(Clone, Copy, Default)]
+/// lookup counts as a message. The serde names are the stored format.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 struct Streak {
     /// Up to the last hit.
     messages: u64,
@@ -109,6 +114,8 @@ pub(crate) struct Trend {
     /// Whether the subscription's latest chain has the step.
     is_current: bool,
     verdicts: Streak,
+    /// When `verdicts` last had a hit in this process.
+    last_hit: Option<Instant>,
     totals: VerdictCounts,
     pub(super) names: NameSearch,
     /// The current window and the one before, and when the current one began.
@@ -131,6 +138,29 @@ pub(crate) struct Sample<'a> {
 }
 
 impl Trend {
+    fn new(binding: Option<BindingId>, filter: FilterRef, verdicts: Streak) -> Self {
+        let now = Instant::now();
+        Self {
+            binding,
+            filter,
+            is_current: true,
+            verdicts,
+            last_hit: None,
+            totals: VerdictCounts::default(),
+            names: NameSearch::default(),
+            windows: (Default::default(), now),
+            matches: RuleMatches::default(),
+            rules: Vec::new(),
+            tables: BTreeMap::new(),
+            aged: now,
+            used: now,
+        }
+    }
+
+    fn has_accepted_since(&self, time: SystemTime) -> bool {
+        self.last_hit.is_some_and(|hit| hit.elapsed() < time.elapsed().unwrap_or_default())
+    }
+
     pub(crate) fn record(&mut self, Sample { verdicts, matches, lookups, published, at }: Sample<'_>) {
         (self.is_current, self.used) = (true, at);
         let (windows, began) = &mut self.windows;
@@ -155,6 +185,9 @@ impl Trend {
             self.aged = at;
         }
         self.verdicts.record(verdicts.accepted + verdicts.rejected, verdicts.accepted, published);
+        if verdicts.accepted > 0 {
+            self.last_hit = Some(at);
+        }
         for (streak, (_, counts)) in
             self.rules.iter_mut().zip(matches.into_iter().flat_map(RuleMatches::iter))
         {
@@ -257,7 +290,7 @@ impl Trends {
         subscriber: &Subscriber,
         steps: impl Iterator<Item = (Option<BindingId>, &'a FilterRef)>,
     ) -> Vec<SharedTrend> {
-        let (mut directory, now) = (self.0.lock(), Instant::now());
+        let mut directory = self.0.lock();
         if directory.trends.len() > 2 * directory.pruned + 16 {
             directory.prune();
         }
@@ -274,20 +307,8 @@ impl Trends {
                 |trend: &Trend| !trend.is_current && trend.binding == binding && trend.filter == *filter;
             let found = known.iter().find(|trend| is_same(&trend.lock())).cloned();
             let trend = found.unwrap_or_else(|| {
-                known.push(Arc::new(Mutex::new(Trend {
-                    binding,
-                    filter: filter.clone(),
-                    is_current: false,
-                    verdicts: predecessor.map(Streak::passed_on).unwrap_or_default(),
-                    totals: VerdictCounts::default(),
-                    names: NameSearch::default(),
-                    windows: (Default::default(), now),
-                    matches: RuleMatches::default(),
-                    rules: Vec::new(),
-                    tables: BTreeMap::new(),
-                    aged: now,
-                    used: now,
-                })));
+                let verdicts = predecessor.map(Streak::passed_on).unwrap_or_default();
+                known.push(Arc::new(Mutex::new(Trend::new(binding, filter.clone(), verdicts))));
                 Arc::clone(&known[known.len() - 1])
             });
             trend.lock().is_current = true;

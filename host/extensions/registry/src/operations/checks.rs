@@ -70,13 +70,12 @@ pub(crate) fn check_not_rolled_back(
     incoming: &IncomingArtifact,
     config: Option<&Value>,
 ) -> Result<(), RegisterError> {
-    let sha256 = &incoming.checksums.sha256;
     let limits =
         state.loader.as_ref().map(|loader| loader.options.limits_of(Some(class))).unwrap_or_default();
     match rollback_of(state, class, incoming).filter(|record| record.bars(&incoming.origin, config, limits)) {
-        Some(RollbackRecord { version, reason, .. }) => Err(RegisterError::RolledBack {
+        Some(RollbackRecord { checksums, version, reason, .. }) => Err(RegisterError::RolledBack {
             class: class.clone(),
-            version: weir_model::build_label(&version, sha256),
+            version: weir_model::build_label(&version, &checksums.sha256),
             reason,
             remedy: how_to_force(incoming),
         }),
@@ -95,14 +94,22 @@ pub(crate) fn warn_if_rolled_back(
     Some(record.warning(class, "because the configuration, limits or grants of the class have changed since"))
 }
 
-/// Returns the rollback of an artifact, unless the registration is forced.
+/// Returns the rollback of an artifact or of another build of its source, unless the registration is forced.
 fn rollback_of(state: &State, class: &ClassName, incoming: &IncomingArtifact) -> Option<RollbackRecord> {
     let key = incoming.key(class);
-    let own = state.classes.get(&key).map(|entry| entry.registration.rolled_back.clone());
+    let entry = state.classes.get(&key);
+    let own = entry.as_ref().map(|entry| entry.registration.rolled_back.clone());
+    // If the active version has this source, someone has accepted it again.
+    let active = entry.as_ref().and_then(|entry| entry.registration.active.source_digest.as_deref());
+    let source = crate::source_digest(&incoming.bytes).filter(|source| active != Some(source));
     // A file is registered with the shared rollbacks instead, so that its subscriptions pause.
     let sharing = state.sharing.get().filter(|_| matches!(incoming.origin, Origin::Upload(_)));
     let records = own.or_else(|| Some(sharing?.rollbacks.lock().get(&key)?.records.clone()))?;
-    records.into_iter().find(|record| !incoming.force && record.checksums.sha256 == incoming.checksums.sha256)
+    let is_same = |record: &RollbackRecord| {
+        record.checksums.sha256 == incoming.checksums.sha256
+            || (source.is_some() && record.source_digest.as_deref() == source)
+    };
+    records.into_iter().find(|record| !incoming.force && is_same(record))
 }
 
 /// Checks that a version accepts the class configuration and those of all bindings. A binding

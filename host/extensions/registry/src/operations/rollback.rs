@@ -152,6 +152,7 @@ pub(crate) fn roll_back_to(
         from_file: !active.is_upload(),
         restored: Some(record.checksums.sha256.clone()),
         same_configs: Vec::new(),
+        source_digest: active.source_digest.clone(),
     };
     // The record has one of the two, and refuses both.
     rolled_back_record.extend_to_config(entry.config.as_deref(), config.as_deref());

@@ -84,6 +84,23 @@ fn rollback_activates_previous_version_and_survives_restart() {
 }
 
 #[test]
+fn rollback_refuses_other_builds_of_the_same_source() {
+    let mut fixture = with_versions(&["1"]);
+    let build = |source: &str, noise: &str| {
+        let bytes = [&component("demo.F", "2"), b"\n".as_slice(), noise.as_bytes()].concat();
+        crate::with_source_digest(&bytes, &digest_of(source.as_bytes()))
+    };
+    fixture.upload("demo.F", &build("wrong", "a")).unwrap();
+    roll_back(&fixture).unwrap();
+    fixture.restart();
+    let error = fixture.upload("demo.F", &build("wrong", "b")).unwrap_err();
+    assert!(matches!(error, RegisterError::RolledBack { .. }), "{error}");
+    fixture.upload("demo.F", &build("corrected", "c")).unwrap();
+    force_upload(&fixture, &build("wrong", "d")).unwrap();
+    fixture.upload("demo.F", &build("wrong", "e")).unwrap();
+}
+
+#[test]
 fn reason_includes_digest_when_versions_are_equal() {
     let fixture = with_versions(&["1"]);
     fixture.upload("demo.F", &configurable("demo.F", "1")).unwrap();

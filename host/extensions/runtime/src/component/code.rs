@@ -16,7 +16,7 @@ use super::deadline::Ticker;
 use super::imports;
 use super::instance_state::InstanceState;
 use super::limits::Limiter;
-use super::shared_memory::MemoryAccount;
+use super::shared_memory::{MemoryAccount, Reservation};
 use super::spare_time::{Loops, SpareTime};
 use super::tracing_run::Purpose;
 use super::{DESCRIBE_TIMEOUT, Exports, Guest, Runtime, Tier, failure, limits};
@@ -53,6 +53,8 @@ pub(super) struct LinkedComponent {
     pub(super) superseded: AtomicBool,
     /// What was too slow for one compiler's code may pass with the other's.
     pub(super) loops: Loops,
+    /// The code and the initial memories, which are in an in-memory file.
+    pub(super) _image: Reservation,
 }
 
 /// The code and configuration of an instance, from which it can be recreated.
@@ -90,7 +92,8 @@ impl ComponentCode {
     /// # Errors
     /// Fails if the new code does not describe itself like the previous code.
     pub(crate) fn replace(&self, component: &Component) -> Result<(), String> {
-        let linked = LinkedComponent::new(component, Tier::Cranelift, &self.settings.limits)?;
+        let linked = LinkedComponent::new(component, Tier::Cranelift, &self.settings)
+            .map_err(|reason| reason.to_string())?;
         let class = linked.describe(&self.settings).map_err(|reason| reason.to_string())?.class;
         if class.as_str() != self.settings.log_source.declared_class() {
             return Err(format!("the recompiled component declares a different class, {class}"));
@@ -171,11 +174,28 @@ impl InstanceSource {
 }
 
 impl LinkedComponent {
-    pub(super) fn new(component: &Component, tier: Tier, limits: &Limits) -> Result<Self, String> {
+    pub(super) fn new(
+        component: &Component,
+        tier: Tier,
+        settings: &InstanceSettings,
+    ) -> Result<Self, Reason> {
+        let InstanceSettings { limits, account, .. } = settings;
         let exports = Exports::find(component)?;
         limits::check(component, limits)?;
         let pre = imports::link(component, limits.grants)?;
-        Ok(Self { pre, exports, tier, superseded: AtomicBool::new(false), loops: Loops::default() })
+        let range = component.image_range();
+        let bytes = range.end.addr() - range.start.addr();
+        let image = account.reserve(bytes).map_err(|reason| {
+            reason!("the component's {bytes} bytes of compiled code do not fit: {reason}")
+        })?;
+        Ok(Self {
+            pre,
+            exports,
+            tier,
+            superseded: AtomicBool::new(false),
+            loops: Loops::default(),
+            _image: image,
+        })
     }
 
     fn instantiate(&self, settings: &InstanceSettings, purpose: Purpose) -> Result<Guest, CallFailure> {

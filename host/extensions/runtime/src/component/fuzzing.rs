@@ -38,8 +38,9 @@ impl RawGuest {
     pub(crate) fn new(bytes: &[u8]) -> Self {
         let runtime = Runtime::new(true);
         let component = Component::new(&runtime.cranelift, bytes).unwrap();
-        let linked = LinkedComponent::new(&component, Tier::Cranelift, &LIMITS).unwrap();
-        let code = ComponentCode::new(linked, InstanceSettings::new(&runtime, LIMITS, None));
+        let settings = InstanceSettings::new(&runtime, LIMITS, None);
+        let linked = LinkedComponent::new(&component, Tier::Cranelift, &settings).unwrap();
+        let code = ComponentCode::new(linked, settings);
         Self { code: Arc::new(code), instance: None }
     }
 

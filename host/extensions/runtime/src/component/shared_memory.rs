@@ -1,7 +1,7 @@
 //! Memory limits that components share: one for each tenant, one for all tenants, and one for all components.
 //!
-//! An instance charges its memories as they are created and grow, and releases them when it is dropped. If a limit is reached,
-//! idle instances are dropped to make room.
+//! An instance charges its memories as they are created and grow, and releases them when it is dropped. Compiled code is
+//! charged while it is loaded. If a limit is reached, idle instances are dropped to make room.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -44,6 +44,15 @@ pub(super) trait Evict: Send + Sync {
 /// The limits that apply to one component, narrowest first.
 #[derive(Clone)]
 pub(super) struct MemoryAccount(Arc<[Arc<Pool>]>);
+
+/// Bytes that stay charged until this is dropped.
+pub(super) struct Reservation(MemoryAccount, usize);
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.0.release(self.1);
+    }
+}
 
 impl SharedMemory {
     pub(crate) fn new(SharedLimits { tenant_memory, total_memory }: SharedLimits) -> Self {
@@ -124,6 +133,11 @@ impl MemoryAccount {
         let Some(full) = self.0.iter().position(|pool| !pool.charge(bytes)) else { return Ok(()) };
         self.0[..full].iter().for_each(|pool| pool.release(bytes));
         Err(self.0[full].refusal.clone())
+    }
+
+    /// Like [`charge`](Self::charge), for as long as the result exists.
+    pub(super) fn reserve(&self, bytes: usize) -> Result<Reservation, Reason> {
+        self.charge(bytes).map(|()| Reservation(self.clone(), bytes))
     }
 
     pub(super) fn release(&self, bytes: usize) {

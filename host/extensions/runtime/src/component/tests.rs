@@ -138,6 +138,16 @@ fn tenant_memory_covers_all_instances_and_idle_ones_make_room() {
     }
     drop(instances);
     assert_eq!(used(), 0);
+
+    // Code counts too, although it has no instance.
+    let bytes = guest("misbehaving.wasm");
+    let sha256 = crate::tests::sha256(&bytes);
+    let load = || fixture.loader.component_of(Some("red"), &bytes, &sha256, RELAXED_LIMITS);
+    let loaded = Vec::from_iter((0..200).map_while(|_| load().ok()));
+    let refusal = load().err().expect("the code should exceed the limit").to_string();
+    assert!(refusal.contains("plugins.max-tenant-memory"), "{refusal}");
+    drop(loaded);
+    assert!(load().is_ok());
 }
 
 #[test]
@@ -396,8 +406,16 @@ fn load_as_next_minor(runtime: &Runtime, file: &str) -> LoadedComponent {
     };
     let pre = linker.instantiate_pre(&component).unwrap();
     let superseded = AtomicBool::new(false);
-    let linked = LinkedComponent { pre, exports, tier: Tier::Cranelift, superseded, loops: Loops::default() };
     let settings = InstanceSettings::new(runtime, RELAXED_LIMITS, None);
+    let image = settings.account.reserve(0).unwrap();
+    let linked = LinkedComponent {
+        pre,
+        exports,
+        tier: Tier::Cranelift,
+        superseded,
+        loops: Loops::default(),
+        _image: image,
+    };
     let description = linked.describe(&settings).unwrap();
     LoadedComponent { note: None, description, code: Arc::new(ComponentCode::new(linked, settings)) }
 }

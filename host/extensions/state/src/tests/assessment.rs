@@ -38,7 +38,7 @@ pub(super) fn report(instance: &Instance) -> String {
     replica.assessor.lock().current(&instance.bindings);
     replica.assess_bindings();
     replica.report().unwrap();
-    format!("instances/{}.json", replica.instances.name)
+    format!("instances/{}.json", replica.instances.name())
 }
 
 #[test]

@@ -190,6 +190,14 @@ fn addition_waits_for_the_upgrade_and_gives_the_state_a_format_that_2_0_0_refuse
     let excluding =
         || weir_filter::Binding { filters: serde_json::from_value(filters.clone()).unwrap(), ..binding("x") };
     assert!(a.put(excluding()).unwrap_err().to_string().contains("this comparison of topic"));
+    let pause = |is_paused: bool| {
+        let pause = is_paused.then(|| json!({ "by": "ops", "since": 1 }));
+        let control = json!({ "subscriber": [{ "group": "T@G" }, ""], "pause": pause });
+        let mut proposal = a.committer().propose();
+        proposal.set_controls(vec![serde_json::from_value(control).unwrap()]);
+        a.committer().try_commit(proposal, &()).map_err(|error| error.to_string())
+    };
+    assert!(pause(true).unwrap_err().contains("a pause or a recovery"));
 
     b.state.0.report().unwrap();
     a.put(excluding()).unwrap();
@@ -200,6 +208,12 @@ fn addition_waits_for_the_upgrade_and_gives_the_state_a_format_that_2_0_0_refuse
     a.bind("u").unwrap();
     a.unbind("addition").unwrap();
     assert_eq!(format(), 6, "users can go back");
+
+    b.state.0.report().unwrap();
+    for (is_paused, expected) in [(true, 7), (false, 6)] {
+        assert!(pause(is_paused).unwrap());
+        assert_eq!((format(), b.poll().bindings.group_pause("T@G").is_some()), (json!(expected), is_paused));
+    }
 }
 
 #[test]
@@ -283,4 +297,30 @@ fn panic_or_stall_while_following_is_the_error_of_the_instance_until_it_follows_
 #[test]
 fn name_from_a_report_is_quoted_in_commands() {
     assert_eq!(crate::error::forget_command("-$(id)").to_string(), "weir gateway forget -- '-$(id)'");
+}
+
+#[tokio::test]
+async fn copies_of_a_data_directory_get_their_own_names() {
+    let (store, disk) = (Store::new(), TempDir::new().unwrap());
+    let original = store.instance();
+    let name = original.state.instance().name;
+    let path = store.path(&format!("instances/{name}.json"));
+    let mut earlier: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
+    earlier["process"] = 1.into();
+    earlier["instance"]["reported-at"] = 1.into();
+    fs::write(&path, earlier.to_string()).unwrap();
+    assert!(!original.state.0.avoid_namesake().unwrap(), "a restored report is no other instance");
+
+    fs::create_dir(disk.path().join("state")).unwrap();
+    fs::write(disk.path().join("state/name"), &name).unwrap();
+    let copy = store.instance_on(disk, Vec::new());
+    assert_eq!([&copy, &original].map(|it| it.state.0.avoid_namesake().unwrap()), [false, true]);
+    original.state.0.report().unwrap();
+    let new_name = original.state.instance().name;
+    assert_ne!(new_name, name);
+
+    copy.bind("t").unwrap();
+    let error = copy.confirm(Duration::from_millis(200)).await.unwrap_err();
+    assert!(error.contains(&new_name), "{error}");
+    assert_eq!(store.restart(original).state.instance().name, new_name);
 }

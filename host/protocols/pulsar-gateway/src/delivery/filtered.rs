@@ -545,6 +545,7 @@ impl Filtered {
             let messages = dead_letter::count_new(gateway, topic, subscription, &letters);
             shared.stats.lock().quarantined += messages as u64;
             gateway.quarantined.fetch_add(messages, Ordering::Relaxed);
+            gateway.quarantines.add(topic, subscription, messages as u64);
             Ok(())
         }
     }

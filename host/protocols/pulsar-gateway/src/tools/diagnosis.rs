@@ -72,10 +72,12 @@ impl Gateway {
                 None => Some(Reevaluation::Unfiltered),
                 Some(chain) => Some(self.reevaluate(topic, subscription, chain, entries, location).await?),
             };
+            let others = self.shared_state.ask_others().filter(|_| decisions.is_empty());
+            let others = others.map(|advice| format!("; {advice}")).unwrap_or_default();
             Ok(Diagnosis {
                 index: index.or(messages.filter(|messages| *messages > 1).map(|_| location.index)),
                 state,
-                reason: format!("{reason}{}; {CAVEAT}", paused.unwrap_or_default()),
+                reason: format!("{reason}{}; {CAVEAT}{others}", paused.unwrap_or_default()),
                 is_stored: messages.is_some(),
                 filters,
                 decisions,

@@ -1,5 +1,6 @@
 //! Listing, showing, releasing and dropping quarantined messages, which are the backlog of a dead-letter topic.
 
+pub(crate) mod counts;
 mod release;
 mod target;
 
@@ -81,6 +82,8 @@ impl Gateway {
                     let Quarantined { kind, class, version, sha256, reason, .. } = &letter.record;
                     bytes += kind.len() + class.len() + version.len() + sha256.len() + reason.len();
                     page.push(letter.record);
+                    // 2.0.0 does not list the quarantines that it fills.
+                    self.quarantines.add(topic, name, 0);
                 }
                 backlog.ensure_complete()?;
             }
@@ -213,6 +216,7 @@ impl Gateway {
         let Some(letters) = backlog.into_topic() else { return Ok(None) };
         if !positions.is_empty() {
             Acknowledger::open(&self.cluster, letters).await?.acknowledge(&positions).await?;
+            self.measure_quarantines_soon();
         }
         complete.map_err(|error| ToolError::TooMany(format!("dropped {messages} messages, but {error}")))?;
         Ok(Some(messages))

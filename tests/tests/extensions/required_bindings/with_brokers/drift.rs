@@ -89,6 +89,20 @@ fn any_gateway_reports_a_filter_and_a_rule_that_stop_matching() {
     assert_eq!(values, ["1", "0"]);
     assert_eq!(value("weir_redaction_rule_matches_total", r#""rare",required="pii",rule="email""#), "200");
 
+    // An instance that starts later, as in a rollout, raises the same alert.
+    wait::until("the stop to be stored", || {
+        let files =
+            std::process::Command::new("grep").args(["-rq", "longest-run"]).arg(state.path()).status();
+        if files.unwrap().success() { Ok(()) } else { Err("no file has it") }
+    });
+    let started = cluster.gateway().set(&setting("gateway.state", state.path())).start();
+    wait::until("the new instance to have the stop", || {
+        let metrics = String::from_utf8(started.call("GET", "/metrics", b"").ok().body).unwrap();
+        let is_stop = |line: &str| line.starts_with("weir_filter_stopped_accepting") && line.ends_with(" 1");
+        if metrics.lines().any(is_stop) { Ok(()) } else { Err(metrics) }
+    });
+    assert_eq!(kinds(&attention(&started)).iter().filter(|kind| kind.starts_with("rejects-all")).count(), 1);
+
     // The advice works: after a correction, the command delivers what has been rejected.
     bind("late", "has(payload.minutes) && payload.minutes % 2 == 0");
     command(&other, &Vec::from_iter(rewind.split(' ').skip(1)), 0);

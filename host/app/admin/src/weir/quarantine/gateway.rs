@@ -58,6 +58,7 @@ impl Quarantine for Arc<Gateway> {
             let announce = |detail| access.announce("quarantine.release", audit::of_topic(&topic, detail));
             let without_outcome = announce(detail.clone()).await?;
             let result = self.release_quarantined(&topic, &params.subscription, origin, &destination).await;
+            self.measure_quarantines_soon();
             // A request that fails may still have published messages.
             let outcome =
                 result.as_ref().map_or_else(ToString::to_string, |it| format!("{} messages", it.messages));
@@ -83,7 +84,7 @@ impl Quarantine for Arc<Gateway> {
     }
 
     fn counted(&self) -> &'static str {
-        // It would have to read the dead-letter topic to know what is still there.
+        // A quarantine is counted like this only until the cluster has told its backlog.
         "quarantined since this instance started"
     }
 }
