@@ -55,7 +55,7 @@ def wrong_changes(site, reader, weir, selector):
         if site.sent == 300:
             until("a report", lambda: site.run(weir, "gateway", "status").stdout, lambda text: "and rewind" in text)
         printed = reader.follow(weir)
-        assert printed.index("will arrive again") < printed.index("done: weir"), printed
+        assert "messages back" in printed and "may have had" not in printed, printed
         assert not site.missing(), printed
 
 
@@ -127,6 +127,7 @@ def run(arguments, cluster):
         site.connect(weir, "urgent")
         site.publish(150)
         assert not site.missing()
+        reader.follow(weir)
         wrong_changes(site, reader, weir, selector)
         weir = lost_store(site, reader, weir)
         bad_image(site, reader, weir)

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use weir_filter::control::{Control, Pause, subscriber};
 use weir_filter::{Binding, Bindings, Change, Origin};
 use weir_listing::Listing;
 use weir_model::recording::{Evidence, Recorder};
@@ -320,6 +321,25 @@ fn bindings_are_stored_in_the_released_format() {
         assert_eq!(host.committer.stored().unwrap().bindings, std::slice::from_ref(&binding));
         assert_eq!(commit(Change::remove(binding.id())), None);
     }
+}
+
+#[test]
+fn pause_survives_a_restart_in_a_record_that_is_no_binding() {
+    let subscriber = subscriber(&weir_types::TopicName::new("t").unwrap(), "s");
+    let set = |host: &Host, pause| {
+        let mut proposal = host.committer.propose();
+        proposal.set_controls(vec![Control { subscriber: subscriber.clone(), pause, recovery: None }]);
+        assert!(host.committer.try_commit(proposal, &()).unwrap());
+    };
+    let (host, pause) = (Host::new(), Pause { by: "ops".to_owned(), since: 1, ends: BTreeMap::new() });
+    set(&host, Some(pause.clone()));
+    // A release without pauses must fail to read one.
+    let [record] = host.storage.scan("bindings", "").unwrap().try_into().unwrap();
+    assert!(serde_json::from_value::<Binding>(record).is_err());
+    let host = host.restart(&[]);
+    assert_eq!(host.committer.bindings().control(subscriber.clone()).pause, Some(pause));
+    set(&host, None);
+    assert_eq!(host.storage.scan("bindings", "").unwrap(), [Value::Null; 0]);
 }
 
 #[test]

@@ -14,7 +14,7 @@ pub struct Positions {
     pub floor: Position,
     /// For each subscription, a position at or before its first unacknowledged entry.
     pub backlogs: BTreeMap<String, Position>,
-    /// For each subscription, the entries of which it has acknowledged every message.
+    /// For each subscription, the messages that it has acknowledged. A cluster tells only of whole entries.
     pub acknowledged: BTreeMap<String, Spans>,
 }
 

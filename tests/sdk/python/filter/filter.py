@@ -107,9 +107,10 @@ def paths(path: str) -> Callable[[Config], list[str]]:
 
 
 def path_values(message: weir.Message) -> dict[str, str | int | bytes | None]:
+    text = message.payload_text("a.text")
     number, flag = message.payload_float("float"), message.payload_bool("flag")
     return {
-        "path-text": message.payload_text("a.text"),
+        "path-text": text,
         "path-number": message.payload_number('a["the number"]'),
         "path-float": None if number is None else int(number * 4),
         "path-bool": {True: 1, False: 0, None: None}[flag],

@@ -94,9 +94,10 @@ function paths(path: string) {
 }
 
 function pathValues(message: Message): Record<string, Value> {
+  const text = message.payloadText("a.text");
   const [number, flag] = [message.payloadFloat("float"), message.payloadBool("flag")];
   return {
-    "path-text": message.payloadText("a.text"),
+    "path-text": text,
     "path-number": message.payloadNumber('a["the number"]'),
     "path-float": number === undefined ? undefined : number * 4,
     "path-bool": typeof flag === "boolean" ? Number(flag) : undefined,

@@ -55,7 +55,7 @@ fn rewind_can_follow_a_rollback_and_never_restores_the_mistake() {
     mistake.roll_back("").unwrap();
     let refusal = mistake.roll_back(" --rewind").unwrap_err();
     assert!(refusal.contains("--to 1 --rewind`") && refusal.contains("--to 2 --rewind`"), "{refusal}");
-    assert!(mistake.roll_back(" --to 1 --rewind").unwrap().contains("done: weir subscription rewind"));
+    assert!(mistake.roll_back(" --to 1 --rewind").unwrap().contains("gets 1 message back"));
     mistake.client.consume("s", &["eu2"]);
     assert!(mistake.roll_back("").unwrap().contains("undoes the rollback that was change 3"));
     assert!(mistake.roll_back(" --rewind").unwrap_err().contains("--to 1 --rewind`"));
@@ -97,7 +97,10 @@ fn class_configuration_is_shown_and_can_be_undone_after_a_restart() {
     assert!(run(&weir, "extension show weir.Cel").unwrap().contains("region=='eu'"));
     assert!(run(&weir, "extension rollback weir.Cel --config").unwrap().contains("rolled back"));
     let repeated = run(&weir, "extension rollback weir.Cel --config --rewind").unwrap();
-    assert!(repeated.contains("nothing changed") && repeated.contains("done: weir"), "{repeated}");
+    assert!(
+        repeated.contains("nothing changed") && repeated.contains("no longer has all of the former"),
+        "{repeated}"
+    );
     let mut client = Driver::start(Client::Python, &weir.service_url());
     client.subscribe("t", "s", "");
     client.consume("s", &["eu2"]);

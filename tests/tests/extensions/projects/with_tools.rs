@@ -87,7 +87,10 @@ fn check_filter(language: &str) -> Project {
     let consumer = python::start("consume.py", &[&weir.service_url(), "orders", "s", "--count", "3"]);
     assert_eq!(consumer.json()["subscribed"], true);
     let mut producer = python::start("produce.py", &[&weir.service_url(), "orders"]);
-    producer.send(fs::read_to_string(project.path("messages.jsonl")).unwrap().trim_end());
+    for sample in fs::read_to_string(project.path("messages.jsonl")).unwrap().lines() {
+        let payload = sample.parse::<Value>().unwrap()["payload"].to_string();
+        producer.send(&json!({ "payload": payload }).to_string());
+    }
     assert_eq!(producer.rest().len(), 5);
     let received = [consumer.json(), consumer.json(), consumer.json()];
     let item = |it: Value| it["payload"].as_str().unwrap().parse::<Value>().unwrap()["item"].clone();

@@ -47,6 +47,11 @@ fn printed_commands_recover_from_wrong_changes() {
 }
 
 #[test]
+fn recovery_returns_each_missed_message_once_in_both_modes() {
+    run("gateway_recovery.py", &["--model"]);
+}
+
+#[test]
 fn recovery_guide_works_as_written() {
     run("gateway_recovery.py", &["--guide"]);
 }
@@ -57,6 +62,7 @@ mod full {
     #[test]
     fn recovery_holds_with_more_seeds_and_messages() {
         run("gateway_recovery.py", &["--seeds", "4", "--scale", "10"]);
+        run("gateway_recovery.py", &["--model", "--seeds", "8", "--scale", "10"]);
     }
 
     /// `make full-pulsar-versions` has the other cases and versions.

@@ -318,7 +318,7 @@ fn admin_token_guards_what_a_gateway_reads_with_its_own_credentials() {
 }
 
 #[test]
-fn release_keeps_the_required_bindings_and_offers_a_rewind() {
+fn release_keeps_the_required_bindings() {
     let fixture = Fixture::start("letters-required", without_retries);
     let require = |name: &str, exempt: &[&str]| {
         let filter = json!({ "class": "weir.Redact", "config": { "allow": ["amount"] } });
@@ -337,8 +337,7 @@ fn release_keeps_the_required_bindings_and_offers_a_rewind() {
         fixture.quarantine(&mut client, r#"{"email":"ann@example.com"}"#);
     }
     let ids = fixture.quarantined();
-    let rewind = format!("weir subscription rewind {} -s s --to {}`", fixture.topic("t"), ids[0]);
-    fixture.release("open", &["--all"], 1, &rewind);
+    fixture.release("open", &["--all"], 1, "Without --to, they return to their own subscription");
     fixture.release("wider", &["--all"], 1, "does not cover that topic");
     assert_eq!(fixture.quarantined(), ids);
     fixture.release("covered", &[&ids[0]], 0, "1 message");

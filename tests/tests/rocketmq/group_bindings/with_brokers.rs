@@ -12,7 +12,7 @@ use weir_tests::weir::Weir;
 use weir_tests::workspace;
 
 use crate::extensions::instances::run;
-use crate::rocketmq::group_bindings::with_clients::{bind, check_pulls, is_said_to_be_absent};
+use crate::rocketmq::group_bindings::with_clients::{bind, check_pause, check_pulls, is_said_to_be_absent};
 use crate::rocketmq::requests::with_brokers as requests;
 use crate::rocketmq::with_brokers::damaged;
 use crate::rocketmq::with_brokers::gateway::{gateway_to, messages, send};
@@ -137,6 +137,8 @@ fn binding_covers_every_consumer_of_the_gateway() {
     let weir = gateway_to(&cluster).config(damaged::BINDING).start();
     check_continued_pulls(&mut broker, &weir);
     check_pulls(&weir);
+    create_topic(&mut broker, "P", "+message.type=NORMAL");
+    check_pause(&weir, "P");
     // A group whose consumers have stopped is known by its offsets.
     let offset = json!({ "consumerGroup": "tags", "topic": "T", "queueId": "0", "commitOffset": "1" });
     assert_eq!(broker.request(UPDATE_CONSUMER_OFFSET, &offset, b"").code, 0);

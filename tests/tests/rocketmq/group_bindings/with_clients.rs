@@ -44,6 +44,29 @@ pub(crate) fn check_pulls(weir: &Weir) {
     assert!(is_said_to_be_absent(weir, "preveiwed"));
 }
 
+/// A group that only has tags gets nothing while it is paused, and loses nothing.
+pub(crate) fn check_pause(weir: &Weir, topic: &str) {
+    produce(weir, "5.4.0", topic, "one", &lines(0..2));
+    let consumer = consume(weir, "5.4.0", &[topic, "paused", "TAG", "TagA"]);
+    check_bodies(&receive_all(&consumer, 1), 0..1);
+    assert!(
+        run(weir, &format!("subscription pause --group {topic}@puased")).unwrap_err().contains("neither")
+    );
+    run(weir, &format!("subscription pause --group {topic}@paused")).unwrap();
+    let witness = consume(weir, "5.4.0", &[topic, "running", "TAG", "TagA"]);
+    produce(weir, "5.4.0", topic, "one", &lines(2..6));
+    check_bodies(&receive_all(&witness, 3), (0..6).step_by(2));
+    let mut consumer = consumer;
+    assert_eq!(settle(&mut consumer), [""; 0]);
+    run(weir, &format!("subscription resume --group {topic}@paused")).unwrap();
+    check_bodies(&receive_all(&consumer, 2), (2..6).step_by(2));
+}
+
+#[test]
+fn paused_group_of_the_embedded_broker_keeps_its_messages() {
+    check_pause(&Home::new().start(), "P");
+}
+
 /// Binds a group with `--strict`, and returns whether the command advises that the group is unknown.
 pub(crate) fn is_said_to_be_absent(weir: &Weir, group: &str) -> bool {
     let line = format!("filter bind --group T@{group} --all-consumers --cel true --strict");

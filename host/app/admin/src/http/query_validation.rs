@@ -69,6 +69,7 @@ pub(crate) const KNOWN_PARAMS: &[&str] = &[
     "preview",
     "properties",
     "prune",
+    "recover",
     "required",
     "role",
     "running",

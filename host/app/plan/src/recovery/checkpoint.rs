@@ -30,6 +30,9 @@ const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time by which the clock of a RocketMQ broker may be behind.
 const BROKER_CLOCK_MARGIN: Duration = Duration::from_secs(10);
 
+/// Maximum number of acknowledged spans in a checkpoint. Without them, a recovery repeats more messages.
+const MAX_ACKNOWLEDGED_SPANS: usize = 20_000;
+
 /// The key of all changes but those of a single class or table, which can be frequent and have its key.
 const CHANGES: &str = "changes";
 
@@ -121,6 +124,13 @@ impl Checkpoint {
         }
         self.partitions =
             survey.partitions.into_iter().map(|(partition, (backlogs, _))| (partition, backlogs)).collect();
+        let mut spans = 0;
+        for backlogs in self.partitions.values_mut() {
+            backlogs.acknowledged.retain(|_, acknowledged| {
+                spans += acknowledged.len();
+                spans <= MAX_ACKNOWLEDGED_SPANS
+            });
+        }
         self.groups = groups;
     }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use tokio::runtime::Handle;
-use weir_filter::{Binding, BindingId, Bindings, Chain, Origin};
+use weir_filter::{Binding, BindingId, Bindings, Chain, Origin, Spans};
 use weir_inspect::{Judges, ToolError};
 use weir_model::timestamp;
 use weir_registry::{ClassRequests as _, Draft};
@@ -41,6 +41,8 @@ pub struct Period {
     pub partition: TopicName,
     /// From the first one to the end that the partition had after the rollback.
     pub entries: Range<Position>,
+    /// The messages among them that no former chain has seen.
+    pub unseen: Spans,
     /// See [`Judges::certain`].
     certain: Range<Position>,
     /// Why its chains are unknown.
@@ -183,11 +185,19 @@ impl<'a> History<'a> {
                 .map_err(|error| format!("cannot read the changes since the mistake: {error}"))
         };
         let later = self.found.entry(keys.clone()).or_insert_with_key(read).clone();
-        let start = self.mistake.partitions.get(partition).and_then(|then| then.end);
+        let then = self.mistake.partitions.get(partition);
+        let start = then.and_then(|then| then.end);
+        // Those that were acknowledged before the mistake, or that a recovery was skipping.
+        let acknowledged =
+            then.filter(|it| !it.rewound.contains_key(name)).and_then(|it| it.acknowledged.get(name));
+        let older = self.instance.bindings.recovery(partition, name).filter(|it| it.since < since);
+        let skipped = older.as_ref().and_then(|it| it.partitions.get(partition)).map(|it| &it.skipped);
+        let unseen = acknowledged.into_iter().chain(skipped).fold(Spans::default(), |all, it| all.union(it));
         let mut period = Period {
             partition: partition.clone(),
             certain: start.unwrap_or(entries.end)..entries.end,
             entries,
+            unseen,
             doubt: later.as_ref().err().cloned(),
         };
         let mut known = Vec::from_iter(self.states.iter().filter_map(|state| subject.version_of(state)));

@@ -8,8 +8,8 @@ use std::time::Duration;
 use futures_util::{StreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use weir_filter::Target;
 use weir_filter::consumer_filter::{ConsumerFilter, ConsumerFilters};
+use weir_filter::{Spans, Target};
 use weir_inspect::Positions;
 use weir_types::{Domain, Position, TopicName};
 
@@ -38,6 +38,9 @@ pub(super) struct Backlogs {
     pub(super) empty_at: Option<Position>,
     /// The position after the last entry. A checkpoint of 2.0.0 lacks it.
     pub(super) end: Option<Position>,
+    /// What the dependent subscriptions have acknowledged after that start.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) acknowledged: BTreeMap<String, Spans>,
     /// Where subscriptions have been rewound to, if that is known.
     pub(super) rewound: BTreeMap<String, Option<Position>>,
     /// The subscriptions that have consumers.
@@ -190,7 +193,12 @@ impl Surveyor<'_> {
         let names = uses.keys().map(String::as_str).chain(self.dependents.named_on(partition)).chain([""]);
         let filters =
             names.map(|name| (name.to_owned(), self.dependents.filters(partition, name, true))).collect();
+        let after_start = |name: &String| {
+            let backlog = Spans::of_entries(*positions.backlogs.get(name)?, Position::MAX);
+            Some((name.clone(), positions.acknowledged.get(name)?.intersection(&backlog)))
+        };
         let backlogs = Backlogs {
+            acknowledged: uses.keys().filter_map(after_start).filter(|(_, it)| !it.is_empty()).collect(),
             starts: positions
                 .backlogs
                 .iter()

@@ -1,6 +1,6 @@
 //! Model test of acknowledgements. It interleaves publishing, reading, late and repeated acknowledgements,
 //! acknowledgements from other consumers, consumer replacement, quarantine release, filter changes, unbinding,
-//! seeks and restarts. On Exclusive and Failover subscriptions, it also checks that only released messages arrive late.
+//! pauses, recoveries, seeks and restarts. On Exclusive and Failover subscriptions, it also checks that only released messages arrive late.
 //!
 //! The clients behave like stock clients: they keep one tracker per delivery, finish a batch with a
 //! whole-entry acknowledgement, and drop messages positioned before their last cumulative acknowledgement. After a seek,
@@ -14,7 +14,8 @@ use proptest::test_runner::RngSeed;
 use weir_filter::OnFailure;
 use weir_types::{MessagePosition, Position, SeekTo};
 
-use weir_filter::Target;
+use weir_filter::control::{Control, Pause, Recovery, Stretch, subscriber};
+use weir_filter::{Spans, Target};
 use weir_pipeline::{Fill, PartialBatches, ResumePoint};
 
 use super::harness::*;
@@ -74,6 +75,11 @@ enum Step {
     },
     Bind(Option<&'static str>),
     Release,
+    Pause(bool),
+    /// A recovery skips the acknowledged messages that `bits` selects, and rewinds.
+    Recover {
+        bits: u8,
+    },
     /// The broker is killed and restarted, and the consumers reconnect.
     Restart,
 }
@@ -102,6 +108,8 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         2 => classes().prop_map(Step::Bind),
         1 => Just(Step::Release),
         1 => Just(Step::Restart),
+        1 => prop::bool::weighted(0.4).prop_map(Step::Pause),
+        1 => any::<u8>().prop_map(|bits| Step::Recover { bits }),
     ];
     prop::collection::vec(step, 10..50)
 }
@@ -155,6 +163,7 @@ struct World {
     /// The messages that have been delivered, and the last position among them.
     delivered: (BTreeSet<String>, Option<Position>),
     has_released: bool,
+    control: Control,
 }
 
 fn signed(id: Position) -> (u64, i64) {
@@ -165,7 +174,9 @@ impl World {
     async fn new(kind: SubscriptionType, class: Option<&str>, ack_style: AckStyle) -> Self {
         let harness = Harness::with(2, 1000).await;
         let topic = harness.topic("t").await;
+        let control = harness.bindings.control(subscriber(topic.name(), "s"));
         let mut world = Self {
+            control,
             harness,
             topic,
             kind,
@@ -383,13 +394,67 @@ impl World {
             false => (SeekTo::Position(position), Fill::ALL),
         };
         let point = ResumePoint { position, slots, prefers_mask: !states_index };
+        if self.control.recovery.take().is_some() {
+            let refusal = self.consumer(by).seek(to, Some(point)).await.unwrap_err();
+            assert!(refusal.to_string().contains("cannot end the recovery"), "{refusal}");
+            self.store_control();
+        }
         self.consumer(by).seek(to, Some(point)).await.unwrap();
         self.apps[by].sought = Some(sought);
         let earlier = self.published.iter().filter(|(_, id)| **id < sought.target);
         self.intended = earlier.map(|(text, _)| text.clone()).collect();
+        self.completed.clear();
+        self.start_again().await;
+    }
+
+    fn store_control(&self) {
+        self.harness.bindings.replace_controls([self.control.clone()]);
+    }
+
+    async fn pause(&mut self, is_paused: bool) {
+        self.control.pause =
+            is_paused.then(|| Pause { by: "ops".to_owned(), since: 0, ends: BTreeMap::new() });
+        self.store_control();
+        if is_paused {
+            // What a consumer's queue already has still arrives.
+            self.read().await;
+            self.publish(true, &["yes", "no"]).await;
+            self.read().await;
+            let newest = format!("yes {}", self.published.len() - 2);
+            assert!(!self.delivered.0.contains(&newest), "{newest} was delivered during a pause");
+        }
+    }
+
+    async fn recover(&mut self, bits: u8) {
+        let acknowledged = self.topic.acknowledged("s").unwrap();
+        let quarantined = self.topic.quarantined("s", None, usize::MAX).await.unwrap();
+        let mut skipped = self.published.clone();
+        skipped.retain(|text, &mut (position, index)| {
+            let message = MessagePosition { position, index };
+            let is_done =
+                acknowledged.contains(message) && quarantined.iter().all(|it| it.location != message);
+            assert!(!is_done || self.intended.contains(text) || text.starts_with("no"), "{text} is lost");
+            is_done && bits >> (index % 8) & 1 == 1
+        });
+        let spans = Spans::of_messages(skipped.values().map(|(position, index)| (*position, Some(*index))));
+        let stretch = Stretch { start: Position::MIN, end: Position::MAX, skipped: spans };
+        let partitions = [(self.topic.name().clone(), stretch)].into();
+        let mut recovery = Recovery { since: 0, is_rewound: false, partitions, letters: Spans::default() };
+        self.control.recovery = Some(Arc::new(recovery.clone()));
+        self.store_control();
+        self.topic.seek("s", SeekTo::Earliest).await.unwrap();
+        recovery.is_rewound = true;
+        self.control.recovery = Some(Arc::new(recovery));
+        self.store_control();
+        self.completed = skipped.into_keys().collect();
+        self.intended.clone_from(&self.completed);
+        self.start_again().await;
+    }
+
+    /// Reconnects the consumers after the cursor has moved.
+    async fn start_again(&mut self) {
         self.handles.clear();
         self.parts.clear();
-        self.completed.clear();
         self.delivered = Default::default();
         for which in 0..self.apps.len() {
             self.apps[which].acknowledged = None;
@@ -425,11 +490,14 @@ impl World {
             }
             Step::Bind(class) => self.bind(class),
             Step::Release => self.release().await,
+            Step::Pause(is_paused) => self.pause(is_paused).await,
+            Step::Recover { bits } => self.recover(bits).await,
             Step::Restart => {
                 self.apps.iter_mut().for_each(|app| app.client = None);
                 self.handles.iter_mut().for_each(|handle| handle.is_current = false);
                 drop(self.topic);
                 self.harness = self.harness.restart().await;
+                self.harness.bindings.replace_controls([self.control.clone()]);
                 self.topic = self.harness.topic("t").await;
                 for which in 0..n_apps {
                     self.connect(which).await;
@@ -443,6 +511,7 @@ impl World {
     /// nor acknowledged, leaving an empty backlog.
     async fn finish(mut self) {
         self.bind(None);
+        self.pause(false).await;
         for which in 0..self.apps.len() {
             self.replace(which, AckStyle::Modern).await;
         }

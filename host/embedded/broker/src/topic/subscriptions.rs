@@ -221,7 +221,7 @@ impl Topic {
         self.core.context.bindings.end_recovery(self.name(), subscription).await.map_err(BrokerError::Closing)
     }
 
-    /// Returns the entries of which a subscription has acknowledged or quarantined every message.
+    /// Returns the messages that a subscription has acknowledged or quarantined.
     ///
     /// # Errors
     /// Fails if the subscription does not exist.
@@ -229,9 +229,12 @@ impl Topic {
         let cursor = self.subscription(subscription)?.state.lock().cursor();
         let mut spans = Spans::of_entries(Position::MIN, cursor.mark_delete.map_or(Position::MIN, next));
         cursor.acked_ranges.iter().for_each(|(after, up_to)| spans.push_entries(next(*after), next(*up_to)));
-        let open = cursor.partly_acked.iter().map(|(position, _)| *position);
-        let open = open.chain(cursor.aliased.iter().map(|part| part.position));
-        Ok(spans.without(&Spans::of_messages(open.map(|position| (position, None)))))
+        let partial = cursor.partly_acked.iter().map(|(position, unacked)| (*position, unacked));
+        let partial = partial.chain(cursor.aliased.iter().map(|part| (part.position, &part.indexes)));
+        let open =
+            partial.clone().flat_map(|(position, all)| all.iter().map(move |index| (position, Some(*index))));
+        let entries = Spans::of_messages(partial.map(|(position, _)| (position, None)));
+        Ok(spans.union(&entries).without(&Spans::of_messages(open)))
     }
 
     /// Deletes a subscription and its cursor. With `force`, closes its consumers first.

@@ -141,10 +141,12 @@ pub(super) async fn search(
         let now = positions(admin, &partition, &name).await?;
         let running = admin.bindings.recovery(&partition, &name);
         let skipped = running.as_ref().and_then(|it| it.partitions.get(&partition)).map(|it| &it.skipped);
-        let acknowledged = now.acknowledged[&name].union(skipped.unwrap_or(&Spans::default()));
+        let wanted = spans_in(&quarantined, &partition);
+        let unseen = period.as_ref().map(|it| it.unseen.without(&wanted)).unwrap_or_default();
+        let acknowledged =
+            now.acknowledged[&name].union(skipped.unwrap_or(&Spans::default())).without(&unseen);
         let replay = admin.backend().replay(&partition, Some(&name), Start::At(start)).await?;
-        let (instance, former, wanted) =
-            (admin.instance(), former.clone(), spans_in(&quarantined, &partition));
+        let (instance, former) = (admin.instance(), former.clone());
         let find = move |_: &_| {
             let judges = former.zip(period).map(|(former, period)| former.judges(&instance, &period, &name));
             replay.find_missed(Search {
@@ -155,7 +157,8 @@ pub(super) async fn search(
                 max_spans: MAX_SPANS,
             })
         };
-        let missed = blocking(admin, find).await??;
+        let mut missed = blocking(admin, find).await??;
+        missed.spans = missed.spans.without(&unseen);
         found.messages += missed.messages;
         found.doubtful += missed.doubtful;
         found.doubt = found.doubt.or(missed.doubt);

@@ -62,6 +62,10 @@ struct NoHooks;
 
 impl Hooks for NoHooks {
     type Tag = RemoteTag;
+
+    fn position(&self, tag: &RemoteTag) -> Option<Position> {
+        Some(tag.position)
+    }
 }
 
 /// The real pipeline with a [`ByFate`] filter.
@@ -69,7 +73,7 @@ struct Pipeline {
     chain: Arc<Chain>,
     worker: Worker,
     context: SubscriptionContext,
-    _bindings: Bindings,
+    bindings: Bindings,
 }
 
 impl Pipeline {
@@ -97,7 +101,30 @@ impl Pipeline {
             properties: Arc::default(),
             schemas: Arc::new(weir_pipeline::Schemas::default()),
         };
-        Self { chain, worker: Worker::default(), context, _bindings: bindings }
+        Self { chain, worker: Worker::default(), context, bindings }
+    }
+
+    /// Starts a recovery that skips these messages, or ends it.
+    fn skip(&mut self, skipped: weir_filter::Spans) {
+        use weir_filter::control::{Control, Recovery, Stretch, subscriber};
+        let topic = &self.context.topic;
+        let recovery = (!skipped.is_empty()).then(|| {
+            let partitions =
+                [(topic.clone(), Stretch { start: Position::MIN, end: Position::MAX, skipped })].into();
+            Arc::new(Recovery {
+                since: 0,
+                is_rewound: true,
+                partitions,
+                letters: weir_filter::Spans::default(),
+            })
+        });
+        self.bindings.replace_controls([Control {
+            subscriber: subscriber(topic, "s"),
+            pause: None,
+            recovery,
+        }]);
+        self.chain =
+            self.bindings.chain_to_deliver(topic, "s", &weir_filter::Policy::default(), None).unwrap();
     }
 
     fn run(&mut self, mut work: Work) -> Evaluated {

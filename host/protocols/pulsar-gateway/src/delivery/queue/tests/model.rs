@@ -70,6 +70,12 @@ enum Step {
         nth: usize,
         is_received: bool,
     },
+    /// An operator pauses or resumes the subscription.
+    Pause(bool),
+    /// A recovery skips the messages of acknowledged entries whose stored index is in the mask, and rewinds.
+    Recover {
+        skipped: u8,
+    },
     Change(Setting),
     Stored(StoredStep),
 }
@@ -135,6 +141,9 @@ struct World {
     connection: Connection,
     connections: usize,
     history: History,
+    is_paused: bool,
+    /// The messages that a recovery skips.
+    skipped: HashSet<Id>,
     // The broker.
     unacked: BTreeSet<Id>,
     /// The entries that the consumer has.
@@ -182,6 +191,8 @@ impl World {
             connection: Connection::default(),
             connections: 0,
             history,
+            is_paused: false,
+            skipped: HashSet::new(),
             sent: BTreeSet::new(),
             last_entry: None,
             broker_permits: 0,
@@ -205,7 +216,14 @@ impl World {
                 if let Connection { work, queue: Some(queue), .. } = &mut self.connection
                     && let Some(work) = work.take()
                 {
-                    queue.evaluated(self.pipeline.run(work), self.now);
+                    let paused = || Evaluated {
+                        pause: Some(
+                            weir_filter::Paused::unavailable(weir_filter::PauseReason::Rewinding).into(),
+                        ),
+                        ..Evaluated::default()
+                    };
+                    queue
+                        .evaluated(if self.is_paused { paused() } else { self.pipeline.run(work) }, self.now);
                 }
             }
             Step::Publish { succeeds } => self.publish_dead_letters(succeeds),
@@ -254,8 +272,12 @@ impl World {
                 self.reconnect(PendingAcks::Kept);
             }
             Step::Seek { nth, is_received } => self.seek(nth, is_received),
+            Step::Pause(is_paused) => self.pause(is_paused),
+            Step::Recover { skipped } => self.recover(skipped),
             Step::Change(setting) => {
-                self.setting = setting;
+                // A subscription with a pause or a recovery has a chain.
+                let is_bound = setting.is_bound || self.is_paused || !self.skipped.is_empty();
+                self.setting = Setting { is_bound, ..setting };
                 self.connection.is_outdated = true;
             }
             Step::Stored(step) => self.stored_step(step),
@@ -265,6 +287,7 @@ impl World {
 
     /// Lets everything succeed until nothing is left to do.
     fn settle(&mut self) {
+        self.step(Step::Pause(false));
         // A client that has dropped a whole batch as acknowledged completes it with its next cumulative acknowledgement.
         self.unacked.insert((self.case.fates.len(), 0));
         self.case.fates.push(vec![Fate::Accept]);
@@ -345,6 +368,7 @@ impl World {
             }
         };
         self.flush();
+        self.skip(HashSet::new());
         self.replace_client();
         self.client.start = Some((target.0, slot));
         self.history.sought = Some(target);
@@ -356,6 +380,40 @@ impl World {
         self.reconnect(PendingAcks::Kept);
         // That is all that the record says.
         self.resume_points.iter_mut().for_each(|point| point.prefers_mask = false);
+    }
+
+    fn pause(&mut self, is_paused: bool) {
+        if std::mem::replace(&mut self.is_paused, is_paused) == is_paused {
+            return;
+        }
+        (self.setting.is_bound, self.connection.is_outdated) = (true, true);
+        self.consult();
+        let Connection { acks, queue: Some(queue), .. } = &mut self.connection else { return };
+        for entry in if is_paused { queue.take_entries() } else { Vec::new() } {
+            let form = acks.receive(&entry);
+            queue.add(entry, None, form, self.now);
+        }
+    }
+
+    fn skip(&mut self, skipped: HashSet<Id>) {
+        let messages = skipped.iter().map(|(entry, index)| (at(*entry), Some(*index)));
+        self.pipeline.skip(weir_filter::Spans::of_messages(messages));
+        self.skipped = skipped;
+    }
+
+    /// The application is stopped meanwhile, and then wants every message that is not skipped.
+    fn recover(&mut self, mask: u8) {
+        self.flush();
+        let is_done = |entry| self.unacked.iter().all(|id| id.0 != entry);
+        let skipped =
+            all_ids(&self.case.fates).filter(|(entry, index)| is_done(*entry) && mask & (1 << index) != 0);
+        self.skip(skipped.collect());
+        self.replace_client();
+        self.unacked = all_ids(&self.case.fates).collect();
+        (self.done, self.reported, self.withheld) = (HashSet::new(), HashSet::new(), self.skipped.clone());
+        self.setting.is_bound = true;
+        self.resume_points.clear();
+        self.reconnect(PendingAcks::Kept);
     }
 
     fn dead_letter(&mut self) {
@@ -380,6 +438,8 @@ impl World {
         assert!(self.client_permits > 0, "delivered without a permit");
         let mut returned = self.client.receive(delivered);
         let (copy, support) = (self.client.copies.last().unwrap(), self.case.library.support());
+        let mut shown = copy.shown.iter().filter_map(|slot| Some((copy.entry, copy.slots[*slot as usize]?)));
+        assert!(!shown.any(|id| self.skipped.contains(&id)), "{} has a skipped message", copy.entry);
         let is_aligned = matches!(layout, Some(Layout::Aligned { .. }));
         self.history.has_renumbered |=
             is_aligned || matches!(layout, Some(Layout::Rewritten | Layout::Filled { .. }));

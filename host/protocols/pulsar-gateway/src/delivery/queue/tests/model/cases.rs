@@ -59,6 +59,10 @@ fn any_step() -> impl Strategy<Value = Step> {
         1 => select(&[Step::Nack, Step::Nack, Step::DeadLetter, Step::Redeliver, Step::Restart]),
         1 => reconnects(),
         1 => settings(0.85).prop_map(Step::Change),
+        1 => prop_oneof![
+            prop::bool::weighted(0.4).prop_map(Step::Pause),
+            any::<u8>().prop_map(|skipped| Step::Recover { skipped }),
+        ],
     ]
 }
 
