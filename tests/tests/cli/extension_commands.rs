@@ -84,6 +84,14 @@ fn upload_without_a_class_has_the_permissions_limits_and_audit_of_one_with() {
         let response = upload("?tenant=red", &component);
         assert!(response.status >= 400 && response.reason().contains(reason), "{response}");
     }
+    let lister = artifacts::read("any-lister", Form::Component);
+    for (tenant, component, reason) in [
+        ("rde", &component, "tenant rde does not exist"),
+        ("public", &lister, "a lister cannot belong to a tenant"),
+    ] {
+        let response = weir.call("POST", &format!("/weir/v1/extensions?tenant={tenant}"), component);
+        assert!(response.status >= 400 && response.reason().contains(reason), "{response}");
+    }
     let audit = weir.get("/weir/v1/audit");
     let records = audit.as_array().unwrap().iter().filter(|record| record["action"] == "extension.register");
     let records: Value =

@@ -56,7 +56,8 @@ fn change_of_listings_is_shown_and_can_be_undone() {
     output(&weir, &format!(r#"extension configure {LISTER} {{"table":"out","property":"team"}}"#));
     let preview = output(&weir, &format!("listing use {LISTER} --dry-run"));
     assert!(
-        preview.contains("suggests (3) lose 4 of their 4 topics, and gain 4") && !preview.contains("undo"),
+        preview.contains("simulated clients lose 4 of their 4 topics, and gain 4 (3 listings compared)")
+            && !preview.contains("undo"),
         "{preview}"
     );
     assert_eq!(weir.get("/weir/v1/listing/lister")["origin"], "file");
@@ -70,7 +71,10 @@ fn change_of_listings_is_shown_and_can_be_undone() {
         undo(&weir, &done);
     }
     let empty = catalogue([""; 4]);
-    assert_refused(put(&weir, &empty, ""), "suggests (2) lose 4 of their 4 topics");
+    assert_refused(
+        put(&weir, &empty, ""),
+        "simulated clients lose 4 of their 4 topics, and gain 0 (2 listings",
+    );
     // One client's listing does not decide.
     assert_eq!(listed(&weir, "blue"), 2);
     put(&weir, &catalogue(["red", "red", "green", "green"]), "").unwrap();
@@ -86,7 +90,9 @@ fn change_of_listings_is_shown_and_can_be_undone() {
     assert_eq!([listed(&weir, "red"), listed(&weir, "blue")], [2, 2]);
     assert_refused(put(&weir, &empty, ""), "team=blue loses persistent://public/default/t2");
     assert!(
-        put(&weir, &empty, " --dry-run").unwrap().contains("recent clients (2) lose 4 of their 4 topics")
+        put(&weir, &empty, " --dry-run")
+            .unwrap()
+            .contains("recent clients lose 4 of their 4 topics, and gain 0 (2 listings")
     );
     let directory = weir.home().directory();
     let manifest = directory.join("manifest");
@@ -123,4 +129,15 @@ fn change_of_listings_is_shown_and_can_be_undone() {
         run(&weir, &format!(r#"listing use {LISTER} --config {{"namespaces":["shop"]}}"#)),
         "not a namespace",
     );
+}
+
+#[test]
+fn gain_of_an_empty_listing_is_shown_and_a_harmless_change_has_no_warning() {
+    let weir = Home::new().start();
+    run(&weir, "topic create t -p team=red").unwrap();
+    assert_eq!(listed(&weir, "blue"), 0);
+    let preview = output(&weir, r#"listing use weir.PropertyEquality --config {"client-keys":[]} --dry-run"#);
+    assert!(preview.contains("recent clients had no topics, and gain 1 (1 listing compared)"), "{preview}");
+    let done = output(&weir, r#"extension configure weir.PropertyEquality {"client-keys":["team"]}"#);
+    assert!(!done.contains("clients"), "{done}");
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use weir_commit::Proposal;
 use weir_filter::{Binding, Change, FilterRef, Policy};
+use weir_text::reason;
 use weir_types::TopicName;
 
 use crate::context::{Instance, Requester};
@@ -43,15 +44,16 @@ pub(crate) fn check(instance: &Instance, proposal: &Proposal) -> PlanResult<()> 
     let mut conflicts = planned.conflicts(&topics, is_changed, role_of);
     if !conflicts.is_empty() {
         let known = instance.bindings.conflicts(&topics, |_| true, role_of);
-        conflicts.retain(|conflict| !known.contains(conflict));
+        conflicts.retain(|text, _| !known.contains_key(text));
     }
     if conflicts.is_empty() {
         return Ok(());
     }
     let more = conflicts.len().checked_sub(MAX_NAMED).filter(|more| *more > 0);
     let more = more.map_or_default(|more| format!(". So do {more} more filters"));
-    let named = Vec::from_iter(conflicts.into_iter().take(MAX_NAMED)).join(". Also, ");
-    Err(PlanError::conflict(format!("nothing was changed, because {named}{more}")))
+    let named = conflicts.into_values().take(MAX_NAMED).reduce(|all, next| reason!("{all}. Also, {next}"));
+    let reason = reason!("nothing was changed, because {}{more}", named.unwrap_or_default());
+    Err(PlanError::of_reason(ErrorKind::Conflict, &reason))
 }
 
 /// Returns the role that a subscription is known to serve.

@@ -7,6 +7,7 @@ use weir_listing::ListError;
 use weir_model::{ErrorCode, Problem};
 use weir_pulsar_gateway::AdminListError;
 use weir_registry::Unavailable;
+use weir_text::{Reason, Remedy};
 
 /// What a caller can conclude from an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,6 +61,23 @@ impl PlanError {
 
     fn with_code(self, code: Option<ErrorCode>) -> Self {
         Self { code, ..self }
+    }
+
+    /// Returns an error whose cause words the remedies without the command line.
+    pub(crate) fn of_reason(kind: ErrorKind, reason: &Reason) -> Self {
+        let cause = reason.worded(|remedy| match remedy {
+            Remedy::SetHashKey => "set plugins.hash-key-file".to_owned(),
+            Remedy::ChooseValue(Some(scope)) => {
+                format!(
+                    "choose in the binding of {scope} whether it judges the original or the redacted value"
+                )
+            }
+            other => other.to_string(),
+        });
+        Self {
+            cause: Some(cause).filter(|cause| cause != reason.as_str()),
+            ..Self::new(kind, reason.as_str())
+        }
     }
 
     /// Returns the error for an invalid manifest. Its reason has a line for each problem.
@@ -168,7 +186,7 @@ impl From<BindingError> for PlanError {
 
 impl From<Unavailable> for PlanError {
     fn from(error: Unavailable) -> Self {
-        Self::invalid(error.to_string()).with_code(error.missing_part())
+        Self::of_reason(ErrorKind::Invalid, &Reason::of(&error)).with_code(error.missing_part())
     }
 }
 

@@ -127,15 +127,19 @@ pub fn compare(instance: &Instance, sides: [Side; 2]) -> BoxFuture<'_, Option<Co
         let deadline = Instant::now() + TIMEOUT;
         let mut change = tally(instance, &sides, instance.listing.recent(), deadline).await;
         // An operator's own listing may be the only one, and be empty.
-        change.of_clients = change.listed > 0;
-        let mut hides_most = change.loses_most();
-        if !change.of_clients || changes_only_tables {
+        let (were_empty, mut hides_most) = (change.listed == 0, change.loses_most());
+        change.of_clients = true;
+        if were_empty || changes_only_tables {
             let sample = timeout_at(deadline, suggested::sample(instance, &sides, &listers)).await;
-            let all = tally(instance, &sides, sample.unwrap_or_default(), deadline).await;
+            let mut all = tally(instance, &sides, sample.unwrap_or_default(), deadline).await;
             // The recent clients may be few: their topics may only move to others, and those of the others may be lost.
             let have_moved = all.lost > 0 && all.gained >= all.lost.div_ceil(2);
             hides_most = all.loses_most() || (hides_most && !have_moved);
-            if !change.of_clients || (all.loses_most() && !change.loses_most()) {
+            if were_empty && (change.gained == 0 || all.lost > 0) {
+                change.examples.retain(|example| !all.examples.contains(example));
+                all.examples.append(&mut change.examples);
+                change = all;
+            } else if all.loses_most() && !change.loses_most() {
                 change = all;
             }
         }
@@ -203,15 +207,17 @@ fn describe((client, query): &(Client, Query)) -> String {
 
 fn summarize(change: &mut ListingChange) {
     let ListingChange { compared, listed, lost, gained, .. } = *change;
-    let source = if change.of_clients { "of recent clients" } else { "that the lister's data suggests" };
+    let clients = if change.of_clients { "recent clients" } else { "simulated clients" };
+    let count = |number: u64, noun: &str| format!("{number} {noun}{}", if number == 1 { "" } else { "s" });
+    let (topics, listings) = (count(listed, "topic"), count(compared, "listing"));
+    let effect = match (listed, lost) {
+        (0, _) => format!("had no topics, and gain {gained}"),
+        (_, 0) => format!("keep their {topics}, and gain {gained}"),
+        _ => format!("lose {lost} of their {topics}, and gain {gained}"),
+    };
     change.summary = match compared {
-        0 => format!("no listing {source} has a topic, before or after the change"),
-        _ if listed == 0 => {
-            format!("the listings {source} ({compared}) were empty, and gain {gained} topics")
-        }
-        _ => format!(
-            "the listings {source} ({compared}) lose {lost} of their {listed} topics, and gain {gained}"
-        ),
+        0 => "no recent or simulated client gets a topic, before or after the change".to_owned(),
+        _ => format!("{clients} {effect} ({listings} compared)"),
     };
     if change.loses_most() {
         change.warnings.insert(0, "the listings together lose most of their topics".to_owned());

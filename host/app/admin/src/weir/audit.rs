@@ -72,7 +72,7 @@ async fn list(
         let select = |record: &AuditRecord| {
             target
                 .as_ref()
-                .is_none_or(|target| record.target == *target || Some(&record.target) == topic.as_ref())
+                .is_none_or(|target| is_about(record, target) || Some(&record.target) == topic.as_ref())
                 && (role.is_none() || record.role == role)
                 && (access.caller.is_superuser
                     || record.tenant.as_ref().is_some_and(|it| is_visible(it, record.time)))
@@ -83,6 +83,13 @@ async fn list(
         failure.into_inner().map_or(records, Err)
     });
     read.await.map_err(|_cancelled| ApiError::unavailable())?.map(Json)
+}
+
+/// The record of a RocketMQ group's own class has the class as its target, and its detail ends with the group.
+fn is_about(record: &AuditRecord, target: &str) -> bool {
+    let last_word = record.detail.as_deref().and_then(|detail| detail.rsplit(' ').next());
+    record.target == target
+        || (record.action.starts_with("extension.") && target.contains('@') && last_word == Some(target))
 }
 
 /// Returns a record about a topic.

@@ -328,10 +328,26 @@ async fn register_as(
             class.await?.inspect_err(|error| warn!(%peer, %error, "upload rejected"))?
         }
     };
+    check_tenant_exists(access, &class).await?;
     Ok(activate(access, class, (upload, permit), shadow).await?.map(|registered| {
         let is_new = !registered.unchanged && !registered.replaced;
         (if is_new { StatusCode::CREATED } else { StatusCode::OK }, Json(registered))
     }))
+}
+
+/// Refuses a new class of a tenant that is known not to exist. Uploads must also work while the cluster does not answer.
+async fn check_tenant_exists(access: &Access, class: &ClassName) -> ApiResult<()> {
+    const TIMEOUT: Duration = Duration::from_secs(3);
+    let admin = &access.admin;
+    // Any other caller has proven to be the tenant's admin.
+    if let Some(tenant) = class.tenant().filter(|_| access.caller.is_superuser)
+        && admin.extensions.info(class).is_none()
+        && let Ok(Ok(tenants)) = tokio::time::timeout(TIMEOUT, admin.backend().tenants()).await
+        && !tenants.iter().any(|name| name == tenant)
+    {
+        return Err(ApiError::missing_namespace(format!("tenant {tenant} does not exist; create it first")));
+    }
+    Ok(())
 }
 
 /// Registers an upload as the active version or as the candidate.

@@ -296,7 +296,7 @@ impl Tally {
         let VerdictCounts { messages, accepted, rejected, failed, .. } = self.counts;
         if accepted > 0 && chain.transforms() && !self.is_changed {
             return Some(Advice(format!(
-                "the binding changes none of the recent messages ({messages}); check it with weir try"
+                "the binding changes none of the recent messages ({messages}); check that its configuration matches them"
             )));
         }
         if messages == 0 || rejected + failed < messages {

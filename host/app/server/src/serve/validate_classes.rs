@@ -67,7 +67,7 @@ pub struct TemporaryHost {
 impl TemporaryHost {
     /// Describes each binding that would pause because a filter reads a redacted value. Blocks.
     pub(super) fn conflicts(&self) -> Vec<String> {
-        let conflicts = self.committer.bindings().conflicts(&[], |_| true, |_, _, _| None).into_iter();
+        let conflicts = self.committer.bindings().conflicts(&[], |_| true, |_, _, _| None).into_keys();
         conflicts
             .map(|reason| format!("delivery would pause, unless the subscription's role is exempt: {reason}"))
             .collect()

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use weir_filter::OnFailure;
 use weir_inspect::{OutcomeKind, Reevaluation};
-use weir_types::{MessagePosition, Position};
+use weir_types::{MessagePosition, Position, SeekTo};
 
 use super::harness::*;
 use crate::*;
@@ -126,4 +126,20 @@ async fn diagnosis_names_the_message_that_blocks_a_key() {
     assert_eq!(state(&topic, sent[0], Some(1)).await.as_str(), "rescheduled");
     assert_eq!(state(&topic, sent[0], Some(2)).await, in_line);
     assert_eq!(state(&topic, sent[1], None).await, in_line);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn seek_is_blamed_only_for_messages_that_were_never_read() {
+    let harness = Harness::with(2, 100).await;
+    let topic = harness.topic("t").await;
+    let mut client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
+    let consumed = publish(&topic, [single("a")]).await[0];
+    assert_eq!(client.read(1).await, ["a"]);
+    client.ack(consumed, None).await;
+    drop(client);
+    until(&topic, |stats| stats.consumers.is_empty()).await;
+    let later = publish(&topic, [single("b"), single("c")]).await;
+    topic.seek("s", SeekTo::Position(later[1])).await.unwrap();
+    assert_eq!(state(&topic, consumed, None).await, DeliveryState::Acknowledged);
+    assert_eq!(state(&topic, later[0], None).await, DeliveryState::SkippedBySeek);
 }

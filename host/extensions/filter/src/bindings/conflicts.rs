@@ -1,8 +1,9 @@
 //! The search for bindings whose filters [read a redacted value](crate::footprint), before any message shows them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use weir_text::Reason;
 use weir_types::TopicName;
 
 use super::source::Parts;
@@ -18,8 +19,8 @@ impl Bindings {
         known_topics: &[TopicName],
         is_wanted: impl Fn(&Binding) -> bool,
         role_of: impl Fn(&TopicName, &str, &Policy) -> Option<String>,
-    ) -> BTreeSet<String> {
-        let (table, mut conflicts) = (self.table.load_full(), BTreeSet::new());
+    ) -> BTreeMap<String, Reason> {
+        let (table, mut conflicts) = (self.table.load_full(), BTreeMap::new());
         if !self.has_required() {
             return conflicts;
         }
@@ -44,7 +45,9 @@ impl Bindings {
                 let find = |policy: &Policy| {
                     let chain = self.build_chain(topic, name.unwrap_or_default(), policy, None, Parts::All);
                     chain.map_or_default(|it| {
-                        Vec::from_iter(Arc::new(it).pin().conflicts().map(ToString::to_string))
+                        Vec::from_iter(
+                            Arc::new(it).pin().conflicts().map(|it| (it.to_string(), Reason::of(&it))),
+                        )
                     })
                 };
                 let found = find(&policy);

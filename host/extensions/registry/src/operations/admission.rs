@@ -218,9 +218,9 @@ impl Request<'_> {
         let class = &key.class;
         check_reference(state, version)?;
         state.classes.load().check_group_limits(key, &incoming.checksums)?;
+        check_lister(key, version, purpose)?;
         let kinds = match purpose {
             _ if !key.is_installed() => [Some(Kind::Filter), None],
-            // A lister cannot be a candidate, because listings cannot be compared message by message.
             Purpose::Shadow => [state.used_as(class), state.kind_of_step(class).or(Some(Kind::Filter))],
             Purpose::Activation | Purpose::Manifest(_) => [state.kind_to_replace(version), None],
         };
@@ -248,4 +248,18 @@ impl Request<'_> {
         }
         Ok(default)
     }
+}
+
+/// Refuses a class that is only a lister where it could never run.
+fn check_lister(key: &Key, version: &Version, purpose: Purpose<'_>) -> Result<(), RegisterError> {
+    let (class, kinds) = (&key.class, &version.description().kinds);
+    let obstacle = match purpose {
+        _ if !key.is_installed() || kinds.iter().any(|kind| *kind != Kind::Lister) => return Ok(()),
+        _ if class.tenant().is_some() => "a lister cannot belong to a tenant, because it serves all clients",
+        Purpose::Shadow => {
+            "a lister cannot have a candidate or be replayed, because listings cannot be compared message by message"
+        }
+        Purpose::Activation | Purpose::Manifest(_) => return Ok(()),
+    };
+    Err(RegisterError::Rejected(format!("this version of {class} is a lister, and {obstacle}").into()))
 }

@@ -246,11 +246,7 @@ fn invalid_candidates_are_rejected() {
         "the artifact declares class demo.G, but was uploaded as demo.F",
     );
     let lister = json!({ "class": "demo.F", "version": "2", "kinds": ["lister"] });
-    assert_rejected(
-        &fixture,
-        &artifact("\0asm", &lister),
-        "in use as a filter, but the artifact is a lister",
-    );
+    assert_rejected(&fixture, &artifact("\0asm", &lister), "a lister cannot have a candidate");
     let same_crc = with_crc_of(&component("demo.F", "2"), &component("demo.F", "1"));
     assert_rejected(&fixture, &same_crc, "another artifact with the same crc32");
     let trapping = json!({ "class": "demo.F", "version": "2", "configure": "trap" });

@@ -27,6 +27,10 @@ pub(super) struct ReadProgress {
     read_size: usize,
     /// The position up to which this process has never read, and the reason.
     start: (Option<Position>, StartReason),
+    /// The furthest frontier before it last moved back or jumped.
+    furthest: Option<Position>,
+    /// The last seek has passed the entries after the first position and up to the second, which were never read.
+    sought: (Option<Position>, Option<Position>),
     /// The last entry with a deliverable message, and its extent. If there has been none, the position at
     /// which the cursor started.
     last_accepted: Option<(Position, Extent)>,
@@ -40,6 +44,8 @@ impl ReadProgress {
             epoch: 0,
             read_size: MAX_READ_ENTRIES,
             start: (mark_delete, reason),
+            furthest: mark_delete,
+            sought: (None, None),
             last_accepted: mark_delete.map(|position| (position, Extent::default())),
         }
     }
@@ -70,15 +76,20 @@ impl ReadProgress {
 
     /// Moves the frontier in either direction, and invalidates reads in progress.
     pub(super) fn move_to(&mut self, frontier: Option<Position>) {
+        self.furthest = self.furthest.max(self.frontier);
         self.frontier = frontier;
         self.invalidate();
     }
 
     /// Starts again after `mark_delete`.
     pub(super) fn seek(&mut self, mark_delete: Option<Position>) {
+        let furthest = self.furthest.max(self.frontier);
         *self = Self {
             epoch: self.epoch + 1,
             read_size: self.read_size,
+            start: (self.start.0.min(mark_delete), self.start.1),
+            furthest,
+            sought: (furthest, mark_delete),
             ..Self::new(mark_delete, StartReason::Seek)
         };
     }
@@ -96,8 +107,11 @@ impl ReadProgress {
         };
     }
 
-    /// Returns why this process never read an entry, if it precedes the start position.
+    /// Returns why this process never read an entry, if it precedes the start position or the last seek has passed it.
     pub(super) fn skip_reason(&self, position: Position) -> Option<StartReason> {
+        if self.sought.0 < Some(position) && Some(position) <= self.sought.1 {
+            return Some(StartReason::Seek);
+        }
         (Some(position) <= self.start.0).then_some(self.start.1)
     }
 
