@@ -66,10 +66,13 @@ export async function changeClass() {
     await bind();
     await rest("PUT", `${PATH}?force=true`, second);
     await rest("PUT", `${PATH}/config`, { minutes: 7 });
-    const [{ version, sha256 }] = JSON.parse(await rest("GET", PATH)).kept;
+    const [{ version, sha256, since: activated }] = JSON.parse(await rest("GET", PATH)).kept;
     await follow("Status");
     await see(crc32(first).toString(16).padStart(8, "0"), row("previous"));
     await see(/^on trial: 0 of [\d,]+$/);
+    const since = await page.evaluate((at) => new Date(at).toLocaleTimeString("en-GB"), activated);
+    await see(since, row("previous").locator('[data-label="Since"]'));
+    await see("Active until", row("previous"));
     await button("Roll back").click();
     await see(`${version}+${sha256.slice(0, 8)} replaces`, dialog);
     await see('"minutes": 5', dialog);
@@ -111,7 +114,7 @@ export async function changeClass() {
   );
 
   await step(
-    "a configuration replaces only the one that its dialog has compared",
+    "a configuration replaces only one that the user has seen",
     async () => {
       await follow("Configuration");
       for (const [opener, label, meanwhile] of [
@@ -126,6 +129,10 @@ export async function changeClass() {
         await confirm("Cancel");
         assert.equal(await minutes(), meanwhile);
       }
+      await button("Save configuration").click();
+      await see("was changed after you opened the form", dialog);
+      await confirm("Replace it with mine");
+      assert.equal(await minutes(), 12);
       await follow("Status");
     },
     /status of 412.*expect=/,

@@ -13,6 +13,8 @@ export async function renameField(namespace) {
     const filters = [{ class: "weir.Redact", config: { fields: [{ path: "email", action: "remove" }] } }];
     await rest("PUT", "/weir/v1/bindings", { required: "crew", topic, filters });
     const receives = await subscribe(topic, "late");
+    // Only messages that pass the filter are redacted, so the rule needs a subscription without one.
+    await subscribe(topic, "all");
     await publish(topic, flights("delay", "email"));
     await receives(Array(60).fill({ payload: '{"delay":1}' }));
     await publish(topic, flights("minutes", "mail"));

@@ -23,8 +23,10 @@ import {
 } from "./browser.js";
 import { dropFile, dropFromQuarantine, filterTopic } from "./tasks.js";
 import { changeClass } from "./classes.js";
+import { resolveConflicts } from "./conflicts.js";
 import { useForms } from "./forms.js";
 import { followLinks } from "./links.js";
+import { recover } from "./recovery.js";
 import { hideField } from "./required.js";
 import { undoMistake } from "./undo.js";
 import {
@@ -96,6 +98,8 @@ await step(
     await button("Roll back").click();
     await confirm("Roll back");
     await row("rolled back").waitFor();
+    await see("gets 1 message back", region("Rolled back"));
+    await receives(numbered(14));
     await publish(topic, numbered(17, 18));
     await receives(numbered(18));
   },
@@ -212,6 +216,9 @@ await step("page and search topics", async () => {
 });
 
 await step("configure a lister, and list as a client", async () => {
+  await open("listing", { properties: "team=red", pattern: "persistent://public/default/sensor-.*" });
+  await see("This client gets 30 topics");
+  await see("Pulsar-Java");
   await register("tenant-lister");
   await open("extension", { class: "demo.TenantLister" });
   await see("not in use", region("Details"));
@@ -220,7 +227,8 @@ await step("configure a lister, and list as a client", async () => {
   await page.getByText("Choose another lister").click();
   await field("Lister class").selectOption("demo.TenantLister");
   await button("Use this lister").click();
-  await see(/lose \d+ of their \d+ topics/, dialog);
+  await see("This client gets 33 topics");
+  await see("Simulated clients keep their 33 topics, and gain 0 (1 listing compared)", dialog);
   await look("lister");
   await confirm("Switch");
   await see("Instead of weir.PropertyEquality", region("Lister in use"));
@@ -237,7 +245,7 @@ await step("configure a lister, and list as a client", async () => {
     rules: [{ property: "team", required: false }],
   });
   await button("Reset").click();
-  await see(/the listings .* topic/i, dialog);
+  await see(/clients .* topic/, dialog);
   await button("Cancel", dialog).click();
   await follow("Listing");
   await field("Role").fill("eve");
@@ -275,16 +283,32 @@ await step(
     await button("Switch", dialog).click();
     await see("The lister has changed", dialog);
     await confirm("Cancel");
+    assert.equal(await region("Lister in use").getByText("Its own configuration").count(), 0);
+    await rest("DELETE", "/weir/v1/extensions/demo.TenantLister?force=true");
+    await page.reload();
+    await page.getByText("Choose another lister").click();
+    assert.equal(await field("Lister class").inputValue(), "weir.PropertyEquality");
     await button("Return to the default").click();
     await confirm("Switch");
     await see("From the configuration file", region("Lister in use"));
+    await see("Topics are listed by", page.getByRole("status"));
+    await button("Sign out").click();
+    await signIn(setup.token);
+    await region("Lister in use").waitFor();
+    assert.equal(await page.getByRole("status").innerText(), "");
+    await rest("GET", "/admin/v2/namespaces/public/default/topics?properties=taem=red");
+    await open("");
+    await see("This server", region("Needs attention").locator("li", { hasText: "taem" }));
   },
-  /status of 412.*expect=/,
+  // Listings fail while the lister is missing.
+  /status of 412.*expect=|status of 500.*listing\/preview/,
 );
 
 await undoMistake("public/default");
 await hideField("public/default");
 await useForms("public/default");
+await resolveConflicts();
+await recover();
 
 await step("a backtrace in the log has a line for each frame", async () => {
   await rest("PUT", "/weir/v1/bindings", { topic: "panics", filters: ["demo.Misbehaving"] });
@@ -345,6 +369,9 @@ await step("open the class that a group has uploaded", async () => {
   await see(crcOf("odd"), fact("CRC"));
   await follow("Show group");
   await region("Orders@audit").waitFor();
+  await open("audit", { target: "Orders@audit" });
+  await see("demo.Swap", row("extension.register"));
+  await page.goBack();
 });
 
 await step("a group's card and the removal of its class name the binding that would take over", async () => {
@@ -357,6 +384,17 @@ await step("a group's card and the removal of its class name the binding that wo
   await bindCel({ group: "Orders@idle", "all-consumers": true }, "true");
   await follow("RocketMQ groups");
   await see("applies to every consumer of the group", region("Orders@idle"));
+});
+
+await step("a group is paused and resumed, and stays listed without filters", async () => {
+  const idle = region("Orders@idle");
+  await button("Pause", idle).click();
+  await confirm("Pause");
+  await rest("DELETE", "/weir/v1/bindings?group=Orders@idle");
+  for (const text of ["No class filter", "paused by (admin token)", /^Since /]) await see(text, idle);
+  await button("Resume", idle).click();
+  await confirm("Resume");
+  await idle.waitFor({ state: "detached" });
 });
 
 await followLinks();

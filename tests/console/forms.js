@@ -38,7 +38,7 @@ export async function useForms(namespace, suffix = "") {
   });
 
   await step(
-    "a mistake is named beside the input, which a change of tab keeps",
+    "a mistake is named beside the input, which a change of tab or class and Back keep",
     async () => {
       await field("expression").fill("key ==");
       await button("Save binding").click();
@@ -48,7 +48,19 @@ export async function useForms(namespace, suffix = "") {
       await see("No recorded changes");
       await follow("Settings");
       assert.equal(await field("expression").inputValue(), "key ==");
-      await field("expression").fill("key != 'pasted'");
+      await follow("Tables");
+      await page.goBack();
+      await field("Class").selectOption("weir.Redact");
+      await button("Run preview").click();
+      await see("enter a name under Required binding", region("Preview"));
+      await field("Class").selectOption("weir.Cel");
+      assert.equal(await field("expression").inputValue(), "key ==");
+      await button("Add filter").click();
+      await field("expression").nth(1).fill("key != 'pasted'");
+      await button("Move up").last().click();
+      await button("Save binding").click();
+      await see(/^Filter 2: weir\.Cel/, alert);
+      await button("Remove filter").last().click();
       await field("Name").fill("a/b");
       await button("Save binding").click();
       await see(/^(?!the body).*a\/b/, alert);
@@ -90,15 +102,25 @@ export async function useForms(namespace, suffix = "") {
     await button("Rewind", dialog).click();
     await see("Enter a message id", dialog);
     await field("Message id").fill(`${id} `);
-    await see("It moves only in partition 1", dialog);
+    await see("It moves in partition 1, and stays in any other", dialog);
     await confirm("Rewind");
-    await see("rewound, only in partition 1", page.getByRole("status"));
+    await see("rewound in partition 1", page.getByRole("status"));
     await receives(numbered(1, 2));
     await button("Rewind").click();
     await field("Rewind to").selectOption("earliest");
     await confirm("Rewind");
     assert.equal(await page.getByRole("status").innerText(), "Subscription depot rewound");
   });
+
+  await step(
+    "an id without a message gets its cause, and no content",
+    async () => {
+      await open("messages/why", { ...target, message: "999999999:0:1" });
+      await see("has no message 999999999:0", alert);
+      assert.equal(await region("Content").count(), 0);
+    },
+    /status of 404.*why/,
+  );
 
   await step(
     "live decisions do not wait for a misspelt name",
@@ -120,7 +142,9 @@ export async function useForms(namespace, suffix = "") {
       await publish(other, [{ payload: '{"email":"ann@x"}' }]);
       for (const to of [`${topic}-old`, other])
         await rest("PUT", "/weir/v1/bindings", { topic: to, required, filters });
-      await open("binding/history", { topic: other, required });
+      await open("binding/history");
+      await field("Required binding").fill(required);
+      await button("Show history").click();
       await see(`For the required binding ${required}.`);
       await button("Roll back", row("2 · replaced")).click();
       await see("parcels-returns", dialog.locator('[data-key="Active"]'));

@@ -1,6 +1,5 @@
 // An operator on a gateway to a real Pulsar cluster.
 
-import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { button, dialog, finish, look, open, region, row, see, step } from "./browser.js";
 import { TOPIC, dropFile, dropFromQuarantine, filterTopic } from "./tasks.js";
@@ -41,11 +40,7 @@ await step("the overview searches the gateway's subscriptions", async () => {
   await see("1–1 of 1", region("Subscriptions on this instance"));
 });
 
-await step("drop works, and release is explained", async () => {
-  await dropFromQuarantine(`persistent://${namespace}/invoices`);
-  await see("A gateway cannot release messages");
-  assert.equal(await button("Release").count(), 0);
-});
+await step("drop works", () => dropFromQuarantine(`persistent://${namespace}/invoices`));
 
 await undoMistake(namespace);
 await hideField(namespace);

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { button, confirm, dialog, field, look, open, page, region, row, see, step } from "./browser.js";
-import { bindCel, bindings, publish, subscribe } from "./weir.js";
+import { bindCel, bindings, publish, rest, subscribe } from "./weir.js";
 
 export async function hideField(namespace) {
   const topic = `persistent://${namespace}/customers`;
@@ -38,7 +38,7 @@ export async function hideField(namespace) {
     async () => {
       const other = `${topic}-compared`;
       await subscribe(other, "s");
-      await bindCel({ topic: other }, 'payload.email.indexOf("ann") == 0');
+      await bindCel({ topic: other, sees: "output" }, 'payload.email.indexOf("ann") == 0');
       await publish(other, [{ payload: '{"email":"ann@x"}' }]);
       await open("binding", { kind: "topic" });
       await field("Name").fill(other);
@@ -56,6 +56,37 @@ export async function hideField(namespace) {
       await see("Binding created");
     },
     /status of 412.*bindings\?/,
+  );
+
+  await step(
+    "a filter that reads a redacted value says which one it means",
+    async () => {
+      await open("binding", { topic, subscription: "s" });
+      await field("expression").fill("payload.email != ''");
+      await button("Save binding").click();
+      await see("whether it judges the original or the redacted value", page.getByRole("alert"));
+      assert.equal(await dialog.count(), 0);
+      await field("If a filter reads a redacted value").selectOption("output");
+      await button("Save binding").click();
+      await confirm("Save");
+      assert.equal((await stored()).find((it) => it.subscription === "s").sees, "output");
+      await rest("DELETE", `/weir/v1/bindings?topic=${topic}&subscription=s`);
+    },
+    /status of 409.*bindings/,
+  );
+
+  await step(
+    "a remedy names no command",
+    async () => {
+      await open("binding", { topic, required: "hashed" });
+      await field("Class").selectOption("weir.Redact");
+      await button("Edit as JSON").click();
+      await page.locator("textarea:visible").fill('{"fields": [{"path": "name", "action": "hash"}]}');
+      await button("Save binding").click();
+      await see("plugins.hash-key-file", page.getByRole("alert"));
+      assert.doesNotMatch(await page.getByRole("alert").innerText(), /weir try/);
+    },
+    /status of 422.*bindings/,
   );
 
   await step("a message is shown before and after, and deleting leaves the ordinary binding", async () => {

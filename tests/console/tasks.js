@@ -148,9 +148,10 @@ export async function dropFromQuarantine(topic) {
   const message = await rows.first().getByRole("button").first().textContent();
   await button("Drop", rows.last()).click();
   await confirm("Cancel");
-  await button("Drop", rows.first()).click();
+  await button("Drop", rows.first()).press("Enter");
   await confirm("Drop");
   await rows.nth(1).waitFor({ state: "detached" });
+  await page.locator("main:focus-within").waitFor();
   assert.equal(await rows.count(), 1);
   await open("messages/why", { topic, subscription: "billing", message });
   await see("dropped from the quarantine", region("billing"));

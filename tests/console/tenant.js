@@ -52,34 +52,38 @@ await step(
 
 await filterTopic(namespace, `demo.Swap@${tenant}`);
 
-await step("what belongs to others is left out or explained", async () => {
-  await follow("Overview");
-  await see("3 in total", page.getByRole("group", { name: "Accepted" }));
-  await follow("Bindings");
-  await row(namespace).waitFor();
-  assert.equal(await row("").count(), 1);
-  for (const name of ["hidden", `plans@${tenant}`])
-    await rest("PUT", `/weir/v1/tables/${name}?key=id`, Buffer.from("id,tier\n7,gold\n8,free\n"));
-  await follow("Tables");
-  await see("id, tier", row(`plans@${tenant}`));
-  assert.equal(await row("").count(), 1);
-  await look("tables");
-  await follow(`plans@${tenant}`);
-  await see("2 of 2 rows", region("First rows"));
-  await field("Key").fill("8 ");
-  await button("Look up").click();
-  await see("free", region("The row with this key"));
-  await look("rows");
-  await follow("Audit log");
-  await see(/^alice/, row("binding.set"));
-  assert.equal(await row("secret").count(), 0);
-  await follow("RocketMQ groups");
-  await see("Only superusers");
-  await follow("Extensions");
-  await follow("weir.Cel");
-  await see("only a superuser can change it");
-  await look("installed-class");
-});
+await step(
+  "what belongs to others is left out or explained",
+  async () => {
+    await follow("Overview");
+    await see("3 in total", page.getByRole("group", { name: "Accepted" }));
+    await follow("Bindings");
+    await row(namespace).waitFor();
+    assert.equal(await row("").count(), 1);
+    for (const name of ["hidden", `plans@${tenant}`])
+      await rest("PUT", `/weir/v1/tables/${name}?key=id`, Buffer.from("id,tier\n7,gold\n8,free\n"));
+    await follow("Tables");
+    await see("id, tier", row(`plans@${tenant}`));
+    assert.equal(await row("").count(), 1);
+    await look("tables");
+    await follow(`plans@${tenant}`);
+    await see("2 of 2 rows", region("First rows"));
+    await field("Key").fill("8 ");
+    await button("Look up").click();
+    await see("free", region("The row with this key"));
+    await look("rows");
+    await follow("Audit log");
+    await see(/^alice/, row("binding.set"));
+    assert.equal(await row("secret").count(), 0);
+    await follow("RocketMQ groups");
+    await see("Only superusers");
+    await follow("Extensions");
+    await follow("weir.Cel");
+    await see("only a superuser can change it");
+    await look("installed-class");
+  },
+  /status of 404.*row\?key=8\+$/,
+);
 
 await useForms(namespace, `@${tenant}`);
 await searchLists(namespace);

@@ -74,7 +74,7 @@ export async function undoMistake(namespace) {
   );
 
   await step(
-    "roll back, and rewind to the mistake",
+    "roll back without recovery, and rewind to the mistake",
     async () => {
       await publish(topic, numbered(3, 4, 5));
       await receives(numbered(5));
@@ -90,6 +90,7 @@ export async function undoMistake(namespace) {
       await button("Roll back", row("2 · replaced")).click();
       await see("change 2 and 3 later changes", dialog);
       await see(GOOD, dialog);
+      await dialog.getByLabel("Return the messages").uncheck();
       await confirm("Roll back");
       assert.equal(await expressionOf(target), GOOD);
       await see(/^retained$/, region("Rolled back"));
@@ -103,12 +104,20 @@ export async function undoMistake(namespace) {
     /status of 412.*rollback/,
   );
 
-  await step("a deleted binding is restored", async () => {
+  await step("a lookup names the histories that exist, and a deleted binding is restored", async () => {
     await follow("Settings");
     await button("Delete binding").click();
     await confirm("Delete");
     assert.equal(await expressionOf(target), undefined);
     await follow("Look up a history");
+    await field("Name").fill(`${topic}s`);
+    await button("Show history").click();
+    await see(
+      `Deleted: ${namespace}/payments, subscription "${target.subscription}"`,
+      page.getByRole("alert"),
+    );
+    await see(`all subscriptions of ${namespace}/payments`, page.getByRole("alert").getByRole("link"));
+    assert.equal(await field("Name").inputValue(), `${topic}s`);
     await field("Name").fill(topic);
     await field("Subscription").fill(target.subscription);
     await button("Show history").click();
@@ -117,25 +126,21 @@ export async function undoMistake(namespace) {
     assert.equal(await expressionOf(target), GOOD);
   });
 
-  await step(
-    "see the consumers, and rewind to the start",
-    async () => {
-      await open("topic", { topic });
-      await follow("Consumers");
-      await see(/^127\.0\.0\.1:\d+$/, row("Pulsar-CPP"));
-      assert.equal(await row("").count(), 1);
-      await look("consumers");
-      await page.goBack();
-      await button("Rewind").click();
-      await field("Time").fill("2999-01-01T00:00");
-      await button("Rewind", dialog).click();
-      await see("the time is in the future", dialog);
-      await field("Rewind to").selectOption("earliest");
-      await confirm("Rewind");
-      await receives(numbered(1, 3, 4, 5));
-    },
-    /status of 400.*rewind/,
-  );
+  await step("see the consumers, and rewind to the start", async () => {
+    await open("topic", { topic });
+    await follow("Consumers");
+    await see(/^127\.0\.0\.1:\d+$/, row("Pulsar-CPP"));
+    assert.equal(await row("").count(), 1);
+    await look("consumers");
+    await page.goBack();
+    await button("Rewind").click();
+    await field("Time").fill("2999-01-01T00:00");
+    await button("Rewind", dialog).click();
+    await see("The time is in the future. Choose an earlier one.", dialog);
+    await field("Rewind to").selectOption("earliest");
+    await confirm("Rewind");
+    await receives(numbered(1, 3, 4, 5));
+  });
 
   await step("the audit log has the changes, newest first", async () => {
     await follow("Audit log");

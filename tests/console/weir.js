@@ -70,8 +70,8 @@ export async function publish(topic, messages) {
 }
 
 /** Subscribes, and returns a function that checks which messages arrive next. */
-export async function subscribe(topic, subscription) {
-  const consumer = python("consume", setup.pulsar, topic, subscription);
+export async function subscribe(topic, subscription, ...options) {
+  const consumer = python("consume", setup.pulsar, topic, subscription, ...options);
   await consumer.line();
   return async (messages) => {
     for (const { payload } of messages) assert.equal(JSON.parse(await consumer.line()).payload, payload);

@@ -27,6 +27,7 @@ function open(session) {
   function signIn(options) {
     lifetime.abort();
     token.clear();
+    toasts.replaceChildren();
     const cancel = session.authentication === "on" ? undefined : () => start();
     fill(document.body, signInView(open, { ...options, cancel }));
   }

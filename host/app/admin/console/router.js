@@ -1,7 +1,7 @@
 // Maps addresses to views, and moves the focus when the view changes.
 
 import { fill } from "./lib/dom.js";
-import { forgetForm, navigateDraft } from "./lib/draft.js";
+import { forgetForms, navigateDraft } from "./lib/draft.js";
 import { currentRoute, href } from "./lib/links.js";
 import { empty, failure, heading, link } from "./ui/content.js";
 import { loading } from "./ui/live.js";
@@ -78,7 +78,7 @@ export function route(main, session, lifetime, rates) {
   }
 
   lifetime.addEventListener("abort", () => visit.abort());
-  lifetime.addEventListener("abort", forgetForm);
+  lifetime.addEventListener("abort", forgetForms);
   addEventListener("hashchange", show, { signal: lifetime });
   void show();
 }

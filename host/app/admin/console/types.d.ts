@@ -65,6 +65,7 @@ interface Counts {
 
 interface Attention extends Record<"topic" | "subscription" | "group" | "class" | "path", string | null> {
   kind: string;
+  code: string | null;
   reason: string;
   at: number | null;
   instance: string | null;
@@ -225,10 +226,20 @@ interface BindingChange {
   restores?: number;
 }
 
+interface Rewind extends Record<"topic" | "subscription" | "position", string> {
+  missing: string[];
+  busy: boolean;
+  rewound: boolean;
+  returning: number | null;
+  doubtful: number;
+  doubt: string | null;
+  problem: string | null;
+}
+
 interface Rollback {
   since?: number;
   commands: string[];
-  rewinds: { topic: string; subscription: string; position: string; missing: string[]; busy: boolean }[];
+  rewinds: Rewind[];
   resets: { topic: string; group: string; to: number; command: string }[];
   unconfirmed: string | null;
   "may-reveal": boolean;
@@ -298,6 +309,7 @@ interface Group {
   group: string;
   backlog: number | null;
   "displaced-classes": string[];
+  attention: Attention[];
   paused: string | null;
   "paused-code": string | null;
   chain: Chain | null;
@@ -375,6 +387,7 @@ interface TableRead {
 interface LookupTable {
   name: string;
   active: { sha256: string; rows: number; columns: string[] };
+  previous: { sha256: string; rows: number }[];
   "renewed-at": number;
   "max-age": number | null;
   problem: string | null;

@@ -8,11 +8,15 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use weir_tests::pulsar_cluster::{PulsarCluster, TOKEN_KEY, sign};
 use weir_tests::security::{SUPERUSER, Secrets};
-use weir_tests::weir::Home;
+use weir_tests::weir::{Home, Weir};
 use weir_tests::{python, require, target, workspace};
 
 /// A browser keeps several processors busy, so only one runs at a time.
 static BROWSER: Mutex<()> = Mutex::new(());
+
+fn start(home: Home) -> Weir {
+    home.set("broker.withhold-initial-backoff=10ms").set("broker.quarantine-after=2").start()
+}
 
 fn run(scenario: &str, home: Home, setup: Value) {
     run_with_input(scenario, home, setup, Stdio::null());
@@ -21,7 +25,7 @@ fn run(scenario: &str, home: Home, setup: Value) {
 fn run_with_input(scenario: &str, home: Home, mut setup: Value, input: Stdio) {
     let python = python::interpreter();
     let _turn = BROWSER.lock();
-    let weir = home.set("broker.withhold-initial-backoff=10ms").set("broker.quarantine-after=2").start();
+    let weir = start(home);
     setup["admin"] = json!(format!("http://{}", weir.admin));
     setup["pulsar"] = json!(weir.service_url());
     setup["rocketmq"] = json!(weir.rocketmq);
@@ -69,6 +73,24 @@ fn a_superuser_and_a_read_only_role_sign_in_through_an_issuer() {
 #[test]
 fn an_operator_runs_a_gateway() {
     run_gateway(Links::Skip);
+}
+
+#[test]
+fn an_operator_recovers_on_one_gateway_while_a_consumer_uses_another() {
+    let (cluster, state) = (PulsarCluster::shared(), tempfile::tempdir().unwrap());
+    let [own, other] =
+        [(); 2].map(|()| cluster.gateway().set(&format!("gateway.state={}", state.path().display())));
+    let (namespace, python) = (cluster.create_namespace("gateways"), python::interpreter());
+    let _turn = BROWSER.lock();
+    let (own, other) = (start(own), start(other));
+    let setup = json!({
+        "admin": format!("http://{}", own.admin),
+        "pulsar": other.service_url(),
+        "other": crate::extensions::instances::name(&other),
+        "namespace": namespace,
+        "python": python,
+    });
+    browse("gateways", &setup, Stdio::null());
 }
 
 /// Whether a scenario ends by following every link of every view.

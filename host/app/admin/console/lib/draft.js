@@ -1,4 +1,4 @@
-// Unsaved input. It outlasts a change of tab, and an expired token, although signing in again replaces the page.
+// Unsaved input. It outlasts a change of tab, a link and Back, and an expired token, although signing in again replaces the page.
 
 import { events } from "./api.js";
 import { fullTopic } from "./format.js";
@@ -19,7 +19,8 @@ export function keepDraft(page, form, read, isEdited) {
   form.addEventListener("input", () => (isEdited = true));
   const store = () => {
     try {
-      if (isEdited)
+      // Of several edited forms, the one on the screen takes precedence.
+      if (isEdited && (form.isConnected || !sessionStorage.getItem(DRAFT_KEY)))
         sessionStorage.setItem(DRAFT_KEY, JSON.stringify({ owner: ownerOf(page), value: read() }));
     } catch {
       // Invalid input has no value from which the form could be built again.
@@ -53,36 +54,65 @@ const subjectOf = ({ path, params }) =>
 /** @param {Route} route */
 const tabOf = ({ path, params }) => `${path} ${params.tab}`;
 
-/** The form of one tab, for as long as the user stays with its subject.
- * @type {{ page: Page, form: HTMLElement, isEdited: boolean, isAway: boolean, visit: AbortController } | undefined} */
-let kept;
+/** @param {Route} route */
+const placeOf = (route) => `${subjectOf(route)} ${tabOf(route)}`;
 
-/** Drops the kept form, unless the user has edited it and only changes tabs. Call it before a view is shown. */
+/** @typedef {object} Kept
+ * @property {Page} page
+ * @property {HTMLElement} form
+ * @property {AbortController} visit
+ * @property {number} mark The state of the history entries at which it was shown.
+ * @property {boolean} isEdited
+ * @property {"own tab" | "other tab" | "elsewhere"} distance How far the user has gone since it was shown. */
+
+/** The forms that are shown or have unsaved input, by place.
+ * @type {Map<string, Kept>} */
+const kept = new Map();
+
+/** @param {string} place */
+function forget(place) {
+  kept.get(place)?.visit.abort();
+  kept.delete(place);
+}
+
+/** Drops each form that is unedited, or that the user opens anew: by a link from elsewhere, or by loading its view
+ * again. Call it before a view is shown. */
 export function navigateDraft() {
-  if (!kept) return;
   const route = currentRoute();
-  const isOwnTab = tabOf(route) === tabOf(kept.page);
-  if (kept.isEdited && subjectOf(route) === subjectOf(kept.page) && (kept.isAway || !isOwnTab)) {
-    kept.isAway = !isOwnTab;
-  } else {
-    forgetForm();
+  for (const [place, it] of kept) {
+    const isResumed =
+      it.distance === "other tab" || (it.distance === "elsewhere" && history.state === it.mark);
+    if (!it.isEdited || (place === placeOf(route) && !isResumed)) forget(place);
+    else if (subjectOf(route) !== subjectOf(it.page)) it.distance = "elsewhere";
+    else if (it.distance === "own tab") it.distance = "other tab";
   }
 }
 
-export function forgetForm() {
-  kept?.visit.abort();
-  kept = undefined;
-}
+/** Drops the form of a view, whose input is saved or obsolete.
+ * @param {Page} page */
+export const forgetForm = (page) => forget(placeOf(page));
+
+export const forgetForms = () => [...kept.keys()].forEach(forget);
 
 /** Returns the form that the user has left in this tab, or else builds one. Its page lasts as long as it is kept.
  * @param {Page} page
  * @param {(page: Page) => HTMLElement} build */
 export function keptForm(page, build) {
   if (page.signal.aborted) return null;
-  if (kept) return kept.form;
-  const visit = new AbortController();
-  const own = { page, form: build({ ...page, signal: visit.signal }), isEdited: false, isAway: false, visit };
-  own.form.addEventListener("input", () => (own.isEdited = true));
-  kept = own;
+  const own = kept.get(placeOf(page)) ?? newForm(page, build);
+  own.distance = "own tab";
+  kept.set(placeOf(page), own);
+  history.replaceState(own.mark, "");
   return own.form;
+}
+
+/** @param {Page} page
+ * @param {(page: Page) => HTMLElement} build */
+function newForm(page, build) {
+  const visit = new AbortController();
+  const form = build({ ...page, signal: visit.signal });
+  /** @type {Kept} */
+  const own = { page, form, visit, mark: Math.random(), isEdited: false, distance: "own tab" };
+  form.addEventListener("input", () => (own.isEdited = true));
+  return own;
 }

@@ -23,3 +23,15 @@ export const plain = (value) => (typeof value === "string" ? value : (JSON.strin
  * @returns {value is Record<string, unknown>} */
 export const isObject = (value) =>
   typeof value === "object" && value !== null && !Array.isArray(value) && !JSON.isRawJSON(value);
+
+/** Compares two values as JSON, whatever the order of their keys.
+ * @param {unknown} a
+ * @param {unknown} b */
+export function isSameJson(a, b) {
+  /** @type {(key: string, value: unknown) => unknown} */
+  const sort = (_key, value) =>
+    isObject(value)
+      ? Object.fromEntries(Object.entries(value).sort(([one], [other]) => (one < other ? -1 : 1)))
+      : value;
+  return JSON.stringify(a, sort) === JSON.stringify(b, sort);
+}

@@ -7,7 +7,8 @@ import { href, targetOf } from "../lib/links.js";
 import { isViewer } from "../lib/session.js";
 import { attentionText } from "./attention.js";
 import { drawing, legend } from "./charts.js";
-import { badge, card, link, notice, remedy, padded } from "./content.js";
+import { badge, card, link, notice, padded } from "./content.js";
+import { pauseButton, pauseNotices } from "./pause.js";
 
 /** @param {{ "all-consumers"?: boolean }} binding */
 export const groupRule = (binding) =>
@@ -130,14 +131,15 @@ export function describeTarget({ topic, pattern, group, subscription, required }
  * @param {Session} session
  * @param {string} title
  * @param {Subscription | Group} consumer
- * @param {{ target: Target, badges?: Child, links: Child, displaced?: Child, attention?: Attention[] }} parts
+ * @param {{ target: Target, badges?: Child, links: Child, displaced?: Child }} parts
  *   `displaced` describes a binding of the target that is not in the chain. */
-export function chainCard(session, title, { backlog, paused, "paused-code": pausedCode, chain }, parts) {
-  const { target, badges, links, displaced, attention = [] } = parts;
+export function chainCard(session, title, consumer, { target, badges, links, displaced }) {
+  const { backlog, paused, chain, attention } = consumer;
+  const keepsBacklog = !target.topic?.startsWith("non-persistent:");
   const binding = chain?.binding;
   const isShared = binding && !binding.group && (binding.pattern || !binding.subscription);
   const note = chain
-    ? `${plural(chain.steps.length, "filter")} · on failure: ${chain["on-failure"]}${isShared ? ` · bound to ${describeTarget(binding)}` : ""}`
+    ? `${plural(chain.steps.length, "filter")} · on failure: ${chain["on-failure"]}${isShared ? ` · bound to ${describeTarget(binding)}` : ""}${session.mode === "gateway" ? " · counts of this instance only" : ""}`
     : target.group
       ? "No class filter."
       : "No filters. Consumers get every message.";
@@ -152,8 +154,12 @@ export function chainCard(session, title, { backlog, paused, "paused-code": paus
     ],
     (paused || chain || attention.length > 0) &&
       padded(
-        paused && notice("warn", paused, remedy(pausedCode)),
-        attention.map((item) => item.kind !== "paused" && notice("warn", attentionText(item))),
+        pauseNotices(consumer),
+        attention.map(
+          (item) =>
+            item.kind !== "paused" &&
+            notice(item.kind === "recovering" ? "plain" : "warn", attentionText(item)),
+        ),
         displaced,
         binding?.group && !chain?.messages && notice("plain", groupRule(binding)),
         chain && chainDiagram(chain, chain.steps),
@@ -166,6 +172,7 @@ export function chainCard(session, title, { backlog, paused, "paused-code": paus
         "div",
         "row",
         links,
+        !session["read-only"] && keepsBacklog && pauseButton(target, consumer),
         isShared &&
           !isViewer(session) &&
           link("Bind a filter", href("binding", targetOf(target)), "button small"),

@@ -130,7 +130,6 @@ const REMEDIES = {
   "needs-permission": "Sign in with another role, or ask the tenant's admin for a grant.",
   "needs-superuser": "Sign in as a superuser.",
   "missing-class": "The Extensions page lists the classes, and takes uploads.",
-  "failing-filter": "The filter's page has its log, and can roll it back.",
 };
 
 /** @param {string | null | undefined} errorCode */

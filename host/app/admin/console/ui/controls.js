@@ -110,7 +110,7 @@ export function actionForm(action, fields, ...buttons) {
  * @param {import("../lib/dom.js").Attributes} [attributes] */
 export const param = (page, name, attributes) => input({ name, value: page.params[name], ...attributes });
 
-/** A form whose named fields become the parameters of the view. All but `payload` are names.
+/** A form whose named fields become the parameters of the view. All but those with `data-exact` are names.
  * @param {Page} page
  * @param {string} label
  * @param {Child[]} fields */
@@ -120,7 +120,9 @@ export function queryForm(page, label, ...fields) {
     event.preventDefault();
     const entries = [...new FormData(form)].map(([name, value]) => [
       name,
-      name === "payload" ? value : typedName(String(value), page.params[name]),
+      form.querySelector(`[name="${name}"][data-exact]`)
+        ? value
+        : typedName(String(value), page.params[name]),
     ]);
     go(href(page.path, Object.fromEntries(entries)));
   };

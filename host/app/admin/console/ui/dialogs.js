@@ -40,7 +40,12 @@ export function dialog(title, ...content) {
   // A double click asks twice if the dialog waits for a request.
   for (const open of document.querySelectorAll("dialog")) if (open.ariaLabel === title) open.close();
   const node = h("dialog", { "aria-label": title });
-  node.onclose = () => node.remove();
+  node.onclose = () => {
+    node.remove();
+    // The button that opened it may have gone.
+    if (document.activeElement === document.body)
+      document.querySelector("main")?.focus({ preventScroll: true });
+  };
   node.append(
     h(
       "header",

@@ -20,7 +20,7 @@ export const loading = () => h("div", { class: "loading", role: "progressbar", "
  * @param {Child[]} children */
 export function updating({ signal }, { load, show, interval = REFRESH_MS }, ...children) {
   const error = h("div", "", loading());
-  const content = h("div", { class: "stack", hidden: true }, children);
+  const content = h("div", { class: "stack", hidden: true, tabindex: -1 }, children);
   let latest = 0;
 
   async function refresh() {
@@ -31,7 +31,10 @@ export function updating({ signal }, { load, show, interval = REFRESH_MS }, ...c
     content.classList.toggle("stale", result.status === "rejected");
     if (result.status === "rejected") return;
     content.hidden = false;
+    const hadFocus = content.contains(document.activeElement);
     show(result.value, content);
+    // The focused row may have gone.
+    if (hadFocus && document.activeElement === document.body) content.focus({ preventScroll: true });
   }
 
   events.addEventListener("changed", refresh, { signal });

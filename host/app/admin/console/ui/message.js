@@ -69,7 +69,7 @@ export const canRead = ({ session }, { id }) => !session["read-only"] && /^\d+:\
 export async function storedContent({ topic, id }, signal) {
   try {
     const [message] = (await get("messages", { topic, message: id }, signal)).messages;
-    return message ? messageContent(message) : notice("plain", "The message is no longer stored.");
+    return message ? messageContent(message) : notice("plain", "The topic stores no such message.");
   } catch (error) {
     return failure(error);
   }

@@ -1,27 +1,60 @@
-// The rewinds that bring back what an undone change has rejected.
+// The recovery of what an undone change has rejected: the choice before a rollback, and the result after it.
 
 import { fill, h } from "../lib/dom.js";
-import { shortTopic, time } from "../lib/format.js";
+import { count, plural, shortTopic, time } from "../lib/format.js";
 import { remember } from "../lib/links.js";
 import { badge, card, failure, notice, padded } from "./content.js";
-import { button } from "./controls.js";
+import { button, checkbox } from "./controls.js";
 import { localList, table } from "./lists.js";
 import { loading } from "./live.js";
 import { rewind } from "./rewind.js";
 
-/** @param {Rollback["rewinds"][0]} subscription */
-function retention({ position, missing, busy }) {
-  const advice = busy ? ["Stop its consumers first, or they can undo the rewind."] : [];
-  const parts = [...missing, ...advice].map((text) => h("small", "", text));
-  if (!position) return [badge("not retained", "bad"), parts];
-  if (position === "earliest") return [badge("start unknown", "warn"), parts];
-  return [missing.length ? badge("may be incomplete", "warn") : badge("retained", "good"), parts];
+/** Returns the choice of `recover` for the dialog of a rollback.
+ * @param {boolean} hasVerdicts False for a lister, which rejects no messages. */
+export function recoveryChoice(hasVerdicts = true) {
+  const box = checkbox("Return the messages that Pulsar subscriptions have missed", hasVerdicts);
+  const hint = "Their consumers reconnect. If you decide later, a rewind also repeats the accepted messages.";
+  return { node: hasVerdicts && h("div", "", box.node, h("small", "", hint)), read: box.read };
 }
+
+/** Whether consumers may undo what weir has done, or it has done nothing.
+ * @param {Rewind} row */
+const isOpen = ({ rewound, busy, problem }) => !rewound || busy || problem !== null;
+
+/** @param {Rewind} row */
+function stateOf(row) {
+  const { position, missing, rewound, returning, problem } = row;
+  if (!position) return badge("not retained", "bad");
+  if (position === "earliest") return badge("start unknown", "warn");
+  if (!rewound && problem) return badge("not returned", "bad");
+  if (!rewound) return missing.length ? badge("may be incomplete", "warn") : badge("retained", "good");
+  const text =
+    returning === null
+      ? "gets all since the mistake again"
+      : returning
+        ? `gets ${plural(returning, "message")} back`
+        : "has missed none";
+  return isOpen(row) || missing.length
+    ? badge(`${text}, but may be incomplete`, "warn")
+    : badge(text, "good");
+}
+
+/** @param {Rewind} row */
+const notesOf = ({ missing, rewound, busy, doubt, doubtful, problem }) =>
+  [
+    doubt && (doubtful ? `It may have had ${count(doubtful)} of them already: ${doubt}` : doubt),
+    problem,
+    ...missing,
+    busy &&
+      (rewound
+        ? "Acknowledgements of its consumers can undo this. Stop them, and rewind."
+        : "Stop its consumers first, or they can undo the rewind."),
+  ].map((text) => text && h("small", "", text));
 
 /** @param {Page} page
  * @param {Rollback} rollback */
 function rewindList(page, { rewinds }) {
-  const identify = (/** @type {Rollback["rewinds"][0]} */ row) => `${row.topic} ${row.subscription}`;
+  const identify = (/** @type {Rewind} */ row) => `${row.topic} ${row.subscription}`;
   // A search in the result of an earlier rollback must not hide subscriptions of this one.
   remember(page, { search: "", page: "" });
   const list = localList(page, {
@@ -32,17 +65,28 @@ function rewindList(page, { rewinds }) {
       table(rows, identify, [
         ["Subscription", (row) => row.subscription],
         ["Topic", (row) => shortTopic(row.topic)],
-        ["Messages", (row) => retention(row)],
+        ["Messages", (row) => [stateOf(row), notesOf(row)]],
         [
           "Action",
           (row) =>
-            row.position ? button("Rewind", () => rewind(row, row.position), { style: "small" }) : "–",
+            row.position && isOpen(row)
+              ? button("Rewind", () => rewind(row, row.position), { style: "small" })
+              : "–",
           "fit",
         ],
       ]),
   });
   list.show(rewinds);
   return list;
+}
+
+/** @param {Rollback} rollback */
+function summaryOf({ since, rewinds }) {
+  const rejected = `Messages that were rejected ${since ? `since ${time(since)}` : "meanwhile"}`;
+  if (!rewinds.length) return `${rejected} stay acknowledged. There is no Pulsar subscription to rewind.`;
+  return rewinds.some(isOpen)
+    ? `${rejected} stay acknowledged unless they are returned. A rewind also repeats the accepted ones.`
+    : `${rejected} return as the list shows.`;
 }
 
 /** @param {Page} page
@@ -52,17 +96,14 @@ const rollbackCard = (page, rollback) =>
     "Rolled back",
     null,
     padded(
-      h(
-        "p",
-        "",
-        `Messages that were rejected ${rollback.since ? `since ${time(rollback.since)}` : "meanwhile"} stay acknowledged. `,
-        rollback.rewinds.length
-          ? "Rewind a subscription to evaluate them again."
-          : "There is no Pulsar subscription to rewind.",
-      ),
+      h("p", "", summaryOf(rollback)),
       rollback["may-reveal"] &&
-        notice("warn", "A required binding is affected, so a rewind could reveal hidden data."),
-      rollback.unconfirmed && notice("warn", "Do not rewind until every instance has the rollback."),
+        notice(
+          "warn",
+          "Nothing was returned. A required binding is affected, so a rewind could reveal hidden data.",
+        ),
+      rollback.unconfirmed &&
+        notice("warn", "Nothing was returned. Do not rewind until every instance has the rollback."),
       rollback.warnings.map((warning) => notice("warn", warning)),
       [...rollback.commands, ...rollback.resets.map((reset) => reset.command)].map((command) =>
         h("code", "command", command),

@@ -27,7 +27,7 @@ export function rewind({ topic, subscription }, proposed) {
     timeField.hidden = time.disabled = kind.value !== "time";
     idField.hidden = id.disabled = kind.value !== "message";
     force.node.hidden = kind.value === "earliest";
-    fill(extent, partitions() && notice("plain", `It moves only in ${partitions()}.`));
+    fill(extent, partitions() && notice("plain", `It moves in ${partitions()}, and stays in any other.`));
   }
 
   /** A message id moves only its own partition. */
@@ -38,7 +38,11 @@ export function rewind({ topic, subscription }, proposed) {
   }
 
   function position() {
-    if (kind.value === "time") return String(Math.max(0, new Date(time.value).getTime()));
+    if (kind.value === "time") {
+      const millis = new Date(time.value).getTime();
+      if (millis > Date.now()) throw new Error("The time is in the future. Choose an earlier one.");
+      return String(Math.max(0, millis));
+    }
     if (kind.value === "earliest") return kind.value;
     // The same parameter also accepts `latest` and times.
     if (!id.value.includes(":"))
@@ -64,6 +68,6 @@ export function rewind({ topic, subscription }, proposed) {
       position: position(),
       force: force.read(),
     });
-    return `Subscription ${subscription} rewound${partitions() && `, only in ${partitions()}`}`;
+    return `Subscription ${subscription} rewound${partitions() && ` in ${partitions()}`}`;
   });
 }

@@ -1,8 +1,8 @@
 // The editor of a binding, with a preview on recent messages.
 
-import { call, get, isInvalid, isStale, sendJson } from "../lib/api.js";
+import { ApiError, call, get, isInvalid, isStale, sendJson } from "../lib/api.js";
 import { fill, h } from "../lib/dom.js";
-import { keepDraft, keptForm, takeDraft } from "../lib/draft.js";
+import { forgetForm, keepDraft, keptForm, takeDraft } from "../lib/draft.js";
 import { count, plural } from "../lib/format.js";
 import { go, href, targetOf } from "../lib/links.js";
 import { isViewer, lacksToken } from "../lib/session.js";
@@ -15,6 +15,7 @@ import { loading } from "../ui/live.js";
 import { conflictGuard } from "./binding/conflict.js";
 import { filtersEditor } from "./binding/filters.js";
 import { historyView } from "./binding/history.js";
+import { checkTransforms, locate } from "./binding/mistakes.js";
 import {
   addressedTarget,
   bindingSummary,
@@ -51,10 +52,10 @@ async function preview(binding) {
   /** @type {Preview} */
   const result = await sendJson("POST", "bindings/preview", binding);
   const steps = result.filters.map((step, index) => ({ ...binding.filters[index], ...step }));
-  const failures = steps.flatMap((step) =>
+  const failures = steps.flatMap((step, index) =>
     step.failures.map(
       ({ messages, id, reason }) =>
-        `${step.class} fails on ${plural(messages, "message")}, such as ${id}: ${reason}`,
+        `${steps.length > 1 ? `Filter ${index + 1}: ` : ""}${step.class} fails on ${plural(messages, "message")}, such as ${id}: ${reason}`,
     ),
   );
   // A required binding can also break the filters of other bindings.
@@ -98,7 +99,10 @@ function previewCard(read) {
     const turn = ++latest;
     fill(body, loading());
     try {
-      const { diagram, findings } = await preview(read());
+      const binding = read();
+      const { diagram, findings } = await preview(binding).catch(async (error) => {
+        throw await locate(binding, error);
+      });
       if (turn === latest) fill(body, diagram, findings);
     } catch (error) {
       if (turn === latest) fill(body, failure(error));
@@ -119,17 +123,21 @@ function announce({ outcome, overrides }) {
   return names.length ? { lasting: `${text}. It overrides ${names.join("; ")}.` } : text;
 }
 
-/** Sends a change that weir makes only if the user has seen the active binding. Returns null after a conflict.
- * @template T
+/** Sends a change that weir makes only if the user has seen the active binding, and returns its announcement. Returns
+ * null after a conflict.
  * @param {Guard} guard
- * @param {Target} target
- * @param {(expect: string) => Promise<T>} send */
-async function guarded(guard, target, send) {
+ * @param {import("./binding/conflict.js").Change} change
+ * @param {(expect: string, isMade: boolean) => Promise<import("../ui/dialogs.js").Announcement>} send */
+async function guarded(guard, change, send) {
+  const expected = () => revisionOf(guard.seenAt(change.target));
   try {
-    return await send(revisionOf(guard.seenAt(target)));
+    return await send(expected(), false);
   } catch (error) {
-    if (!isStale(error) || (await guard.check(target))) throw error;
-    return null;
+    // weir answers the deletion of a missing binding with 404.
+    const isGone = !change.wanted && error instanceof ApiError && error.status === 404;
+    const outcome = isStale(error) || isGone ? await guard.check(change) : "seen";
+    if (outcome === "seen") throw error;
+    return outcome === "made" ? send(expected(), true) : null;
   }
 }
 
@@ -137,15 +145,21 @@ async function guarded(guard, target, send) {
  * @param {Guard} guard
  * @param {Binding} binding */
 async function save(page, guard, binding) {
-  if (!(await guard.check(binding))) return;
+  const change = {
+    target: binding,
+    wanted: binding,
+    retry: () => guard.node.closest("form")?.requestSubmit(),
+  };
+  if ((await guard.check(change)) === "conflict") return;
   const { findings } = await preview(binding).catch(async (error) => {
     // A binding can be valid although its messages cannot be read, which this request tells apart.
-    await sendJson("POST", "bindings/check", binding).catch((cause) => {
-      if (isInvalid(cause)) throw cause;
+    await sendJson("POST", "bindings/check", binding).catch(async (cause) => {
+      if (isInvalid(cause) || (cause instanceof ApiError && cause.code === "conflict"))
+        throw await locate(binding, cause);
     });
     return { findings: noPreview(error) };
   });
-  if (page.signal.aborted) return;
+  if (!guard.node.isConnected) return;
   const [anyway, replaced] = [override(), guard.seenAt(binding)];
   const body = [
     h(
@@ -160,22 +174,25 @@ async function save(page, guard, binding) {
   ];
   const title = replaced ? "Replace the existing binding?" : "Save this binding?";
   confirm({ title, body, label: "Save", style: "primary" }, () =>
-    guarded(guard, binding, async (expect) => {
+    guarded(guard, change, async (expect, isMade) => {
       const saved = await anyway.send((force) =>
         sendJson("POST", "bindings", binding, { expect, force, "allow-rejects": force }),
       );
       const { topic, from } = page.params;
+      forgetForm(page);
       go(
         topic && topic === binding.topic && from !== "bindings" ? href("topic", { topic }) : href("bindings"),
       );
-      return announce(saved);
+      return isMade ? "The binding was already saved" : announce(saved);
     }),
   );
 }
 
-/** @param {Guard} guard
+/** @param {Page} page
+ * @param {Guard} guard
  * @param {Binding} binding */
-function remove(guard, binding) {
+function remove(page, guard, binding) {
+  const change = { target: binding, retry: () => remove(page, guard, guard.base() ?? binding) };
   const effect = binding.required
     ? "Every role can then read what it has hidden, also in stored messages."
     : "Unless another binding matches, consumers get every message.";
@@ -183,12 +200,14 @@ function remove(guard, binding) {
   const anyway = override();
   const body = [h("p", "", text), changePreview({ remove: [targetOf(binding)] }), anyway.node];
   confirm({ title: "Delete this binding?", body, label: "Delete" }, () =>
-    guarded(guard, binding, async (expect) => {
-      await anyway.send((isAllowed) =>
-        call("DELETE", "bindings", { ...targetOf(binding), expect, "allow-rejects": isAllowed }),
-      );
+    guarded(guard, change, async (expect, isMade) => {
+      if (!isMade)
+        await anyway.send((isAllowed) =>
+          call("DELETE", "bindings", { ...targetOf(binding), expect, "allow-rejects": isAllowed }),
+        );
+      forgetForm(page);
       go(href("bindings"));
-      return "Binding deleted";
+      return isMade ? "The binding was already deleted" : "Binding deleted";
     }),
   );
 }
@@ -201,7 +220,10 @@ function editor(page, existing, extensions) {
   const draft = takeDraft(page);
   const initial = draft?.binding ?? existing;
   const guard = conflictGuard(page, draft ? draft.base : existing);
-  const target = targetEditor(initial ?? { ...page.params, "all-consumers": true }, !!existing);
+  const target = targetEditor(
+    initial ?? { ...page.params, "all-consumers": true },
+    existing ? "existing" : "new",
+  );
   const filters = filtersEditor(extensions, initial?.filters);
   const policy = select(POLICIES, { value: initial?.["on-failure"] });
   const sees = select(VALUES, { value: initial?.sees });
@@ -215,10 +237,16 @@ function editor(page, existing, extensions) {
     return { ...target.read(), filters: filters.read(), "on-failure": policy.value, sees: chosen };
   }
 
+  function readChecked() {
+    const binding = read();
+    checkTransforms(binding, extensions);
+    return binding;
+  }
+
   const isFixed = existing?.origin === "file";
-  const trial = previewCard(read);
+  const trial = previewCard(readChecked);
   const form = actionForm(
-    () => save(page, guard, read()),
+    () => save(page, guard, readChecked()),
     [
       isFixed &&
         notice(
@@ -236,7 +264,7 @@ function editor(page, existing, extensions) {
       guard.node,
     ],
     !isFixed && [
-      existing && button("Delete binding", () => remove(guard, existing), { style: "danger" }),
+      existing && button("Delete binding", () => remove(page, guard, existing), { style: "danger" }),
       submit("Save binding"),
     ],
   );

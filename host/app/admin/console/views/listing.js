@@ -25,23 +25,39 @@ import { listerCard } from "./listing/lister.js";
 
 const MAX_TOPICS = 10_000;
 
+/** The oldest stock client that sends properties with a pattern. */
+const JAVA = "Pulsar-Java-v4.2.0";
+
+/** @param {string} name */
+const baseTopic = (name) => name.replace(/-partition-\d+$/, "");
+
+/** Counts a partitioned topic once, as the previews of a change do, unless the list is cut.
+ * @param {Listing} listing */
+function describeSize({ topics, total }) {
+  if (total > topics.length) return `${count(total)} topics and partitions`;
+  const bases = new Set(topics.map(baseTopic)).size;
+  return `${plural(bases, "topic")}${bases < total ? `, under ${count(total)} names with their partitions` : ""}`;
+}
+
 /** @param {Page} page
  * @param {string} namespace */
 async function result(page, namespace) {
   const { role, properties, pattern } = page.params;
+  const version = page.params.client ?? (pattern && properties && JAVA);
   const path = namespace.split("/", 2).map(encodeURIComponent).join("/");
   const listing = await get(
     `listing/preview/${path}`,
-    { role, properties, pattern, limit: MAX_TOPICS },
+    { role, properties, pattern, "client-version": version, limit: MAX_TOPICS },
     page.signal,
   );
   return [
     listing.warnings.map((warning) => notice("warn", warning)),
     card(
-      `This client gets ${plural(listing.total, "topic")}`,
+      `This client gets ${describeSize(listing)}`,
       null,
       padded(
         facts({
+          Client: version,
           [`${listing.lister} received`]: chips(listing.properties),
         }),
       ),
@@ -64,9 +80,7 @@ async function result(page, namespace) {
           ".",
         ),
       render: (rows) =>
-        table(rows, String, [
-          ["Topic", (topic) => link(topic, href("topic", { topic: topic.replace(/-partition-\d+$/, "") }))],
-        ]),
+        table(rows, String, [["Topic", (topic) => link(topic, href("topic", { topic: baseTopic(topic) }))]]),
     }),
   ];
 }
@@ -99,6 +113,7 @@ export async function listingView(page) {
       field("Role", param(page, "role", { placeholder: "None" })),
       field("Properties", param(page, "properties", { placeholder: "name=value,…" })),
       field("Pattern", param(page, "pattern", { placeholder: "All topics" })),
+      field("Client version", param(page, "client", { placeholder: "Inferred" })),
     ),
     body,
   ];

@@ -20,6 +20,8 @@ const KINDS = {
   "absent-name": ["Name not found", "warn"],
   "refused-role": ["Refused role", "warn"],
   "refused-consumer": ["Refused consumer", "warn"],
+  "waiting-retries": ["Waiting retries", "warn"],
+  recovering: ["Recovering", "info"],
   quarantine: ["Quarantine", "warn"],
   warning: ["Warning", "warn"],
   skipped: ["Skipped", "warn"],
@@ -32,11 +34,11 @@ const BUSIEST = 6;
 const GATEWAY_REFRESH_MS = 30_000;
 
 /** @param {Attention} item */
-function subject({ kind, topic, subscription, group, class: name, path, table: lookup }) {
+function subject({ kind, topic, subscription, group, class: name, path, table: lookup, instance }) {
   if (lookup && !topic && !group) return link(lookup, href("tables", { search: lookup }));
   if (path) return code(path);
   if (group) return link(group, href("groups", { search: group }));
-  if (!topic && !name) return h("span", "", "Other instances");
+  if (!topic && !name) return h("span", "", instance ?? "This server");
   if (!topic)
     return link(
       name,

@@ -14,11 +14,10 @@ import { rewind } from "../ui/rewind.js";
  * @param {string} topic
  * @param {Subscription} subscription */
 function subscriptionCard(session, topic, subscription) {
-  const { name, type, consumers, quarantined, chain, role, attention } = subscription;
+  const { name, type, consumers, quarantined, chain, role } = subscription;
   const target = { topic, subscription: name };
   return chainCard(session, name, subscription, {
     target,
-    attention,
     badges: [
       role && badge(`role: ${role}`),
       !!quarantined && badge(`${count(quarantined)} quarantined`, "warn"),

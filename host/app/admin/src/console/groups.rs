@@ -49,7 +49,7 @@ struct GroupRow {
     group: String,
     /// Null on a gateway, and until the group commits an offset.
     backlog: Option<u64>,
-    /// The reason why the chain cannot evaluate messages.
+    /// The reason why delivery is paused.
     paused: Option<String>,
     /// The kind of that reason.
     #[serde(rename = "paused-code")]
@@ -58,6 +58,8 @@ struct GroupRow {
     /// The classes of the group's binding, if the consumers' own class takes its place.
     #[serde(rename = "displaced-classes")]
     displaced_classes: Vec<String>,
+    /// Its pauses, on any instance.
+    attention: Vec<Attention>,
 }
 
 async fn list(
@@ -67,10 +69,10 @@ async fn list(
 ) -> ApiResult<Json<GroupPage>> {
     let page = Page::new(search, offset, limit)?;
     let is_pause = |item: &Attention| item.kind == AttentionKind::Paused && item.group.is_some();
-    let pauses = attention::find(&access, is_pause).await?.1;
-    let pauses = BTreeMap::from_iter(
-        pauses.iter().filter_map(|it| Some((it.group.clone()?, (it.reason_on(&admin), it.code)))),
-    );
+    let mut pauses = BTreeMap::<String, Vec<Attention>>::new();
+    for item in attention::find(&access, is_pause).await?.1 {
+        pauses.entry(item.group.clone().unwrap_or_default()).or_default().push(item);
+    }
     blocking(&admin, move |_| {
         let bindings = &access.admin.bindings;
         let bound = |name: &str| bindings.group_binding(name).map(|it| it.binding().filters.clone());
@@ -81,7 +83,9 @@ async fn list(
                 activity.into_iter().flat_map(|it| it.filters).chain(bound(name).unwrap_or_default());
             filters.fold(name.clone(), |text, filter| format!("{text} {}", filter.class))
         };
-        let (total, found) = page.select(backlogs(&access.admin).into_iter(), text);
+        let mut groups = BTreeMap::from_iter(pauses.keys().map(|name| (name.clone(), None)));
+        groups.extend(backlogs(&access.admin));
+        let (total, found) = page.select(groups.into_iter(), text);
         let row = |(name, backlog): (String, _)| {
             let (topic, group) = name.split_once('@')?;
             let activity = bindings.group_activity(topic, group);
@@ -92,11 +96,13 @@ async fn list(
                 access.screen_pause(Some(own.code), &mut own.reason);
                 (own.reason, Some(own.code))
             });
-            let pause = pause.or_else(|| pauses.get(&name).cloned());
+            let attention = pauses.get(&name).cloned().unwrap_or_default();
+            let pause = pause.or_else(|| attention.first().map(|it| (it.reason_on(&access.admin), it.code)));
             Some(GroupRow {
                 topic: topic.to_owned(),
                 group: group.to_owned(),
                 backlog,
+                attention,
                 displaced_classes: displaced.iter().flatten().map(|it| it.class.to_string()).collect(),
                 paused_code: pause.as_ref().and_then(|(_, code)| *code),
                 paused: pause.map(|(reason, _)| reason),

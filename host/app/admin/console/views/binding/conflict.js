@@ -4,7 +4,9 @@ import { fill, h } from "../../lib/dom.js";
 import { go, href, targetOf } from "../../lib/links.js";
 import { card, notice, padded } from "../../ui/content.js";
 import { button } from "../../ui/controls.js";
-import { bindingSummary, findBinding, isSameTarget, revisionOf } from "./stored.js";
+import { bindingSummary, findBinding, isSameBinding, isSameTarget, revisionOf } from "./stored.js";
+
+/** @typedef {{ target: Target, wanted?: Binding, retry: () => unknown }} Change Without `wanted`, it is a deletion. */
 
 /** @param {Binding | undefined} seen
  * @param {Binding | undefined} active */
@@ -26,35 +28,44 @@ export function conflictGuard(page, base) {
   // The target of a new binding can change.
   const seenAt = (/** @type {Target} */ target) => (base && isSameTarget(base, target) ? base : undefined);
 
-  /** Returns whether the active binding is the one that the user has seen, and shows it otherwise.
-   * @param {Target} target */
-  async function check(target) {
+  /** Compares the active binding with the one that the user has seen, and shows a conflict. The outcome is `made` if
+   * the change is in effect already, as after a lost response.
+   * @param {Change} change
+   * @returns {Promise<"seen" | "made" | "conflict">} */
+  async function check({ target, wanted, retry }) {
     const [seen, active] = [seenAt(target), await findBinding(target)];
-    if (revisionOf(seen) === revisionOf(active)) {
-      fill(node);
-      return true;
+    fill(node);
+    if (revisionOf(seen) === revisionOf(active)) return "seen";
+    if (isSameBinding(active, wanted) && active?.origin !== "file") {
+      base = active;
+      return "made";
     }
     const discard = () => go(href("binding", { ...targetOf(active ?? target), from: page.params.from }));
-    const keep = () => {
+    const insist = () => {
       base = active;
       fill(node);
-      node.closest("form")?.requestSubmit();
+      retry();
     };
+    const [leave, proceed] = wanted
+      ? ["Discard my input", active ? "Replace it with mine" : "Create it again"]
+      : ["Keep it", "Delete it anyway"];
+    const outcome = wanted
+      ? "Nothing was changed, and your input is still in the form."
+      : "It was not deleted.";
     fill(
       node,
-      notice("bad", `${describe(seen, active)} Nothing was changed, and your input is still in the form.`),
+      notice("bad", `${describe(seen, active)} ${outcome}`),
       card(
         "Active binding",
         [
-          button("Discard my input", discard, { style: "small" }),
-          active?.origin !== "file" &&
-            button(active ? "Replace it with mine" : "Create it again", keep, { style: "small danger" }),
+          button(leave, discard, { style: "small" }),
+          active?.origin !== "file" && button(proceed, insist, { style: "small danger" }),
         ],
         padded(bindingSummary(active)),
       ),
     );
     node.scrollIntoView({ block: "nearest" });
-    return false;
+    return "conflict";
   }
 
   return { node, check, seenAt, base: () => base };

@@ -37,9 +37,15 @@ export function filtersEditor(extensions, initial = [DEFAULT_FILTER]) {
     );
     const [item, body] = [h("li", "card"), h("div")];
 
+    /** The input for each class that has been chosen here.
+     * @type {Map<string, Editor<Filter>>} */
+    const earlier = new Map();
+
     /** @param {Filter} chosen */
     function configure(chosen) {
-      const editor = settingsEditor(chosen, classes.get(chosen.class), "this binding");
+      const editor =
+        earlier.get(chosen.class) ?? settingsEditor(chosen, classes.get(chosen.class), "this binding");
+      earlier.set(chosen.class, editor);
       editors.set(item, editor);
       fill(body, editor.node);
     }

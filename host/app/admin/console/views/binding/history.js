@@ -1,17 +1,18 @@
-// The changes of a binding, with rollback and the rewind that follows it.
+// The changes of a binding, with rollback and recovery.
 
 import { call, get, isStale } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { plural, time } from "../../lib/format.js";
-import { go, href, targetOf } from "../../lib/links.js";
+import { targetOf } from "../../lib/links.js";
 import { lacksToken } from "../../lib/session.js";
-import { author, card, empty, facts, heading, needsToken, notice, padded } from "../../ui/content.js";
-import { actionForm, button, submit } from "../../ui/controls.js";
+import { author, card, empty, facts, heading, needsToken, notice } from "../../ui/content.js";
+import { button } from "../../ui/controls.js";
 import { confirm } from "../../ui/dialogs.js";
 import { changePreview } from "../../ui/effects.js";
 import { table } from "../../ui/lists.js";
 import { live } from "../../ui/live.js";
-import { recoveryPanel } from "../../ui/recovery.js";
+import { recoveryChoice, recoveryPanel } from "../../ui/recovery.js";
+import { lookupForm } from "./lookup.js";
 import {
   addressedTarget,
   bindingSummary,
@@ -21,7 +22,6 @@ import {
   isSameBinding,
   revisionOf,
 } from "./stored.js";
-import { targetEditor } from "./target.js";
 
 const REFRESH_MS = 10_000;
 
@@ -40,15 +40,17 @@ const restore = (target, active, query) =>
  * @param {(result: Rollback) => void} report */
 function rollBack({ target, active, change, later }, report) {
   const undone = `change ${change.number}${later ? ` and ${plural(later, "later change")}` : ""}`;
+  const recover = recoveryChoice();
   const body = [
     h("p", "", `This undoes ${undone}, and applies at once.`),
     facts({ Active: bindingSummary(active), Afterwards: bindingSummary(change.before) }),
     change.before
       ? changePreview({ bindings: [change.before] })
       : active && changePreview({ remove: [targetOf(active)] }),
+    recover.node,
   ];
   confirm({ title: "Roll back this binding?", body, label: "Roll back" }, async () => {
-    report(await restore(target, active, { to: String(change.number - 1) }));
+    report(await restore(target, active, { to: String(change.number - 1), recover: recover.read() }));
     return "Binding rolled back";
   });
 }
@@ -96,20 +98,6 @@ async function changes(page, target, panel) {
   ];
 }
 
-/** Asks for a target, because a deleted binding is in no list.
- * @param {Page} page */
-function targetForm(page) {
-  const target = targetEditor(page.params, false);
-  async function show() {
-    const wanted = targetOf(target.read());
-    // An error is shown here, beside the input.
-    await get("bindings/history", wanted);
-    go(href(page.path, wanted));
-  }
-  const form = actionForm(show, target.node, submit("Show history"));
-  return h("div", "columns", card("Target", null, padded(form)));
-}
-
 /** @param {Page} page */
 export function historyView(page) {
   const target = addressedTarget(page);
@@ -118,7 +106,7 @@ export function historyView(page) {
     target ? `For ${describeIdentity(target)}.` : "A deleted binding keeps its history, and can be restored.",
   );
   if (lacksToken(page.session)) return [title, needsToken("see a binding's history")];
-  if (!target) return [title, targetForm(page)];
+  if (!target) return [title, lookupForm(page)];
   const panel = recoveryPanel(page);
   return [
     title,

@@ -3,7 +3,8 @@
 import { get } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { fullTopic } from "../../lib/format.js";
-import { href, targetOf } from "../../lib/links.js";
+import { isSameJson } from "../../lib/json.js";
+import { href, queryString, targetOf } from "../../lib/links.js";
 import { configSummary, describeTarget } from "../../ui/chain.js";
 import { tabs } from "../../ui/content.js";
 
@@ -29,12 +30,23 @@ export const findBinding = async (target) =>
  * @param {Binding | undefined} binding */
 export const revisionOf = (binding) => binding?.revision ?? "none";
 
-/** Compares a binding of a history with a listed one.
+/** Compares what two bindings do. Each can be listed, from a history or from the editor.
  * @param {Binding | null | undefined} a
  * @param {Binding | null | undefined} b */
 export function isSameBinding(a, b) {
-  const [one, other] = [a, b].map((it) => it && JSON.stringify({ ...it, revision: undefined }));
-  return (one ?? null) === (other ?? null);
+  const [one, other] = [a, b].map((it) =>
+    it
+      ? [
+          queryString(targetOf(it)),
+          it.filters.map((filter) => [filter.class, filter.config]),
+          it["on-failure"],
+          it.sees,
+          it["all-consumers"] ?? false,
+          it["except-roles"] ?? [],
+        ]
+      : null,
+  );
+  return isSameJson(one, other);
 }
 
 /** Describes what identifies a binding. The topics of a required one can change.

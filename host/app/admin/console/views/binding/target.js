@@ -22,9 +22,11 @@ const REQUIRED =
 /** @typedef {Target & Pick<Binding, "except-roles" | "all-consumers">} Scope */
 
 /** @param {Scope & { kind?: string }} params The initial values.
- * @param {boolean} isFixed The target identifies a binding, so an existing one keeps it.
+ * @param {"new" | "existing" | "lookup"} use The target identifies a binding, so an existing one keeps it. A lookup
+ *   asks only for what identifies it.
  * @returns {Editor<Scope> & { isGroup: () => boolean }} */
-export function targetEditor(params, isFixed) {
+export function targetEditor(params, use) {
+  const [isFixed, isLookup] = [use === "existing", use === "lookup"];
   const [initial] = KINDS.find(([name]) => params[name] || params.kind === name) ?? KINDS[0];
   const kind = select(KINDS, { value: initial, disabled: isFixed, onchange: adapt });
   const name = input({ value: params[initial], required: true, readonly: isFixed });
@@ -58,8 +60,10 @@ export function targetEditor(params, isFixed) {
     name.placeholder = KINDS[kind.selectedIndex][2];
     subscriptionField.hidden = kind.value === "group" || isRequired();
     requiredField.hidden = kind.value === "group" || (isFixed && !required.value);
-    rolesField.hidden = !isRequired();
-    coversAll.node.hidden = kind.value !== "group";
+    rolesField.hidden = !isRequired() || isLookup;
+    coversAll.node.hidden = kind.value !== "group" || isLookup;
+    nameField.hidden = name.disabled = isLookup && isRequired();
+    hint.hidden = isLookup;
     hint.textContent =
       kind.value === "group"
         ? groupRule({ "all-consumers": coversAll.read() })
@@ -76,6 +80,7 @@ export function targetEditor(params, isFixed) {
   }
 
   function read() {
+    if (nameField.hidden) return { required: required.value.trim() };
     const typed = typedName(name.value, params[initial]);
     if (!typed) throw new Error(`Enter the ${kind.value} first.`);
     return {

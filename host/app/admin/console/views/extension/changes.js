@@ -10,6 +10,7 @@ import { code, facts, failure, notice } from "../../ui/content.js";
 import { checkbox } from "../../ui/controls.js";
 import { confirm, dialog } from "../../ui/dialogs.js";
 import { listingEffects } from "../../ui/effects.js";
+import { recoveryChoice } from "../../ui/recovery.js";
 
 /** @typedef {import("../../ui/recovery.js").RecoveryPanel} RecoveryPanel */
 
@@ -24,18 +25,13 @@ export const explainStale = (subject) => (/** @type {unknown} */ cause) => {
  * @param {Extension} extension */
 export const isStep = ({ kinds }) => kinds.some((kind) => kind !== "lister");
 
-/** Says what a rollback does not undo.
- * @param {Extension} extension */
-export const afterRollback = (extension) =>
-  isStep(extension) ? " Messages that were already rejected stay acknowledged until you rewind." : "";
-
 /** @param {unknown} config */
 export const configBlock = (config) => h("pre", "", pretty(config ?? {}));
 
 /** @param {Extension} extension
- * @param {{ change: string, title: string, label: string, style?: string, text: Child }} question
+ * @param {{ change: string, title: string, label: string, style?: string, text: Child, choice?: Child }} question
  * @param {(query: Query) => Promise<string>} action */
-async function ask({ class: name, scope }, { change, text, ...question }, action) {
+async function ask({ class: name, scope }, { change, text, choice, ...question }, action) {
   /** @type {ClassPreview} */
   let preview;
   try {
@@ -54,6 +50,7 @@ async function ask({ class: name, scope }, { change, text, ...question }, action
       }),
     preview.listings && listingEffects(preview.listings),
     [...preview.warnings, obstacle].map((warning) => warning && notice("warn", warning)),
+    choice,
     obstacle && force.node,
   ];
   confirm({ ...question, body }, () =>
@@ -84,10 +81,19 @@ export function promote(extension, comparison) {
 /** @param {Extension} extension
  * @param {RecoveryPanel} panel */
 export function rollBack(extension, panel) {
-  const text = `It applies at once.${afterRollback(extension)}`;
-  const question = { change: "rollback", title: `Roll back ${extension.class}?`, label: "Roll back", text };
+  const recover = recoveryChoice(isStep(extension));
+  const question = {
+    change: "rollback",
+    title: `Roll back ${extension.class}?`,
+    label: "Roll back",
+    text: "It applies at once.",
+    choice: recover.node,
+  };
   return ask(extension, question, async (query) => {
-    const result = await call("POST", `${classPath(extension.class)}/rollback`, query);
+    const result = await call("POST", `${classPath(extension.class)}/rollback`, {
+      ...query,
+      recover: recover.read(),
+    });
     panel.show(result);
     return `Rolled back to ${buildLabel(result)}${result["configuration-too"] ? " and the previous configuration" : ""}`;
   });

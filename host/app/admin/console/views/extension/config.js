@@ -3,6 +3,7 @@
 import { call, classPath, get, isInvalid, sendJson } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { keepDraft, keptForm, takeDraft } from "../../lib/draft.js";
+import { isSameJson } from "../../lib/json.js";
 import { go } from "../../lib/links.js";
 import { isViewer, lacksToken } from "../../lib/session.js";
 import { configSummary } from "../../ui/chain.js";
@@ -11,8 +12,9 @@ import { actionForm, button, submit } from "../../ui/controls.js";
 import { confirm, dialog } from "../../ui/dialogs.js";
 import { TIMEOUT_SECONDS, noPreview, pendingPreview, previewFindings } from "../../ui/effects.js";
 import { live } from "../../ui/live.js";
+import { recoveryChoice } from "../../ui/recovery.js";
 import { configEditor } from "../../ui/schema-form.js";
-import { afterRollback, configBlock, explainStale } from "./changes.js";
+import { configBlock, explainStale, isStep } from "./changes.js";
 
 /** @typedef {import("../../ui/recovery.js").RecoveryPanel} RecoveryPanel */
 
@@ -34,10 +36,12 @@ async function previewConfig(name, config) {
   return (await sendJson("POST", "manifest/diff", { extensions: [{ class: name, config }] }, query)).preview;
 }
 
-/** @param {Page} page
+/** @typedef {{ config: unknown, base: unknown }} Edit `base` is the configuration from which it started. */
+
+/** @param {HTMLElement} form
  * @param {string} name
- * @param {unknown} config */
-async function save(page, name, config) {
+ * @param {Edit} edit */
+async function save(form, name, { config, base }) {
   // The revision is read first, so that a change during the preview makes the save fail.
   const now = await call("GET", classPath(name));
   const findings = await previewConfig(name, config).then(
@@ -47,14 +51,21 @@ async function save(page, name, config) {
       return noPreview(error);
     },
   );
-  if (page.signal.aborted) return;
+  if (!form.isConnected) return;
+  const isConflict = ![base, config].some((known) => isSameJson(known ?? {}, now.config ?? {}));
   const body = [
+    isConflict &&
+      notice(
+        "bad",
+        "This configuration was changed after you opened the form. Yours would undo that change.",
+      ),
     h("p", "", "It applies at once."),
     facts({ Active: configBlock(now.config), Afterwards: configBlock(config) }),
     overrides(now),
     findings,
   ];
-  confirm({ title: `Configure ${name}?`, body, label: "Save", style: "primary" }, async () => {
+  const answer = isConflict ? { label: "Replace it with mine" } : { label: "Save", style: "primary" };
+  confirm({ title: `Configure ${name}?`, body, ...answer }, async () => {
     await sendJson("PUT", `${classPath(name)}/config`, config, { expect: now.revision }).catch(
       explainStale("extension"),
     );
@@ -89,23 +100,25 @@ async function reset(name) {
 }
 
 /** @param {Extension} extension */
-const restore = ({ class: name, revision }) =>
-  call("POST", `${classPath(name)}/rollback`, { config: true, expect: revision }).catch(
+const restore = ({ class: name, revision }, recover = false) =>
+  call("POST", `${classPath(name)}/rollback`, { config: true, expect: revision, recover }).catch(
     explainStale("extension"),
   );
 
 /** @param {Extension} extension */
 function rollBack(extension) {
+  const recover = recoveryChoice(isStep(extension));
   const body = [
-    h("p", "", `It applies at once, and the version stays.${afterRollback(extension)}`),
+    h("p", "", "It applies at once, and the version stays."),
     facts({ Active: configBlock(extension.config), Afterwards: configBlock(extension["previous-config"]) }),
     overrides(extension),
     pendingPreview(previewConfig(extension.class, extension["previous-config"] ?? {})),
+    recover.node,
   ];
   confirm(
     { title: `Roll back the configuration of ${extension.class}?`, body, label: "Roll back" },
     async () => {
-      rolledBack = await restore(extension);
+      rolledBack = await restore(extension, recover.read());
       go(location.hash);
       return "Configuration rolled back";
     },
@@ -138,15 +151,18 @@ function previousCard(extension, panel) {
  * @param {Extension} extension
  * @param {Schema} schema */
 function settingsForm(page, { class: name, config, "config-set-by": origin }, schema) {
+  /** @type {Edit | undefined} */
   const draft = takeDraft(page);
-  const editor = configEditor(schema, draft ?? config);
+  const editor = configEditor(schema, draft?.config ?? config);
+  const read = () => ({ config: editor.read(), base: draft ? draft.base : config });
+  /** @type {HTMLElement} */
   const form = actionForm(
-    () => save(page, name, editor.read()),
-    [draft !== undefined && draftNotice(), editor.node],
+    () => save(form, name, read()),
+    [draft && draftNotice(), editor.node],
     origin === "rest" && button("Reset", () => reset(name), { style: "danger" }),
     submit("Save configuration"),
   );
-  keepDraft(page, form, editor.read, draft !== undefined);
+  keepDraft(page, form, read, !!draft);
   return form;
 }
 

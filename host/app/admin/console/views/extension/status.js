@@ -47,7 +47,12 @@ function versionsCard({ session }, extension, panel) {
       ? [{ ...candidate, role: badge("candidate", "info"), at: candidate.since, reason: candidate.source }]
       : []),
     { ...extension, role: badge("active", "good"), at: extension.since, reason: extension.source },
-    ...kept.map((build) => ({ ...build, role: badge("previous"), at: build.until ?? build.since })),
+    ...kept.map((build) => ({
+      ...build,
+      role: badge("previous"),
+      at: build.since,
+      reason: build.until ? `Active until ${time(build.until)}: ${build.reason}` : build.reason,
+    })),
     ...rolledBack.map((build) => ({ ...build, role: badge("rolled back", "bad") })),
   ];
   const disabled = session["read-only"];
@@ -126,6 +131,7 @@ export function statusTab(page, extension, lister, panel) {
         stat("Median latency", micros(counts["p50-micros"]), "per call"),
         stat("p99 latency", micros(counts["p99-micros"]), "per call"),
       ),
+    counts && page.session.mode === "gateway" && h("small", "", "Counts are those of this instance."),
     trial && trialCard(trial),
     counts && extension.form !== "built-in" && versionsCard(page, extension, panel),
     card(

@@ -1,6 +1,6 @@
 // The lister in use, and the choice of another.
 
-import { call, classPath, get, sendJson } from "../../lib/api.js";
+import { call, classPath, get, isStale, sendJson } from "../../lib/api.js";
 import { fill, h } from "../../lib/dom.js";
 import { go, href } from "../../lib/links.js";
 import { configSummary } from "../../ui/chain.js";
@@ -13,8 +13,9 @@ import { explainStale } from "../extension/changes.js";
 
 /** Previews a switch, and asks.
  * @param {string} name
- * @param {Filter | null} chosen Null for the lister of the configuration file. */
-async function switchTo(name, chosen) {
+ * @param {Filter | null} chosen Null for the lister of the configuration file.
+ * @param {() => Promise<void>} refresh Shows the lister in use again. */
+async function switchTo(name, chosen, refresh) {
   const preview = await sendJson("POST", "listing/diff", chosen);
   const expect = preview.revision;
   const body = [
@@ -27,7 +28,10 @@ async function switchTo(name, chosen) {
       ? sendJson("PUT", "listing/lister", chosen, { expect })
       : call("DELETE", "listing/lister", { expect });
     /** @type {Lister} */
-    const now = await request.catch(explainStale("lister"));
+    const now = await request.catch(async (error) => {
+      if (isStale(error)) await refresh();
+      return explainStale("lister")(error);
+    });
     go(location.hash);
     const { summary, undo } = now.listings ?? {};
     const parts = [`Topics are listed by ${now.class}`, summary, undo && `to undo that, run ${undo}`];
@@ -36,14 +40,15 @@ async function switchTo(name, chosen) {
 }
 
 /** @param {Filter} active
- * @param {Extension[]} extensions */
-function chooser(active, extensions) {
+ * @param {Extension[]} extensions
+ * @param {() => Promise<void>} refresh */
+function chooser(active, extensions, refresh) {
   const listers = extensions.filter(
     (it) => it.kinds.includes("lister") && !it.scope && !it.class.includes("@"),
   );
   const choice = select(
     listers.map((it) => [it.class]),
-    { value: active.class, onchange: configure },
+    { value: listers.find((it) => it.class === active.class)?.class, onchange: configure },
   );
   const body = h("div");
   /** @type {Editor<Filter>} */
@@ -58,15 +63,15 @@ function chooser(active, extensions) {
 
   configure();
   const form = actionForm(
-    () => switchTo(choice.value, settings.read()),
+    () => switchTo(choice.value, settings.read(), refresh),
     [field("Lister class", choice), body],
     submit("Use this lister"),
   );
   return h("details", "", h("summary", "", "Choose another lister"), form);
 }
 
-/** @param {Page} page */
-export async function listerCard({ session, signal }) {
+/** @param {AbortSignal} signal */
+async function load(signal) {
   const [lister, extensions] = await Promise.all([
     get("listing/lister", {}, signal),
     get("extensions", {}, signal),
@@ -74,15 +79,24 @@ export async function listerCard({ session, signal }) {
   const isRegistered = extensions.some((it) => it.class === lister.class && !it.scope);
   /** @type {Extension | undefined} */
   const details = isRegistered ? await call("GET", classPath(lister.class), {}, { signal }) : undefined;
-  const own = details?.["overridden-by"]?.find((use) => use.lister)?.config;
+  return { lister, extensions, details, own: details?.["overridden-by"]?.find((use) => use.lister)?.config };
+}
+
+/** @param {Page} page */
+export async function listerCard({ session, signal }) {
   const mayChange = session.superuser && !session["read-only"];
-  const reset = () => switchTo(lister.configured, null);
-  return card(
-    "Lister in use",
-    lister.origin === "file" ? "From the configuration file" : `Instead of ${lister.configured}`,
-    padded(
+  const [origin, summary, footer] = [h("span"), h("div"), h("div")];
+
+  /** @param {Awaited<ReturnType<typeof load>>} state */
+  function show({ lister, details, own }) {
+    fill(
+      origin,
+      lister.origin === "file" ? "From the configuration file" : `Instead of ${lister.configured}`,
+    );
+    fill(
+      summary,
       facts({
-        Class: isRegistered
+        Class: details
           ? link(lister.class, href("extension", { class: lister.class }))
           : `${lister.class} (not registered)`,
         [own === undefined ? "The class's configuration" : "Its own configuration"]: configSummary(
@@ -90,8 +104,25 @@ export async function listerCard({ session, signal }) {
           "whole",
         ),
       }),
-      mayChange && chooser({ class: lister.class, config: own }, extensions),
+    );
+    const reset = () => switchTo(lister.configured, null, refresh);
+    fill(
+      footer,
       mayChange && lister.origin !== "file" && actionForm(reset, null, submit("Return to the default", "")),
-    ),
+    );
+  }
+
+  /** The chooser keeps its input. */
+  async function refresh() {
+    show(await load(signal));
+  }
+
+  const first = await load(signal);
+  show(first);
+  const active = { class: first.lister.class, config: first.own };
+  return card(
+    "Lister in use",
+    origin,
+    padded(summary, mayChange && chooser(active, first.extensions, refresh), footer),
   );
 }

@@ -164,6 +164,8 @@ export function decisionsTab(page) {
       field("Verdict", select(VERDICTS, { name: "verdict", value: params.verdict })),
       field("Sample", select(SAMPLES, { name: "sample", value: params.sample })),
     ),
+    session.mode === "gateway" &&
+      notice("plain", "These are the decisions of this instance. Consumers on another one do not appear."),
     params.topic || session.superuser
       ? feed(page)
       : empty("overview", "Choose a topic", "You can watch the topics of your tenants."),

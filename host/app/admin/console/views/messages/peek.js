@@ -106,7 +106,7 @@ export function peekTab(page) {
       param(page, "subscription", { type: "hidden" }),
       field("Key", param(page, "key")),
       field("Properties", param(page, "properties", { placeholder: "name=value,…" })),
-      field("Payload contains", param(page, "payload")),
+      field("Payload contains", param(page, "payload", { "data-exact": true })),
       field("As role", param(page, "as")),
     ),
     page.params.topic

@@ -25,6 +25,10 @@ const RELEASE = {
   style: "primary",
   effect: "weir evaluates released messages again, and delivers those that pass.",
 };
+const GATEWAY_RELEASE = {
+  ...RELEASE,
+  effect: `${RELEASE.effect} Its consumers reconnect, and the messages stay listed until they have arrived.`,
+};
 const DROP = {
   path: "drop",
   label: "Drop",
@@ -37,7 +41,7 @@ const DROP = {
  * @param {Session} session
  * @param {{ topic: string, subscription: string, id?: string }} selection */
 function actions(session, { topic, subscription, id }) {
-  return (session.mode === "gateway" ? [DROP] : [RELEASE, DROP]).map(
+  return [session.mode === "gateway" ? GATEWAY_RELEASE : RELEASE, DROP].map(
     ({ path, label, done, style, effect }) => {
       const title = `${label} ${id ? `message ${id}` : "all quarantined messages"}?`;
       const ask = () =>
@@ -192,9 +196,9 @@ export const quarantineTab = (page) => [
   page.session.mode === "gateway" &&
     notice(
       "plain",
-      "A gateway cannot release messages in place, because it has moved them to the topic ",
+      "A gateway keeps copies of these messages in the topic ",
       code("TOPIC-SUBSCRIPTION-WEIR-DLQ"),
-      ". Consume them there, or publish them to a topic with ",
+      ". Release returns the originals to their subscription. If the topic no longer stores them, publish the copies with ",
       code("weir quarantine release --to TOPIC"),
       ".",
     ),

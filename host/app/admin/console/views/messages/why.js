@@ -69,9 +69,9 @@ function tableRead({ table: name, sha256, at, key, found }) {
 }
 
 /** @param {Page} page
- * @param {string} subscription */
-async function diagnosisCard({ params: { topic, message, again, rocketmq }, signal }, subscription) {
-  const result = await get("message/why", { topic, subscription, message, again }, signal);
+ * @param {string} subscription
+ * @param {Diagnosis} result */
+async function diagnosisCard({ params: { topic, message, again, rocketmq }, signal }, subscription, result) {
   const first = await firstStepOfGroup(result, signal);
   const dryRun = result.again?.decision;
   const decisions = dryRun ? [dryRun, ...result.decisions] : result.decisions;
@@ -93,7 +93,13 @@ async function diagnosisCard({ params: { topic, message, again, rocketmq }, sign
     h(
       "footer",
       "",
-      h("small", "", result.stored ? "The message is still stored." : "The message is no longer stored."),
+      h(
+        "small",
+        "",
+        result.stored
+          ? "The message is still stored."
+          : "The topic stores no such message. It was deleted, or the id is wrong.",
+      ),
       h(
         "div",
         "row",
@@ -111,21 +117,33 @@ async function diagnosisCard({ params: { topic, message, again, rocketmq }, sign
   );
 }
 
-/** @param {Page} page */
+/** @param {Page} page
+ * @returns {Promise<Child>} */
 async function diagnoses(page) {
-  const { topic, subscription, message: id } = page.params;
+  const { topic, subscription, message: id, again } = page.params;
   const names = subscription ? [subscription] : await subscriptionNames(topic);
   if (!names.length)
     return empty("topics", "The topic has no subscriptions", "Connect a consumer to create one.");
+  let isStored = false;
+
+  /** @param {string} name */
+  async function diagnose(name) {
+    const result = await get("message/why", { topic, subscription: name, message: id, again }, page.signal);
+    isStored ||= result.stored;
+    return diagnosisCard(page, name, result);
+  }
+
   return [
     names.length > MAX_SUBSCRIPTIONS &&
       notice("plain", `These are the first ${MAX_SUBSCRIPTIONS} subscriptions. Enter a name to see another.`),
     await Promise.all(
       names
         .slice(0, MAX_SUBSCRIPTIONS)
-        .map((name) => diagnosisCard(page, name).catch((error) => card(name, null, padded(failure(error))))),
+        .map((name) => diagnose(name).catch((error) => card(name, null, padded(failure(error))))),
     ),
-    canRead(page, { topic, id }) &&
+    // Otherwise the cards say why the id names no single stored message.
+    isStored &&
+      canRead(page, { topic, id }) &&
       card("Content", null, padded(await storedContent({ topic, id }, page.signal))),
   ];
 }

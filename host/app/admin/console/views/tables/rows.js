@@ -4,11 +4,14 @@ import { ApiError, call, lines } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { count, plural } from "../../lib/format.js";
 import { plain } from "../../lib/json.js";
+import { href } from "../../lib/links.js";
 import { isViewer, lacksToken } from "../../lib/session.js";
-import { card, empty, heading, needsToken } from "../../ui/content.js";
-import { field, param, queryForm } from "../../ui/controls.js";
+import { card, empty, heading, link, needsToken, notice } from "../../ui/content.js";
+import { button, field, param, queryForm } from "../../ui/controls.js";
 import { PAGE_SIZE, table } from "../../ui/lists.js";
 import { live } from "../../ui/live.js";
+import { recoveryPanel } from "../../ui/recovery.js";
+import { rollBack } from "./rollback.js";
 
 /** @typedef {Record<string, unknown>} Row */
 
@@ -24,39 +27,67 @@ async function firstRows(path, signal) {
   return rows;
 }
 
-/** @param {string} path
+/** Tries the key as it is, and then without the white space that may have been pasted with it.
+ * @param {string} path
  * @param {string} key
  * @returns {Promise<Row[]>} */
 const rowsWithKey = (path, key) =>
   call("GET", `${path}/row`, { key }).then(
     (row) => [row],
     (error) => {
-      if (error instanceof ApiError && error.code === "not-found") return [];
-      throw error;
+      if (!(error instanceof ApiError && error.code === "not-found")) throw error;
+      return key.trim() && key.trim() !== key ? rowsWithKey(path, key.trim()) : [];
     },
   );
 
-/** @param {Page} page */
-async function rowsCard({ params: { table: name, key }, signal }) {
-  const path = `tables/${encodeURIComponent(name)}`;
-  /** @type {LookupTable} */
-  const { active } = await call("GET", path, {}, { signal });
-  const rows = await (key ? rowsWithKey(path, key) : firstRows(path, signal));
+/** @param {Page} page
+ * @param {LookupTable["active"]} version
+ * @param {Row[]} rows */
+function rowsCard({ path, params: { table: name, key } }, { columns, rows: total }, rows) {
   if (!rows.length)
     return key
-      ? empty("search", "No row has this key", `Keys must match the column ${active.columns[0]} exactly.`)
+      ? empty("search", "No row has this key", `Keys must match the column ${columns[0]} exactly.`)
       : empty("tables", "The table has no rows");
-  const cell = (/** @type {unknown} */ value) =>
-    value === undefined ? "–" : h("span", "clamp", plain(value));
+
+  /** A list shortens long cells, and its keys lead to the whole rows.
+   * @param {unknown} value
+   * @param {boolean} isKey */
+  function cell(value, isKey) {
+    if (value === undefined) return "–";
+    const text = plain(value);
+    if (key) return h("span", "lines", text);
+    return isKey ? link(text, href(path, { table: name, key: text }), "clamp") : h("span", "clamp", text);
+  }
+
   return card(
     key ? "The row with this key" : "First rows",
-    `${count(rows.length)} of ${plural(active.rows, "row")} · key: ${active.columns[0]}`,
+    `${count(rows.length)} of ${plural(total, "row")} · key: ${columns[0]}`,
     table(
       rows,
-      (row) => plain(row[active.columns[0]]),
-      active.columns.map((column) => [column, (row) => cell(row[column])]),
+      (row) => plain(row[columns[0]]),
+      columns.map((column, index) => [column, (row) => cell(row[column], index === 0)]),
     ),
   );
+}
+
+/** @param {Page} page
+ * @param {import("../../ui/recovery.js").RecoveryPanel} panel */
+async function content(page, panel) {
+  const { table: name, key } = page.params;
+  const path = `tables/${encodeURIComponent(name)}`;
+  /** @type {LookupTable} */
+  const details = await call("GET", path, {}, { signal: page.signal });
+  const rows = await (key ? rowsWithKey(path, key) : firstRows(path, page.signal));
+  return [
+    details.problem && notice("warn", `Extensions cannot use this table: ${details.problem}`),
+    rowsCard(page, details.active, rows),
+    details.previous.length > 0 &&
+      h(
+        "div",
+        "row actions",
+        button("Roll back", () => rollBack(details, panel)),
+      ),
+  ];
 }
 
 /** @param {Page} page */
@@ -69,9 +100,16 @@ export function rowsView(page) {
       title,
       empty("lock", "Your role cannot see rows", "A read-only role sees only the list of tables."),
     ];
+  const panel = recoveryPanel(page);
   return [
     title,
-    queryForm(page, "Look up", param(page, "table", { type: "hidden" }), field("Key", param(page, "key"))),
-    live(page, () => rowsCard(page), 0),
+    panel.node,
+    queryForm(
+      page,
+      "Look up",
+      param(page, "table", { type: "hidden" }),
+      field("Key", param(page, "key", { "data-exact": true })),
+    ),
+    live(page, () => content(page, panel), 0),
   ];
 }
