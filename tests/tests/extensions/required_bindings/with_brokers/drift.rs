@@ -35,7 +35,7 @@ fn any_gateway_reports_a_filter_and_a_rule_that_stop_matching() {
         )
         .ok();
     let mut client = Driver::start(Client::Python, &serving.service_url());
-    ["late", "rare", "paused"].iter().for_each(|name| client.subscribe(&topic, name, ""));
+    ["late", "rare", "paused", "all"].iter().for_each(|name| client.subscribe(&topic, name, ""));
     let order = |[delay, email]: [&str; 2], n: usize| format!(r#"{{"{delay}":{n},"{email}":"x","id":1}}"#);
     let shown = |delay: &str, rest: &str| {
         Vec::from_iter((0..200).step_by(2).map(|n| format!(r#"{{"{delay}":{n},{rest}"id":0}}"#)))
@@ -60,7 +60,8 @@ fn any_gateway_reports_a_filter_and_a_rule_that_stop_matching() {
     };
     let items = wait::until("the other instance to report all", || {
         let items = attention(&other);
-        let expected = ["paused paused", "rejects-all late", "rule-unmatched late", "rule-unmatched rare"];
+        // The filters run first, so only the unfiltered subscription shows the renamed field to the rule.
+        let expected = ["paused paused", "rejects-all late", "rule-unmatched all"];
         if kinds(&items) == expected { Ok(items) } else { Err(format!("{items:?}")) }
     });
     let stopped = items.iter().find(|item| item["kind"] == "rejects-all").unwrap();
@@ -85,9 +86,9 @@ fn any_gateway_reports_a_filter_and_a_rule_that_stop_matching() {
     });
     assert_eq!(values, ["1", "0"]);
     let values = ["email", "id"]
-        .map(|rule| value("weir_redaction_rule_stopped", &format!(r#""late",required="pii",rule="{rule}""#)));
+        .map(|rule| value("weir_redaction_rule_stopped", &format!(r#""all",required="pii",rule="{rule}""#)));
     assert_eq!(values, ["1", "0"]);
-    assert_eq!(value("weir_redaction_rule_matches_total", r#""rare",required="pii",rule="email""#), "200");
+    assert_eq!(value("weir_redaction_rule_matches_total", r#""all",required="pii",rule="email""#), "200");
 
     // An instance that starts later, as in a rollout, raises the same alert.
     wait::until("the stop to be stored", || {
